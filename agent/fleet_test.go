@@ -31,6 +31,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/rotate"
@@ -194,7 +195,8 @@ func TestFleetServer(t *testing.T) {
 	own := f.identity(trust.SystemID(f.domain, "server"), 0)
 	registry := prometheus.NewRegistry()
 	server := csr.NewServer(must(csr.NewService(csr.Config{
-		Domain: f.domain, Issuer: func() (*ca.Issuer, error) { return f.issuer, nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		Authority:   &csrtest.Authority{Domain: f.domain, Issuer: func() (*ca.Issuer, error) { return f.issuer, nil }},
+		Distributor: new(csrtest.Distributor), Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		Clusters:  map[string]csr.ClusterConfig{"Kubernetes": {Cluster: cluster}},
 		Admission: admission.Config{MaxInFlight: must(strconv.Atoi(os.Getenv("FLEET_SLOTS"))), MaxQueue: must(strconv.Atoi(os.Getenv("FLEET_QUEUE"))), MaxWait: must(time.ParseDuration(os.Getenv("FLEET_WAIT")))},
 		Log:       log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(registry),

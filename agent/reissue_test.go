@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/sync/hub"
@@ -66,7 +67,8 @@ func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
 	}
 	own := (&fleet{t: t, domain: u.domain, issuer: u.issuer.Load()}).identity(trust.SystemID(u.domain, "server"), 0)
 	server := csr.NewServer(must(csr.NewService(csr.Config{
-		Domain: u.domain, Issuer: func() (*ca.Issuer, error) { return u.issuer.Load(), nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		Authority:   &csrtest.Authority{Domain: u.domain, Issuer: func() (*ca.Issuer, error) { return u.issuer.Load(), nil }},
+		Distributor: new(csrtest.Distributor), Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: must(podauth.New(podauth.Config{
 			Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks,
 		}))}},

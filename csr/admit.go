@@ -40,7 +40,7 @@ func notAdmitted(err error) *Denial {
 // canonical returns an identity in the CA's current trust domain. During a migration, the same path in either domain is
 // one identity.
 func (s *Service) canonical(id trust.ID) trust.ID {
-	if td := s.currentDomain(); id.Domain() != td && !id.IsZero() {
+	if td := s.authority.CurrentDomain(); id.Domain() != td && !id.IsZero() {
 		return id.WithDomain(td)
 	}
 	return id

@@ -133,7 +133,7 @@ func (s *Service) identify(ctx context.Context) (caller, *Denial) {
 			unauthenticated(ReasonNoCredential, "send a token as authorization: Bearer TOKEN, or a client certificate")
 	}
 	// By a wrong clock, valid credentials would get a final denial, and the client would not try another replica.
-	if _, err := s.issuers(); errors.Is(err, clock.ErrWrong) {
+	if _, err := s.authority.Issuers(); errors.Is(err, clock.ErrWrong) {
 		return caller{remote: cred.remote}, notReady(err)
 	}
 	if cred.cluster == MachineCluster && s.machines != nil {
@@ -215,7 +215,7 @@ func (s *Service) tokenCaller(who Caller, name string, cred callCredentials) (ca
 	var err error
 	who.Cluster = name
 	who.Method = MethodToken
-	who.ID, err = trust.WorkloadID(s.currentDomain(), who.Namespace, who.ServiceAccount)
+	who.ID, err = trust.WorkloadID(s.authority.CurrentDomain(), who.Namespace, who.ServiceAccount)
 	if err != nil {
 		return caller{}, unauthenticated(ReasonTokenMalformed,
 			"namespace and service account do not form a valid SPIFFE ID: %v", err)
@@ -309,7 +309,7 @@ func (s *Service) byCertificate(ctx context.Context, cred callCredentials) (call
 // verifyWorkload verifies a client's chain against the roots of its trust domain, and requires a workload identity from
 // one of this CA's issuers. Another CA under the same root could state any identity and attestation.
 func (s *Service) verifyWorkload(certs []*x509.Certificate) (trust.ID, [][]*x509.Certificate, *Denial) {
-	pair, err := s.issuers()
+	pair, err := s.authority.Issuers()
 	if err != nil {
 		return trust.ID{}, nil, notReady(err)
 	}
@@ -320,8 +320,8 @@ func (s *Service) verifyWorkload(certs []*x509.Certificate) (trust.ID, [][]*x509
 	if _, _, ok := id.Workload(); !ok || id.Reserved() {
 		return trust.ID{}, nil, unauthenticated(ReasonSVID, "%s is not a workload identity", id)
 	}
-	own := func(path []*x509.Certificate) bool { return len(path) > 1 && s.ownIssuer(path[1]) }
-	if s.ownIssuer != nil && !slices.ContainsFunc(paths, own) {
+	own := func(path []*x509.Certificate) bool { return len(path) > 1 && s.distributor.OwnIssuer(path[1]) }
+	if !slices.ContainsFunc(paths, own) {
 		return trust.ID{}, nil, cmp.Or(s.notTainted(paths), unauthenticated(ReasonSVID,
 			"the certificate of %s is under a root of this CA, but not from one of its issuers; authenticate with a "+
 				"token", id))
@@ -332,7 +332,7 @@ func (s *Service) verifyWorkload(certs []*x509.Certificate) (trust.ID, [][]*x509
 // notRevoked rejects a revoked certificate, whatever the reason, because its key may be compromised. That includes one
 // that was renewed from a revoked serial. The caller can use a token instead, unless the identity itself is revoked.
 func (s *Service) notRevoked(id trust.ID, cert *x509.Certificate) *Denial {
-	set := s.revocations()
+	set := s.distributor.Revoked()
 	switch {
 	case set.Identity(id.String()):
 		return revoked(id)
@@ -353,7 +353,7 @@ func (s *Service) notRevoked(id trust.ID, cert *x509.Certificate) *Denial {
 // identity. The caller can use a token instead.
 func (s *Service) notTainted(paths [][]*x509.Certificate) *Denial {
 	for _, path := range paths {
-		if !slices.ContainsFunc(path[1:], s.tainted) {
+		if !slices.ContainsFunc(path[1:], s.distributor.Tainted) {
 			return nil
 		}
 	}
@@ -370,7 +370,7 @@ func (s *Service) stillAllowed(id trust.ID, c caller) *Denial {
 	if d := cmp.Or(s.notRevoked(id, c.shown), s.notTainted(c.paths), s.stillEnrolled(c)); d != nil {
 		return d
 	}
-	if _, err := s.issuers(); err != nil { // for example, one that has since learned of a taint
+	if _, err := s.authority.Issuers(); err != nil { // for example, one that has since learned of a taint
 		return notReady(err)
 	}
 	return nil

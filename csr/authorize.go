@@ -20,7 +20,9 @@ type certRequest struct {
 	trial    bool            // it asks for a trial certificate
 	replaces []byte          // key identifier of the issuer of the client's current SVID; empty if it is unknown
 
-	registration string // ID of the registration that a machine requests it for
+	registration string    // ID of the registration that a machine requests it for
+	expiry       time.Time // as in caller.svidExpiry
+	invalid      *Denial   // why the API could not decode the request, if the others of its batch go on
 }
 
 // order is an authorized request, ready for package ca.

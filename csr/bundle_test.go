@@ -27,6 +27,8 @@ import (
 type signing struct {
 	signer atomic.Pointer[trust.BundleSigner] // nil: no bundle key
 	bundle atomic.Pointer[trust.Bundle]       // nil: use the issuer's bundle
+	own    *trust.Bundle                      // the issuer's
+	before func()                             // runs before each read of the bundle; may be nil
 }
 
 func bundleSigner(n byte) *trust.BundleSigner {
@@ -37,22 +39,28 @@ var errNoBundleKey = errors.New("unsealing /var/lib/chancery/secret.db")
 
 func (s *signing) of(w *world) *csr.Bundles {
 	s.signer.Store(bundleSigner(1))
-	own := w.issuer.Load().Bundle()
-	return csr.NewBundles(csr.BundlesConfig{
-		Bundle: func() (*trust.Bundle, error) {
-			if b := s.bundle.Load(); b != nil {
-				return b, nil
-			}
-			return own, nil
-		},
-		Signer: func() (*trust.BundleSigner, error) {
-			if x := s.signer.Load(); x != nil {
-				return x, nil
-			}
-			return nil, errNoBundleKey
-		},
-	})
+	s.own = w.issuer.Load().Bundle()
+	return csr.NewBundles(s)
 }
+
+func (s *signing) Bundle() (*trust.Bundle, error) {
+	if s.before != nil {
+		s.before()
+	}
+	if b := s.bundle.Load(); b != nil {
+		return b, nil
+	}
+	return s.own, nil
+}
+
+func (s *signing) Signer() (*trust.BundleSigner, error) {
+	if x := s.signer.Load(); x != nil {
+		return x, nil
+	}
+	return nil, errNoBundleKey
+}
+
+func (*signing) KeyHistory() []byte { return nil }
 
 func (s *signing) in(w *world, c *csr.Config) { c.Bundles = s.of(w) }
 
@@ -133,16 +141,11 @@ func TestD6AnswersCarryTheSignedBundle(t *testing.T) {
 func TestBoundOfOpenMethods(t *testing.T) {
 	held := make(chan struct{})
 	begun := make(chan struct{}, csr.MaxPublicCalls)
-	var s signing
-	w := newWorld(t, s.in, func(w *world, c *csr.Config) {
-		own := w.issuer.Load().Bundle()
-		signer := s.signer.Load()
-		c.Bundles = csr.NewBundles(csr.BundlesConfig{Signer: func() (*trust.BundleSigner, error) { return signer, nil }, Bundle: func() (*trust.Bundle, error) {
-			begun <- struct{}{}
-			<-held
-			return own, nil
-		}})
-	})
+	s := signing{before: func() {
+		begun <- struct{}{}
+		<-held
+	}}
+	w := newWorld(t, s.in)
 	conn := w.dial(nil)
 	done := make(chan error, csr.MaxPublicCalls)
 	for range csr.MaxPublicCalls {
@@ -260,7 +263,7 @@ func (x *taints) set(certs ...*x509.Certificate) {
 
 func (x *taints) in(_ *world, c *csr.Config) {
 	x.set()
-	c.Tainted = func(cert *x509.Certificate) bool {
+	distributor(c).OnTainted = func(cert *x509.Certificate) bool {
 		for _, k := range *x.keys.Load() {
 			if trust.SameKey(cert.PublicKey, k) {
 				return true
@@ -322,7 +325,7 @@ func TestD16TaintedIssuer(t *testing.T) {
 func TestD16TaintWhileARequestWaits(t *testing.T) {
 	var asked atomic.Int32
 	w := newWorld(t, withPods, func(_ *world, c *csr.Config) {
-		c.Tainted = func(*x509.Certificate) bool { return asked.Add(1) > 2 } // authentication makes two calls: issuer and root
+		distributor(c).OnTainted = func(*x509.Certificate) bool { return asked.Add(1) > 2 } // authentication makes two calls: issuer and root
 	})
 	resp, err := w.native(shows(w.svid(webURI, freshPod("uid-web"))), askNative(""))
 	if err != nil || resp.GetResults()[0].GetRefusal().GetReason() != csr.ReasonSVIDTainted {
@@ -335,8 +338,8 @@ func TestD16TaintWhileARequestWaits(t *testing.T) {
 func TestD4NothingIsSignedForWhoWaits(t *testing.T) {
 	var calls atomic.Int32
 	w := newWorld(t, func(w *world, c *csr.Config) {
-		issuer := c.Issuer
-		c.Issuer = func() (*ca.Issuer, error) {
+		issuer := standIn(c).Issuer
+		standIn(c).Issuer = func() (*ca.Issuer, error) {
 			if calls.Add(1) > 1 {
 				return nil, errNotReady
 			}

@@ -28,20 +28,20 @@ func rawCertificates(b *trust.Bundle) [][]byte {
 	return collect.Map(b.Roots(), func(x *x509.Certificate) []byte { return x.Raw })
 }
 
-// BundlesConfig supplies the bundle and its signer. Both functions are called on each use.
-type BundlesConfig struct {
+// BundleSource supplies the bundle and its signer. *distribute.BundleSource implements it.
+type BundleSource interface {
 	// Bundle returns the roots of this moment.
-	Bundle func() (*trust.Bundle, error)
+	Bundle() (*trust.Bundle, error)
 	// Signer returns the bundle signer, or why there is none. It returns the same pointer as long as the key is the
 	// same.
-	Signer func() (*trust.BundleSigner, error)
-	// KeyHistory returns the statements that lead to the signer's key. Optional.
-	KeyHistory func() []byte
+	Signer() (*trust.BundleSigner, error)
+	// KeyHistory returns the statements that lead to the signer's key.
+	KeyHistory() []byte
 }
 
 // Bundles signs bundles with the bundle key. Its methods are safe for concurrent use. A nil *Bundles signs nothing.
 type Bundles struct {
-	config BundlesConfig
+	source BundleSource
 	last   atomic.Pointer[signedBundle]
 }
 
@@ -58,7 +58,7 @@ func (s *signedBundle) covers(b *trust.Bundle) bool {
 }
 
 // NewBundles returns bundles that have not been signed yet.
-func NewBundles(c BundlesConfig) *Bundles { return &Bundles{config: c} }
+func NewBundles(source BundleSource) *Bundles { return &Bundles{source: source} }
 
 var errNoBundleKey = errors.New("this server does not sign bundles")
 
@@ -67,15 +67,13 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	if s == nil {
 		return nil, errNoBundleKey
 	}
-	by, err := s.config.Signer()
+	by, err := s.source.Signer()
 	if err != nil {
 		return nil, err
 	}
-	var history []byte
-	if s.config.KeyHistory != nil {
-		history = s.config.KeyHistory()
-	}
-	if was := s.last.Load(); was != nil && was.by == by && bytes.Equal(was.message.GetKeyHistory(), history) && was.covers(b) {
+	history := s.source.KeyHistory()
+	was := s.last.Load()
+	if was != nil && was.by == by && bytes.Equal(was.message.GetKeyHistory(), history) && was.covers(b) {
 		return was.message, nil
 	}
 	roots := EncodeRoots(b)
@@ -102,7 +100,7 @@ func (s *Bundles) Newest() (*chanceryv1.SignedBundle, error) {
 	if s == nil {
 		return nil, errNoBundleKey
 	}
-	b, err := s.config.Bundle()
+	b, err := s.source.Bundle()
 	if err != nil {
 		return nil, err
 	}

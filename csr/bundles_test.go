@@ -39,23 +39,33 @@ func signer(n byte) *trust.BundleSigner {
 	return trust.NewBundleSigner(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{n}, ed25519.SeedSize)))
 }
 
+// fixedSource is a BundleSource that returns its fields.
+type fixedSource struct {
+	bundle *trust.Bundle
+	by     *trust.BundleSigner
+	err    error
+}
+
+func (s *fixedSource) Bundle() (*trust.Bundle, error)       { return s.bundle, s.err }
+func (s *fixedSource) Signer() (*trust.BundleSigner, error) { return s.by, s.err }
+func (*fixedSource) KeyHistory() []byte                     { return nil }
+
 // TestD6BundlesAreSignedOnce checks that a bundle is signed once for all callers, and again when the generation, the
 // roots or the key change.
 func TestD6BundlesAreSignedOnce(t *testing.T) {
 	r1 := root(1)
 	r2 := root(2)
 	one := must(trust.NewBundle(td, 1, []*x509.Certificate{r1}))
-	by := signer(1)
 	failing := errors.New("no key")
-	var why error
-	s := NewBundles(BundlesConfig{Bundle: func() (*trust.Bundle, error) { return one, why }, Signer: func() (*trust.BundleSigner, error) { return by, why }})
+	source := &fixedSource{bundle: one, by: signer(1)}
+	s := NewBundles(source)
 	check := func(name string, b *trust.Bundle) *chanceryv1.SignedBundle {
 		t.Helper()
 		m, err := s.Signed(b)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		if err := (trust.SignedBundle{Bundle: m.GetBundle(), Signature: m.GetSignature(), Key: m.GetKey()}).Verify(by.Public()); err != nil {
+		if err := (trust.SignedBundle{Bundle: m.GetBundle(), Signature: m.GetSignature(), Key: m.GetKey()}).Verify(source.by.Public()); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		said := new(chanceryv1.Bundle)
@@ -76,7 +86,7 @@ func TestD6BundlesAreSignedOnce(t *testing.T) {
 	}
 	next := check("another generation", must(trust.NewBundle(td, 2, []*x509.Certificate{r1})))
 	other := check("other roots", must(trust.NewBundle(td, 2, []*x509.Certificate{r1, r2})))
-	by = signer(2)
+	source.by = signer(2)
 	again := check("another key", must(trust.NewBundle(td, 2, []*x509.Certificate{r1, r2})))
 	for i, a := range []*chanceryv1.SignedBundle{first, next, other, again} {
 		for _, b := range []*chanceryv1.SignedBundle{first, next, other, again}[i+1:] {
@@ -85,14 +95,14 @@ func TestD6BundlesAreSignedOnce(t *testing.T) {
 			}
 		}
 	}
-	why = failing
+	source.err = failing
 	if _, err := s.Signed(one); !errors.Is(err, failing) {
 		t.Errorf("without a key: %v", err)
 	}
 	if _, err := s.Newest(); !errors.Is(err, failing) {
 		t.Errorf("without a bundle: %v", err)
 	}
-	why = nil
+	source.err = nil
 	large := must(trust.NewBundle(td, 3, []*x509.Certificate{root(trust.MaxSignedBundle)}))
 	if m, err := s.Signed(large); err == nil {
 		t.Errorf("what nobody would take is signed: %d bytes", len(m.GetBundle()))
@@ -108,8 +118,7 @@ func TestD6BundlesAreSignedOnce(t *testing.T) {
 
 func BenchmarkSigned(b *testing.B) {
 	one := must(trust.NewBundle(td, 1, []*x509.Certificate{root(1), root(2)}))
-	by := signer(1)
-	s := NewBundles(BundlesConfig{Signer: func() (*trust.BundleSigner, error) { return by, nil }})
+	s := NewBundles(&fixedSource{by: signer(1)})
 	for b.Loop() {
 		if _, err := s.Signed(one); err != nil {
 			b.Fatal(err)

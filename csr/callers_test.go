@@ -2,7 +2,6 @@ package csr_test
 
 import (
 	"context"
-	"crypto/x509"
 	"testing"
 	"time"
 
@@ -41,7 +40,7 @@ func TestAClusterWithItsOwnCAGetsNoSVIDs(t *testing.T) {
 func TestAnSVIDOfAnotherCAUnderTheRootRenewsNothing(t *testing.T) {
 	for own, want := range map[bool]string{true: webURI, false: csr.ReasonSVID} {
 		w := newWorld(t, withPods, func(_ *world, c *csr.Config) {
-			c.OwnIssuer = func(*x509.Certificate) bool { return own }
+			distributor(c).ForeignIssuer = !own
 		})
 		if got := w.issuedOrReason(shows(w.svid(webURI, freshPod("uid-web"))), "", "", ""); got != want {
 			t.Errorf("got %s, want %s", got, want)
@@ -52,7 +51,7 @@ func TestAnSVIDOfAnotherCAUnderTheRootRenewsNothing(t *testing.T) {
 // A final denial would keep the caller from trying another replica.
 func TestAReplicaWithAWrongClockJudgesNoToken(t *testing.T) {
 	w := newWorld(t, withNodeAgents, func(_ *world, c *csr.Config) {
-		c.Issuer = func() (*ca.Issuer, error) { return nil, clock.ErrWrong }
+		standIn(c).Issuer = func() (*ca.Issuer, error) { return nil, clock.ErrWrong }
 	})
 	service := w.service.NodeStream("wds", "test.Nodes", "Watch", closeAtOnce)
 	wantReason(t, serveStream(incoming(t, bearer(token(claims{expires: -time.Hour}))), service), csr.ReasonNotReady)

@@ -2,9 +2,8 @@
 // and has the certificate issued.
 //
 // native.go, istio.go and linkerd.go are the gRPC services for workloads, and server.go serves them. Each service
-// authenticates its caller (authenticate.go), and then runs the call's requests as a batch (batch.go), even if there is
-// only one. The batch waits for an admission slot, authorizes each request (authorize.go), has package ca sign it, and
-// records who got it (record.go). downstream.go signs the issuers of other servers.
+// decodes its own messages, and passes every call to Service.issue (issue.go), which has the steps: authenticate, admit,
+// authorize, lint, log and sign. downstream.go signs the issuers of other servers.
 //
 // The identity never comes from the CSR. Only its public key is used, and a CSR with names that differ from the derived
 // identity is denied. Every denial has a stable reason, which is the same in the audit log, the metrics and the status

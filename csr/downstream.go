@@ -34,19 +34,23 @@ type DownstreamGrant struct {
 
 // DownstreamConfig lists the downstream CAs and the root that signs for them.
 type DownstreamConfig struct {
-	Domain        trust.Domain
-	CurrentDomain func() trust.Domain          // the current trust domain after migrations; nil means Domain
-	Grants        map[trust.ID]DownstreamGrant // identities in Domain
-	Sign          func(context.Context, crypto.PublicKey, ca.IssuerTerms, audit.Requester) ([]*x509.Certificate, error)
-	// Under returns the trust domain of the root that a request names, and Sign for that root. Without it, the name is
-	// ignored. Both may return a *Denial.
-	Under func(rootID string) (trust.Domain, IssuerSigner, error)
+	Domain trust.Domain
+	Grants map[trust.ID]DownstreamGrant // identities in Domain
+	Signer IssuerSigner
 	// Joined verifies the servers that need no entry in Grants. It may be nil.
 	Joined JoinedServers
 }
 
-// IssuerSigner signs the issuer of a downstream CA, and returns its chain.
-type IssuerSigner = func(context.Context, crypto.PublicKey, ca.IssuerTerms, audit.Requester) ([]*x509.Certificate, error)
+// IssuerSigner signs the issuers of downstream CAs, under the root with an ID or, for "", the active one. Its errors may
+// be of type *Denial.
+type IssuerSigner interface {
+	// DomainOf returns the trust domain of a root.
+	DomainOf(root string) (trust.Domain, error)
+	// SignIssuer returns the chain of the new issuer.
+	SignIssuer(
+		ctx context.Context, root string, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
+	) ([]*x509.Certificate, error)
+}
 
 // DownstreamService returns the chancery.v1.Issuers service for NewServer. It signs issuer certificates for other
 // servers of the trust domain, and authenticates callers through s.
@@ -108,31 +112,23 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	if d != nil {
 		return nil, d
 	}
-	td := c.Domain
-	sign := c.Sign
-	if c.CurrentDomain != nil {
-		td = c.CurrentDomain()
-	}
-	if root := r.GetRoot(); root != "" && c.Under != nil {
-		var err error
-		if td, sign, err = c.Under(root); err != nil {
-			return nil, asDenial(err)
-		}
+	td, err := c.Signer.DomainOf(r.GetRoot())
+	if err != nil {
+		return nil, asDenial(err)
 	}
 	pub, err := parseIssuerCSR(r.GetCsr(), td)
 	if err != nil {
 		return nil, denied(codes.InvalidArgument, ReasonCSR, "%v", err)
 	}
-	chain, err := sign(ctx, pub, ca.IssuerTerms{TTL: ttl, PathLen: grant.PathLen}, call.Requester)
+	terms := ca.IssuerTerms{TTL: ttl, PathLen: grant.PathLen}
+	chain, err := c.Signer.SignIssuer(ctx, r.GetRoot(), pub, terms, call.Requester)
 	switch refusal, refused := errors.AsType[*Denial](err); {
 	case refused:
 		return nil, refusal
 	case errors.Is(err, ca.ErrKey):
-		return nil, denied(codes.InvalidArgument, ReasonCSR, "%v", err)
+		return nil, badCSR("%v", err)
 	case errors.Is(err, ca.ErrNotReady):
-		return nil, &Denial{
-			Code: codes.Unavailable, Reason: ReasonNotReady, Detail: err.Error(), RetryAfter: time.Second,
-		}
+		return nil, notReady(err)
 	case err != nil:
 		return nil, denied(codes.Internal, ReasonInternal, "%v", err)
 	}

@@ -36,6 +36,7 @@ import (
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -82,13 +83,14 @@ func issuersNewWorld(t *testing.T) *issuersWorld {
 	}
 	cluster := must(podauth.New(podauth.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks}))
 	service := must(csr.NewService(csr.Config{
-		Revocations: w.revoked.Load,
-		Domain:      issuersTd, Issuer: func() (*ca.Issuer, error) { return w.issuer, nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
-		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: outageTokens{cluster}}},
-		Log:      w.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()),
+		Distributor: &csrtest.Distributor{OnRevoked: w.revoked.Load},
+		Authority:   &csrtest.Authority{Domain: issuersTd, Issuer: func() (*ca.Issuer, error) { return w.issuer, nil }},
+		Profile:     must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		Clusters:    map[string]csr.ClusterConfig{"Kubernetes": {Cluster: outageTokens{cluster}}},
+		Log:         w.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()),
 	}))
 	own := w.identity(trust.SystemID(issuersTd, "server"), ca.ServerProfile())
-	desc := csr.DownstreamService(service, csr.DownstreamConfig{Domain: issuersTd, Sign: w.sign, Grants: map[trust.ID]csr.DownstreamGrant{
+	desc := csr.DownstreamService(service, csr.DownstreamConfig{Domain: issuersTd, Signer: w, Grants: map[trust.ID]csr.DownstreamGrant{
 		east: {MaxLifetime: 24 * time.Hour}, deep: {MaxLifetime: time.Hour, PathLen: 2},
 	}})
 	s := csr.NewServer(service, func() *trust.Identity { return own }, desc)
@@ -106,7 +108,9 @@ func issuersNewWorld(t *testing.T) *issuersWorld {
 	return w
 }
 
-func (w *issuersWorld) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
+func (w *issuersWorld) DomainOf(string) (trust.Domain, error) { return issuersTd, nil }
+
+func (w *issuersWorld) SignIssuer(ctx context.Context, _ string, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
 	if w.fails != nil {
 		return nil, w.fails
 	}

@@ -37,30 +37,35 @@ func (s *Service) istioService() *grpc.ServiceDesc {
 // The answer's chain has the leaf first, each intermediate an element, all roots in the last element.
 func (s *Service) createCertificate(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 	start := time.Now()
-	call, c, d := s.enterAndAuthenticate(ctx)
-	defer call.Leave()
-	r := new(istio.IstioCertificateRequest)
-	if d == nil {
-		if err := read(r); err != nil {
-			return nil, err
-		}
+	call := &istioCall{read: read}
+	b, r, err := s.issueOne(ctx, call)
+	if err != nil {
+		return nil, err
 	}
-	var chain []string
-	if d == nil {
-		chain, d = s.istioChain(ctx, call, c, r)
+	s.metrics.observe(apiIstio, b.caller.Method, outcome(r.denial), time.Since(start))
+	if r.denial != nil {
+		asked := impersonated(&call.request)
+		s.denied(b.caller, asked, r.denial)
+		return nil, istioError(b.caller, asked, r.denial)
 	}
-	s.metrics.observe(apiIstio, c.Method, outcome(d), time.Since(start))
-	if d == nil {
-		return &istio.IstioCertificateResponse{CertChain: chain}, nil
-	}
-	asked := impersonated(r)
-	s.denied(c, asked, d)
-	return nil, istioError(c, asked, d)
+	return &istio.IstioCertificateResponse{CertChain: r.order.by.Istio(r.cert.DER)}, nil
 }
 
-func (s *Service) istioChain(
-	ctx context.Context, call *IssuerCall, c caller, r *istio.IstioCertificateRequest,
-) ([]string, *Denial) {
+// istioCall is a call of CreateCertificate.
+type istioCall struct {
+	read    func(proto.Message) error
+	request istio.IstioCertificateRequest
+}
+
+func (*istioCall) authenticate(ctx context.Context, s *Service) (caller, *Denial) {
+	return s.authenticateUnrevoked(ctx)
+}
+
+func (call *istioCall) requests(c caller) ([]certRequest, error) {
+	r := &call.request
+	if err := call.read(r); err != nil {
+		return nil, err
+	}
 	ttl, err := ca.Seconds(r.GetValidityDuration())
 	if err != nil {
 		return nil, &Denial{Code: codes.InvalidArgument, Reason: ReasonLifetime, Detail: err.Error()}
@@ -69,11 +74,7 @@ func (s *Service) istioChain(
 	if d != nil {
 		return nil, d
 	}
-	item := s.issueOne(ctx, call, c, certRequest{csr: der, identity: impersonated(r), lifetime: ttl, api: apiIstio})
-	if item.denial != nil {
-		return nil, item.denial
-	}
-	return item.order.by.Istio(item.cert.DER), nil
+	return []certRequest{{csr: der, identity: impersonated(r), lifetime: ttl, api: apiIstio, expiry: c.svidExpiry}}, nil
 }
 
 // impersonated returns the requested identity, or "" for the caller's own. A value that is not a string yields an

@@ -43,4 +43,4 @@ func (o *order) bestKeyType(offered []string) ca.KeyType {
 
 // awaitsKey reports whether the client will repeat the request with another key. That is a step of an issuance, so it
 // is not logged or counted as a refusal.
-func (x *batchItem) awaitsKey() bool { return x.denial != nil && x.denial.Reason == ReasonKeyType }
+func (r *result) awaitsKey() bool { return r.denial != nil && r.denial.Reason == ReasonKeyType }

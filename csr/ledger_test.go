@@ -126,7 +126,7 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 func TestRevokedIdentityHoldsNoRotation(t *testing.T) {
 	l, b, in := knows(t)
 	var revoked atomic.Pointer[revocation.Set]
-	w := newWorld(t, withPods, in, func(_ *world, c *csr.Config) { c.Revocations = revoked.Load })
+	w := newWorld(t, withPods, in, func(_ *world, c *csr.Config) { distributor(c).OnRevoked = revoked.Load })
 	must(w.istio(bearer(token(claims{uid: "uid-web"})), ask("")))
 	for version, c := range []struct {
 		ids    []string

@@ -63,65 +63,64 @@ func (s *certifier) desc() *grpc.ServiceDesc {
 // certify signs one CSR. The token is in the message, so it is read first: a slow sender must not count as a
 // certificate in progress, which rotations wait for.
 func (s *certifier) certify(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
-	r := new(identity.CertifyRequest)
-	if err := read(r); err != nil {
+	call := &linkerdCall{certifier: s}
+	if err := read(&call.request); err != nil {
 		return nil, err
 	}
 	start := time.Now()
-	c := caller{remote: remoteOf(ctx)}
-	call, d := s.enter()
-	defer call.Leave()
-	var response *identity.CertifyResponse
-	if d == nil {
-		response, d = s.sign(ctx, call, &c, r)
-	}
-	s.metrics.observe(apiLinkerd, c.Method, outcome(d), time.Since(start))
-	if d != nil {
-		s.denied(c, r.GetIdentity(), d)
-		return nil, linkerdError(c, d, call != nil)
-	}
-	return response, nil
-}
-
-// sign checks a request in the order of Linkerd's identity service. It sets c once the caller is authenticated.
-func (s *certifier) sign(
-	ctx context.Context, call *IssuerCall, c *caller, r *identity.CertifyRequest,
-) (*identity.CertifyResponse, *Denial) {
-	request, d := parseCertify(r)
-	if d != nil {
-		return nil, d
-	}
-	cred := callCredentials{token: string(r.GetToken()), remote: c.remote, certs: peerCertificates(ctx)}
-	who, err := s.tokens.AuthenticateLinkerd(ctx, cred.token)
+	b, r, err := s.issueOne(ctx, call)
 	if err != nil {
-		return nil, asDenial(err)
+		return nil, err
 	}
-	authenticated, d := s.tokenCaller(who, s.config.Cluster, cred)
-	if d != nil {
-		return nil, d
-	}
-	authenticated.keepConnection(ctx)
-	if *c = authenticated; s.revocations().Identity(c.ID.String()) {
-		return nil, revoked(c.ID)
-	}
-	name, d := s.nameOf(who)
-	if d != nil {
-		return nil, d
-	}
-	if name != r.GetIdentity() {
-		return nil, &Denial{Code: codes.FailedPrecondition, Reason: ReasonIdentity, Detail: fmt.Sprintf(
-			"requested identity did not match provided token: requested=%.253s; found=%s", r.GetIdentity(), name)}
-	}
-	item := s.issueOne(ctx, call, *c, certRequest{
-		api: apiLinkerd, linkerd: &linkerdRequest{request, name, s.config.Profile},
-	})
-	if item.denial != nil {
-		return nil, item.denial
+	c := b.caller
+	s.metrics.observe(apiLinkerd, c.Method, outcome(r.denial), time.Since(start))
+	if r.denial != nil {
+		c.remote = remoteOf(ctx)
+		s.denied(c, call.request.GetIdentity(), r.denial)
+		return nil, linkerdError(c, r.denial, b.issuers != nil)
 	}
 	return &identity.CertifyResponse{
-		LeafCertificate: item.cert.DER, IntermediateCertificates: item.order.by.Native(nil)[1:],
-		ValidUntil: timestamppb.New(item.cert.NotAfter),
+		LeafCertificate: r.cert.DER, IntermediateCertificates: r.order.by.Native(nil)[1:],
+		ValidUntil: timestamppb.New(r.cert.NotAfter),
 	}, nil
+}
+
+// linkerdCall is a call of Certify. It is checked in the order of Linkerd's identity service.
+type linkerdCall struct {
+	*certifier
+	request identity.CertifyRequest
+	csr     *pkcs10.Request
+}
+
+func (call *linkerdCall) authenticate(ctx context.Context, s *Service) (_ caller, d *Denial) {
+	call.csr, d = parseCertify(&call.request)
+	if d != nil {
+		return caller{}, d
+	}
+	cred := callCredentials{token: string(call.request.GetToken()), remote: remoteOf(ctx), certs: peerCertificates(ctx)}
+	who, err := call.tokens.AuthenticateLinkerd(ctx, cred.token)
+	if err != nil {
+		return caller{}, asDenial(err)
+	}
+	c, d := s.tokenCaller(who, call.config.Cluster, cred)
+	if d != nil {
+		return caller{}, d
+	}
+	c.keepConnection(ctx)
+	return c, s.notRevoked(c.ID, nil)
+}
+
+func (call *linkerdCall) requests(c caller) ([]certRequest, error) {
+	name, d := call.nameOf(c.Caller)
+	if d != nil {
+		return nil, d
+	}
+	if asked := call.request.GetIdentity(); name != asked {
+		return nil, denied(codes.FailedPrecondition, ReasonIdentity,
+			"requested identity did not match provided token: requested=%.253s; found=%s", asked, name)
+	}
+	request := &linkerdRequest{call.csr, name, call.config.Profile}
+	return []certRequest{{api: apiLinkerd, linkerd: request, expiry: c.svidExpiry}}, nil
 }
 
 // linkerdRequest is the part of a certRequest that only Certify has.

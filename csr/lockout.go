@@ -22,7 +22,8 @@ type PodIndex interface {
 // running reports whether a client still needs the identity that it was issued. A revoked one is not waited for.
 func (s *Service) running(c evidence.Client) (running, known bool) {
 	id, err := trust.ParseID(c.Identity)
-	if err != nil || s.revocations().Identity(c.Identity) || s.revocations().Identity(c.Caller) {
+	revoked := s.distributor.Revoked()
+	if err != nil || revoked.Identity(c.Identity) || revoked.Identity(c.Caller) {
 		return false, true
 	}
 	pods, watched := s.clusters[c.Cluster].Cluster.(PodIndex)
@@ -38,7 +39,7 @@ func (s *Service) excluded(identity string, o evidence.Origin) bool {
 	if o.Machine != "" {
 		return s.machines != nil && s.machines.Enrolled(o.Machine, o.MachineUID) != nil
 	}
-	return !o.NodeAgent && s.revocations().Identity(identity)
+	return !o.NodeAgent && s.distributor.Revoked().Identity(identity)
 }
 
 // nodeIndex is implemented by a Cluster that may watch Nodes.
@@ -62,7 +63,7 @@ func (n nodes) Gone(at evidence.Placement) bool {
 }
 
 func (n nodes) Revoked(cluster, node string, issued time.Time) bool {
-	return n.revocations().Node(cluster, node, issued)
+	return n.distributor.Revoked().Node(cluster, node, issued)
 }
 
 // nodeKey returns evidence.Origin.NodeKey for a caller, or 0 if its Node is unknown.

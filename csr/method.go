@@ -48,7 +48,7 @@ func (s *Service) enter() (*IssuerCall, *Denial) {
 	var err error
 	r := evidence.Enter(s.ledger, func() (*IssuerCall, *evidence.Calls) {
 		var pair *authority.Pair
-		if pair, err = s.issuers(); err != nil {
+		if pair, err = s.authority.Issuers(); err != nil {
 			return nil, nil
 		}
 		return s.chains.Of(pair, s.ledger)
@@ -63,7 +63,7 @@ func (s *Service) enter() (*IssuerCall, *Denial) {
 func (s *Service) authenticateUnrevoked(ctx context.Context) (caller, *Denial) {
 	c, d := s.authenticate(ctx)
 	s.agents.ObserveHighWaterMark(ctx, markOf(ctx), func() bool { return d == nil })
-	if d == nil && s.revocations().Identity(c.ID.String()) {
+	if d == nil && s.distributor.Revoked().Identity(c.ID.String()) {
 		d = revoked(c.ID)
 	}
 	return c, d

@@ -52,12 +52,10 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 		t.Fatal("it does not drive")
 	}
 	m.world = newWorld(t, withPods, func(w *world, c *csr.Config) {
-		c.Issuer = nil
-		c.Issuers = m.authority.Issuers
-		c.CurrentDomain = m.authority.CurrentDomain
+		c.Authority = m.authority
 		c.Aliases = []trust.Domain{must(trust.ParseDomain("legacy.example"))}
 		c.Agents = hub.New(hub.Config{Ledger: m.ledger})
-		c.Revocations = func() *revocation.Set { return m.revoked }
+		distributor(c).OnRevoked = func() *revocation.Set { return m.revoked }
 		for _, change := range changes {
 			change(w, c)
 		}

@@ -3,7 +3,6 @@ package csr
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -100,70 +99,73 @@ func (s *Service) getBundle(g grpc.ServerStream) error {
 	return g.SendMsg(m)
 }
 
+// nativeCall is a call of Issue.
+type nativeCall struct {
+	read    func(proto.Message) error
+	request chanceryv1.IssueRequest
+	decoded time.Time
+}
+
+func (*nativeCall) authenticate(ctx context.Context, s *Service) (caller, *Denial) {
+	return s.authenticateUnrevoked(ctx)
+}
+
+func (call *nativeCall) requests(c caller) ([]certRequest, error) {
+	r := &call.request
+	if err := call.read(r); err != nil {
+		return nil, err
+	}
+	if n := len(r.GetRequests()); n < 1 || n > maxBatch {
+		return nil, badCSR("the batch has %d requests; send 1 to %d", n, maxBatch)
+	}
+	if n := len(r.GetAgent()); n != 0 && n != evidence.AgentID {
+		return nil, badCSR("agent ID is %d bytes long; expected %d, or none", n, evidence.AgentID)
+	}
+	all := make([]certRequest, len(r.GetRequests()))
+	for i, one := range r.GetRequests() {
+		all[i] = certRequest{
+			csr: one.GetCsr(), identity: one.GetSpiffeId(), api: apiNative, agent: r.GetAgent(), pod: one.GetPodUid(),
+			registration: one.GetRegistration(), keyTypes: one.GetKeyTypes(), trial: one.GetTrial(),
+			replaces: one.GetReplacesIssuer(), expiry: c.svidExpiry,
+		}
+		if t := one.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
+			all[i].expiry = t.AsTime()
+		}
+		all[i].lifetime, all[i].invalid = lifetimeOf(one.GetLifetime())
+	}
+	call.decoded = time.Now()
+	return all, nil
+}
+
 // issueBatch signs a batch. Only an invalid caller or batch size fails the whole call; each request has its own result.
 func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 	if err := s.redirect(ctx); err != nil {
 		return nil, err
 	}
 	start := time.Now()
-	call, c, d := s.enterAndAuthenticate(ctx)
-	defer call.Leave()
-	if d != nil {
-		return nil, s.refuse(c, d, start)
-	}
-	r := new(chanceryv1.IssueRequest)
-	if err := read(r); err != nil {
+	call := &nativeCall{read: read}
+	b, results, err := s.issue(ctx, call)
+	if d, denied := err.(*Denial); denied {
+		return nil, s.refuse(b.caller, d, start)
+	} else if err != nil {
 		return nil, err
 	}
-	if n := len(r.GetRequests()); n < 1 || n > maxBatch {
-		return nil, s.refuse(c, badCSR("the batch has %d requests; send 1 to %d", n, maxBatch), start)
-	}
-	if n := len(r.GetAgent()); n != 0 && n != evidence.AgentID {
-		return nil, s.refuse(c, badCSR("agent ID is %d bytes long; expected %d, or none", n, evidence.AgentID), start)
-	}
-	shared := call.Chains()
-	resp := &chanceryv1.IssueResponse{Bundle: shared.Bundle(), Checkpoints: s.checkpoints()}
+	shared := b.issuers.Chains()
+	resp := &chanceryv1.IssueResponse{Bundle: shared.Bundle(), Checkpoints: s.distributor.Checkpoints()}
 	resp.SignedBundle, _ = s.bundles.Signed(shared.Issuer().Bundle()) // from the same snapshot; a failure is logged
-	begun := time.Now()
-	b := s.runBatch(ctx, call, c, r)
-	for i, one := range r.GetRequests() {
-		resp.Results = append(resp.Results, b.result(b.items[i]))
-		d := b.items[i].denial
-		if b.items[i].awaitsKey() || (d != nil && d.Reason == reasonNoTrial) {
+	for _, r := range results {
+		resp.Results = append(resp.Results, b.encode(&r))
+		if r.awaitsKey() || outcome(r.denial) == reasonNoTrial {
 			continue
 		}
-		s.metrics.observe(apiNative, c.Method, outcome(d), time.Since(begun))
-		if d != nil {
-			c.forPod = one.GetPodUid()
-			s.denied(c, one.GetSpiffeId(), d)
+		s.metrics.observe(apiNative, b.caller.Method, outcome(r.denial), time.Since(call.decoded))
+		if r.denial != nil {
+			c := b.caller
+			c.forPod = r.request.pod
+			s.denied(c, r.request.identity, r.denial)
 		}
 	}
 	return resp, nil
-}
-
-// runBatch completes the requests of a call. If they are a re-issue, it reports the progress, so that the next agent
-// gets its turn.
-func (s *Service) runBatch(ctx context.Context, call *IssuerCall, c caller, r *chanceryv1.IssueRequest) *batch {
-	b := &batch{Service: s, call: call, caller: c}
-	for _, one := range r.GetRequests() {
-		x := &batchItem{expiry: c.svidExpiry, request: certRequest{
-			csr: one.GetCsr(), identity: one.GetSpiffeId(), api: apiNative, agent: r.GetAgent(), pod: one.GetPodUid(),
-			registration: one.GetRegistration(), keyTypes: one.GetKeyTypes(), trial: one.GetTrial(),
-			replaces: one.GetReplacesIssuer(),
-		}}
-		if t := one.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
-			x.expiry = t.AsTime()
-		}
-		x.request.lifetime, x.denial = lifetimeOf(one.GetLifetime())
-		b.items = append(b.items, x)
-	}
-	if slices.ContainsFunc(b.items, func(x *batchItem) bool { return !x.expiry.IsZero() }) {
-		reissue := s.agents.BeginReissue(c.ID.String(), c.location())
-		b.reissue = reissue != nil
-		defer func() { reissue.Done(b.progress()) }()
-	}
-	b.run(ctx)
-	return b
 }
 
 func (s *Service) refuse(c caller, d *Denial, start time.Time) error {
@@ -172,13 +174,13 @@ func (s *Service) refuse(c caller, d *Denial, start time.Time) error {
 	return d.status(d.message(c))
 }
 
-func (b *batch) result(x *batchItem) *chanceryv1.Result {
+func (b *batch) encode(x *result) *chanceryv1.Result {
 	if d := x.denial; d != nil {
 		refusal := &chanceryv1.Refusal{
 			Code: uint32(d.Code), Reason: d.Reason, Message: d.message(b.caller), KeyType: d.keyType,
 		}
 		// With a hint, the agent would keep a compromised SVID for another minute.
-		if d.RetryAfter > 0 && !b.reissue {
+		if d.RetryAfter > 0 && b.reissue == nil {
 			refusal.RetryAfter = durationpb.New(d.RetryAfter)
 		}
 		return &chanceryv1.Result{Outcome: &chanceryv1.Result_Refusal{Refusal: refusal}}

@@ -25,7 +25,7 @@ type revoking struct {
 	set atomic.Pointer[revocation.Set]
 }
 
-func (r *revoking) in(_ *world, c *csr.Config) { c.Revocations = r.set.Load }
+func (r *revoking) in(_ *world, c *csr.Config) { distributor(c).OnRevoked = r.set.Load }
 
 func serialOf(i *trust.Identity) string { return fmt.Sprintf("%x", i.Leaf().SerialNumber.Bytes()) }
 
@@ -100,7 +100,7 @@ func TestD16RevokedWhileItWaits(t *testing.T) {
 	var asked atomic.Int32
 	var late atomic.Pointer[revocation.Set]
 	w := newWorld(t, withPods, func(_ *world, c *csr.Config) {
-		c.Revocations = func() *revocation.Set {
+		distributor(c).OnRevoked = func() *revocation.Set {
 			if asked.Add(1) <= 2 { // authentication makes two calls: certificate and identity
 				return nil
 			}
@@ -126,7 +126,7 @@ func TestD16RevokedWhileItWaits(t *testing.T) {
 func TestD21NativeAnswersCarryCheckpoints(t *testing.T) {
 	var n atomic.Int32
 	w := newWorld(t, func(_ *world, c *csr.Config) {
-		c.Checkpoints = func() []string { return []string{fmt.Sprintf("checkpoint %d", n.Add(1))} }
+		distributor(c).OnCheckpoints = func() []string { return []string{fmt.Sprintf("checkpoint %d", n.Add(1))} }
 	})
 	for i := range 2 {
 		resp, err := w.native(bearer(token(claims{})), askNative(""))

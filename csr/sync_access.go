@@ -24,7 +24,9 @@ type syncAccess struct {
 	caller  caller
 }
 
-func (a *syncAccess) Revoked() bool { return a.service.revocations().Identity(a.caller.ID.String()) }
+func (a *syncAccess) Revoked() bool {
+	return a.service.distributor.Revoked().Identity(a.caller.ID.String())
+}
 
 func (a *syncAccess) Check() error {
 	if d := a.denial(); d != nil && d.Code != codes.Unavailable { // a check that is undecided closes nothing

@@ -34,7 +34,7 @@ func TestSyncEndsWithItsCredential(t *testing.T) {
 	w := newWorld(t, withPods, r.in, func(_ *world, c *csr.Config) { c.Agents = hub })
 	compromised := newWorld(t, withPods, func(_ *world, c *csr.Config) {
 		c.Agents = hub
-		c.Tainted = func(*x509.Certificate) bool { return tainted.Load() }
+		distributor(c).OnTainted = func(*x509.Certificate) bool { return tainted.Load() }
 	})
 	stolen := w.svid(webURI, freshPod("uid-web"))
 	closing := map[string]chanceryv1.Issuance_SyncClient{

@@ -52,8 +52,8 @@ func (s *Service) tlsConfig(own func() *trust.Identity) *tls.Config {
 	config.MinVersion = cmp.Or(s.minTLS, config.MinVersion)
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		var id *trust.Identity
-		if s.outgoing != nil && !slices.Contains(hello.SupportedProtos, chanceryv1.ALPNFollowsBundle) {
-			id = s.outgoing()
+		if s.oldRoot != nil && !slices.Contains(hello.SupportedProtos, chanceryv1.ALPNFollowsBundle) {
+			id = s.oldRoot.Outgoing()
 		}
 		if id = cmp.Or(id, own()); id == nil {
 			return nil, errors.New("no server certificate yet")
@@ -61,7 +61,7 @@ func (s *Service) tlsConfig(own func() *trust.Identity) *tls.Config {
 		if addr, ok := hello.Conn.LocalAddr().(connAddr); ok {
 			addr.conn.presented = id
 		}
-		return endorsement.Attach(id.TLSCertificate(), hello, s.endorse), nil
+		return endorsement.Attach(id.TLSCertificate(), hello, s.distributor.Endorse), nil
 	}
 	return config
 }

@@ -38,6 +38,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -116,13 +117,13 @@ func newIdleWorld(t testing.TB, changes ...func(*world, *csr.Config)) *world {
 	w.own = w.serverIdentity()
 	w.pods = newPodCluster(t, "Kubernetes")
 	c := csr.Config{
-		Domain: td,
-		Issuer: func() (*ca.Issuer, error) {
+		Distributor: new(csrtest.Distributor),
+		Authority: &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) {
 			if i := w.issuer.Load(); i != nil {
 				return i, nil
 			}
 			return nil, errNotReady
-		},
+		}},
 		Profile:  must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: newKubeCluster(t, "Kubernetes")}},
 		Log:      w.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.NewTextHandler(w.output, nil)), Metrics: csr.NewMetrics(w.metrics),
@@ -133,6 +134,10 @@ func newIdleWorld(t testing.TB, changes ...func(*world, *csr.Config)) *world {
 	w.service = must(csr.NewService(c))
 	return w
 }
+
+// distributor and standIn return the stand-ins of a config, for a change to set their answers.
+func distributor(c *csr.Config) *csrtest.Distributor { return c.Distributor.(*csrtest.Distributor) }
+func standIn(c *csr.Config) *csrtest.Authority       { return c.Authority.(*csrtest.Authority) }
 
 // withPods lets the cluster Kubernetes know its pods.
 func withPods(w *world, c *csr.Config) {

@@ -38,9 +38,7 @@ func Services(
 	for id, g := range grants { // as the config names the trust domain
 		of[id.WithDomain(td)] = g
 	}
-	s := issuerSigner{td, a}
-	c := csr.DownstreamConfig{Domain: td, CurrentDomain: a.CurrentDomain, Grants: of, Sign: s.sign, Under: s.under,
-		Joined: followed}
+	c := csr.DownstreamConfig{Domain: td, Grants: of, Signer: issuerSigner{td, a}, Joined: followed}
 	return []*grpc.ServiceDesc{csr.DownstreamService(service, c), csr.FollowService(service, c, followed.Follow)}, nil
 }
 
@@ -51,26 +49,18 @@ type issuerSigner struct {
 	authority *authority.Manager
 }
 
-// sign signs under the active root, for a server that does not follow this one.
-func (s issuerSigner) sign(
-	ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
-) ([]*x509.Certificate, error) {
-	return s.signUnder(ctx, "", pub, terms, who)
-}
-
-// under implements csr.DownstreamConfig.Under.
-func (s issuerSigner) under(id string) (trust.Domain, csr.IssuerSigner, error) {
+// DomainOf implements csr.IssuerSigner.
+func (s issuerSigner) DomainOf(id string) (trust.Domain, error) {
 	doc := s.authority.Document()
+	current := doc.CurrentDomain(s.domain)
+	if id == "" { // the server does not follow this one
+		return current, nil
+	}
 	root, err := s.signingRoot(doc, id)
 	if err != nil {
-		return trust.Domain{}, nil, cannotSign(err)
+		return trust.Domain{}, cannotSign(err)
 	}
-	sign := func(
-		ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
-	) ([]*x509.Certificate, error) {
-		return s.signUnder(ctx, id, pub, terms, who)
-	}
-	return root.DomainOf(doc.CurrentDomain(s.domain)), sign, nil
+	return root.DomainOf(current), nil
 }
 
 // signingRoot returns the root with an ID, or the active one for "", if it may sign for a downstream server. A server
@@ -97,7 +87,8 @@ func (s issuerSigner) signingRoot(doc *document.Document, id string) (*document.
 	return root, nil
 }
 
-func (s issuerSigner) signUnder(
+// SignIssuer implements csr.IssuerSigner.
+func (s issuerSigner) SignIssuer(
 	ctx context.Context, id string, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
 ) ([]*x509.Certificate, error) {
 	doc := s.authority.Document()

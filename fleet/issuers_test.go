@@ -56,7 +56,7 @@ func TestDownstreamIssuersAreRecordedBeforeTheyAreGiven(t *testing.T) {
 		}
 		return must(document.Decode(data, version, c.Sealer)).Domains[td.String()].DownstreamIssuers
 	}
-	chain, err := s.sign(t.Context(), pub, ca.IssuerTerms{TTL: 100 * time.Hour}, who)
+	chain, err := s.SignIssuer(t.Context(), "", pub, ca.IssuerTerms{TTL: 100 * time.Hour}, who)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func TestDownstreamIssuersAreRecordedBeforeTheyAreGiven(t *testing.T) {
 	}
 	version := a.Document().Version
 	for range 5 {
-		if _, err := s.sign(t.Context(), pub, ca.IssuerTerms{TTL: 100 * time.Hour}, who); err != nil {
+		if _, err := s.SignIssuer(t.Context(), "", pub, ca.IssuerTerms{TTL: 100 * time.Hour}, who); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -80,12 +80,12 @@ func TestDownstreamIssuersAreRecordedBeforeTheyAreGiven(t *testing.T) {
 		}
 	}
 	migrates(&document.Rotation{ID: "m", Kind: document.KindRoot, FromRoot: root, Phase: document.PhasePrepare, Migration: &document.Migration{From: "cluster.local", To: "new.example"}})
-	if _, err := s.sign(t.Context(), pub, ca.IssuerTerms{TTL: 100 * time.Hour}, who); !errors.Is(err, ca.ErrNotReady) || !strings.Contains(err.Error(), "migrates to new.example") {
+	if _, err := s.SignIssuer(t.Context(), "", pub, ca.IssuerTerms{TTL: 100 * time.Hour}, who); !errors.Is(err, ca.ErrNotReady) || !strings.Contains(err.Error(), "migrates to new.example") {
 		t.Errorf("while the trust domain migrates: %v", err)
 	}
 	migrates(nil)
 	st.down = true
-	if _, err := s.sign(t.Context(), pub, ca.IssuerTerms{TTL: 1000 * time.Hour}, who); !errors.Is(err, ca.ErrNotReady) {
+	if _, err := s.SignIssuer(t.Context(), "", pub, ca.IssuerTerms{TTL: 1000 * time.Hour}, who); !errors.Is(err, ca.ErrNotReady) {
 		t.Errorf("without the store: %v", err)
 	}
 	st.down = false
@@ -95,7 +95,7 @@ func TestDownstreamIssuersAreRecordedBeforeTheyAreGiven(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.sign(t.Context(), pub, ca.IssuerTerms{TTL: 2000 * time.Hour}, who); !errors.Is(err, ca.ErrNotReady) {
+	if _, err := s.SignIssuer(t.Context(), "", pub, ca.IssuerTerms{TTL: 2000 * time.Hour}, who); !errors.Is(err, ca.ErrNotReady) {
 		t.Errorf("under a tainted root: %v", err)
 	}
 }

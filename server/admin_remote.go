@@ -2,12 +2,10 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/bundle/distribute"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/server/adminapi/remote"
 	"github.com/chancery-project/chancery/server/adminapi/scope"
 	"github.com/chancery-project/chancery/trust/endorsement"
@@ -66,11 +64,11 @@ func (s *Server) openAccess(d *distribute.Distributor) (*adminAccess, error) {
 	a.scopes = &scope.Enforcer{Set: s.scopes, Rows: s.rows, Domain: c.domain} // serveScopes completes it
 	a.guard = access.NewGuard(access.GuardConfig{
 		Authenticators: authenticators, Scopes: a.scopes, Log: s.log, Logger: s.logger, Metrics: s.registry,
-		Outdated: s.outdatedNotice,
+		Replica: s.authority,
 	})
 	a.service, err = remote.NewService(remote.ServiceConfig{
-		SVIDs: svids, Profile: c.Profile, Workloads: c.profile, IssuerFor: s.authority.IssuerFor, Ledger: d.Consumers(),
-		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: access.ActorOf, State: s.authority.Replica,
+		SVIDs: svids, Profile: c.Profile, Workloads: c.profile, Authority: s.authority, Ledger: d.Consumers(),
+		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: access.ActorOf,
 	})
 	return a, err
 }
@@ -106,13 +104,3 @@ func (a *adminAccess) AddrLine() string { return a.listener.Load().AddrLine() }
 
 // Close implements listener.
 func (a *adminAccess) Close() { a.listener.Load().Close() }
-
-// outdatedNotice returns a warning while the store does not confirm this server's state, or "".
-func (s *core) outdatedNotice() string {
-	confirmed, why := s.authority.Fresh()
-	if why == nil {
-		return ""
-	}
-	return fmt.Sprintf("The answers of replica %s may be outdated: the store last confirmed its state at %s.",
-		s.authority.ReplicaName(), text.Time(confirmed))
-}

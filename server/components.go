@@ -162,7 +162,7 @@ func (s *Server) openSigner(
 	c := s.settings
 	return c.signing.Open(signer.Env{
 		Domain: c.domain, Authority: s.authority, Profile: c.profile, Clusters: byName, Log: s.log,
-		Sampler: sampler, Agents: d.Agents(), Revocations: d.Revoked, Logger: s.logger, Metrics: s.registry,
+		Sampler: sampler, Agents: d.Agents(), Revocations: d, Logger: s.logger, Metrics: s.registry,
 		DerivesNames: s.derivesNames, PodWatch: clusters.PodWatches(s.clusters),
 	})
 }

@@ -12,10 +12,8 @@ func (s *Server) openInspection(
 ) *inspection.Service {
 	log := operator.New(operator.Config{LogDir: s.settings.IssuanceLog, LogKey: s.logKey(), MaxTTL: s.settings.MaxTTL()})
 	return inspection.New(inspection.Config{
-		Replica: s.settings.stateStore.Replica(), Domain: s.settings.domain, Document: s.authority.Document,
-		Rows:    s.rows,
-		Issuers: s.authority.Issuers, Ready: ready, Revocations: d.Revoked, Profile: s.settings.profile,
-		Agents: d.Agents(), Clusters: clusters, Notices: s.policies.Notifier(), PodIDs: s.podIDs.Inspect,
-		Logged: log.EachUnexpired, Workloads: s.workloads,
+		Replica: s.settings.stateStore.Replica(), Domain: s.settings.domain, Authority: s.authority, Rows: s.rows,
+		Ready: ready, Revocations: d, Profile: s.settings.profile, Agents: d.Agents(), Clusters: clusters,
+		Notices: s.policies.Notifier(), PodIDs: s.podIDs, Log: log, Workloads: s.workloads,
 	})
 }

@@ -40,10 +40,9 @@ func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
 func (s *Server) withOperator(service adminapi.Service) adminapi.Service {
 	c := s.settings
 	service.More[&adminv1.Operator_ServiceDesc] = operator.New(operator.Config{
-		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Admin: service, Describe: s.describe, Diagnose: s.diagnose,
+		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Admin: service, Server: s,
 		SealingKey: c.State.SealingKey, AuditLog: c.AuditLog, LogDir: c.IssuanceLog, LogKey: s.logKey(),
-		ChangeFormat: s.formats.Change, Inspection: s.inspection, MaxTTL: c.MaxTTL(), Exported: c.RecordBackup,
-		Reload: s.reloadAs,
+		Formats: s.formats, Inspection: s.inspection, MaxTTL: c.MaxTTL(), Backups: c,
 	})
 	return service
 }
@@ -55,7 +54,8 @@ func (s *Server) logKey() string {
 	return s.issuance.PublicKey()
 }
 
-func (s *Server) describe() (_ *adminv1.ServerDescription, err error) {
+// Describe returns the settings that commands would otherwise read from the config.
+func (s *Server) Describe() (_ *adminv1.ServerDescription, err error) {
 	c := s.settings
 	d := &adminv1.ServerDescription{
 		Replica: c.stateStore.Replica(), TrustDomain: c.TrustDomain, HasParent: c.HasParent(),
@@ -70,7 +70,8 @@ func (s *Server) describe() (_ *adminv1.ServerDescription, err error) {
 	return d, err
 }
 
-func (s *Server) diagnose(ctx context.Context) (*adminv1.Diagnosis, error) {
+// Diagnose runs the checks of `chancery doctor`.
+func (s *Server) Diagnose(ctx context.Context) (*adminv1.Diagnosis, error) {
 	c := s.settings
 	if c.doctor == nil {
 		return nil, grpcstatus.Error(codes.FailedPrecondition,

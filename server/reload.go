@@ -154,7 +154,7 @@ func differences(prefix string, before, after map[string]any) (paths []string) {
 // Reload applies the reloadable keys of the config file to a running server: all of them, or none.
 func (s *Server) Reload() error {
 	actor := "server " + s.authority.ReplicaName()
-	_, err := s.reloadAs(actor)
+	_, err := s.ReloadAs(actor)
 	if err != nil { // the record omits err, which may quote a secret in the wrong place
 		_ = s.log.AppendAsync(audit.Record{ // the log reports its own errors
 			Event: audit.Admin, Actor: actor, Action: "ReloadConfig", Outcome: audit.OutcomeFailed,
@@ -164,8 +164,8 @@ func (s *Server) Reload() error {
 	return err
 }
 
-// reloadAs also reopens the audit log, for external log rotation, even if the config is refused.
-func (s *Server) reloadAs(actor string) (*adminv1.ConfigReload, error) {
+// ReloadAs reloads the config. It also reopens the audit log, for external log rotation, even if the config is refused.
+func (s *Server) ReloadAs(actor string) (*adminv1.ConfigReload, error) {
 	s.log.Reopen()
 	s.logger.Info("audit log reopened")
 	s.reloading.Lock()

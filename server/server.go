@@ -187,7 +187,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	s.bundleKeys = s.openBundleKeys(d)
 	s.replicas = s.openReplicas()
 	s.handover = s.openHandover(d)
-	s.registrations = s.openRegistrations(s.names, d)
+	s.registrations = s.openRegistrations(s.names, s.access.scopes, d)
 	s.agentHealth = s.openAgentHealth(d, byName)
 	s.inspection = s.openInspection(d, byName, s.ready)
 	return nil
@@ -200,13 +200,11 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 	s.sampler = s.openSampler()
 	s.requests = csr.NewMetrics(s.registry)
 	service, err := csr.NewService(csr.Config{
-		Domain: c.domain, CurrentDomain: s.authority.CurrentDomain, Issuers: s.authority.Issuers, Aliases: c.aliases,
+		Authority: s.authority, Distributor: d, Agents: d.Agents(), Bundles: d.Bundles(), Aliases: c.aliases,
 		Profile: c.profile, Clusters: byName, Admission: c.admission,
 		Log: s.log, Sampler: s.sampler, Logger: s.logger, Metrics: s.requests,
-		Revocations: d.Revoked, Agents: d.Agents(), Checkpoints: d.Checkpoints,
-		Bundles: d.Bundles(), Tainted: d.Tainted, OwnIssuer: d.OwnIssuer, Endorse: d.Endorse,
 		MaxConnectionAge: c.connections.MaxAge, DrainDelay: c.connections.DrainDelay,
-		Outgoing: s.onDemand.Outgoing, MinTLSVersion: c.minTLS, Registrations: s.registrations, Machines: s.machines,
+		OldRoot: s.onDemand, MinTLSVersion: c.minTLS, Registrations: s.registrations, Machines: s.machines,
 		Observer: observers{s.inspection, s.agentHealth}, Names: s.names, DerivesNames: s.derivesNames,
 	})
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"runtime/debug"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -23,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -37,6 +39,13 @@ const (
 	ReasonUnixUser     = "admin_unix_user"
 )
 
+// Replica knows whether this server's answers may come from an old state. *replica.Replica implements it.
+type Replica interface {
+	ReplicaName() string
+	// Fresh returns when the store last confirmed the state, and an error if that is too long ago.
+	Fresh() (time.Time, error)
+}
+
 // GuardConfig configures a Guard.
 type GuardConfig struct {
 	Authenticators []Authenticator // for calls over TLS, tried in order
@@ -44,8 +53,7 @@ type GuardConfig struct {
 	Log            *audit.Log
 	Logger         *slog.Logger
 	Metrics        prometheus.Registerer
-	// Outdated returns a notice if this server's answers may come from an old state, or "". It may be nil.
-	Outdated func() string
+	Replica        Replica // optional
 }
 
 // Guard is the interceptor of the admin API, on the socket and over TLS. It authenticates each call, checks the role
@@ -57,14 +65,14 @@ type Guard struct {
 	logger         *slog.Logger
 	refusals       *refusalLog
 	reads          *limits.Rate[string] // of viewers
-	outdated       func() string
+	replica        Replica
 }
 
 // NewGuard returns a guard.
 func NewGuard(c GuardConfig) *Guard {
 	return &Guard{
 		authenticators: c.Authenticators, log: c.Log, logger: c.Logger, refusals: newRefusalLog(c.Log, c.Metrics),
-		reads: newReadBudget(c.Log), scopes: c.Scopes, outdated: c.Outdated,
+		reads: newReadBudget(c.Log), scopes: c.Scopes, replica: c.Replica,
 	}
 }
 
@@ -92,9 +100,10 @@ func (g *Guard) unary(
 		response, err = handle(ctx, request)
 		return err
 	})
-	if g.outdated != nil && info.FullMethod != chanceryv1.Admin_GetStatus_FullMethodName { // which has a finding
-		if text := g.outdated(); text != "" {
-			tell(text)
+	if g.replica != nil && info.FullMethod != chanceryv1.Admin_GetStatus_FullMethodName { // which has a finding
+		if confirmed, err := g.replica.Fresh(); err != nil {
+			tell(fmt.Sprintf("The answers of replica %s may be outdated: the store last confirmed its state at %s.",
+				g.replica.ReplicaName(), text.Time(confirmed)))
 		}
 	}
 	return response, err

@@ -142,6 +142,9 @@ func (s *BundleSource) Key() (public []byte, err error) {
 	return k.public, k.noKey
 }
 
+// KeyHistory returns the statements that lead to the signer's key.
+func (s *BundleSource) KeyHistory() []byte { return s.of().history }
+
 // Tainted reports whether a certificate's key is that of an authority that is tainted.
 func (s *BundleSource) Tainted(cert *x509.Certificate) bool {
 	return s.of().tainted[string(cert.RawSubjectPublicKeyInfo)]

@@ -133,10 +133,7 @@ func Open(c Config) *Distributor {
 	})
 	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
-	d.bundles = csr.NewBundles(csr.BundlesConfig{
-		Bundle: d.source.Bundle, Signer: d.source.Signer,
-		KeyHistory: func() []byte { return d.source.of().history },
-	})
+	d.bundles = csr.NewBundles(d.source)
 	d.ledger = evidence.New(d.consumers())
 	d.hub = hub.New(hub.Config{
 		Checkpoints: d.Checkpoints, HighWaterMark: d.mark, Seen: d.seen, Policies: c.Policies,

@@ -13,6 +13,11 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
+// Source knows what is revoked now. *distribute.Distributor implements it.
+type Source interface {
+	Revoked() *Set
+}
+
 // Set is a snapshot of what is revoked, for the request path. It is immutable. A nil Set is empty.
 type Set struct {
 	version    uint64                       // of the document

@@ -3,12 +3,10 @@ package signer
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	certificatesv1 "k8s.io/api/certificates/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -40,15 +38,11 @@ type ControllerConfig struct {
 	// PodSigner and NamedSigner are the signer names for PodCertificateRequests and CertificateSigningRequests. An
 	// empty name disables that kind.
 	PodSigner, NamedSigner string
-	// IsLeader reports whether this replica is the leader. It is polled every second.
-	IsLeader func() bool
-	Logger   *slog.Logger
-	Metrics  prometheus.Registerer
 }
 
 // Controller signs the certificate requests of one cluster.
 type Controller struct {
-	config  ControllerConfig
+	env     Env
 	client  rest.Interface
 	http    *http.Client
 	queues  []*signerQueue
@@ -64,7 +58,8 @@ func NewController(c ControllerConfig, signer *Signer) *Controller {
 	metav1.AddToGroupVersion(scheme, certificatesv1.SchemeGroupVersion)
 	client := c.Cluster.Group(scheme, certificatesv1.SchemeGroupVersion)
 	_, transport := c.Cluster.Client()
-	ctl := &Controller{config: c, client: client, http: transport, metrics: newMetrics(c.Metrics)}
+	env := signer.config.Env
+	ctl := &Controller{env: env, client: client, http: transport, metrics: newMetrics(env.Metrics)}
 	if c.PodSigner != "" {
 		ctl.queues = append(ctl.queues, ctl.newQueue(scheme, podRequests{signer}, c.PodSigner))
 	}
@@ -78,15 +73,15 @@ func NewController(c ControllerConfig, signer *Signer) *Controller {
 func (c *Controller) Run(ctx context.Context) error {
 	defer c.http.CloseIdleConnections()
 	for {
-		if !waitUntil(ctx, c.config.IsLeader) {
+		if !waitUntil(ctx, c.env.Authority.IsLeader) {
 			return nil
 		}
-		c.config.Logger.Info("this replica is signing Kubernetes certificate requests")
+		c.env.Logger.Info("this replica is signing Kubernetes certificate requests")
 		c.runAsLeader(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		c.config.Logger.Info("this replica stopped signing Kubernetes certificate requests: it is no longer the leader")
+		c.env.Logger.Info("this replica stopped signing Kubernetes certificate requests: it is no longer the leader")
 	}
 }
 
@@ -108,14 +103,14 @@ func (c *Controller) runAsLeader(ctx context.Context) {
 	for _, l := range c.queues {
 		g.Go(func() error { l.run(ctx); return nil })
 	}
-	waitUntil(ctx, func() bool { return !c.config.IsLeader() })
+	waitUntil(ctx, func() bool { return !c.env.Authority.IsLeader() })
 	cancel()
 	_ = g.Wait() // the goroutines return no errors
 }
 
 // Failures returns the errors that block signing, by signer name. It is nil if this replica is not the leader.
 func (c *Controller) Failures() map[string]error {
-	if !c.config.IsLeader() {
+	if !c.env.Authority.IsLeader() {
 		return nil
 	}
 	out := map[string]error{}

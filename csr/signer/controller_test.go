@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -95,16 +95,13 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 // A replica that is not the leader neither watches nor signs. It signs the pending requests when it becomes the leader.
 func TestOnlyTheLeaderSigns(t *testing.T) {
 	t.Parallel()
-	var polls atomic.Int64
-	w := newWorld(t, func(w *world, c *ControllerConfig, _ *SignerConfig) {
-		c.IsLeader = func() bool { polls.Add(1); return w.leader.Load() }
-	})
+	w := newWorld(t)
 	w.resign()
 	p := w.pod("web-1")
 	asked := w.request(p, stub(newKey()))
-	before := polls.Load()
+	before := w.polls.Load()
 	process.Eventually(t, process.Timeout, "it has acted on two more checks of its leadership", func() error {
-		if n := polls.Load() - before; n < 3 {
+		if n := w.polls.Load() - before; n < 3 {
 			return fmt.Errorf("it has begun %d", n)
 		}
 		return nil
@@ -185,7 +182,7 @@ func TestD3PodCertificatesCountUntilTheyExpire(t *testing.T) {
 	wg.Go(func() { _ = b.Run(ctx) })
 	wg.Go(func() { _ = l.Run(ctx) })
 	t.Cleanup(func() { cancel(); wg.Wait(); st.Close() })
-	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *SignerConfig) { c.Ledger = l })
+	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *SignerConfig) { c.Agents = hub.New(hub.Config{Ledger: l}) })
 	p := w.pod("web-1")
 	hour := int32(3600)
 	ends := map[int64]bool{}

@@ -10,7 +10,6 @@ import (
 	"crypto/x509/pkix"
 	"encoding/asn1"
 	"errors"
-	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -183,13 +182,17 @@ func TestD17NamedBySigningRequest(t *testing.T) {
 // During a migration, a name in a domain that is not being issued is refused, with the name to request instead.
 func TestD17NamesAreNeverSubstituted(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world, _ *ControllerConfig, c *SignerConfig) {
-		c.IssuerOf = func(id trust.ID) (*ca.Issuer, error) {
-			return nil, fmt.Errorf("%w: ask for spiffe://new.example%s", ca.ErrName, id.Path())
-		}
+	w := newWorld(t, func(w *world, _ *ControllerConfig, _ *SignerConfig) {
+		moved := must(trust.ParseDomain("new.example"))
+		made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: moved, LogID: ca.MinLogID, Log: w.log}))
+		w.issuer.Store(must(ca.NewIssuer(ca.IssuerConfig{
+			Domain: moved, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID, Log: w.log,
+			Bundle: must(trust.NewBundle(moved, 1, []*x509.Certificate{made.Root})),
+		})))
 	})
 	_, err := w.asIstiod(istiod).sign(istioRequest(newKey(), "spiffe://cluster.local/ns/"+w.namespace+"/sa/web"), 0, istioUsages...)
-	if err == nil || !strings.Contains(err.Error(), "NamesNotAllowed: name refused: ask for spiffe://new.example/ns/") {
+	if err == nil || !strings.Contains(err.Error(), "NamesNotAllowed: name refused: ") ||
+		!strings.Contains(err.Error(), "request spiffe://new.example/ns/") {
 		t.Error(err)
 	}
 }

@@ -61,7 +61,8 @@ func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, 
 	}
 	hash := csr.PodHash(s.config.Cluster, p.UID)
 	// The API server checked the pod on admission, but the pod may have been deleted since.
-	if err := s.config.Alive(ctx, p.Namespace, p.ServiceAccount, p.Node, hash); err != nil {
+	cluster := s.config.Clusters[s.config.Cluster].Cluster
+	if err := cluster.Alive(ctx, p.Namespace, p.ServiceAccount, p.Node, hash); err != nil {
 		if d, ok := errors.AsType[*csr.Denial](err); ok {
 			return nil, transient(d.Reason, "%s", d.Detail)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -119,7 +120,9 @@ func TestTransientErrorsLeaveRequestsPending(t *testing.T) {
 func TestRevokedIdentityWaits(t *testing.T) {
 	t.Parallel()
 	var set atomic.Pointer[revocation.Set]
-	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *SignerConfig) { c.Revocations = set.Load })
+	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *SignerConfig) {
+		c.Revocations = &csrtest.Distributor{OnRevoked: set.Load}
+	})
 	p := w.pod("web-1")
 	set.Store(revocation.NewSet([]string{"spiffe://cluster.local/ns/" + w.namespace + "/sa/web"}, nil, true))
 	asked := w.request(p, stub(newKey()))
@@ -149,7 +152,7 @@ func TestPodThatIsGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	process.Eventually(t, process.Timeout, "the watch of pods has told", func() error {
-		if config.Alive(t.Context(), p.Namespace, p.Spec.ServiceAccountName, p.Spec.NodeName, csr.PodHash(config.Cluster, string(p.UID))) == nil {
+		if config.Clusters[config.Cluster].Cluster.Alive(t.Context(), p.Namespace, p.Spec.ServiceAccountName, p.Spec.NodeName, csr.PodHash(config.Cluster, string(p.UID))) == nil {
 			return fmt.Errorf("it lives")
 		}
 		return nil

@@ -86,7 +86,7 @@ func (c *Controller) newQueue(scheme *runtime.Scheme, k kind, signer string) *si
 	l.reset()
 	l.watch = &kube.Watch{
 		Client: c.client, Scheme: scheme, Resource: k.resource(), Fields: "spec.signerName=" + signer,
-		Object: k.empty(), List: k.list, Logger: c.config.Logger,
+		Object: k.empty(), List: k.list, Logger: c.env.Logger,
 		Put: l.put, Drop: l.drop, Replace: l.replace,
 		Hint: func(err error) error { return hint(err, k.resource(), signer) },
 	}
@@ -263,7 +263,7 @@ func (l *signerQueue) process(ctx context.Context, r *request, o runtime.Object)
 			if !refused.Final {
 				return refused
 			}
-			l.c.config.Logger.Info("certificate request denied",
+			l.c.env.Logger.Info("certificate request denied",
 				"resource", l.kind.resource(), "request", r.key(), "reason", refused.Reason, "detail", refused.Detail)
 		} else {
 			l.c.metrics.outcome(l.kind.resource(), "ok")
@@ -297,9 +297,9 @@ func (l *signerQueue) finish(ctx context.Context, r *request, err error) {
 		return
 	}
 	if r.attempts == 0 {
-		level := l.c.config.Logger.Warn
+		level := l.c.env.Logger.Warn
 		if apierrors.IsConflict(err) {
-			level = l.c.config.Logger.Debug
+			level = l.c.env.Logger.Debug
 		}
 		level("certificate request failed; will retry",
 			"resource", l.kind.resource(), "request", r.key(), "reason", err.Error())

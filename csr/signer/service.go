@@ -20,21 +20,28 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Env holds the parts of a server that a Service needs.
+// Authority supplies the issuers. *authority.Manager implements it.
+type Authority interface {
+	Issuers() (*authority.Pair, error)
+	// IsLeader reports whether this replica is the leader. It is polled every second.
+	IsLeader() bool
+}
+
+// Env holds the parts of a server that signing needs.
 type Env struct {
 	Domain      trust.Domain
-	Authority   *authority.Manager
+	Authority   Authority
 	Profile     *ca.Profile
 	Clusters    map[string]csr.ClusterConfig
 	Log         *audit.Log
 	Sampler     *ca.Sampler
 	Agents      *hub.Hub
-	Revocations func() *revocation.Set
+	Revocations revocation.Source
 	Logger      *slog.Logger
 	Metrics     prometheus.Registerer
 	PodWatch    podwatch.Shared // optional
-
-	DerivesNames func() bool // see SignerConfig
+	// DerivesNames reports whether certificates get the common name that is derived from their ID. Optional.
+	DerivesNames func() bool
 }
 
 // Service signs Kubernetes certificate requests. A nil Service does nothing.
@@ -46,32 +53,14 @@ func (p *Settings) Open(e Env) (*Service, error) {
 		return nil, nil
 	}
 	signer := NewSigner(SignerConfig{
-		Domain: e.Domain, IssuerFor: e.Authority.IssuerFor, IssuerOf: e.issuerOf, Profile: e.Profile,
-		Cluster: p.cluster.Name, Alive: e.Clusters[p.cluster.Name].Cluster.Alive, PodLifetime: p.lifetime,
-		Requesters: p.requesters, Root: p.root, Log: e.Log, Sampler: e.Sampler, Ledger: e.Agents.Ledger(),
-		Issued: e.Agents.Issued, Revocations: e.Revocations, Logger: e.Logger, DerivesNames: e.DerivesNames,
+		Env: e, Cluster: p.cluster.Name, PodLifetime: p.lifetime, Requesters: p.requesters, Root: p.root,
 	})
 	cluster, err := e.PodWatch.View(p.cluster.Name, p.cluster.Kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("signing: %w", err)
 	}
-	c := NewController(ControllerConfig{
-		Cluster: cluster, PodSigner: p.pods, NamedSigner: p.named, IsLeader: e.Authority.IsLeader,
-		Logger: e.Logger, Metrics: e.Metrics,
-	}, signer)
+	c := NewController(ControllerConfig{Cluster: cluster, PodSigner: p.pods, NamedSigner: p.named}, signer)
 	return &Service{c}, nil
-}
-
-// issuerOf returns the issuer for an identity, which is issued exactly as requested or not at all.
-func (e Env) issuerOf(id trust.ID) (*ca.Issuer, error) {
-	p, err := e.Authority.Issuers()
-	if err != nil {
-		return nil, err
-	}
-	if err := p.Allows(id); err != nil {
-		return nil, fmt.Errorf("%w: %w", ca.ErrName, err)
-	}
-	return p.As(id)
 }
 
 // Run signs until ctx is canceled.

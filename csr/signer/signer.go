@@ -6,12 +6,10 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/random"
@@ -28,31 +26,15 @@ const (
 
 // SignerConfig configures a Signer.
 type SignerConfig struct {
-	Domain trust.Domain
-	// IssuerFor returns the issuer for an identity, and the identity in that issuer's trust domain. An error means not
-	// ready.
-	IssuerFor func(trust.ID) (*ca.Issuer, trust.ID, error)
-	// IssuerOf returns the issuer for exactly this identity. An error that wraps ca.ErrName means that its trust domain
-	// is not being issued.
-	IssuerOf func(trust.ID) (*ca.Issuer, error)
-	Profile  *ca.Profile
-	// Cluster names the cluster of the requests. Alive checks that a pod is live there, as in csr.Cluster.
+	Env
+	// Cluster names the cluster of the requests.
 	Cluster string
-	Alive   func(ctx context.Context, namespace, account, node string, hash []byte) error
 	// PodLifetime is the lifetime of pod certificates, including backdating, unless the request asks for less.
 	PodLifetime time.Duration
 	// Requesters holds the ID paths that each user may request with a CertificateSigningRequest.
 	Requesters map[string]*ca.Profile
 	// Root appends the root to chains of CertificateSigningRequests.
-	Root        bool
-	Log         *audit.Log
-	Sampler     *ca.Sampler
-	Ledger      *evidence.Ledger
-	Issued      func(api, id string, notAfter time.Time) // called for each certificate; may be nil
-	Revocations func() *revocation.Set                   // nil if nothing is ever revoked
-	Logger      *slog.Logger
-	// DerivesNames reports whether certificates get the common name that is derived from their ID. Optional.
-	DerivesNames func() bool
+	Root bool
 }
 
 // Signer signs Kubernetes certificate requests. Its methods are safe for concurrent use.
@@ -123,17 +105,13 @@ type issueRequest struct {
 func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	var id trust.ID
 	var err error
-	shared := evidence.Enter(s.config.Ledger, func() (*csr.Chains, *evidence.Calls) {
+	shared := evidence.Enter(s.config.Agents.Ledger(), func() (*csr.Chains, *evidence.Calls) {
 		var issuer *ca.Issuer
-		if id = o.id; o.exact {
-			issuer, err = s.config.IssuerOf(id)
-		} else {
-			issuer, id, err = s.config.IssuerFor(id)
-		}
+		issuer, id, err = s.issuerFor(o)
 		if err != nil {
 			return nil, nil
 		}
-		r := s.chains.Of(issuer, s.config.Ledger)
+		r := s.chains.Of(issuer, s.config.Agents.Ledger())
 		return r, r.Calls()
 	})
 	defer shared.Leave()
@@ -143,7 +121,7 @@ func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	case err != nil:
 		return nil, transient(csr.ReasonNotReady, "%v", err)
 	}
-	if s.revoked(o.id) || s.revoked(id) {
+	if s.config.Revocations.Revoked().Identity(id.String()) {
 		return nil, transient(csr.ReasonRevoked, "%s is revoked; it gets no certificate until an admin restores it", id)
 	}
 	issuer := shared.Issuer()
@@ -151,7 +129,7 @@ func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	if err != nil {
 		return nil, refusalOf(err)
 	}
-	switch until, err := s.config.Ledger.Reserve(ctx, draft.Certificate().NotAfter); {
+	switch until, err := s.config.Agents.Ledger().Reserve(ctx, draft.Certificate().NotAfter); {
 	case err != nil:
 		return nil, transient(csr.ReasonNotReady, "%v", err)
 	case !until.IsZero(): // its expiry could not be announced to the other replicas
@@ -173,19 +151,30 @@ func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	return s.result(o, id, cert, leaf, shared.Issuer()), nil
 }
 
-func (s *Signer) revoked(id trust.ID) bool {
-	return s.config.Revocations != nil && s.config.Revocations().Identity(id.String())
+// issuerFor returns the issuer for a request, and the identity in that issuer's trust domain. An error that wraps
+// ca.ErrName means that the trust domain of an exact identity is not being issued.
+func (s *Signer) issuerFor(o issueRequest) (*ca.Issuer, trust.ID, error) {
+	p, err := s.config.Authority.Issuers()
+	if err != nil {
+		return nil, o.id, err
+	}
+	if !o.exact {
+		return p.For(o.id)
+	}
+	if err := p.Allows(o.id); err != nil {
+		return nil, o.id, fmt.Errorf("%w: %w", ca.ErrName, err)
+	}
+	issuer, err := p.As(o.id)
+	return issuer, o.id, err
 }
 
 // recordIssued records a certificate. It counts until it expires, because there is no evidence of when a pod starts to
 // use the next one.
 func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate, shared *csr.Chains) {
 	s.config.Sampler.Offer(cert)
-	if s.config.Issued != nil {
-		s.config.Issued(API, id.String(), cert.NotAfter)
-	}
 	name := id.String()
-	s.config.Ledger.ToClient(evidence.Client{
+	s.config.Agents.Issued(API, name, cert.NotAfter)
+	s.config.Agents.Ledger().ToClient(evidence.Client{
 		Cluster: s.config.Cluster, Identity: name, Caller: name, Location: o.node, Remote: o.requester.CredentialID,
 	}, shared.Leaf(cert))
 }

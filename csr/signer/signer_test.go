@@ -18,7 +18,7 @@ func TestOneNamespaceCannotHideTheRefusalsOfAnother(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := NewSigner(SignerConfig{Log: log})
+		s := NewSigner(SignerConfig{Env: Env{Log: log}})
 		refuse := func(namespace string) {
 			p := Pod{Namespace: namespace, Annotations: map[string]string{"a": "b"}}
 			if _, r := s.Pod(t.Context(), p); r == nil {

@@ -37,9 +37,13 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -80,6 +84,7 @@ type world struct {
 	made                   *ca.Created
 	issuer                 atomic.Pointer[ca.Issuer] // nil if not ready
 	leader                 atomic.Bool
+	polls                  atomic.Int64 // calls of IsLeader
 	logPath                string
 	log                    *audit.Log
 	profile                *ca.Profile
@@ -160,21 +165,14 @@ func newWorld(t testing.TB, options ...option) *world {
 	cluster := must(podauth.New(podauth.Config{
 		Name: "Kubernetes", Issuer: s.Issuer, Audiences: []string{"istio-ca"}, Client: must(podauth.NewClient(w.kubeconfig)), Logger: logger, Metrics: prometheus.NewRegistry(),
 	}))
-	c := ControllerConfig{Cluster: must(kube.Connect(w.kubeconfig)), PodSigner: w.podSigner, NamedSigner: w.namedSigner, IsLeader: w.leader.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
+	c := ControllerConfig{Cluster: must(kube.Connect(w.kubeconfig)), PodSigner: w.podSigner, NamedSigner: w.namedSigner}
 	sc := SignerConfig{
-		Domain: td, Profile: w.profile, Cluster: "Kubernetes", Alive: cluster.Alive, PodLifetime: 24 * time.Hour, Log: w.log, Sampler: &ca.Sampler{}, Ledger: w.ledger, Logger: logger,
-		IssuerFor: func(id trust.ID) (*ca.Issuer, trust.ID, error) {
-			if i := w.issuer.Load(); i != nil {
-				return i, id, nil
-			}
-			return nil, id, errNoIssuer
+		Env: Env{
+			Domain: td, Authority: w, Profile: w.profile, Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: cluster}},
+			Log: w.log, Sampler: &ca.Sampler{}, Agents: hub.New(hub.Config{Ledger: w.ledger}), Revocations: new(csrtest.Distributor),
+			Logger: logger, Metrics: prometheus.NewRegistry(),
 		},
-		IssuerOf: func(trust.ID) (*ca.Issuer, error) {
-			if i := w.issuer.Load(); i != nil {
-				return i, nil
-			}
-			return nil, errNoIssuer
-		},
+		Cluster: "Kubernetes", PodLifetime: 24 * time.Hour,
 		Requesters: map[string]*ca.Profile{istiod: must(ca.NewProfile("requester", ca.ProfileConfig{IDPaths: []string{"/ns/" + w.namespace + "/sa/*"}}))},
 	}
 	for _, f := range options {
@@ -187,6 +185,20 @@ func newWorld(t testing.TB, options ...option) *world {
 	running.Go(func() { _ = w.controller.Run(ctx) })
 	t.Cleanup(func() { cancel(); running.Wait() })
 	return w
+}
+
+// Issuers implements Authority.
+func (w *world) Issuers() (*authority.Pair, error) {
+	if i := w.issuer.Load(); i != nil {
+		return authority.SinglePair(i), nil
+	}
+	return nil, errNoIssuer
+}
+
+// IsLeader implements Authority.
+func (w *world) IsLeader() bool {
+	w.polls.Add(1)
+	return w.leader.Load()
 }
 
 func (w *world) newIssuer() *ca.Issuer {

@@ -139,6 +139,7 @@ func lostPlace(v rows.View, deleted *document.Registration) []string {
 func (g *Registry) describer() func(id string, r *document.Registration) *adminv1.RegistrationInfo {
 	t := g.config.Rows
 	now := time.Now()
+	revoked := g.config.Revocations.Revoked()
 	inGroup := map[string]int{}
 	domain := t.Document().CurrentDomain(g.config.Domain)
 	return func(id string, r *document.Registration) *adminv1.RegistrationInfo {
@@ -156,7 +157,7 @@ func (g *Registry) describer() func(id string, r *document.Registration) *adminv
 			Hint: r.Hint, Created: timestamppb.New(r.Created), Machines: uint32(machines),
 			DnsNames: r.DNSNames, CommonName: r.CommonName, TtlSeconds: r.TTL, JwtTtlSeconds: r.JWTTTL,
 			Probes: r.Probes, KeysInMemory: r.KeysInMemory, KeyType: r.KeyType,
-			Revoked: g.config.Revoked != nil && g.config.Revoked(domain.URI()+r.Path),
+			Revoked: revoked.Identity(domain.URI() + r.Path),
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/collect"
@@ -28,14 +29,23 @@ type Config struct {
 	ActorOf    access.ActorFunc
 	RecordRead access.RecordReadFunc
 
-	Names  Names
-	Issuer func() (*ca.Issuer, error) // the active one, for its name constraints
-	JWTTTL time.Duration              // the longest lifetime of JWT-SVIDs; 0 if they are not enabled
-	// Revoked reports whether an identity is revoked. It is optional.
-	Revoked func(id string) bool
+	Names       Names
+	Authority   Authority
+	JWTTTL      time.Duration // the longest lifetime of JWT-SVIDs; 0 if they are not enabled
+	Revocations revocation.Source
+	Teams       Teams // optional
+}
+
+// Authority has the active issuer, whose name constraints limit registrations. *authority.Manager implements it.
+type Authority interface {
+	Issuer() (*ca.Issuer, error)
+}
+
+// Teams knows the scopes of admins. *scope.Enforcer implements it.
+type Teams interface {
 	// TeamOf returns the scope that manages a registration's machine or group, and whether the registration is within
-	// that scope. It is optional.
-	TeamOf func(*document.Registration) (name string, within bool)
+	// that scope.
+	TeamOf(*document.Registration) (name string, within bool)
 }
 
 // Scope is the rows.Limit of a caller with scopes.

@@ -18,8 +18,10 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -75,7 +77,7 @@ func (f *fixture) open(name string) (*replica.Replica, *Registry) {
 		})),
 		Domain: c.Domain, RecordRead: func(string, string) {}, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		ActorOf: func(context.Context) (string, error) { return "alice", nil },
-		Names:   reservedCA{}, Issuer: func() (*ca.Issuer, error) { return nil, ca.ErrNotReady },
+		Names:   reservedCA{}, Authority: noIssuer{}, Revocations: new(csrtest.Distributor),
 	})
 }
 
@@ -324,10 +326,16 @@ func TestAChangeWakesOnlyTheMachinesThatItConcerns(t *testing.T) {
 
 func TestRevokedIdentityIsMarked(t *testing.T) {
 	f := newFixture(t)
-	f.config.Revoked = func(id string) bool { return id == "spiffe://td/gone" }
+	set := revocation.NewSet([]string{"spiffe://td/gone"}, nil, true)
+	f.config.Revocations = &csrtest.Distributor{OnRevoked: func() *revocation.Set { return set }}
 	gone := f.create("/gone", "", "all")
 	kept := f.create("/kept", "", "all")
 	if !gone.GetRevoked() || kept.GetRevoked() {
 		t.Errorf("%v, %v", gone, kept)
 	}
 }
+
+// noIssuer is an Authority that is not ready.
+type noIssuer struct{}
+
+func (noIssuer) Issuer() (*ca.Issuer, error) { return nil, ca.ErrNotReady }

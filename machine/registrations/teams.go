@@ -19,13 +19,13 @@ import (
 // warnOfTeams tells a central admin of the changes that lock a team out, or prune its registrations. If the command can
 // ask its user, it rejects them instead.
 func (g *Registry) warnOfTeams(ctx context.Context, changes ...change) error {
-	if g.config.TeamOf == nil || rows.LimitOf(ctx) != nil {
+	if g.config.Teams == nil || rows.LimitOf(ctx) != nil {
 		return nil
 	}
 	var effects []string
 	for _, c := range changes {
 		r := cmp.Or(c.after.Value, c.before.Value)
-		switch team, within := g.config.TeamOf(r); {
+		switch team, within := g.config.Teams.TeamOf(r); {
 		case team == "":
 		case c.after.Value != nil && !within:
 			effects = append(effects, fmt.Sprintf("%s is outside scope %s, so it locks that team out of %s", r.Path,

@@ -158,7 +158,7 @@ func (g *Registry) checkNames(ctx context.Context, r *document.Registration) *ac
 		// Clients take other codes for a failure of the connection or of their own credential.
 		return access.Reject(d.Reason, "%s", d.Detail)
 	}
-	if issuer, err := g.config.Issuer(); err == nil {
+	if issuer, err := g.config.Authority.Issuer(); err == nil {
 		if err := issuer.CheckNames(r.DNSNames, r.CommonName); err != nil {
 			return access.Reject(csr.ReasonNameNotAllowed, "%v", err)
 		}
@@ -172,7 +172,7 @@ func (g *Registry) warnings(r *document.Registration) (all []string) {
 		all = append(all, fmt.Sprintf("X.509-SVIDs of %s last %s, not %s, because of profile.maxTTL", r.Path,
 			text.FlagValue(limit), text.FlagValue(seconds(r.TTL))))
 	}
-	if issuer, err := g.config.Issuer(); err == nil {
+	if issuer, err := g.config.Authority.Issuer(); err == nil {
 		asked := min(seconds(r.TTL), g.config.Profile.MaxTTL())
 		if why := pki.Shortening(asked, pki.Lifetime(issuer.Certificate())); why != "" {
 			all = append(all, fmt.Sprintf("X.509-SVIDs of %s %s", r.Path, why))

@@ -33,6 +33,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/process"
@@ -89,7 +90,8 @@ func newOfflineWorld(t testing.TB, changes ...func(*csr.Config)) *world {
 	w.write(jwks, must(json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: "k", Key: tokenKey.Public(), Use: "sig"}}})))
 	cluster := must(podauth.New(podauth.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks}))
 	c := csr.Config{
-		Domain: td, Issuer: func() (*ca.Issuer, error) { return w.issuer.Load(), nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		Authority:   &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { return w.issuer.Load(), nil }},
+		Distributor: new(csrtest.Distributor), Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: cluster}},
 		Log:      w.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()),
 	}
@@ -441,7 +443,7 @@ func TestRefusals(t *testing.T) {
 
 func TestRefusalOfTheWholeCallSaysWhenToTryAgain(t *testing.T) {
 	w := newWorld(t, func(c *csr.Config) {
-		c.Issuer = func() (*ca.Issuer, error) { return nil, errors.New("rotating") }
+		c.Authority = &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { return nil, errors.New("rotating") }}
 	})
 	_, err := issue(t, client.New(w.config()))
 	wantRefused(t, err, codes.Unavailable, csr.ReasonNotReady, true)

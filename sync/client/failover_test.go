@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/process"
@@ -114,7 +115,7 @@ func testIssueGoesToTheNextServer(t *testing.T, w *world) {
 	_, quiet := w.silent()
 	dead, _ := w.ended()
 	notReady, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
-		c.Issuer = func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }
+		c.Authority = &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }}
 	})
 	foreign := newOfflineWorld(t)
 	foreign.network = w.network
@@ -138,7 +139,7 @@ func TestTheErrorNamesEachServer(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	notReady, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
-		c.Issuer = func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }
+		c.Authority = &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }}
 	})
 	dead := process.FreeAddr(t)
 	paused := w.hanging()
@@ -160,8 +161,8 @@ func TestTheErrorNamesEachServer(t *testing.T) {
 func TestRefusalsAreNotTakenElsewhere(t *testing.T) {
 	var asked sync.Map // keyed by server
 	counted := func(c *csr.Config) {
-		issuer := c.Issuer
-		c.Issuer = func() (*ca.Issuer, error) { asked.Store(c, true); return issuer() }
+		issuer := c.Authority.(*csrtest.Authority).Issuer
+		c.Authority = &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { asked.Store(c, true); return issuer() }}
 	}
 	w := newWorld(t)
 	for _, tc := range []struct {
@@ -230,7 +231,7 @@ func testCallsSpread(t *testing.T, w *world) {
 	var calls [4]atomic.Int32
 	for i := range calls {
 		addr, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
-			c.Checkpoints = func() []string { calls[i].Add(1); return nil } // called once per response
+			c.Distributor = &csrtest.Distributor{OnCheckpoints: func() []string { calls[i].Add(1); return nil }} // called once per response
 		})
 		addrs = append(addrs, addr)
 	}

@@ -70,7 +70,7 @@ func (s *Service) inspectAgents(ctx context.Context, w *subject, found []hub.Age
 func (s *Service) inspectAgent(ctx context.Context, w *subject, a hub.Agent) *adminv1.InspectedAgent {
 	out := &adminv1.InspectedAgent{
 		Kind: kindSidecar, SpiffeId: a.ID, Pod: a.Origin.PodName, Remote: a.Remote, Unlisted: w.unlisted(a),
-		Revoked: s.config.Revocations().Identity(a.ID), UpdatePending: a.Pending, UpdateRejected: a.Rejected,
+		Revoked: s.config.Revocations.Revoked().Identity(a.ID), UpdatePending: a.Pending, UpdateRejected: a.Rejected,
 		Release: a.Release,
 	}
 	for _, c := range a.Claims(s.config.Clusters[a.Origin.Cluster].RenewalAge()) {

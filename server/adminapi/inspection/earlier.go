@@ -29,7 +29,7 @@ type earlierTable struct {
 
 // issuedEarlier returns nil if the log cannot be read in time. A long read continues for the next call.
 func (s *Service) issuedEarlier(ctx context.Context) byHolder {
-	if s.config.Logged == nil || time.Since(s.started) > max(s.config.Profile.MaxTTL(), ca.DefaultMaxTTL) {
+	if s.config.Log == nil || time.Since(s.started) > max(s.config.Profile.MaxTTL(), ca.DefaultMaxTTL) {
 		s.earlier.all.Store(byHolder{}) // all have expired
 	}
 	if s.earlier.all.Load() == nil {
@@ -45,7 +45,7 @@ func (s *Service) issuedEarlier(ctx context.Context) byHolder {
 func (s *Service) readEarlier(ctx context.Context) error {
 	all := byHolder{}
 	count := 0
-	err := s.config.Logged(ctx, func(c *x509.Certificate) {
+	err := s.config.Log.EachUnexpired(ctx, func(c *x509.Certificate) {
 		a, _ := ca.AttestationOf(c)
 		id, err := trust.LeafID(c)
 		if a == nil || err != nil || c.NotBefore.After(s.started) {

@@ -42,7 +42,7 @@ func (s *Service) ListIdentities(
 	ctx context.Context, q *adminv1.ListIdentitiesRequest,
 ) (*adminv1.ListIdentitiesResponse, error) {
 	now := time.Now()
-	revoked := s.config.Revocations()
+	revoked := s.config.Revocations.Revoked()
 	resp := &adminv1.ListIdentitiesResponse{Replica: s.config.Replica, Time: timestamppb.New(now)}
 	if query := q.GetQuery(); query != nil {
 		selector, err := paging.NewSelector(query)
@@ -146,7 +146,7 @@ func (s *Service) DescribeLogged(ctx context.Context, c *x509.Certificate) *admi
 	x := &adminv1.IdentityInUse{
 		SpiffeId: id.String(), Serial: c.SerialNumber.Bytes(), NotAfter: timestamppb.New(c.NotAfter),
 	}
-	x.Revoked, _ = isRevoked(s.config.Revocations(), x.Serial)
+	x.Revoked, _ = isRevoked(s.config.Revocations.Revoked(), x.Serial)
 	if a, _ := ca.AttestationOf(c); a != nil {
 		x.Node = a.Node
 		if s.clusters[a.Cluster] != nil {
@@ -191,7 +191,7 @@ func (s *Service) ListLagging(
 	case q.GetAssurance():
 		var proven, acknowledged int
 		proven, acknowledged, all, omitted = ledger.Assurance(time.Now(), int(limit))
-		use := ledger.RootUse(s.config.Document().Live(), time.Now())
+		use := ledger.RootUse(s.config.Authority.Document().Live(), time.Now())
 		assurance = &adminv1.ListLaggingResponse_Assurance{
 			Proven: uint64(proven), Acknowledged: uint64(acknowledged),
 			RootUse: &adminv1.ListLaggingResponse_RootUse{
@@ -199,7 +199,7 @@ func (s *Service) ListLagging(
 			},
 		}
 	case q.GetVerifiers():
-		all, omitted = ledger.Unfit(phases.Added(s.config.Document().Of(s.config.Domain)), time.Now(), int(limit))
+		all, omitted = ledger.Unfit(phases.Added(s.config.Authority.Document().Of(s.config.Domain)), time.Now(), int(limit))
 	default:
 		all, omitted = ledger.Laggards(time.Now(), int(limit))
 	}
@@ -210,7 +210,7 @@ func (s *Service) ListLagging(
 	if len(all) == 0 && assurance == nil && !q.GetForesee() {
 		return resp, nil
 	}
-	for _, l := range s.config.Document().Live() {
+	for _, l := range s.config.Authority.Document().Live() {
 		resp.LiveReplicas = append(resp.LiveReplicas, l.Replica)
 	}
 	pods := sync.OnceValue(s.pods)

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
@@ -45,7 +45,7 @@ func (podList) InspectPod(context.Context, string, string) podauth.PodState {
 
 // newService watches the pods foo/web-N, whose UID is N. All but the first are on node n1.
 func newService(pods int) *Service {
-	s := New(Config{Agents: hub.New(hub.Config{}), Revocations: func() *revocation.Set { return nil }})
+	s := New(Config{Agents: hub.New(hub.Config{}), Revocations: new(csrtest.Distributor)})
 	var list podList
 	for i := range pods {
 		list = append(list, podauth.PodRef{

@@ -41,7 +41,7 @@ func (s *Service) describePrograms(w *subject, resp *adminv1.InspectWorkloadResp
 	}
 	slices.Sort(resp.Assurances)
 	resp.Assurances = text.First(resp.Assurances, maxAssurances)
-	state := s.config.Document().Of(s.config.Domain)
+	state := s.config.Authority.Document().Of(s.config.Domain)
 	if state == nil || state.Rotation == nil || state.Goal().Shown {
 		return
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/csr"
@@ -24,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Cluster is the part of a *policy.clusterObjects that describes pods.
+// Cluster is the part of a *podauth.Cluster that describes pods.
 type Cluster interface {
 	Pods() []podauth.PodRef
 	PodByHash(hash []byte) (podauth.PodRef, bool)
@@ -32,24 +31,31 @@ type Cluster interface {
 	InspectPod(ctx context.Context, namespace, name string) podauth.PodState
 }
 
+// PodIDs knows the outcomes of the ClusterSPIFFEIDs that select a pod. *podids.Controller implements it.
+type PodIDs interface {
+	Inspect(cluster, namespace, pod string) []*adminv1.PodID
+}
+
+// IssuanceLog visits the unexpired certificates in the issuance log. *operator.Service implements it.
+type IssuanceLog interface {
+	EachUnexpired(context.Context, func(*x509.Certificate)) error
+}
+
 // Config connects a Service to the server's components.
 type Config struct {
 	Replica     string
 	Domain      trust.Domain // names the CA in the document
-	Document    func() *document.Document
+	Authority   *authority.Manager
 	Rows        *rows.Table
-	Issuers     func() (*authority.Pair, error)
 	Ready       func() error
-	Revocations func() *revocation.Set
+	Revocations revocation.Source
 	Profile     *ca.Profile
 	Agents      *hub.Hub
 	Clusters    map[string]csr.ClusterConfig
 	// Notices returns the policies that a pod's proxy does not enforce as written. Optional.
 	Notices func(cluster, namespace, pod string) []enforcement.Notice
-	// PodIDs returns the outcomes of the ClusterSPIFFEIDs that select a pod. Optional.
-	PodIDs func(cluster, namespace, pod string) []*adminv1.PodID
-	// Logged visits the unexpired certificates in the issuance log. Optional.
-	Logged func(context.Context, func(*x509.Certificate)) error
+	PodIDs  PodIDs
+	Log     IssuanceLog // optional
 	// Workloads is the check of workloads. Optional.
 	Workloads *agenthealth.Workloads
 }

@@ -80,7 +80,7 @@ func (s *Service) InspectWorkload(
 	if err := s.config.Ready(); err != nil {
 		resp.NotReady = err.Error()
 	}
-	if b, err := s.config.Document().Bundle(s.config.Domain); err == nil {
+	if b, err := s.config.Authority.Document().Bundle(s.config.Domain); err == nil {
 		resp.BundleGeneration = b.Generation()
 	}
 	found := s.agentsOf(w)
@@ -131,11 +131,9 @@ func (s *Service) findPod(
 	if !p.Found {
 		return w, nil
 	}
-	if s.config.PodIDs != nil {
-		resp.Pod.Ids = s.config.PodIDs(w.cluster, w.namespace, w.name)
-	}
+	resp.Pod.Ids = s.config.PodIDs.Inspect(w.cluster, w.namespace, w.name)
 	for _, id := range resp.Pod.Ids {
-		id.Revoked = s.config.Revocations().Identity(id.SpiffeId)
+		id.Revoked = s.config.Revocations.Revoked().Identity(id.SpiffeId)
 	}
 	w.uid = p.UID
 	w.hash = string(csr.PodHash(w.cluster, p.UID))
@@ -173,7 +171,7 @@ func (s *Service) findMachine(
 	return w, nil
 }
 
-func (s *Service) present() trust.Domain { return s.config.Document().CurrentDomain(s.config.Domain) }
+func (s *Service) present() trust.Domain { return s.config.Authority.CurrentDomain() }
 
 // learnFrom takes the identity of a pod that the server cannot look up from the credentials that it presented.
 func (w *subject) learnFrom(found []hub.Agent, clients []evidence.Holding) {
@@ -187,7 +185,7 @@ func (w *subject) learnFrom(found []hub.Agent, clients []evidence.Holding) {
 
 // describeIdentity applies the checks of issuance that depend only on the identity.
 func (s *Service) describeIdentity(w *subject, resp *adminv1.InspectWorkloadResponse) {
-	if state := s.config.Document().Domains[s.config.Domain.String()]; state.Rotation != nil {
+	if state := s.config.Authority.Document().Domains[s.config.Domain.String()]; state.Rotation != nil {
 		if m := state.Rotation.Migration; m != nil {
 			resp.Migration = m.From + " to " + m.To
 		}
@@ -196,7 +194,7 @@ func (s *Service) describeIdentity(w *subject, resp *adminv1.InspectWorkloadResp
 		return
 	}
 	id := w.id
-	if pair, err := s.config.Issuers(); err == nil { // otherwise the replica is not ready, and says so
+	if pair, err := s.config.Authority.Issuers(); err == nil { // otherwise the replica is not ready, and says so
 		if _, id, err = pair.For(id); err != nil {
 			resp.IdentityError = err.Error()
 		}
@@ -205,7 +203,7 @@ func (s *Service) describeIdentity(w *subject, resp *adminv1.InspectWorkloadResp
 		resp.IdentityError = fmt.Sprintf("profile %s does not allow the path %s", s.config.Profile.Name(), id.Path())
 	}
 	resp.SpiffeId = id.String()
-	resp.Revoked = s.config.Revocations().Identity(id.String())
+	resp.Revoked = s.config.Revocations.Revoked().Identity(id.String())
 }
 
 // clientsOf returns the pod's direct clients, and the ztunnel of its node if that serves the pod and holds its
@@ -263,7 +261,7 @@ func (s *Service) issuedTo(
 }
 
 func (s *Service) withRevocation(c *adminv1.InspectedCertificate) *adminv1.InspectedCertificate {
-	revoked, sure := isRevoked(s.config.Revocations(), c.GetSerial())
+	revoked, sure := isRevoked(s.config.Revocations.Revoked(), c.GetSerial())
 	c.Revoked = revoked
 	c.RevocationUnknown = !revoked && !sure
 	return c

@@ -16,7 +16,7 @@ func (s *Service) ChangeFormat(
 	if err != nil {
 		return nil, err
 	}
-	change, err := s.config.ChangeFormat(notice.With(ctx, actor, nil), q) // the response has what a notice would say
+	change, err := s.config.Formats.Change(notice.With(ctx, actor, nil), q) // the response has what a notice would say
 	if err != nil {
 		return nil, access.ChangeError(err, "chancery state upgrade --dry-run")
 	}

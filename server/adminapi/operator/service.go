@@ -19,23 +19,36 @@ import (
 	"github.com/chancery-project/chancery/server/adminapi/inspection"
 )
 
+// Server is the running server. *server.Server implements it.
+type Server interface {
+	Describe() (*adminv1.ServerDescription, error)
+	Diagnose(context.Context) (*adminv1.Diagnosis, error)
+	// ReloadAs reloads the config, and audits the change.
+	ReloadAs(actor string) (*adminv1.ConfigReload, error)
+}
+
+// Formats raises the stored format, and audits the change.
+type Formats interface {
+	Change(context.Context, *adminv1.ChangeFormatRequest) (*adminv1.FormatChange, error)
+}
+
+// Backups is told of each export that a command gets as a backup. *server.Settings implements it.
+type Backups interface {
+	RecordBackup(export []byte)
+}
+
 // Config configures a Service.
 type Config struct {
 	ActorOf    access.ActorFunc
 	RecordRead access.RecordReadFunc
 	// Admin identifies and audits its callers itself.
-	Admin    chanceryv1.AdminServer
-	Describe func() (*adminv1.ServerDescription, error)
-	Diagnose func(context.Context) (*adminv1.Diagnosis, error)
-	// ChangeFormat audits the change itself.
-	ChangeFormat func(context.Context, *adminv1.ChangeFormatRequest) (*adminv1.FormatChange, error)
-	// Reload audits the change itself.
-	Reload func(actor string) (*adminv1.ConfigReload, error)
+	Admin   chanceryv1.AdminServer
+	Server  Server
+	Formats Formats
+	Backups Backups
 
 	Inspection *inspection.Service
 	MaxTTL     time.Duration // of SVIDs
-	// Exported is told of each export that a command gets as a backup.
-	Exported func(export []byte)
 
 	SealingKey, AuditLog string
 	// LogDir and LogKey are empty without an issuance log.
@@ -80,7 +93,7 @@ func (s *Service) DescribeServer(
 	if err := s.admit(ctx, "server settings read"); err != nil {
 		return nil, err
 	}
-	return s.config.Describe()
+	return s.config.Server.Describe()
 }
 
 // Diagnose implements chancery.v1.Operator.
@@ -88,7 +101,7 @@ func (s *Service) Diagnose(ctx context.Context, _ *adminv1.DiagnoseRequest) (*ad
 	if err := s.admit(ctx, "doctor"); err != nil {
 		return nil, err
 	}
-	return s.config.Diagnose(ctx)
+	return s.config.Server.Diagnose(ctx)
 }
 
 // ExportCheckedState implements chancery.v1.Operator.
@@ -103,7 +116,7 @@ func (s *Service) ExportCheckedState(
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	s.config.Exported(checked.GetExport())
+	s.config.Backups.RecordBackup(checked.GetExport())
 	return checked, nil
 }
 

@@ -33,7 +33,7 @@ func (s *Service) mayRecord(ctx context.Context) bool {
 
 // keep records a new certificate in the authority document, or returns why it does not.
 func (s *Service) keep(ctx context.Context, leaf *x509.Certificate) error {
-	state := s.config.State
+	state := s.config.Authority.Replica
 	if !s.mayRecord(ctx) {
 		return errors.New("your own certificate is not recorded; create it on the admin socket instead")
 	}

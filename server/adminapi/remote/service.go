@@ -25,8 +25,8 @@ import (
 	"github.com/chancery-project/chancery/api/roles"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
@@ -47,11 +47,10 @@ const (
 // ServiceConfig configures a Service.
 type ServiceConfig struct {
 	SVIDs     *SVIDs
-	Profile   ca.ProfileConfig // of workloads, whose lifetimes and key types also apply to admins
-	Workloads *ca.Profile      // the same, with the current default lifetime
-	IssuerFor func(trust.ID) (*ca.Issuer, trust.ID, error)
+	Profile   ca.ProfileConfig   // of workloads, whose lifetimes and key types also apply to admins
+	Workloads *ca.Profile        // the same, with the current default lifetime
+	Authority *authority.Manager // issues and records the certificates
 	Ledger    *evidence.Ledger
-	State     *replica.Replica // records the certificates
 	Replica   string
 	Log       *audit.Log
 	ActorOf   access.ActorFunc
@@ -128,7 +127,7 @@ func (s *Service) IssueAdminCertificate(
 	if err := s.issuable(id); err != nil {
 		return nil, err
 	}
-	issuer, id, err := s.config.IssuerFor(id)
+	issuer, id, err := s.config.Authority.IssuerFor(id)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
@@ -191,7 +190,7 @@ func (s *Service) RefreshAdminCertificate(
 	if err != nil {
 		return nil, err
 	}
-	issuer, as, err := s.config.IssuerFor(id)
+	issuer, as, err := s.config.Authority.IssuerFor(id)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}

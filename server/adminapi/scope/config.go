@@ -263,7 +263,8 @@ func (set *Set) Accepts(path string) bool {
 
 // TeamOf returns the scope that has a registration's machine or group, if anybody manages it. It also reports whether
 // the whole registration is within that scope.
-func (set *Set) TeamOf(r *document.Registration) (name string, within bool) {
+func (e *Enforcer) TeamOf(r *document.Registration) (name string, within bool) {
+	set := e.Set()
 	for _, c := range set.configs {
 		s := set.byName[c.Name]
 		managed := len(c.Admins)+len(c.KubernetesUsers)+len(c.KubernetesGroups) > 0

@@ -218,7 +218,7 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 // evidence returns the current evidence without Files, which the caller adds.
 func (m *Manager) evidence() phases.Evidence {
 	e := phases.Evidence{
-		StatusRecords: m.config.StatusRecords(), Floor: m.floor(document.ReasonRequested), LeafTTL: m.config.LeafTTL,
+		StatusRecords: m.config.StatusRecords(), Floor: m.floor(document.ReasonRequested).length, LeafTTL: m.config.LeafTTL,
 		Webhooks: m.config.Webhooks, Holders: m.config.Holders, CannotSign: m.config.Authority.InUse() == nil,
 		Breaks: m.breaks, UndoFor: m.config.UndoFor, TokenTTL: m.config.TokenTTL, Polling: m.pollingTime(),
 	}
@@ -226,7 +226,7 @@ func (m *Manager) evidence() phases.Evidence {
 		e.ParentError = fmt.Sprint(p.Err())
 	}
 	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
-		e.Floor = m.floorOf(requestOf(r))
+		e.Floor = m.floorOf(requestOf(r)).length
 		if !r.Deadline.IsZero() { // also for a cluster that the others already reject
 			e.Floor = m.config.Floor
 		}
@@ -242,22 +242,6 @@ func (m *Manager) evidence() phases.Evidence {
 		e.Unpublished = m.config.Unpublished()
 	}
 	return e
-}
-
-// floor returns how long a rotation waits for readers that cannot acknowledge a root.
-func (m *Manager) floor(reason document.Reason) time.Duration {
-	if reason == document.ReasonCompromised {
-		return m.config.Floor
-	}
-	return max(m.config.Floor, m.config.Propagation)
-}
-
-// floorOf is floor, raised for a migration.
-func (m *Manager) floorOf(q Request) time.Duration {
-	if q.Migrate != nil {
-		return max(m.floor(q.Reason), m.config.MigrationFloor)
-	}
-	return m.floor(q.Reason)
 }
 
 // errConcurrentChange means that the document changed after the step was audited.

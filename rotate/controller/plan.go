@@ -191,11 +191,11 @@ func (m *Manager) distributePhase(does, consumers string, reason document.Reason
 	floor := m.floor(reason)
 	p := PlannedPhase{
 		Phase: document.PhaseDistribute, Does: does, WaitsFor: []string{"each server has the new document", consumers},
-		Least: max(floor, 0), Most: max(longest, floor+propagationEstimate),
+		Least: max(floor.length, 0), Most: max(longest, floor.length+propagationEstimate),
 	}
-	if floor > 0 {
-		p.WaitsFor = append(p.WaitsFor, fmt.Sprintf(
-			"readers that cannot acknowledge (federated peers, ConfigMaps) have had %s", text.Duration(floor)))
+	if floor.length > 0 {
+		p.WaitsFor = append(p.WaitsFor, floor.explain(
+			"readers that cannot acknowledge (federated peers, ConfigMaps) have had "+text.Duration(floor.length)))
 	}
 	return p
 }

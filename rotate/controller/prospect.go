@@ -74,12 +74,14 @@ func (m *Manager) laterWaits(doc *document.Document, q Request, now time.Time) (
 	if t := q.Migrate; t != nil {
 		isPartial = t.Share < phases.All
 	}
-	if floor := m.floorOf(q); floor > 0 {
-		f.add(document.PhaseDistribute, phases.GateReaders, "readers of published roots get %s to fetch them",
-			text.Duration(floor)).Lasts = floor + phases.GateMargin
+	if floor := m.floorOf(q); floor.length > 0 {
+		f.add(document.PhaseDistribute, phases.GateReaders, floor.explain("readers of published roots get %s to fetch them"),
+			text.Duration(floor.length)).Lasts = floor.length + phases.GateMargin
 	}
-	if floor := m.fileReadersTime(doc, q, now); floor > 0 {
-		f = append(f, new(phases.FileReadersWait(document.PhaseReissue, floor)))
+	if floor := m.fileReadersTime(doc, q, now); floor.length > 0 {
+		w := phases.FileReadersWait(document.PhaseReissue, floor.length)
+		w.Why = floor.explain(w.Why)
+		f = append(f, &w)
 	}
 	if isPartial {
 		f.add(document.PhaseIssue, phases.GateShare, "the phase issue lasts until you have moved all identities")

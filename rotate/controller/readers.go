@@ -6,12 +6,43 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/wait"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/phases"
 )
 
-// This file has the waits for programs that read files whose use nothing confirms.
+// This file has the waits for readers that cannot acknowledge, such as programs whose use of files nothing confirms.
+
+// readersTime is the length of such a wait, and what sets it.
+type readersTime struct {
+	length time.Duration
+	source string
+}
+
+func (t readersTime) atLeast(other readersTime) readersTime {
+	if other.length > t.length {
+		return other
+	}
+	return t
+}
+
+// explain adds the source to a sentence about the wait.
+func (t readersTime) explain(sentence string) string { return sentence + " (" + t.source + ")" }
+
+// floor returns how long a rotation waits for readers that cannot acknowledge a root.
+func (m *Manager) floor(reason document.Reason) readersTime {
+	configured := readersTime{m.config.Floor, phases.ReadersSetting}
+	if reason == document.ReasonCompromised {
+		return configured
+	}
+	return configured.atLeast(readersTime{m.config.Propagation, "the kubelet's delay"})
+}
+
+// floorOf is floor, raised for a migration.
+func (m *Manager) floorOf(q Request) readersTime {
+	if q.Migrate != nil {
+		return m.floor(q.Reason).atLeast(readersTime{m.config.MigrationFloor, "a migration's minimum"})
+	}
+	return m.floor(q.Reason)
+}
 
 // pollingTime returns phases.Evidence.Polling. It follows the default lifetime, which a reload can change.
 func (m *Manager) pollingTime() time.Duration {
@@ -48,10 +79,10 @@ func (m *Manager) PolledBy(doc *document.Document, next *document.Authority) tim
 func (q Request) isPlanned() bool { return q.Reason != document.ReasonCompromised && q.Deadline == 0 }
 
 // fileReadersTime returns how long the floor holds reissue, or 0 if it does not.
-func (m *Manager) fileReadersTime(doc *document.Document, q Request, now time.Time) time.Duration {
+func (m *Manager) fileReadersTime(doc *document.Document, q Request, now time.Time) readersTime {
 	floor := m.floorOf(q)
-	if floor <= 0 || !q.isPlanned() || !q.replacesRoot() || !m.hasUnconfirmedFiles(doc, now) {
-		return 0
+	if floor.length <= 0 || !q.isPlanned() || !q.replacesRoot() || !m.hasUnconfirmedFiles(doc, now) {
+		return readersTime{}
 	}
 	return floor
 }
@@ -65,25 +96,25 @@ func (m *Manager) hasUnconfirmedFiles(doc *document.Document, now time.Time) boo
 
 // planFileReaders adds these waits to the planned phases.
 func (m *Manager) planFileReaders(all []PlannedPhase, doc *document.Document, q Request, now time.Time) {
-	var polling time.Duration
+	polling := readersTime{source: phases.ReadersSetting}
 	if !q.Reason.Urgent() {
-		polling = m.pollingWait(doc, q, now)
+		polling.length = m.pollingWait(doc, q, now)
 	}
 	for i := range all {
 		p := &all[i]
+		t := polling
 		switch {
-		case p.Phase == document.PhaseDistribute && polling > 0:
-			p.WaitsFor = append(slices.Clip(p.WaitsFor),
-				wait.FileReaders+" have had "+text.Duration(polling)+" to load the new roots and CRLs")
-			p.Least = max(p.Least, polling)
-			p.Most += polling
+		case p.Phase == document.PhaseDistribute:
+			p.Least = max(p.Least, t.length)
 		case p.Phase == document.PhaseReissue && q.replacesRoot():
-			if length := max(polling, m.fileReadersTime(doc, q, now)); length > 0 {
-				p.WaitsFor = append(slices.Clip(p.WaitsFor),
-					wait.FileReaders+" have had "+text.Duration(length)+" to load their new SVIDs")
-				p.Least += length
-				p.Most += length
-			}
+			t = t.atLeast(m.fileReadersTime(doc, q, now))
+			p.Least += t.length
+		default:
+			continue
+		}
+		if t.length > 0 {
+			p.WaitsFor = append(slices.Clip(p.WaitsFor), t.explain(phases.FileReadersDone(p.Phase, t.length)))
+			p.Most += t.length
 		}
 	}
 }
@@ -98,5 +129,5 @@ func (m *Manager) RootsOverdue() time.Duration {
 		return math.MaxInt64
 	}
 	now := time.Now()
-	return now.Sub(r.Since) - max(m.floor(r.Reason), m.pollingWait(doc, Request{Reason: r.Reason}, now))
+	return now.Sub(r.Since) - max(m.floor(r.Reason).length, m.pollingWait(doc, Request{Reason: r.Reason}, now))
 }

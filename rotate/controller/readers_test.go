@@ -2,6 +2,7 @@ package controller
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -43,4 +44,18 @@ func TestThePlanCountsTheReadersOfFiles(t *testing.T) {
 			t.Errorf("reissue is %+v with files, and %+v without", with, without)
 		}
 	})
+}
+
+func TestThePlanNamesTheSourceOfItsWaitForReaders(t *testing.T) {
+	m := newWorld(t, "a", nil).all["a"].m
+	m.config.Floor = 10 * time.Minute
+	q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested}
+	for propagation, want := range map[time.Duration]string{
+		time.Minute: "get 10 min to fetch them (rotation.readers)", time.Hour: "get 1 h to fetch them (the kubelet's delay)",
+	} {
+		m.config.Propagation = propagation
+		if !slices.ContainsFunc(m.Prospect(q).Later, func(w wait.Wait) bool { return strings.HasSuffix(w.Why, want) }) {
+			t.Errorf("no %q in %v", want, m.Prospect(q).Later)
+		}
+	}
 }

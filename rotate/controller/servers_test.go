@@ -251,7 +251,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("the notes lack %q:\n%s", want, notes)
 		}
 		for _, d := range []PlannedPhase{root.Phases[1], issuer.Phases[1]} {
-			if got := strings.Join(d.WaitsFor, "\n"); !strings.HasSuffix(got, "have had 10 min") || d.Least != 10*time.Minute {
+			if got := strings.Join(d.WaitsFor, "\n"); !strings.HasSuffix(got, "have had 10 min (rotation.readers)") || d.Least != 10*time.Minute {
 				t.Errorf("distribute waits at least %s, for %s", d.Least, got)
 			}
 		}

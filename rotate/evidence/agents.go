@@ -188,6 +188,7 @@ func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState)
 	e.setPod([]byte(s.pod))
 	e.name = shorten(name, statusrecord.MaxName)
 	x.keepStarts(e.reports)
+	x.noteRenewal(e.reports)
 	e.tally(&x, m)
 	wasStale := slices.ContainsFunc(e.reports, func(o report) bool { return o.stale != nil })
 	wasUnread := slices.ContainsFunc(e.reports, func(o report) bool { return o.unread != nil })
@@ -238,7 +239,7 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 	}
 	x.details, x.omitted = detailsOf(m, s.origin.detailLimit())
 	for _, c := range m.GetDetails()[min(len(x.details), len(m.GetDetails())):] {
-		switch a, _, _ := strings.Cut(c.GetAssurance(), ": "); a {
+		switch assurance, _ := assuranceOf(c); assurance {
 		case syncwire.Proven:
 			x.omittedProven++
 		case syncwire.Acknowledged:

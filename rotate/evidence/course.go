@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // This file foresees how each consumer gets past the gates. No gate depends on that.
@@ -50,6 +51,25 @@ func (x *report) renewals(lifetime time.Duration) (all []renewal) {
 	return all
 }
 
+// noteRenewal sets remainder.renewed, given the agent's earlier reports.
+func (x *report) noteRenewal(earlier []report) {
+	if x.remainder == nil {
+		return
+	}
+	isDone := func(was renewal) bool {
+		return !slices.ContainsFunc(x.remainder.renewals, func(r renewal) bool { return r.issuer == was.issuer })
+	}
+	for _, o := range earlier {
+		switch {
+		case o.remainder == nil:
+		case slices.ContainsFunc(o.remainder.renewals, isDone):
+			x.remainder.renewed = time.UnixMilli(x.at)
+		default:
+			x.remainder.renewed = clock.Later(x.remainder.renewed, o.remainder.renewed)
+		}
+	}
+}
+
 // Course says how the wait for a laggard ends.
 func (l Laggard) Course() wait.Course { return *cmp.Or(l.course, new(wait.Course)) }
 
@@ -81,6 +101,10 @@ func (e *entry) withCourse(whole Laggard, a *target) Laggard {
 				c.Renewals = append(c.Renewals, time.Unix(int64(r.first), 0), time.Unix(int64(r.last), 0))
 				c.Interval = max(c.Interval, time.Duration(r.interval)*time.Second)
 			}
+		}
+		hasRenewed := x.remainder != nil && !x.remainder.renewed.IsZero()
+		if hasRenewed && len(a.leave) > 0 && len(c.Renewals) == 0 {
+			c.Renewals = []time.Time{x.remainder.renewed} // its consumers are due to follow from then on
 		}
 	}
 	if e.standIn && !e.connected() {

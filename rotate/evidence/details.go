@@ -52,7 +52,7 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 		all[i] = detail{
 			Name: shortenCopy(c.GetName(), maxName), Pod: shortenCopy(c.GetPod(), maxName),
 			Why: shortenCopy(c.GetWhy(), maxWhy), Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
-			Verifier: verifiers.Parse(c.GetVerifier()).ID(), assurance: syncwire.Delivered, verified: isVerified(c),
+			Verifier: verifiers.Parse(c.GetVerifier()).ID(), verified: isVerified(c),
 			id: shortenCopy(c.GetId(), maxID), workload: shortenCopy(c.GetWorkload(), maxName), exited: c.GetExited(),
 			recent: c.GetRecent(), oneDomain: c.GetOneDomain(), narrowed: c.GetNarrowed(),
 			files: hasUnconfirmedFiles(c),
@@ -60,16 +60,26 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 		if c.GetUntil().IsValid() {
 			all[i].until = c.GetUntil().AsTime()
 		}
-		if a, why, _ := strings.Cut(c.GetAssurance(), ": "); a == syncwire.Proven || a == syncwire.Acknowledged {
-			all[i].assurance = a
-		} else {
-			all[i].unconfirmed = shortenCopy(why, maxWhy)
-		}
+		all[i].assurance, all[i].unconfirmed = assuranceOf(c)
 		for _, id := range c.GetIssuers()[:min(len(c.GetIssuers()), maxHeld)] {
 			all[i].Issuers = append(all[i].Issuers, delivered.IssuerKey(id))
 		}
 	}
 	return all, len(reported) - len(all) + int(m.GetOmitted())
+}
+
+// assuranceOf returns what shows that a consumer uses new roots, and for syncwire.Delivered why nothing does. One that
+// is able to acknowledge is not confirmed while it acknowledges no roots, like a writer whose reload fails.
+func assuranceOf(c *chanceryv1.ReportedConsumer) (assurance, unconfirmed string) {
+	assurance, why, _ := strings.Cut(c.GetAssurance(), ": ")
+	acknowledgesNothing := c.GetGeneration() == 0 && c.GetWhy() != "" && !c.GetRecent()
+	switch {
+	case assurance == syncwire.Acknowledged && acknowledgesNothing:
+		return syncwire.Delivered, shortenCopy(c.GetWhy(), maxWhy)
+	case assurance == syncwire.Acknowledged, assurance == syncwire.Proven:
+		return assurance, ""
+	}
+	return syncwire.Delivered, shortenCopy(why, maxWhy)
 }
 
 // shortenCopy is shorten for text that is kept: the result does not pin the memory of a longer s.

@@ -149,3 +149,36 @@ func TestConsumersCountBeyondThoseThatAreKeptByName(t *testing.T) {
 		}
 	})
 }
+
+func TestAWriterWhoseReloadFailsIsUnconfirmed(t *testing.T) {
+	const failure = "rejected x509: exit status 1"
+	for name, c := range map[string]struct {
+		generation uint64
+		why        string
+		recent     bool
+		want       string
+	}{
+		"it has reloaded":       {2, "", false, "acknowledged"},
+		"it is one update late": {1, "has not acknowledged the latest roots", false, "acknowledged"},
+		"it has just connected": {0, "has not acknowledged the latest roots", true, "acknowledged"},
+		"its reload fails":      {0, failure, false, "delivered: " + failure},
+	} {
+		inWorld(t, func(w *world) {
+			r := w.start("a")
+			r.report(r.open(1), followed(&chanceryv1.ReportedConsumer{
+				Name: "writer", Connected: true, WritesFiles: new(true), Assurance: syncwire.Acknowledged,
+				Generation: c.generation, Why: c.why, Recent: c.recent,
+			}))
+			if all := r.Assurances(func(evidence.Laggard) bool { return true }); len(all) != 1 || all[0].Why != c.want {
+				t.Errorf("%s: got %v, want %q", name, all, c.want)
+			}
+			_, confirmed, unconfirmed, _ := r.Assurance(time.Now(), 10)
+			if confirmed+len(unconfirmed) != 1 || (confirmed == 0) != (c.why == failure) {
+				t.Errorf("%s: %d confirmed, and %v unconfirmed", name, confirmed, unconfirmed)
+			}
+			if r.HasUnconfirmedFiles(time.Now()) {
+				t.Errorf("%s: it counts as a program that polls its files", name)
+			}
+		})
+	}
+}

@@ -3,6 +3,7 @@ package evidence
 import (
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document/wait"
@@ -23,6 +24,7 @@ type remainder struct {
 	issuers    []uint64
 	agent      uint64 // its consumer ID, also in a stand-in's report
 	renewals   []renewal
+	renewed    time.Time // when the agent last replaced all its own SVIDs of an issuer, if this replica saw that
 }
 
 // remainderOf returns nil for istiod's report, which has no state apart from its consumers'. named is how many details

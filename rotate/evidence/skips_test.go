@@ -207,3 +207,24 @@ func TestAProxyWithOneDomainsRootsGetsNoSkipInAMigration(t *testing.T) {
 		})
 	}
 }
+
+func TestAConsumerIsDueFromItsAgentsRenewal(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		s := r.open(1)
+		before := followed(lags("nginx", false))
+		before.Held[0].Own = new(chanceryv1.OwnSVIDs)
+		r.report(s, before)
+		r.acknowledge(5, leaveOldIssuer)
+		sleep(10 * time.Minute)
+		renewed := time.Now()
+		for range 2 { // a later report does not move that time
+			r.report(s, followed(lags("nginx", false)))
+			all, _ := r.Laggards(time.Now(), 100)
+			if len(all) != 1 || !slices.EqualFunc(all[0].Course().Renewals, []time.Time{renewed}, time.Time.Equal) {
+				t.Fatalf("got %v, which renews at %v; want %v", all, all[0].Course().Renewals, renewed)
+			}
+			sleep(time.Minute)
+		}
+	})
+}

@@ -42,6 +42,7 @@ func (f *forecast) addPolling() {
 	} else if same >= 0 {
 		f.Waits = slices.Delete(f.Waits, same, same+1)
 	}
+	w.Why += " (" + phases.ReadersSetting + ")"
 	w.Expected = f.start.Add(w.Lasts)
 	f.add(Wait{Wait: w})
 }

@@ -48,9 +48,12 @@ type Forecast struct {
 // Longest returns the waits that last for more than a moment: first those without a known end, then the longest.
 func Longest(all []Wait, now time.Time) []Wait {
 	all = slices.DeleteFunc(Merge(all), func(w Wait) bool { return w.Ending(now) == "" })
-	slices.SortStableFunc(all, func(a, b Wait) int { return cmp.Compare(b.length, a.length) })
+	slices.SortStableFunc(all, LongestFirst)
 	return all
 }
+
+// LongestFirst orders waits by their length, beginning with those that have no known end.
+func LongestFirst(a, b Wait) int { return cmp.Compare(b.length, a.length) }
 
 // OfPlan returns the forecast of a rotation that starts now. hurried is set for one like that of --now.
 func OfPlan(p *chanceryv1.RotationProspect, c Consumers, hurried bool) Forecast {
@@ -198,9 +201,13 @@ func (f *forecast) currentWait(l *adminv1.Laggard) Wait {
 	case wait.ByAgent:
 		allowed = moment
 		w.Expected = f.prompt
-		if renewal := lastRenewal(l, time.Time{}); f.waitsForRenewals() && renewal.After(f.prompt) {
+		switch renewal := lastRenewal(l, time.Time{}); {
+		case !f.in(document.PhaseReissue) || !renewal.After(f.prompt):
+		case !f.hurried:
 			w.Expected = renewal
 			f.offerHurry(&w)
+		case f.now.After(f.prompt) && renewal.Sub(f.now) < moment: // hurried later, or slower than foreseen
+			w.Expected = renewal
 		}
 	}
 	if f.now.Sub(w.Expected) > allowed && l.GetEnds() != "" {

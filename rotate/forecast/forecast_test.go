@@ -99,3 +99,19 @@ func TestAMigrationThatHasJustStartedForeseesItsObstacle(t *testing.T) {
 		}
 	}
 }
+
+func TestAProgramGetsAMomentAfterItsAgentsRenewal(t *testing.T) {
+	for _, reason := range []string{"requested", "now"} {
+		for ago, late := range map[time.Duration]bool{time.Second: false, time.Minute: true} {
+			program := row(1, wait.ByAgent, 0)
+			program.Renewals[0] = timestamppb.New(now.Add(-ago))
+			o := OfRotation(&chanceryv1.Rotation{
+				Phase: "reissue", Reason: reason, Since: in(-20), Prospect: new(chanceryv1.RotationProspect),
+				Gates: []*chanceryv1.Gate{{Name: "consumers"}},
+			}, joined(answer("a", rows{program}, nil), answer("b", nil, nil)), now)
+			if advice := o.Waits[0].Ending(now); strings.Contains(advice, "rotate skip") != late {
+				t.Errorf("reason %s, %s after the renewal: %q", reason, ago, advice)
+			}
+		}
+	}
+}

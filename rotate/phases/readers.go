@@ -27,9 +27,17 @@ const expiryShare = 6
 // GateMargin is what a gate adds to a fixed wait, for the clocks and the leader's next pass.
 const GateMargin = clockSkew + stepTime
 
+// ReadersSetting is the config key that sets the wait for readers, and whose default is the wait for polling programs.
+const ReadersSetting = "rotation.readers"
+
 // toLoad completes a sentence about the programs that read files.
 var toLoad = map[document.Phase]string{
 	document.PhaseDistribute: " to load the new roots and CRLs", document.PhaseReissue: " to load their new SVIDs",
+}
+
+// FileReadersDone describes the end of a wait for the programs that read files.
+func FileReadersDone(phase document.Phase, length time.Duration) string {
+	return wait.FileReaders + " have had " + text.Duration(length) + toLoad[phase]
 }
 
 // FileReadersWait describes a wait for the programs that read files, before it has begun.

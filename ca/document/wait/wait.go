@@ -85,7 +85,7 @@ const (
 // Course is what a ledger foresees of one consumer.
 type Course struct {
 	Ends string // such as ByAgent; empty if it needs action
-	// Renewals holds an agent's first and last scheduled renewal, or a client's next call.
+	// Renewals holds an agent's first and last scheduled renewal, or when it renewed, or a client's next call.
 	Renewals []time.Time
 	Interval time.Duration // between two renewals
 	Workload string        // its program and identity, if its agent has named them

@@ -333,7 +333,7 @@ func (c *Caller) change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest,
 
 func statusCommand(c *Caller) *cobra.Command {
 	return StatusCommand(c, "Show the current rotation and what it waits for",
-		"Prints the phase of the current rotation, every consumer that it waits for, and when it should "+
+		"Prints the phase of the current rotation, the consumers that it waits for, and when it should "+
 			"finish. If none\n"+
 			"is in progress, prints the outcomes of the last ones.\n"+
 			"\n"+

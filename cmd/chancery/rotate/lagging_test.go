@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/rotate/forecast"
 )
 
@@ -118,10 +119,47 @@ func TestProgressKeepsThePhasesOnASmallTerminal(t *testing.T) {
 	if text := strings.Join(got, "\n"); len(got) >= 24 || !strings.Contains(text, "later retire") ||
 		!strings.Contains(text, "- long name") ||
 		!strings.Contains(text, "[########------------]") ||
-		!strings.Contains(text, "`chancery rotate status` lists all") {
+		!strings.Contains(text, " more; `-o json` lists all") {
 		t.Errorf("%d rows:\n%s", len(got), text)
 	}
 	if n := len(s.Rotation.Gates[1].Waiting); n != 21 {
 		t.Errorf("the status now has %d lines", n)
+	}
+}
+
+func TestStatusNamesSomeLaggingConsumersAndCountsTheRest(t *testing.T) {
+	var all []*adminv1.Laggard
+	for i := range 1000 {
+		all = append(all, &adminv1.Laggard{
+			Consumer: uint64(i + 1), Name: fmt.Sprintf("vm%03d", i), Why: "is off", Ends: wait.ByExpiry, Until: at(time.Hour),
+		})
+	}
+	all[999].Ends = ""
+	all[999].Why = "needs action"
+	s := listed(nil, []*adminv1.ListLaggingResponse{{Laggards: all}}, 1000)
+	got := strings.Join(table(&s), "\n")
+	if strings.Count(got, "- vm") != maxWaits || !strings.Contains(got, "vm999: needs action") ||
+		!strings.Contains(got, "... and 980 more; `-o json` lists all") {
+		t.Error(got)
+	}
+	if len(s.Lagging.Consumers) != 1000 || len(s.Rotation.waitsIn("distribute", "consumers")) != 1000 {
+		t.Error("the JSON does not list all")
+	}
+}
+
+func TestAWatchInAFileDescribesEachLongestWaitOnce(t *testing.T) {
+	var out strings.Builder
+	w := &watcher{format: "text", out: &out}
+	for i, who := range []string{"vm1", "vm1", "vm1", "vm2", "vm2"} {
+		s := listed(nil, []*adminv1.ListLaggingResponse{{Laggards: []*adminv1.Laggard{
+			{Consumer: 1, Name: who, Why: "is off", Ends: wait.ByExpiry, Until: at(time.Hour)},
+		}}}, 1)
+		s.Time = s.Time.Add(time.Duration(i) * time.Minute)
+		if _, err := w.show(s); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := out.String(); strings.Count(got, "vm1: is off") != 1 || strings.Count(got, "vm2: is off") != 1 {
+		t.Error(got)
 	}
 }

@@ -242,8 +242,11 @@ func phaseLabel(x *rotationJSON, phase string) string {
 	return phase
 }
 
+// maxWaits is how many waits the text lists for a gate or a later phase.
+const maxWaits = 20
+
 // table renders the current rotation with its phases and gates.
-func table(s *statusJSON) lines { return layout{math.MaxInt, math.MaxInt}.table(s) }
+func table(s *statusJSON) lines { return layout{maxWaits, math.MaxInt}.table(s) }
 
 // layout limits the waits that a table lists for each gate, and the width of their first lines.
 type layout struct{ waits, width int }
@@ -429,14 +432,28 @@ func (y layout) gateLines(s *statusJSON, g *gateJSON) (l lines) {
 		return l
 	}
 	l = append(l, y.waitLines(s, forecast.Merge(s.Rotation.waitsIn(s.Rotation.Phase, g.Name)))...)
-	for _, w := range moreAbout(s, g) {
+	more := moreAbout(s, g)
+	shown := more[:min(len(more), max(y.waits, 1))]
+	for _, w := range shown {
 		l.add("%s%s", waitingPrefix, w)
+	}
+	return append(l, omitted(len(more)-len(shown))...)
+}
+
+// omitted counts the waits that a list leaves out.
+func omitted(n int) (l lines) {
+	if n > 0 {
+		l.add("%s... and %d more; `-o json` lists all", waitingPrefix, n)
 	}
 	return l
 }
 
-// waitLines lists waits. Those that end in the same way share the lines that say how.
+// waitLines lists waits, or the longest if there are too many. Those that end in the same way share the lines that say
+// how.
 func (y layout) waitLines(s *statusJSON, all []forecast.Wait) (l lines) {
+	if len(all) > y.waits {
+		slices.SortStableFunc(all, forecast.LongestFirst)
+	}
 	shown := all[:min(len(all), y.waits)]
 	for i, w := range shown {
 		l.add("%s", truncate(waitingPrefix+w.String(), y.width))
@@ -447,8 +464,5 @@ func (y layout) waitLines(s *statusJSON, all []forecast.Wait) (l lines) {
 			l.add("%*s%s", len(waitingPrefix), "", line)
 		}
 	}
-	if len(all) > len(shown) {
-		l.add("%s... `%s status` lists all", waitingPrefix, command(s.Rotation))
-	}
-	return l
+	return append(l, omitted(len(all)-len(shown))...)
 }

@@ -27,7 +27,19 @@ func progress(s *statusJSON, screen *screen) lines {
 	}
 }
 
-// progressLine returns the phase, its waiting gates, its longest wait and a coarse countdown in one line.
+// longestWait describes the longest wait of the phase, if that lasts for more than a moment. key changes with its
+// subject, cause or remedy, but not with the time.
+func longestWait(s *statusJSON) (text, key string) {
+	all := forecast.Longest(s.Rotation.waitsIn(s.Rotation.Phase, ""), s.Time)
+	if len(all) == 0 {
+		return "", ""
+	}
+	w := all[0]
+	text = fmt.Sprintf("longest wait: %s (%s)", w, w.Ending(s.Time))
+	return process.Printable(health.OneLine(text)), fmt.Sprint(w.Phase, w.Who, w.Why, w.Remedy, w.LastResort)
+}
+
+// progressLine returns the phase, its waiting gates and a coarse countdown in one line.
 func progressLine(s *statusJSON) string {
 	x := s.Rotation
 	var words []string
@@ -56,9 +68,6 @@ func progressLine(s *statusJSON) string {
 	}
 	if !x.Expected.IsZero() {
 		words = append(words, countdown(s))
-	}
-	if all := forecast.Longest(x.waitsIn(x.Phase, ""), s.Time); len(all) > 0 {
-		words = append(words, fmt.Sprintf("longest wait: %s (%s)", all[0], all[0].Ending(s.Time)))
 	}
 	if x.Failure != "" {
 		words = append(words, "ERROR: "+text.Shorten(x.Failure, maxShortError))

@@ -341,9 +341,9 @@ func TestWatchExitCode(t *testing.T) {
 			}
 			const line = "2026-11-30T12:00:00Z  rotation 1a2b3c4d5e6f7081 of the root, phase distribute: " +
 				"stragglers OVERRIDDEN; " +
-				"waiting for consumers (%d of 5), readers; longest wait: spiffe://cluster.local/ns/foo/sa/web: " +
-				"\uFFFD[2Jrejected it (ends in about 50 min at most); ERROR: the store; is away"
-			if format == "text" && (all[0] != fmt.Sprintf(line, 2) || all[1] != fmt.Sprintf(line, 3) ||
+				"waiting for consumers (%d of 5), readers; ERROR: the store; is away"
+			const once = "; longest wait: spiffe://cluster.local/ns/foo/sa/web: \uFFFD[2Jrejected it (ends in about 50 min at most)"
+			if format == "text" && (all[0] != fmt.Sprintf(line, 2)+once || all[1] != fmt.Sprintf(line, 3) ||
 				!strings.Contains(all[2], outcome+" at ")) {
 				t.Errorf("%s", out.String())
 			}

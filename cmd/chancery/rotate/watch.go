@@ -77,7 +77,9 @@ type watcher struct {
 	out    io.Writer
 	screen *screen // nil unless out is a terminal
 	id     string  // of the rotation being watched
-	last   string  // the previous output
+
+	last     string // the previous output, without its longest wait
+	lastWait string // the key of the longest wait that was printed last
 
 	consumers func() *assuranceJSON // may be nil
 }
@@ -122,7 +124,15 @@ func (w *watcher) showProgress(s *statusJSON) error {
 	case w.screen != nil:
 		return w.screen.draw(progress(s, w.screen))
 	}
-	return w.printLine(s.Time, progressLine(s))
+	line := progressLine(s)
+	longest, key := longestWait(s)
+	if key == "" || key == w.lastWait {
+		return w.printLine(s.Time, line)
+	}
+	err := w.printLine(s.Time, line+"; "+longest)
+	w.last = line
+	w.lastWait = key
+	return err
 }
 
 // showOutcome prints the outcome of rotation x, which is nil if none is known.

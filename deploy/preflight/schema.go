@@ -4,12 +4,17 @@ import (
 	"bytes"
 	_ "embed"
 	"encoding/json"
+	"encoding/json/jsontext"
+	"errors"
 	"fmt"
 	"maps"
-	"math"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+	"github.com/santhosh-tekuri/jsonschema/v6/kind"
+
+	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 //go:generate cp ../helm/chancery/values.schema.json .
@@ -17,134 +22,80 @@ import (
 //go:embed values.schema.json
 var chartSchema []byte
 
-// valueSchema has the keywords of JSON Schema that the chart uses. Decoding fails on any other.
-type valueSchema struct {
-	Draft string `json:"$schema"`
-	Ref   string `json:"$ref"`
+const schemaURL = "file:///values.schema.json"
 
-	Type                    string
-	Enum                    []any
-	Pattern                 string
-	MinLength               int
-	Minimum, Maximum        *float64
-	Items, PropertyNames    *valueSchema
-	Required                []string
-	Definitions, Properties map[string]*valueSchema
-	AdditionalProperties    *valueSchema
-
-	forbidden bool // the schema is false
-}
-
-func (s *valueSchema) UnmarshalJSON(data []byte) error {
-	s.forbidden = string(data) == "false"
-	if s.forbidden {
-		return nil
-	}
-	type keywords valueSchema
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.DisallowUnknownFields()
-	return decoder.Decode((*keywords)(s))
-}
-
-// checkSchema returns the first reason for which Helm would reject the values. Its errors quote no value, because one
-// may be a secret.
-func checkSchema(data []byte) error {
-	var root valueSchema
-	if err := json.Unmarshal(chartSchema, &root); err != nil {
+// checkSchema returns one reason for which Helm would reject the values, always the same for the same values.
+func checkSchema(values fields) error {
+	source, err := jsonschema.UnmarshalJSON(bytes.NewReader(chartSchema))
+	if err != nil {
 		return fmt.Errorf("reading the chart's schema: %w", err)
 	}
-	var values any
-	if err := json.Unmarshal(data, &values); err != nil {
-		return err
+	compiler := jsonschema.NewCompiler()
+	if err := compiler.AddResource(schemaURL, source); err != nil {
+		return fmt.Errorf("reading the chart's schema: %w", err)
 	}
-	return root.check(&root, "", values)
+	schema, err := compiler.Compile(schemaURL)
+	if err != nil {
+		return fmt.Errorf("compiling the chart's schema: %w", err)
+	}
+	err = schema.Validate(values)
+	if invalid, ok := errors.AsType[*jsonschema.ValidationError](err); ok {
+		return errors.New(slices.Min(violations(compiler, invalid)))
+	}
+	return err
 }
 
-// resolve follows a reference such as #/definitions/port.
-func (s *valueSchema) resolve(ref string) *valueSchema {
-	for step := range slices.Chunk(strings.Split(ref, "/")[1:], 2) {
-		s = map[string]map[string]*valueSchema{"definitions": s.Definitions, "properties": s.Properties}[step[0]][step[1]]
+// violations words the causes of an error. Unlike the library's messages they quote no value, which may be a secret.
+func violations(compiler *jsonschema.Compiler, e *jsonschema.ValidationError) (all []string) {
+	switch k := e.ErrorKind.(type) {
+	case *kind.AdditionalProperties:
+		known := slices.Sorted(maps.Keys(compiler.MustCompile(e.SchemaURL).Properties))
+		name := valuePath(append(e.InstanceLocation, slices.Min(k.Properties)))
+		return []string{fmt.Sprintf("the chart has no value %.200q; the keys there are %s",
+			name, strings.Join(known, ", "))}
+	case *kind.PropertyNames: // the library overwrites the InstanceLocation of this kind, so the schema's is used
+		group := schemaSteps.Replace(strings.TrimPrefix(e.SchemaURL, schemaURL))
+		return []string{fmt.Sprintf("the key %.80q in %s must %s", k.Property, group, rule(e.Causes[0].ErrorKind))}
 	}
-	return s
+	if len(e.Causes) == 0 {
+		return []string{fmt.Sprintf("the value %.200s must %s", valuePath(e.InstanceLocation), rule(e.ErrorKind))}
+	}
+	for _, cause := range e.Causes {
+		all = append(all, violations(compiler, cause)...)
+	}
+	return all
 }
 
-func (s *valueSchema) check(root *valueSchema, path string, value any) error {
-	if s == nil {
-		return nil
+// schemaSteps turns #/properties/a/properties/b/propertyNames into a.b.
+var schemaSteps = strings.NewReplacer(
+	"#/properties/", "", "#/definitions/", "", "/properties/", ".", "/propertyNames", "")
+
+func valuePath(location []string) string {
+	var p jsontext.Pointer
+	for _, token := range location {
+		p = p.AppendToken(token)
 	}
-	if s.Ref != "" {
-		return root.resolve(s.Ref).check(root, path, value)
-	}
-	if rule := s.violation(value); rule != "" {
-		return fmt.Errorf("the value %.200s must %s", path, rule)
-	}
-	items, _ := value.([]any)
-	for i, item := range items {
-		if err := s.Items.check(root, fmt.Sprintf("%s[%d]", path, i), item); err != nil {
-			return err
-		}
-	}
-	group, _ := value.(fields)
-	for _, key := range slices.Sorted(maps.Keys(group)) {
-		name := strings.TrimPrefix(path+"."+key, ".")
-		property, known := s.Properties[key]
-		if !known {
-			property = s.AdditionalProperties
-		}
-		if property != nil && property.forbidden {
-			return fmt.Errorf("the chart has no value %.200q; the keys there are %s",
-				name, strings.Join(slices.Sorted(maps.Keys(s.Properties)), ", "))
-		}
-		if rule := s.PropertyNames.violation(key); rule != "" {
-			return fmt.Errorf("the key %.80q in %s must %s", key, path, rule)
-		}
-		if err := property.check(root, name, group[key]); err != nil {
-			return err
-		}
-	}
-	return nil
+	return yamldoc.FieldPath(p)
 }
 
-// violation returns the rule that a value itself breaks, as the words that follow "must".
-func (s *valueSchema) violation(value any) string {
-	if s == nil {
-		return ""
-	}
-	kind := "null"
-	switch v := value.(type) {
-	case bool:
-		kind = "boolean"
-	case []any:
-		kind = "array"
-	case string:
-		if kind = "string"; len(v) < s.MinLength {
-			return fmt.Sprintf("have a length of at least %d", s.MinLength)
-		} else if !regexp.MustCompile(s.Pattern).MatchString(v) {
-			return "match " + s.Pattern
-		}
-	case float64:
-		if kind = "number"; v == math.Trunc(v) {
-			kind = "integer"
-		}
-		if s.Minimum != nil && v < *s.Minimum {
-			return fmt.Sprint("be at least ", *s.Minimum)
-		} else if s.Maximum != nil && v > *s.Maximum {
-			return fmt.Sprint("be at most ", *s.Maximum)
-		}
-	case fields:
-		kind = "object"
-		for _, key := range s.Required {
-			if _, ok := v[key]; !ok {
-				return "have the key " + key
-			}
-		}
-	}
-	if s.Type != "" && s.Type != kind {
-		return fmt.Sprintf("be of type %s, not %s", s.Type, kind)
-	}
-	if s.Enum != nil && !slices.Contains(s.Enum, value) {
-		choices, _ := json.Marshal(s.Enum)
+// rule returns what a keyword of the schema demands, as the words that follow "must".
+func rule(broken jsonschema.ErrorKind) string {
+	switch k := broken.(type) {
+	case *kind.Type:
+		return fmt.Sprintf("be of type %s, not %s", strings.Join(k.Want, " or "), k.Got)
+	case *kind.Enum:
+		choices, _ := json.Marshal(k.Want)
 		return "be one of " + string(choices)
+	case *kind.Pattern:
+		return "match " + k.Want
+	case *kind.MinLength:
+		return fmt.Sprint("have a length of at least ", k.Want)
+	case *kind.Minimum:
+		return "be at least " + k.Want.RatString()
+	case *kind.Maximum:
+		return "be at most " + k.Want.RatString()
+	case *kind.Required:
+		return "have the key " + k.Missing[0]
 	}
-	return ""
+	return "satisfy the schema's keyword " + strings.Join(broken.KeywordPath(), "/")
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"helm.sh/helm/v4/pkg/strvals"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -166,11 +167,14 @@ func (s Sources) Load() (v Values, err error) {
 		}
 		merge(given, layer)
 	}
-	for i, list := range [][]string{s.Set, s.SetString} {
-		for _, assignments := range list {
-			if err := set(given, assignments, i == 0); err != nil {
-				return v, err
-			}
+	for _, assignments := range s.Set {
+		if err := strvals.ParseInto(assignments, given); err != nil {
+			return v, fmt.Errorf("--set: %w", err)
+		}
+	}
+	for _, assignments := range s.SetString {
+		if err := strvals.ParseIntoString(assignments, given); err != nil {
+			return v, fmt.Errorf("--set-string: %w", err)
 		}
 	}
 	merged, err := parseValues([]byte(defaults))
@@ -182,11 +186,11 @@ func (s Sources) Load() (v Values, err error) {
 		return v, err
 	}
 	dropNulls(merged)
-	data, err := json.Marshal(merged)
-	if err != nil {
+	if err := checkSchema(merged); err != nil {
 		return v, err
 	}
-	if err := checkSchema(data); err != nil {
+	data, err := json.Marshal(merged)
+	if err != nil {
 		return v, err
 	}
 	// The chart's templates fall back on these when the keys are deleted.

@@ -91,23 +91,28 @@ func TestPermissionsMatchTheChart(t *testing.T) {
 
 func TestValuesThatHelmRejects(t *testing.T) {
 	for set, want := range map[string]string{
-		"server.storage.classname=a":                "the keys there are className, size",
-		"admin.viewers.user={a}":                    `no value "admin.viewers.user"`,
-		"admin.admins.users[0]=":                    "admin.admins.users[0] must have a length",
-		"cluster.tokenReview=nevr":                  `must be one of ["never","fallback","always"]`,
-		"openshift={a}":                             "openshift must be one of",
-		"trustDomain=Example.org":                   "trustDomain must match",
-		"stateNamespace=../nodes":                   "stateNamespace must match",
-		"server.replicas=many":                      "server.replicas must be of type integer, not string",
-		"server.replicas=0":                         "must be at least 1",
-		"networkPolicy.egressPorts={1,65536}":       "egressPorts[1] must be at most 65535",
-		"server.env[0].value=secret":                "server.env[0] must have the key name",
-		"server.podLabels.a=true":                   "server.podLabels.a must be of type string",
-		"agent.affinity.node.a=b":                   `the key "node" in agent.affinity`,
-		"mesh.enabled=true,agent.enabled=false":     "needs agent.enabled",
-		"linkerd.enabled=true,policy.enabled=false": "needs policy.enabled",
-		"stateNamespace=a":                          "stateNamespace must differ",
-		"backup.namespace=chancery-state":           "backup.namespace must differ",
+		"server.storage.classname=a":                 "the keys there are className, size",
+		"admin.viewers.user={a}":                     `no value "admin.viewers.user"`,
+		"admin.admins.users[0]=":                     "admin.admins.users[0] must have a length",
+		"cluster.tokenReview=nevr":                   `must be one of ["never","fallback","always"]`,
+		"openshift={a}":                              "openshift must be one of",
+		"trustDomain=Example.org":                    "trustDomain must match",
+		"stateNamespace=../nodes":                    "stateNamespace must match",
+		"server.replicas=many":                       "server.replicas must be of type integer, not string",
+		"server.replicas=0":                          "must be at least 1",
+		"networkPolicy.egressPorts={1,65536}":        "egressPorts[1] must be at most 65535",
+		"server.env[0].value=secret":                 "server.env[0] must have the key name",
+		"server.podLabels.a=true":                    "server.podLabels.a must be of type string",
+		"agent.affinity.node.a=b":                    `the key "node" in affinity must be one of`,
+		"server.configFiles._a=secret":               `the key "_a" in server.configFiles must match`,
+		"trustDomain=A-secret":                       "trustDomain must match",
+		"agent.tolerations={}":                       "agent.tolerations[0] must be of type object, not string",
+		"agent.brokers={shop/proxy,}":                "agent.brokers[1] must match",
+		"server.replicas=1,server.replicas.a=secret": "--set: unable to parse key",
+		"mesh.enabled=true,agent.enabled=false":      "needs agent.enabled",
+		"linkerd.enabled=true,policy.enabled=false":  "needs policy.enabled",
+		"stateNamespace=a":                           "stateNamespace must differ",
+		"backup.namespace=chancery-state":            "backup.namespace must differ",
 	} {
 		v, err := Sources{Set: []string{set}}.Load()
 		if err == nil {
@@ -165,12 +170,10 @@ func TestValuesMergeAsInHelm(t *testing.T) {
 
 func TestBadValues(t *testing.T) {
 	for set, want := range map[string]string{
-		"agent":                    "--set agent: expected KEY=VALUE",
-		"a..b=secret":              "--set a..b: expected KEY=VALUE",
-		"=1":                       "expected KEY=VALUE",
-		"a[99999999]=1":            "a list index",
-		"a[0":                      "expected KEY=VALUE",
-		"a={b":                     "closing brace",
+		"agent":                    `--set: key "agent" has no value`,
+		"a..b=secret":              `--set: key map "a" has no value`,
+		"a[99999999]=1":            "greater than maximum supported index",
+		"a={b":                     "list must terminate with '}'",
 		"stateNamespace=null":      "not a valid namespace name",
 		"server.cacertsSecret=a/b": "not a valid Secret name",
 	} {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -45,7 +46,7 @@ func (n *naming) encodeService(cluster, name string) []byte {
 		})
 		return nil
 	}
-	return appendMessage(nil, fieldNaming, data)
+	return protowire.AppendBytes(protowire.AppendTag(nil, fieldNaming, protowire.BytesType), data)
 }
 
 func marshalIdentities(m *chanceryv1.ServiceIdentities) ([]byte, error) {

@@ -1,11 +1,11 @@
 package hub
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"google.golang.org/grpc/mem"
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -102,67 +102,13 @@ func samePods(a, b *chanceryv1.NodePods) bool {
 	return a == b || (slices.EqualFunc(a.GetPods(), b.GetPods(), sameUID) && proto.Equal(a, b))
 }
 
-// Field numbers from chancery.proto. TestEncodedPodsHaveEveryField checks them.
-const (
-	fieldNode = 12 // SyncUpdate.node
-
-	fieldNodeName  = 1 // of NodePods
-	fieldNodePods  = 2
-	fieldNodeError = 3
-
-	fieldPodUID            = 1 // of NodePod
-	fieldPodNamespace      = 2
-	fieldPodName           = 3
-	fieldPodServiceAccount = 4
-	fieldPodLabels         = 5
-	fieldPodProbe          = 6
-	fieldPodIP             = 7
-	fieldPodKeysInMemory   = 8
-	fieldPodRegistrations  = 15
-
-	fieldMapKey   = 1 // of an entry of any map
-	fieldMapValue = 2
-)
-
-// encodePods returns a SyncUpdate that has only a node's pods. It encodes them by hand, because proto.Marshal would
-// allocate for each label of each pod.
+// encodePods returns a SyncUpdate that has only a node's pods.
 func encodePods(list *chanceryv1.NodePods) mem.BufferSlice {
-	body := appendString(nil, fieldNodeName, list.GetNode())
-	body = appendString(body, fieldNodeError, list.GetError())
-	var pod, nested []byte // reused for all pods
-	for i, p := range list.GetPods() {
-		pod = appendString(pod[:0], fieldPodUID, p.GetUid())
-		pod = appendString(pod, fieldPodNamespace, p.GetNamespace())
-		pod = appendString(pod, fieldPodName, p.GetName())
-		pod = appendString(pod, fieldPodServiceAccount, p.GetServiceAccount())
-		if p.GetProbe() != "" || p.GetKeysInMemory() != "" {
-			pod = appendString(pod, fieldPodProbe, p.GetProbe())
-			pod = appendString(pod, fieldPodIP, p.GetIp())
-			pod = appendString(pod, fieldPodKeysInMemory, p.GetKeysInMemory())
-		}
-		for key, value := range p.GetLabels() {
-			nested = appendString(appendString(nested[:0], fieldMapKey, key), fieldMapValue, value)
-			pod = appendMessage(pod, fieldPodLabels, nested)
-		}
-		for _, r := range p.GetRegistrations() {
-			nested, _ = proto.MarshalOptions{}.MarshalAppend(nested[:0], r) // its strings are valid UTF-8
-			pod = appendMessage(pod, fieldPodRegistrations, nested)
-		}
-		if i == 0 { // reserve room for all, since the others are usually of a similar size
-			body = slices.Grow(body, len(list.GetPods())*min(len(pod)+16, 1<<10))
-		}
-		body = appendMessage(body, fieldNodePods, pod)
+	data, err := proto.Marshal(&chanceryv1.SyncUpdate{Node: list})
+	if err != nil { // the agent keeps the pods that it has
+		return encodePods(&chanceryv1.NodePods{Error: fmt.Sprintf("encoding the pods: %q", err)})
 	}
-	header := protowire.AppendVarint(protowire.AppendTag(nil, fieldNode, protowire.BytesType), uint64(len(body)))
-	return mem.BufferSlice{mem.SliceBuffer(header), mem.SliceBuffer(body)}
-}
-
-func appendString(data []byte, field protowire.Number, value string) []byte {
-	return protowire.AppendString(protowire.AppendTag(data, field, protowire.BytesType), value)
-}
-
-func appendMessage(data []byte, field protowire.Number, message []byte) []byte {
-	return protowire.AppendBytes(protowire.AppendTag(data, field, protowire.BytesType), message)
+	return mem.BufferSlice{mem.SliceBuffer(data)}
 }
 
 // Parts implements subscriber.

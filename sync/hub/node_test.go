@@ -17,20 +17,17 @@ func TestEncodedPodsHaveEveryField(t *testing.T) {
 		Registrations: []*chanceryv1.PodRegistration{{Hint: "first"}, {}},
 	}
 	full := &chanceryv1.NodePods{Node: "n", Error: "late", Pods: []*chanceryv1.NodePod{pod, {Uid: "v"}}}
-	for _, m := range []proto.Message{pod, full} {
-		fields := m.ProtoReflect().Descriptor().Fields()
-		for i := range fields.Len() {
-			if !m.ProtoReflect().Has(fields.Get(i)) {
-				t.Errorf("add %s to encodePods and to this test", fields.Get(i).FullName())
-			}
-		}
-	}
 	for _, list := range []*chanceryv1.NodePods{full, {}} {
 		var got chanceryv1.SyncUpdate
 		err := proto.Unmarshal(encodePods(list).Materialize(), &got)
 		if err != nil || !proto.Equal(&got, &chanceryv1.SyncUpdate{Node: list}) {
 			t.Errorf("got %v, error %v; want %v", &got, err, list)
 		}
+	}
+	var got chanceryv1.SyncUpdate
+	invalid := &chanceryv1.NodePods{Pods: []*chanceryv1.NodePod{{Name: "\xff"}}}
+	if err := proto.Unmarshal(encodePods(invalid).Materialize(), &got); err != nil || got.GetNode().GetError() == "" {
+		t.Errorf("a list that cannot be encoded arrives as %v, error %v", &got, err)
 	}
 	relabeled := proto.CloneOf(full)
 	relabeled.Pods[0].Labels["app"] = "other"

@@ -381,7 +381,7 @@ const (
 
 // encodeHeader returns the bytes that precede a set in an update.
 func encodeHeader(key string, set *encodedSet, readings []byte) []byte {
-	inner := appendString(nil, fieldKey, key)
+	inner := protowire.AppendString(protowire.AppendTag(nil, fieldKey, protowire.BytesType), key)
 	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldGeneration, protowire.VarintType),
 		set.set.Generation)
 	inner = append(inner, readings...)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/user"
 	"slices"
 	"strconv"
 	"strings"
@@ -118,11 +117,8 @@ func (p *Process) matchesContainer(s Selector, set Set) (bool, error) {
 		return false, err
 	}
 	owner, err := ownerOf(set)
-	if err != nil {
-		return false, lookupError[user.UnknownUserError](err)
-	}
-	if owner != at.owner {
-		return false, nil
+	if owner == "" || owner != at.owner {
+		return false, err
 	}
 	c, err := p.container()
 	if c == nil {
@@ -144,7 +140,7 @@ func (p *Process) matchesContainer(s Selector, set Set) (bool, error) {
 	return s.Type == ContainerOwner, nil
 }
 
-// ownerOf returns the UID of the user whose containers a set selects.
+// ownerOf returns the UID of the user whose containers a set selects, or "" if there is no such user.
 func ownerOf(set Set) (string, error) {
 	i := slices.IndexFunc(set, func(s Selector) bool { return s.Type == ContainerOwner })
 	if i < 0 {
@@ -153,11 +149,7 @@ func ownerOf(set Set) (string, error) {
 	if number.MatchString(set[i].Value) {
 		return set[i].Value, nil
 	}
-	u, err := user.Lookup(set[i].Value)
-	if err != nil {
-		return "", err
-	}
-	return u.Uid, nil
+	return uidByName.get(set[i].Value)
 }
 
 func canonicalContainer(kind, value string) (string, error) {

@@ -7,7 +7,8 @@
 // # Processes
 //
 // Only the properties that some registration asks about are inspected. The user is the effective one at the time of the
-// connection. Names are looked up on the machine, and an unknown name matches nothing.
+// connection. Names are looked up on the machine, and an unknown name matches nothing. A change of /etc/passwd or
+// /etc/group takes effect at once. A build with cgo may use other sources too, whose changes take up to a minute.
 //
 // A unit also matches the cgroups below it, and an instance is written as web@1.service. All of a user's own services
 // are user@UID.service, whatever they are called.

@@ -18,7 +18,7 @@ const DefaultMaxBinarySize = 1 << 30
 const (
 	maxHashes = 1024
 	// settleTime exceeds the resolution of file times. A file that changed more recently could change again and keep
-	// its change time, so its hash is not cached.
+	// its change time, so nothing about it is cached.
 	settleTime = 2 * time.Second
 )
 
@@ -26,6 +26,13 @@ const (
 type fileVersion struct {
 	id            sys.FileID
 	size, changed int64
+}
+
+// versionOf returns a file's version, and whether its next change is certain to give it another one.
+func versionOf(info os.FileInfo) (_ fileVersion, settled bool) {
+	id, _ := sys.IDOf(info)
+	changed, ok := changeTime(info)
+	return fileVersion{id, info.Size(), changed.UnixNano()}, ok && time.Since(changed) >= settleTime
 }
 
 // hashCache holds the hashes of binaries. Concurrent requests for one binary share a single read.
@@ -56,12 +63,10 @@ func (c *hashCache) of(path string, limit int64) (string, error) {
 		}
 		return hex.EncodeToString(h.Sum(nil)), nil
 	}
-	id, _ := sys.IDOf(info)
-	changed, ok := changeTime(info)
-	if !ok || time.Since(changed) < settleTime {
+	version, settled := versionOf(info)
+	if !settled {
 		return read()
 	}
-	version := fileVersion{id, info.Size(), changed.UnixNano()}
 	hash, err := c.entry(version, read)()
 	if err != nil {
 		c.mu.Lock()

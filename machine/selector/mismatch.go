@@ -2,7 +2,6 @@ package selector
 
 import (
 	"cmp"
-	"os/user"
 	"slices"
 	"strings"
 
@@ -65,8 +64,8 @@ func (p *Process) Describe() string {
 
 func (p *Process) userSelector() string {
 	uid := decimal(p.peer.UID)
-	if u, err := user.LookupId(uid); err == nil {
-		return User + ":" + u.Username
+	if name, _ := userByUID.get(uid); name != "" {
+		return User + ":" + name
 	}
 	return UID + ":" + uid
 }
@@ -110,8 +109,8 @@ func (p *Process) groupSelectors(kind string) string {
 	for _, gid := range gids[:min(len(gids), most)] {
 		one := GID + ":" + gid
 		if kind == Group {
-			if g, err := user.LookupGroupId(gid); err == nil {
-				one = Group + ":" + g.Name
+			if name, _ := groupByGID.get(gid); name != "" {
+				one = Group + ":" + name
 			}
 		}
 		all = append(all, one)

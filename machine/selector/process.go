@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/user"
 	"slices"
 	"strconv"
 	"strings"
@@ -121,19 +120,16 @@ func (p *Process) matches(s Selector, set Set) (bool, error) {
 	case UID:
 		return s.Value == decimal(p.peer.UID), nil
 	case User:
-		u, err := user.Lookup(s.Value)
-		if err != nil {
-			return false, lookupError[user.UnknownUserError](err)
-		}
-		return u.Uid == decimal(p.peer.UID), nil
+		uid, err := uidByName.get(s.Value)
+		return uid == decimal(p.peer.UID), err
 	case GID:
 		return p.inGroup(s.Value)
 	case Group:
-		g, err := user.LookupGroup(s.Value)
-		if err != nil {
-			return false, lookupError[user.UnknownGroupError](err)
+		gid, err := gidByName.get(s.Value)
+		if gid == "" {
+			return false, err
 		}
-		return p.inGroup(g.Gid)
+		return p.inGroup(gid)
 	case Unit:
 		unit, err := p.unit()
 		return unit == s.Value, err
@@ -150,14 +146,6 @@ func (p *Process) matches(s Selector, set Set) (bool, error) {
 		return p.matchesContainer(s, set)
 	}
 	return false, nil
-}
-
-// lookupError returns nil for an account that does not exist: no process runs as it.
-func lookupError[Unknown error](err error) error {
-	if errors.As(err, new(Unknown)) {
-		return nil
-	}
-	return &Error{ReasonAccountLookup, err}
 }
 
 func (p *Process) inGroup(gid string) (bool, error) {

@@ -2,13 +2,16 @@ package consumers
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
@@ -67,10 +70,10 @@ func (t *Table) allowFor(next *trust.Bundle) {
 	}
 }
 
-// settle finds out what has become of a recent consumer. mu is held.
-func (t *Table) settle(c *consumer, now time.Time) {
+// settle finds out what has become of a recent consumer, and reports whether it has just exited. mu is held.
+func (t *Table) settle(c *consumer, now time.Time) bool {
 	if c.exited {
-		return
+		return false
 	}
 	c.exited = len(c.streams) == 0 && socket.Exited(c.PID, c.Start)
 	stays := !c.recent.IsZero() && now.Sub(c.recent) > settleTime
@@ -78,6 +81,43 @@ func (t *Table) settle(c *consumer, now time.Time) {
 		c.recent = time.Time{}
 		t.signal()
 	}
+	return c.exited
+}
+
+// maxExitedRows is the number of exited processes from which those with equal rows share one.
+const maxExitedRows = 20
+
+// mergeExited gives one row to the exited processes that differ only in their process IDs, as the runs of a job do
+// until its SVID is renewed. Each new process makes the agent write the whole table, so that must stay small. It
+// returns the number of rows that it has removed. mu is held.
+func (t *Table) mergeExited() (removed int) {
+	exited := maps.Clone(t.live)
+	maps.DeleteFunc(exited, func(_ Process, c *consumer) bool { return !t.hasExited(c) })
+	if len(exited) <= maxExitedRows {
+		return 0
+	}
+	sums := map[string]*consumer{}
+	for p, c := range exited {
+		key := c.withoutProcess()
+		if sums[key] == nil {
+			sums[key] = c
+			continue
+		}
+		sums[key].Count += c.Count
+		delete(t.live, p)
+		removed++
+	}
+	return removed
+}
+
+// withoutProcess encodes all that is known about a consumer, except for its process.
+func (c *consumer) withoutProcess() string {
+	r := c.row
+	r.PID = 0
+	r.Start = 0
+	r.Count = 0
+	data, _ := json.Marshal([]any{r, c.workload(), c.verifier}) // as the table's file does
+	return string(data)
 }
 
 // gather merges disconnected consumers by user. It keeps generations apart, or each new job would lend its expiry to
@@ -119,10 +159,10 @@ const (
 // mergeRuns gives the ended runs of one workload one entry, so that they do not crowd others out of a report. It does
 // so only if there are more than apart. what names them in the plural.
 func mergeRuns(all []Detail, apart int, what string, ended func(Detail) bool) []Detail {
-	merged := slices.DeleteFunc(slices.Clone(all), ended)
-	if len(all)-len(merged) <= apart {
+	if collect.Sum(collect.Filter(all, ended), func(d Detail) int { return d.count }) <= apart {
 		return all
 	}
+	merged := slices.DeleteFunc(slices.Clone(all), ended)
 	index := map[string]int{}
 	for _, d := range all {
 		if !ended(d) {
@@ -130,15 +170,19 @@ func mergeRuns(all []Detail, apart int, what string, ended func(Detail) bool) []
 		}
 		key := fmt.Sprintln(d.Pod, d.Workload, d.Generation, d.Issuers, d.Verifier, d.Assurance)
 		i, seen := index[key]
-		if !seen {
-			index[key] = len(merged)
+		if seen {
+			merged[i].count += d.count
+		} else {
+			i = len(merged)
+			index[key] = i
 			merged = append(merged, d)
-			continue
 		}
 		sum := &merged[i]
+		if sum.count == 1 {
+			continue
+		}
 		sum.ID = pathKey(map[bool]string{true: exitedAPI, false: severalAPI}[d.Exited], key)
 		sum.Recent = sum.Recent && d.Recent
-		sum.count += d.count
 		sum.Name = fmt.Sprintf("%d %s", sum.count, what)
 		if d.Pod != "" {
 			sum.Name = "pod " + d.Pod + ", " + sum.Name

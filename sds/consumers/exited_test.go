@@ -3,12 +3,14 @@ package consumers
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/internal/durable/durabletest"
 )
 
 // noProcess is above the kernel's highest process ID.
@@ -52,6 +54,52 @@ func TestJobsThatArriveWithTheRootsDoNotExtendAPhase(t *testing.T) {
 	s := table.State(2)
 	if s.Generation != 2 || s.Consumers != 3*maxApart || len(s.Details) > 2 || !s.Details[0].Exited {
 		t.Errorf("after the first job's expiry: %s, with %d details", &s, len(s.Details))
+	}
+}
+
+// Each new process makes the agent write the whole table.
+func TestTheRunsOfAJobShareARow(t *testing.T) {
+	table, _ := open(t, t.TempDir())
+	defer durabletest.WithoutSyncs(filepath.Dir(table.file))()
+	early := svid("default", "v1", time.Minute)
+	late := svid("default", "v2", time.Hour)
+	run := func(p Process, v SVID, generation int) {
+		s := table.Join(p, "", "workload_x509_svid")
+		s.SetPod("shop/cron", "uid")
+		hand(t, s, v)
+		s.See(acked("default", v.Version, "ROOTCA", generation))
+		s.Leave()
+		table.pruneAfter(0)
+	}
+	run(Process{PID: int32(os.Getpid()), Start: 1 << 63}, late, 2) // it has only disconnected
+	run(Process{PID: noProcess}, early, 1)
+	var id string
+	for i := range int32(300) {
+		run(Process{PID: noProcess + 1 + i}, []SVID{early, late}[i%2], 2)
+		if n := table.count(); n > maxExitedRows+1 {
+			t.Fatalf("%d rows after %d runs", n, i+1)
+		}
+		details := table.State(3).Details
+		if i > maxExitedApart && details[1].ID != id {
+			t.Fatalf("after %d runs, their entry has another ID: %+v", i+1, details)
+		}
+		id = details[1].ID
+	}
+	s := table.State(3)
+	if s.Consumers != 302 || s.Generation != 1 || len(s.Details) != 3 || s.Details[2].Exited ||
+		s.Details[1].Name != "pod shop/cron, 300 exited processes" {
+		t.Errorf("together they are %+v", s)
+	}
+	table.pruneAfter(2 * time.Minute)
+	if b := table.look(table.now(), 0); b != nil {
+		<-b.done
+	}
+	next, _ := table.again(t)
+	if s := next.State(3); s.Consumers != 151 || s.Generation != 2 {
+		t.Errorf("after the first SVID's expiry and a restart, they are %+v", s)
+	}
+	if next.ReleasePod("uid"); next.count() != 0 {
+		t.Errorf("%d rows outlast their pod", next.count())
 	}
 }
 

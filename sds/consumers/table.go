@@ -504,9 +504,10 @@ func (t *Table) prune(now moment) {
 	}
 	t.gone = all
 	apart := 0
+	anyExited := false
 	for p, c := range t.live {
 		changed = c.drop(now) || changed
-		t.settle(c, now.wall)
+		anyExited = t.settle(c, now.wall) || anyExited
 		if len(c.streams) > 0 {
 			n := len(c.Contexts) + len(c.Rejected)
 			old := func(stray time.Time) bool { return !stray.IsZero() && now.wall.Sub(stray) > strayFor }
@@ -523,6 +524,11 @@ func (t *Table) prune(now moment) {
 		} else {
 			apart++
 		}
+	}
+	if anyExited {
+		removed := t.mergeExited()
+		apart -= removed
+		changed = changed || removed > 0
 	}
 	if apart > maxApart {
 		t.gather()

@@ -6,6 +6,10 @@
 // across restarts, and an acknowledgement counts only for a version sent on its own stream. Everything else, such as
 // secure naming, policies and a node's pods, goes only to subscribers; see resourceType.
 //
+// Agents witness the issuance logs. Every update and every issued certificate brings them the latest checkpoints. If
+// nothing else is sent, they get new ones within five minutes, plus a second for each 1,000 agents. Above 1.9 MB of
+// roots and CRLs, each further 64 kB adds 10 s. Such an update keeps its version, so agents do not answer it.
+//
 // Streams and reports are limited, in total and per quota key. That is an identity together with the node, pod or
 // address that it calls from. Reports are unverified and authorize nothing. A revoked identity may keep its stream: the
 // data is public, and an agent that serves other workloads still needs the CRLs.

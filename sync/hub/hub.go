@@ -5,7 +5,6 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,10 +33,6 @@ const (
 	maxNotEnforcing   = 20 // lines about consumers that do not enforce CRLs
 	maxText           = 200
 	maxHolders        = 10_000
-	checkpointTime    = 10 * time.Second
-	// checkpointBytes scales the interval between checkpoint-only updates: each checkpointBytes of update size adds one
-	// checkpointTime.
-	checkpointBytes = 64 << 10
 )
 
 // Config configures a Hub.
@@ -93,9 +88,7 @@ type Hub struct {
 	slots       quota.Keyed // one per stream
 	kept        int         // SVIDs in reports
 	reportBytes quota.Keyed // of these SVIDs
-	pushed      time.Time   // when checkpoints were last pushed
-	checkpoints []string    // the checkpoints pushed then
-	markVersion uint64      // the high-water mark's version then
+	pushed      push        // the last one
 	wantReports bool        // the next push is sent even if nothing has changed; see requestReports
 	checking    bool        // checkAccess is scheduled
 	former      int         // bytes of the names of former domains, of all streams
@@ -243,41 +236,6 @@ func (h *Hub) Policies() []PolicyReport { return h.policies.Reports() }
 // PolicyProblems returns only the reports that have Failure, Rejections or Newer. Health checks run often, and
 // would otherwise visit every workload.
 func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.problemReports() }
-
-// requestReports requests a fresh report from every agent, even if nothing has changed: each is resent the current
-// update and acknowledges it. The ledger limits how often it asks, so only a large update waits for the rate limit of
-// PushCheckpoints. The update is spread over the streams either way.
-func (h *Hub) requestReports() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.current == nil || len(h.current.shared) >= checkpointBytes {
-		h.wantReports = true
-		return
-	}
-	h.pushed = time.Now()
-	h.set(&update{h.nextVersion(), h.current.content, h.current.shared})
-}
-
-// PushCheckpoints sends the checkpoints and the high-water mark if they have changed: at most every 10 s, less often if
-// updates are large, and spread over the streams. Call it about once a second.
-func (h *Hub) PushCheckpoints(now time.Time) {
-	all := h.config.Checkpoints()
-	mark := h.config.HighWaterMark().GetVersion()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	unchanged := slices.Equal(h.checkpoints, all) && h.markVersion == mark
-	if h.current == nil || (unchanged && !h.wantReports) {
-		return
-	}
-	if now.Sub(h.pushed) < checkpointTime*time.Duration(1+len(h.current.shared)/checkpointBytes) {
-		return
-	}
-	h.pushed = now
-	h.checkpoints = all
-	h.markVersion = mark
-	h.wantReports = false
-	h.set(&update{h.nextVersion(), h.current.content, h.current.shared})
-}
 
 // Counts returns how many agents are connected, and how many of them have acknowledged the last bundle and CRLs.
 func (h *Hub) Counts() (agents, acknowledged int) {

@@ -269,10 +269,12 @@ func TestAcknowledgements(t *testing.T) {
 	until(t, "b is gone", func() bool { n, _ := h.Counts(); return n == 1 })
 }
 
-// TestD21CheckpointsAreCoalescedAndNeverOld checks that checkpoints alone trigger at most one update every 10 s, fewer
-// if updates are large, and that every update carries the current checkpoints.
+// TestD21CheckpointsAreCoalescedAndNeverOld checks that a changing high-water mark triggers at most one update every
+// 10 s, fewer if updates are large, and that every update carries the current checkpoints.
 func TestD21CheckpointsAreCoalescedAndNeverOld(t *testing.T) {
 	h, dial := start(t)
+	var mark atomic.Uint64
+	h.config.HighWaterMark = func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: mark.Add(1)} }
 	version := func() uint64 { return h.current.version }
 	now := time.Now()
 	setCheckpoint(t, "0")
@@ -293,7 +295,7 @@ func TestD21CheckpointsAreCoalescedAndNeverOld(t *testing.T) {
 	if got := recv(t, dial("new")).GetCheckpoints(); len(got) != 1 || got[0] != "newest" {
 		t.Errorf("a new agent got %v", got)
 	}
-	publish(t, h, crl(strings.Repeat("x", 20*checkpointBytes)))
+	publish(t, h, crl(strings.Repeat("x", 20*pushBytes)))
 	first = version()
 	for i := range 1000 {
 		setCheckpoint(t, fmt.Sprint("b", i))
@@ -302,6 +304,38 @@ func TestD21CheckpointsAreCoalescedAndNeverOld(t *testing.T) {
 	if n := version() - first; n < 3 || n > 6 {
 		t.Errorf("%d large updates in 1000 s", n)
 	}
+}
+
+// An agent answers only a new version, so one that is sent checkpoints alone stays silent.
+func TestCheckpointsAloneArriveEveryFiveMinutesUnderTheSameVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := New(Config{Checkpoints: checkpoints})
+		c := &crowd{Hub: h, t: t}
+		publish(t, h, crl("1"))
+		s := c.come()
+		first, _, _ := h.next(s, time.Now())
+		var sent []int // seconds
+		for second := range 30 * 60 {
+			if second < 7*60 {
+				setCheckpoint(t, fmt.Sprint(second))
+			}
+			h.PushCheckpoints(time.Now())
+			n, _, again := h.next(s, time.Now())
+			if !again.IsZero() { // the stream's random delay
+				n, _, _ = h.next(s, again)
+			}
+			if n.update != nil {
+				sent = append(sent, second)
+				if n.update.version != first.update.version {
+					t.Errorf("after %d s, version %d follows %d", second, n.update.version, first.update.version)
+				}
+			}
+			time.Sleep(time.Second)
+		}
+		if fmt.Sprint(sent) != "[0 300 600]" {
+			t.Errorf("updates were sent after %v s", sent)
+		}
+	})
 }
 
 func TestBounds(t *testing.T) {
@@ -407,7 +441,7 @@ func TestBounds(t *testing.T) {
 // lagging. The update is large, so that two requests become one.
 func TestAgain(t *testing.T) {
 	h, dial := start(t)
-	large := strings.Repeat("1", checkpointBytes)
+	large := strings.Repeat("1", pushBytes)
 	publish(t, h, crl(large))
 	s := dial("a")
 	u := recv(t, s)

@@ -54,6 +54,7 @@ func sameIssuers(a, b *chanceryv1.Reissue) bool {
 // schedule says when a stream is sent updates that are not urgent. The hub's lock guards it.
 type schedule struct {
 	checkpointsAt time.Time // when to send an update whose roots and CRLs the agent already has, or zero
+	push          uint64    // the number of the last push that preceded an update for this stream
 	turn
 }
 
@@ -103,6 +104,7 @@ func (h *Hub) next(s *stream, now time.Time) (n message, changed <-chan struct{}
 	n.update = u
 	s.sent = u.version
 	s.schedule.checkpointsAt = time.Time{}
+	s.schedule.push = h.pushed.number
 	n.reissue = s.schedule.reissue
 	s.schedule.sent = s.schedule.reissue != nil
 	return n, nil, time.Time{}
@@ -111,7 +113,7 @@ func (h *Hub) next(s *stream, now time.Time) (n message, changed <-chan struct{}
 // isDue reports whether a stream is due an update, and otherwise when to check again, or zero. The caller holds mu.
 func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.Time) {
 	lacksContent := s.sent < u.content
-	lacksCheckpoints := !lacksContent && s.sent != u.version
+	lacksCheckpoints := !lacksContent && (s.sent != u.version || s.schedule.push != h.pushed.number)
 	if lacksCheckpoints && s.schedule.checkpointsAt.IsZero() {
 		s.schedule.checkpointsAt = now.Add(random.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
 	}

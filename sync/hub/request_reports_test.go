@@ -7,7 +7,7 @@ import (
 )
 
 func TestOnlyALargeUpdateDelaysARequestForReports(t *testing.T) {
-	for size, prompt := range map[int]bool{1: true, checkpointBytes: false} {
+	for size, prompt := range map[int]bool{1: true, pushBytes: false} {
 		h := New(Config{})
 		publish(t, h, crl(strings.Repeat("x", size)))
 		before := *h.current

@@ -563,7 +563,7 @@ var benchStages = []stage{
 	bench("bench-pods", "a server with 150,000 pods and no memory limit, beside the newest release and a template",
 		[]string{newestRelease},
 		// A shorter idle time depends on whether a garbage collection falls into it.
-		"scale -pods 150000 -limit 0 -topics=false -failover=false -idle 1m -baseline "+newestRelease,
+		"scale -pods 150000 -limit 0 -topics=false -failover=false -idle 1m -steady 1m -baseline "+newestRelease,
 		// With less churn, the peak depends on whether the heap happens to reach its goal before the end.
 		"scale -pods 150000 -limit 0 -topics=false -failover=false -churn 5000 -template"),
 	bench("bench-mesh", "proxies, policies, secure naming and the console", []string{"envoy", "envoy-oldest", newestRelease},

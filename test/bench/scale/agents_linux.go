@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/sha256"
@@ -23,6 +25,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/pkcs10"
 	"github.com/chancery-project/chancery/csr"
 )
 
@@ -126,6 +129,28 @@ func startAgents(first, n int) {
 		})
 	}
 	all.Wait()
+}
+
+// issueSteadily requests a certificate each second, for a pod that calls the server itself. Each changes the
+// checkpoint of the issuance log, and nothing else that the agents are sent.
+func issueSteadily(seconds int) {
+	p := podAt(lastNodePods)
+	ctx := metadata.AppendToOutgoingContext(context.Background(),
+		"authorization", "Bearer "+p.token(), "clusterid", "Kubernetes")
+	id := "spiffe://cluster.local/ns/" + p.namespace() + "/sa/" + p.app()
+	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	request := &chanceryv1.CertificateRequest{Csr: must(pkcs10.Create(key, id)), SpiffeId: id}
+	conn := dial()
+	defer conn.Close()
+	server := chanceryv1.NewIssuanceClient(conn)
+	tick := time.Tick(time.Second)
+	for range seconds {
+		answer := must(server.Issue(ctx, &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{request}}))
+		if refusal := answer.GetResults()[0].GetRefusal(); refusal != nil {
+			fail("a certificate was refused: %v", refusal)
+		}
+		<-tick
+	}
 }
 
 type counted struct{ net.Conn }

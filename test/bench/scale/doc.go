@@ -5,6 +5,8 @@
 // node agents report an SVID for each pod, but request none. Memory is anonymous resident memory, which a container's
 // limit cannot reclaim. The server sees the limit of -limit in its control group, but nothing enforces it.
 //
+// With -steady, it also measures the server while it issues a certificate each second, as a real one always does.
+//
 // With -proxies, it also measures a real node agent whose simulated proxies each call -dials Services.
 //
 // With -baseline, it measures another binary in turns with this code, and prints the medians.

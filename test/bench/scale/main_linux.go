@@ -32,6 +32,7 @@ var (
 	byTopic     = flag.Bool("topics", true, "agents subscribe to what their pods call; if false, to nothing")
 	failover    = flag.Bool("failover", true, "connect half of all agents at the end")
 	idle        = flag.Duration("idle", 0, "how long to measure without changes")
+	steady      = flag.Duration("steady", 0, "how long to measure while one certificate is issued each second")
 	baseline    = flag.String("baseline", "", "a binary, or a release in CHANCERY_TOOLS, to measure in turns")
 	templated   = flag.Bool("template", false, "measure with and without one ClusterSPIFFEID for all pods, in turns")
 	rounds      = flag.Int("rounds", 3, "runs of each variant, with -baseline or -template")
@@ -187,6 +188,10 @@ func run() {
 	if *idle > 0 {
 		seconds := max(1, int(idle.Seconds()))
 		figure("idle_ms_per_s=%.1f", 1e3/float64(seconds)*measure("idle", seconds, func() { time.Sleep(*idle) }))
+	}
+	if *steady > 0 {
+		seconds := max(1, int(steady.Seconds()))
+		figure("steady_ms_per_s=%.1f", 1e3/float64(seconds)*measure("steady", seconds, func() { issueSteadily(seconds) }))
 	}
 	if *churn > 0 {
 		figure("churn_ms_per_pod=%.1f", 1e3/float64(*churn)*measure("churn", *churn, func() {

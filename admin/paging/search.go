@@ -40,6 +40,12 @@ func (s *Search) MatchesRefusal(r *adminv1.RecentRefusal) bool {
 	return s.Matches(r.GetReason(), r.GetDetail(), r.GetCaller(), r.GetRequested(), r.GetPod(), r.GetRemote())
 }
 
+// MatchesRegistration reports whether a registration contains the words.
+func (s *Search) MatchesRegistration(r *adminv1.RegistrationInfo) bool {
+	return s.Matches(r.GetId(), r.GetSpiffeId(), r.GetMachine(), r.GetGroup(), r.GetHint(),
+		strings.Join(r.GetSelectors(), " "), strings.Join(r.GetDnsNames(), " "))
+}
+
 // matches also searches the hex form of the raw fields.
 func (s *Search) matches(fields []string, raw ...[]byte) bool {
 	if len(s.words) == 0 {

@@ -397,7 +397,16 @@ type ListRegistrationsRequest struct {
 	// The most entries to return; the server may return fewer. 0 returns all.
 	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous response.
-	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// If set, only those for exactly this SPIFFE ID.
+	SpiffeId string `protobuf:"bytes,5,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	// If set, only those that have each of these words, in any case, in their ID, SPIFFE ID, machine, group, hint,
+	// selectors or DNS names.
+	Search string `protobuf:"bytes,6,opt,name=search,proto3" json:"search,omitempty"`
+	// If limit is set, it replaces page_size and page_token: the server skips so many entries, and returns at most limit.
+	// If none would be left, it returns the last such page instead.
+	Skip          uint32 `protobuf:"varint,7,opt,name=skip,proto3" json:"skip,omitempty"`
+	Limit         uint32 `protobuf:"varint,8,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -460,12 +469,43 @@ func (x *ListRegistrationsRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ListRegistrationsRequest) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *ListRegistrationsRequest) GetSearch() string {
+	if x != nil {
+		return x.Search
+	}
+	return ""
+}
+
+func (x *ListRegistrationsRequest) GetSkip() uint32 {
+	if x != nil {
+		return x.Skip
+	}
+	return 0
+}
+
+func (x *ListRegistrationsRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
 type ListRegistrationsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Oldest first.
 	Registrations []*RegistrationInfo `protobuf:"bytes,1,rep,name=registrations,proto3" json:"registrations,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// With limit, the numbers of matching entries before and after these.
+	Skipped       uint32 `protobuf:"varint,3,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Omitted       uint32 `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -512,6 +552,20 @@ func (x *ListRegistrationsResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListRegistrationsResponse) GetSkipped() uint32 {
+	if x != nil {
+		return x.Skipped
+	}
+	return 0
+}
+
+func (x *ListRegistrationsResponse) GetOmitted() uint32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
 }
 
 type DeleteRegistrationRequest struct {
@@ -988,16 +1042,22 @@ const file_chancery_registrations_admin_proto_rawDesc = "" +
 	"\x1aCreateRegistrationResponse\x12A\n" +
 	"\fregistration\x18\x01 \x01(\v2\x1d.chancery.v1.RegistrationInfoR\fregistration\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\x86\x01\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xe5\x01\n" +
 	"\x18ListRegistrationsRequest\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\"\x88\x01\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1b\n" +
+	"\tspiffe_id\x18\x05 \x01(\tR\bspiffeId\x12\x16\n" +
+	"\x06search\x18\x06 \x01(\tR\x06search\x12\x12\n" +
+	"\x04skip\x18\a \x01(\rR\x04skip\x12\x14\n" +
+	"\x05limit\x18\b \x01(\rR\x05limit\"\xbc\x01\n" +
 	"\x19ListRegistrationsResponse\x12C\n" +
 	"\rregistrations\x18\x01 \x03(\v2\x1d.chancery.v1.RegistrationInfoR\rregistrations\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"+\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
+	"\askipped\x18\x03 \x01(\rR\askipped\x12\x18\n" +
+	"\aomitted\x18\x04 \x01(\rR\aomitted\"+\n" +
 	"\x19DeleteRegistrationRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"{\n" +
 	"\x1aDeleteRegistrationResponse\x12A\n" +

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/url"
 	"slices"
-	"strings"
 
 	"github.com/chancery-project/chancery/api/adminv1"
 )
@@ -14,16 +13,17 @@ type registrations struct {
 	Search string
 }
 
-// loadRegistrations searches and pages in the console, because the RPC cannot.
 func loadRegistrations(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	resp, err := adminv1.NewRegistrationsClient(f.Replicas[0].conn).ListRegistrations(ctx,
-		new(adminv1.ListRegistrationsRequest), largeResponse)
+		&adminv1.ListRegistrationsRequest{
+			Search: query.Get("q"), Skip: uint32((pageOf(query) - 1) * pageSize), Limit: pageSize,
+		}, largeResponse)
 	if err != nil {
 		return nil, f.explain(err)
 	}
-	rows := slices.DeleteFunc(resp.Registrations, func(r *adminv1.RegistrationInfo) bool {
-		return !f.search.Matches(r.Id, r.SpiffeId, r.Machine, r.Group, r.Hint, strings.Join(r.Selectors, " "),
-			strings.Join(r.DnsNames, " "))
-	})
-	return &registrations{paginate(rows, "registrations", query), query.Get("q")}, nil
+	matching := slices.DeleteFunc(resp.Registrations, // a server may ignore the request's fields
+		func(r *adminv1.RegistrationInfo) bool { return !f.search.MatchesRegistration(r) })
+	rows := append(make([]*adminv1.RegistrationInfo, resp.GetSkipped()), matching...) // the skipped ones are not shown
+	total := len(rows) + int(resp.GetOmitted())
+	return &registrations{paginateFirst(rows, total, "registrations", query), query.Get("q")}, nil
 }

@@ -33,7 +33,8 @@ type identityFacts struct {
 	revoked       bool
 	registrations []*adminv1.RegistrationInfo
 	holders       []*holder
-	silent        []string // the replicas that did not answer
+	byName        map[[2]string]*holder // by cluster and name
+	silent        []string              // the replicas that did not answer
 }
 
 // RunIdentity finds the pods and machines that hold a SPIFFE ID or are registered for it, and diagnoses the first few.
@@ -43,7 +44,7 @@ func RunIdentity(ctx context.Context, address, id string) (Report, error) {
 		return Report{}, err
 	}
 	defer all.Close()
-	f := &identityFacts{id: id}
+	f := &identityFacts{id: id, byName: map[[2]string]*holder{}}
 	if err := f.findCertificates(ctx, all); err != nil {
 		return Report{}, err
 	}
@@ -63,12 +64,14 @@ func RunIdentity(ctx context.Context, address, id string) (Report, error) {
 
 // add returns the holder of that name, which it adds if it is new.
 func (f *identityFacts) add(cluster, name string) *holder {
-	i := slices.IndexFunc(f.holders, func(h *holder) bool { return h.cluster == cluster && h.name == name })
-	if i < 0 {
-		i = len(f.holders)
-		f.holders = append(f.holders, &holder{cluster: cluster, name: name})
+	key := [2]string{cluster, name}
+	h := f.byName[key]
+	if h == nil {
+		h = &holder{cluster: cluster, name: name}
+		f.byName[key] = h
+		f.holders = append(f.holders, h)
 	}
-	return f.holders[i]
+	return h
 }
 
 // findCertificates asks each replica which of its agents and clients have a certificate for the identity.
@@ -114,7 +117,7 @@ func (f *identityFacts) readState(ctx context.Context, conn *client.Conn) error 
 		return (id == f.id || (ours && id != "" && pathOf(id) == pathOf(f.id))) && r.GetRestored() == nil
 	})
 	registrations, err := adminv1.NewRegistrationsClient(conn).ListRegistrations(ctx,
-		new(adminv1.ListRegistrationsRequest))
+		&adminv1.ListRegistrationsRequest{SpiffeId: f.id})
 	if err != nil {
 		return err
 	}
@@ -124,7 +127,7 @@ func (f *identityFacts) readState(ctx context.Context, conn *client.Conn) error 
 	}
 	groups := map[string]bool{}
 	for _, r := range registrations.GetRegistrations() {
-		if r.GetSpiffeId() != f.id {
+		if r.GetSpiffeId() != f.id { // a server may ignore the filter
 			continue
 		}
 		f.registrations = append(f.registrations, r)

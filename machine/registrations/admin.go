@@ -57,37 +57,6 @@ func (g *Registry) CreateRegistration(
 	}, nil
 }
 
-// ListRegistrations returns the registrations, oldest first.
-func (g *Registry) ListRegistrations(
-	ctx context.Context, q *adminv1.ListRegistrationsRequest,
-) (*adminv1.ListRegistrationsResponse, error) {
-	if err := access.RecordedRead(ctx, g.config.ActorOf, g.config.RecordRead, "registration list"); err != nil {
-		return nil, err
-	}
-	var targets []rows.Tag
-	visible := g.config.Rows.For(ctx)
-	machine := q.GetMachine()
-	group := q.GetGroup()
-	switch {
-	case machine != "" && group != "":
-		return nil, status.Error(codes.InvalidArgument, "specify --machine or --group, not both")
-	case machine != "":
-		targets = targetsOf(machine, rows.Machines.Get(visible, machine))
-	case group != "":
-		targets = []rows.Tag{rows.OnGroup(group)}
-	}
-	page, next, err := rows.Registrations.Page(visible, q.GetPageToken(), int(q.GetPageSize()), targets...)
-	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
-	}
-	resp := &adminv1.ListRegistrationsResponse{NextPageToken: next}
-	describe := g.describer()
-	for _, r := range page {
-		resp.Registrations = append(resp.Registrations, describe(r.Name, r.Value))
-	}
-	return resp, nil
-}
-
 // DeleteRegistration removes a registration.
 func (g *Registry) DeleteRegistration(
 	ctx context.Context, q *adminv1.DeleteRegistrationRequest,

@@ -12,9 +12,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -22,11 +22,12 @@ import (
 // else would show that the disk has space again.
 func (s *core) retryAuditLog(ctx context.Context) error {
 	const recovered = "the audit log is writable again"
-	go clock.Repeat(ctx, time.Second, func() { // not waited for: a write to a hung disk never returns
+	probe := task.Do(func() {
 		if s.log.Err() != nil && s.log.Append(audit.Record{Event: audit.Started, Detail: recovered}) == nil {
 			s.logger.Info(recovered)
 		}
 	})
+	go task.Loop{Every: time.Second}.Run(ctx, probe) // not waited for: a write to a hung disk never returns
 	return nil
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // This file judges the other replicas by the document version that they acknowledge, which a replica does once its
@@ -33,8 +33,7 @@ type lagWatch struct {
 
 // Run looks for replicas that fall behind between two status reports.
 func (w *lagWatch) Run(ctx context.Context) error {
-	clock.Repeat(ctx, lagPollInterval, func() { w.problems() })
-	return nil
+	return task.Loop{Every: lagPollInterval}.Run(ctx, task.Do(func() { w.problems() }))
 }
 
 // problems reports the running replicas that have been behind for too long. Silent ones have other findings.

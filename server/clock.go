@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -49,28 +50,25 @@ func (s *core) readStoreClock(ctx context.Context) {
 
 // watchClock feeds the monitor, and logs changes of its verdict.
 func (s *core) watchClock(ctx context.Context) error {
-	ticker := time.NewTicker(clockEvery)
-	defer ticker.Stop()
-	for objected, skewed := false, false; ; {
+	objection := &task.Failure{
+		Logger: s.logger, Severe: true, Message: "this server does not lead until the clocks agree",
+		Recovered: "this server's clock has a majority again",
+	}
+	skewed := false
+	judge := func() {
 		s.clock.Tick()
-		err := s.clock.MayLead()
+		objection.Record(ctx, s.clock.MayLead())
 		skew := s.clock.Doubt()
-		switch {
-		case err != nil && !objected:
-			s.logger.Error("this server does not lead until the clocks agree", "reason", err.Error())
-		case err == nil && objected:
-			s.logger.Info("this server's clock has a majority again")
-		}
 		if skew.Ahead > 0 && !skewed {
 			s.logger.Info("root rotations and the deletion of expired data wait for now", "reason", skew.Why)
 		}
-		objected = err != nil
 		skewed = skew.Ahead > 0
-		if !clock.Await(ctx, ticker.C) {
-			return nil
-		}
-		s.readStoreClock(ctx)
 	}
+	judge() // openClock has read the store's clock
+	return task.Loop{Every: clockEvery, Delayed: true}.Run(ctx, task.Do(func() {
+		s.readStoreClock(ctx)
+		judge()
+	}))
 }
 
 // clockProblems names the clocks that are in the minority.

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // This file raises the stored format at an admin's request, or to the one in the config. That locks out the releases
@@ -30,21 +30,24 @@ type formatController struct {
 	Configured int
 }
 
-// Run raises the stored format to the configured one once this replica is the leader, and returns when ctx is canceled.
+// Run raises the stored format to the configured one once this replica is the leader.
 func (c *formatController) Run(ctx context.Context) error {
-	logged := ""
-	for tick := time.Tick(formatCheckInterval); c.Replica.Document().Format < c.Configured && clock.Await(ctx, tick); {
-		if !c.Replica.IsLeader() {
-			continue
+	due := func() bool { return c.Replica.Document().Format < c.Configured }
+	if !due() {
+		return nil
+	}
+	return task.Loop{Every: formatCheckInterval, Delayed: true, Failure: &task.Failure{
+		Logger: c.Logger, Message: "cannot raise the state's format to state.format yet", EachReason: true,
+	}}.Run(ctx, func(ctx context.Context) error {
+		if !due() || !c.Replica.IsLeader() {
+			return task.ErrIdle
 		}
 		err := c.Replica.ChangeAsLeader(ctx, func(next *document.Document) error { return raiseFormat(next, c.Configured) })
-		if err != nil && !errors.Is(err, replica.ErrNotLeader) && ctx.Err() == nil && err.Error() != logged {
-			logged = err.Error()
-			c.Logger.Warn("cannot raise the state's format to state.format yet", "reason", logged)
+		if errors.Is(err, replica.ErrNotLeader) {
+			return task.ErrIdle
 		}
-	}
-	<-ctx.Done()
-	return nil
+		return err
+	})
 }
 
 // Change raises the stored format at an admin's request.

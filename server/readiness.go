@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/csr/clusters"
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -73,11 +73,10 @@ func (r *reasons) logged(err error, now time.Time) {
 // watchReadiness keeps gRPC health in step with readiness, and logs changes, until ctx is canceled. It polls often
 // during startup, and then every second.
 func (s *Server) watchReadiness(ctx context.Context, started func()) {
-	ticker := time.NewTicker(100 * time.Millisecond)
-	defer ticker.Stop()
+	interval := 100 * time.Millisecond
 	var was error = errors.New("starting")
 	why := reasons{next: time.Now().Add(reasonInterval)}
-	for {
+	_ = task.Loop{}.RunTimed(ctx, func(context.Context) (time.Duration, error) {
 		for _, k := range s.clusters {
 			k.LogHealth(s.logger)
 		}
@@ -87,7 +86,7 @@ func (s *Server) watchReadiness(ctx context.Context, started func()) {
 		case err == nil && was != nil:
 			s.wasReady.Store(true)
 			s.logger.Info("ready", "listen", s.listener.Addr().String(), "metrics", s.metrics.Addr().String())
-			ticker.Reset(time.Second)
+			interval = time.Second
 			if started != nil {
 				started()
 				started = nil
@@ -100,8 +99,6 @@ func (s *Server) watchReadiness(ctx context.Context, started func()) {
 			s.logger.Warn("not ready", "reason", err.Error())
 		}
 		was = err
-		if !clock.Await(ctx, ticker.C) {
-			return
-		}
-	}
+		return interval, nil
+	})
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -70,10 +70,7 @@ func (s *core) compareConfigs() *sharedConfig {
 
 // Run keeps the published facts current.
 func (c *sharedConfig) Run(ctx context.Context) error {
-	for range clock.Ticks(ctx, statusrecord.HeartbeatInterval/6) {
-		c.publish()
-	}
-	return nil
+	return task.Loop{Every: statusrecord.HeartbeatInterval / 6, Delayed: true}.Run(ctx, task.Do(c.publish))
 }
 
 func (c *sharedConfig) publish() {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 const (
@@ -56,11 +56,12 @@ func (c *tokenCache) put(d *digest, v *verifiedToken) {
 
 // sweep drops expired entries once a minute until ctx is canceled, to free the memory of a burst of callers.
 func (c *tokenCache) sweep(ctx context.Context) {
-	for now := range clock.Ticks(ctx, maxCacheAge) {
+	_ = task.Loop{Every: maxCacheAge, Delayed: true}.Run(ctx, task.Do(func() {
+		now := time.Now()
 		c.mu.Lock()
+		defer c.mu.Unlock()
 		maps.DeleteFunc(c.m, func(_ digest, v *verifiedToken) bool { return !now.Before(v.cacheUntil) })
-		c.mu.Unlock()
-	}
+	}))
 }
 
 // evict drops the first to expire of up to 8 entries. Map iteration starts at a random position.

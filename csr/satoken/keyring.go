@@ -15,9 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/backoff"
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 const (
@@ -46,19 +45,18 @@ type attempt struct {
 
 // run reloads the keys periodically, and sooner after a failure, until ctx is canceled.
 func (r *keyring) run(ctx context.Context) {
-	for {
+	failure := &task.Failure{Message: "cannot reload the token keys of " + r.issuer, Report: true} // replace logs it
+	_ = task.Loop{Failure: failure}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		wait := r.poll
 		err := r.reload(ctx, r.last.Load())
-		if r.current() != nil { // without any keys, readiness reports the error
-			health.ReportTask(ctx, "cannot reload the token keys of "+r.issuer, err)
-		}
 		if err != nil {
 			wait = min(wait, minReload)
 		}
-		if !clock.Sleep(ctx, backoff.Jitter(wait*9/10, 1.0/9)) { // 80% to 100% of wait
-			return
+		if r.current() == nil { // readiness reports the error
+			err = task.ErrIdle
 		}
-	}
+		return backoff.Jitter(wait*9/10, 1.0/9), err // 80% to 100% of wait
+	})
 }
 
 // reload loads the keys, or waits for the load in progress. If a load has finished since last, it returns that result

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	certificatesv1 "k8s.io/api/certificates/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube"
 )
 
@@ -31,6 +32,9 @@ import (
 
 // callTimeout bounds each status update.
 const callTimeout = 10 * time.Second
+
+// leaderPoll is how often the controller asks whether this replica is the leader.
+const leaderPoll = time.Second
 
 // ControllerConfig configures a Controller.
 type ControllerConfig struct {
@@ -72,40 +76,32 @@ func NewController(c ControllerConfig, signer *Signer) *Controller {
 // Run signs while this replica is the leader, until ctx is canceled.
 func (c *Controller) Run(ctx context.Context) error {
 	defer c.http.CloseIdleConnections()
-	for {
-		if !waitUntil(ctx, c.env.Authority.IsLeader) {
-			return nil
+	return task.Loop{Every: leaderPoll}.Run(ctx, task.Do(func() {
+		if !c.env.Authority.IsLeader() {
+			return
 		}
 		c.env.Logger.Info("this replica is signing Kubernetes certificate requests")
 		c.runAsLeader(ctx)
-		if ctx.Err() != nil {
-			return nil
+		if ctx.Err() == nil {
+			c.env.Logger.Info("this replica stopped signing Kubernetes certificate requests: it is no longer the leader")
 		}
-		c.env.Logger.Info("this replica stopped signing Kubernetes certificate requests: it is no longer the leader")
-	}
+	}))
 }
 
-// waitUntil polls a condition every second. It returns false if ctx is canceled.
-func waitUntil(ctx context.Context, condition func() bool) bool {
-	ticker := time.Tick(time.Second)
-	for !condition() {
-		if !clock.Await(ctx, ticker) {
-			return false
-		}
-	}
-	return ctx.Err() == nil
-}
-
+// runAsLeader runs the queues until this replica loses the lease.
 func (c *Controller) runAsLeader(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
 	defer cancel()
-	var g errgroup.Group
 	for _, l := range c.queues {
-		g.Go(func() error { l.run(ctx); return nil })
+		running.Go(func() { l.run(ctx) })
 	}
-	waitUntil(ctx, func() bool { return !c.env.Authority.IsLeader() })
-	cancel()
-	_ = g.Wait() // the goroutines return no errors
+	for c.env.Authority.IsLeader() {
+		if !clock.Sleep(ctx, leaderPoll) {
+			return
+		}
+	}
 }
 
 // Failures returns the errors that block signing, by signer name. It is nil if this replica is not the leader.

@@ -23,7 +23,6 @@ import (
 // Authority supplies the issuers. *authority.Manager implements it.
 type Authority interface {
 	Issuers() (*authority.Pair, error)
-	// IsLeader reports whether this replica is the leader. It is polled every second.
 	IsLeader() bool
 }
 

@@ -72,6 +72,7 @@ type fakeReplica struct {
 	mesh           *chanceryv1.GetMeshStatusResponse   // nil if it has none
 	revocations    *chanceryv1.ListRevocationsResponse // nil fails the call
 	refused        uint64                              // in the last hour
+	registrations  adminv1.RegistrationsServer         // nil fails the call
 	called         sync.Map
 }
 
@@ -237,7 +238,7 @@ func (r *fakeReplica) serve(t *testing.T) string {
 	adminv1.RegisterOperatorServer(g, r)
 	adminv1.RegisterJWTKeysServer(g, r)
 	adminv1.RegisterSPIREServer(g, r)
-	adminv1.RegisterRegistrationsServer(g, adminv1.UnimplementedRegistrationsServer{})
+	adminv1.RegisterRegistrationsServer(g, cmp.Or[adminv1.RegistrationsServer](r.registrations, adminv1.UnimplementedRegistrationsServer{}))
 	go g.Serve(l)
 	t.Cleanup(g.Stop)
 	return l.Addr().String()

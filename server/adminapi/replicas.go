@@ -21,8 +21,8 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store/backends"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // ReplicasConfig configures Replicas.
@@ -60,11 +60,10 @@ const versionPollInterval = 5 * time.Second
 
 // Run tracks when the document changes and whether there is a leader, until ctx is canceled.
 func (d *Replicas) Run(ctx context.Context) error {
-	clock.Repeat(ctx, versionPollInterval, func() {
+	return task.Loop{Every: versionPollInterval}.Run(ctx, task.Do(func() {
 		d.record(d.config.Authority.Document().Version)
 		d.Problems()
-	})
-	return nil
+	}))
 }
 
 func (d *Replicas) record(version uint64) time.Time {

@@ -6,8 +6,9 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
@@ -29,39 +30,31 @@ const rootsPollInterval = time.Second
 
 // Run maintains the file until ctx is canceled. A failed write is logged once and retried.
 func (r RootsFile) Run(ctx context.Context) error {
-	ticker := time.NewTicker(rootsPollInterval)
-	defer ticker.Stop()
 	var written []byte // nil: not known
 	writtenPin := ""
-	logged := false
-	for {
-		var changed <-chan struct{}
-		if r.Changed != nil && !logged {
-			changed = r.Changed()
-		}
+	return task.Loop{
+		Every: rootsPollInterval, Changed: task.Signals{r.Changed},
+		Retry: backoff.Backoff{Initial: rootsPollInterval, Max: rootsPollInterval}, StrictRetry: true,
+		Failure: &task.Failure{
+			Logger: r.Logger.With("file", r.Path), Message: "cannot update the roots file for agents", Report: true,
+		},
+	}.Run(ctx, func(context.Context) error {
 		b, err := r.Bundle()
-		if pem := []byte(nil); err == nil {
-			pin := r.pin()
-			if pem = trust.EncodeCertificates(b.All()...); written == nil || !bytes.Equal(pem, written) ||
-				pin != writtenPin {
-				if err = r.update(pem, pin); err == nil {
-					written = pem
-					writtenPin = pin
-				}
-			}
+		if err != nil {
+			return err
 		}
-		health.ReportTask(ctx, "cannot update the roots file for agents", err)
-		if err != nil && !logged {
-			r.Logger.Warn("cannot update the roots file for agents", "file", r.Path, "reason", err.Error())
-		}
-		logged = err != nil
-		select {
-		case <-ctx.Done():
+		pin := r.pin()
+		pem := trust.EncodeCertificates(b.All()...)
+		if written != nil && bytes.Equal(pem, written) && pin == writtenPin {
 			return nil
-		case <-changed:
-		case <-ticker.C:
 		}
-	}
+		if err := r.update(pem, pin); err != nil {
+			return err
+		}
+		written = pem
+		writtenPin = pin
+		return nil
+	})
 }
 
 func (r RootsFile) pin() string {

@@ -20,7 +20,7 @@ func (s *core) openBundleKeys(d *distribute.Distributor) *bundlekey.Controller {
 	return bundlekey.New(bundlekey.Env{
 		Authority: s.authority, StatusRecords: s.statusRecords, Consumers: d.Consumers(), Sealer: s.sealer,
 		Keys: s.keys.Store(), InStore: !s.keys.SealsNewKeys(),
-		Joins: s.settings.parent.Followed().Joins, RecoveryKeys: d.Agents().RecoveryKeys,
+		Joins: s.settings.parent.Followed().Joins, Agents: d.Agents(),
 		Log: s.log, RecordRead: s.reads.Record, Logger: s.logger,
 	})
 }

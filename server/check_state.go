@@ -13,7 +13,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
@@ -168,7 +167,7 @@ func (k *stateCheck) checkReplica(ctx context.Context) error {
 
 func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) error {
 	c := authority.IssuersConfig{
-		Domain: k.domain, Sealer: k.sealer, Profiles: k.Profiles(), LogID: func() uint32 { return ca.MinLogID },
+		Domain: k.domain, Sealer: k.sealer, Profiles: k.Profiles(),
 	}
 	isService := func(c sources.KeysConfig) bool { return c.PKCS11 != "" || c.KMS != "" || c.Secrets != nil }
 	if isService(k.Keys) || isService(k.Previous.Keys) {

@@ -69,12 +69,12 @@ func (s *core) openDistribution(
 		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, StatusRecords: s.statusRecords,
 		Keys: s.keys.Store(), Log: s.log, Clusters: slices.Collect(maps.Keys(byName)), RenewalAge: renewalAge,
 		ActorOf: access.ActorOf, Naming: src.naming.Source(), Policies: src.policies.Subscribe(),
-		Own: s.certificate.Serial, ClusterMesh: src.mesh.ClusterResources(),
-		Leaf: s.certificate.Leaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
+		Own: s.certificate, ClusterMesh: src.mesh.ClusterResources(),
+		Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
 		Mesh:          src.mesh.Resources(),
 		ReissueRate:   c.Rotation.ReissueRate, AwaitDelivered: c.Rotation.AwaitDelivered,
-		Siblings: c.Siblings, SiblingsDir: c.State.Dir, SignRate: s.keys.SignRate, Nodes: s.rememberNode(),
+		Siblings: c.Siblings, SiblingsDir: c.State.Dir, KeyStores: s.keys, Nodes: s.rememberNode(),
 	})
 	d.Siblings().Set().Declare(c.Siblings != nil)
 	if file := c.crlFile(); file != "" {
@@ -128,7 +128,7 @@ func (s *core) openFederation(
 	c := s.settings
 	f, err := federation.Open(federation.Config{
 		Wrap: jwt.WithDiscovery, Followed: followed.Fetches, Endorse: d.Endorse,
-		Settings: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
+		Settings: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.certificate,
 		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,
 	})
 	if err != nil {

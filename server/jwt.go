@@ -10,7 +10,7 @@ func (s *core) openJWT(d *distribute.Distributor) *jwtkeys.Controller {
 	parent := s.settings.parent.Followed()
 	return s.settings.jwt.Open(jwtkeys.Env{
 		Authority: s.authority, Agents: d.Agents(), Replicas: s.statusRecords, Sealer: s.sealer, Clock: s.clock,
-		BundleSigner: d.BundleSigner, Readers: s.settings.federation.Readers(),
+		BundleKey: d, Readers: s.settings.federation.Readers(),
 		Follows: parent.Pin != "", Cluster: parent.Cluster,
 		Log: s.log, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,
 	})

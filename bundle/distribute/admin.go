@@ -41,7 +41,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		return nil, status.Errorf(codes.InvalidArgument, "unknown reason %.60q; use one of %s",
 			q.GetReason(), strings.Join(Reasons(), ", "))
 	}
-	if r.Serial != "" && r.Serial == d.config.Own() {
+	if r.Serial != "" && r.Serial == d.config.Own.Serial() {
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"serial %s is the server's own certificate, which agents need to connect: restart the server to "+
 				"replace it, then revoke it", r.Serial)

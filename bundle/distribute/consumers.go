@@ -26,7 +26,7 @@ func (d Distributor) Consumers() *evidence.Ledger { return d.ledger }
 func (d *Distributor) consumers() evidence.Config {
 	c := evidence.Config{
 		StatusRecords: d.config.StatusRecords, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL,
-		Logger: d.config.Logger,
+		Logger: d.config.Logger, Own: d.config.Own,
 		Served: !d.config.Authority.First(), Lineage: d.config.Authority.Domain(), File: d.config.ConsumersFile,
 		Sealer: d.config.Sealer, AwaitDelivered: d.config.AwaitDelivered, Clock: d.config.Authority.Clock(),
 	}
@@ -39,15 +39,6 @@ func (d *Distributor) consumers() evidence.Config {
 	if p := d.config.Profile; p != nil {
 		c.Lifetime = p.DefaultTTL()
 		c.MaxLifetime = p.MaxTTL()
-	}
-	if d.config.Leaf != nil {
-		c.Own = func() (string, time.Time) {
-			leaf := d.config.Leaf()
-			if leaf == nil {
-				return "", time.Time{}
-			}
-			return hex.EncodeToString(leaf.AuthorityKeyId), leaf.NotAfter
-		}
 	}
 	return c
 }
@@ -120,10 +111,10 @@ func (d *Distributor) reissueLimit() float64 {
 
 // signRate returns the signatures per second that the key store allows, or has achieved while it was throttled.
 func (d *Distributor) signRate() float64 {
-	if d.config.SignRate == nil {
+	if d.config.KeyStores == nil {
 		return math.Inf(1)
 	}
-	return d.config.SignRate()
+	return d.config.KeyStores.SignRate()
 }
 
 // ReissueTime returns how long this server gives its agents to replace all their SVIDs. A higher limit does not shorten

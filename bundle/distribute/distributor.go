@@ -41,8 +41,8 @@ import (
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
@@ -57,16 +57,15 @@ type Config struct {
 	Issuance       *issuelog.Log       // nil without one
 	StatusRecords  *statusrecord.Store // replica status records
 	Log            *audit.Log
-	ReissueRate    int                      // most SVIDs per second; 0 for the default
-	Nodes          []string                 // the Kubernetes nodes on which this replica has run
-	SignRate       func() float64           // signatures per second that the key store allows; may be nil
-	AwaitDelivered bool                     // see evidence.Config
-	ConsumersFile  string                   // keeps the consumers across restarts, with a journal beside it; optional
-	Clusters       []string                 // configured cluster names
-	Own            func() string            // serial of the server's own certificate, hex; empty if it has none
-	Leaf           func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
-	Profile        *ca.Profile              // workload profile; nil for the default lifetimes
-	RenewalAge     time.Duration            // see revocation.Config
+	ReissueRate    int       // most SVIDs per second; 0 for the default
+	Nodes          []string  // the Kubernetes nodes on which this replica has run
+	KeyStores      KeyStores // may be nil
+	AwaitDelivered bool      // see evidence.Config
+	ConsumersFile  string    // keeps the consumers across restarts, with a journal beside it; optional
+	Clusters       []string  // configured cluster names
+	Own            OwnCertificate
+	Profile        *ca.Profile   // workload profile; nil for the default lifetimes
+	RenewalAge     time.Duration // see revocation.Config
 	ActorOf        access.ActorFunc
 	// Naming returns the identities that may serve a service, for the agents of a cluster; nil disables it.
 	Naming func(cluster, service string) ([]string, trust.NamingStanding)
@@ -80,6 +79,17 @@ type Config struct {
 	SiblingsDir string
 	Logger      *slog.Logger
 	Metrics     prometheus.Registerer
+}
+
+// KeyStores limit how fast the issuer signs.
+type KeyStores interface {
+	SignRate() float64 // in signatures per second
+}
+
+// OwnCertificate is that of the server.
+type OwnCertificate interface {
+	evidence.OwnCertificate
+	Serial() string // in hex; empty if there is none
 }
 
 // Distributor sends bundles and CRLs to agents and handles the revocation RPCs.
@@ -132,7 +142,7 @@ func Open(c Config) *Distributor {
 		Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Keys: c.Keys, Logger: c.Logger,
 	})
 	d.service = new(siblings.Service)
-	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
+	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, CA: d.source, Logger: c.Logger})
 	d.bundles = csr.NewBundles(d.source)
 	d.ledger = evidence.New(d.consumers())
 	d.hub = hub.New(hub.Config{
@@ -225,21 +235,18 @@ func (d Distributor) Run(ctx context.Context) error {
 		d.siblings.AwaitFirst(ctx)
 		return d.manager.Run(ctx)
 	})
-	g.Go(func() error { return eachSecond(ctx, func() { d.hub.PushCheckpoints(time.Now()) }) })
+	g.Go(func() error {
+		return task.Loop{Every: time.Second}.Run(ctx, task.Do(func() { d.hub.PushCheckpoints(time.Now()) }))
+	})
 	g.Go(func() error { return d.ledger.Run(ctx) })
 	g.Go(func() error {
-		return eachSecond(ctx, func() {
+		return task.Loop{Every: time.Second}.Run(ctx, task.Do(func() {
 			d.source.Reconcile()
 			d.resend()
 			d.recordDelivery()
-		})
+		}))
 	})
 	return g.Wait()
-}
-
-func eachSecond(ctx context.Context, do func()) error {
-	clock.Repeat(ctx, time.Second, do)
-	return nil
 }
 
 // publish sends a new state to the agents.

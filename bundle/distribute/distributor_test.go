@@ -2,6 +2,7 @@ package distribute
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -56,7 +57,7 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 	s := &server{authority: must(authority.Open(t.Context(), c)), log: issuance}
 	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: sealer, Domain: td, Replica: name, Logger: logger})
 	config := Config{
-		Domain: td, Authority: s.authority, Sealer: sealer, Issuance: issuance, StatusRecords: b, Log: log, Logger: logger, Own: func() string { return "" }, Clusters: []string{"east"},
+		Domain: td, Authority: s.authority, Sealer: sealer, Issuance: issuance, StatusRecords: b, Log: log, Logger: logger, Own: noCertificate{}, Clusters: []string{"east"},
 		ActorOf: func(context.Context) (string, error) { return "unix:test", nil },
 	}
 	for _, edit := range edits {
@@ -208,7 +209,7 @@ func TestRevokingAServersNodeWarns(t *testing.T) {
 func TestReissueUsesTheKeyStoresRate(t *testing.T) {
 	a := startAlone(t, func(c *Config) {
 		c.ReissueRate = 100
-		c.SignRate = func() float64 { return 0.25 }
+		c.KeyStores = signRate(0.25)
 	})
 	must(agent(t, a).Recv()) // counts as one SVID
 	limit := a.reissueLimit()
@@ -217,3 +218,13 @@ func TestReissueUsesTheKeyStoresRate(t *testing.T) {
 		t.Errorf("agents may replace %v SVIDs per second, and get %s", limit, takes)
 	}
 }
+
+type noCertificate struct{}
+
+func (noCertificate) Leaf() *x509.Certificate { return nil }
+
+func (noCertificate) Serial() string { return "" }
+
+type signRate float64
+
+func (r signRate) SignRate() float64 { return float64(r) }

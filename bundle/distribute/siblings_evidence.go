@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // Siblings connects a Distributor's siblings to the rotations. It implements authority.Siblings.
@@ -47,7 +48,7 @@ func (d Distributor) state() *document.DomainState {
 // own issuer, agents get announceTime to acknowledge them, and Istio's sidecars the time that kubelets need.
 func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 	recorded := ""
-	return eachSecond(ctx, func() {
+	return task.Loop{Every: time.Second}.Run(ctx, task.Do(func() {
 		d.sent.mu.Lock() // so the selection has been sent
 		next := d.selection().Evidence()
 		d.sent.mu.Unlock()
@@ -65,7 +66,7 @@ func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 		recorded = next
 		d.delivery.mu.Unlock()
 		d.recordDelivery()
-	})
+	}))
 }
 
 // CheckIssuer implements authority.Siblings. It also waits for this CA's own sidecars and absent agents.

@@ -21,17 +21,13 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/limits"
-	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
 // Config configures a Handler.
 type Config struct {
-	// Bundle returns the current trust domain's bundle, with its migration bundles. It is called for each request and
-	// should be cheap. Responses are cached while it returns the same bundle.
-	Bundle func() (*trust.Bundle, error)
-	// Bundles replaces Bundle, for bundles that have more than roots. It returns one for each trust domain, the current
-	// one first. Responses are cached while it returns the same pointers.
+	// Bundles returns one bundle for each trust domain, the current one first. It is called for each request, and
+	// responses are cached while it returns the same pointers.
 	Bundles func() ([]*spiffebundle.Bundle, error)
 	// RefreshHint is the polling interval suggested to clients.
 	RefreshHint time.Duration
@@ -46,7 +42,6 @@ type Handler struct {
 
 // pages are what is served of a bundle, by path.
 type pages struct {
-	of     *trust.Bundle // nil with Config.Bundles
 	from   []*spiffebundle.Bundle
 	byPath map[string]page
 }
@@ -92,36 +87,21 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// current returns the pages of the bundle that there is now.
+// current returns the pages of the current bundles.
 func (h *Handler) current() (*pages, error) {
-	if h.config.Bundles != nil {
-		all, err := h.config.Bundles()
-		if err != nil {
-			return nil, err
-		}
-		if have := h.pages.Load(); have != nil && slices.Equal(have.from, all) {
-			return have, nil
-		}
-		return h.render(nil, all)
-	}
-	b, err := h.config.Bundle()
+	all, err := h.config.Bundles()
 	if err != nil {
 		return nil, err
 	}
-	same := func(o *trust.Bundle) bool { return o == b || (o.Generation() == b.Generation() && o.SameRoots(b)) }
-	if have := h.pages.Load(); have != nil && same(have.of) {
+	if have := h.pages.Load(); have != nil && slices.Equal(have.from, all) {
 		return have, nil
 	}
-	var all []*spiffebundle.Bundle
-	for _, one := range append([]*trust.Bundle{b}, b.MigrationBundles()...) {
-		all = append(all, spiffebundle.FromTrust(one, h.config.RefreshHint))
-	}
-	return h.render(b, all)
+	return h.render(all)
 }
 
 // render encodes and caches the pages.
-func (h *Handler) render(of *trust.Bundle, all []*spiffebundle.Bundle) (*pages, error) {
-	next := &pages{of: of, from: all, byPath: map[string]page{}}
+func (h *Handler) render(all []*spiffebundle.Bundle) (*pages, error) {
+	next := &pages{from: all, byPath: map[string]page{}}
 	for i, one := range all {
 		// A former domain is served with no roots, so that its federation peers stop trusting it.
 		body, err := one.Marshal()

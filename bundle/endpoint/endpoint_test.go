@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
+	ownbundle "github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
@@ -83,7 +84,7 @@ func TestAnswers(t *testing.T) {
 	migrationBundles := must(trust.NewBundle(domain("old.example"), 1, []*x509.Certificate{old.cert}))
 	gone := must(trust.NewBundle(domain("gone.example"), 1, nil))
 	s := &shown{must(must(trust.NewBundle(domain("new.example"), 42, []*x509.Certificate{present.cert})).WithMigrationBundles(migrationBundles, gone))}
-	h := endpoint.New(endpoint.Config{Bundle: s.bundle, RefreshHint: 90 * time.Second, Logger: quiet})
+	h := handler(s.bundle, 90*time.Second)
 	ask := func(method, path string, header ...string) *http.Response {
 		r := httptest.NewRequest(method, path, nil)
 		for i := 0; i < len(header); i += 2 {
@@ -185,7 +186,7 @@ func TestWithClients(t *testing.T) {
 	td := domain("b.example")
 	const id = "spiffe://b.example/chancery/server"
 	s := &shown{must(trust.NewBundle(td, 7, []*x509.Certificate{root.cert}))}
-	ours := endpoint.New(endpoint.Config{Bundle: s.bundle, RefreshHint: 5 * time.Minute, Logger: quiet})
+	ours := handler(s.bundle, 5*time.Minute)
 	pool := x509.NewCertPool()
 	pool.AddCert(webCA.cert)
 
@@ -244,7 +245,7 @@ func TestWithClients(t *testing.T) {
 func TestBounds(t *testing.T) {
 	root := newCA("root")
 	s := &shown{must(trust.NewBundle(domain("b.example"), 7, []*x509.Certificate{root.cert}))}
-	address := serve(t, root.leaf(""), endpoint.New(endpoint.Config{Bundle: s.bundle, RefreshHint: time.Minute, Logger: quiet}))
+	address := serve(t, root.leaf(""), handler(s.bundle, time.Minute))
 	pool := x509.NewCertPool()
 	pool.AddCert(root.cert)
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}
@@ -290,7 +291,7 @@ func TestBounds(t *testing.T) {
 func FuzzRequest(f *testing.F) {
 	root := newCA("root")
 	b := must(trust.NewBundle(domain("b.example"), 7, []*x509.Certificate{root.cert}))
-	h := endpoint.New(endpoint.Config{Bundle: func() (*trust.Bundle, error) { return b, nil }, RefreshHint: time.Minute, Logger: quiet})
+	h := handler(func() (*trust.Bundle, error) { return b, nil }, time.Minute)
 	f.Add("GET", "/", "")
 	f.Add("HEAD", "/b.example", `W/"a", "b"`)
 	f.Add("POST", "/%2e%2e/", "*")
@@ -303,4 +304,19 @@ func FuzzRequest(f *testing.F) {
 			t.Errorf("%q %q: %d", method, path, w.Code)
 		}
 	})
+}
+
+// handler serves a bundle and its migration bundles.
+func handler(current func() (*trust.Bundle, error), hint time.Duration) *endpoint.Handler {
+	bundles := func() (all []*ownbundle.Bundle, _ error) {
+		b, err := current()
+		if err != nil {
+			return nil, err
+		}
+		for _, one := range append([]*trust.Bundle{b}, b.MigrationBundles()...) {
+			all = append(all, ownbundle.FromTrust(one, hint))
+		}
+		return all, nil
+	}
+	return endpoint.New(endpoint.Config{Bundles: bundles, RefreshHint: hint, Logger: quiet})
 }

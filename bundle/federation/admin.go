@@ -259,7 +259,7 @@ func (d *Controller) relationship(s Status) *chanceryv1.Relationship {
 		LastSuccess:      rpc.Timestamp(s.LastSuccess), LastTry: rpc.Timestamp(s.LastTry),
 		NextTry: rpc.Timestamp(s.Next), Error: s.Error,
 	}
-	if hint, ok := d.hint(s.Relationship.Domain); ok && hint > 0 {
+	if hint, ok := d.RefreshHint(s.Relationship.Domain); ok && hint > 0 {
 		r.RefreshHint = durationpb.New(hint)
 	}
 	return r
@@ -294,10 +294,10 @@ func (d *Controller) Report() (
 		e.Listen = d.listener.Addr().String()
 	}
 	if d.pair != nil {
-		if pair := d.pair.current.Load(); pair != nil {
+		if pair := d.pair.Current(); pair != nil {
 			e.NotAfter = timestamppb.New(pair.Leaf.NotAfter)
 		}
-		if err := d.pair.err(); err != nil {
+		if err := d.pair.Failure.Err(); err != nil {
 			e.Error = err.Error()
 		}
 	}

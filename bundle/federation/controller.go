@@ -24,8 +24,8 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -39,8 +39,8 @@ type Config struct {
 	Aliases    []trust.Domain // trustDomainAliases
 	Authority  *authority.Manager
 	Log        *audit.Log
-	Own        func() *trust.Identity // the server's own certificate; nil if it has none
-	Endorse    endorsement.Func       // of that certificate; optional
+	Own        OwnCertificate
+	Endorse    endorsement.Func // of that certificate; optional
 	ActorOf    access.ActorFunc
 	RecordRead access.RecordReadFunc
 	Wrap       func(http.Handler) http.Handler // adds paths to the bundle endpoint; optional
@@ -49,11 +49,16 @@ type Config struct {
 	Metrics    prometheus.Registerer // nil: none
 }
 
+// OwnCertificate is that of the server.
+type OwnCertificate interface {
+	Current() *trust.Identity // nil if there is none
+}
+
 // Controller fetches federated bundles and serves the bundle endpoint.
 type Controller struct {
 	config   Config
 	peers    atomic.Pointer[Peers]
-	pair     *keyPair // nil without an https_web endpoint
+	pair     *task.Poller[*tls.Certificate] // nil without an https_web endpoint
 	listener net.Listener
 	last     atomic.Pointer[known]
 	verified sync.Map // by trust domain, the fetchKeys of its current fetch; the poller runs one at a time
@@ -85,11 +90,8 @@ func Open(c Config) (*Controller, error) {
 		return nil, err
 	}
 	if e := c.Settings.endpoint; e != nil && e.Certificate != "" {
-		d.pair = &keyPair{certificate: e.Certificate, key: e.Key, logger: c.Logger}
-		if err := d.pair.read(); err != nil {
-			d.pair.failed.Store(&err)
-			c.Logger.Error("cannot read the bundle endpoint certificate; peers cannot fetch", "reason", err.Error())
-		}
+		d.pair = newKeyPair(e.Certificate, e.Key, c.Logger)
+		d.pair.Poll(context.Background())
 	}
 	if c.Metrics != nil {
 		c.Metrics.MustRegister(metrics{d})
@@ -145,7 +147,7 @@ func (d *Controller) Run(ctx context.Context) error {
 	g.Go(func() error { return d.keepInherited(ctx) })
 	if d.listener != nil {
 		if d.pair != nil {
-			g.Go(func() error { d.pair.run(ctx); return nil })
+			g.Go(func() error { return d.pair.Run(ctx) })
 		}
 		var h http.Handler = endpoint.New(endpoint.Config{
 			Bundles: d.bundles, RefreshHint: d.config.Settings.hint, Logger: d.config.Logger,
@@ -163,12 +165,12 @@ func (d *Controller) tls() *tls.Config {
 	return &tls.Config{
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			if d.pair != nil {
-				if pair := d.pair.current.Load(); pair != nil {
+				if pair := d.pair.Current(); pair != nil {
 					return pair, nil
 				}
 				return nil, errors.New("the bundle endpoint has no certificate")
 			}
-			if own := d.config.Own(); own != nil {
+			if own := d.config.Own.Current(); own != nil {
 				return endorsement.Attach(own.TLSCertificate(), hello, d.config.Endorse), nil
 			}
 			return nil, errors.New("the server has no certificate yet")
@@ -180,8 +182,8 @@ func (d *Controller) tls() *tls.Config {
 // unknown root. It does not block.
 func (d *Controller) Unknown(td trust.Domain) { d.peers.Load().poller.Unknown(td) }
 
-// hint returns the refresh hint of the stored bundle of a trust domain.
-func (d *Controller) hint(td trust.Domain) (time.Duration, bool) {
+// RefreshHint implements Store.
+func (d *Controller) RefreshHint(td trust.Domain) (time.Duration, bool) {
 	f := d.known().byDomain[td]
 	if f == nil || f.bundle == nil {
 		return 0, false
@@ -189,8 +191,8 @@ func (d *Controller) hint(td trust.Domain) (time.Duration, bool) {
 	return f.bundle.RefreshHint, true
 }
 
-// take audits and then stores a fetched bundle.
-func (d *Controller) take(
+// Take implements Store. It audits the bundle before it stores it.
+func (d *Controller) Take(
 	ctx context.Context, r Relationship, b *spiffebundle.Bundle, polled bool,
 ) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
@@ -290,7 +292,7 @@ func describe(b *spiffebundle.Bundle) string {
 // dropLeft removes fetched bundles that are no longer configured. Imported ones stay until an admin forgets them.
 func (d *Controller) dropLeft(ctx context.Context) error {
 	var leaderSince time.Time
-	for range clock.Ticks(ctx, leaveEvery) {
+	return task.Loop{Every: leaveEvery, Delayed: true}.Run(ctx, task.Do(func() {
 		switch {
 		case !d.config.Authority.IsLeader():
 			leaderSince = time.Time{}
@@ -299,8 +301,7 @@ func (d *Controller) dropLeft(ctx context.Context) error {
 		case time.Since(leaderSince) >= leaveAfter:
 			d.drop(ctx, maps.Keys(d.known().byDomain), d.config.Authority.ChangeAsLeader)
 		}
-	}
-	return nil
+	}))
 }
 
 // drop removes the fetched bundles of some trust domains, unless they are configured.

@@ -35,6 +35,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -70,11 +71,11 @@ func newWorld(t *testing.T) *world {
 
 // serve starts the endpoint. It uses the network, so it cannot run under synctest.
 func (w *world) serve() *world {
-	h := endpoint.New(endpoint.Config{RefreshHint: time.Minute, Logger: slog.New(slog.DiscardHandler), Bundle: func() (*trust.Bundle, error) {
+	h := endpoint.New(endpoint.Config{RefreshHint: time.Minute, Logger: slog.New(slog.DiscardHandler), Bundles: func() ([]*spiffebundle.Bundle, error) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.asked.Add(1)
-		return w.shown, nil
+		return []*spiffebundle.Bundle{spiffebundle.FromTrust(w.shown, time.Minute)}, nil
 	}})
 	s := httptest.NewTLSServer(h)
 	w.t.Cleanup(s.Close)
@@ -150,7 +151,7 @@ func (w *world) server(name string, all []RelationshipConfig, aliases ...trust.D
 	w.t.Cleanup(func() { s.log.Close() })
 	s.k = must(authority.Open(w.t.Context(), c))
 	s.Controller, s.err = Open(Config{
-		Settings: must(Parse(all, nil, own, nil)), Domain: own, Aliases: aliases, Authority: s.k, Log: c.Log, Own: func() *trust.Identity { return nil },
+		Settings: must(Parse(all, nil, own, nil)), Domain: own, Aliases: aliases, Authority: s.k, Log: c.Log, Own: noCertificate{},
 		ActorOf: func(context.Context) (string, error) { return "unix:test", nil }, RecordRead: func(string, string) {}, Logger: slog.New(slog.DiscardHandler), Metrics: s.reg,
 	})
 	return s
@@ -502,7 +503,7 @@ chancery_trust_bundle_sequence{trust_domain="cluster.local"} 3
 func TestCertificateOfTheEndpoint(t *testing.T) {
 	ca, by := signed("ca", nil, nil, 100*24*time.Hour)
 	dir := t.TempDir()
-	k := &keyPair{certificate: filepath.Join(dir, "c.pem"), key: filepath.Join(dir, "k.pem"), logger: slog.New(slog.DiscardHandler)}
+	k := newKeyPair(filepath.Join(dir, "c.pem"), filepath.Join(dir, "k.pem"), slog.New(slog.DiscardHandler))
 	write := func(name string, data []byte) {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
 			t.Fatal(err)
@@ -512,33 +513,33 @@ func TestCertificateOfTheEndpoint(t *testing.T) {
 		c, k := signed("web", ca, by, lives)
 		return trust.EncodeCertificates(c), must(trust.EncodeKey(k))
 	}
-	if err := k.read(); !errors.Is(err, os.ErrNotExist) {
+	if err := poll(t, k); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("without files: %v", err)
 	}
 	c1, k1 := pair(48 * time.Hour)
 	write("c.pem", c1)
 	write("k.pem", k1)
-	if err := k.read(); err != nil {
+	if err := poll(t, k); err != nil {
 		t.Fatal(err)
 	}
-	first := k.current.Load()
+	first := k.Current()
 	c2, k2 := pair(72 * time.Hour)
 	write("c.pem", c2) // the key has not been written yet
-	if err := k.read(); err == nil || !strings.Contains(err.Error(), "c.pem") || strings.Contains(err.Error(), "PRIVATE") || k.current.Load() != first {
+	if err := poll(t, k); err == nil || !strings.Contains(err.Error(), "c.pem") || strings.Contains(err.Error(), "PRIVATE") || k.Current() != first {
 		t.Errorf("half of a renewal: %v", err)
 	}
 	write("k.pem", k2)
-	if err := k.read(); err != nil || k.current.Load() == first {
+	if err := poll(t, k); err != nil || k.Current() == first {
 		t.Errorf("the other half: %v", err)
 	}
 	ended, ke := pair(-time.Minute)
 	write("c.pem", ended)
 	write("k.pem", ke)
-	if err := k.read(); err == nil || !strings.Contains(err.Error(), "expired at 20") {
+	if err := poll(t, k); err == nil || !strings.Contains(err.Error(), "expired at 20") {
 		t.Errorf("one that has ended: %v", err)
 	}
 	write("c.pem", make([]byte, trust.MaxPEMBytes+1))
-	if err := k.read(); err == nil || !strings.Contains(err.Error(), "larger than 1048576 bytes") {
+	if err := poll(t, k); err == nil || !strings.Contains(err.Error(), "larger than 1048576 bytes") {
 		t.Errorf("a large one: %v", err)
 	}
 }
@@ -547,15 +548,15 @@ func TestCertificateOfTheEndpoint(t *testing.T) {
 // soon as a new one is available.
 func TestExpiredCertificate(t *testing.T) {
 	dir := t.TempDir()
-	k := &keyPair{certificate: filepath.Join(dir, "c.pem"), key: filepath.Join(dir, "k.pem"), logger: slog.New(slog.DiscardHandler)}
+	k := newKeyPair(filepath.Join(dir, "c.pem"), filepath.Join(dir, "k.pem"), slog.New(slog.DiscardHandler))
 	for i, lives := range []time.Duration{-time.Minute, time.Hour} {
 		cert, key := signed("endpoint", nil, nil, lives)
-		for file, data := range map[string][]byte{k.certificate: trust.EncodeCertificates(cert), k.key: must(trust.EncodeKey(key))} {
+		for file, data := range map[string][]byte{filepath.Join(dir, "c.pem"): trust.EncodeCertificates(cert), filepath.Join(dir, "k.pem"): must(trust.EncodeKey(key))} {
 			if err := os.WriteFile(file, data, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := k.read(); err != nil || !k.current.Load().Leaf.Equal(cert) {
+		if err := poll(t, k); err != nil || !k.Current().Leaf.Equal(cert) {
 			t.Errorf("certificate %d: %v", i, err)
 		}
 	}
@@ -572,7 +573,7 @@ func TestEndpointOfAServer(t *testing.T) {
 	a := w.server("a", nil)
 	d := must(Open(Config{
 		Settings: must(Parse(nil, &EndpointConfig{Listen: "127.0.0.1:0", Profile: "https_web", Certificate: filepath.Join(dir, "c.pem"), Key: filepath.Join(dir, "k.pem")}, own, nil)),
-		Domain:   own, Authority: a.k, Log: a.log, Own: func() *trust.Identity { return nil }, Logger: slog.New(slog.DiscardHandler),
+		Domain:   own, Authority: a.k, Log: a.log, Own: noCertificate{}, Logger: slog.New(slog.DiscardHandler),
 	}))
 	must(0, d.Listen())
 	t.Cleanup(d.Close)
@@ -593,8 +594,8 @@ func TestEndpointOfAServer(t *testing.T) {
 		t.Errorf("%v", e)
 	}
 	svid := must(Open(Config{
-		Settings: must(Parse(nil, &EndpointConfig{Listen: "127.0.0.1:0", Profile: "https_spiffe"}, own, nil)), Domain: own, Authority: a.k, Log: a.log,
-		Own: func() *trust.Identity { return nil }, Logger: slog.New(slog.DiscardHandler),
+		Settings: must(Parse(nil, &EndpointConfig{Listen: "127.0.0.1:0", Profile: "https_spiffe"}, own, nil)), Domain: own, Authority: a.k, Log: a.log, Own: noCertificate{},
+		Logger: slog.New(slog.DiscardHandler),
 	}))
 	must(0, svid.Listen())
 	t.Cleanup(svid.Close)
@@ -622,3 +623,12 @@ func TestMetricsWithAnInvalidJWTKey(t *testing.T) {
 		t.Errorf("got %d series, want 2", n)
 	}
 }
+
+func poll(t *testing.T, pair *task.Poller[*tls.Certificate]) error {
+	pair.Poll(t.Context())
+	return pair.Failure.Err()
+}
+
+type noCertificate struct{}
+
+func (noCertificate) Current() *trust.Identity { return nil }

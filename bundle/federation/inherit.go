@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -43,21 +44,13 @@ func (in *Inheritance) equal(o *Inheritance) bool {
 
 // keepInherited mirrors the parent's bundles until ctx is canceled.
 func (d *Controller) keepInherited(ctx context.Context) error {
-	a := d.config.Authority
-	for {
-		next := a.NextDocument()
-		var retry <-chan time.Time
-		if !d.mirror(ctx) {
-			retry = time.After(inheritEvery)
+	loop := task.Loop{Wake: d.inherited, Changed: task.Signals{d.config.Authority.NextDocument}}
+	return loop.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
+		if d.mirror(ctx) {
+			return task.Never, nil
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-d.inherited:
-		case <-next:
-		case <-retry:
-		}
-	}
+		return inheritEvery, nil
+	})
 }
 
 // toInherit returns the parent's bundles, and the trust domains whose stored bundle has to change. Without a parent,

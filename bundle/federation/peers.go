@@ -39,7 +39,7 @@ func (d *Controller) NewPeers(s *Settings) (*Peers, error) {
 		clients = append(clients, client)
 	}
 	p.poller = NewPoller(PollerConfig{
-		Clients: clients, Polls: d.config.Authority.IsLeader, Hint: d.hint, Take: d.take, Logger: d.config.Logger,
+		Clients: clients, Replica: d.config.Authority, Store: d, Logger: d.config.Logger,
 	})
 	p.current, p.retire = context.WithCancel(context.Background())
 	return p, nil

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/random"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -37,15 +38,19 @@ const (
 
 // PollerConfig configures a Poller.
 type PollerConfig struct {
-	Clients []*Client // one for each trust domain
-	// Polls reports whether this process is the one that polls now.
-	Polls func() bool
-	// Hint returns the refresh hint of the bundle that was taken last, 0 for none, and whether there is one at all.
-	Hint func(trust.Domain) (hint time.Duration, have bool)
+	Clients []*Client                    // one for each trust domain
+	Replica interface{ IsLeader() bool } // only the leader polls
+	Store   Store
+	Logger  *slog.Logger
+}
+
+// Store keeps the bundles that a Poller fetches.
+type Store interface {
+	// RefreshHint returns that of the bundle that was taken last, 0 for none, and whether there is a bundle at all.
+	RefreshHint(trust.Domain) (hint time.Duration, have bool)
 	// Take stores a fetched bundle unless it is older than the current one, and reports whether anything changed.
-	// Polled is true for a scheduled poll and false for a fetch on request.
-	Take   func(ctx context.Context, r Relationship, b *spiffebundle.Bundle, polled bool) (changed bool, err error)
-	Logger *slog.Logger
+	// polled is true for a scheduled poll and false for a fetch on request.
+	Take(ctx context.Context, r Relationship, b *spiffebundle.Bundle, polled bool) (changed bool, err error)
 }
 
 // ErrElsewhere is returned by Take if another process has taken over polling. It is not a failure of the relationship.
@@ -59,7 +64,7 @@ type Poller struct {
 	running chan struct{} // has room for as many as fetch at a time
 
 	mu     sync.Mutex // guards all but client and lock of each relation, and polled
-	polled bool       // Polls said so when Run looked last
+	polled bool       // this replica was the leader in the last pass
 }
 
 type polledRelationship struct {
@@ -94,30 +99,22 @@ func NewPoller(c PollerConfig) *Poller {
 	return p
 }
 
-// Run polls while Polls returns true, until ctx is canceled. It makes the fetches that Unknown requests regardless of
-// Polls.
+// Run polls while this replica is the leader, until ctx is canceled. Any replica makes the fetches that Unknown
+// requests.
 func (p *Poller) Run(ctx context.Context) error {
 	var all sync.WaitGroup
 	defer all.Wait()
 	if len(p.order) == 0 {
 		return nil
 	}
-	for {
-		timer := time.NewTimer(p.start(ctx, &all))
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return nil
-		case <-p.wake:
-			timer.Stop()
-		case <-timer.C:
-		}
-	}
+	return task.Loop{Wake: p.wake}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
+		return p.start(ctx, &all), nil
+	})
 }
 
 // start begins the fetches that are due and returns the time until the next one.
 func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
-	polls := p.config.Polls()
+	polls := p.config.Replica.IsLeader()
 	now := time.Now()
 	wait := MaxRefreshHint
 	if !polls {
@@ -173,7 +170,7 @@ func (p *Poller) signal() { take(p.wake) }
 
 // first returns the delay before the first poll: none if there is no bundle yet.
 func (p *Poller) first(r *polledRelationship) time.Duration {
-	if _, have := p.config.Hint(r.client.Relationship().Domain); !have {
+	if _, have := p.config.Store.RefreshHint(r.client.Relationship().Domain); !have {
 		return 0
 	}
 	return random.N(spread)
@@ -182,7 +179,7 @@ func (p *Poller) first(r *polledRelationship) time.Duration {
 // every returns the delay until the next fetch: at most the hint, with jitter. A failed fetch does not change it
 // (section 4.3). Without any bundle, the shortest interval applies.
 func (p *Poller) every(r *polledRelationship) time.Duration {
-	hint, have := p.config.Hint(r.client.Relationship().Domain)
+	hint, have := p.config.Store.RefreshHint(r.client.Relationship().Domain)
 	switch {
 	case !have:
 		hint = MinRefreshHint
@@ -199,7 +196,7 @@ func (p *Poller) poll(ctx context.Context, r *polledRelationship, polls, asked b
 	b, err := r.client.Fetch(ctx)
 	changed := false
 	if err == nil {
-		changed, err = p.config.Take(ctx, r.client.Relationship(), b, polls && !asked)
+		changed, err = p.config.Store.Take(ctx, r.client.Relationship(), b, polls && !asked)
 	}
 	if err != nil && ctx.Err() != nil {
 		return err // canceled, which says nothing about the endpoint
@@ -299,7 +296,7 @@ func (p *Poller) of(td trust.Domain) *polledRelationship {
 
 // Status returns the state of each relationship, in the order of the clients.
 func (p *Poller) Status() []Status {
-	polls := p.config.Polls()
+	polls := p.config.Replica.IsLeader()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var all []Status

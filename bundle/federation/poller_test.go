@@ -53,31 +53,36 @@ func newPollerWorld(t *testing.T, names ...string) *pollerWorld {
 		clients = append(clients, c)
 		w.serve(td, 1, 2*time.Minute)
 	}
-	w.poller = NewPoller(PollerConfig{
-		Clients: clients, Logger: slog.New(slog.DiscardHandler),
-		Polls: func() bool { w.mu.Lock(); defer w.mu.Unlock(); return w.polls },
-		Hint: func(td trust.Domain) (time.Duration, bool) {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			if b := w.stored[td]; b != nil {
-				return b.RefreshHint, true
-			}
-			return 0, false
-		},
-		Take: func(_ context.Context, r Relationship, b *spiffebundle.Bundle, polled bool) (bool, error) {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			if w.take != nil {
-				if err := w.take(r.Domain, polled); err != nil {
-					return false, err
-				}
-			}
-			was := w.stored[r.Domain]
-			w.stored[r.Domain] = b
-			return was == nil || was.Sequence != b.Sequence, nil
-		},
-	})
+	w.poller = NewPoller(PollerConfig{Clients: clients, Logger: slog.New(slog.DiscardHandler), Replica: w, Store: w})
 	return w
+}
+
+func (w *pollerWorld) IsLeader() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.polls
+}
+
+func (w *pollerWorld) RefreshHint(td trust.Domain) (time.Duration, bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if b := w.stored[td]; b != nil {
+		return b.RefreshHint, true
+	}
+	return 0, false
+}
+
+func (w *pollerWorld) Take(_ context.Context, r Relationship, b *spiffebundle.Bundle, polled bool) (bool, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.take != nil {
+		if err := w.take(r.Domain, polled); err != nil {
+			return false, err
+		}
+	}
+	was := w.stored[r.Domain]
+	w.stored[r.Domain] = b
+	return was == nil || was.Sequence != b.Sequence, nil
 }
 
 // serve makes an endpoint serve a bundle with the given sequence number and refresh hint.

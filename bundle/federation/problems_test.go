@@ -25,7 +25,7 @@ func TestBundleWithoutAUsableKeyIsReported(t *testing.T) {
 		{string(w.json()), false},
 	} {
 		r := a.peers.Load().relation[partner].Relationship
-		must(a.take(t.Context(), r, must(spiffebundle.Parse(partner, []byte(c.bundle))), false))
+		must(a.Take(t.Context(), r, must(spiffebundle.Parse(partner, []byte(c.bundle))), false))
 		all := a.Problems()
 		if reported := len(all) == 1 && strings.Contains(all[0].Problem, "no usable key"); reported != c.reported {
 			t.Errorf("%s: %v", c.bundle, all)
@@ -96,7 +96,7 @@ func TestABundleIsReportedBeforeItsLastRootExpires(t *testing.T) {
 			aged(t, c.lifetime, c.left), aged(t, c.lifetime, c.left-c.lifetime/2),
 		}}
 		b.Keys = []spiffebundle.Key{{JWK: []byte(`{"kty":"EC","use":"jwt-svid","kid":"k"}`)}}
-		must(a.take(t.Context(), a.peers.Load().relation[partner].Relationship, b, false))
+		must(a.Take(t.Context(), a.peers.Load().relation[partner].Relationship, b, false))
 		must(a.ImportTrust(t.Context(),
 			&chanceryv1.ImportTrustRequest{TrustDomain: imported.String(), Bundle: must(b.Marshal())}))
 		var got []string

@@ -155,7 +155,10 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 // list describes the keys and their problems.
 func (c *Controller) list() *adminv1.JWTKeyList {
 	doc := c.env.Authority.Document()
-	failure := *c.failure.Load()
+	var failure string
+	if err := c.failure.Err(); err != nil {
+		failure = err.Error()
+	}
 	list := &adminv1.JWTKeyList{Enabled: c.settings != nil, AgentsBehind: uint32(c.agentsBehind()), Stalled: failure}
 	for _, k := range c.stateOf(doc).JWTKeys {
 		info := &adminv1.JWTKeyInfo{

@@ -138,7 +138,7 @@ func (c *Controller) publish(doc *document.Document) error {
 	for _, name := range slices.Sorted(maps.Keys(now.federated)) {
 		add(name, now.federated[name].jwks)
 	}
-	signer, err := c.env.BundleSigner()
+	signer, err := c.env.BundleKey.BundleSigner()
 	if err != nil {
 		return fmt.Errorf("signing JWT bundles for agents: %w", err)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -47,22 +48,27 @@ type Replicas interface {
 	Others() []statusrecord.Record
 }
 
+// BundleKey signs the JWT keys for agents.
+type BundleKey interface {
+	BundleSigner() (*trust.BundleSigner, error)
+}
+
 // Env holds the parts of the server that a Controller uses.
 type Env struct {
-	Authority    Authority
-	Agents       Agents
-	Replicas     Replicas
-	Sealer       *keys.Sealer
-	Clock        *clock.Monitor // may be nil
-	BundleSigner func() (*trust.BundleSigner, error)
-	Readers      time.Duration // how long readers of the bundle endpoint need to get a new key
-	Follows      bool          // the config pins a parent
-	Cluster      string        // this cluster's name at the parent; empty if it is the only one
-	Log          *audit.Log
-	ActorOf      access.ActorFunc
-	RecordRead   access.RecordReadFunc
-	Logger       *slog.Logger
-	Metrics      prometheus.Registerer // nil for none
+	Authority  Authority
+	Agents     Agents
+	Replicas   Replicas
+	Sealer     *keys.Sealer
+	Clock      *clock.Monitor // may be nil
+	BundleKey  BundleKey
+	Readers    time.Duration // how long readers of the bundle endpoint need to get a new key
+	Follows    bool          // the config pins a parent
+	Cluster    string        // this cluster's name at the parent; empty if it is the only one
+	Log        *audit.Log
+	ActorOf    access.ActorFunc
+	RecordRead access.RecordReadFunc
+	Logger     *slog.Logger
+	Metrics    prometheus.Registerer // nil for none
 }
 
 // Controller manages the JWT keys. It also runs on a server that does not sign tokens, which still delivers the keys
@@ -73,7 +79,7 @@ type Controller struct {
 	listener  net.Listener // of discovery; nil for none
 	active    atomic.Pointer[activeKey]
 	published atomic.Pointer[published]
-	failure   atomic.Pointer[string] // the error of the last pass
+	failure   *task.Failure // the error of the last pass
 
 	// Run owns the rest.
 	leading  time.Time // since when this replica is the leader; zero if it is not
@@ -100,7 +106,7 @@ const (
 func (s *Settings) Open(env Env) *Controller {
 	c := &Controller{settings: s, env: env}
 	c.published.Store(new(published))
-	c.failure.Store(new(string))
+	c.failure = &task.Failure{Logger: c.env.Logger, Message: "cannot update the JWT keys; retrying", EachReason: true}
 	if env.Metrics != nil {
 		env.Metrics.MustRegister(metrics{c})
 	}
@@ -122,37 +128,25 @@ func (c *Controller) Run(ctx context.Context) error {
 	if c.listener != nil {
 		g.Go(func() error { return c.serveDiscovery(ctx) })
 	}
-	g.Go(func() error { c.loop(ctx); return nil })
+	loop := task.Loop{
+		Changed: task.Signals{c.env.Authority.NextDocument}, Failure: c.failure,
+		Retry: backoff.Backoff{Initial: pollEvery, Max: 30 * time.Second}, // each attempt is audited
+	}
+	g.Go(func() error { return loop.RunTimed(ctx, c.step) })
 	return g.Wait()
 }
 
-func (c *Controller) loop(ctx context.Context) {
-	retry := backoff.Backoff{Initial: pollEvery, Max: 30 * time.Second}
-	for ctx.Err() == nil {
-		adopted := c.env.Authority.NextDocument()
-		err := c.reconcile(ctx)
-		wait := pollEvery
-		s := c.state()
-		prepared := s.JWTKeyIn(document.JWTPrepared)
-		unconfirmedHere := prepared != nil && !slices.Contains(prepared.Replicas, c.env.Authority.ReplicaName())
-		lacksActiveKey := c.settings != nil && s.JWTKeyIn(document.JWTActive) == nil
-		if unconfirmedHere || lacksActiveKey {
-			wait = pollUrgent
-		}
-		if err == nil {
-			retry.Reset()
-		} else {
-			wait = retry.Next() // each attempt is audited
-		}
-		if ctx.Err() == nil {
-			c.report(err)
-		}
-		select {
-		case <-ctx.Done():
-		case <-adopted:
-		case <-time.After(wait):
-		}
+// step runs one pass, and returns the time until the next.
+func (c *Controller) step(ctx context.Context) (time.Duration, error) {
+	err := c.reconcile(ctx)
+	s := c.state()
+	prepared := s.JWTKeyIn(document.JWTPrepared)
+	unconfirmedHere := prepared != nil && !slices.Contains(prepared.Replicas, c.env.Authority.ReplicaName())
+	lacksActiveKey := c.settings != nil && s.JWTKeyIn(document.JWTActive) == nil
+	if unconfirmedHere || lacksActiveKey {
+		return pollUrgent, err
 	}
+	return pollEvery, err
 }
 
 // reconcile runs one pass.
@@ -170,15 +164,4 @@ func (c *Controller) reconcile(ctx context.Context) error {
 		err = errors.Join(err, led)
 	}
 	return err
-}
-
-// report keeps the result of a pass for the status, and logs a new error.
-func (c *Controller) report(err error) {
-	text := ""
-	if err != nil {
-		text = err.Error()
-	}
-	if was := c.failure.Swap(&text); err != nil && *was != text {
-		c.env.Logger.Warn("cannot update the JWT keys; retrying", "reason", text)
-	}
 }

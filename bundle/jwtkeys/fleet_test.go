@@ -88,8 +88,8 @@ func (f *fleet) restart(m *member, config *Config) {
 	signer := trust.NewBundleSigner(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	m.c = must(Parse(config)).Open(Env{
 		Authority: m, Agents: m, Replicas: m, Sealer: f.sealer, Log: f.log, Logger: slog.New(slog.DiscardHandler),
-		BundleSigner: func() (*trust.BundleSigner, error) { return signer, nil },
-		ActorOf:      func(context.Context) (string, error) { return "admin", nil }, RecordRead: func(_, _ string) {},
+		BundleKey: fixedKey{signer},
+		ActorOf:   func(context.Context) (string, error) { return "admin", nil }, RecordRead: func(_, _ string) {},
 	})
 }
 
@@ -100,7 +100,7 @@ func (f *fleet) after(d time.Duration) {
 		for _, m := range f.members {
 			if !m.down {
 				m.Refresh(f.t.Context())
-				m.c.report(m.c.reconcile(f.t.Context()))
+				m.c.failure.Record(f.t.Context(), m.c.reconcile(f.t.Context()))
 			}
 		}
 	}
@@ -137,3 +137,7 @@ func (m *member) change(t *testing.T, f func(*document.Document)) {
 		t.Fatal(err)
 	}
 }
+
+type fixedKey struct{ signer *trust.BundleSigner }
+
+func (k fixedKey) BundleSigner() (*trust.BundleSigner, error) { return k.signer, nil }

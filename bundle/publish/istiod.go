@@ -40,7 +40,7 @@ func (p *Settings) openIstio(e Env, crls *CRLSource) *Istio {
 	d := &istiod{env: e, config: p.istio, profile: ca.IstiodProfile(lifetime), name: "istiod", crls: crls}
 	sum := sha256.Sum256([]byte(p.cluster.Name + "/" + p.istio.Namespace))
 	d.id = sum[:evidence.AgentID]
-	d.stream = e.Ledger.Open(d.name, "namespace "+p.istio.Namespace)
+	d.stream = e.Distributor.Consumers().Open(d.name, "namespace "+p.istio.Namespace)
 	return &Istio{
 		Namespace: p.istio.Namespace, ZtunnelNamespace: p.istio.ZtunnelNamespace, DNSNames: p.istio.DNSNames,
 		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.Current,
@@ -49,7 +49,7 @@ func (p *Settings) openIstio(e Env, crls *CRLSource) *Istio {
 }
 
 func (d *istiod) issuer() (*x509.Certificate, time.Time, error) {
-	i, err := d.env.Issuer()
+	i, err := d.env.Authority.Issuer()
 	if err != nil {
 		return nil, time.Time{}, err
 	}
@@ -57,11 +57,11 @@ func (d *istiod) issuer() (*x509.Certificate, time.Time, error) {
 }
 
 func (d *istiod) issue(ctx context.Context, key crypto.PublicKey) ([]*x509.Certificate, error) {
-	issuer, err := d.env.Issuer()
+	issuer, err := d.env.Authority.Issuer()
 	if err != nil {
 		return nil, err
 	}
-	until, err := d.env.Ledger.Reserve(ctx, time.Now().Add(d.profile.MaxTTL()+time.Second))
+	until, err := d.env.Distributor.Consumers().Reserve(ctx, time.Now().Add(d.profile.MaxTTL()+time.Second))
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (d *istiod) issue(ctx context.Context, key crypto.PublicKey) ([]*x509.Certi
 	if err != nil {
 		return nil, err
 	}
-	d.env.Ledger.ToAgent(d.name, d.id, evidence.Leaf{Issuer: issuer.SKI(), Serial: cert.Serial,
+	d.env.Distributor.Consumers().ToAgent(d.name, d.id, evidence.Leaf{Issuer: issuer.SKI(), Serial: cert.Serial,
 		NotAfter: cert.NotAfter})
 	leaf, err := x509.ParseCertificate(cert.DER)
 	if err != nil {

@@ -20,9 +20,8 @@ import (
 func (w *world) renamed(manager string, lead time.Duration, roots ...*x509.Certificate) *world {
 	w.stop()
 	return newWorld(w.t, w.Server, roots, func(next *world, c *WriterConfig) {
-		bundle := c.Bundle
 		*c = w.publisher.config
-		c.Bundle = bundle
+		c.Authority = next
 		c.Metrics = next.registry
 		c.View = nil
 		c.Manager = manager
@@ -43,7 +42,7 @@ func TestFormerManagers(t *testing.T) {
 	pin.Store("0123")
 	root := newRoot("one")
 	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
-		c.Pin = func() string { return pin.Load().(string) }
+		c.Pin = changingPin{&pin}
 		c.ConfigMaps[w.names[1]] = append(c.ConfigMaps[w.names[1]],
 			Key{key, func(c Contents) string { return c.Pin }})
 	})

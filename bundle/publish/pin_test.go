@@ -16,7 +16,7 @@ func TestPinIsPublishedOnlyWhileThereIsOne(t *testing.T) {
 	pin.Store("")
 	root := newRoot("one")
 	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
-		c.Pin = func() string { return pin.Load().(string) }
+		c.Pin = changingPin{&pin}
 		c.ConfigMaps[w.names[1]] = append(c.ConfigMaps[w.names[1]],
 			Key{key, func(c Contents) string { return c.Pin }})
 	})

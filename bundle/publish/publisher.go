@@ -11,32 +11,24 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/bundle/distribute"
-	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/kube/podwatch"
-	"github.com/chancery-project/chancery/rotate/evidence"
-	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
 // Env holds the parts of a server that a Publisher needs.
 type Env struct {
-	Bundle   func() (*trust.Bundle, error) // of the newest document
-	Pin      func() string                 // the CA pin
-	IsLeader func() bool
-	Logger   *slog.Logger
-	Metrics  prometheus.Registerer
-	PodWatch podwatch.Shared // optional
+	Authority   *authority.Manager
+	Distributor *distribute.Distributor
+	Logger      *slog.Logger
+	Metrics     prometheus.Registerer
+	PodWatch    podwatch.Shared // optional
 
-	LinkerdNamespace string // used only with Config.Linkerd
-
-	// Used only with Config.Istio.
-	Issuer func() (*ca.Issuer, error)
-	MaxTTL time.Duration // of workload certificates
-	Ledger *evidence.Ledger
-	Istio  distribute.Istio
+	LinkerdNamespace string        // used only with Config.Linkerd
+	MaxTTL           time.Duration // of workload certificates; used only with Config.Istio
 }
 
 // Publisher publishes roots. A nil Publisher does nothing.
@@ -59,8 +51,8 @@ func (p *Settings) Open(e Env) (*Publisher, error) {
 		return nil, nil
 	}
 	c := WriterConfig{
-		Bundle: e.Bundle, IsLeader: e.IsLeader, Manager: p.manager, Force: p.force,
-		Signer: p.signer, Lead: p.lead, Pin: e.Pin,
+		Authority: e.Authority, Manager: p.manager, Force: p.force,
+		Signer: p.signer, Lead: p.lead, Pin: e.Distributor,
 		Namespaces: p.selector, Required: p.neededByIstio, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
 	}
 	c.ConfigMaps = map[string][]Key{}
@@ -79,8 +71,8 @@ func (p *Settings) Open(e Env) (*Publisher, error) {
 	}
 	var crls *CRLSource
 	if p.istio != nil {
-		crls = NewCRLSource(*p.istio, e.Istio.CRLs, e.IsLeader, p.floor)
-		e.Istio.WaitFor(crls)
+		crls = NewCRLSource(*p.istio, e.Distributor.Istio().CRLs, e.Authority.IsLeader, p.floor)
+		e.Distributor.Istio().WaitFor(crls)
 		c.Istio = p.openIstio(e, crls)
 	}
 	k, err := p.open(e, c, p.cluster)

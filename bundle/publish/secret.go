@@ -21,7 +21,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -117,29 +118,22 @@ func (s *secret) problem() error {
 }
 
 func (s *secret) run(ctx context.Context) {
-	for failures := 0; ; {
+	task.Loop{
+		Every: time.Second,
+		Retry: backoff.Backoff{Initial: time.Second, Max: 8 * time.Second, Jitter: 0.5}, // the first write waits for a ConfigMap
+		Failure: &task.Failure{
+			Logger: s.p.config.Logger.With("secret", s.at.String()), Message: "cannot update istiod's certificate; retrying",
+		},
+	}.Run(ctx, func(ctx context.Context) error {
 		err := s.reconcile(ctx)
-		if ctx.Err() != nil {
-			return
-		}
 		s.mu.Lock()
+		defer s.mu.Unlock()
 		s.err = err
-		s.mu.Unlock()
-		pause := time.Second
-		if err == nil || errors.Is(err, kube.ErrNotListed) {
-			failures = 0
-		} else {
-			if failures == 0 {
-				s.p.config.Logger.Warn("cannot update istiod's certificate; retrying", "secret", s.at.String(),
-					"reason", err.Error())
-			}
-			pause = retry.Delay(min(failures, 3)) // the first write waits for a ConfigMap, so keep looking
-			failures++
+		if errors.Is(err, kube.ErrNotListed) {
+			return task.ErrIdle
 		}
-		if !clock.Sleep(ctx, pause) {
-			return
-		}
-	}
+		return err
+	})
 }
 
 func (s *secret) reconcile(ctx context.Context) error {

@@ -17,8 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube"
 )
 
@@ -57,43 +57,30 @@ func newBundles(p *Writer) *bundles {
 
 // run publishes until ctx is canceled.
 func (b *bundles) run(ctx context.Context) {
-	for tries := 0; ; tries++ {
-		err := b.connect(ctx)
-		if err == nil {
-			break
-		}
-		b.fail(err)
-		if !clock.Sleep(ctx, retry.Delay(tries)) {
-			return
-		}
-	}
-	var g sync.WaitGroup
-	for _, version := range []string{Live, Canary} {
-		w := b.watch(version)
-		b.mu.Lock()
-		b.watches = append(b.watches, w)
-		b.mu.Unlock()
-		g.Go(func() { w.Run(ctx) })
-	}
-	tries := 0
-	for ctx.Err() == nil {
-		err := b.step(ctx)
-		b.fail(err)
-		pause := time.Second
-		tries++
-		if err == nil {
-			tries = 0
-		} else {
-			pause = retry.Delay(tries)
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		case <-b.wake:
-			clock.Sleep(ctx, 50*time.Millisecond) // several changes at once are one
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	startWatches := func() {
+		for _, version := range []string{Live, Canary} {
+			w := b.watch(version)
+			b.mu.Lock()
+			b.watches = append(b.watches, w)
+			b.mu.Unlock()
+			watching.Go(func() { w.Run(ctx) })
 		}
 	}
-	g.Wait()
+	connected := false
+	loop := task.Loop{Every: time.Second, Wake: b.wake, Spacing: 50 * time.Millisecond, Retry: retry}
+	loop.Run(ctx, func(ctx context.Context) (err error) {
+		defer func() { b.fail(err) }()
+		if !connected {
+			if err := b.connect(ctx); err != nil {
+				return err
+			}
+			connected = true
+			startWatches()
+		}
+		return b.step(ctx)
+	})
 }
 
 func (b *bundles) fail(err error) {

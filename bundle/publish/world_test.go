@@ -153,7 +153,7 @@ func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, opti
 	w.set(1, roots...)
 	w.isLeader.Store(true)
 	c := WriterConfig{
-		Bundle: func() (*trust.Bundle, error) { return w.bundle.Load(), nil }, IsLeader: w.isLeader.Load, Manager: "chancery-cluster.local", Signer: w.signer, Lead: 0,
+		Authority: w, Manager: "chancery-cluster.local", Signer: w.signer, Lead: 0,
 		ConfigMaps: map[string][]Key{
 			w.names[0]: {{"root-cert.pem", func(c Contents) string { return c.Roots }}},
 			w.names[1]: {{"roots.pem", func(c Contents) string { return c.Roots }}, {"bundle.json", func(c Contents) string { return c.Bundle }}},
@@ -177,6 +177,15 @@ func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, opti
 	t.Cleanup(w.stop)
 	return w
 }
+
+func (w *world) Bundle() (*trust.Bundle, error) { return w.bundle.Load(), nil }
+
+func (w *world) IsLeader() bool { return w.isLeader.Load() }
+
+// changingPin is a Pin that holds a string.
+type changingPin struct{ *atomic.Value }
+
+func (p changingPin) ServerPin() string { return p.Load().(string) }
 
 func (w *world) set(generation uint64, roots ...*x509.Certificate) {
 	w.bundle.Store(must(trust.NewBundle(td, generation, roots)))

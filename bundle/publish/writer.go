@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -32,16 +33,23 @@ const troubling = time.Minute
 // callTime bounds each call to the API server.
 const callTime = 10 * time.Second
 
+// Authority is the CA whose roots are published. Its methods are called every second.
+type Authority interface {
+	Bundle() (*trust.Bundle, error)
+	IsLeader() bool
+}
+
+// Pin has the CA pin. Its method is called every second.
+type Pin interface {
+	ServerPin() string // empty if there is none
+}
+
 // WriterConfig says what is published, and where.
 type WriterConfig struct {
-	REST *rest.Config // see kube.Client
-	HTTP *http.Client
-	// Bundle returns the current roots. It is called every second.
-	Bundle func() (*trust.Bundle, error)
-	// Pin returns the CA pin, or "". It is called every second. Optional.
-	Pin func() string
-	// IsLeader reports whether this replica is the leader. It is called every second.
-	IsLeader func() bool
+	REST      *rest.Config // see kube.Client
+	HTTP      *http.Client
+	Authority Authority
+	Pin       Pin // optional
 	// Manager is our field manager.
 	Manager string
 	// Force takes keys that another manager owned first.
@@ -78,7 +86,7 @@ type Writer struct {
 	core    rest.Interface
 	scheme  *runtime.Scheme
 	want    atomic.Pointer[Contents]
-	failing atomic.Pointer[error] // of the bundle
+	failing task.Failure // of the bundle
 	metrics *metrics
 
 	isFormer  func(manager string, data map[string]string) bool // may be nil
@@ -115,6 +123,9 @@ func NewWriter(c WriterConfig) (*Writer, error) {
 		c.ConfigMaps = all
 	}
 	p := &Writer{config: c, core: core, scheme: s, essential: map[objectKey]bool{}}
+	p.failing = task.Failure{
+		Logger: c.Logger, Message: "publishing roots failed", Recovered: "the roots can be published again", Severe: true,
+	}
 	p.metrics = newMetrics(c.Metrics, p)
 	return p, nil
 }
@@ -122,23 +133,20 @@ func NewWriter(c WriterConfig) (*Writer, error) {
 // Run publishes while this replica is the leader, until ctx is canceled.
 func (p *Writer) Run(ctx context.Context) error {
 	defer p.config.HTTP.CloseIdleConnections()
-	for ctx.Err() == nil {
-		if !p.config.IsLeader() {
-			clock.Sleep(ctx, time.Second)
-			continue
+	return task.Loop{Every: time.Second}.Run(ctx, task.Do(func() {
+		if p.config.Authority.IsLeader() {
+			p.config.Logger.Info("started publishing roots in Kubernetes")
+			p.lead(ctx)
+			p.config.Logger.Info("stopped publishing roots in Kubernetes")
 		}
-		p.config.Logger.Info("started publishing roots in Kubernetes")
-		p.lead(ctx)
-		p.config.Logger.Info("stopped publishing roots in Kubernetes")
-	}
-	return nil
+	}))
 }
 
 // lead publishes until this replica stops being the leader.
 func (p *Writer) lead(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	p.look()
+	p.loadRoots(ctx)
 	var b *bundles
 	var m *configMaps
 	var g sync.WaitGroup
@@ -160,8 +168,8 @@ func (p *Writer) lead(ctx context.Context) {
 		g.Go(func() { x.secret.run(ctx) })
 	}
 	p.set(b, m)
-	for ctx.Err() == nil && p.config.IsLeader() {
-		changed := p.look()
+	for ctx.Err() == nil && p.config.Authority.IsLeader() {
+		changed := p.loadRoots(ctx)
 		meshChanged := x != nil && x.look()
 		if meshChanged || (changed && m != nil) {
 			m.all()
@@ -190,23 +198,20 @@ func (p *Writer) parts() (*bundles, *configMaps) {
 	return p.trust, p.maps
 }
 
-// look loads the current roots and reports whether they changed.
-func (p *Writer) look() bool {
-	b, err := p.config.Bundle()
+// loadRoots loads the current roots and reports whether they changed.
+func (p *Writer) loadRoots(ctx context.Context) bool {
+	b, err := p.config.Authority.Bundle()
 	var c Contents
 	if err == nil {
 		c, err = ContentsOf(b, p.config.Hint)
 	}
+	p.failing.Record(ctx, err)
 	if err != nil {
-		if p.failing.Swap(&err) == nil {
-			p.config.Logger.Error("publishing roots failed", "reason", err.Error())
-		}
 		return false
 	}
 	if p.config.Pin != nil {
-		c.Pin = p.config.Pin()
+		c.Pin = p.config.Pin.ServerPin()
 	}
-	p.failing.Store(nil)
 	was := p.want.Swap(&c)
 	return was == nil || *was != c
 }
@@ -215,7 +220,7 @@ func (p *Writer) look() bool {
 // another manager are excluded, but not essential ones, nor the live ClusterTrustBundle, which pods select by this CA's
 // signer name. It is empty unless this replica is the leader.
 func (p *Writer) Unpublished() []string {
-	if !p.config.IsLeader() {
+	if !p.config.Authority.IsLeader() {
 		return nil
 	}
 	want := p.want.Load()
@@ -223,7 +228,7 @@ func (p *Writer) Unpublished() []string {
 	if want == nil || (b == nil && m == nil) {
 		return []string{"roots are not published in Kubernetes yet"}
 	}
-	if now, err := p.config.Bundle(); err != nil || now.Generation() != want.Generation {
+	if now, err := p.config.Authority.Bundle(); err != nil || now.Generation() != want.Generation {
 		return []string{"the newest roots are not published in Kubernetes yet"}
 	}
 	var out []string
@@ -238,13 +243,10 @@ func (p *Writer) Unpublished() []string {
 
 // Err returns why roots cannot be published. It is nil if they can, or if this replica is not the leader.
 func (p *Writer) Err() error {
-	if !p.config.IsLeader() {
+	if !p.config.Authority.IsLeader() {
 		return nil
 	}
-	var errs []error
-	if err := p.failing.Load(); err != nil {
-		errs = append(errs, *err)
-	}
+	errs := []error{p.failing.Err()}
 	b, m := p.parts()
 	if b != nil {
 		errs = append(errs, b.failure())

@@ -67,7 +67,7 @@ func newWorld(t *testing.T) *world {
 	w.own = newCA("own", w.root)
 	w.east = newCA("east", w.root)
 	w.bundle = must(trust.NewBundle(must(trust.ParseDomain("td")), 1, []*x509.Certificate{w.root.cert}))
-	w.env = Env{t.TempDir(), func() (*trust.Bundle, error) { return w.bundle, nil }, slog.New(slog.DiscardHandler)}
+	w.env = Env{t.TempDir(), w, slog.New(slog.DiscardHandler)}
 	w.file = Config{Name: "east", Files: []string{filepath.Join(t.TempDir(), "east.pem")}}
 	return w
 }
@@ -226,3 +226,5 @@ func TestCheck(t *testing.T) {
 		}
 	}
 }
+
+func (w *world) Bundle() (*trust.Bundle, error) { return w.bundle, nil }

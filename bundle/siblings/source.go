@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -41,8 +42,13 @@ const (
 // Env is what a Set needs from the server.
 type Env struct {
 	Dir    string // keeps the last good CRLs across restarts
-	Bundle func() (*trust.Bundle, error)
+	CA     CA
 	Logger *slog.Logger
+}
+
+// CA is the one that the server belongs to.
+type CA interface {
+	Bundle() (*trust.Bundle, error)
 }
 
 // Caller is the server as its siblings see it. Each field may be nil.
@@ -162,15 +168,14 @@ func (s *Set) Run(ctx context.Context) error {
 		}
 		wg.Go(func() {
 			defer src.disconnect()
-			for first := true; ctx.Err() == nil; first = false {
+			markTried := sync.OnceFunc(func() { close(src.tried) })
+			task.Loop{}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 				if before := src.gapInputs(); src.poll(ctx) || src.gapInputs() != before {
 					s.revision.Add(1)
 				}
-				if first {
-					close(src.tried)
-				}
-				clock.Sleep(ctx, interval)
-			}
+				markTried()
+				return interval, nil
+			})
 		})
 	}
 	wg.Wait()
@@ -259,7 +264,7 @@ func (s *source) load(ctx context.Context, last *Lists) (next *Lists, err error)
 }
 
 func (s *source) check(next, last *Lists) error {
-	b, err := s.env.Bundle()
+	b, err := s.env.CA.Bundle()
 	if err != nil {
 		return err
 	}
@@ -293,7 +298,7 @@ func (s *source) connect() (err error) {
 		MinVersion:         tls.VersionTLS13,
 		InsecureSkipVerify: true, // VerifyConnection checks the SPIFFE ID instead of a host name
 		VerifyConnection: func(cs tls.ConnectionState) error {
-			b, err := s.env.Bundle()
+			b, err := s.env.CA.Bundle()
 			if err != nil {
 				return err
 			}

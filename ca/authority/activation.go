@@ -99,7 +99,7 @@ func (a *Manager) activate(ctx context.Context, change changer, id string) error
 			return err
 		}
 		next.State(a.config.Domain).Renewed(was, x.ID)
-		return a.held.Try(ctx, next, x)
+		return a.cache.Try(ctx, next, x)
 	})
 }
 
@@ -205,11 +205,11 @@ func (a *Manager) HoldsPrepared(ctx context.Context) error {
 		if next.Kind != document.KindIssuer || next.State != document.StatePrepared {
 			continue
 		}
-		use, err := a.held.Open(ctx, doc, next)
+		use, err := a.cache.Open(ctx, doc, next)
 		if err != nil {
 			return fmt.Errorf("issuer %s is prepared but cannot be opened on this server: %w", next.ID, err)
 		}
-		a.held.Keep(use)
+		a.cache.Keep(use)
 	}
 	return nil
 }
@@ -219,5 +219,5 @@ func (a *Manager) CRLSigners(ctx context.Context) ([]CRLSigner, error) {
 	if err := a.MaySign(); err != nil {
 		return nil, err
 	}
-	return a.held.CRLSigners(ctx, a.Document())
+	return a.cache.CRLSigners(ctx, a.Document())
 }

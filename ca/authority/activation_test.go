@@ -138,7 +138,7 @@ func TestIssuerRetiredByAnOlderVersion(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		k.held.LetGo(func(string) bool { return false })
+		k.cache.evict(func(string) bool { return false })
 		all, err := k.CRLSigners(t.Context())
 		if err != nil || len(all) != tc.signers {
 			t.Fatalf("renewed %s ago: %d signers, %v; want %d", tc.renewed, len(all), err, tc.signers)

@@ -157,7 +157,7 @@ func TestD9SealedKeyIsBoundToItsAuthority(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := k.held.Open(t.Context(), doc, &as[1]); err == nil || !strings.Contains(err.Error(), "unsealing") {
+	if _, err := k.cache.Open(t.Context(), doc, &as[1]); err == nil || !strings.Contains(err.Error(), "unsealing") {
 		t.Errorf("the root's key was taken for the issuer's: %v", err)
 	}
 }
@@ -211,7 +211,7 @@ func TestIssuerThatFailsItsCheckIsNotStored(t *testing.T) {
 		t.Fatal(err)
 	}
 	k.config.Profiles = []*ca.Profile{bad} // too long in this domain
-	k.held = k.newIssuers()
+	k.cache = k.newIssuers()
 	if err := k.renew(t.Context()); err == nil || !strings.Contains(err.Error(), " rejected: ") {
 		t.Errorf("got %v", err)
 	}

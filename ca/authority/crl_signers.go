@@ -35,10 +35,8 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 	if state == nil {
 		return nil, fmt.Errorf("the authority document has no entry for trust domain %s", c.Domain)
 	}
-	if c.May != nil {
-		if err := c.May(); err != nil {
-			return nil, err
-		}
+	if err := h.maySign(); err != nil {
+		return nil, err
 	}
 	var out []CRLSigner
 	now := time.Now()
@@ -77,7 +75,7 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 
 // RootSigner opens the key of a root, to sign its CRL. The key is not kept.
 func (a *Manager) RootSigner(ctx context.Context, doc *document.Document, id string) (*ca.Issuer, error) {
-	root, _, err := a.held.Root(ctx, doc, id)
+	root, _, err := a.cache.Root(ctx, doc, id)
 	return root, err
 }
 
@@ -106,8 +104,8 @@ func (h *Issuers) crlIssuer(
 		return have.Issuer, false, nil
 	}
 	if !x.HasKey() {
-		if h.config.Plugged && x.State != document.StateRetiring && !h.filesMovedOn(doc, x) {
-			return nil, true, h.config.Lacks(x) // the files may get the key later
+		if h.manager.config.Plugged != nil && x.State != document.StateRetiring && !h.filesMovedOn(doc, x) {
+			return nil, true, h.lacksKey(x) // the files may get the key later
 		}
 		return nil, false, errors.New("its key is no longer available")
 	}

@@ -62,7 +62,7 @@ func (a *Manager) ClusterSigner(
 	if err := a.MaySign(); err != nil {
 		return nil, err
 	}
-	use, err := a.held.Open(ctx, doc, x)
+	use, err := a.cache.Open(ctx, doc, x)
 	return use.Issuer, err
 }
 

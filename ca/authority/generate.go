@@ -54,10 +54,8 @@ func (h *Issuers) Root(ctx context.Context, d *document.Document, id string) (*c
 			return nil, nil, fmt.Errorf("the authority document has no root %s", id)
 		}
 	}
-	if h.config.May != nil {
-		if err := h.config.May(); err != nil {
-			return nil, nil, err
-		}
+	if err := h.maySign(); err != nil {
+		return nil, nil, err
 	}
 	if !root.HasKey() {
 		return nil, nil, ErrOffline
@@ -76,7 +74,7 @@ func (h *Issuers) Root(ctx context.Context, d *document.Document, id string) (*c
 	}
 	signer, err := ca.NewIssuer(ca.IssuerConfig{
 		Domain: root.DomainOf(bundle.Domain()), Key: key, Chain: []*x509.Certificate{cert}, Bundle: bundle,
-		LogID: c.LogID(), Log: c.Log,
+		LogID: h.logID(), Log: c.Log,
 	})
 	return signer, key, err
 }
@@ -136,10 +134,8 @@ func (h *Issuers) Successors(
 			return nil, nil, made, err
 		}
 	}
-	if c.May != nil {
-		if err := c.May(); err != nil {
-			return nil, nil, made, err
-		}
+	if err := h.maySign(); err != nil {
+		return nil, nil, made, err
 	}
 	of := d.CurrentDomain(c.Domain)
 	what := "rotation "
@@ -150,7 +146,7 @@ func (h *Issuers) Successors(
 		what = "migration "
 	}
 	pair, err := ca.Create(ctx, ca.CreateConfig{
-		Domain: of, KeyType: as.KeyType, LogID: c.LogID(), Log: c.Log,
+		Domain: of, KeyType: as.KeyType, LogID: h.logID(), Log: c.Log,
 		Requester: audit.Requester{Method: what + r.ID, User: r.Actor},
 		RootKey:   made[0].Signer, IssuerKey: made[1].Signer, RootTTL: as.Root, IssuerTTL: as.Issuer,
 		RootBackdate: as.rootBackdate,

@@ -120,7 +120,7 @@ func (a *Manager) prepareImport(
 			if err != nil {
 				return err
 			}
-			return a.held.Try(ctx, next, x) // the rotation activates it
+			return a.cache.Try(ctx, next, x) // the rotation activates it
 		}
 		if err := checkSigningRoot(next, c.Domain, requested.root); err != nil {
 			return err
@@ -140,7 +140,7 @@ func (a *Manager) prepareImport(
 		if err != nil {
 			return err
 		}
-		return a.held.Try(ctx, next, x)
+		return a.cache.Try(ctx, next, x)
 	})
 }
 
@@ -229,7 +229,7 @@ func (a *Manager) checkImport(ctx context.Context, chain []*x509.Certificate) (r
 	if err := a.checkFitsClusters(doc, r.root, path, time.Now()); err != nil {
 		return r, nil, err
 	}
-	if err := a.held.TryOut(r.key.Signer, of, path); err != nil {
+	if err := a.cache.TryOut(r.key.Signer, of, path); err != nil {
 		return r, nil, fmt.Errorf("issuing certificate %q: %w", chain[0].Subject, err)
 	}
 	if root := rootWithID(of.All(), r.root); root != nil && !pki.SameCA(root[0], path[0]) {

@@ -27,12 +27,6 @@ type IssuersConfig struct {
 	Keys     keys.Store // nil if keys are sealed into the document
 	Log      *audit.Log
 	Profiles []*ca.Profile // each issuer is checked against them before use
-	LogID    func() uint32
-	May      func() error // returns an error while signing is blocked; optional
-	// Lacks returns the error for an issuer whose key is neither in the document nor in a key store. Plugged is set if
-	// plugged-in files may supply that key.
-	Lacks   func(x *document.Authority) error
-	Plugged bool
 }
 
 // KeyedIssuer is an issuer with its key, which package ca hides.
@@ -44,32 +38,56 @@ type KeyedIssuer struct {
 // Issuers opens the issuers of an authority document and caches them by ID. It finds keys from plugged-in files only in
 // this cache. It never changes the document or chooses the active issuer. All methods are safe for concurrent use.
 type Issuers struct {
-	config IssuersConfig
-	held   sync.Map // ID -> KeyedIssuer
+	config  IssuersConfig
+	manager *Manager // nil if the issuers are only checked, and sign nothing
+	byID    sync.Map // of KeyedIssuer
 	// Cached results of Bounded, one for each of a migration's two issuers.
 	capped, cappedSecond atomic.Pointer[cappedIssuer]
 }
 
-// NewIssuers returns an empty cache.
+// NewIssuers returns an empty cache, for checks outside a server.
 func NewIssuers(c IssuersConfig) *Issuers { return &Issuers{config: c} }
 
+func (h *Issuers) logID() uint32 {
+	if h.manager == nil {
+		return ca.MinLogID
+	}
+	return h.manager.LogID()
+}
+
+// maySign returns an error while signing is blocked.
+func (h *Issuers) maySign() error {
+	if h.manager == nil {
+		return nil
+	}
+	return h.manager.MaySign()
+}
+
+// lacksKey returns the error for an issuer whose key is neither in the document nor in a key store.
+func (h *Issuers) lacksKey(x *document.Authority) error {
+	if h.manager == nil {
+		return errPlugged
+	}
+	return h.manager.lacksKey(x)
+}
+
 // Keep adds an issuer to the cache.
-func (h *Issuers) Keep(i KeyedIssuer) { h.held.Store(i.SKI(), i) }
+func (h *Issuers) Keep(i KeyedIssuer) { h.byID.Store(i.SKI(), i) }
 
 // Get returns a cached issuer.
 func (h *Issuers) Get(id string) (KeyedIssuer, bool) {
-	v, ok := h.held.Load(id)
+	v, ok := h.byID.Load(id)
 	if !ok {
 		return KeyedIssuer{}, false
 	}
 	return v.(KeyedIssuer), true
 }
 
-// LetGo evicts the issuers, with their keys, for which keep returns false.
-func (h *Issuers) LetGo(keep func(id string) bool) {
-	h.held.Range(func(id, _ any) bool {
+// evict removes the issuers, with their keys, for which keep returns false.
+func (h *Issuers) evict(keep func(id string) bool) {
+	h.byID.Range(func(id, _ any) bool {
 		if !keep(id.(string)) {
-			h.held.Delete(id)
+			h.byID.Delete(id)
 		}
 		return true
 	})
@@ -78,7 +96,7 @@ func (h *Issuers) LetGo(keep func(id string) bool) {
 // Len returns the number of cached issuers.
 func (h *Issuers) Len() int {
 	n := 0
-	h.held.Range(func(any, any) bool { n++; return true })
+	h.byID.Range(func(any, any) bool { n++; return true })
 	return n
 }
 
@@ -142,7 +160,7 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 	}
 	if key == nil {
 		if !x.HasKey() {
-			return KeyedIssuer{}, c.Lacks(x)
+			return KeyedIssuer{}, h.lacksKey(x)
 		}
 		if key, err = x.OpenKey(ctx, c.Domain, c.Sealer, c.Keys); err != nil {
 			return KeyedIssuer{}, err
@@ -161,7 +179,7 @@ func (h *Issuers) withKey(
 		return KeyedIssuer{}, err
 	}
 	issuer, err := ca.NewIssuer(ca.IssuerConfig{
-		Domain: x.DomainOf(bundle.Domain()), Key: key, Chain: chain, Bundle: bundle, LogID: c.LogID(), Log: c.Log,
+		Domain: x.DomainOf(bundle.Domain()), Key: key, Chain: chain, Bundle: bundle, LogID: h.logID(), Log: c.Log,
 		Root: x.Root, Cross: d.Of(c.Domain).CrossCertificates(x, time.Now()), OwnCross: x.Chain == "",
 		SVIDKeyType: h.svidKeyType(d, x),
 	})
@@ -186,7 +204,7 @@ func (h *Issuers) Try(ctx context.Context, next *document.Document, x *document.
 func (h *Issuers) TryOut(key crypto.Signer, b *trust.Bundle, chain []*x509.Certificate) error {
 	c := h.config
 	issuer, err := ca.NewIssuer(ca.IssuerConfig{
-		Domain: b.Domain(), Key: key, Chain: chain, Bundle: b, LogID: c.LogID(), Log: c.Log,
+		Domain: b.Domain(), Key: key, Chain: chain, Bundle: b, LogID: h.logID(), Log: c.Log,
 	})
 	if err != nil {
 		return err

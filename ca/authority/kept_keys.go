@@ -66,7 +66,7 @@ func (a *Manager) unsealedKey(doc *document.Document) *document.Authority {
 
 // heldKey returns an issuer's key if this process has it, and otherwise nil.
 func (a *Manager) heldKey(x *document.Authority) crypto.Signer {
-	have, ok := a.held.Get(x.ID)
+	have, ok := a.cache.Get(x.ID)
 	if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
 		return nil
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -103,7 +104,7 @@ type Manager struct {
 
 	invalid   bool   // the active issuer was outside its validity at the last take; guarded by the change lock
 	taken     uint64 // last version that take saw; guarded by the change lock
-	held      *Issuers
+	cache     *Issuers
 	announce  func(context.Context) error // see Announce
 	consumers Consumers                   // see Vet; may be nil
 	siblings  Siblings                    // see WaitFor; may be nil
@@ -244,7 +245,7 @@ func load(ctx context.Context, c Config) (*Manager, error) {
 		return nil, err
 	}
 	a.config.Domain = a.Replica.Domain()
-	a.held = a.newIssuers()
+	a.cache = a.newIssuers()
 	a.OnTake(a.take)
 	a.OnWrite(a.dropKeys)
 	a.SetLeaderCheck(a.checkCanLead)
@@ -254,11 +255,10 @@ func load(ctx context.Context, c Config) (*Manager, error) {
 // newIssuers returns an empty issuer cache.
 func (a *Manager) newIssuers() *Issuers {
 	c := a.config
-	return NewIssuers(IssuersConfig{
-		Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Profiles: c.Profiles,
-		LogID: func() uint32 { return a.LogID() }, May: func() error { return a.MaySign() },
-		Lacks: a.lacksKey, Plugged: c.Plugged != nil,
-	})
+	return &Issuers{
+		config:  IssuersConfig{Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Profiles: c.Profiles},
+		manager: a,
+	}
 }
 
 // offline reports whether the root key is external.
@@ -268,16 +268,14 @@ func (a *Manager) offline() bool {
 }
 
 // Issuer returns the active issuer, or the reason why nothing can be issued.
-func (a *Manager) Issuer() (*ca.Issuer, error) { return a.usable(a.issuer.Load(), nil) }
+func (a *Manager) Issuer() (*ca.Issuer, error) { return a.usable(a.issuer.Load()) }
 
-// usable checks that an issuer may sign now, and caps it if necessary. A non-nil err explains why i is nil.
-func (a *Manager) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
+// usable checks that an issuer may sign now, and caps it if necessary. i may be nil.
+func (a *Manager) usable(i *ca.Issuer) (*ca.Issuer, error) {
 	if why := a.MaySign(); why != nil {
 		return nil, why
 	}
 	switch why := a.noIssuer.Load(); {
-	case err != nil:
-		return nil, err
 	case i == nil && why != nil:
 		return nil, a.withExpiredRoots(*why)
 	case i == nil:
@@ -289,13 +287,16 @@ func (a *Manager) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 	return a.bounded(i, time.Now())
 }
 
+// Bundle returns the roots of the newest document.
+func (a *Manager) Bundle() (*trust.Bundle, error) { return a.Document().Bundle(a.config.Domain) }
+
 // InUse returns the active issuer, even if it has expired, or nil if there is none. It is not for signing.
 func (a *Manager) InUse() *ca.Issuer { return a.issuer.Load() }
 
 // swap starts using an issuer. The caller holds the change lock or has exclusive access.
 func (a *Manager) swap(ctx context.Context, use KeyedIssuer) {
 	i := use.Issuer
-	a.held.Keep(use)
+	a.cache.Keep(use)
 	a.inUse.Store(&use)
 	a.issuer.Store(i)
 	a.updatePair(ctx)
@@ -348,7 +349,7 @@ func (a *Manager) evictIssuers(doc *document.Document) {
 	if set := a.newest.Load(); set != nil {
 		keep[pki.ID(set.Chain[0])] = true
 	}
-	a.held.LetGo(func(id string) bool { return keep[id] })
+	a.cache.evict(func(id string) bool { return keep[id] })
 }
 
 // activeOf opens and checks the document's active issuer, reusing the current one if it matches.
@@ -360,14 +361,14 @@ func (a *Manager) activeOf(ctx context.Context, doc *document.Document) (KeyedIs
 	if err != nil {
 		return KeyedIssuer{}, err
 	}
-	if was := a.inUse.Load(); was != nil && a.held.Is(was.Issuer, doc, x) {
+	if was := a.inUse.Load(); was != nil && a.cache.Is(was.Issuer, doc, x) {
 		return *was, nil
 	}
-	use, err := a.held.Open(ctx, doc, x)
+	use, err := a.cache.Open(ctx, doc, x)
 	if err != nil {
 		return KeyedIssuer{}, err
 	}
-	return use, a.held.Check(use.Issuer)
+	return use, a.cache.Check(use.Issuer)
 }
 
 // Run watches the document and the plugged-in files until ctx is canceled. While this server is the leader, it renews
@@ -376,13 +377,8 @@ func (a *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { a.reconcileLoop(ctx) })
-	if p := a.config.Plugged; p != nil {
-		w := plugged.Watcher{
-			Dir: p.Dir, Layout: p.Layout, Last: cmp.Or(a.newest.Load(), new(plugged.Set)), Logger: a.config.Logger,
-			Apply:  func(s *plugged.Set) error { return a.TakeFiles(ctx, s) },
-			Report: func(err error) { a.filesErr.Store(&err) },
-		}
-		wg.Go(func() { w.Run(ctx) })
+	if a.config.Plugged != nil {
+		wg.Go(func() { a.pollFiles(ctx) })
 	}
 	return a.Replica.Run(ctx)
 }
@@ -392,24 +388,16 @@ const reconcileEvery = time.Minute
 
 func (a *Manager) reconcileLoop(ctx context.Context) {
 	a.running = time.Now()
-	for {
+	loop := task.Loop{Wake: a.wake, Changed: task.Signals{a.Elected}}
+	loop.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		a.Reconcile(ctx)
-		wait := reconcileEvery
-		if i := a.issuer.Load(); i != nil {
-			cert := i.Certificate()
-			wait = min(wait, max(cert.NotAfter.Sub(cert.NotBefore)/20, time.Second))
+		i := a.issuer.Load()
+		if i == nil {
+			return reconcileEvery, nil
 		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return
-		case <-a.Elected():
-		case <-a.wake:
-		case <-timer.C:
-		}
-		timer.Stop()
-	}
+		lifetime := i.Certificate().NotAfter.Sub(i.Certificate().NotBefore)
+		return min(reconcileEvery, max(lifetime/20, time.Second)), nil
+	})
 }
 
 // Reconcile runs one pass of the leader's work. Other replicas only keep the keys that a rotation needs. Run calls it
@@ -558,7 +546,7 @@ func (a *Manager) createSuccessor(
 	if err != nil {
 		return err
 	}
-	cert, key, err := a.held.NewIssuer(ctx, doc, "", a.lifetimes().issuer)
+	cert, key, err := a.cache.NewIssuer(ctx, doc, "", a.lifetimes().issuer)
 	if err != nil {
 		a.deleteUnusedKeys(ctx, key) // or each retry would leave one behind while the root key fails
 		return fmt.Errorf("creating the next issuer: %w", err)
@@ -574,7 +562,7 @@ func (a *Manager) createSuccessor(
 			return err
 		}
 		tried = true
-		err = a.held.Try(ctx, next, x)
+		err = a.cache.Try(ctx, next, x)
 		return err
 	})
 	if !tried { // no document can refer to the key

@@ -38,6 +38,6 @@ func (a *Manager) OutgoingIssuer(ctx context.Context) (*ca.Issuer, error) {
 	if x == nil || x.Tainted != nil || outsideValidity(x, time.Now()) {
 		return nil, errors.New("the issuer under the old root has expired or is tainted")
 	}
-	issuer, err := a.held.Open(ctx, doc, x)
+	issuer, err := a.cache.Open(ctx, doc, x)
 	return issuer.Issuer, err
 }

@@ -15,19 +15,19 @@ import (
 // Pair holds the signing issuers of one document version: the active issuer and, in the phase issue of a
 // migration or a partial rotation, the second one. It is immutable.
 type Pair struct {
-	First  KeyedIssuer
-	Second KeyedIssuer // its Issuer is nil if there is none
-	Lacks  error       // why a required second issuer is missing
+	First     KeyedIssuer
+	Second    KeyedIssuer // its Issuer is nil if there is none
+	SecondErr error       // why a required second issuer is missing
 
-	lineage trust.Domain
-	state   *document.DomainState
-	held    *ca.Issuer                                // see Held
-	trial   func(context.Context) (*ca.Issuer, error) // see Trial
+	lineage     trust.Domain
+	state       *document.DomainState
+	predecessor *ca.Issuer                                // see Held
+	trial       func(context.Context) (*ca.Issuer, error) // see Trial
 }
 
 // Held returns the predecessor while failures hold a rotation, and otherwise nil. It then signs for every identity that
 // has not moved to the successor yet.
-func (p *Pair) Held() *ca.Issuer { return p.held }
+func (p *Pair) Held() *ca.Issuer { return p.predecessor }
 
 // Moved reports whether an issuer, given by its ID, is on the successor's side of the rotation in progress.
 func (p *Pair) Moved(issuer string) bool {
@@ -67,7 +67,7 @@ func (h *Issuers) addRotation(ctx context.Context, d *document.Document, p *Pair
 		p.trial = func(ctx context.Context) (*ca.Issuer, error) { return open(ctx, x) }
 	}
 	if x := p.state.Predecessor(); r.Held && x != nil && x.Tainted == nil {
-		p.held, _ = open(ctx, x)
+		p.predecessor, _ = open(ctx, x)
 	}
 }
 
@@ -81,44 +81,30 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 	if x == nil {
 		return p
 	}
-	var err error
-	switch {
-	case was != nil && was.Second.Issuer != nil && h.Is(was.Second.Issuer, d, x):
+	if was.Second.Issuer != nil && h.Is(was.Second.Issuer, d, x) {
 		p.Second = was.Second
-	default:
-		p.Second, err = h.Open(ctx, d, x)
-		if err == nil {
-			if err = h.Check(p.Second.Issuer); err == nil {
-				h.Keep(p.Second)
-			}
-		}
+		return p
+	}
+	second, err := h.Open(ctx, d, x)
+	if err == nil {
+		err = h.Check(second.Issuer)
 	}
 	if err != nil {
 		of := fmt.Sprintf("the migration's target trust domain %s", x.DomainOf(line))
 		if p.state.Rotation.Migration == nil {
 			of = "the new root"
 		}
-		p.Second = KeyedIssuer{}
-		p.Lacks = fmt.Errorf("the issuer of %s cannot be used on this server: %w", of, err)
+		p.SecondErr = fmt.Errorf("the issuer of %s cannot be used on this server: %w", of, err)
+		return p
 	}
+	h.Keep(second)
+	p.Second = second
 	return p
 }
 
 // SinglePair returns a pair with only one issuer.
 func SinglePair(i *ca.Issuer) *Pair {
 	return &Pair{First: KeyedIssuer{Issuer: i}, lineage: i.Domain(), state: new(document.DomainState)}
-}
-
-// With returns a copy of p with other issuers, or p itself if they are unchanged.
-func (p *Pair) With(first, second *ca.Issuer, lacks error) *Pair {
-	if p.First.Issuer == first && p.Second.Issuer == second {
-		return p
-	}
-	next := *p
-	next.First.Issuer = first
-	next.Second.Issuer = second
-	next.Lacks = lacks
-	return &next
 }
 
 // Has reports whether a trust domain belongs to this CA.
@@ -167,8 +153,8 @@ func (p *Pair) As(id trust.ID) (*ca.Issuer, error) {
 		return p.First.Issuer, nil
 	case p.Second.Issuer != nil && of == p.Second.Domain():
 		return p.Second.Issuer, nil
-	case p.Lacks != nil:
-		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, p.Lacks)
+	case p.SecondErr != nil:
+		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, p.SecondErr)
 	default:
 		return nil, fmt.Errorf("%w: no issuer signs for trust domain %s", ca.ErrNotReady, of)
 	}

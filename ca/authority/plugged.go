@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -118,7 +119,7 @@ func (a *Manager) acceptFiles(set *plugged.Set) error {
 		c.Logger.Error("the issuer files failed validation; using their issuer anyway because it is the active one",
 			"reason", err.Error())
 	}
-	if err := a.held.Check(issuer); err != nil {
+	if err := a.cache.Check(issuer); err != nil {
 		return err
 	}
 	a.warnWeak(td, slices.Concat(set.Chain, set.Roots)...)
@@ -301,6 +302,20 @@ func (a *Manager) warnWeak(td trust.Domain, certs ...*x509.Certificate) {
 	for _, warning := range pki.Warnings(td.String(), certs...) {
 		a.config.Logger.Warn("weak CA certificate", "reason", warning)
 	}
+}
+
+// pollFiles applies each change of the plugged-in files, until ctx is canceled.
+func (a *Manager) pollFiles(ctx context.Context) {
+	c := a.config.Plugged
+	files := plugged.NewPoller(c.Dir, c.Layout, a.config.Logger)
+	files.Apply = func(s *plugged.Set) error { return a.TakeFiles(ctx, s) }
+	if inUse := a.newest.Load(); inUse != nil {
+		files.Set(inUse)
+	}
+	task.Loop{Every: files.Every, Delayed: true}.Run(ctx, task.Do(func() {
+		files.Poll(ctx)
+		a.filesErr.Store(new(files.Failure.Err()))
+	}))
 }
 
 // FilesError returns why the current plugged-in files were rejected, or nil. The last good issuer stays in use.

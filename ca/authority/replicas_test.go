@@ -407,7 +407,7 @@ func TestIssuersThatAreGoneAreNotHeld(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := a.held.Len(); n != 4 {
+	if n := a.cache.Len(); n != 4 {
 		t.Errorf("%d issuers are held, of 4 that have live leaves", n)
 	}
 	err := a.Change(t.Context(), func(next *document.Document) error {
@@ -415,7 +415,7 @@ func TestIssuersThatAreGoneAreNotHeld(t *testing.T) {
 		state.Authorities = slices.DeleteFunc(state.Authorities, func(x document.Authority) bool { return x.State == document.StateRetiring })
 		return nil
 	})
-	if n := a.held.Len(); err != nil || n != 1 {
+	if n := a.cache.Len(); err != nil || n != 1 {
 		t.Errorf("%d issuers are held, of 1 in the document; %v", n, err)
 	}
 	issue(t, a)
@@ -594,7 +594,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	}
 	change(b, made)
 	// The leader's files change first: the issuer is prepared, but not activated until the follower has it.
-	b.held.LetGo(func(id string) bool { return id != second })
+	b.cache.evict(func(id string) bool { return id != second })
 	change(a, &next)
 	a.Reconcile(t.Context())
 	expect("prepared", first, true)

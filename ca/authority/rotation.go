@@ -91,7 +91,7 @@ func (a *Manager) makeSuccessors(ctx context.Context, doc *document.Document, r 
 	if err != nil {
 		return err
 	}
-	root, issuer, made, err := a.held.Successors(ctx, doc, r, Lifetimes{
+	root, issuer, made, err := a.cache.Successors(ctx, doc, r, Lifetimes{
 		KeyType: a.config.KeyType, Root: a.lifetimes().root, Issuer: a.lifetimes().issuer,
 		rootBackdate: a.rootBackdate(doc),
 		svids:        a.config.SVIDKeyType,
@@ -152,7 +152,7 @@ func (a *Manager) addSuccessors(
 			state.AddCrossSigned(*cross)
 		}
 		tried = true
-		return a.held.Try(ctx, next, state.Get(document.KindIssuer, r.ToIssuer))
+		return a.cache.Try(ctx, next, state.Get(document.KindIssuer, r.ToIssuer))
 	})
 	stored := a.stateOf(a.Document()).Get(document.KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId))
 	if stored == nil && (!tried || err == nil) {
@@ -190,5 +190,5 @@ func (a *Manager) Rotatable(kind document.AuthorityKind) error {
 // bounded caps an issuer if the store has not confirmed the document; see Issuers.Bounded.
 func (a *Manager) bounded(i *ca.Issuer, now time.Time) (*ca.Issuer, error) {
 	confirmed, _ := a.Fresh()
-	return a.held.Bounded(i, a.stateOf(a.Document()), confirmed, now)
+	return a.cache.Bounded(i, a.stateOf(a.Document()), confirmed, now)
 }

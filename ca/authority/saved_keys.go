@@ -65,7 +65,7 @@ func (a *Manager) openSavedKeys() error {
 	saved, err := a.config.usableSavedKeys(doc)
 	for x, key := range saved {
 		path, _ := x.Path() // worthSaving has parsed it
-		use, failed := a.held.withKey(doc, x, path, key.signer)
+		use, failed := a.cache.withKey(doc, x, path, key.signer)
 		if err = errors.Join(err, failed); failed == nil {
 			a.keepPlugged(use, key.Dir)
 		}
@@ -76,7 +76,7 @@ func (a *Manager) openSavedKeys() error {
 // keepPlugged caches an issuer whose key came from a directory.
 func (a *Manager) keepPlugged(use KeyedIssuer, dir string) {
 	a.saver.dirs.Store(use.SKI(), dir)
-	a.held.Keep(use)
+	a.cache.Keep(use)
 }
 
 // HasSavedKey reports whether Open would find the key of a document's active issuer in SavedKeys.

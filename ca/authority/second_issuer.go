@@ -3,105 +3,144 @@ package authority
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
 	"fmt"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/trust"
 )
 
-// Both trust domains of a migration may sign for longer than an issuer's lifetime. The second issuer is therefore
-// renewed like the active one: under the same root, at half of its lifetime, in two steps.
+// The second issuer may sign for longer than an issuer's lifetime. It is therefore renewed like the active one: under
+// the same root, at half of its lifetime, by preparing a successor and later activating it.
 
-// SecondConfig configures ReconcileSecond.
-type SecondConfig struct {
-	Domain trust.Domain
-	Sealer *keys.Sealer
-	TTL    time.Duration // of issuers
-	Held   *Issuers
-	Lead   func(context.Context, func(next *document.Document) error) error
-	// Ready reports whether a prepared issuer may be activated: its CRL is distributed, or time has run out.
-	Ready func(next *document.Authority, using *x509.Certificate) (bool, error)
-	Drop  func(context.Context, ...document.Key) // deletes keys that no document names
+// reconcileSecond renews the second issuer in time. Only the leader calls it.
+func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
+	filesErr := a.prepareSecondFromFiles(ctx)
+	doc := a.Document()
+	if a.stateOf(doc).Second() == nil {
+		return
+	}
+	if err := cmp.Or(filesErr, a.renewSecond(ctx, doc, now)); err != nil {
+		a.logResult(fmt.Errorf("issuer of the identities that have moved: %w", err), a.issuer.Load(), now)
+	}
 }
 
-// ReconcileSecond prepares or activates the successor of a migration's second issuer when it is due. Only the leader
-// calls it.
-func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document, now time.Time) error {
-	state := doc.State(c.Domain)
-	x := state.Second()
+// renewSecond takes the step that is due, if any.
+func (a *Manager) renewSecond(ctx context.Context, doc *document.Document, now time.Time) error {
+	state := a.stateOf(doc)
+	second := state.Second()
 	next := state.NextSecond()
-	if x == nil {
+	cert, err := second.X509()
+	switch {
+	case err != nil:
+		return err
+	case next == nil && state.ExternalSuccessor(): // the files, a parent CA or an admin supplies it
+		return nil
+	case next == nil:
+		return a.prepareSecondIfDue(ctx, doc, now)
+	case outsideValidity(next, now):
+		return a.dropNextSecond(ctx, next.ID)
+	case outsideValidity(second, now): // no leaf is valid any more, so there is no CRL to wait for
+		return a.activateSecond(ctx, second.ID, next.ID, now)
+	case !next.Wanted && !a.due(next, cert, now):
 		return nil
 	}
-	using, err := x.X509()
+	if err := cmp.Or(a.announced(ctx, next, cert, now), a.awaitClusters(next.ID, cert, now)); err != nil {
+		return err
+	}
+	return a.activateSecond(ctx, second.ID, next.ID, now)
+}
+
+// prepareSecondFromFiles makes a new issuer in the plugged-in files the successor of the second issuer.
+func (a *Manager) prepareSecondFromFiles(ctx context.Context) error {
+	if a.newSecondInFiles(a.Document()) == nil {
+		return nil
+	}
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
+		set := a.newSecondInFiles(next)
+		if set == nil {
+			return replica.ErrUnchanged
+		}
+		_, err := next.SupplySuccessor(a.config.Domain, nil, &document.Made{
+			Certificate: set.Chain[0], Chain: set.Served()[1:],
+		})
+		return err
+	})
+}
+
+// newSecondInFiles returns the plugged-in files if they have an unknown issuer under the second issuer's root.
+func (a *Manager) newSecondInFiles(doc *document.Document) *plugged.Set {
+	state := a.stateOf(doc)
+	if state.Second() == nil {
+		return nil
+	}
+	set := a.filesUnder(state.Rotation.ToRoot)
+	if set == nil || state.Get(document.KindIssuer, CertificateID(set.Chain[0])) != nil {
+		return nil
+	}
+	return set
+}
+
+// prepareSecondIfDue creates the successor of a second issuer that is past half of its lifetime, or not valid yet.
+func (a *Manager) prepareSecondIfDue(ctx context.Context, doc *document.Document, now time.Time) error {
+	second := a.stateOf(doc).Second()
+	root := a.stateOf(doc).Rotation.ToRoot
+	begin, lifetime, err := second.Lifetime()
 	if err != nil {
 		return err
 	}
-	if next != nil && outsideValidity(next, now) {
-		return c.Lead(ctx, func(d *document.Document) error {
-			s := d.State(c.Domain)
-			if s.NextSecond() == nil || s.NextSecond().ID != next.ID {
-				return replica.ErrUnchanged
-			}
-			s.DropIssuer(next.ID)
-			return nil
-		})
-	}
-	if next == nil && state.ExternalSuccessor() { // the files, a parent CA or an admin supplies it
+	if due := now.Sub(begin) > lifetime/2 || second.Postdated(now); !due {
 		return nil
 	}
-	if next == nil {
-		begin, lifetime, err := x.Lifetime()
-		if err != nil || (now.Sub(begin) <= lifetime/2 && !x.Postdated(now)) {
-			return err
-		}
-		return c.prepare(ctx, doc, x.ID)
-	}
-	if !outsideValidity(x, now) {
-		if ready, err := c.Ready(next, using); err != nil || !ready {
-			return err
-		}
-	}
-	return c.Lead(ctx, func(d *document.Document) error {
-		s := d.State(c.Domain)
-		if s.Second() == nil || s.Second().ID != x.ID || s.NextSecond() == nil || s.NextSecond().ID != next.ID {
-			return replica.ErrUnchanged // another replica was faster, or the phase is over
-		}
-		up, err := d.PromoteSecond(c.Domain, now)
-		if err != nil {
-			return err
-		}
-		return c.Held.Try(ctx, d, up)
-	})
-}
-
-// prepare creates the successor of the second issuer.
-func (c *SecondConfig) prepare(ctx context.Context, doc *document.Document, using string) error {
-	r := doc.State(c.Domain).Rotation
-	ttl := cmp.Or(c.TTL, ca.DefaultIssuerTTL)
-	cert, key, err := c.Held.NewIssuer(ctx, doc, r.ToRoot, ttl)
+	cert, key, err := a.cache.NewIssuer(ctx, doc, root, cmp.Or(a.lifetimes().issuer, ca.DefaultIssuerTTL))
 	if err != nil {
-		return fmt.Errorf("creating the next issuer under root %s: %w", r.ToRoot, err)
+		return fmt.Errorf("creating the next issuer under root %s: %w", root, err)
 	}
-	tried := false
-	err = c.Lead(ctx, func(d *document.Document) error {
-		s := d.State(c.Domain)
-		if s.Second() == nil || s.Second().ID != using || s.NextSecond() != nil {
+	mayBeStored := false
+	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
+		state := next.State(a.config.Domain)
+		if !hasID(state.Second(), second.ID) || state.NextSecond() != nil {
 			return replica.ErrUnchanged
 		}
-		if err := d.PrepareSecond(c.Domain, key, c.Sealer, cert); err != nil {
+		if err := next.PrepareSecond(a.config.Domain, key, a.config.Sealer, cert); err != nil {
 			return err
 		}
-		tried = true
-		return c.Held.Try(ctx, d, s.NextSecond())
+		mayBeStored = true
+		return a.cache.Try(ctx, next, state.NextSecond())
 	})
-	if !tried {
-		c.Drop(ctx, key)
+	if !mayBeStored {
+		a.deleteUnusedKeys(ctx, key)
 	}
 	return err
 }
+
+// activateSecond replaces the second issuer by its successor.
+func (a *Manager) activateSecond(ctx context.Context, second, successor string, now time.Time) error {
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
+		state := next.State(a.config.Domain)
+		if !hasID(state.Second(), second) || !hasID(state.NextSecond(), successor) {
+			return replica.ErrUnchanged // another replica was faster, or the phase is over
+		}
+		promoted, err := next.PromoteSecond(a.config.Domain, now)
+		if err != nil {
+			return err
+		}
+		return a.cache.Try(ctx, next, promoted)
+	})
+}
+
+// dropNextSecond removes the prepared successor of the second issuer.
+func (a *Manager) dropNextSecond(ctx context.Context, id string) error {
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
+		state := next.State(a.config.Domain)
+		if !hasID(state.NextSecond(), id) {
+			return replica.ErrUnchanged
+		}
+		state.DropIssuer(id)
+		return nil
+	})
+}
+
+func hasID(x *document.Authority, id string) bool { return x != nil && x.ID == id }

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 const (
@@ -69,12 +69,12 @@ func (l *Log) loadExpiries() *expiries {
 // keepIndex extends the index until ctx is canceled. The first pass covers whatever the index lacks.
 func (l *Log) keepIndex(ctx context.Context) {
 	saved := l.expiries.Load().end()
-	for ok := true; ok; ok = clock.Sleep(ctx, indexEvery) {
+	task.Loop{Every: indexEvery}.Run(ctx, task.Do(func() {
 		x := l.index(ctx)
 		if x.end() >= saved+maxUnsaved && l.Save(expiriesFile, x) == nil { // a failure only costs time after a restart
 			saved = x.end()
 		}
-	}
+	}))
 }
 
 // index adds the bundles that have become full, and drops the pruned ones.

@@ -20,10 +20,10 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // sequenceEvery is the time from one checkpoint to the next while entries come in.
@@ -240,18 +240,10 @@ func (l *Log) Run(ctx context.Context) error {
 	var indexing sync.WaitGroup
 	defer indexing.Wait()
 	indexing.Go(func() { l.keepIndex(ctx) })
-	failing := false
-	for range clock.Ticks(ctx, sequenceEvery) {
-		err := l.Sequence()
-		switch {
-		case err != nil && !failing:
-			l.logger.Error("issuance log: checkpoint failed; entries stay in the journal", "reason", err.Error())
-		case err == nil && failing:
-			l.logger.Info("issuance log: checkpoints recovered")
-		}
-		failing = err != nil
-	}
-	return nil
+	return task.Loop{Every: sequenceEvery, Delayed: true, Failure: &task.Failure{
+		Logger: l.logger, Message: "issuance log: checkpoint failed; entries stay in the journal", Severe: true,
+		Recovered: "issuance log: checkpoints recovered",
+	}}.Run(ctx, func(context.Context) error { return l.Sequence() })
 }
 
 // Sequence puts what the journals hold into the tree and signs a checkpoint. If an earlier write failed it recovers.

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 const (
@@ -109,21 +110,15 @@ func (h *Health) Verdicts() []Verdict {
 
 // Run checks the keys until ctx is canceled. It does not wait for a signature that hangs.
 func (h *Health) Run(ctx context.Context) error {
-	for {
-		h.round(ctx)
-		next := time.NewTimer(h.wait())
-		for due := false; !due; {
-			select {
-			case <-ctx.Done():
-				next.Stop()
-				return nil
-			case <-next.C:
-				due = true
-			case <-h.wake: // a verdict may have changed how long to wait
-				next.Reset(h.wait())
-			}
+	var due time.Time
+	return task.Loop{Wake: h.wake}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
+		if !time.Now().Before(due) { // otherwise a verdict may only have changed how long to wait
+			h.round(ctx)
 		}
-	}
+		wait := h.wait()
+		due = time.Now().Add(wait)
+		return wait, nil
+	})
 }
 
 func (h *Health) wait() time.Duration {

@@ -2,7 +2,6 @@ package plugged
 
 import (
 	"cmp"
-	"context"
 	"crypto"
 	"crypto/sha256"
 	"crypto/x509"
@@ -17,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -207,50 +206,19 @@ func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 	}
 }
 
-// Watcher polls a directory and applies each new set.
-type Watcher struct {
-	Dir    string
-	Layout Layout
-	Last   *Set             // what is in use
-	Apply  func(*Set) error // starts using a set, or returns why not
-	Logger *slog.Logger
-	Report func(error) // receives the result of each check; optional
+// NewPoller returns a poller of a directory.
+func NewPoller(dir string, l Layout, logger *slog.Logger) *task.Poller[*Set] {
+	return &task.Poller[*Set]{
+		Every: pollEvery, Read: func() (*Set, error) { return Read(dir, l) }, Equal: (*Set).equal,
+		Failure: task.Failure{
+			Logger: logger, Message: "new issuer files rejected; the last good ones stay in use",
+			Recovered: "the issuer files are valid again", Severe: true, EachReason: true,
+		},
+	}
 }
 
-// Run watches until ctx is canceled. A set that cannot be read or applied is retried at each poll, and logged when the
-// reason changes.
-func (w *Watcher) Run(ctx context.Context) error {
-	var reported string
-	for range clock.Ticks(ctx, pollEvery) {
-		err := w.check()
-		if w.Report != nil {
-			w.Report(err)
-		}
-		switch {
-		case err == nil:
-			reported = ""
-		case err.Error() != reported:
-			reported = err.Error()
-			w.Logger.Error("new issuer files rejected; the last good ones stay in use", "reason", reported)
-		}
-	}
-	return nil
-}
-
-func (w *Watcher) check() error {
-	s, err := Read(w.Dir, w.Layout)
-	if err != nil {
-		return err
-	}
-	// The same files give another set once a renewed certificate in them becomes valid.
-	now := slices.Concat(s.Served(), s.Roots)
-	before := slices.Concat(w.Last.Served(), w.Last.Roots)
-	if s.digest == w.Last.digest && slices.EqualFunc(now, before, (*x509.Certificate).Equal) {
-		return nil
-	}
-	if err := w.Apply(s); err != nil {
-		return err
-	}
-	w.Last = s
-	return nil
+// equal also compares the certificates, because the same files give another set once a renewed one becomes valid.
+func (s *Set) equal(o *Set) bool {
+	return s.digest == o.digest &&
+		slices.EqualFunc(slices.Concat(s.Served(), s.Roots), slices.Concat(o.Served(), o.Roots), (*x509.Certificate).Equal)
 }

@@ -135,7 +135,9 @@ func TestWatcherAppliesNewContentAndKeepsTheLastGood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var applied atomic.Int32
 		var logged bytes.Buffer
-		w := &Watcher{Dir: dir, Layout: CACerts, Last: first, Logger: slog.New(slog.NewTextHandler(&logged, nil)), Apply: func(*Set) error { applied.Add(1); return nil }}
+		w := NewPoller(dir, CACerts, slog.New(slog.NewTextHandler(&logged, nil)))
+		w.Apply = func(*Set) error { applied.Add(1); return nil }
+		w.Set(first)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { defer close(done); w.Run(ctx) }()

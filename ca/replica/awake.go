@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -24,7 +25,7 @@ var ErrWoken = errors.New("this server was suspended and has not checked the sto
 
 // keepPulse records that the process is running, until ctx is canceled.
 func (h *Replica) keepPulse(ctx context.Context) {
-	clock.Repeat(ctx, pulseEvery, func() { h.pulse(time.Now()) })
+	task.Loop{Every: pulseEvery}.Run(ctx, task.Do(func() { h.pulse(time.Now()) }))
 }
 
 func (h *Replica) pulse(now time.Time) {

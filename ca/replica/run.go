@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // The lease keeps two replicas from doing the same work. The document fences out a paused leader: a new leader writes
@@ -149,17 +150,11 @@ func (h *Replica) ChangeAsLeader(ctx context.Context, f func(next *document.Docu
 }
 
 func (h *Replica) keepLease(ctx context.Context) {
-	for {
+	task.Loop{}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		h.TakeLease(ctx)
-		timer := time.NewTimer(about(leaseEvery))
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			h.giveUp(context.WithoutCancel(ctx))
-			return
-		case <-timer.C:
-		}
-	}
+		return about(leaseEvery), nil
+	})
+	h.giveUp(context.WithoutCancel(ctx))
 }
 
 // SetLeaderCheck sets a function that returns an error if this replica cannot act as leader, for example because a key does

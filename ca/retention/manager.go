@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // Env is what a Manager works on.
@@ -44,7 +45,7 @@ type Manager struct {
 	disks     []*disk
 
 	status  atomic.Pointer[[]*chanceryv1.GetStatusResponse_Disk]
-	failure atomic.Pointer[error] // of the last maintenance
+	failure *task.Failure // of the last maintenance
 }
 
 // New returns a manager. The config must be valid.
@@ -66,7 +67,7 @@ func New(e Env) *Manager {
 	for _, d := range m.disks {
 		limits.DeclareCapacity(e.Metrics, "log_bytes", func() (used, limit int64) { return m.usage(d) })
 	}
-	m.failure.Store(new(error))
+	m.failure = &task.Failure{Logger: m.env.Logger, Message: "log maintenance failed; retrying", Recovered: "log maintenance works again", Severe: true}
 	m.checkDisks(time.Now())
 	e.Metrics.MustRegister(diskCollector(m.disks), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_server_disk_days_left",
@@ -101,9 +102,7 @@ func (m *Manager) Run(ctx context.Context) error {
 }
 
 func every(ctx context.Context, interval time.Duration, f func(time.Time)) {
-	for range clock.Ticks(ctx, interval) {
-		f(time.Now())
-	}
+	task.Loop{Every: interval, Delayed: true}.Run(ctx, task.Do(func() { f(time.Now()) }))
 }
 
 func (m *Manager) maintain(ctx context.Context, now time.Time) {
@@ -129,9 +128,7 @@ func (m *Manager) maintain(ctx context.Context, now time.Time) {
 	for _, d := range m.disks {
 		err = errors.Join(err, m.bound(ctx, d, now))
 	}
-	if before := *m.failure.Swap(&err); err != nil && before == nil {
-		m.env.Logger.Error("log maintenance failed; retrying", "reason", err.Error())
-	}
+	m.failure.Record(ctx, err)
 }
 
 // checkDisks stops issuance before it frees a reserve, so that only admin actions, CRLs and CA certificates use it.
@@ -176,7 +173,7 @@ func (m *Manager) Report(r *chanceryv1.GetStatusResponse) {
 	if m.enabled && m.retention.Entries > 0 {
 		r.LogRetention = m.retention.Entries.String()
 	}
-	if err := *m.failure.Load(); err != nil {
+	if err := m.failure.Err(); err != nil {
 		r.LogMaintenanceError = err.Error()
 	}
 }

@@ -89,7 +89,7 @@ func TestPlateauOverTenPeriods(t *testing.T) {
 			now = m.issueBatch(n, batch)
 		}
 		m.maintain(t.Context(), now.Add(13*time.Hour))
-		must(0, *m.failure.Load())
+		must(0, m.failure.Err())
 		sizes = append(sizes, logBytes(dir))
 	}
 	t.Log("bytes by day:", sizes)

@@ -40,7 +40,7 @@ func (m *Manager) step(t *testing.T, n int, lifetime time.Duration) (*chanceryv1
 	must(0, m.env.Audit.Append(records[0]))
 	m.maintain(t.Context(), now)
 	m.checkDisks(now)
-	if err := *m.failure.Load(); err != nil {
+	if err := m.failure.Err(); err != nil {
 		t.Fatal(err)
 	}
 	space := must(sys.DiskOf(m.env.StateDir))

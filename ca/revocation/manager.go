@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -293,7 +294,10 @@ const (
 func (m *Manager) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	failing := false
+	failure := task.Failure{
+		Logger: m.config.Logger, Message: "revocations are not up to date; retrying", Severe: true,
+		Recovered: "revocations are up to date again",
+	}
 	retry := backoff.Backoff{Initial: 2 * tick, Max: maxTick}
 	for {
 		select {
@@ -305,16 +309,12 @@ func (m *Manager) Run(ctx context.Context) error {
 		case <-timer.C:
 		}
 		err := m.Refresh(ctx)
-		switch {
-		case ctx.Err() != nil:
+		if ctx.Err() != nil {
 			return nil
-		case err != nil && !failing:
-			m.config.Logger.Error("revocations are not up to date; retrying", "reason", err.Error())
-		case err == nil && failing:
-			m.config.Logger.Info("revocations are up to date again")
 		}
+		failure.Record(ctx, err)
 		wait := tick
-		if failing = err != nil; failing { // each attempt to sign may use a CRL number and writes log entries
+		if err != nil { // each attempt to sign may use a CRL number and writes log entries
 			wait = retry.Next()
 		} else {
 			retry.Reset()

@@ -10,6 +10,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 const (
@@ -22,37 +24,32 @@ const (
 // Run moves entries from the document to the store's rows and repairs damaged shards, while this replica is the leader
 // and until ctx is canceled.
 func (t *Table) Run(ctx context.Context) error {
-	check := time.Tick(checkEvery)
-	var failure string // that was logged last
-	for checked := -1; ; {
-		changed := t.config.Replica.NextDocument()
-		var retry <-chan time.Time
-		var err error
-		if t.due() && t.config.Replica.IsLeader() {
-			err = t.Flush(ctx)
-		}
-		if err == nil {
-			failure = ""
-		} else {
-			changed = nil
-			retry = time.After(retryAfter)
-			if ctx.Err() == nil && err.Error() != failure && !errors.Is(err, store.ErrConflict) {
-				failure = err.Error()
-				t.config.Logger.Warn("cannot move machines and registrations from the authority document to the store's "+
-					"rows yet; retrying", "reason", failure)
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		case <-retry:
-		case <-check:
+	failure := task.Failure{
+		Logger: t.config.Logger, EachReason: true, Recovered: "machines and registrations are in the store's rows",
+		Message: "cannot move machines and registrations from the authority document to the store's rows yet; retrying",
+	}
+	loop := task.Loop{
+		Changed: task.Signals{t.config.Replica.NextDocument},
+		Retry:   backoff.Backoff{Initial: retryAfter, Max: retryAfter}, StrictRetry: true,
+	}
+	checked := -1
+	nextCheck := time.Now().Add(checkEvery)
+	return loop.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
+		if !time.Now().Before(nextCheck) {
+			nextCheck = time.Now().Add(checkEvery)
 			if t.config.Replica.IsLeader() {
 				checked = t.checkNext(ctx, checked)
 			}
 		}
-	}
+		err := task.ErrIdle
+		if t.due() && t.config.Replica.IsLeader() {
+			err = t.Flush(ctx)
+		}
+		if !errors.Is(err, store.ErrConflict) {
+			failure.Record(ctx, err)
+		}
+		return time.Until(nextCheck), err
+	})
 }
 
 // due reports whether the document holds more than a few entries or pending changes.

@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/random"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -595,55 +596,51 @@ func (b *Store) result(ctx context.Context, which int, err error) {
 
 // Run writes this replica's record and reads the others until ctx is canceled, and then writes a last time.
 func (b *Store) Run(ctx context.Context) error {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
 	retry := backoff.Backoff{Initial: writeEvery, Max: maxBackoff}
-	wait := time.Duration(0) // after a failure
-	var tried time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			b.mu.Lock()
-			f := b.last
-			b.stopped = "yes"
-			b.mu.Unlock()
-			if f != nil {
-				f()
-			}
-			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
-			defer cancel()
-			_ = b.write(last, true) // the next start writes what this does not
-			return nil
-		case <-b.wake:
-		case <-timer.C:
-		}
+	var notBefore time.Time // after a failure
+	task.Loop{Wake: b.wake}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		now := time.Now()
-		write, read := b.due(now)
-		if left := tried.Add(wait).Sub(now); wait > 0 && left > 0 { // the store failed a moment ago
-			timer.Reset(left)
-			continue
+		if now.Before(notBefore) {
+			return notBefore.Sub(now), nil
 		}
-		var failed error
-		if !read.After(now) || !write.After(now) { // first, so that a twin's record is seen before it is overwritten
-			if failed = b.Read(ctx); failed == nil {
-				failed = b.mend(ctx)
-			}
+		if err := b.exchange(ctx, now); err != nil {
+			wait := retry.Next()
+			notBefore = now.Add(wait)
+			return backoff.Jitter(wait, 0.5), err
 		}
-		if !write.After(now) {
-			failed = errors.Join(failed, b.write(ctx, true))
-		}
-		if tried = now; failed != nil {
-			wait = retry.Next()
-			timer.Reset(backoff.Jitter(wait, 0.5))
-			continue
-		}
-		wait = 0
 		retry.Reset()
-		write, read = b.due(now)
-		next := write
-		next = clock.Earlier(next, read)
-		timer.Reset(max(time.Until(next), time.Millisecond))
+		return max(time.Until(clock.Earlier(b.due(now))), time.Millisecond), nil
+	})
+	b.writeLast(ctx)
+	return nil
+}
+
+// exchange makes the read and the write that are due.
+func (b *Store) exchange(ctx context.Context, now time.Time) (err error) {
+	write, read := b.due(now)
+	if !read.After(now) || !write.After(now) { // first, so that a twin's record is seen before it is overwritten
+		if err = b.Read(ctx); err == nil {
+			err = b.mend(ctx)
+		}
 	}
+	if !write.After(now) {
+		err = errors.Join(err, b.write(ctx, true))
+	}
+	return err
+}
+
+// writeLast records that this replica has stopped.
+func (b *Store) writeLast(ctx context.Context) {
+	b.mu.Lock()
+	complete := b.last
+	b.stopped = "yes"
+	b.mu.Unlock()
+	if complete != nil {
+		complete()
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	defer cancel()
+	_ = b.write(ctx, true) // the next start writes what this does not
 }
 
 // pressing reports whether the rotation of a compromised key waits for the next write, because a phase has begun or a

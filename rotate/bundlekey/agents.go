@@ -22,7 +22,7 @@ func (c *Controller) otherRecoveryKeys() (pins []string, agents map[string][]str
 	for _, s := range c.state().History() {
 		known = append(known, endorsement.PinOf(s.Recovery))
 	}
-	agents = c.env.RecoveryKeys(known)
+	agents = c.env.Agents.RecoveryKeys(known)
 	pins = slices.Sorted(maps.Keys(agents))
 	slices.SortStableFunc(pins, func(a, b string) int { return len(agents[b]) - len(agents[a]) })
 	return pins[:min(len(pins), maxNamed)], agents

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust/endorsement"
@@ -30,6 +31,12 @@ const (
 	retryTime = 30 * time.Second
 )
 
+// Agents are those that are connected to this replica.
+type Agents interface {
+	// RecoveryKeys returns, by pin, the identities of the agents that follow a recovery key other than the given ones.
+	RecoveryKeys(except []string) map[string][]string
+}
+
 // Env holds the parts of a server that a Controller needs.
 type Env struct {
 	Authority     *authority.Manager
@@ -39,11 +46,10 @@ type Env struct {
 	Keys          keys.Store // nil without one
 	InStore       bool       // new keys go there
 	Joins         bool       // this CA authenticates at a parent with its bundle key
-	// RecoveryKeys is hub.Hub.RecoveryKeys.
-	RecoveryKeys func(except []string) map[string][]string
-	Log          *audit.Log
-	RecordRead   access.RecordReadFunc
-	Logger       *slog.Logger
+	Agents        Agents
+	Log           *audit.Log
+	RecordRead    access.RecordReadFunc
+	Logger        *slog.Logger
 }
 
 // Controller is one replica's part of a rotation.
@@ -51,12 +57,17 @@ type Controller struct {
 	env Env
 
 	// Only Run uses these.
-	checked string // the pin of the next key, once it has signed here
-	retry   time.Time
+	checked    string // the pin of the next key, once it has signed here
+	retry      time.Time
+	activation task.Failure
 }
 
 // New returns a controller.
-func New(env Env) *Controller { return &Controller{env: env} }
+func New(env Env) *Controller {
+	return &Controller{env: env, activation: task.Failure{
+		Logger: env.Logger, Message: "cannot activate the next bundle key; retrying", Severe: true, Report: true,
+	}}
+}
 
 func (c *Controller) state() *document.DomainState {
 	return c.env.Authority.Document().Of(c.env.Authority.Domain())
@@ -64,42 +75,32 @@ func (c *Controller) state() *document.DomainState {
 
 // Run takes part in rotations until ctx is canceled.
 func (c *Controller) Run(ctx context.Context) error {
-	for ctx.Err() == nil {
-		changed := c.env.Authority.NextDocument()
-		var poll <-chan time.Time
-		if c.step(ctx) {
-			poll = time.After(time.Second)
-		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
-		case <-poll:
-		}
-	}
-	return nil
+	return task.Loop{Changed: task.Signals{c.env.Authority.NextDocument}}.RunTimed(ctx, c.step)
 }
 
-// step reports whether a rotation is in progress.
-func (c *Controller) step(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+// step runs one pass, and returns the time until the next.
+func (c *Controller) step(ctx context.Context) (time.Duration, error) {
+	timed, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	next := c.state().NextBundleKey
 	now := time.Now()
 	if next == nil {
 		c.env.Consumers.SetNextBundleKey("")
-		return false
+		c.activation.Record(ctx, task.ErrIdle)
+		return task.Never, nil
 	}
-	c.env.Consumers.SetNextBundleKey(c.readiness(ctx, next).String())
+	c.env.Consumers.SetNextBundleKey(c.readiness(timed, next).String())
 	if !c.env.Authority.IsLeader() || now.Before(c.retry) || len(c.waiting()) > 0 {
-		return true
+		return time.Second, nil
 	}
-	err := c.activate(ctx, next)
-	health.ReportTask(ctx, "cannot activate the next bundle key", err)
-	if err != nil && !errors.Is(err, replica.ErrNotLeader) {
+	err := c.activate(timed, next)
+	if errors.Is(err, replica.ErrNotLeader) {
+		err = task.ErrIdle
+	} else if err != nil {
 		c.retry = now.Add(retryTime)
-		c.env.Logger.Error("cannot activate the next bundle key; retrying", "reason", err.Error())
 	}
-	return true
+	c.activation.Record(ctx, err)
+	return time.Second, nil
 }
 
 // readiness is a replica's answer to a next key, as in statusrecord.Evidence.NextBundleKey.

@@ -3,6 +3,7 @@ package evidence
 import (
 	"cmp"
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/binary"
 	"log/slog"
 	"slices"
@@ -35,6 +36,11 @@ const (
 	deliveryTime = 10 * time.Second
 )
 
+// OwnCertificate is that of the server.
+type OwnCertificate interface {
+	Leaf() *x509.Certificate // nil if there is none
+}
+
 // Config configures a Ledger.
 type Config struct {
 	// Clock returns the earliest time that it can be if the clock is ahead. Optional.
@@ -49,9 +55,7 @@ type Config struct {
 	// Lineage names the CA's trust domain lineage. An identity is the same consumer in each of its domains. It is zero for
 	// a single domain.
 	Lineage trust.Domain
-	// Own returns the issuer (as in Leaf) and the expiry of the server's own certificate; the issuer is empty if there
-	// is none. Optional.
-	Own func() (issuer string, notAfter time.Time)
+	Own     OwnCertificate // optional
 	// AwaitDelivered makes a planned root rotation wait for the consumers that are merely delivered to.
 	AwaitDelivered bool
 	// File keeps the consumers across a clean restart, sealed by Sealer. Optional.

@@ -1,6 +1,7 @@
 package evidence_test
 
 import (
+	"crypto/x509"
 	"log/slog"
 	"path/filepath"
 	"runtime"
@@ -157,7 +158,7 @@ func TestLeaveGoalOfAgents(t *testing.T) {
 		var own atomic.Value
 		own.Store(i1)
 		r := w.start("a", func(c *evidence.Config) {
-			c.Own = func() (string, time.Time) { return own.Load().(string), time.Now().Add(time.Hour) }
+			c.Own = ownCertificate{&own}
 		})
 		s := r.open(1)
 		r.report(s, state(1, 1, i1))
@@ -396,4 +397,11 @@ func TestD3TwoNamesOfOneIdentity(t *testing.T) {
 		sleep(4 * time.Hour)
 		r.expect("it has ended", 0, 0)
 	})
+}
+
+// ownCertificate is from the issuer whose ID it holds, and is valid for another hour.
+type ownCertificate struct{ issuer *atomic.Value }
+
+func (c ownCertificate) Leaf() *x509.Certificate {
+	return &x509.Certificate{AuthorityKeyId: unhex(c.issuer.Load().(string)), NotAfter: time.Now().Add(time.Hour)}
 }

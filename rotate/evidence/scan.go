@@ -2,6 +2,7 @@ package evidence
 
 import (
 	"cmp"
+	"encoding/hex"
 	"fmt"
 	"maps"
 	"slices"
@@ -379,8 +380,12 @@ func (l *Ledger) addUntracked(out *scanResult, sample *[]statusrecord.Laggard, n
 	if l.config.Own == nil {
 		return
 	}
-	if issuer, end := l.config.Own(); slices.Contains(l.goal.Leave, issuer) && now.Before(end) {
-		add("this server's own certificate", "", "is from issuer "+issuer, end)
+	own := l.config.Own.Leaf()
+	if own == nil || !now.Before(own.NotAfter) {
+		return
+	}
+	if issuer := hex.EncodeToString(own.AuthorityKeyId); slices.Contains(l.goal.Leave, issuer) {
+		add("this server's own certificate", "", "is from issuer "+issuer, own.NotAfter)
 	}
 }
 

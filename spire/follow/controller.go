@@ -113,18 +113,29 @@ func (c *Controller) poll(ctx context.Context, e document.FollowedEndpoint) (sto
 		return func() {}
 	}
 	p := federation.NewPoller(federation.PollerConfig{
-		Clients: []*federation.Client{client}, Polls: c.env.Authority.IsLeader, Logger: c.env.Logger,
-		// Always the shortest interval: a new root of SPIRE's is needed by all workloads, not only by partners.
-		Hint: func(trust.Domain) (time.Duration, bool) { return federation.MinRefreshHint, true },
-		Take: func(ctx context.Context, _ federation.Relationship, b *spiffebundle.Bundle, _ bool) (bool, error) {
-			return c.take(ctx, e, b)
-		},
+		Clients: []*federation.Client{client}, Replica: c.env.Authority, Store: polledEndpoint{c, e}, Logger: c.env.Logger,
 	})
 	c.poller.Store(p)
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { p.Run(ctx) })
 	return func() { cancel(); running.Wait() }
+}
+
+// polledEndpoint is the federation.Store for the bundles of one endpoint.
+type polledEndpoint struct {
+	controller *Controller
+	endpoint   document.FollowedEndpoint
+}
+
+// RefreshHint is always the shortest interval: a new root of SPIRE's is needed by all workloads, not only by partners.
+func (polledEndpoint) RefreshHint(trust.Domain) (time.Duration, bool) {
+	return federation.MinRefreshHint, true
+}
+
+// Take stores a polled bundle.
+func (p polledEndpoint) Take(ctx context.Context, _ federation.Relationship, b *spiffebundle.Bundle, _ bool) (bool, error) {
+	return p.controller.take(ctx, p.endpoint, b)
 }
 
 // take stores a polled bundle. A refusal is audited once while it repeats.

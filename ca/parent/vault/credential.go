@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -22,20 +22,17 @@ const (
 )
 
 // Maintain renews the token in the token file until ctx is canceled, so that it outlasts the days between two issuers.
-// After each look at the credential it calls report, with nil or with what an admin must correct. A Vault that cannot
+// After each check of the credential it calls report, with nil or with what an admin must correct. A Vault that cannot
 // be reached is not reported.
 func (p *Parent) Maintain(ctx context.Context, report func(error)) {
 	var l lease
-	for {
+	task.Loop{}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		report(p.maintain(ctx, &l, time.Now()))
-		wait := checkEvery
 		if left := time.Until(l.due); left > 0 {
-			wait = min(wait, left)
+			return min(checkEvery, left), nil
 		}
-		if !clock.Sleep(ctx, wait) {
-			return
-		}
-	}
+		return checkEvery, nil
+	})
 }
 
 // lease is what Vault has said about a token.

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // Limits of the delay between attempts to listen.
@@ -66,23 +67,22 @@ func (s *Store) watch(ctx context.Context, changed func(payload string)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()
-	failing := false
-	works := func() {
-		if failing {
-			failing = false
-			s.log.Info("state watch recovered", "store", s.target.name)
-		}
+	failure := task.Failure{
+		Logger: s.log.With("store", s.target.name), Recovered: "state watch recovered",
+		Message: "state watch failed; changes by other replicas are delayed until it recovers",
 	}
-	retry := backoff.Backoff{Initial: firstBackoff, Max: lastBackoff, Jitter: 0.5}
-	for ctx.Err() == nil && !s.isClosed() {
-		err := s.listen(ctx, func(payload string) { works(); retry.Reset(); changed(payload) })
-		if err != nil && ctx.Err() == nil && !s.isClosed() && !failing {
-			failing = true
-			s.log.Warn("state watch failed; changes by other replicas are delayed until it recovers",
-				"reason", explain(err).Error())
+	retry := backoff.Backoff{Initial: firstBackoff, Max: lastBackoff, Jitter: 0.5} // all replicas fail at once
+	task.Loop{}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
+		err := s.listen(ctx, func(payload string) {
+			failure.Record(ctx, nil)
+			retry.Reset()
+			changed(payload)
+		})
+		if err != nil && !s.isClosed() {
+			failure.Record(ctx, explain(err))
 		}
-		clock.Sleep(ctx, retry.Next()) // with jitter, since all replicas lose the connection at once
-	}
+		return retry.Next(), nil
+	})
 	if s.isClosed() {
 		return fmt.Errorf("watching %s: %w", s.target.name, store.ErrClosed)
 	}

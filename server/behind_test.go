@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust"
@@ -143,7 +144,7 @@ func TestAReplicaIsJudgedByWhatItServes(t *testing.T) {
 			m.Within(100*time.Second, m.behind(leader, health.Critical))
 		},
 		"a taint": func(m *testCA, leader int) {
-			m.Check(m.rotateAt(leader, controller.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
+			m.Check(m.rotateAt(leader, planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
 			m.Within(100*time.Second, m.behind(leader, health.Critical))
 		},
 	} {

@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/clock/clocktest"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
@@ -408,7 +408,7 @@ func TestCompromiseDuringAJump(t *testing.T) {
 			stolen := m.firstRoots[0]
 			m.Replicas[0].Clock.Set(jump)
 			m.Within(recoveryTime, m.readyAt(0))
-			m.Check(m.rotateAt(0, controller.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
+			m.Check(m.rotateAt(0, planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
 			time.Sleep(2 * time.Minute)
 			if slices.Equal(m.ids(document.KindRoot), m.firstRoots) {
 				t.Fatal("no root was created")

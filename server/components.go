@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/mesh/namingserver"
 	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/spire/follow"
 	"github.com/chancery-project/chancery/trust"
@@ -88,8 +89,8 @@ func (s *core) openDistribution(
 }
 
 func (s *Server) openRotation(
-	d *distribute.Distributor, src feeds, publisher *publish.Publisher, byName map[string]csr.ClusterConfig,
-	names controller.NamesInUse,
+	d *distribute.Distributor, publisher *publish.Publisher, byName map[string]csr.ClusterConfig,
+	names planner.NamesInUse,
 ) *controller.Manager {
 	c := s.settings
 	if on := c.Rotation.CrossSign; on != nil && *on {
@@ -97,23 +98,18 @@ func (s *Server) openRotation(
 			"see docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root")
 	}
 	m := controller.New(controller.Config{
-		Domain: c.domain, Authority: s.authority, StatusRecords: s.statusRecords.All, Changed: s.statusRecords.Changed,
-		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: migrationFloor,
-		Unpublished: publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Profile: c.profile,
-		RootMaxAge: c.rotation.RootMaxAge, Holders: c.linkerd.WatchRoots(byName), MigrationBreaks: s.migrationBreaks,
-		Former:      func(from trust.Domain) []controller.Use { return former(from, d, src) },
-		IgnoresCRLs: func() []string { return d.Agents().NotEnforcing(time.Now()) },
-		Refuses:     func(to trust.Domain) error { return adminapi.RefusesMigration(c.aliases, s.federated())(to) },
-		Log:         s.log, Logger: s.logger,
-		Metrics: s.registry, ReissueTime: d.ReissueTime,
-		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers, DerivesNames: s.derivesNames,
-		UnconfirmedFiles: d.Consumers().HasUnconfirmedFiles, AwaitsPolling: c.Rotation.Readers == "",
-		UndoFor: c.rotation.UndoFor, TokenTTL: c.jwt.LongestTTL(), Names: names,
-		Webhooks: c.needsWebhooks(),
-		Siblings: d.Siblings().Set(), LoadingCRLs: d.Istio().Loading,
-		FollowRoots: c.Parent != nil && c.Parent.FollowRoots,
-		Parent:      s.parent.ForRotations(), Replacement: c.replacement,
-		Follows: c.parent.Followed().Pin != "",
+		Config: planner.Config{
+			Domain: c.domain, Authority: s.authority, StatusRecords: s.statusRecords,
+			Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: migrationFloor,
+			AwaitsPolling: c.Rotation.Readers == "", LeafTTL: c.profile.MaxTTL(), Profile: c.profile,
+			RootMaxAge: c.rotation.RootMaxAge, UndoFor: c.rotation.UndoFor, TokenTTL: c.jwt.LongestTTL(),
+			Webhooks: c.needsWebhooks(), KeyType: c.keys.Type(),
+			Follows: c.parent.Followed().Pin != "", FollowRoots: c.Parent != nil && c.Parent.FollowRoots,
+			Parent: s.parent.ForRotations(), Siblings: d.Siblings().Set(), Publisher: publisher, Distributor: d,
+			Consumers: d.Consumers(), Linkerd: c.linkerd.WatchRoots(byName), Server: s, Names: names,
+			DerivesNames: s.derivesNames,
+		},
+		Replacement: c.replacement, Log: s.log, Logger: s.logger, Metrics: s.registry,
 	})
 	d.Siblings().Exchange(siblings.Caller{Own: s.own}, m.ReportForSiblings)
 	return m

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -214,8 +214,8 @@ func TestALongLeafKeepsTheOldRootOfASharedKey(t *testing.T) {
 	})
 }
 
-func (m *testCA) compromise(root controller.NewRoot) error {
-	return m.rotateAt(1, controller.Request{
+func (m *testCA) compromise(root planner.NewRoot) error {
+	return m.rotateAt(1, planner.Request{
 		Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: root,
 	})
 }
@@ -235,13 +235,13 @@ func TestARootThatCertifiedAStolenKeyIsNoSuccessor(t *testing.T) {
 				return nil
 			})
 			time.Sleep(5 * time.Second) // for the follower
-			err := m.compromise(controller.NewRoot{Certificate: next.Cert})
+			err := m.compromise(planner.NewRoot{Certificate: next.Cert})
 			if err == nil || !strings.Contains(err.Error(), "has certified the compromised key") {
 				t.Fatalf("in %s: %v", phase, err)
 			}
 		}
 		third := pkitest.New(t, "third", nil)
-		m.Within(time.Minute, func() error { m.release(); return m.compromise(controller.NewRoot{Certificate: third.Cert}) })
+		m.Within(time.Minute, func() error { m.release(); return m.compromise(planner.NewRoot{Certificate: third.Cert}) })
 		for _, a := range m.state().Authorities {
 			if (a.Tainted == nil) != (a.ID == pki.ID(third.Cert)) {
 				t.Errorf("%s %s under %s has the taint %v", a.Kind, a.ID, a.RootID(), a.Tainted)
@@ -260,7 +260,7 @@ func TestNoCrossCertificateOfATaintedRootIsServed(t *testing.T) {
 		old := pkitest.New(t, "old", nil)
 		next := pkitest.New(t, "new", nil)
 		m := startFrom(w, pluggedFiles(w, old, pkitest.New(t, "issuer", old)))
-		m.Check(m.compromise(controller.NewRoot{Certificate: next.Cert}))
+		m.Check(m.compromise(planner.NewRoot{Certificate: next.Cert}))
 		chain := testChain{pkitest.New(t, "next issuer", next), crossSign(t, next, old)}
 		m.plug(chain, next)
 		defer m.Always(func() error {
@@ -306,8 +306,8 @@ func TestImportOfTheIssuerKeyUnderANewRoot(t *testing.T) {
 		if a.Import(t.Context(), "test", chain) == nil {
 			t.Fatal("the import needs no rotation")
 		}
-		m.Check(m.rotateAt(0, controller.Request{
-			Kind: document.KindRoot, Reason: document.ReasonNow, NewRoot: controller.NewRoot{Certificate: next.Cert},
+		m.Check(m.rotateAt(0, planner.Request{
+			Kind: document.KindRoot, Reason: document.ReasonNow, NewRoot: planner.NewRoot{Certificate: next.Cert},
 		}))
 		m.Check(a.Import(t.Context(), "test", chain))
 		m.Within(4*sourceTTL, m.trustsOnly(pki.ID(next.Cert)), m.inPhase(""), m.serves(again, cross))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
@@ -35,7 +35,7 @@ func TestOnlyAServerThatRanHasEarlierConsumers(t *testing.T) {
 				t.Errorf("replica %d has a mark of version %d; it is the first: %t", i, mark.Version, s.authority.First())
 			}
 		}
-		m.Check(m.rotateTo(controller.Generate))
+		m.Check(m.rotateTo(planner.Generate))
 		m.Within(time.Minute, m.inPhase("reissue"))
 		m.restart()
 		if m.servers[0].authority.First() || m.servers[1].authority.First() {

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/clusters"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/server/adminapi/remote"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/simulation/world"
@@ -49,7 +49,7 @@ func TestNoClusterStretchesTheDeadline(t *testing.T) {
 				}
 				time.Sleep(20 * time.Second) // the agents and streams move to the first replicas
 				defer parent.Always(allAccept(all...))()
-				parent.rotate(controller.Request{Reason: document.ReasonCompromised, Deadline: c.deadline})
+				parent.rotate(planner.Request{Reason: document.ReasonCompromised, Deadline: c.deadline})
 				parent.Within(c.gone, distrust(old, all...))
 				parent.Within(2*time.Minute, settled(all...))
 				checkNoOverrides(t, west)

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -62,14 +63,14 @@ func (s *testCA) importIntermediate(from *world.Source, pathLen int) error {
 }
 
 // useSource adds a source to the config, and returns the request for a rotation to its root.
-func (s *testCA) useSource(to *world.Source) controller.Request {
+func (s *testCA) useSource(to *world.Source) planner.Request {
 	s.Source, s.Previous = to, s.Source
 	s.supply(to)
 	s.roll()
 	q := rotationOf(document.KindRoot)
-	q.NewRoot.Name = controller.Generate
+	q.NewRoot.Name = planner.Generate
 	if to.Root != nil {
-		q.NewRoot = controller.NewRoot{Certificate: to.Root.Cert}
+		q.NewRoot = planner.NewRoot{Certificate: to.Root.Cert}
 	}
 	return q
 }
@@ -330,8 +331,8 @@ func TestAFleetReturnsToAReadmittedRoot(t *testing.T) {
 		root := parent.activeRoot()
 		defer parent.Always(allAccept(parent, east))()
 		expiry := east.issuerExpiry()
-		parent.Check(parent.rotateAt(0, controller.Request{
-			Kind: document.KindIssuer, Reason: document.ReasonCompromised, NewRoot: controller.NewRoot{Name: controller.Generate},
+		parent.Check(parent.rotateAt(0, planner.Request{
+			Kind: document.KindIssuer, Reason: document.ReasonCompromised, NewRoot: planner.NewRoot{Name: planner.Generate},
 		}))
 		parent.Within(2*hierarchyTTL, distrust(root, parent, east), settled(parent, east))
 		readmit := controller.Change{What: "readmit", Root: root, Because: "the stolen issuer has expired"}
@@ -350,7 +351,7 @@ func TestAnUndoNeedsRoomForTheClustersAddedSince(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		parent := startParentFrom(w, w.NewSource("offline", "company"))
 		old := parent.activeRoot()
-		parent.rotate(controller.Request{Reason: document.ReasonNow, NewRoot: controller.NewRoot{Name: controller.Generate}})
+		parent.rotate(planner.Request{Reason: document.ReasonNow, NewRoot: planner.NewRoot{Name: planner.Generate}})
 		parent.Within(3*hierarchyTTL, distrust(old, parent), settled(parent))
 		parent.add("east", false)
 		checkRefusal(t, parent.changeAt(0, controller.Change{What: "undo"}), "ask for one with path length 1")
@@ -365,7 +366,7 @@ func TestARotationWaitsForAnIntermediateWithRoom(t *testing.T) {
 		old := parent.activeRoot()
 		root := pkitest.New(t, "new", nil)
 		defer parent.Always(allAccept(parent, east))()
-		parent.rotate(controller.Request{Reason: document.ReasonNow, NewRoot: controller.NewRoot{Certificate: root.Cert}})
+		parent.rotate(planner.Request{Reason: document.ReasonNow, NewRoot: planner.NewRoot{Certificate: root.Cert}})
 		parent.supply(issuerUnder(w, root, "narrow", withPathLen(0)))
 		parent.Within(time.Minute, func() error {
 			return someLine(parent.waiting(), "the new intermediate", "CN=narrow", "path length 1")

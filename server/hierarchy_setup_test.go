@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/api/roles"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
@@ -131,7 +132,7 @@ func (s *testCA) killLeader() {
 	s.Within(time.Minute, s.readyAt(i))
 }
 
-func (s *testCA) rotate(q controller.Request) {
+func (s *testCA) rotate(q planner.Request) {
 	s.T.Helper()
 	q.Kind = document.KindRoot
 	s.Check(s.rotateAt(0, q))

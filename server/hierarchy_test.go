@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -32,13 +33,13 @@ func inHierarchy(t *testing.T, long bool, test func(t *testing.T, parent, east, 
 	})
 }
 
-func migrationTo(domain string, share int) controller.Request {
-	return controller.Request{
+func migrationTo(domain string, share int) planner.Request {
+	return planner.Request{
 		Reason: document.ReasonRequested, Migrate: &phases.Target{Domain: must(trust.ParseDomain(domain)), Share: share},
 	}
 }
 
-var urgently = controller.Request{Reason: document.ReasonNow}
+var urgently = planner.Request{Reason: document.ReasonNow}
 
 // inDomain returns a condition: the agents' SVIDs are in a trust domain.
 func inDomain(domain string, sites ...*testCA) func() error {
@@ -68,8 +69,8 @@ func TestOneCommandRotatesTheRootOfEveryCluster(t *testing.T) {
 		old := parent.activeRoot()
 		enforceCRLs(all...)
 		defer parent.Always(allAccept(all...))()
-		if err := east.rotateAt(0, controller.Request{
-			Kind: document.KindRoot, Reason: document.ReasonNow, NewRoot: controller.NewRoot{Name: controller.Generate},
+		if err := east.rotateAt(0, planner.Request{
+			Kind: document.KindRoot, Reason: document.ReasonNow, NewRoot: planner.NewRoot{Name: planner.Generate},
 		}); err == nil || !strings.Contains(err.Error(), "run the command there") {
 			t.Errorf("a root rotation in a cluster: %v", err)
 		}
@@ -85,7 +86,7 @@ func TestTheParentsGateNamesTheClusterAndThePod(t *testing.T) {
 		old := parent.activeRoot()
 		defer parent.Always(allAccept(all...))()
 		must(west.issueTo("batch"))
-		parent.rotate(controller.Request{Reason: document.ReasonRequested})
+		parent.rotate(planner.Request{Reason: document.ReasonRequested})
 		parent.Within(30*time.Second, parent.waitsFor("issuers: cluster west", "batch"))
 		east.Within(30*time.Second, east.waitsFor("parent: the parent has not activated"))
 		parent.Throughout(time.Now().Add(3*time.Minute), parent.inPhase(document.PhaseDistribute),
@@ -124,11 +125,11 @@ func TestEveryClusterFollowsAnAbortAndARollback(t *testing.T) {
 		enforceCRLs(all...)
 		defer parent.Always(allAccept(all...))()
 		for _, c := range []struct {
-			q     controller.Request
+			q     planner.Request
 			phase document.Phase
 		}{
-			{controller.Request{Reason: document.ReasonRequested}, document.PhaseDistribute},
-			{controller.Request{Reason: document.ReasonRequested}, document.PhaseReissue},
+			{planner.Request{Reason: document.ReasonRequested}, document.PhaseDistribute},
+			{planner.Request{Reason: document.ReasonRequested}, document.PhaseReissue},
 			{migrationTo("mesh.example", 99), document.PhaseIssue},
 		} {
 			parent.rotate(c.q)
@@ -146,7 +147,7 @@ func TestEveryClusterFollowsAnAbortAndARollback(t *testing.T) {
 func TestLeadersAreKilledInEachPhaseOnBothSides(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
-	for name, q := range map[string]controller.Request{
+	for name, q := range map[string]planner.Request{
 		"rotation": {Reason: document.ReasonRequested}, "migration": migrationTo("mesh.example", phases.All),
 		"compromise": {Reason: document.ReasonCompromised},
 	} {
@@ -201,7 +202,7 @@ func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
 		parent.Check(west.svid().Accepts(stolen))
 		defer parent.Always(allAccept(all...))()
 
-		parent.rotate(controller.Request{Reason: document.ReasonCompromised, Deadline: 20 * time.Second})
+		parent.rotate(planner.Request{Reason: document.ReasonCompromised, Deadline: 20 * time.Second})
 		parent.Within(10*time.Second, parent.waitsFor("issuers: cluster north", "downstream forget north"),
 			east.reports("authority.tainted"))
 		parent.Within(50*time.Second, distrust(old, all...))
@@ -229,7 +230,7 @@ func TestRetireAtTheParentRemovesAStolenRootEverywhere(t *testing.T) {
 		all := []*testCA{parent, east, west}
 		old := parent.activeRoot()
 		must(east.issueTo("batch"))
-		parent.rotate(controller.Request{Reason: document.ReasonCompromised})
+		parent.rotate(planner.Request{Reason: document.ReasonCompromised})
 		parent.Within(30*time.Second, parent.waitsFor("cluster east", "batch"))
 		parent.command(controller.Change{What: "retire", Because: "test"})
 		parent.Within(10*time.Second, distrust(old, all...))
@@ -241,14 +242,14 @@ func TestACompromisePreemptsARotationInEveryCluster(t *testing.T) {
 	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
 		all := []*testCA{parent, east, west}
 		defer parent.Always(allAccept(all...))()
-		for i, q := range []controller.Request{
+		for i, q := range []planner.Request{
 			{Reason: document.ReasonRequested}, migrationTo("a.example", 50), migrationTo("b.example", phases.All),
 		} {
 			phase := []document.Phase{document.PhaseReissue, document.PhaseIssue, document.PhaseReissue}[i]
 			parent.rotate(q)
 			parent.Within(time.Minute, east.inPhase(phase), west.inPhase(phase))
 			r := parent.state().Rotation
-			parent.rotate(controller.Request{Reason: document.ReasonCompromised})
+			parent.rotate(planner.Request{Reason: document.ReasonCompromised})
 			parent.Within(time.Minute, distrust(r.FromRoot, all...), distrust(r.ToRoot, all...), settled(all...))
 		}
 		parent.Check(inDomain("b.example", all...)())
@@ -327,7 +328,7 @@ func TestAClusterIssuesWithoutItsParentAndCatchesUp(t *testing.T) {
 				west.Uplink.Set(world.Hanging)
 				end := west.issuerExpiry()
 				defer parent.Always(allAccept(parent, east))()
-				for _, q := range []controller.Request{urgently, migrationTo("mesh.example", phases.All), urgently} {
+				for _, q := range []planner.Request{urgently, migrationTo("mesh.example", phases.All), urgently} {
 					parent.rotate(q)
 					parent.Within(2*hierarchyTTL, func() error { // pass west, and only west, in each phase
 						if lines := parent.waiting(); len(lines) == 1 && strings.Contains(lines[0], "cluster west") {
@@ -405,7 +406,7 @@ func TestAClusterJoinsDuringARotation(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
 	for _, phase := range []document.Phase{document.PhaseDistribute, document.PhaseReissue, ""} {
-		for name, q := range map[string]controller.Request{
+		for name, q := range map[string]planner.Request{
 			"rotation": {Reason: document.ReasonRequested}, "migration": migrationTo("mesh.example", phases.All),
 		} {
 			t.Run(name+"/"+string(phase), func(t *testing.T) {
@@ -551,7 +552,7 @@ func TestAParentOfAHundredClusters(t *testing.T) {
 		}
 		enforceCRLs(parent, first, last)
 		defer parent.Always(allAccept(parent, first, last))()
-		parent.rotate(controller.Request{Reason: document.ReasonCompromised})
+		parent.rotate(planner.Request{Reason: document.ReasonCompromised})
 		parent.Within(time.Minute, parent.inPhase(""), distrust(old, parent, first, last))
 		for _, s := range all {
 			if s.state().Get(document.KindRoot, old) != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
@@ -133,7 +133,7 @@ func TestAClusterUnderAnUnlistedRootIsNotHealthyAndObeysTheDeadline(t *testing.T
 			},
 		}
 		parent.Within(15*time.Second, unhealthy...)
-		parent.rotate(controller.Request{Reason: document.ReasonCompromised, Deadline: 20 * time.Second})
+		parent.rotate(planner.Request{Reason: document.ReasonCompromised, Deadline: 20 * time.Second})
 		parent.Throughout(time.Now().Add(15*time.Second), unhealthy...)
 		parent.Within(45*time.Second, distrust(old, east))
 		parent.Within(time.Minute, settled(parent, east), east.isCurrent)

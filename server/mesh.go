@@ -8,7 +8,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/admin/access"
-	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/fleet/peers"
 	"github.com/chancery-project/chancery/internal/limits"
@@ -19,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/linkerd"
 	"github.com/chancery-project/chancery/mesh/namingserver"
 	"github.com/chancery-project/chancery/mesh/policyserver"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
@@ -96,14 +95,19 @@ func (s *core) connectAgents(src feeds, hub *hub.Hub) {
 	src.policies.SetReports(hub.Policies, hub.PolicyProblems)
 }
 
-// former returns the remaining uses of a trust domain that a migration is leaving.
-func former(from trust.Domain, d *distribute.Distributor, src feeds) []controller.Use {
-	return append(append(adminapi.FormerUses(d.Agents().Former)(from), src.naming.Former(from)...),
-		src.policies.Former(from)...)
+// CheckMigration returns an error if the config rules out a migration to a trust domain.
+func (s *Server) CheckMigration(to trust.Domain) error {
+	return adminapi.RefusesMigration(s.settings.aliases, s.federated())(to)
 }
 
-// migrationBreaks describes what cannot follow a migration to a trust domain.
-func (s *Server) migrationBreaks(to trust.Domain) []string {
+// FormerUses returns what still refers to the trust domain that a migration leaves.
+func (s *Server) FormerUses(from trust.Domain) []planner.Use {
+	ofAgents := adminapi.FormerUses(s.distributor.Agents().Former)(from)
+	return slices.Concat(ofAgents, s.naming.Former(from), s.policies.Former(from))
+}
+
+// MigrationBreaks describes what cannot follow a migration to a trust domain.
+func (s *Server) MigrationBreaks(to trust.Domain) []string {
 	return slices.Concat(s.policies.MigrationBreaks(to), s.naming.MigrationBreaks(to),
 		control.MigrationBreaks(s.mesh, to.String()), s.podIDs.MigrationBreaks(to))
 }

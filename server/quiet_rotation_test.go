@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
@@ -35,7 +36,7 @@ func TestHealthyRotationsLogNoError(t *testing.T) {
 		m := startBusyCA(w, "2m")
 		finish := func() { m.Within(20*time.Minute, m.inPhase(""), m.podsWork) }
 		rollBack := func() { m.Check(m.changeAt(2, controller.Change{What: "rollback"})) }
-		for i, q := range []controller.Request{
+		for i, q := range []planner.Request{
 			rotationOf(document.KindIssuer), rotationOf(document.KindRoot),
 			{Kind: document.KindRoot, Reason: document.ReasonNow},
 		} {
@@ -50,7 +51,7 @@ func TestHealthyRotationsLogNoError(t *testing.T) {
 		migration := migrationTo("canary.example", 0)
 		migration.Kind = document.KindRoot
 		migration.Migrate.Namespaces = []string{"foo"}
-		for _, q := range []controller.Request{canary, migration} {
+		for _, q := range []planner.Request{canary, migration} {
 			m.Check(m.rotateAt(1, q))
 			m.Within(20*time.Minute, m.inPhase(document.PhaseIssue))
 			time.Sleep(90 * time.Second) // every SVID is renewed

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -28,7 +28,7 @@ func configSteersTheShare(w *world.World, to *world.Source) {
 	m := startFrom(w, from)
 	defer m.Always(m.podsWork)()
 	oldRoot := m.activeRoot()
-	with := controller.Generate
+	with := planner.Generate
 	if to.Root != nil {
 		with = pki.Fingerprint(to.Root.Cert)
 	}

@@ -147,7 +147,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	if err != nil {
 		return err
 	}
-	rotation := s.openRotation(d, src, publisher, byName, func(f func(string, []string, string)) {
+	rotation := s.openRotation(d, publisher, byName, func(f func(string, []string, string)) {
 		s.registrations.Names(f) // all are opened below, before anything runs
 		s.names.Names(f)
 		s.podIDs.Names(f)

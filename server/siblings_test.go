@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -236,9 +237,9 @@ func TestALostSiblingIsPassedOrForgotten(t *testing.T) {
 	for name, pass := range map[string]func(*testCA){
 		"removed from the config": func(m *testCA) { m.declare() },
 		"by a deadline": func(m *testCA) {
-			m.Check(m.rotateAt(0, controller.Request{
+			m.Check(m.rotateAt(0, planner.Request{
 				Kind: document.KindRoot, Reason: document.ReasonCompromised, Deadline: time.Second,
-				NewRoot: controller.NewRoot{Certificate: m.Source.Root.Cert},
+				NewRoot: planner.NewRoot{Certificate: m.Source.Root.Cert},
 			}))
 		},
 	} {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -218,7 +218,7 @@ func TestBothSourcesRenewWhileAMigrationWaits(t *testing.T) {
 				to.Lifetime = 30 * time.Minute
 				m := startFrom(w, from, lifetimes)
 				defer m.Always(m.podsWork)()
-				with := controller.Generate
+				with := planner.Generate
 				root := m.activeRoot()
 				if to.Root != nil {
 					with = pki.Fingerprint(to.Root.Cert)
@@ -304,7 +304,7 @@ func TestLostFilesAreReplaced(t *testing.T) {
 		m.startReplica(0)
 		m.startReplica(1)
 		m.Within(time.Minute, m.unready, m.reportsOnly("source.missing issuer", "--new-root generate"))
-		m.Check(m.rotateTo(controller.Generate))
+		m.Check(m.rotateTo(planner.Generate))
 		m.Within(5*time.Minute, m.ready, m.issues)
 	})
 }
@@ -316,8 +316,8 @@ func TestTaintedKeyIsNotCertifiedAgain(t *testing.T) {
 		next := newSource(w, "files", "new")
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
-		m.Check(m.rotateAt(0, controller.Request{
-			Kind: document.KindIssuer, Reason: document.ReasonCompromised, NewRoot: controller.NewRoot{Certificate: next.Root.Cert},
+		m.Check(m.rotateAt(0, planner.Request{
+			Kind: document.KindIssuer, Reason: document.ReasonCompromised, NewRoot: planner.NewRoot{Certificate: next.Root.Cert},
 		}))
 		reused := issuerUnder(w, next.Root, "another name", func(s *pkitest.Spec) {
 			s.Key = old.Signer.Key

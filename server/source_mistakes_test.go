@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -21,7 +21,7 @@ func TestRootThatRulesOutTheDomainIsRefused(t *testing.T) {
 		m := startFrom(w, newSource(w, "sealed", "old"))
 		root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.PermittedURIDomains = []string{"corp.example"} })
 		r := m.servers[0].rotation
-		q := controller.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: controller.NewRoot{Certificate: root.Cert}}
+		q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: planner.NewRoot{Certificate: root.Cert}}
 		_, err := r.Plan(q)
 		checkRefusal(t, err, "not of cluster.local")
 		checkRefusal(t, m.rotateAt(0, q), "not of cluster.local")
@@ -41,9 +41,9 @@ func TestCompromiseAwaitsItsIssuer(t *testing.T) {
 		m := startFrom(w, old)
 		s := m.servers[0]
 		ctx := t.Context()
-		m.Check(m.rotateAt(0, controller.Request{
+		m.Check(m.rotateAt(0, planner.Request{
 			Kind: document.KindRoot, Reason: document.ReasonCompromised, Deadline: time.Minute,
-			NewRoot: controller.NewRoot{Certificate: next.Root.Cert},
+			NewRoot: planner.NewRoot{Certificate: next.Root.Cert},
 		}))
 		m.Within(time.Minute, m.inPhase(document.PhaseDistribute))
 		m.Throughout(time.Now().Add(2*time.Minute), func() error {
@@ -69,9 +69,9 @@ func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 		s := m.servers[0]
 		ctx := t.Context()
 		stolen := s.authority.InUse().Certificate()
-		m.Check(m.rotateAt(0, controller.Request{
+		m.Check(m.rotateAt(0, planner.Request{
 			Kind: document.KindIssuer, Reason: document.ReasonCompromised,
-			NewRoot: controller.NewRoot{Certificate: next.Root.Cert},
+			NewRoot: planner.NewRoot{Certificate: next.Root.Cert},
 		}))
 		time.Sleep(time.Until(stolen.NotBefore.Add(stolen.NotAfter.Sub(stolen.NotBefore) * 2 / 5)))
 		m.Check(s.authority.Import(ctx, "test", must(old.Sign(ctx, must(s.authority.Request(ctx, "test", "", false))))))
@@ -95,7 +95,7 @@ func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 func TestRollbackOfAnotherRotationIsReported(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		m := startFrom(w, newSource(w, "sealed", "old"))
-		m.Check(m.rotateTo(controller.Generate))
+		m.Check(m.rotateTo(planner.Generate))
 		m.change("pause")
 		m.Config["rotation"] = fmt.Sprintf("{replace: {root: %q, with: generate, rollback: true}}", m.activeRoot())
 		m.restart()

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -118,7 +119,7 @@ func (p *sourcePair) start() {
 			return
 		}
 	}
-	with := controller.Generate
+	with := planner.Generate
 	switch {
 	case p.to.Kind == "offline" || p.to.Kind == "parent-without-root" ||
 		((sameDirectory || p.to.Above != nil) && p.reason == "migration"):
@@ -126,7 +127,7 @@ func (p *sourcePair) start() {
 	case p.to.Root != nil:
 		with = pki.Fingerprint(p.to.Root.Cert)
 	}
-	q := controller.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: must(controller.ParseNewRoot(with))}
+	q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: must(planner.ParseNewRoot(with))}
 	replace := fmt.Sprintf("root: %q, with: %q", p.oldRoot, with)
 	switch p.reason {
 	case "compromise":
@@ -203,8 +204,8 @@ func (p *sourcePair) finish() {
 		t.Errorf("the workload is %s", id)
 	}
 	if p.reason == "compromise" && p.from.Root != nil {
-		err := p.rotateAt(0, controller.Request{
-			Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: controller.NewRoot{Certificate: p.from.Root.Cert},
+		err := p.rotateAt(0, planner.Request{
+			Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: planner.NewRoot{Certificate: p.from.Root.Cert},
 		})
 		if err == nil || !strings.Contains(err.Error(), "compromised") {
 			t.Errorf("returning to the stolen root: %v", err)

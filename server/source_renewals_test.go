@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -98,10 +99,10 @@ func TestTwinIsNoNewKey(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		source := newSource(w, "offline", "company")
 		m := startFrom(w, source)
-		twin := controller.NewRoot{Certificate: pkitest.New(t, "root", nil, pkitest.Twin(source.Root)).Cert}
-		checkRefusal(t, m.rotateAt(0, controller.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: twin}),
+		twin := planner.NewRoot{Certificate: pkitest.New(t, "root", nil, pkitest.Twin(source.Root)).Cert}
+		checkRefusal(t, m.rotateAt(0, planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: twin}),
 			"compromised key")
-		checkRefusal(t, m.rotateAt(0, controller.Request{
+		checkRefusal(t, m.rotateAt(0, planner.Request{
 			Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: twin,
 			Migrate: &phases.Target{Domain: must(trust.ParseDomain("b.example")), Share: 100},
 		}), "needs its own key")
@@ -163,7 +164,7 @@ func TestForcedIssuerUnderAParent(t *testing.T) {
 		defer w.Always(m.podsWork)()
 		old := m.activeIssuer()
 		source.Set(world.Refusing)
-		m.Check(m.rotateAt(1, controller.Request{Kind: document.KindIssuer, Reason: document.ReasonNow}))
+		m.Check(m.rotateAt(1, planner.Request{Kind: document.KindIssuer, Reason: document.ReasonNow}))
 		m.Within(time.Minute, m.waitsFor("the parent CA has not signed the new issuer yet"))
 		source.Set(world.Working)
 		m.Within(6*time.Minute, m.inPhase(""), m.eachSVID(func(v *world.X509View) error {
@@ -181,7 +182,7 @@ func TestStartSaysThatItBarsAnExternalRoot(t *testing.T) {
 			sourceTest(t, true, func(t *testing.T, w *world.World) {
 				m := startFrom(w, newSource(w, "parent", "company"))
 				notes := must(m.servers[0].rotations.StartRotation(m.asAdmin(),
-					&chanceryv1.StartRotationRequest{Kind: kind, Reason: "compromised", NewRoot: controller.Generate})).GetNotes()
+					&chanceryv1.StartRotationRequest{Kind: kind, Reason: "compromised", NewRoot: planner.Generate})).GetNotes()
 				if strings.Contains(strings.Join(notes, "\n"), "can never return") != want {
 					t.Errorf("the notes are %q", notes)
 				}
@@ -216,8 +217,8 @@ func TestReadmit(t *testing.T) {
 				}
 				stolen := m.svid().Chain[1]
 				readmit := controller.Change{What: "readmit", Root: m.activeRoot(), Because: "a test"}
-				m.Check(m.rotateAt(0, controller.Request{
-					Kind: c.stolen, Reason: document.ReasonCompromised, NewRoot: controller.NewRoot{Name: controller.Generate},
+				m.Check(m.rotateAt(0, planner.Request{
+					Kind: c.stolen, Reason: document.ReasonCompromised, NewRoot: planner.NewRoot{Name: planner.Generate},
 				}))
 				m.Within(5*time.Minute, m.inPhase(""))
 				if c.bare {
@@ -259,8 +260,8 @@ func TestAStolenRootKeyDoesNotReturnWithAnotherIdentifier(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.SubjectKeyId = []byte("arbitrary") })
 		m := startFrom(w, issuerUnder(w, root, "middle"))
-		m.Check(m.rotateAt(0, controller.Request{
-			Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: controller.NewRoot{Name: controller.Generate},
+		m.Check(m.rotateAt(0, planner.Request{
+			Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: planner.NewRoot{Name: planner.Generate},
 		}))
 		m.Within(5*time.Minute, m.inPhase(""))
 		checkRefusal(t, m.state().CheckUntainted(pkitest.New(t, "root", nil, pkitest.Renews(root)).Cert), "compromised")

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
@@ -74,7 +74,7 @@ func TestSavedKeyIsRemoved(t *testing.T) {
 		delete(m.Config, "issuer")
 		m.roll()
 		m.Within(time.Second, isSaved(true))
-		m.Check(m.rotateTo(controller.Generate))
+		m.Check(m.rotateTo(planner.Generate))
 		m.Within(30*time.Minute, m.inPhase(""), isSaved(false))
 	})
 }

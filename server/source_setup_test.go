@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -98,8 +99,8 @@ func (m *testCA) restart() {
 }
 
 func (m *testCA) rotateTo(with string) error {
-	return m.rotateAt(1, controller.Request{
-		Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: must(controller.ParseNewRoot(with)),
+	return m.rotateAt(1, planner.Request{
+		Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: must(planner.ParseNewRoot(with)),
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -30,16 +31,16 @@ func TestAShareWithAnExternalRoot(t *testing.T) {
 				m := startFrom(w, from)
 				defer m.Always(m.podsWork)()
 				old := m.activeRoot()
-				with := controller.NewRoot{Name: controller.Generate}
+				with := planner.NewRoot{Name: planner.Generate}
 				if to.Root != nil {
-					with = controller.NewRoot{Certificate: to.Root.Cert}
+					with = planner.NewRoot{Certificate: to.Root.Cert}
 				}
 				m.Source = to
 				m.Previous = from
 				m.supply(to)
 				m.roll()
 				change := func(c controller.Change) { m.Check(m.changeAt(1, c)) }
-				m.Check(m.rotateAt(1, controller.Request{
+				m.Check(m.rotateAt(1, planner.Request{
 					Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: with,
 					Partial: &document.Portion{Namespaces: []string{"canary"}},
 				}))

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
@@ -17,7 +17,7 @@ func TestAStolenRootIsDistrustedWithoutWaitingForTimers(t *testing.T) {
 		time.Sleep(time.Minute)
 		for range 3 {
 			stolen := m.activeRoot()
-			m.Check(m.compromise(controller.NewRoot{}))
+			m.Check(m.compromise(planner.NewRoot{}))
 			time.Sleep(2 * time.Second)
 			m.Check(m.inPhase("")())
 			m.Check(m.trustsOnly(m.activeRoot())())

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/test/simulation/world"
@@ -213,12 +214,12 @@ func (m *testCA) issue(ttl time.Duration) (*x509.Certificate, error) {
 	return chain[0], nil
 }
 
-func rotationOf(kind document.AuthorityKind) controller.Request {
-	return controller.Request{Kind: kind, Reason: document.ReasonRequested}
+func rotationOf(kind document.AuthorityKind) planner.Request {
+	return planner.Request{Kind: kind, Reason: document.ReasonRequested}
 }
 
 // rotateAt asks a replica to start a rotation.
-func (m *testCA) rotateAt(i int, q controller.Request) error {
+func (m *testCA) rotateAt(i int, q planner.Request) error {
 	return m.on(i, func() error { return m.servers[i].rotation.Start(m.T.Context(), "test", q) })
 }
 

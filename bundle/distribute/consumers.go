@@ -123,3 +123,6 @@ func (d *Distributor) ReissueTime() time.Duration {
 	rate := min(cmp.Or(float64(d.config.ReissueRate), safeReissueRate), safeReissueRate, d.signRate())
 	return max(time.Second, time.Duration(float64(d.hub.SVIDs())*float64(time.Second)/rate))
 }
+
+// IgnoringCRLs describes the consumers that cannot enforce CRLs.
+func (d *Distributor) IgnoringCRLs() []string { return d.hub.NotEnforcing(time.Now()) }

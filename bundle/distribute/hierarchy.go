@@ -59,7 +59,7 @@ func (h Hierarchy) Follows(cutOff func() bool) { h.d.sent.cutOff.Store(&cutOff) 
 
 // LoadingCRLs reports whether Istio's sidecars or an absent agent may lack the CRL of a known issuer.
 func (h Hierarchy) LoadingCRLs() bool {
-	return h.d.sidecarsLoading() || (!mayLeaveAgentsBehind(h.d.state()) && h.d.agentLacksCRL())
+	return h.d.SidecarsLoading() || (!mayLeaveAgentsBehind(h.d.state()) && h.d.agentLacksCRL())
 }
 
 // Shared is a snapshot of the CRLs that this CA shares. Snapshots with the same content compare as equal.

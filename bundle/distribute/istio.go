@@ -75,10 +75,8 @@ func (i Istio) CRLs() IstioCRLs {
 // WaitFor makes the new issuers of this CA and of the others under its roots wait for sidecars.
 func (i Istio) WaitFor(s Sidecars) { i.d.sent.sidecars.Store(&s) }
 
-// Loading implements that method of Sidecars. It is false if there are none.
-func (i Istio) Loading() bool { return i.d.sidecarsLoading() }
-
-func (d Distributor) sidecarsLoading() bool {
+// SidecarsLoading is Sidecars.Loading, or false if there are none.
+func (d Distributor) SidecarsLoading() bool {
 	s := d.sent.sidecars.Load()
 	return s != nil && (*s).Loading()
 }

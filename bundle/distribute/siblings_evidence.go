@@ -52,7 +52,7 @@ func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 		d.sent.mu.Lock() // so the selection has been sent
 		next := d.selection().Evidence()
 		d.sent.mu.Unlock()
-		if next == recorded || d.sidecarsLoading() {
+		if next == recorded || d.SidecarsLoading() {
 			return
 		}
 		wait, cancel := context.WithTimeout(ctx, announceTime)
@@ -71,7 +71,7 @@ func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 
 // CheckIssuer implements authority.Siblings. It also waits for this CA's own sidecars and absent agents.
 func (s Siblings) CheckIssuer(next *document.Authority) error {
-	if s.d.sidecarsLoading() {
+	if s.d.SidecarsLoading() {
 		return errSidecarsLoading
 	}
 	if s.d.agentLacksCRL() {

@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,14 +33,14 @@ func (s Settings) Open(service *csr.Service, own func() *trust.Identity) (*Endpo
 	return &Endpoint{Server: server, address: s.Listen}, nil
 }
 
-// WatchRoots makes the proxies' cluster track their roots, and returns the function that lists them. It returns nil if
+// WatchRoots makes the proxies' cluster track their roots, and returns that cluster. It returns nil if
 // no proxies are served or pods are not watched. Call it before the cluster runs.
-func (s Settings) WatchRoots(clusters map[string]csr.ClusterConfig) func() ([]phases.Holder, error) {
+func (s Settings) WatchRoots(clusters map[string]csr.ClusterConfig) planner.Linkerd {
 	c, ok := clusters[s.Cluster].Cluster.(*podauth.Cluster)
 	if !ok || !c.WatchLinkerd(s.Mesh.ControlNamespace) {
 		return nil
 	}
-	return c.LinkerdHolders
+	return c
 }
 
 // Listen opens the address.

@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/parse"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -286,16 +286,16 @@ const maxFormer = 20
 
 // Former returns the objects and rules that name a trust domain literally, for a migration that leaves it. Service
 // accounts migrate automatically.
-func (d *Controller) Former(from trust.Domain) (uses []controller.Use) {
+func (d *Controller) Former(from trust.Domain) (uses []planner.Use) {
 	if d == nil {
 		return nil
 	}
 	objects, ids, all := d.engine.Saying(from, maxFormer)
 	for i, o := range objects {
-		uses = append(uses, controller.Use{Kind: "names", Who: o, Detail: ids[i].String()})
+		uses = append(uses, planner.Use{Kind: "names", Who: o, Detail: ids[i].String()})
 	}
 	if all > len(uses) {
-		uses = append(uses, controller.Use{Kind: "names", Who: "objects and rules of secure naming", Detail: "in total",
+		uses = append(uses, planner.Use{Kind: "names", Who: "objects and rules of secure naming", Detail: "in total",
 			Count: uint64(all)})
 	}
 	return uses

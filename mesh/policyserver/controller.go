@@ -28,7 +28,7 @@ import (
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/percluster"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -181,7 +181,7 @@ func (d *Controller) SetReports(all, problems func() []hub.PolicyReport) {
 }
 
 // Former returns the objects that name identities of a trust domain, for a migration that leaves it.
-func (d *Controller) Former(from trust.Domain) []controller.Use {
+func (d *Controller) Former(from trust.Domain) []planner.Use {
 	if d == nil {
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -18,7 +18,7 @@ const MaxFormerUses = 20
 
 // FormerUses returns the objects that name a trust domain literally; suffix matches are not included. They keep working
 // after a migration, but may mislead a reader.
-func FormerUses(objects []policy.Object, from trust.Domain) (uses []controller.Use) {
+func FormerUses(objects []policy.Object, from trust.Domain) (uses []planner.Use) {
 	all := 0
 	for _, o := range objects {
 		detail := cmp.Or(named(o.Authorization, from.String()), namedID(o.Spec, from.String()))
@@ -27,11 +27,11 @@ func FormerUses(objects []policy.Object, from trust.Domain) (uses []controller.U
 		}
 		all++
 		if all <= MaxFormerUses {
-			uses = append(uses, controller.Use{Kind: "allows", Who: o.Ref.String(), Detail: detail})
+			uses = append(uses, planner.Use{Kind: "allows", Who: o.Ref.String(), Detail: detail})
 		}
 	}
 	if all > MaxFormerUses {
-		uses = append(uses, controller.Use{Kind: "allows", Who: "policies", Detail: "in total", Count: uint64(all)})
+		uses = append(uses, planner.Use{Kind: "allows", Who: "policies", Detail: "in total", Count: uint64(all)})
 	}
 	return uses
 }

@@ -6,23 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
 )
-
-// lapseWait is how long the policy leaves a root alone after an issuer was replaced only once it had expired.
-const lapseWait = ca.DefaultIssuerTTL
-
-// rootAgeIsCertain reports whether the clock may be believed about a root's age. A root that is created by a clock that
-// is ahead would be unusable after the correction. An issuer's lapse shows such a jump even after a restart.
-func (m *Manager) rootAgeIsCertain(doc *document.Document, now time.Time) bool {
-	issuer, err := doc.Active(m.config.Domain, document.KindIssuer)
-	return err == nil && !issuer.Expired(now) && !issuer.Postdated(now) &&
-		!doc.Of(m.config.Domain).Lapsed(now.Add(-lapseWait)) && m.config.Authority.Clock().Doubt().Ahead == 0
-}
 
 // checkClock returns an error while a rotation must wait for the clock to be confirmed. By a clock that is ahead, every
 // lagging consumer seems to have expired. A compromised root is replaced regardless.

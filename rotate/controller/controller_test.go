@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // bubble runs a test with a fake clock.
@@ -39,11 +40,11 @@ func TestRootRotation(t *testing.T) {
 			t.Fatal("something began by itself")
 		}
 		// A replica that is not the leader accepts the command.
-		if err := b.m.Start(t.Context(), "uid 0", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := b.m.Start(t.Context(), "uid 0", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		b.audited(t, `"actor":"uid 0"`, "rotate start: rotation", "of the root, reason asked")
-		if err := b.m.Start(t.Context(), "uid 0", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "in progress") {
+		if err := b.m.Start(t.Context(), "uid 0", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "in progress") {
 			t.Errorf("a second one: %v", err)
 		}
 
@@ -142,7 +143,7 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 			t.Run(fmt.Sprint(made, " ", n), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {
 					w := newWorld(t, "a b", nil)
-					if err := w.makeLeader("b").m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+					if err := w.makeLeader("b").m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 						t.Fatal(err)
 					}
 					id := w.state().Rotation.ID
@@ -194,7 +195,7 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 func TestLeaseMovesAtEachStep(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		if err := w.all["b"].m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := w.all["b"].m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		var seen []document.Phase
@@ -230,12 +231,12 @@ func TestD6Compromise(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				w := newWorld(t, "a b", nil)
 				a := w.makeLeader("a")
-				plan, err := a.m.Plan(Request{Kind: kind, Reason: document.ReasonCompromised})
+				plan, err := a.m.Plan(planner.Request{Kind: kind, Reason: document.ReasonCompromised})
 				if err != nil || plan.FromRoot == "" || len(plan.Phases) != 5 || !strings.Contains(strings.Join(plan.Notes, "\n"), "tainted immediately") ||
 					(kind == document.KindIssuer) != strings.Contains(strings.Join(plan.Notes, "\n"), "X509_V_FLAG_CRL_CHECK_ALL") || !strings.Contains(strings.Join(plan.Notes, "\n"), "gets a new key") {
 					t.Errorf("plan: %+v, %v", plan, err)
 				}
-				if err := a.m.Start(t.Context(), "test", Request{Kind: kind, Reason: document.ReasonCompromised}); err != nil {
+				if err := a.m.Start(t.Context(), "test", planner.Request{Kind: kind, Reason: document.ReasonCompromised}); err != nil {
 					t.Fatal(err)
 				}
 				a.audited(t, "rotate start", "reason compromised")
@@ -275,7 +276,7 @@ func TestRollbackInEachPhase(t *testing.T) {
 				bubble(t, func(t *testing.T) {
 					w := newWorld(t, "a b", nil)
 					a := w.makeLeader("a")
-					if err := a.m.Start(t.Context(), "test", Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
+					if err := a.m.Start(t.Context(), "test", planner.Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
 						t.Fatal(err)
 					}
 					r := w.state().Rotation
@@ -326,7 +327,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 		if err := b.m.Change(t.Context(), "test", Change{What: "pause"}); err == nil || !strings.Contains(err.Error(), "no rotation") {
 			t.Errorf("without a rotation: %v", err)
 		}
-		if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", document.PhaseDistribute)
@@ -398,20 +399,20 @@ func TestAbortDuringTheLeadersPass(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
 		a := w.makeLeader("a")
-		if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", document.PhaseDistribute)
 
 		// The leader reads the status records after it has checked that a rotation runs.
 		records := a.m.config.StatusRecords
-		a.m.config.StatusRecords = func() []statusrecord.Record {
+		a.m.config.StatusRecords = statusRecords{all: func() []statusrecord.Record {
 			a.m.config.StatusRecords = records
 			if err := a.m.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
 				t.Error(err)
 			}
-			return records()
-		}
+			return records.All()
+		}}
 		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 		r := w.state().Rotation
 		failure := a.m.Status().Failure
@@ -507,7 +508,7 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 				w := newWorld(t, "a b", func(c *authority.Config) { c.IssuerTTL = 10 * time.Hour })
 				a := w.makeLeader("a")
 				first := w.issues(a)
-				if err := a.m.Start(t.Context(), "test", Request{Kind: c.kind, Reason: document.ReasonRequested}); err != nil {
+				if err := a.m.Start(t.Context(), "test", planner.Request{Kind: c.kind, Reason: document.ReasonRequested}); err != nil {
 					t.Fatal(err)
 				}
 				w.runUntil("a", document.PhaseDistribute)
@@ -543,7 +544,7 @@ func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
 		a := w.makeLeader("a")
-		if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		w.keys.fail(fmt.Errorf("the token is gone"))
@@ -581,14 +582,14 @@ func TestUnsupportedRotationsNameTheRemedy(t *testing.T) {
 	})
 	a := w.makeLeader("a")
 	for kind, want := range map[document.AuthorityKind]string{document.KindRoot: "`--new-root FILE`", "key": `"root" or "issuer"`} {
-		if err := a.m.Start(t.Context(), "test", Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
+		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", kind, err)
 		}
-		if _, err := a.m.Plan(Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := a.m.Plan(planner.Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("plan %s: %v", kind, err)
 		}
 	}
-	if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonPolicy}); err == nil {
+	if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonPolicy}); err == nil {
 		t.Error("somebody starts what only a policy does")
 	}
 	if a.m.reconcile(t.Context(), time.Now()); a.m.Status().Rotation != nil || a.m.Status().Failure != "" || bytes.Contains(a.log.Bytes(), []byte("rotation")) {

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // newDefaultWorld is a new installation whose config has no rotation.crossSign.
@@ -58,7 +59,7 @@ func TestInvariant14OnlyAResumeServesTheCrossCertificate(t *testing.T) {
 		w.expectNoHarm()
 
 		must(0, w.change("resume-cross-certificate"))
-		w.rotate(Request{Kind: document.KindIssuer, Reason: document.ReasonNow}, "") // which Java must not hold
+		w.rotate(planner.Request{Kind: document.KindIssuer, Reason: document.ReasonNow}, "") // which Java must not hold
 		w.expectCross("resumed", first)
 		w.rotate(plannedRoot, "")
 		w.expectCross("the choice was for one certificate", nil)
@@ -93,7 +94,7 @@ func TestAStopReachesTheSVIDsUnderTheLeavingRoot(t *testing.T) {
 			w.rotate(plannedRoot, "")
 			must(0, w.change("resume-cross-certificate"))
 			time.Sleep(2 * time.Hour)
-			w.rotate(Request{Kind: document.KindRoot, Reason: document.ReasonRequested}, phase)
+			w.rotate(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}, phase)
 			if _, seen := w.a.m.CrossHarm(); !seen {
 				t.Errorf("%s: no finding", phase)
 			}
@@ -190,8 +191,8 @@ func TestAccessTimesOnlyWarn(t *testing.T) {
 		for subject, known := range map[string]bool{syncwire.UnreadSubject: false, "some programs": true} {
 			report := &document.Report{Findings: []document.ReportedFinding{{ID: "program.stale-roots", Subject: subject}}}
 			doc.Of(td).Downstream = []document.DownstreamServer{{Cluster: "east", Until: time.Now().Add(time.Hour), Report: report}}
-			expectText(t, w.a.m.dependents(doc, time.Now()), "programs in cluster east")
-			if waits := w.a.m.awaitsDependents(doc, time.Now()); waits != known {
+			expectText(t, w.a.m.Dependents(doc, time.Now()), "programs in cluster east")
+			if waits := w.a.m.AwaitsDependents(doc, time.Now()); waits != known {
 				t.Errorf("rootMaxAge waits for %s of a cluster: %t", subject, waits)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -24,14 +25,14 @@ type linkerdWorld struct {
 func newLinkerdWorld(w crossWorld) *linkerdWorld {
 	l := &linkerdWorld{crossWorld: w}
 	for _, s := range w.all {
-		s.m.config.Holders = l.holders
+		s.m.config.Linkerd = l
 	}
 	l.restart()
 	l.acknowledge(l.names()...)
 	return l
 }
 
-func (l *linkerdWorld) holders() ([]phases.Holder, error) {
+func (l *linkerdWorld) LinkerdHolders() ([]phases.Holder, error) {
 	var roots []string
 	for _, a := range l.state().Authorities {
 		if a.Kind == document.KindRoot {
@@ -51,7 +52,7 @@ func (l *linkerdWorld) holders() ([]phases.Holder, error) {
 }
 
 func (l *linkerdWorld) restart() {
-	l.holders()
+	l.LinkerdHolders()
 	time.Sleep(time.Minute)
 	l.web = l.published
 	l.control = time.Now()
@@ -78,7 +79,7 @@ func (l *linkerdWorld) expectRestarts() {
 	l.runUntil("a", "")
 }
 
-func (l *linkerdWorld) foreseen(q Request) string { return fmt.Sprint(l.a.m.Prospect(q).Later) }
+func (l *linkerdWorld) foreseen(q planner.Request) string { return fmt.Sprint(l.a.m.Prospect(q).Later) }
 
 func TestACrossCertificateSparesLinkerdTheRestarts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
@@ -127,7 +128,7 @@ func TestTheNextRotationWaitsForPodsWithTheOldRoot(t *testing.T) {
 			l.rotate(plannedRoot, "")
 			must(0, l.change("commit"))
 			for range between {
-				l.rotate(Request{Kind: document.KindIssuer, Reason: document.ReasonNow}, "")
+				l.rotate(planner.Request{Kind: document.KindIssuer, Reason: document.ReasonNow}, "")
 			}
 			expectText(t, l.plan(plannedRoot), bothPods)
 			expectText(t, l.foreseen(plannedRoot), bothPods)
@@ -188,7 +189,7 @@ func TestAFindingPrecedesTheExpiryForLinkerd(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		l := newLinkerdWorld(newCrossWorld(t))
 		l.rotate(plannedRoot, "")
-		for left, want := range map[time.Duration]string{crossWarning / 2: "leaves new SVIDs", -1: "no longer"} {
+		for left, want := range map[time.Duration]string{30 * 24 * time.Hour / 2: "leaves new SVIDs", -1: "no longer"} {
 			must(0, l.a.k.Change(t.Context(), func(d *document.Document) error {
 				d.Of(td).CrossSigned[0].Until = time.Now().Add(left)
 				return nil
@@ -201,7 +202,7 @@ func TestAFindingPrecedesTheExpiryForLinkerd(t *testing.T) {
 
 func TestOtherRotationsKeepLinkerdsRestarts(t *testing.T) {
 	target := &phases.Target{Domain: must(trust.ParseDomain("mesh.example")), Share: phases.All}
-	for name, q := range map[string]Request{
+	for name, q := range map[string]planner.Request{
 		"compromise": {Kind: document.KindRoot, Reason: document.ReasonCompromised},
 		"migration":  {Kind: document.KindRoot, Reason: document.ReasonNow, Migrate: target},
 	} {
@@ -221,7 +222,7 @@ func TestOtherRotationsKeepLinkerdsRestarts(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			l := newLinkerdWorld(newCrossWorld(t))
 			l.rotate(plannedRoot, document.PhaseReissue)
-			l.rotate(Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}, document.PhaseDistribute)
+			l.rotate(planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}, document.PhaseDistribute)
 			l.expectRestarts()
 		})
 	})

@@ -11,12 +11,13 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
 var (
-	plannedRoot  = Request{Kind: document.KindRoot, Reason: document.ReasonNow}
-	stolenIssuer = Request{Kind: document.KindIssuer, Reason: document.ReasonCompromised}
+	plannedRoot  = planner.Request{Kind: document.KindRoot, Reason: document.ReasonNow}
+	stolenIssuer = planner.Request{Kind: document.KindIssuer, Reason: document.ReasonCompromised}
 )
 
 // crossWorld has three replicas that cross-sign, of which a leads.
@@ -41,7 +42,7 @@ func (w crossWorld) root() *x509.Certificate {
 	return must(must(w.a.k.Document().Active(td, document.KindRoot)).X509())
 }
 
-func (w crossWorld) rotate(q Request, until document.Phase) {
+func (w crossWorld) rotate(q planner.Request, until document.Phase) {
 	w.t.Helper()
 	must(0, w.a.m.Start(w.t.Context(), "admin", q))
 	w.runUntil("a", until)
@@ -51,7 +52,9 @@ func (w crossWorld) change(what string) error {
 	return w.a.m.Change(w.t.Context(), "admin", Change{What: what})
 }
 
-func (w crossWorld) plan(q Request) string { return strings.Join(must(w.a.m.Plan(q)).Notes, "\n") }
+func (w crossWorld) plan(q planner.Request) string {
+	return strings.Join(must(w.a.m.Plan(q)).Notes, "\n")
+}
 
 // expectCross checks that every replica serves exactly one cross-certificate from a root, or none if that is nil.
 func (w crossWorld) expectCross(when string, signer *x509.Certificate) {
@@ -103,7 +106,7 @@ func TestSVIDsCarryOneCrossCertificate(t *testing.T) {
 		w.runUntil("a", "")
 		second := w.root()
 		must(0, w.change("commit"))
-		w.rotate(Request{Kind: document.KindIssuer, Reason: document.ReasonNow}, "")
+		w.rotate(planner.Request{Kind: document.KindIssuer, Reason: document.ReasonNow}, "")
 		w.expectCross("after a commit and a new issuer", first)
 		must(0, w.change("stop-cross-certificate"))
 		w.expectCross("stopped", nil)
@@ -125,7 +128,7 @@ func TestSVIDsCarryOneCrossCertificate(t *testing.T) {
 func TestThePlanSaysWhyARotationIsNotCrossSigned(t *testing.T) {
 	asIs := func(*authority.Config) {}
 	for why, c := range map[string]struct {
-		q      Request
+		q      planner.Request
 		change func(*authority.Config)
 	}{
 		"rotation.crossSign: true": {plannedRoot, func(c *authority.Config) { c.CrossSign = nil }},
@@ -156,12 +159,12 @@ func TestALostRootKeyHoldsTheRotationUntilItIsForced(t *testing.T) {
 		w.a.m.reconcile(t.Context(), time.Now())
 		expectText(t, w.a.m.Status().Failure, "cannot cross-sign", "--force")
 		must(0, w.change("rollback"))
-		w.rotate(Request{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
+		w.rotate(planner.Request{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
 		w.expectCross("forced", nil)
 		w.a.audited(t, "proceeds with --force", "cannot cross-sign")
 
 		working := w.root()
-		w.rotate(Request{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
+		w.rotate(planner.Request{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
 		w.expectCross("forced, with a key that works", working)
 	})
 }
@@ -205,16 +208,16 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 func TestARotationThatCutsOffAKnownProgramIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newCrossWorld(t)
-		breaks := func(q Request) string { return strings.Join(must(w.a.m.Plan(q)).Breaks, "\n") }
+		breaks := func(q planner.Request) string { return strings.Join(must(w.a.m.Plan(q)).Breaks, "\n") }
 		w.rotate(plannedRoot, "")
 		w.reportStale("billing")
 		stale, _, _ := w.a.m.CrossProblems()
 		expectText(t, stale, "billing")
-		for _, q := range []Request{plannedRoot, migrationRequest(100)} {
+		for _, q := range []planner.Request{plannedRoot, migrationRequest(100)} {
 			expectText(t, breaks(q), "lose the cross-certificate", "billing")
 			expectText(t, fmt.Sprint(w.a.m.Start(t.Context(), "admin", q)), "billing", "--force")
 		}
-		if got := breaks(Request{Kind: document.KindIssuer, Reason: document.ReasonNow}); got != "" {
+		if got := breaks(planner.Request{Kind: document.KindIssuer, Reason: document.ReasonNow}); got != "" {
 			t.Errorf("an issuer rotation keeps the cross-certificate, but breaks: %s", got)
 		}
 		must(0, w.change("stop-cross-certificate"))
@@ -321,10 +324,10 @@ func TestRootMaxAgeWaitsForAClustersPrograms(t *testing.T) {
 		}
 		doc := w.a.k.Document().Clone()
 		doc.Of(td).Downstream = []document.DownstreamServer{{Cluster: "east", Until: time.Now().Add(time.Hour), Report: &report}}
-		if !w.a.m.awaitsDependents(doc, time.Now()) {
+		if !w.a.m.AwaitsDependents(doc, time.Now()) {
 			t.Error("rootMaxAge does not wait")
 		}
-		expectText(t, w.a.m.dependents(doc, time.Now()), "programs in cluster east")
+		expectText(t, w.a.m.Dependents(doc, time.Now()), "programs in cluster east")
 	})
 }
 

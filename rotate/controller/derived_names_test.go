@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -21,7 +22,7 @@ func TestThePlanWarnsOfARootThatRemovesDerivedNames(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			a := newWorld(t, "a", nil).makeLeader("a")
 			a.m.config.DerivesNames = func() bool { return derives }
-			q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested}
+			q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}
 			q.NewRoot.Certificate = pkitest.New(t, "corp", nil, func(s *pkitest.Spec) {
 				s.ExtraExtensions = []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 30}, Value: constraints}}
 			}).Cert

@@ -1,5 +1,6 @@
 // Package controller runs rotations. On the leader it starts those that a policy or plugged-in files call for, creates
-// successors, and applies the steps that package rotate/phases decides. Any replica accepts admin commands.
+// successors, and applies the steps that package rotate/phases decides. Any replica accepts admin commands. Package
+// rotate/planner has the checks, plans and estimates.
 //
 // Every step is written to the audit log first (invariant 10).
 //

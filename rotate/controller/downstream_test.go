@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // While a downstream server has an unexpired issuer under the root, distribute and reissue each wait unless an admin
@@ -24,7 +25,7 @@ func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		plan := must(a.m.Plan(Request{Kind: document.KindRoot, Reason: document.ReasonRequested}))
+		plan := must(a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}))
 		if notes := strings.Join(plan.Notes, "\n"); !strings.Contains(notes, "downstream server spiffe://cluster.local/ns/chancery/sa/east has an issuer") || strings.Contains(notes, "server x") {
 			t.Errorf("the plan says %s", notes)
 		}
@@ -56,7 +57,7 @@ func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 
 func (w *world) begin(t *testing.T, name string, kind document.AuthorityKind) {
 	t.Helper()
-	if err := w.makeLeader(name).m.Start(t.Context(), "uid 0", Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
+	if err := w.makeLeader(name).m.Start(t.Context(), "uid 0", planner.Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/rotate/phases"
 )
 
@@ -84,21 +83,6 @@ func (m *Manager) followFiles(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// filesLag is how long a changed Secret may take to reach the files of every replica.
-const filesLag = 5 * time.Minute
-
-// filesBehind says how to correct this replica's files, if they have lacked a rotation's successor for too long. The
-// replica cannot acknowledge the rotation without its key. r may be nil.
-func (m *Manager) filesBehind(r *document.Rotation, now time.Time) string {
-	if r == nil || r.Reason != document.ReasonFiles || r.ToIssuer == "" || now.Sub(r.Since) < filesLag {
-		return ""
-	}
-	if _, step, err := m.config.Authority.Swap(now); err == nil && step.Behind {
-		return step.Hint
-	}
-	return ""
-}
-
 // takeSuccessor makes the files' issuer the rotation's successor. While the files list both roots, an admin changes
 // them by hand and replicas may differ for long. The issuer then waits until all consumers have its root, because a
 // replica that lacks its key publishes no new CRLs.
@@ -112,7 +96,7 @@ func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *
 		return nil
 	}
 	awaitsConsumers := r.ToIssuer == "" && byHand &&
-		!allPassedExcept(phases.Gates(a.Document(), td, m.currentEvidence(r, now), now), phases.GateSuccessor)
+		!allPassedExcept(phases.Gates(a.Document(), td, m.CurrentEvidence(r, now), now), phases.GateSuccessor)
 	if awaitsConsumers {
 		return nil
 	}
@@ -135,26 +119,13 @@ func (m *Manager) supplyFromFiles(next *document.Document, set *plugged.Set) err
 	return err
 }
 
-// rootsInFiles returns the IDs of the roots in the plugged-in files. It includes the old root unless that was removed
-// as a valid last step, so that unreadable or unexpected files do not pass the gate.
-func (m *Manager) rootsInFiles(r *document.Rotation, now time.Time) (ids []string) {
-	set, step, err := m.config.Authority.Swap(now)
-	if set != nil {
-		ids = collect.Map(set.Roots, authority.CertificateID)
-	}
-	if err != nil || step.Kind != authority.SwapRemove {
-		ids = append(ids, r.FromRoot)
-	}
-	return ids
-}
-
 // allPassedExcept reports whether all gates other than the named one have passed.
 func allPassedExcept(gates []phases.Gate, name string) bool {
 	return !slices.ContainsFunc(gates, func(g phases.Gate) bool { return !g.Passed && g.Name != name })
 }
 
 func (m *Manager) abortFromFiles(ctx context.Context, r *document.Rotation, now time.Time) error {
-	if err := m.checkGoingBack(m.config.Authority.Document(), now); err != nil {
+	if err := m.CheckGoingBack(m.config.Authority.Document(), now); err != nil {
 		return fmt.Errorf("root %s was removed from the issuer files, but the rotation is not aborted: %w",
 			r.ToRoot, err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -127,7 +128,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		b := p.all["b"]
 		p.advance("a", 2)
 		p.expect("at first", "", p.old, 1)
-		if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "name the new root") {
+		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "name the new root") {
 			t.Errorf("by command: %v", err)
 		}
 

@@ -6,92 +6,30 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/rotate/phases"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // Config configures a Manager.
 type Config struct {
-	Domain        trust.Domain
-	Authority     *authority.Manager
-	StatusRecords func() []statusrecord.Record // see phases.Evidence
-	Changed       func() <-chan struct{}       // closed when StatusRecords changes; called before StatusRecords
-	Floor         time.Duration                // see phases.Evidence
-	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, unless the old root
-	// is stolen or has a deadline.
-	Propagation time.Duration
-	// MigrationFloor raises Floor in a migration, for the policies and secure naming that must name the new domain first.
-	MigrationFloor time.Duration
-	// Unpublished: see phases.Evidence. It is called every second. May be nil.
-	Unpublished func() []string
-	// LoadingCRLs: see phases.Evidence. May be nil.
-	LoadingCRLs func() bool
-	// Holders: see phases.Evidence. May be nil.
-	Holders func() ([]phases.Holder, error)
-	// ReissueTime: see phases.Evidence. May be nil.
-	ReissueTime func() time.Duration
-	LeafTTL     time.Duration // maximum leaf lifetime
-	Typical     time.Duration // typical leaf lifetime, for estimates; zero means LeafTTL
-	Profile     *ca.Profile   // if it is set, its default lifetime replaces Typical
-	// RootMaxAge is the age at which the root is rotated automatically; 0 for never. Only an admin sets it (decision
-	// D11).
-	RootMaxAge time.Duration
-	// Refuses returns an error if this server's config rules out a migration to a trust domain. May be nil.
-	Refuses func(trust.Domain) error
-	// MigrationBreaks describes the policies and names that cannot follow a migration to a trust domain. May be nil.
-	MigrationBreaks func(trust.Domain) []string
-	// Former returns the names and policies on this server that still refer to a migration's old trust domain. May be
-	// nil.
-	Former func(trust.Domain) []Use
-	// Siblings are the other CAs under the same roots; may be nil.
-	Siblings Siblings
-	// Parent is the parent CA; nil without one.
-	Parent Parent
-	// Follows is set if that parent decides the rotations of the root; see phases.Follow.
-	Follows bool
-	// FollowRoots is set if every new root of that parent starts a rotation; see RootToFollow.
-	FollowRoots bool
-	// Replacement is the root rotation that the config asks for; may be nil.
-	Replacement *Replacement
-	// DerivesNames reports whether SVIDs get derived common names, for plans. Optional.
-	DerivesNames func() bool
-	// KeyType is that of generated roots, for plans.
-	KeyType ca.KeyType
-	// Verifiers counts this replica's consumers by program, more recently than its status record. May be nil.
-	Verifiers func(time.Time) []statusrecord.VerifierCount
-	// UnconfirmedFiles is like Verifiers, for wait.FilesPresent. May be nil.
-	UnconfirmedFiles func(time.Time) bool
-	// AwaitsPolling is set if no admin has decided on Floor. Programs that poll their files then get their own wait.
-	AwaitsPolling bool
-	// Webhooks: see phases.Evidence.
-	Webhooks bool
-	// UndoFor and TokenTTL: see phases.Evidence.
-	UndoFor, TokenTTL time.Duration
-	// Names lists the names that workloads get; may be nil.
-	Names NamesInUse
-	// IgnoresCRLs describes consumers that cannot enforce CRLs, for plans; may be nil.
-	IgnoresCRLs func() []string
+	planner.Config
+	Replacement *Replacement // the root rotation that the config asks for; may be nil
 	Log         *audit.Log
 	Logger      *slog.Logger
 	Metrics     prometheus.Registerer // may be nil
 }
 
-// NamesInUse calls a function with the DNS names and the common name of each registration or pod that has any.
-type NamesInUse func(func(holder string, dns []string, commonName string))
-
-// Manager runs the rotations of one CA.
+// Manager runs the rotations of one CA, as its Planner advises.
 type Manager struct {
+	*planner.Planner
 	config Config
 	wake   chan struct{}
 
@@ -104,17 +42,21 @@ type Manager struct {
 	audited        map[string]bool // audited events of a step that is not stored yet
 
 	finished *prometheus.CounterVec
-	names    nameCheck
 
-	mu          sync.Mutex // guards the fields below
-	lastError   string     // why the last pass failed; empty if it did not
-	configError error      // why Config.Replacement could not be applied
+	stepFailure   task.Failure
+	configFailure task.Failure // of applying Config.Replacement
 }
 
 // New returns a manager. From then on, the authority leaves the renewal of locally signed issuers to it.
 func New(c Config) *Manager {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	m := &Manager{config: c, wake: make(chan struct{}, 1), audited: map[string]bool{}}
+	m.Planner = planner.New(&m.config.Config)
+	m.stepFailure = task.Failure{
+		Logger: c.Logger, Message: "rotation step failed; retrying", Recovered: "the rotation's steps succeed again",
+		Severe: true, EachReason: true,
+	}
+	m.configFailure = task.Failure{Logger: c.Logger, Message: "cannot apply rotation.replace; retrying", EachReason: true}
 	m.finished = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_ca_rotations_ended_total",
 		Help: "Root and issuer rotations that finished since the server started, by kind and outcome.",
@@ -124,7 +66,7 @@ func New(c Config) *Manager {
 	}
 	m.logged.init(c.Authority.Document(), c.Domain)
 	c.Authority.Staged()
-	c.Authority.Vet(m)
+	c.Authority.Vet(m.Planner)
 	return m
 }
 
@@ -141,18 +83,8 @@ const (
 
 // Run logs the progress of rotations, and advances them while this replica is the leader, until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) error {
-	ticker := time.Tick(tick)
-	for {
-		changed := m.config.Changed()
-		m.reconcile(ctx, time.Now())
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		case <-m.wake:
-		case <-changed:
-		}
-	}
+	loop := task.Loop{Every: tick, Wake: m.wake, Changed: task.Signals{m.config.StatusRecords.Changed}}
+	return loop.Run(ctx, task.Do(func() { m.reconcile(ctx, time.Now()) }))
 }
 
 // reconcile runs one pass of the rotation loop.
@@ -162,29 +94,16 @@ func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 	m.followConfig(ctx, now)
 	if !a.IsLeader() {
 		_, err := m.startFromFiles(ctx, now)
-		m.setLastError(err)
+		m.stepFailure.Record(ctx, err)
 		return
 	}
 	err := m.lead(ctx, now)
 	if errors.Is(err, replica.ErrNotLeader) || ctx.Err() != nil {
 		return
 	}
-	m.setLastError(err)
+	m.stepFailure.Record(ctx, err)
 	m.logChanges(a.Document(), now)
 	m.warnIfStalled(a.Document(), now)
-}
-
-func (m *Manager) setLastError(err error) {
-	message := ""
-	if err != nil {
-		message = err.Error()
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if message != "" && message != m.lastError {
-		m.config.Logger.Error("rotation step failed; retrying", "reason", message)
-	}
-	m.lastError = message
 }
 
 // lead starts a rotation that is due, and advances the current one until a gate waits.
@@ -206,42 +125,13 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 		if err := m.followFiles(ctx, now); err != nil {
 			return err
 		}
-		moved, err := m.advance(ctx, m.currentEvidence(doc.Rotating(m.config.Domain), now), now)
+		moved, err := m.advance(ctx, m.CurrentEvidence(doc.Rotating(m.config.Domain), now), now)
 		if err != nil || !moved {
 			return err
 		}
 		m.logChanges(m.config.Authority.Document(), now)
 	}
 	return nil
-}
-
-// evidence returns the current evidence without Files, which the caller adds.
-func (m *Manager) evidence() phases.Evidence {
-	e := phases.Evidence{
-		StatusRecords: m.config.StatusRecords(), Floor: m.floor(document.ReasonRequested).length, LeafTTL: m.config.LeafTTL,
-		Webhooks: m.config.Webhooks, Holders: m.config.Holders, CannotSign: m.config.Authority.InUse() == nil,
-		Breaks: m.breaks, UndoFor: m.config.UndoFor, TokenTTL: m.config.TokenTTL, Polling: m.pollingTime(),
-	}
-	if p := m.config.Parent; p != nil && p.Err() != nil {
-		e.ParentError = fmt.Sprint(p.Err())
-	}
-	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
-		e.Floor = m.floorOf(requestOf(r)).length
-		if !r.Deadline.IsZero() { // also for a cluster that the others already reject
-			e.Floor = m.config.Floor
-		}
-		e.LoadingCRLs = m.config.LoadingCRLs != nil && m.config.LoadingCRLs()
-		if !r.Deadline.IsZero() && m.config.ReissueTime != nil {
-			e.ReissueTime = m.config.ReissueTime()
-		}
-	}
-	if m.config.Siblings != nil {
-		e.Siblings = m.config.Siblings.Gate
-	}
-	if m.config.Unpublished != nil {
-		e.Unpublished = m.config.Unpublished()
-	}
-	return e
 }
 
 // errConcurrentChange means that the document changed after the step was audited.

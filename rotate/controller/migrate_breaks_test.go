@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/trust"
 )
 
 func TestMigrationThatChangesDecisionsNeedsForce(t *testing.T) {
@@ -15,7 +14,7 @@ func TestMigrationThatChangesDecisionsNeedsForce(t *testing.T) {
 		m := w.makeLeader("a").m
 		q := migrationRequest(0)
 		w.acknowledge("a")
-		m.config.MigrationBreaks = func(trust.Domain) []string { return []string{"policy p", "policy p"} }
+		m.config.Server = components{breaks: []string{"policy p", "policy p"}}
 		if got := fmt.Sprint(must(m.Plan(q)).Breaks); got != "[policy p]" {
 			t.Errorf("the plan has %s", got)
 		}
@@ -32,20 +31,6 @@ func TestMigrationThatChangesDecisionsNeedsForce(t *testing.T) {
 		q.Force = true
 		if err := m.Start(t.Context(), "uid 0", q); err != nil {
 			t.Error(err)
-		}
-	})
-}
-
-func TestPlanSaysThatDownstreamPoliciesAreUnchecked(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := newWorld(t, "a", nil).makeLeader("a").m
-		doc := m.config.Authority.Document().Clone()
-		for clusters := range 2 {
-			doc.State(td).Downstream = make([]document.DownstreamServer, clusters)
-			notes := fmt.Sprint(m.migrationNotes(doc, migrationRequest(0).Migrate.Domain))
-			if says := strings.Contains(notes, "has not checked the policies"); says != (clusters > 0) {
-				t.Errorf("with %d clusters: %s", clusters, notes)
-			}
 		}
 	})
 }

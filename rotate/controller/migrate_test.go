@@ -10,13 +10,14 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 )
 
 var newTD = must(trust.ParseDomain("new.example"))
 
-func migrationRequest(share int, namespaces ...string) Request {
-	return Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Migrate: &phases.Target{Domain: newTD, Share: share, Namespaces: namespaces}}
+func migrationRequest(share int, namespaces ...string) planner.Request {
+	return planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Migrate: &phases.Target{Domain: newTD, Share: share, Namespaces: namespaces}}
 }
 
 // TestMigration migrates two servers to a new trust domain and back, and checks the document, the audit log, the status
@@ -70,7 +71,7 @@ func TestMigration(t *testing.T) {
 		}
 
 		// Back, with a rollback on the way.
-		home := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Migrate: &phases.Target{Domain: td, Share: phases.All}}
+		home := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Migrate: &phases.Target{Domain: td, Share: phases.All}}
 		for _, outcome := range []string{document.OutcomeRolledBack, document.OutcomeDone} {
 			if err := a.m.Start(t.Context(), "uid 0", home); err != nil {
 				t.Fatal(err)
@@ -115,9 +116,9 @@ func TestD24MigrationNeedsAllServers(t *testing.T) {
 			}
 		}
 		w.acknowledge("a", "b")
-		a.m.config.Refuses = func(d trust.Domain) error { return fmt.Errorf("%s is an alias", d) }
+		a.m.config.Server = components{hasAliases: true}
 		refused("new.example is an alias")
-		a.m.config.Refuses = nil
+		a.m.config.Server = nil
 		if err := a.k.Change(t.Context(), func(d *document.Document) error {
 			d.Federated = map[string]*document.FederatedDomain{newTD.String(): {Bundle: []byte("{}"), Since: time.Now(), Actor: "test"}}
 			return nil

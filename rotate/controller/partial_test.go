@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,7 +34,7 @@ func (w *world) expectRoots(canary, shop, servers string) {
 
 func startPartial(t *testing.T) (w *world, old, next string) {
 	w = newWorld(t, "a b", nil)
-	q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Partial: &document.Portion{Namespaces: []string{"canary"}}}
+	q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Partial: &document.Portion{Namespaces: []string{"canary"}}}
 	w.acknowledge("a", "b")
 	if p, err := w.all["b"].m.Plan(q); err != nil || p.Phases[2].Phase != document.PhaseIssue {
 		t.Fatalf("%v: %+v", err, p)
@@ -101,7 +102,7 @@ func TestPartialRotationIsRolledBack(t *testing.T) {
 func TestCompromisePreemptsAPartialRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w, old, next := startPartial(t)
-		q := Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, Partial: &document.Portion{Share: 5}}
+		q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, Partial: &document.Portion{Share: 5}}
 		if err := w.all["a"].m.Start(t.Context(), "uid 0", q); err == nil {
 			t.Fatal("a compromised root keeps a share")
 		}

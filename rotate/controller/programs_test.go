@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -18,7 +19,7 @@ func TestTheOldKeyStaysForTheUndoAndNoLonger(t *testing.T) {
 			day := 24 * time.Hour
 			a.m.config.UndoFor = day
 			old := *must(a.k.Document().Active(td, document.KindRoot))
-			must(0, a.m.Start(t.Context(), "admin", Request{Kind: document.KindRoot, Reason: document.ReasonNow}))
+			must(0, a.m.Start(t.Context(), "admin", planner.Request{Kind: document.KindRoot, Reason: document.ReasonNow}))
 			w.runUntil("a", "")
 			time.Sleep(day - 10*time.Minute)
 			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
@@ -59,7 +60,7 @@ func TestStartRefusesWhatThePlanSaysWillBreak(t *testing.T) {
 				f("registration 1", []string{"db.example.org"}, "")
 				f("registration 2", nil, "Shop.example.org")
 			}
-			q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested}
+			q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}
 			q.NewRoot.Certificate = pkitest.New(t, "corp", nil, change).Cert
 			p := must(a.m.Plan(q))
 			if !slices.ContainsFunc(p.Notes, func(n string) bool { return strings.Contains(n, "crl.pem will lack it") }) {
@@ -88,7 +89,7 @@ func TestOnlyACompromiseSkipsTheWaitForConfigMaps(t *testing.T) {
 			w := newWorld(t, "a", nil)
 			a := w.makeLeader("a")
 			a.m.config.Propagation = 30 * time.Minute
-			must(0, a.m.Start(t.Context(), "admin", Request{Kind: document.KindRoot, Reason: reason}))
+			must(0, a.m.Start(t.Context(), "admin", planner.Request{Kind: document.KindRoot, Reason: reason}))
 			began := time.Now()
 			w.runUntil("a", document.PhaseActivate)
 			if took := time.Since(began); (took >= a.m.config.Propagation) != waits {

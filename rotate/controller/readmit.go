@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // ReadmitTerms is what an admin confirms by readmitting a root.
@@ -14,7 +15,7 @@ const ReadmitTerms = "the thief has neither the root's key nor another certifica
 // readmit lifts the bar on a root whose stolen issuer has expired. It changes no trust: only a rotation does that.
 func (m *Manager) readmit(ctx context.Context, actor string, c Change) error {
 	if m.config.Follows {
-		return errFollows
+		return planner.ErrFollows
 	}
 	a := m.config.Authority
 	now := a.Clock().Earliest(time.Now())

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -19,7 +20,7 @@ import (
 // from its fields. So it starts once, however often and in whatever order the replicas restart.
 type Replacement struct {
 	Root     string // ID or fingerprint of the root to replace
-	With     string // see ParseNewRoot
+	With     string // see planner.ParseNewRoot
 	Reason   document.Reason
 	Migrate  *phases.Target    // nil unless it is a migration
 	Partial  *document.Portion // nil unless it is a root rotation with a share
@@ -104,12 +105,7 @@ func (m *Manager) followConfig(ctx context.Context, now time.Time) {
 		return
 	}
 	m.configRetry.record(err, now)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if err != nil && (m.configError == nil || m.configError.Error() != err.Error()) {
-		m.config.Logger.Warn("cannot apply rotation.replace; retrying", "reason", err.Error())
-	}
-	m.configError = err
+	m.configFailure.Record(ctx, err)
 }
 
 func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
@@ -117,13 +113,13 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 	if err := m.checkRoot(a.Document(), p); err != nil {
 		return err
 	}
-	with, err := ParseNewRoot(p.With)
+	with, err := planner.ParseNewRoot(p.With)
 	if err != nil {
 		return err
 	}
-	root, err := m.findRoot(ctx, Request{Kind: document.KindRoot, Migrate: p.Migrate, NewRoot: with})
+	root, err := m.FindRoot(ctx, planner.Request{Kind: document.KindRoot, Migrate: p.Migrate, NewRoot: with})
 	if err == nil {
-		err = m.checkMigrationBreaks(p.Migrate)
+		err = m.CheckMigrationBreaks(p.Migrate)
 	}
 	if err != nil {
 		return err
@@ -214,9 +210,7 @@ func (p *Replacement) widens(r *document.Rotation) bool {
 func (m *Manager) ReplacementError() error {
 	p := m.config.Replacement
 	doc := m.config.Authority.Document()
-	m.mu.Lock()
-	failed := m.configError
-	m.mu.Unlock()
+	failed := m.configFailure.Err()
 	if p == nil || failed != nil {
 		return failed
 	}

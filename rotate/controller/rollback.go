@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -79,7 +80,7 @@ func (m *Manager) migrateBack(ctx context.Context, actor string, p *document.Pas
 	until := p.Ended.Add(m.config.UndoFor)
 	switch {
 	case m.config.Follows:
-		return errFollows
+		return planner.ErrFollows
 	case lateRollback(m.config.Authority.Document().Of(m.config.Domain), reverseID(p.ID)) != nil:
 		return fmt.Errorf("a rollback of migration %s was started before; %s`", p.ID, byHand)
 	case m.config.Authority.CurrentDomain().String() != p.Migration.To:
@@ -104,7 +105,7 @@ func (m *Manager) RollbackNotes(ctx context.Context, id string) []string {
 	r := s.Rotation
 	if lateRollback(s, id) != nil || r == nil {
 		return []string{"a program that has read its roots only once, since the old root was removed, will reject its " +
-			"peers until you restart it. " + m.dependents(doc, time.Now())}
+			"peers until you restart it. " + m.Dependents(doc, time.Now())}
 	}
 	isWayBack := r.Reason == document.ReasonUndo || isReverse(s, &document.PastRotation{Rotation: *r})
 	const canceled = "this has canceled the earlier rollback, so nothing goes back. To go back after all, run "

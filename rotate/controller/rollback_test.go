@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 func TestARollbackPromisesOnlyWhatWorks(t *testing.T) {
 	const second, forward = "A second rollback would go forward", "GOES FORWARD AGAIN"
 	for _, c := range []struct {
-		q     Request
+		q     planner.Request
 		phase document.Phase
 		notes []string // of each rollback
 	}{

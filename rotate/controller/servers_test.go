@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // runningServer is a server whose rotation components run in the background. It has no consumers.
@@ -31,13 +32,12 @@ func (w *world) run(name string) *runningServer {
 	w.t.Helper()
 	s := w.start(name, w.store)
 	b := statusrecord.Open(statusrecord.Config{Store: w.store, Sealer: w.config.Sealer, Domain: td, Replica: name, Logger: s.m.config.Logger})
-	s.m.config.Changed = b.Changed
-	s.m.config.StatusRecords = func() []statusrecord.Record {
+	s.m.config.StatusRecords = statusRecords{store: b, all: func() []statusrecord.Record {
 		if r := s.k.Document().Rotating(td); r != nil && w.held != nil && w.held(r.Phase) {
 			return nil
 		}
 		return b.All()
-	}
+	}}
 	r := revocation.New(revocation.Config{
 		Domain: td, Authority: s.k, StatusRecords: b, Logger: s.m.config.Logger, Publish: func(*revocation.Lists) {},
 		Acknowledge: func(ctx context.Context, doc *document.Document) error {
@@ -102,7 +102,7 @@ func TestServersRotateByThemselves(t *testing.T) {
 
 		// Each phase is held until its leader is lost: prepare by the key store, the others by missing status records.
 		w.keys.fail(errors.New("the key store is down"))
-		if err := all["a"].m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := all["a"].m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		begun := time.Now()
@@ -167,7 +167,7 @@ func TestShortIssuerLifetimes(t *testing.T) {
 			if second < 60 || asked {
 				continue
 			}
-			err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested})
+			err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested})
 			if asked = err == nil; err != nil && !strings.Contains(err.Error(), "is in progress") {
 				t.Fatal(err)
 			}
@@ -204,22 +204,22 @@ func TestPlan(t *testing.T) {
 		a := w.makeLeader("a")
 		w.acknowledge("a", "b")
 		a.m.config.Floor = 10 * time.Minute
-		a.m.config.Typical = 20 * time.Minute
-		a.m.config.IgnoresCRLs = func() []string { return []string{"envoy 7", "spiffe-helper", "c", "d", "e", "f"} }
+		a.m.config.Profile = must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, DefaultTTL: "20m"}))
+		a.m.config.Distributor = components{ignoringCRLs: []string{"envoy 7", "spiffe-helper", "c", "d", "e", "f"}}
 		n := w.records["b"]
 		n.Seen = time.Now().Add(-time.Hour)
 		n.Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: time.Now().Add(40 * time.Minute)}}
 		w.records["b"] = n
 		version := a.k.Document().Version
-		root, err := a.m.Plan(Request{Kind: document.KindRoot, Reason: document.ReasonRequested})
+		root, err := a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested})
 		if err != nil {
 			t.Fatal(err)
 		}
-		issuer, err := a.m.Plan(Request{Kind: document.KindIssuer, Reason: document.ReasonRequested})
+		issuer, err := a.m.Plan(planner.Request{Kind: document.KindIssuer, Reason: document.ReasonRequested})
 		if err != nil {
 			t.Fatal(err)
 		}
-		phases := func(p Plan) (out []document.Phase) {
+		phases := func(p planner.Plan) (out []document.Phase) {
 			for _, x := range p.Phases {
 				out = append(out, x.Phase)
 				if x.Does == "" || len(x.WaitsFor) == 0 || (x.Least > x.Most && x.Most > 0) {
@@ -238,7 +238,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("with certificates that count for 40 minutes: %s to %s, %s to %s", d.Least, d.Most, r.Least, r.Most)
 		}
 		notes := strings.Join(root.Notes, "\n")
-		stolen := must(a.m.Plan(Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
+		stolen := must(a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
 		if !strings.Contains(strings.Join(stolen.Notes, "\n"), "is removed: envoy 7; spiffe-helper; c; d; e; and others") {
 			t.Errorf("the plan for a stolen key does not name who ignores CRLs: %q", stolen.Notes)
 		}
@@ -250,7 +250,7 @@ func TestPlan(t *testing.T) {
 		if want := "after distribute begins and before retire"; !strings.Contains(notes, want) {
 			t.Errorf("the notes lack %q:\n%s", want, notes)
 		}
-		for _, d := range []PlannedPhase{root.Phases[1], issuer.Phases[1]} {
+		for _, d := range []planner.PlannedPhase{root.Phases[1], issuer.Phases[1]} {
 			if got := strings.Join(d.WaitsFor, "\n"); !strings.HasSuffix(got, "have had 10 min (rotation.readers)") || d.Least != 10*time.Minute {
 				t.Errorf("distribute waits at least %s, for %s", d.Least, got)
 			}
@@ -258,10 +258,10 @@ func TestPlan(t *testing.T) {
 		if a.k.Document().Version != version || a.m.Status().Rotation != nil {
 			t.Error("a plan changed something")
 		}
-		if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
-		if p, err := a.m.Plan(Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil || !strings.Contains(p.Notes[0], "is in progress") {
+		if p, err := a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil || !strings.Contains(p.Notes[0], "is in progress") {
 			t.Errorf("during another: %+v, %v", p.Notes, err)
 		}
 		want := "# HELP chancery_ca_rotation_phase 1 for the current phase of the rotation; absent if none is in progress.\n# TYPE chancery_ca_rotation_phase gauge\n" +

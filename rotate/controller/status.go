@@ -11,72 +11,19 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // This file reports the state of rotations: to admins, in the log and as metrics.
 
-// Status is the state of rotations as this replica knows it.
-type Status struct {
-	Rotation *document.Rotation // nil if none is in progress; read-only
-	Gates    []phases.Gate      // of the current phase
-	Phases   []PlannedPhase     // current estimates; nil if unavailable
-	Past     []document.PastRotation
-	Former   []Use        // in a migration, what still uses the old trust domain
-	Failure  string       // why the leader's last step failed, or this replica's files hold the rotation
-	Version  uint64       // of the document
-	Domain   trust.Domain // the current trust domain
-	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
-	RemovedBy time.Time
-	Undo      *document.Undo // the root that an undo could return to; nil if there is none; read-only
-	// Cross is the cross-certificate of the root in use; nil if there is none to serve.
-	Cross *document.CrossSigned
-}
-
-// Status returns the state of rotations.
-func (m *Manager) Status() Status {
-	doc := m.config.Authority.Document()
-	now := time.Now()
-	out := Status{Version: doc.Version, Domain: doc.CurrentDomain(m.config.Domain)}
-	if state := doc.Of(m.config.Domain); state != nil {
-		out.Rotation = state.Rotation
-		out.Past = state.Past
-		out.Undo, _ = phases.Undoable(doc, m.config.Domain, now)
-		out.Cross = m.activeCross(doc, now)
+// Status returns the state of rotations, with the failure of this replica's last step.
+func (m *Manager) Status() planner.Status {
+	s := m.Planner.Status()
+	if err := m.stepFailure.Err(); err != nil {
+		s.Failure = err.Error()
 	}
-	if out.Rotation != nil {
-		e := m.currentEvidence(out.Rotation, now)
-		out.Gates = phases.Gates(doc, m.config.Domain, e, now)
-		out.RemovedBy = phases.RootRemovedBy(doc.Of(m.config.Domain), e, now)
-		// No deadline skips the gate successor. Only in prepare does the server pass it by itself.
-		lacksSuccessor := func(g phases.Gate) bool { return g.Name == phases.GateSuccessor && !g.Passed }
-		if phases.HoldsDeadline(out.Gates) ||
-			(out.Rotation.Phase != document.PhasePrepare && slices.ContainsFunc(out.Gates, lacksSuccessor)) {
-			out.RemovedBy = time.Time{}
-		}
-		if out.Rotation.Migration != nil {
-			out.Former = m.formerDomainUses(doc, now)
-		}
-		if p, err := m.outline(doc, requestOf(out.Rotation), now); err == nil { // the estimates are optional
-			out.Phases = p.Phases
-			extendPhase(out.Phases, out.Rotation.Phase, out.Rotation.Since, fixedWait(out.Gates, m.lostUntil()))
-			m.extendPrepare(out.Phases, out.Rotation)
-		}
-	}
-	behind := m.filesBehind(out.Rotation, now)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	out.Failure = cmp.Or(m.lastError, behind)
-	return out
-}
-
-// currentEvidence returns the complete evidence.
-func (m *Manager) currentEvidence(r *document.Rotation, now time.Time) phases.Evidence {
-	e := m.evidence()
-	if r.Reason == document.ReasonFiles {
-		e.Files = m.rootsInFiles(r, now)
-	}
-	return e
+	return s
 }
 
 // logState is what Run has already logged, so that it logs each event once.
@@ -182,7 +129,7 @@ func (m *Manager) warnIfStalled(doc *document.Document, now time.Time) {
 		return
 	}
 	var waits []string
-	for _, g := range phases.Gates(doc, m.config.Domain, m.currentEvidence(r, now), now) {
+	for _, g := range phases.Gates(doc, m.config.Domain, m.CurrentEvidence(r, now), now) {
 		if !g.Passed {
 			waits = append(waits, fmt.Sprintf("%s: %s", g.Name, strings.Join(g.Waiting, "; ")))
 		}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // This file applies the commands that concern the root which a finished rotation has kept.
@@ -16,7 +16,7 @@ import (
 // undo starts the rotation back to the kept root. rotation, unless it is empty, must be the current or the kept one.
 func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 	if m.config.Follows {
-		return errFollows
+		return planner.ErrFollows
 	}
 	a := m.config.Authority
 	td := m.config.Domain
@@ -32,7 +32,7 @@ func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 		return fmt.Errorf("rotation %.40q cannot be undone; only rotation %s can", rotation, u.Rotation)
 	}
 	if trial := a.Document().Clone(); phases.Undo(trial, td, actor, id, now) == nil {
-		if err := m.checkUndone(trial, now); err != nil {
+		if err := m.CheckUndone(trial, now); err != nil {
 			return err
 		}
 	}
@@ -81,23 +81,4 @@ func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
 		}
 		return phases.Commit(next, td)
 	})
-}
-
-// undoNote says whether a root rotation can be undone afterwards, and what that needs.
-func (m *Manager) undoNote(doc *document.Document, q Request) string {
-	if q.Migrate != nil {
-		return fmt.Sprintf("for %s after the migration, `chancery trust migrate rollback` starts the reverse one, in "+
-			"which the old trust domain gets a new root", text.Duration(m.config.UndoFor))
-	}
-	if why := phases.WhyNoUndo(q.rotation(), m.config.UndoFor); why != "" {
-		return "it cannot be undone once the old root is removed: " + why
-	}
-	note := fmt.Sprintf("`chancery rotate rollback` returns to the old root for %s after its removal, so its keys stay "+
-		"sealed that long; `chancery rotate commit` deletes them sooner", text.Duration(m.config.UndoFor))
-	if issuer := m.config.Authority.InUse(); issuer != nil && !m.config.Authority.HoldsRootKey() {
-		note += fmt.Sprintf(". This server does not have that root's key, so an undo is impossible without the old "+
-			"source: it must supply the next issuer, at the latest when the current one expires at %s",
-			text.Time(issuer.NotAfter()))
-	}
-	return note
 }

@@ -11,15 +11,16 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // serves makes a server report one consumer with the given program.
 func (s *server) serves(program string) {
-	s.m.config.Verifiers = func(time.Time) []statusrecord.VerifierCount {
+	s.m.config.Consumers = components{verifiers: func(time.Time) []statusrecord.VerifierCount {
 		return []statusrecord.VerifierCount{{Verifier: program, Count: 1, Names: []string{"pod shop/web"}}}
-	}
+	}}
 }
 
 func TestPlanNamesAChangeOfAlgorithms(t *testing.T) {
@@ -36,7 +37,7 @@ func TestPlanNamesAChangeOfAlgorithms(t *testing.T) {
 		} {
 			a.m.config.KeyType = kt
 			var got []string
-			for _, note := range must(a.m.Plan(Request{Kind: document.KindRoot, Reason: document.ReasonRequested})).Notes {
+			for _, note := range must(a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested})).Notes {
 				aboutGates := strings.HasPrefix(note, "gate verifiers") || strings.HasPrefix(note, "no gate checks")
 				if aboutGates || strings.HasPrefix(note, "the algorithms") {
 					got = append(got, note)

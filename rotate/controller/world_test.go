@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"os"
@@ -25,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -191,8 +193,11 @@ func (w *world) start(name string, st store.Store) *server {
 	}
 	s.k = k
 	s.m = New(Config{
-		Domain: td, Authority: k, StatusRecords: func() []statusrecord.Record { return slices.Collect(maps.Values(w.records)) }, Changed: func() <-chan struct{} { return nil },
-		LeafTTL: w.leaf, RootMaxAge: w.age, Log: c.Log, Logger: c.Logger, Metrics: s.reg,
+		Config: planner.Config{
+			Domain: td, Authority: k, LeafTTL: w.leaf, RootMaxAge: w.age,
+			StatusRecords: statusRecords{all: func() []statusrecord.Record { return slices.Collect(maps.Values(w.records)) }},
+		},
+		Log: c.Log, Logger: c.Logger, Metrics: s.reg,
 	})
 	w.all[name] = s
 	return s
@@ -330,3 +335,48 @@ func newLog(t *testing.T) (*audit.Log, error) {
 	}
 	return l, err
 }
+
+// statusRecords are those that a test supplies. Without a store, they signal no change.
+type statusRecords struct {
+	all   func() []statusrecord.Record
+	store *statusrecord.Store
+}
+
+func (r statusRecords) All() []statusrecord.Record { return r.all() }
+
+func (r statusRecords) Changed() <-chan struct{} {
+	if r.store == nil {
+		return nil
+	}
+	return r.store.Changed()
+}
+
+// components stands in for the optional parts of a server.
+type components struct {
+	verifiers        func(time.Time) []statusrecord.VerifierCount
+	unconfirmedFiles bool
+	ignoringCRLs     []string
+	breaks           []string
+	hasAliases       bool
+}
+
+func (c components) Verifiers(now time.Time) []statusrecord.VerifierCount {
+	if c.verifiers == nil {
+		return nil
+	}
+	return c.verifiers(now)
+}
+
+func (c components) CheckMigration(to trust.Domain) error {
+	if c.hasAliases {
+		return fmt.Errorf("%s is an alias", to)
+	}
+	return nil
+}
+
+func (c components) HasUnconfirmedFiles(time.Time) bool    { return c.unconfirmedFiles }
+func (c components) IgnoringCRLs() []string                { return c.ignoringCRLs }
+func (c components) MigrationBreaks(trust.Domain) []string { return c.breaks }
+func (components) FormerUses(trust.Domain) []planner.Use   { return nil }
+func (components) SidecarsLoading() bool                   { return false }
+func (components) ReissueTime() time.Duration              { return 0 }

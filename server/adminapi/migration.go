@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -90,12 +90,12 @@ func RefusesMigration(aliases, federated []trust.Domain) func(trust.Domain) erro
 const maxNamed = 5
 
 // FormerUses reports the agents whose consumers still request resources of a former trust domain.
-func FormerUses(of func(trust.Domain) ([]hub.Former, int)) func(trust.Domain) []controller.Use {
-	return func(left trust.Domain) (all []controller.Use) {
+func FormerUses(of func(trust.Domain) ([]hub.Former, int)) func(trust.Domain) []planner.Use {
+	return func(left trust.Domain) (all []planner.Use) {
 		some, n := of(left)
 		for _, f := range some {
 			names := text.List(f.Names, maxNamed)
-			all = append(all, controller.Use{
+			all = append(all, planner.Use{
 				Kind: "names", Who: f.Agent, Detail: "its consumers request " + names, Count: uint64(n),
 			})
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -43,7 +44,7 @@ type ReplaceConfig struct {
 
 // Paths returns the field that names a file, if any.
 func (c *ReplaceConfig) Paths() []*string {
-	if c == nil || !controller.IsRootFile(c.With) {
+	if c == nil || !planner.IsRootFile(c.With) {
 		return nil
 	}
 	return []*string{&c.With}
@@ -77,8 +78,8 @@ func (c *ReplaceConfig) parse(p *controller.Replacement) (err error) {
 	if c.With == "" {
 		return errors.New("with is missing; set generate, sha256:HEX or a certificate file")
 	}
-	if !controller.IsRootFile(c.With) {
-		with, err := controller.ParseNewRoot(c.With)
+	if !planner.IsRootFile(c.With) {
+		with, err := planner.ParseNewRoot(c.With)
 		if err != nil {
 			return fmt.Errorf("with: %w", err)
 		}

@@ -22,15 +22,16 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // RotationManager carries rotations out; *controller.Manager is one.
 type RotationManager interface {
-	Plan(controller.Request) (controller.Plan, error)
-	Start(ctx context.Context, actor string, q controller.Request) error
+	Plan(planner.Request) (planner.Plan, error)
+	Start(ctx context.Context, actor string, q planner.Request) error
 	Change(ctx context.Context, actor string, c controller.Change) error
-	Status() controller.Status
+	Status() planner.Status
 }
 
 // RotationsConfig configures Rotations.
@@ -248,8 +249,8 @@ func (d *Rotations) ChangeRotation(
 }
 
 // parseRequest validates a request to plan or start a rotation.
-func parseRequest(q *chanceryv1.StartRotationRequest) (what controller.Request, err error) {
-	what = controller.Request{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonRequested,
+func parseRequest(q *chanceryv1.StartRotationRequest) (what planner.Request, err error) {
+	what = planner.Request{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonRequested,
 		Force: q.GetForce()}
 	if what.Kind != document.KindRoot && what.Kind != document.KindIssuer {
 		return what, status.Errorf(codes.InvalidArgument, "cannot rotate %.40q; use root or issuer", q.GetKind())
@@ -283,14 +284,14 @@ func parseRequest(q *chanceryv1.StartRotationRequest) (what controller.Request, 
 }
 
 // newRoot returns the root that a request names. It never reads a file.
-func newRoot(q *chanceryv1.StartRotationRequest) (n controller.NewRoot, err error) {
+func newRoot(q *chanceryv1.StartRotationRequest) (n planner.NewRoot, err error) {
 	n.Name = q.GetNewRoot()
 	switch {
 	case len(q.GetNewRootCertificate()) > 0 && n.Name != "":
 		err = errors.New("both a name and a certificate are given")
 	case len(q.GetNewRootCertificate()) > 0:
 		n.Certificate, err = x509.ParseCertificate(q.GetNewRootCertificate())
-	case n.Name != "" && n.Name != controller.Generate:
+	case n.Name != "" && n.Name != planner.Generate:
 		n.Name, err = pki.ParseFingerprint(n.Name)
 	}
 	return n, err
@@ -367,7 +368,7 @@ func CheckBecause(text string) error {
 }
 
 // checkGate refuses a gate that the phase does not have, or that cannot be overridden.
-func checkGate(s *controller.Status, gate string) error {
+func checkGate(s *planner.Status, gate string) error {
 	var open, known []string
 	for _, g := range s.Gates {
 		if phases.Risk(s.Rotation.Phase, g.Name) == "" {

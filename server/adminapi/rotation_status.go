@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // Describe returns the current rotation and past ones.
@@ -85,7 +86,7 @@ func (d *Rotations) Current() *chanceryv1.Rotation {
 	return d.current(&s, time.Now())
 }
 
-func (d *Rotations) current(s *controller.Status, now time.Time) *chanceryv1.Rotation {
+func (d *Rotations) current(s *planner.Status, now time.Time) *chanceryv1.Rotation {
 	if s.Rotation == nil {
 		return nil
 	}
@@ -178,8 +179,8 @@ func describe(r *document.Rotation) *chanceryv1.Rotation {
 
 // estimate computes upper bounds on the duration of a rotation.
 type estimate struct {
-	plan   []controller.PlannedPhase
-	status *controller.Status
+	plan   []planner.PlannedPhase
+	status *planner.Status
 	now    time.Time
 }
 
@@ -193,7 +194,7 @@ func (e *estimate) phase(p document.Phase) (most time.Duration, ok bool) {
 }
 
 func (e *estimate) index(p document.Phase) int {
-	return slices.IndexFunc(e.plan, func(x controller.PlannedPhase) bool { return x.Phase == p })
+	return slices.IndexFunc(e.plan, func(x planner.PlannedPhase) bool { return x.Phase == p })
 }
 
 // latest returns the latest time at which a later phase begins, or the rotation finishes if there is no such phase.

@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -25,7 +25,7 @@ import (
 // is paused.
 func TestLatestExpiry(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
-	plan := []controller.PlannedPhase{
+	plan := []planner.PlannedPhase{
 		{Phase: document.PhasePrepare}, {Phase: document.PhaseDistribute, Most: time.Hour}, {Phase: document.PhaseActivate, Most: time.Minute}, {Phase: document.PhaseReissue, Most: time.Hour},
 	}
 	open := phases.Gate{Name: phases.GateConsumers}
@@ -50,7 +50,7 @@ func TestLatestExpiry(t *testing.T) {
 		{"an end that is over", document.PhaseReissue, time.Minute, []phases.Gate{{Until: now.Add(-time.Second)}}, 0},
 		{"a phase that is not planned", document.PhaseRetire, time.Minute, nil, 0},
 	} {
-		e := estimate{plan, &controller.Status{Rotation: &document.Rotation{Phase: c.phase, Since: now.Add(-c.since)}, Gates: c.gates}, now}
+		e := estimate{plan, &planner.Status{Rotation: &document.Rotation{Phase: c.phase, Since: now.Add(-c.since)}, Gates: c.gates}, now}
 		at, ok := e.latest("")
 		if c.name == "an end that is over" { // the gate passes at the next evaluation
 			if !ok || !at.Equal(now) {
@@ -71,7 +71,7 @@ func TestLatestExpiry(t *testing.T) {
 // emptyPlans plans a rotation without phases or notes.
 type emptyPlans struct{ RotationManager }
 
-func (emptyPlans) Plan(controller.Request) (controller.Plan, error) { return controller.Plan{}, nil }
+func (emptyPlans) Plan(planner.Request) (planner.Plan, error) { return planner.Plan{}, nil }
 
 func TestPlanSaysThatTheStatusRecordIsMissing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -100,7 +100,7 @@ func TestBadRequestsAreRefused(t *testing.T) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
-	s := &controller.Status{Rotation: &document.Rotation{Phase: document.PhaseReissue}, Gates: []phases.Gate{{Name: phases.GateConsumers, Passed: true}, {Name: phases.GateWait, Waiting: []string{"until noon"}}}}
+	s := &planner.Status{Rotation: &document.Rotation{Phase: document.PhaseReissue}, Gates: []phases.Gate{{Name: phases.GateConsumers, Passed: true}, {Name: phases.GateWait, Waiting: []string{"until noon"}}}}
 	for gate, want := range map[string]string{
 		"":               `phase reissue has no gate ""; it has consumers, which have passed`,
 		phases.GateWait:  `gate "wait" of phase reissue cannot be overridden: until noon`,

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -91,17 +91,17 @@ func (*Renewer) Wait(ctx context.Context, a *authority.Manager) {
 }
 
 // ForRotations returns the renewer as rotations use it, or nil.
-func (r *Renewer) ForRotations() controller.Parent {
+func (r *Renewer) ForRotations() planner.Parent {
 	if r == nil {
 		return nil
 	}
 	return r
 }
 
-// Roots implements controller.Parent.
+// Roots implements planner.Parent.
 func (r *Renewer) Roots() []*x509.Certificate { return r.renewer.Offer().Roots }
 
-// Probe implements controller.Parent.
+// Probe implements planner.Parent.
 func (r *Renewer) Probe(ctx context.Context, td trust.Domain) ([]*x509.Certificate, error) {
 	offer := r.renewer.Probe(ctx, td)
 	return offer.Roots, offer.Err
@@ -134,7 +134,7 @@ func (r *Renewer) Intermediate(
 // IsChancery reports whether the parent is another Chancery.
 func (r *Renewer) IsChancery() bool { return r.renewer.Name() == "chancery" }
 
-// Err implements controller.Parent.
+// Err implements planner.Parent.
 func (r *Renewer) Err() error {
 	if err := r.renewer.Err(); err != nil {
 		return errors.New(renewal.Shorten(err))

@@ -34,7 +34,7 @@ var (
 		"csr", "csr/admission", "sync/hub", "sync/client", "rotate/evidence",
 		"rotate", "rotate/controller", "sds", "sds/consumers", "mesh/ecds",
 		"agent", "kube/podwatch", "sync/meshtable", "bundle/distribute",
-		"internal/limits", "internal/notify", "sds/xds", "sync/handover", "ca/closures",
+		"internal/limits", "internal/notify", "internal/task", "sds/xds", "sync/handover", "ca/closures",
 	}
 
 	// simulations are the concurrent packages whose tests simulate days, which takes minutes under the race detector.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // stolenRotation returns the rotation that `add --stolen` starts. With --new-root it declares only an issuer stolen,
@@ -23,7 +23,7 @@ func stolenRotation(cmd *cobra.Command, stolen bool, newRoot string) (*chanceryv
 	case newRoot == "":
 		return nil, errors.New("--new-root is empty; pass generate, sha256:HEX or a certificate file")
 	}
-	root, err := controller.ParseNewRoot(newRoot)
+	root, err := planner.ParseNewRoot(newRoot)
 	if err != nil {
 		return nil, fmt.Errorf("--new-root: %w", err)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 )
 
 // NewRootFlag is the flag --new-root, with --force.
@@ -33,7 +33,7 @@ func (f *NewRootFlag) Fill(q *chanceryv1.StartRotationRequest) error {
 	if f.text == "" && f.flags != nil && f.flags.Changed("new-root") { // such as an unset shell variable
 		return errors.New("--new-root is empty; pass generate, sha256:HEX or a certificate file")
 	}
-	root, err := controller.ParseNewRoot(f.text)
+	root, err := planner.ParseNewRoot(f.text)
 	if err != nil {
 		return fmt.Errorf("--new-root: %w", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -58,7 +59,7 @@ func readmitCommand(c *Caller) *cobra.Command {
 func fillReadmit(q *chanceryv1.ChangeRotationRequest, root, issuer string) error {
 	if id, err := hex.DecodeString(strings.ReplaceAll(root, ":", "")); err == nil {
 		q.Root = hex.EncodeToString(id)
-	} else if named, err := controller.ParseNewRoot(root); err == nil && named.Certificate != nil {
+	} else if named, err := planner.ParseNewRoot(root); err == nil && named.Certificate != nil {
 		q.Root = pki.ID(named.Certificate)
 	} else {
 		return fmt.Errorf("%.120q is neither a root's ID nor a file with one root certificate", root)

@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"cmp"
@@ -10,15 +10,15 @@ import (
 )
 
 // keyTypeNotes tells how a rotation changes the keys of SVIDs.
-func (m *Manager) keyTypeNotes(doc *document.Document, q Request) (notes []string) {
-	active, err := doc.Active(m.config.Domain, document.KindRoot)
+func (pl *Planner) keyTypeNotes(doc *document.Document, q Request) (notes []string) {
+	active, err := doc.Active(pl.config.Domain, document.KindRoot)
 	if err != nil || !q.replacesRoot() {
 		return nil
 	}
-	root, _ := m.knownRoot(q) // nil for a root that is still to be generated or offered
+	root, _ := pl.knownRoot(q) // nil for a root that is still to be generated or offered
 	from := cmp.Or(ca.KeyType(active.SVIDKeyType), ca.P256)
-	to := m.config.Authority.NextSVIDKeyType(root)
-	if configured := m.config.Authority.NextSVIDKeyType(nil); to != configured {
+	to := pl.config.Authority.NextSVIDKeyType(root)
+	if configured := pl.config.Authority.NextSVIDKeyType(nil); to != configured {
 		notes = append(notes, fmt.Sprintf(
 			"keys.svidType is %s, but the new root has a classical key, so its SVIDs get %s keys", configured, to))
 	}

@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"crypto/x509"
@@ -25,27 +25,27 @@ const (
 )
 
 // breaks returns what is certain to fail under a path that ends with a new root. It may have only that root.
-func (m *Manager) breaks(path []*x509.Certificate) (all []string) {
+func (pl *Planner) breaks(path []*x509.Certificate) (all []string) {
 	if len(path) == 0 {
 		return nil
 	}
 	root := path[len(path)-1]
 	now := time.Now()
-	current := m.activeRoot()
-	if current != nil && root.NotAfter.Before(current.NotAfter) && root.NotAfter.Sub(now) < m.config.LeafTTL {
+	current := pl.activeRoot()
+	if current != nil && root.NotAfter.Before(current.NotAfter) && root.NotAfter.Sub(now) < pl.config.LeafTTL {
 		all = append(all, fmt.Sprintf("root %q expires at %s, sooner than a new SVID would (profile.maxTTL is %s)",
-			root.Subject, text.Time(root.NotAfter), text.FlagValue(m.config.LeafTTL)))
+			root.Subject, text.Time(root.NotAfter), text.FlagValue(pl.config.LeafTTL)))
 	}
-	if m.losesDerivedNames(path) {
+	if pl.losesDerivedNames(path) {
 		all = append(all, "it allows no common name, so SVIDs would lose their derived ones")
 	}
-	return append(all, m.excludedNames(path, now)...)
+	return append(all, pl.excludedNames(path, now)...)
 }
 
 // losesDerivedNames reports whether SVIDs have derived common names now, and would have none under a path.
-func (m *Manager) losesDerivedNames(path []*x509.Certificate) bool {
-	current := m.config.Authority.InUse()
-	if current == nil || m.config.DerivesNames == nil || !m.config.DerivesNames() {
+func (pl *Planner) losesDerivedNames(path []*x509.Certificate) bool {
+	current := pl.config.Authority.InUse()
+	if current == nil || pl.config.DerivesNames == nil || !pl.config.DerivesNames() {
 		return false
 	}
 	return slices.ContainsFunc(path, pki.ConstrainsSubjects) &&
@@ -54,13 +54,13 @@ func (m *Manager) losesDerivedNames(path []*x509.Certificate) bool {
 
 // excludedNames is nameCheck.excluded for the names that the chain in use can certify. The others fail already, and
 // must not keep an issuer from being renewed.
-func (m *Manager) excludedNames(path []*x509.Certificate, now time.Time) []string {
-	current := m.config.Authority.InUse()
-	if m.config.Names == nil {
+func (pl *Planner) excludedNames(path []*x509.Certificate, now time.Time) []string {
+	current := pl.config.Authority.InUse()
+	if pl.config.Names == nil {
 		return nil
 	}
-	return m.names.excluded(path, now, func(f func(string, []string, string)) {
-		m.config.Names(func(holder string, dns []string, commonName string) {
+	return pl.names.excluded(path, now, func(f func(string, []string, string)) {
+		pl.config.Names(func(holder string, dns []string, commonName string) {
 			if current == nil || current.CheckNames(dns, commonName) == nil {
 				f(holder, dns, commonName)
 			}
@@ -68,8 +68,8 @@ func (m *Manager) excludedNames(path []*x509.Certificate, now time.Time) []strin
 	})
 }
 
-func (m *Manager) activeRoot() *x509.Certificate {
-	root, err := m.config.Authority.Document().Active(m.config.Domain, document.KindRoot)
+func (pl *Planner) activeRoot() *x509.Certificate {
+	root, err := pl.config.Authority.Document().Active(pl.config.Domain, document.KindRoot)
 	if err != nil {
 		return nil
 	}
@@ -133,40 +133,25 @@ func (c *nameCheck) excluded(path []*x509.Certificate, now time.Time, names Name
 }
 
 // knownPath returns the path to an external root as far as it is known before a rotation. root may be nil.
-func (m *Manager) knownPath(root *x509.Certificate) []*x509.Certificate {
+func (pl *Planner) knownPath(root *x509.Certificate) []*x509.Certificate {
 	if root == nil {
 		return nil
 	}
-	if path := m.config.Authority.FilesPath(root); path != nil {
+	if path := pl.config.Authority.FilesPath(root); path != nil {
 		return path
 	}
 	return []*x509.Certificate{root}
 }
 
-// checkBreaks refuses a planned rotation that is certain to break something, unless the admin insists.
-func (m *Manager) checkBreaks(q Request, root *x509.Certificate) error {
-	if q.Force || q.Reason == document.ReasonCompromised {
-		return nil
-	}
-	if root != nil && pki.CheckCA(root, time.Now()) != nil {
-		return nil // phases.Start refuses an invalid root
-	}
-	if all := append(m.breaks(m.knownPath(root)), m.crossBreaks(q)...); len(all) > 0 {
-		return fmt.Errorf("the new chain would break workloads: %s. Correct that, or start with --force",
-			strings.Join(all, "; "))
-	}
-	return m.checkMigrationBreaks(q.Migrate)
-}
-
 // chainNotes says what may break under an external root, depending on programs whose settings no server knows.
-func (m *Manager) chainNotes(doc *document.Document, root *x509.Certificate, now time.Time) (notes []string) {
+func (pl *Planner) chainNotes(doc *document.Document, root *x509.Certificate, now time.Time) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	path := m.knownPath(root)
+	path := pl.knownPath(root)
 	have := 0
 	if root != nil && root.NotAfter.Sub(now) < shortRoot {
 		add("the new root expires in %s; plan its replacement now", text.Duration(root.NotAfter.Sub(now)))
 	}
-	if issuer := m.config.Authority.InUse(); issuer != nil {
+	if issuer := pl.config.Authority.InUse(); issuer != nil {
 		have = len(issuer.Path())
 	}
 	const depth = "verifiers that limit the depth, such as nginx with ssl_verify_depth, must allow"
@@ -177,7 +162,7 @@ func (m *Manager) chainNotes(doc *document.Document, root *x509.Certificate, now
 		add("the chain has %d CA certificates now, and the new one is not known yet; %s a longer one. Gate %s checks "+
 			"its name constraints when its issuer arrives", have, depth, phases.GateChain)
 	}
-	if active, err := doc.Active(m.config.Domain, document.KindRoot); err == nil && active.HasKey() {
+	if active, err := doc.Active(pl.config.Domain, document.KindRoot); err == nil && active.HasKey() {
 		add("the server cannot sign the new root's CRL, so crl.pem will lack it. Programs that check the whole " +
 			"chain, such as nginx with ssl_crl and libpq with sslcrl, then reject every peer: append that CA's own " +
 			"CRL to a copy first, or remove the setting")

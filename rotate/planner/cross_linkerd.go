@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"fmt"
@@ -17,16 +17,16 @@ const maxPods = 20
 
 // oldRootPods describes the pods whose Linkerd proxies still trust the signer of a cross-certificate, or returns "". If
 // lacking is set, it leaves out those that are known to have the new root too. c may be nil.
-func (m *Manager) oldRootPods(s *document.DomainState, c *document.CrossSigned, lacking bool) (_ string, listed bool) {
+func (pl *Planner) oldRootPods(s *document.DomainState, c *document.CrossSigned, lacking bool) (_ string, listed bool) {
 	// On a downstream server, the gate restarts never relies on a cross-certificate.
-	if m.config.Holders == nil || c == nil || c.NeverServed() || m.config.Follows {
+	if pl.config.Linkerd == nil || c == nil || c.NeverServed() || pl.config.Follows {
 		return "", true
 	}
 	isNew := s.Rotation != nil && s.Rotation.Kind == document.KindRoot && s.Rotation.ToRoot == c.Root
 	if isNew && !s.Rotation.HasSigned() {
 		return "", true
 	}
-	holders, err := m.config.Holders()
+	holders, err := pl.config.Linkerd.LinkerdHolders()
 	if err != nil {
 		return "possibly any, because they cannot be listed: " + err.Error(), false
 	}
@@ -46,18 +46,18 @@ func (m *Manager) oldRootPods(s *document.DomainState, c *document.CrossSigned, 
 
 // sparedPods is oldRootPods for a cross-certificate that is being served. While its signer is in the bundle, new pods
 // trust that too.
-func (m *Manager) sparedPods(s *document.DomainState, c *document.CrossSigned) string {
+func (pl *Planner) sparedPods(s *document.DomainState, c *document.CrossSigned) string {
 	if c == nil || c.Stopped {
 		return ""
 	}
-	pods, _ := m.oldRootPods(s, c, s.Get(document.KindRoot, c.Signer) != nil)
+	pods, _ := pl.oldRootPods(s, c, s.Get(document.KindRoot, c.Signer) != nil)
 	return pods
 }
 
-// checkStop refuses to stop a cross-certificate that Linkerd proxies may depend on.
-func (m *Manager) checkStop(doc *document.Document, now time.Time) error {
-	for _, c := range m.crossRecords(doc, now) {
-		if pods := m.sparedPods(doc.Of(m.config.Domain), c); pods != "" {
+// CheckStop refuses to stop a cross-certificate that Linkerd proxies may depend on.
+func (pl *Planner) CheckStop(doc *document.Document, now time.Time) error {
+	for _, c := range pl.CrossRecords(doc, now) {
+		if pods := pl.sparedPods(doc.Of(pl.config.Domain), c); pods != "" {
 			return fmt.Errorf("some Linkerd proxies still trust root %s, and any without root %s would lose all its "+
 				"traffic. Restart their pods, or pass --force: %s", c.Signer, c.Root, pods)
 		}
@@ -66,10 +66,10 @@ func (m *Manager) checkStop(doc *document.Document, now time.Time) error {
 }
 
 // RestartNotes names the pods that have to restart before the next root rotation.
-func (m *Manager) RestartNotes() []string {
-	doc := m.config.Authority.Document()
-	c := m.activeCross(doc, time.Now())
-	pods := m.sparedPods(doc.Of(m.config.Domain), c)
+func (pl *Planner) RestartNotes() []string {
+	doc := pl.config.Authority.Document()
+	c := pl.ActiveCross(doc, time.Now())
+	pods := pl.sparedPods(doc.Of(pl.config.Domain), c)
 	if pods == "" {
 		return nil
 	}
@@ -79,9 +79,9 @@ func (m *Manager) RestartNotes() []string {
 
 // strandedPods completes a sentence about the active root's cross-certificate, if that is stopped or has expired while
 // Linkerd proxies need it. Otherwise it returns "".
-func (m *Manager) strandedPods(doc *document.Document, now time.Time) string {
-	s := doc.Of(m.config.Domain)
-	root, err := doc.Active(m.config.Domain, document.KindRoot)
+func (pl *Planner) strandedPods(doc *document.Document, now time.Time) string {
+	s := doc.Of(pl.config.Domain)
+	root, err := doc.Active(pl.config.Domain, document.KindRoot)
 	if err != nil || (s.Rotation != nil && s.Rotation.Kind == document.KindRoot) { // the gate restarts names them
 		return ""
 	}
@@ -89,7 +89,7 @@ func (m *Manager) strandedPods(doc *document.Document, now time.Time) string {
 		if c.Root != root.ID || (!c.Stopped && now.Before(c.Until)) {
 			continue
 		}
-		if pods, listed := m.oldRootPods(s, &c, true); listed && pods != "" {
+		if pods, listed := pl.oldRootPods(s, &c, true); listed && pods != "" {
 			return fmt.Sprintf("from root %s is no longer served. Restart the pods whose Linkerd proxies may "+
 				"have only that root: %s", c.Signer, pods)
 		}
@@ -98,10 +98,10 @@ func (m *Manager) strandedPods(doc *document.Document, now time.Time) string {
 }
 
 // restartWaits returns the wait of a root rotation for Linkerd proxies.
-func (m *Manager) restartWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
-	s := doc.Of(m.config.Domain)
-	canCross := m.checkCrossSign(doc, q) == nil
-	crosses := m.willServeCross(doc, q)
+func (pl *Planner) restartWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
+	s := doc.Of(pl.config.Domain)
+	canCross := pl.checkCrossSign(doc, q) == nil
+	crosses := pl.willServeCross(doc, q)
 	if r := s.Rotation; r != nil && r.Phase != document.PhasePrepare && r.Reason == q.Reason {
 		c := s.NextCross(now)
 		canCross = c != nil && c.Signer == r.FromRoot
@@ -110,13 +110,13 @@ func (m *Manager) restartWaits(doc *document.Document, q Request, now time.Time)
 	const twice = "every pod with a Linkerd proxy must restart twice, in distribute and in retire; gate restarts " +
 		"names the pods and waits for them"
 	switch {
-	case !canCross || m.config.Follows:
+	case !canCross || pl.config.Follows:
 		f.add(document.PhaseRetire, phases.GateRestarts, twice)
 	case !crosses:
 		f.add(document.PhaseRetire, phases.GateRestarts,
 			twice+". `chancery rotate cross-certificate resume` in distribute spares them both")
 	case s.Rotation == nil:
-		if pods, _ := m.oldRootPods(s, m.activeCross(doc, now), false); pods != "" {
+		if pods, _ := pl.oldRootPods(s, pl.ActiveCross(doc, now), false); pods != "" {
 			f.add(document.PhaseDistribute, phases.GateRestarts, "pods with an earlier root must restart: %s", pods)
 		}
 	}

@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"fmt"
@@ -22,31 +22,31 @@ const (
 )
 
 // Prospect returns what can be foreseen of a rotation that starts now. It has no phases if none can.
-func (m *Manager) Prospect(q Request) wait.Prospect {
-	doc := m.config.Authority.Document()
+func (pl *Planner) Prospect(q Request) wait.Prospect {
+	doc := pl.config.Authority.Document()
 	now := time.Now()
-	p, _ := m.outline(doc, q, now)
-	return m.prospect(doc, q, p.Phases, append(m.laterWaits(doc, q, now), m.successorWaits(doc, q, now)...))
+	p, _ := pl.outline(doc, q, now)
+	return pl.prospect(doc, q, p.Phases, append(pl.laterWaits(doc, q, now), pl.successorWaits(doc, q, now)...))
 }
 
 // Remaining is Prospect for the rest of the rotation in progress.
-func (m *Manager) Remaining(s *Status) wait.Prospect {
-	doc := m.config.Authority.Document()
+func (pl *Planner) Remaining(s *Status) wait.Prospect {
+	doc := pl.config.Authority.Document()
 	at := slices.IndexFunc(s.Phases, func(p PlannedPhase) bool { return p.Phase == s.Rotation.Phase })
 	if at < 0 {
 		return wait.Prospect{}
 	}
 	q := requestOf(s.Rotation)
-	return m.prospect(doc, q, s.Phases[at:], m.laterWaits(doc, q, time.Now()))
+	return pl.prospect(doc, q, s.Phases[at:], pl.laterWaits(doc, q, time.Now()))
 }
 
-func (m *Manager) prospect(doc *document.Document, q Request, planned []PlannedPhase, all foreseen) wait.Prospect {
-	p := wait.Prospect{Step: singleStep, Polling: m.pollingWait(doc, q, time.Now())}
+func (pl *Planner) prospect(doc *document.Document, q Request, planned []PlannedPhase, all foreseen) wait.Prospect {
+	p := wait.Prospect{Step: singleStep, Polling: pl.pollingWait(doc, q, time.Now())}
 	if len(doc.Live()) > 1 {
 		p.Step = sharedStep
 	}
-	if m.config.ReissueTime != nil {
-		p.ReissueTime = m.config.ReissueTime()
+	if pl.config.Distributor != nil {
+		p.ReissueTime = pl.config.Distributor.ReissueTime()
 	}
 	p.Phases = collect.Map(planned, func(x PlannedPhase) string { return string(x.Phase) })
 	for _, w := range all {
@@ -68,17 +68,17 @@ func (f *foreseen) add(phase document.Phase, gate, format string, args ...any) *
 }
 
 // laterWaits returns the waits that follow from the settings, the document and the status records.
-func (m *Manager) laterWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
-	f = m.replicaWaits(doc, q, now)
+func (pl *Planner) laterWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
+	f = pl.replicaWaits(doc, q, now)
 	isPartial := q.Partial != nil && q.Partial.Share < phases.All
 	if t := q.Migrate; t != nil {
 		isPartial = t.Share < phases.All
 	}
-	if floor := m.floorOf(q); floor.length > 0 {
+	if floor := pl.floorOf(q); floor.length > 0 {
 		f.add(document.PhaseDistribute, phases.GateReaders, floor.explain("readers of published roots get %s to fetch them"),
 			text.Duration(floor.length)).Lasts = floor.length + phases.GateMargin
 	}
-	if floor := m.fileReadersTime(doc, q, now); floor.length > 0 {
+	if floor := pl.fileReadersTime(doc, q, now); floor.length > 0 {
 		w := phases.FileReadersWait(document.PhaseReissue, floor.length)
 		w.Why = floor.explain(w.Why)
 		f = append(f, &w)
@@ -86,19 +86,19 @@ func (m *Manager) laterWaits(doc *document.Document, q Request, now time.Time) (
 	if isPartial {
 		f.add(document.PhaseIssue, phases.GateShare, "the phase issue lasts until you have moved all identities")
 	}
-	if ttl := m.config.TokenTTL; q.Migrate != nil && ttl > 0 && len(doc.Of(m.config.Domain).JWTKeys) > 0 {
+	if ttl := pl.config.TokenTTL; q.Migrate != nil && ttl > 0 && len(doc.Of(pl.config.Domain).JWTKeys) > 0 {
 		f.add(document.PhaseReissue, phases.GateTokens, "JWT-SVIDs of the old trust domain may be valid for %s",
 			text.Duration(ttl)).Lasts = ttl + phases.GateMargin
 	}
 	if q.replacesRoot() {
-		f = append(f, m.outsideWaits(doc, q, now)...)
+		f = append(f, pl.outsideWaits(doc, q, now)...)
 	}
 	return f
 }
 
 // replicaWaits returns the waits for replicas that are silent, dead, or have lost track of consumers.
-func (m *Manager) replicaWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
-	e := phases.Evidence{StatusRecords: m.config.StatusRecords(), LeafTTL: m.config.LeafTTL}
+func (pl *Planner) replicaWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
+	e := phases.Evidence{StatusRecords: pl.config.StatusRecords.All(), LeafTTL: pl.config.LeafTTL}
 	for _, l := range doc.Live() {
 		var silence string
 		switch at := slices.IndexFunc(e.StatusRecords, func(n statusrecord.Record) bool { return n.Replica == l.Replica }); {
@@ -120,7 +120,7 @@ func (m *Manager) replicaWaits(doc *document.Document, q Request, now time.Time)
 		f.add(document.PhaseDistribute, phases.GateStragglers,
 			"certificates of a replica that was declared dead may be valid until %s", text.Time(until)).Until = until
 	}
-	if until := m.lostUntil(); until.After(now) && q.Deadline == 0 {
+	if until := pl.lostUntil(); until.After(now) && q.Deadline == 0 {
 		w := f.add(document.PhaseDistribute, phases.GateConsumers, "a replica has no record of some of its consumers, as "+
 			"after the loss of the store, so the rotation waits for their certificates to expire, until %s", text.Time(until))
 		w.Until = until
@@ -133,27 +133,27 @@ func (m *Manager) replicaWaits(doc *document.Document, q Request, now time.Time)
 
 // outsideWaits returns the waits of a root rotation for other CAs and for its admin. One that recurs is given for the
 // last phase that it holds.
-func (m *Manager) outsideWaits(doc *document.Document, q Request, now time.Time) foreseen {
-	s := doc.Of(m.config.Domain)
+func (pl *Planner) outsideWaits(doc *document.Document, q Request, now time.Time) foreseen {
+	s := doc.Of(pl.config.Domain)
 	f := downstreamWaits(s, now)
 	if s.Followed != nil {
 		f.add(document.PhaseDistribute, phases.GateSPIRE, "gate spire waits until `chancery spire share` has given SPIRE "+
 			"the new root; SPIRE's workloads keep trusting the old root until it expires, even if it is compromised")
 	}
-	if m.config.Holders != nil {
-		f = append(f, m.restartWaits(doc, q, now)...)
+	if pl.config.Linkerd != nil {
+		f = append(f, pl.restartWaits(doc, q, now)...)
 	}
 	if q.Reason == document.ReasonFiles {
 		f.add(document.PhaseReissue, phases.GateFiles, "the old root stays until you remove it from the plugged-in files")
 	}
-	if m.config.Siblings != nil {
+	if pl.config.Siblings != nil {
 		future := *s
 		future.Rotation = &document.Rotation{Kind: document.KindRoot, Phase: document.PhaseReissue}
-		if g, _ := m.config.Siblings.Gate(&future, now); g.Want > 0 {
+		if g, _ := pl.config.Siblings.Gate(&future, now); g.Want > 0 {
 			f.add(document.PhaseReissue, phases.GateSiblings, "each sibling CA has to rotate too")
 		}
 	}
-	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil {
+	if root, err := doc.Active(pl.config.Domain, document.KindRoot); err == nil {
 		for _, x := range document.DownstreamUnder(s.DownstreamIssuers, root.ID, now) {
 			f.add(document.PhaseDistribute, phases.GateIssuers, "downstream server %s has an issuer under this root and "+
 				"pins the root; gate issuers waits until that issuer expires, at %s or later if it is renewed",
@@ -164,19 +164,19 @@ func (m *Manager) outsideWaits(doc *document.Document, q Request, now time.Time)
 }
 
 // successorWaits returns the waits that depend on the successor. Once that exists, the gates show them.
-func (m *Manager) successorWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
+func (pl *Planner) successorWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
 	if q.replacesRoot() && q.NewRoot.String() != Generate {
 		f.add(document.PhaseDistribute, phases.GateSuccessor,
 			"an issuer under the new root has to come from the plugged-in files, the parent CA or an import")
 	}
-	_, needs := m.plannedNeeds(doc, q)
-	for _, d := range m.risks(doc, needs&^m.activeNeeds(doc), now) {
+	_, needs := pl.plannedNeeds(doc, q)
+	for _, d := range pl.risks(doc, needs&^pl.activeNeeds(doc), now) {
 		f.add(document.PhaseDistribute, phases.GateVerifiers, "gate verifiers would wait: %s", d.Text)
 	}
-	if !m.willServeCross(doc, q) {
+	if !pl.willServeCross(doc, q) {
 		return f
 	}
-	if java := m.crossRejecters(doc, now); len(java) > 0 && java[0].Rejects {
+	if java := pl.crossRejecters(doc, now); len(java) > 0 && java[0].Rejects {
 		f.add(document.PhaseDistribute, phases.GateVerifiers,
 			"gate verifiers would wait until the cross-certificate is stopped").Run(stopCommand)
 	}

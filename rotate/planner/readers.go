@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"math"
@@ -28,77 +28,75 @@ func (t readersTime) atLeast(other readersTime) readersTime {
 func (t readersTime) explain(sentence string) string { return sentence + " (" + t.source + ")" }
 
 // floor returns how long a rotation waits for readers that cannot acknowledge a root.
-func (m *Manager) floor(reason document.Reason) readersTime {
-	configured := readersTime{m.config.Floor, phases.ReadersSetting}
+func (pl *Planner) floor(reason document.Reason) readersTime {
+	configured := readersTime{pl.config.Floor, phases.ReadersSetting}
 	if reason == document.ReasonCompromised {
 		return configured
 	}
-	return configured.atLeast(readersTime{m.config.Propagation, "the kubelet's delay"})
+	return configured.atLeast(readersTime{pl.config.Propagation, "the kubelet's delay"})
 }
 
 // floorOf is floor, raised for a migration.
-func (m *Manager) floorOf(q Request) readersTime {
+func (pl *Planner) floorOf(q Request) readersTime {
 	if q.Migrate != nil {
-		return m.floor(q.Reason).atLeast(readersTime{m.config.MigrationFloor, "a migration's minimum"})
+		return pl.floor(q.Reason).atLeast(readersTime{pl.config.MigrationFloor, "a migration's minimum"})
 	}
-	return m.floor(q.Reason)
+	return pl.floor(q.Reason)
 }
 
 // pollingTime returns phases.Evidence.Polling. It follows the default lifetime, which a reload can change.
-func (m *Manager) pollingTime() time.Duration {
-	if !m.config.AwaitsPolling {
+func (pl *Planner) pollingTime() time.Duration {
+	if !pl.config.AwaitsPolling {
 		return 0
 	}
-	return (m.typicalLifetime() / phases.PollingShare).Round(time.Second)
+	return (pl.typicalLifetime() / phases.PollingShare).Round(time.Second)
 }
 
 // pollingWait returns wait.Prospect.Polling.
-func (m *Manager) pollingWait(doc *document.Document, q Request, now time.Time) time.Duration {
-	if m.pollingTime() == 0 || !q.isPlanned() || !m.hasUnconfirmedFiles(doc, now) {
+func (pl *Planner) pollingWait(doc *document.Document, q Request, now time.Time) time.Duration {
+	if pl.pollingTime() == 0 || !q.isPlanned() || !pl.hasUnconfirmedFiles(doc, now) {
 		return 0
 	}
-	return m.pollingTime()
+	return pl.pollingTime()
 }
 
 // PolledBy implements authority.Consumers. An issuer that keeps its key keeps its CRL. A cluster does not see the files
 // of the fleet's other CAs, so it assumes that there are some.
-func (m *Manager) PolledBy(doc *document.Document, next *document.Authority) time.Time {
-	s := doc.Of(m.config.Domain)
-	active, err := doc.Active(m.config.Domain, document.KindIssuer)
-	if err != nil || active.ID == next.ID || m.pollingTime() == 0 {
+func (pl *Planner) PolledBy(doc *document.Document, next *document.Authority) time.Time {
+	s := doc.Of(pl.config.Domain)
+	active, err := doc.Active(pl.config.Domain, document.KindIssuer)
+	if err != nil || active.ID == next.ID || pl.pollingTime() == 0 {
 		return time.Time{}
 	}
 	now := time.Now()
-	until := next.Created.Add(phases.PollingBefore(s, m.pollingTime()+phases.GateMargin, next.Created, active, next))
-	if now.After(until) || (s.Parent == nil && !m.hasUnconfirmedFiles(doc, now)) {
+	until := next.Created.Add(phases.PollingBefore(s, pl.pollingTime()+phases.GateMargin, next.Created, active, next))
+	if now.After(until) || (s.Parent == nil && !pl.hasUnconfirmedFiles(doc, now)) {
 		return time.Time{}
 	}
 	return until
 }
 
-func (q Request) isPlanned() bool { return q.Reason != document.ReasonCompromised && q.Deadline == 0 }
-
 // fileReadersTime returns how long the floor holds reissue, or 0 if it does not.
-func (m *Manager) fileReadersTime(doc *document.Document, q Request, now time.Time) readersTime {
-	floor := m.floorOf(q)
-	if floor.length <= 0 || !q.isPlanned() || !q.replacesRoot() || !m.hasUnconfirmedFiles(doc, now) {
+func (pl *Planner) fileReadersTime(doc *document.Document, q Request, now time.Time) readersTime {
+	floor := pl.floorOf(q)
+	if floor.length <= 0 || !q.isPlanned() || !q.replacesRoot() || !pl.hasUnconfirmedFiles(doc, now) {
 		return readersTime{}
 	}
 	return floor
 }
 
-func (m *Manager) hasUnconfirmedFiles(doc *document.Document, now time.Time) bool {
-	if phases.ReportsFiles(doc, m.config.StatusRecords()) {
+func (pl *Planner) hasUnconfirmedFiles(doc *document.Document, now time.Time) bool {
+	if phases.ReportsFiles(doc, pl.config.StatusRecords.All()) {
 		return true
 	}
-	return m.config.UnconfirmedFiles != nil && m.config.UnconfirmedFiles(now)
+	return pl.config.Consumers != nil && pl.config.Consumers.HasUnconfirmedFiles(now)
 }
 
 // planFileReaders adds these waits to the planned phases.
-func (m *Manager) planFileReaders(all []PlannedPhase, doc *document.Document, q Request, now time.Time) {
+func (pl *Planner) planFileReaders(all []PlannedPhase, doc *document.Document, q Request, now time.Time) {
 	polling := readersTime{source: phases.ReadersSetting}
 	if !q.Reason.Urgent() {
-		polling.length = m.pollingWait(doc, q, now)
+		polling.length = pl.pollingWait(doc, q, now)
 	}
 	for i := range all {
 		p := &all[i]
@@ -107,7 +105,7 @@ func (m *Manager) planFileReaders(all []PlannedPhase, doc *document.Document, q 
 		case p.Phase == document.PhaseDistribute:
 			p.Least = max(p.Least, t.length)
 		case p.Phase == document.PhaseReissue && q.replacesRoot():
-			t = t.atLeast(m.fileReadersTime(doc, q, now))
+			t = t.atLeast(pl.fileReadersTime(doc, q, now))
 			p.Least += t.length
 		default:
 			continue
@@ -121,13 +119,13 @@ func (m *Manager) planFileReaders(all []PlannedPhase, doc *document.Document, q 
 
 // RootsOverdue returns for how long programs should have had the newest roots. That is negative while a rotation waits
 // for readers, and unlimited unless a planned rotation is distributing its successor.
-func (m *Manager) RootsOverdue() time.Duration {
-	doc := m.config.Authority.Document()
-	r := doc.Rotating(m.config.Domain)
+func (pl *Planner) RootsOverdue() time.Duration {
+	doc := pl.config.Authority.Document()
+	r := doc.Rotating(pl.config.Domain)
 	distributing := r != nil && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute)
 	if !distributing || r.Reason == document.ReasonCompromised {
 		return math.MaxInt64
 	}
 	now := time.Now()
-	return now.Sub(r.Since) - max(m.floor(r.Reason).length, m.pollingWait(doc, Request{Reason: r.Reason}, now))
+	return now.Sub(r.Since) - max(pl.floor(r.Reason).length, pl.pollingWait(doc, Request{Reason: r.Reason}, now))
 }

@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"time"
@@ -21,19 +21,19 @@ func extendPhase(phases []PlannedPhase, phase document.Phase, since, until time.
 }
 
 // lostUntil returns until when consumers count that a replica has lost track of.
-func (m *Manager) lostUntil() (until time.Time) {
-	for _, n := range m.config.StatusRecords() {
+func (pl *Planner) lostUntil() (until time.Time) {
+	for _, n := range pl.config.StatusRecords.All() {
 		until = clock.Later(until, n.Evidence.Lost)
 	}
 	return until
 }
 
 // extendPrepare completes the estimates of a rotation that has no gate for consumers yet.
-func (m *Manager) extendPrepare(phases []PlannedPhase, r *document.Rotation) {
+func (pl *Planner) extendPrepare(phases []PlannedPhase, r *document.Rotation) {
 	if r.Phase != document.PhasePrepare {
 		return
 	}
-	extendPhase(phases, document.PhaseDistribute, r.Since, m.lostUntil())
+	extendPhase(phases, document.PhaseDistribute, r.Since, pl.lostUntil())
 	if r.Reason == document.ReasonCompromised { // the command that starts it reports a bound
 		extendPhase(phases, document.PhasePrepare, r.Since, r.Since.Add(propagationEstimate))
 	}

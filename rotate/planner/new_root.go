@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"cmp"
@@ -83,50 +83,35 @@ func (n NewRoot) String() string {
 	return cmp.Or(n.Name, Generate)
 }
 
-// Parent tells a Manager about the parent CA.
-type Parent interface {
-	// Roots returns the roots that the parent last signed under.
-	Roots() []*x509.Certificate
-	// Probe asks the parent which roots it signs under for a trust domain.
-	Probe(context.Context, trust.Domain) ([]*x509.Certificate, error)
-	// Err returns why the last request for an issuer failed, or nil.
-	Err() error
-}
-
-// replacesRoot reports whether a request replaces the root.
-func (q Request) replacesRoot() bool {
-	return q.Kind == document.KindRoot || q.Reason == document.ReasonCompromised
-}
-
 // errNotOffered means that no source is known to have a root with the requested fingerprint.
 var errNotOffered = errors.New("neither the plugged-in files nor the parent CA offer a root with that fingerprint")
 
 // knownRoot returns the external root that a request names, or nil for a generated one. It does not ask the parent.
-func (m *Manager) knownRoot(q Request) (*x509.Certificate, error) {
+func (pl *Planner) knownRoot(q Request) (*x509.Certificate, error) {
 	switch n := q.NewRoot; {
 	case !q.replacesRoot() && n != (NewRoot{}):
 		return nil, errors.New("a rotation of the issuer keeps the root, so it takes no new root")
 	case !q.replacesRoot() || n.Certificate != nil || n.Name == Generate:
-		return n.Certificate, m.checkConstraints(q, n.Certificate)
-	case n.Name == "" && m.config.Authority.HoldsRootKey():
+		return n.Certificate, pl.checkConstraints(q, n.Certificate)
+	case n.Name == "" && pl.config.Authority.HoldsRootKey():
 		return nil, nil
 	case n.Name == "":
-		return nil, m.errNoNewRoot(q)
+		return nil, pl.errNoNewRoot(q)
 	}
-	if root := withFingerprint(m.offeredRoots(), q.NewRoot.Name); root != nil {
-		return root, m.checkConstraints(q, root)
+	if root := withFingerprint(pl.offeredRoots(), q.NewRoot.Name); root != nil {
+		return root, pl.checkConstraints(q, root)
 	}
 	return nil, fmt.Errorf("%s: %w; pass the root's certificate file instead", q.NewRoot.Name, errNotOffered)
 }
 
 // checkConstraints returns an error if no issuer under a root could pass the chain check, so that the rotation would
 // wait forever. root may be nil.
-func (m *Manager) checkConstraints(q Request, root *x509.Certificate) error {
+func (pl *Planner) checkConstraints(q Request, root *x509.Certificate) error {
 	now := time.Now()
 	if root == nil || pki.CheckCA(root, now) != nil || !pki.SelfSigned(root) {
 		return nil // phases.Start refuses the last two
 	}
-	td := m.newDomain(q.Migrate)
+	td := pl.newDomain(q.Migrate)
 	alone := []*x509.Certificate{root}
 	if _, err := pki.Verify(alone, alone, pki.Names{TrustDomain: td.String()}, now); err != nil {
 		return fmt.Errorf("no issuer for %s could work under the new root: %w", td, err)
@@ -135,45 +120,45 @@ func (m *Manager) checkConstraints(q Request, root *x509.Certificate) error {
 }
 
 // newDomain returns the trust domain of a rotation's new root. migrate is nil unless it is a migration.
-func (m *Manager) newDomain(migrate *phases.Target) trust.Domain {
-	a := m.config.Authority
+func (pl *Planner) newDomain(migrate *phases.Target) trust.Domain {
+	a := pl.config.Authority
 	if migrate != nil {
 		return migrate.Domain
-	} else if active, err := a.Document().Active(m.config.Domain, document.KindRoot); err == nil {
+	} else if active, err := a.Document().Active(pl.config.Domain, document.KindRoot); err == nil {
 		return active.DomainOf(a.CurrentDomain()) // a compromise keeps the domain that a migration has activated
 	}
 	return a.CurrentDomain()
 }
 
-// findRoot is like knownRoot, but asks the parent about an unknown fingerprint.
-func (m *Manager) findRoot(ctx context.Context, q Request) (*x509.Certificate, error) {
-	root, err := m.knownRoot(q)
-	if !errors.Is(err, errNotOffered) || m.config.Parent == nil {
+// FindRoot is like knownRoot, but asks the parent about an unknown fingerprint.
+func (pl *Planner) FindRoot(ctx context.Context, q Request) (*x509.Certificate, error) {
+	root, err := pl.knownRoot(q)
+	if !errors.Is(err, errNotOffered) || pl.config.Parent == nil {
 		return root, err
 	}
-	td := m.config.Authority.CurrentDomain()
+	td := pl.config.Authority.CurrentDomain()
 	if q.Migrate != nil {
 		td = q.Migrate.Domain
 	}
-	roots, failed := m.config.Parent.Probe(ctx, td)
+	roots, failed := pl.config.Parent.Probe(ctx, td)
 	if failed != nil {
 		return nil, fmt.Errorf("looking for root %s: %w", q.NewRoot.Name, failed)
 	}
 	if root := withFingerprint(roots, q.NewRoot.Name); root != nil {
-		return root, m.checkConstraints(q, root)
+		return root, pl.checkConstraints(q, root)
 	}
 	return nil, err
 }
 
 // offeredRoots returns the roots in the files, those that the parent last signed under, and the external roots of the
 // document, among them the successor of the rotation in progress.
-func (m *Manager) offeredRoots() []*x509.Certificate {
-	a := m.config.Authority
+func (pl *Planner) offeredRoots() []*x509.Certificate {
+	a := pl.config.Authority
 	all := a.FilesRoots()
-	if m.config.Parent != nil {
-		all = append(all, m.config.Parent.Roots()...)
+	if pl.config.Parent != nil {
+		all = append(all, pl.config.Parent.Roots()...)
 	}
-	for _, x := range a.Document().Of(m.config.Domain).Authorities {
+	for _, x := range a.Document().Of(pl.config.Domain).Authorities {
 		if cert, err := x.X509(); err == nil && x.Kind == document.KindRoot && !x.HasKey() {
 			all = append(all, cert)
 		}
@@ -186,13 +171,13 @@ func withFingerprint(roots []*x509.Certificate, fingerprint string) *x509.Certif
 }
 
 // errNoNewRoot lists the choices of a server that does not hold its root's key.
-func (m *Manager) errNoNewRoot(q Request) error {
-	a := m.config.Authority
+func (pl *Planner) errNoNewRoot(q Request) error {
+	a := pl.config.Authority
 	choices := ""
-	r := a.Document().Rotating(m.config.Domain)
-	for _, root := range m.offeredRoots() {
+	r := a.Document().Rotating(pl.config.Domain)
+	for _, root := range pl.offeredRoots() {
 		choice := fmt.Sprintf("`--new-root %s` takes root %q; ", pki.Fingerprint(root), root.Subject)
-		successor := r != nil && r.ToRoot == pki.ID(root) && !a.Document().Of(m.config.Domain).KeepsRootKey()
+		successor := r != nil && r.ToRoot == pki.ID(root) && !a.Document().Of(pl.config.Domain).KeepsRootKey()
 		if (a.IsNewRoot(root) || successor) && !strings.Contains(choices, choice) {
 			choices += choice
 		}
@@ -205,26 +190,4 @@ func (m *Manager) errNoNewRoot(q Request) error {
 	return fmt.Errorf("the key of the current root is kept elsewhere, so name the new root: %s`--new-root FILE` takes "+
 		"a root certificate, whose issuer then comes from the files, the parent or an import; `--new-root %s` "+
 		"creates a root on this server%s", choices, Generate, caution)
-}
-
-// RootToFollow returns the root of the parent CA that needs no admin's approval, or nil. That is a renewal of the active
-// root with another key identifier, which only the holder of its key can make, or with Config.FollowRoots any new root.
-// A root of an earlier rotation is not followed, because an admin may have turned away from it.
-func (m *Manager) RootToFollow() *x509.Certificate {
-	a := m.config.Authority
-	state := a.Document().Of(m.config.Domain)
-	inUse := a.ExternalRoots()
-	if m.config.Parent == nil || m.config.Follows || len(inUse) == 0 || !state.AllowsRootRotation() {
-		return nil
-	}
-	active := inUse[len(inUse)-1].Certificate
-	for _, root := range m.config.Parent.Roots() {
-		id := pki.ID(root)
-		tried := slices.ContainsFunc(state.Past, func(p document.PastRotation) bool { return p.ToRoot == id || p.FromRoot == id })
-		allowed := m.config.FollowRoots || pki.Renews(root, active, time.Now())
-		if allowed && !tried && a.IsNewRoot(root) {
-			return root
-		}
-	}
-	return nil
 }

@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"strings"
@@ -41,20 +41,17 @@ func TestEstimatesCoverFixedWaits(t *testing.T) {
 
 func TestCompromiseAfterALostStoreSaysHowLongItWaits(t *testing.T) {
 	now := time.Now()
-	m := new(Manager)
-	m.config.StatusRecords = func() []statusrecord.Record {
-		return []statusrecord.Record{{Evidence: statusrecord.Evidence{Lost: now.Add(24 * time.Hour)}}}
-	}
+	pl := New(&Config{StatusRecords: fixedRecords{{Evidence: statusrecord.Evidence{Lost: now.Add(24 * time.Hour)}}}})
 	q := Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}
-	if waits := m.replicaWaits(new(document.Document), q, now); len(waits) != 1 || !strings.Contains(waits[0].Why, "--deadline") {
+	if waits := pl.replicaWaits(new(document.Document), q, now); len(waits) != 1 || !strings.Contains(waits[0].Why, "--deadline") {
 		t.Errorf("the plan's waits: %v", waits)
 	}
 	q.Deadline = time.Minute
-	if waits := m.replicaWaits(new(document.Document), q, now); len(waits) > 0 {
+	if waits := pl.replicaWaits(new(document.Document), q, now); len(waits) > 0 {
 		t.Errorf("with a deadline: %v", waits)
 	}
 	phases := []PlannedPhase{{Phase: document.PhasePrepare}, {Phase: document.PhaseDistribute, Most: time.Hour}}
-	m.extendPrepare(phases, &document.Rotation{Reason: q.Reason, Phase: document.PhasePrepare, Since: now})
+	pl.extendPrepare(phases, &document.Rotation{Reason: q.Reason, Phase: document.PhasePrepare, Since: now})
 	if phases[0].Most == 0 || phases[1].Most != 24*time.Hour {
 		t.Errorf("the estimates at the start: %+v", phases)
 	}
@@ -84,3 +81,9 @@ func TestReplicasThatARecoveryRetiredHoldNoGate(t *testing.T) {
 		}
 	}
 }
+
+type fixedRecords []statusrecord.Record
+
+func (r fixedRecords) All() []statusrecord.Record { return r }
+
+func (fixedRecords) Changed() <-chan struct{} { return nil }

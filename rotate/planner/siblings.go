@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"time"
@@ -18,19 +18,19 @@ type Siblings interface {
 }
 
 // ReportForSiblings returns this CA's evidence for the rotations of its siblings.
-func (m *Manager) ReportForSiblings() document.Report {
-	return phases.ReportForSiblings(m.config.Authority.Document(), m.config.Domain, m.evidence(), time.Now())
+func (pl *Planner) ReportForSiblings() document.Report {
+	return phases.ReportForSiblings(pl.config.Authority.Document(), pl.config.Domain, pl.evidence(), time.Now())
 }
 
-// checkGoingBack refuses an abort or a rollback after siblings have moved on, relying on this CA's report.
-func (m *Manager) checkGoingBack(d *document.Document, now time.Time) error {
-	s := d.Of(m.config.Domain)
+// CheckGoingBack refuses an abort or a rollback after siblings have moved on, relying on this CA's report.
+func (pl *Planner) CheckGoingBack(d *document.Document, now time.Time) error {
+	s := d.Of(pl.config.Domain)
 	switch r := s.Rotation; {
-	case m.config.Siblings == nil || r == nil || r.Kind != document.KindRoot || r.Phase == document.PhaseRetire:
+	case pl.config.Siblings == nil || r == nil || r.Kind != document.KindRoot || r.Phase == document.PhaseRetire:
 		return nil
 	case !r.HasSigned():
-		return m.config.Siblings.CheckRemoval(s, r.ToRoot, now)
+		return pl.config.Siblings.CheckRemoval(s, r.ToRoot, now)
 	default:
-		return m.config.Siblings.CheckReturn(s, r.FromRoot, now)
+		return pl.config.Siblings.CheckReturn(s, r.FromRoot, now)
 	}
 }

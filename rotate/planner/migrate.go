@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"errors"
@@ -22,51 +22,40 @@ type Use struct {
 	Count  uint64 // total of this kind, if not all are listed; otherwise 0
 }
 
-// requestOf reconstructs the request that started a rotation.
-func requestOf(r *document.Rotation) Request {
-	q := Request{Kind: r.Kind, Reason: r.Reason, Partial: r.Partial}
-	if m := r.Migration; m != nil {
-		to, err := trust.ParseDomain(m.To)
-		if err == nil {
-			q.Migrate = &phases.Target{Domain: to, Share: m.Share, Namespaces: m.Namespaces}
-		}
-	}
-	return q
-}
-
-// checkConfig returns an error if this server's config, which package phases cannot see, rules out a migration.
-func (m *Manager) checkConfig(to trust.Domain) error {
-	if m.config.Refuses == nil {
+// CheckConfig returns an error if this server's config, which package phases cannot see, rules out a migration.
+func (pl *Planner) CheckConfig(to trust.Domain) error {
+	if pl.config.Server == nil {
 		return nil
 	}
-	return m.config.Refuses(to)
+	return pl.config.Server.CheckMigration(to)
 }
 
 // checkMigration returns an error if the migration could not start.
-func (m *Manager) checkMigration(doc *document.Document, t *phases.Target) error {
+func (pl *Planner) checkMigration(doc *document.Document, t *phases.Target) error {
 	trial := doc.Clone()
-	err := phases.Start(trial, m.config.Domain, phases.Request{
+	err := phases.Start(trial, pl.config.Domain, phases.Request{
 		Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "plan", ID: "plan", Migrate: t,
 	}, time.Now())
-	if doc.Rotating(m.config.Domain) != nil { // only a note in the plan, which is still useful
-		err = doc.CheckMigration(m.config.Domain, t.Domain)
+	if doc.Rotating(pl.config.Domain) != nil { // only a note in the plan, which is still useful
+		err = doc.CheckMigration(pl.config.Domain, t.Domain)
 	}
-	return errors.Join(err, m.checkConfig(t.Domain))
+	return errors.Join(err, pl.CheckConfig(t.Domain))
 }
 
 // maxBreaks limits what migrationBreaks lists.
 const maxBreaks = 20
 
 // migrationBreaks describes what cannot follow a migration. t may be nil.
-func (m *Manager) migrationBreaks(t *phases.Target) []string {
-	if t == nil || m.config.MigrationBreaks == nil {
+func (pl *Planner) migrationBreaks(t *phases.Target) []string {
+	if t == nil || pl.config.Server == nil {
 		return nil
 	}
-	return text.First(slices.Compact(slices.Sorted(slices.Values(m.config.MigrationBreaks(t.Domain)))), maxBreaks)
+	return text.First(slices.Compact(slices.Sorted(slices.Values(pl.config.Server.MigrationBreaks(t.Domain)))), maxBreaks)
 }
 
-func (m *Manager) checkMigrationBreaks(t *phases.Target) error {
-	if all := m.migrationBreaks(t); len(all) > 0 {
+// CheckMigrationBreaks refuses a migration that policies or names cannot follow. t may be nil.
+func (pl *Planner) CheckMigrationBreaks(t *phases.Target) error {
+	if all := pl.migrationBreaks(t); len(all) > 0 {
 		return fmt.Errorf("the migration would change who may connect: %s. Correct that, or run "+
 			"`chancery trust migrate start --to %s --force`", strings.Join(all, ". "), t.Domain)
 	}
@@ -74,7 +63,7 @@ func (m *Manager) checkMigrationBreaks(t *phases.Target) error {
 }
 
 // migrationPhases adapts the planned phases of a root rotation to a migration.
-func (m *Manager) migrationPhases(all []PlannedPhase, from trust.Domain, t *phases.Target) []PlannedPhase {
+func (pl *Planner) migrationPhases(all []PlannedPhase, from trust.Domain, t *phases.Target) []PlannedPhase {
 	const pinned = "each client that asks for identities by name, such as ztunnel, has asked for the new names"
 	issue := PlannedPhase{
 		Phase: document.PhaseIssue, Does: fmt.Sprintf(
@@ -97,7 +86,7 @@ func (m *Manager) migrationPhases(all []PlannedPhase, from trust.Domain, t *phas
 			p.Does = fmt.Sprintf(
 				"distributes the roots of both domains, each trusted for its own identities; certificates are still "+
 					"issued in %s", from)
-			if floor := m.config.MigrationFloor; floor > p.Least {
+			if floor := pl.config.MigrationFloor; floor > p.Least {
 				p.Least = floor
 				p.WaitsFor = append(p.WaitsFor, "policies and secure naming have had time to accept the new domain")
 			}
@@ -116,9 +105,9 @@ func (m *Manager) migrationPhases(all []PlannedPhase, from trust.Domain, t *phas
 }
 
 // planTokens adds the gate tokens to the planned phases of a migration.
-func (m *Manager) planTokens(all []PlannedPhase, doc *document.Document) {
-	ttl := m.config.TokenTTL
-	signsTokens := len(doc.Of(m.config.Domain).JWTKeys) > 0
+func (pl *Planner) planTokens(all []PlannedPhase, doc *document.Document) {
+	ttl := pl.config.TokenTTL
+	signsTokens := len(doc.Of(pl.config.Domain).JWTKeys) > 0
 	for i := range all {
 		if p := &all[i]; p.Phase == document.PhaseReissue && signsTokens {
 			p.WaitsFor = append(slices.Clip(p.WaitsFor), "the JWT-SVIDs of the old trust domain have expired")
@@ -139,12 +128,12 @@ func partialPhases(all []PlannedPhase) []PlannedPhase {
 }
 
 // migrationNotes returns what an admin must know or change before a migration.
-func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes []string) {
-	from := doc.CurrentDomain(m.config.Domain)
+func (pl *Planner) migrationNotes(doc *document.Document, to trust.Domain) (notes []string) {
+	from := doc.CurrentDomain(pl.config.Domain)
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	add("before %s is issued: wherever spiffe://%s/... is matched exactly outside Chancery's policies (Envoy SAN "+
 		"matchers, other meshes' policies, go-spiffe programs), add spiffe://%s/...", to, from, to)
-	if m.serves(verifiers.Ztunnel) || len(doc.Of(m.config.Domain).Downstream) > 0 {
+	if pl.serves(verifiers.Ztunnel) || len(doc.Of(pl.config.Domain).Downstream) > 0 {
 		add("ztunnel accepts peers of its own trust domain only, and asks for identities by name. With ztunnel, start "+
 			"with `--share 0`. If istiod configures it, switch all workloads to %s at once (Istio's "+
 			"meshConfig.trustDomain). Then run `issue --share 100`, which switches the ztunnels that Chancery configures. "+
@@ -154,15 +143,15 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	add("the Workload API lists the other trust domain's roots among the federated bundles, so clients that ignore " +
 		"those reject its peers, and no gate detects that. spiffe-helper does by default: set " +
 		"include_federated_domains = true first, or use `chancery svid watch --write DIR`")
-	if len(doc.Of(m.config.Domain).JWTKeys) > 0 {
+	if len(doc.Of(pl.config.Domain).JWTKeys) > 0 {
 		add("the subjects of JWT-SVIDs change to spiffe://%s/...; first add them wherever a subject is matched, such "+
 			"as OpenBao's bound_subject, Kubernetes RBAC and cloud trust policies", to)
 	}
-	if len(doc.Of(m.config.Domain).Downstream) > 0 {
+	if len(doc.Of(pl.config.Domain).Downstream) > 0 {
 		add("this plan has not checked the policies of downstream clusters; compare them with " +
 			"docs/operate/migration.md#policies")
 	}
-	for _, u := range m.federationUses(doc, from) {
+	for _, u := range pl.federationUses(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)
 	}
 	add("afterwards, set trustDomain to %s in each config that has that key; until then %s keeps "+
@@ -171,25 +160,25 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 }
 
 // formerDomainUses returns what still uses a migration's old trust domain.
-func (m *Manager) formerDomainUses(doc *document.Document, now time.Time) []Use {
-	r := doc.Rotating(m.config.Domain)
+func (pl *Planner) formerDomainUses(doc *document.Document, now time.Time) []Use {
+	r := doc.Rotating(pl.config.Domain)
 	from, err := trust.ParseDomain(r.Migration.From)
 	if err != nil {
 		return nil
 	}
 	var all []Use
-	names, n := phases.Presents(doc, m.config.Domain, m.currentEvidence(r, now), now)
+	names, n := phases.Presents(doc, pl.config.Domain, pl.CurrentEvidence(r, now), now)
 	for _, name := range names {
 		all = append(all, Use{Kind: "presents", Who: name, Detail: "has a certificate of " + from.String(), Count: n})
 	}
-	if m.config.Former != nil {
-		all = append(all, m.config.Former(from)...)
+	if pl.config.Server != nil {
+		all = append(all, pl.config.Server.FormerUses(from)...)
 	}
-	return append(all, m.federationUses(doc, from)...)
+	return append(all, pl.federationUses(doc, from)...)
 }
 
 // federationUses returns the federated trust domains, whose admins must be told of a migration.
-func (m *Manager) federationUses(doc *document.Document, from trust.Domain) (all []Use) {
+func (pl *Planner) federationUses(doc *document.Document, from trust.Domain) (all []Use) {
 	for name := range doc.Federated {
 		all = append(all, Use{Kind: "federates", Who: name, Detail: fmt.Sprintf(
 			"if it also trusts %s, it must federate with the new domain before certificates are issued there", from)})

@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"cmp"
@@ -19,9 +19,9 @@ import (
 const crossWarning = 30 * 24 * time.Hour
 
 // rootUse returns the consumers of all replicas that may lack the newest root. A cluster with such programs counts as one.
-func (m *Manager) rootUse(doc *document.Document, now time.Time) statusrecord.RootUse {
-	use := statusrecord.RootUseOf(doc.Live(), m.config.StatusRecords(), now)
-	s := doc.Of(m.config.Domain)
+func (pl *Planner) rootUse(doc *document.Document, now time.Time) statusrecord.RootUse {
+	use := statusrecord.RootUseOf(doc.Live(), pl.config.StatusRecords.All(), now)
+	s := doc.Of(pl.config.Domain)
 	isSuspected := func(f document.ReportedFinding) bool { return f.ID == "program.stale-roots" }
 	isStale := func(f document.ReportedFinding) bool { return isSuspected(f) && f.Subject != syncwire.UnreadSubject }
 	for i := range s.Downstream {
@@ -41,11 +41,11 @@ func (m *Manager) rootUse(doc *document.Document, now time.Time) statusrecord.Ro
 	return use
 }
 
-// dependents describes who may still have only an earlier root.
-func (m *Manager) dependents(doc *document.Document, now time.Time) string {
-	use := m.rootUse(doc, now)
+// Dependents describes who may still have only an earlier root.
+func (pl *Planner) Dependents(doc *document.Document, now time.Time) string {
+	use := pl.rootUse(doc, now)
 	var parts []string
-	if pods, _ := m.oldRootPods(doc.Of(m.config.Domain), m.activeCross(doc, now), false); pods != "" {
+	if pods, _ := pl.oldRootPods(doc.Of(pl.config.Domain), pl.ActiveCross(doc, now), false); pods != "" {
 		parts = append(parts, "Linkerd proxies that trust the old root until their pods restart: "+pods)
 	}
 	if use.Stale.Count > 0 {
@@ -63,31 +63,31 @@ func (m *Manager) dependents(doc *document.Document, now time.Time) string {
 	if len(use.Unknown) > 0 {
 		unknown += ", and the consumers of replica " + text.List(use.Unknown, maxNamed)
 	}
-	if len(doc.Of(m.config.Domain).Downstream) > 0 {
+	if len(doc.Of(pl.config.Domain).Downstream) > 0 {
 		unknown += ", and the unverified consumers of other clusters"
 	}
 	return strings.Join(append(parts, unknown), ". ")
 }
 
-// awaitsDependents reports whether a root rotation would end a cross-certificate that a consumer is known to need. A
+// AwaitsDependents reports whether a root rotation would end a cross-certificate that a consumer is known to need. A
 // replica that has just restarted may have known of one.
-func (m *Manager) awaitsDependents(doc *document.Document, now time.Time) bool {
-	c := m.activeCross(doc, now)
+func (pl *Planner) AwaitsDependents(doc *document.Document, now time.Time) bool {
+	c := pl.ActiveCross(doc, now)
 	if c == nil || c.NeverServed() {
 		return false
 	}
-	use := m.rootUse(doc, now)
-	return use.MayBeStale || len(use.Unknown) > 0 || m.sparedPods(doc.Of(m.config.Domain), c) != ""
+	use := pl.rootUse(doc, now)
+	return use.MayBeStale || len(use.Unknown) > 0 || pl.sparedPods(doc.Of(pl.config.Domain), c) != ""
 }
 
 // crossBreaks names the programs that are known to need the cross-certificate which a rotation ends.
-func (m *Manager) crossBreaks(q Request) []string {
-	doc := m.config.Authority.Document()
+func (pl *Planner) crossBreaks(q Request) []string {
+	doc := pl.config.Authority.Document()
 	now := time.Now()
-	if c := m.activeCross(doc, now); !q.replacesRoot() || c == nil || c.Stopped {
+	if c := pl.ActiveCross(doc, now); !q.replacesRoot() || c == nil || c.Stopped {
 		return nil
 	}
-	stale := m.rootUse(doc, now).Stale
+	stale := pl.rootUse(doc, now).Stale
 	if stale.Count == 0 {
 		return nil
 	}
@@ -96,8 +96,8 @@ func (m *Manager) crossBreaks(q Request) []string {
 
 // trustsThief says who may accept a thief through cross-certificates, or returns "" if there are none. stolen is a root
 // that may not be tainted yet.
-func (m *Manager) trustsThief(doc *document.Document, stolen string, now time.Time) string {
-	s := doc.Of(m.config.Domain)
+func (pl *Planner) trustsThief(doc *document.Document, stolen string, now time.Time) string {
+	s := doc.Of(pl.config.Domain)
 	tainted := s.EverTainted()
 	var signers []string
 	for _, c := range slices.Backward(s.AllCrossSigned()) {
@@ -109,45 +109,45 @@ func (m *Manager) trustsThief(doc *document.Document, stolen string, now time.Ti
 		return ""
 	}
 	return fmt.Sprintf("a program that still has root %s accepts the thief too, through a cross-certificate. %s",
-		text.List(signers, maxNamed), m.dependents(doc, now))
+		text.List(signers, maxNamed), pl.Dependents(doc, now))
 }
 
 // UnreadRoots names the programs that seem to keep their old roots, judging by access times. That is only a guess.
-func (m *Manager) UnreadRoots() string {
-	use := m.rootUse(m.config.Authority.Document(), time.Now())
+func (pl *Planner) UnreadRoots() string {
+	use := pl.rootUse(pl.config.Authority.Document(), time.Now())
 	return use.Unread().String()
 }
 
 // CrossProblems describes the consumers that keep their old roots, those that may depend on a cross-certificate which
 // is about to end, and those that may trust a thief through one. Each is empty if there is nothing to report.
-func (m *Manager) CrossProblems() (stale, ending, compromised string) {
-	doc := m.config.Authority.Document()
+func (pl *Planner) CrossProblems() (stale, ending, compromised string) {
+	doc := pl.config.Authority.Document()
 	now := time.Now()
-	s := doc.Of(m.config.Domain)
+	s := doc.Of(pl.config.Domain)
 	r := s.Rotation
-	use := m.rootUse(doc, now)
+	use := pl.rootUse(doc, now)
 	if r != nil && r.Reason == document.ReasonCompromised {
-		return use.Stale.String(), "", m.trustsThief(doc, r.FromRoot, now)
+		return use.Stale.String(), "", pl.trustsThief(doc, r.FromRoot, now)
 	}
-	switch c := m.activeCross(doc, now); {
+	switch c := pl.ActiveCross(doc, now); {
 	case c == nil || c.NeverServed():
 	case r != nil && r.FromRoot == c.Root:
 		if use.Stale.Count+use.Unread().Count > 0 && r.ToRoot != c.Signer {
 			ending = fmt.Sprintf("from root %s ends with rotation %s, which `chancery rotate rollback` reverses. %s",
-				c.Signer, r.ID, m.dependents(doc, now))
+				c.Signer, r.ID, pl.Dependents(doc, now))
 		}
 	case !c.Stopped && c.Until.Sub(now) < crossWarning:
 		ending = fmt.Sprintf("from root %s leaves new SVIDs at %s. %s",
-			c.Signer, text.Time(c.Until), m.dependents(doc, now))
-	case m.rootIsDue(doc, now) && m.awaitsDependents(doc, now):
+			c.Signer, text.Time(c.Until), pl.Dependents(doc, now))
+	case pl.rootIsDue(doc, now) && pl.AwaitsDependents(doc, now):
 		ending = fmt.Sprintf("from root %s may still be needed, so rotation.rootMaxAge waits. %s",
-			c.Signer, m.dependents(doc, now))
+			c.Signer, pl.Dependents(doc, now))
 	}
 	last := slices.IndexFunc(s.Past, func(p document.PastRotation) bool {
 		return p.Kind == document.KindRoot && p.Outcome == document.OutcomeDone
 	})
 	if use.Suspected() && last >= 0 && s.Past[last].Reason == document.ReasonCompromised {
-		compromised = m.trustsThief(doc, s.Past[last].FromRoot, now)
+		compromised = pl.trustsThief(doc, s.Past[last].FromRoot, now)
 	}
-	return use.Stale.String(), cmp.Or(m.strandedPods(doc, now), ending), compromised
+	return use.Stale.String(), cmp.Or(pl.strandedPods(doc, now), ending), compromised
 }

@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"cmp"
@@ -19,41 +19,41 @@ import (
 // chain in use.
 
 // risks returns who is not known to accept some features, with the current consumers of this replica.
-func (m *Manager) risks(doc *document.Document, needs verifiers.Features, now time.Time) []phases.Doubt {
+func (pl *Planner) risks(doc *document.Document, needs verifiers.Features, now time.Time) []phases.Doubt {
 	if needs&^verifiers.Universal == 0 {
 		return nil
 	}
-	e := m.evidence()
+	e := pl.evidence()
 	own := slices.IndexFunc(e.StatusRecords, func(n statusrecord.Record) bool {
-		return n.Replica == m.config.Authority.ReplicaName()
+		return n.Replica == pl.config.Authority.ReplicaName()
 	})
-	if own >= 0 && m.config.Verifiers != nil {
+	if own >= 0 && pl.config.Consumers != nil {
 		e.StatusRecords = slices.Clone(e.StatusRecords)
-		e.StatusRecords[own].Evidence.Verifiers = m.config.Verifiers(now)
+		e.StatusRecords[own].Evidence.Verifiers = pl.config.Consumers.Verifiers(now)
 	}
-	return phases.Doubts(doc, m.config.Domain, e, needs, now)
+	return phases.Doubts(doc, pl.config.Domain, e, needs, now)
 }
 
 // activeNeeds returns the features of the chain in use.
-func (m *Manager) activeNeeds(doc *document.Document) verifiers.Features {
-	issuer, err := doc.Active(m.config.Domain, document.KindIssuer)
+func (pl *Planner) activeNeeds(doc *document.Document) verifiers.Features {
+	issuer, err := doc.Active(pl.config.Domain, document.KindIssuer)
 	if err != nil {
 		return 0
 	}
-	return phases.IssuerNeeds(doc.Of(m.config.Domain), issuer)
+	return phases.IssuerNeeds(doc.Of(pl.config.Domain), issuer)
 }
 
 // plannedNeeds returns the features of the successor that a request would get, as far as they are known beforehand, and
 // those of the predecessor that they replace.
-func (m *Manager) plannedNeeds(doc *document.Document, q Request) (from, to verifiers.Features) {
-	from = m.activeNeeds(doc)
+func (pl *Planner) plannedNeeds(doc *document.Document, q Request) (from, to verifiers.Features) {
+	from = pl.activeNeeds(doc)
 	if !q.replacesRoot() { // the key of a generated issuer follows from its root's
 		return from, from
 	}
-	root, err := m.knownRoot(q)
-	kt := cmp.Or(m.config.KeyType, ca.P256)
+	root, err := pl.knownRoot(q)
+	kt := cmp.Or(pl.config.KeyType, ca.P256)
 	issuers := verifiers.Keys(verifiers.Issuer, string(ca.IssuerType(kt)))
-	if svids := m.config.Authority.NextSVIDKeyType(root); svids.PostQuantum() {
+	if svids := pl.config.Authority.NextSVIDKeyType(root); svids.PostQuantum() {
 		to = verifiers.Keys(verifiers.Leaf, string(svids))
 		issuers = verifiers.Keys(verifiers.Issuer, string(svids))
 	}
@@ -61,16 +61,16 @@ func (m *Manager) plannedNeeds(doc *document.Document, q Request) (from, to veri
 	case err != nil:
 		return from, from
 	case root != nil: // its issuer arrives later
-		active, _ := doc.Active(m.config.Domain, document.KindRoot)
+		active, _ := doc.Active(pl.config.Domain, document.KindRoot)
 		return phases.ChainNeeds(active, nil), to | verifiers.OfChain(root)
 	}
 	return from, to | verifiers.Keys(verifiers.Root, string(kt)) | issuers
 }
 
 // planAlgorithms says how a rotation changes the algorithms, and who is not known to follow.
-func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Request, now time.Time) {
+func (pl *Planner) planAlgorithms(p *Plan, doc *document.Document, q Request, now time.Time) {
 	add := func(format string, args ...any) { p.Notes = append(p.Notes, fmt.Sprintf(format, args...)) }
-	from, to := m.plannedNeeds(doc, q)
+	from, to := pl.plannedNeeds(doc, q)
 	switch {
 	case to&^from == 0:
 		return
@@ -79,7 +79,7 @@ func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Request, now
 	default:
 		add("the algorithms change from %s to %s", from&^to, to&^from)
 	}
-	added := to &^ m.activeNeeds(doc) &^ verifiers.Universal
+	added := to &^ pl.activeNeeds(doc) &^ verifiers.Universal
 	if added == 0 {
 		return
 	}
@@ -88,7 +88,7 @@ func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Request, now
 			x.WaitsFor = append(x.WaitsFor, "each consumer is known to accept "+added.String())
 		}
 	}
-	risks := m.risks(doc, added, now)
+	risks := pl.risks(doc, added, now)
 	if q.Deadline > 0 && slices.ContainsFunc(risks, func(d phases.Doubt) bool { return d.Rejects }) {
 		add("the deadline does not skip consumers that reject the new chain")
 	}
@@ -101,9 +101,9 @@ func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Request, now
 }
 
 // rejections describes the consumers that are known to reject some features, or returns nil.
-func (m *Manager) rejections(doc *document.Document, needs verifiers.Features) error {
+func (pl *Planner) rejections(doc *document.Document, needs verifiers.Features) error {
 	var all []string
-	for _, d := range m.risks(doc, needs, time.Now()) {
+	for _, d := range pl.risks(doc, needs, time.Now()) {
 		if d.Rejects {
 			all = append(all, d.Text)
 		}
@@ -117,27 +117,27 @@ func (m *Manager) rejections(doc *document.Document, needs verifiers.Features) e
 // VetIssuer returns an error if an issuer's constraints exclude a name in use, or if a consumer is known to reject what
 // it adds to the chain in use. Outside a rotation there is no gate to override, so unknown programs do not hold the
 // issuer back.
-func (m *Manager) VetIssuer(doc *document.Document, next *document.Authority) error {
-	if root := doc.Of(m.config.Domain).Get(document.KindRoot, next.RootID()); root != nil {
+func (pl *Planner) VetIssuer(doc *document.Document, next *document.Authority) error {
+	if root := doc.Of(pl.config.Domain).Get(document.KindRoot, next.RootID()); root != nil {
 		path, _ := next.Path()
 		cert, err := root.X509()
 		if err == nil && len(path) > 0 {
-			if all := m.excludedNames(append(slices.Clip(path), cert), time.Now()); len(all) > 0 {
+			if all := pl.excludedNames(append(slices.Clip(path), cert), time.Now()); len(all) > 0 {
 				return errors.New(strings.Join(all, "; "))
 			}
 		}
 	}
-	return m.rejections(doc, phases.IssuerNeeds(doc.Of(m.config.Domain), next)&^m.activeNeeds(doc))
+	return pl.rejections(doc, phases.IssuerNeeds(doc.Of(pl.config.Domain), next)&^pl.activeNeeds(doc))
 }
 
 // Rejected returns, by issuer ID, the consumers that are known to reject an issuer that signs or is about to.
-func (m *Manager) Rejected() map[string]error {
-	doc := m.config.Authority.Document()
+func (pl *Planner) Rejected() map[string]error {
+	doc := pl.config.Authority.Document()
 	all := map[string]error{}
-	s := doc.Of(m.config.Domain)
-	active, _ := doc.Active(m.config.Domain, document.KindIssuer)
-	for _, issuer := range []*document.Authority{active, s.Second(), doc.Prepared(m.config.Domain)} {
-		if err := m.rejections(doc, phases.IssuerNeeds(s, issuer)); err != nil {
+	s := doc.Of(pl.config.Domain)
+	active, _ := doc.Active(pl.config.Domain, document.KindIssuer)
+	for _, issuer := range []*document.Authority{active, s.Second(), doc.Prepared(pl.config.Domain)} {
+		if err := pl.rejections(doc, phases.IssuerNeeds(s, issuer)); err != nil {
 			all[issuer.ID] = err
 		}
 	}

@@ -1,4 +1,4 @@
-package controller
+package planner
 
 import (
 	"crypto/x509"
@@ -31,40 +31,40 @@ func (r rejecters) String() (text string) {
 	return text
 }
 
-func (m *Manager) crossRejecters(doc *document.Document, now time.Time) rejecters {
-	return m.risks(doc, verifiers.CrossCertificate, now)
+func (pl *Planner) crossRejecters(doc *document.Document, now time.Time) rejecters {
+	return pl.risks(doc, verifiers.CrossCertificate, now)
 }
 
 // CrossHarm completes a sentence about the cross-certificate that SVIDs carry or are about to: whom it breaks, and the
 // remedy. It is empty if all chains validate as they are sent. seen reports whether it names any consumer.
-func (m *Manager) CrossHarm() (text string, seen bool) {
-	doc := m.config.Authority.Document()
+func (pl *Planner) CrossHarm() (text string, seen bool) {
+	doc := pl.config.Authority.Document()
 	now := time.Now()
-	r := doc.Rotating(m.config.Domain)
+	r := doc.Rotating(pl.config.Domain)
 	harms := func(c *document.CrossSigned) bool {
 		signerReturns := r != nil && r.ToRoot == c.Signer
 		return !c.Stopped && !signerReturns
 	}
 	var remedy string
 	switch {
-	case slices.ContainsFunc(m.crossRecords(doc, now), harms):
+	case slices.ContainsFunc(pl.CrossRecords(doc, now), harms):
 		remedy = stopCross
-		if m.config.Follows {
+		if pl.config.Follows {
 			remedy += " at the parent CA"
 		}
-	case m.servesSuppliedCross(doc, now):
+	case pl.servesSuppliedCross(doc, now):
 		remedy = "remove it from the chain that you supply for the issuer; each SVID then loses it at its next renewal"
 	default:
 		return "", false
 	}
-	java := m.crossRejecters(doc, now)
+	java := pl.crossRejecters(doc, now)
 	return fmt.Sprintf("%s%s. To serve SVIDs without it, %s", breaksJava, java, remedy), len(java) > 0
 }
 
 // servesSuppliedCross reports whether the chain of the active or the next issuer ends with a certificate from a CA that
 // is not in the bundle, or is leaving it.
-func (m *Manager) servesSuppliedCross(doc *document.Document, now time.Time) bool {
-	s := doc.Of(m.config.Domain)
+func (pl *Planner) servesSuppliedCross(doc *document.Document, now time.Time) bool {
+	s := doc.Of(pl.config.Domain)
 	var staying []*x509.Certificate
 	for _, a := range s.Authorities {
 		if a.Kind != document.KindRoot || slices.Contains(s.LeavingRoots(), a.ID) {
@@ -74,8 +74,8 @@ func (m *Manager) servesSuppliedCross(doc *document.Document, now time.Time) boo
 			staying = append(staying, root)
 		}
 	}
-	active, _ := doc.Active(m.config.Domain, document.KindIssuer)
-	for _, issuer := range []*document.Authority{active, s.Successor(), doc.Prepared(m.config.Domain)} {
+	active, _ := doc.Active(pl.config.Domain, document.KindIssuer)
+	for _, issuer := range []*document.Authority{active, s.Successor(), doc.Prepared(pl.config.Domain)} {
 		if issuer == nil {
 			continue
 		}

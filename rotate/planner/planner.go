@@ -1,0 +1,120 @@
+// Package planner judges rotations without changing anything. It says whether one can start or is due, what it would
+// break, and what it waits for, and it gathers the evidence for the gates. Package controller runs the rotations, and
+// its package comment has the corner cases of both.
+package planner
+
+import (
+	"context"
+	"crypto/x509"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Config configures a Planner.
+type Config struct {
+	Domain        trust.Domain
+	Authority     *authority.Manager
+	StatusRecords StatusRecords
+
+	Floor time.Duration // see phases.Evidence
+	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, unless the old root
+	// is stolen or has a deadline.
+	Propagation time.Duration
+	// MigrationFloor raises Floor in a migration, for the policies and secure naming that must name the new domain first.
+	MigrationFloor time.Duration
+	// AwaitsPolling is set if no admin has decided on Floor. Programs that poll their files then get their own wait.
+	AwaitsPolling bool
+	LeafTTL       time.Duration // maximum leaf lifetime
+	Profile       *ca.Profile   // its default lifetime is the typical one; if nil, LeafTTL is
+	// RootMaxAge is the age at which the root is rotated automatically; 0 for never. Only an admin sets it (decision
+	// D11).
+	RootMaxAge        time.Duration
+	UndoFor, TokenTTL time.Duration // see phases.Evidence
+	Webhooks          bool          // see phases.Evidence
+	KeyType           ca.KeyType    // of generated roots
+	Follows           bool          // Parent decides the rotations of the root; see phases.Follow
+	FollowRoots       bool          // every new root of Parent starts a rotation; see RootToFollow
+
+	// Each of these may be nil.
+	Parent       Parent
+	Siblings     Siblings
+	Publisher    Publisher
+	Distributor  Distributor
+	Consumers    Consumers
+	Linkerd      Linkerd
+	Server       Server
+	Names        NamesInUse
+	DerivesNames func() bool // SVIDs get derived common names
+}
+
+// StatusRecords are those of all replicas.
+type StatusRecords interface {
+	All() []statusrecord.Record
+	Changed() <-chan struct{}
+}
+
+// Parent is the CA that signs the issuers under an external root.
+type Parent interface {
+	// Roots returns the roots that the parent last signed under.
+	Roots() []*x509.Certificate
+	// Probe asks the parent which roots it signs under for a trust domain.
+	Probe(context.Context, trust.Domain) ([]*x509.Certificate, error)
+	// HasLeft asks the parent, and reports whether it no longer signs under a root.
+	HasLeft(ctx context.Context, td trust.Domain, root *x509.Certificate) bool
+	// Intermediate returns the parent's last answer, and whether that request was for an issuer that may sign issuers.
+	// With ask, it sends such a request. Only that can fail.
+	Intermediate(ctx context.Context, td trust.Domain, ask bool) (chain []*x509.Certificate, requested bool, _ error)
+	IsChancery() bool
+	// Err returns why the last request for an issuer failed, or nil.
+	Err() error
+}
+
+// Publisher writes the roots to Kubernetes.
+type Publisher interface {
+	Unpublished() []string // see phases.Evidence; called every second
+}
+
+// Distributor sends the roots and CRLs to agents and sidecars.
+type Distributor interface {
+	SidecarsLoading() bool      // see phases.Evidence.LoadingCRLs
+	ReissueTime() time.Duration // see phases.Evidence
+	IgnoringCRLs() []string     // describes the consumers that cannot enforce CRLs
+}
+
+// Consumers knows those of this replica, more recently than its status record.
+type Consumers interface {
+	Verifiers(time.Time) []statusrecord.VerifierCount
+	HasUnconfirmedFiles(time.Time) bool // see wait.FilesPresent
+}
+
+// Linkerd is the cluster that has Linkerd proxies.
+type Linkerd interface {
+	LinkerdHolders() ([]phases.Holder, error) // see phases.Evidence.Holders
+}
+
+// Server knows what names a trust domain outside the authority document: the config, policies and agents.
+type Server interface {
+	// CheckMigration returns an error if the config rules out a migration.
+	CheckMigration(to trust.Domain) error
+	// MigrationBreaks describes the policies and names that cannot follow a migration.
+	MigrationBreaks(to trust.Domain) []string
+	// FormerUses returns the names and policies that still refer to the old trust domain of a migration.
+	FormerUses(from trust.Domain) []Use
+}
+
+// NamesInUse calls a function with the DNS names and the common name of each registration or pod that has any.
+type NamesInUse func(func(holder string, dns []string, commonName string))
+
+// Planner judges the rotations of one CA. It is safe for concurrent use.
+type Planner struct {
+	config *Config
+	names  nameCheck
+}
+
+// New returns a planner, which keeps c.
+func New(c *Config) *Planner { return &Planner{config: c} }

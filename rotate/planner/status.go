@@ -1,0 +1,81 @@
+package planner
+
+import (
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Status is the state of rotations as this replica knows it.
+type Status struct {
+	Rotation *document.Rotation // nil if none is in progress; read-only
+	Gates    []phases.Gate      // of the current phase
+	Phases   []PlannedPhase     // current estimates; nil if unavailable
+	Past     []document.PastRotation
+	Former   []Use        // in a migration, what still uses the old trust domain
+	Failure  string       // why the leader's last step failed, or this replica's files hold the rotation
+	Version  uint64       // of the document
+	Domain   trust.Domain // the current trust domain
+	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
+	RemovedBy time.Time
+	Undo      *document.Undo // the root that an undo could return to; nil if there is none; read-only
+	// Cross is the cross-certificate of the root in use; nil if there is none to serve.
+	Cross *document.CrossSigned
+}
+
+// Status returns the state of rotations.
+func (pl *Planner) Status() Status {
+	doc := pl.config.Authority.Document()
+	now := time.Now()
+	out := Status{Version: doc.Version, Domain: doc.CurrentDomain(pl.config.Domain)}
+	if state := doc.Of(pl.config.Domain); state != nil {
+		out.Rotation = state.Rotation
+		out.Past = state.Past
+		out.Undo, _ = phases.Undoable(doc, pl.config.Domain, now)
+		out.Cross = pl.ActiveCross(doc, now)
+	}
+	if out.Rotation != nil {
+		pl.addProgress(&out, doc, now)
+	}
+	return out
+}
+
+// addProgress completes the status of a rotation in progress.
+func (pl *Planner) addProgress(out *Status, doc *document.Document, now time.Time) {
+	e := pl.CurrentEvidence(out.Rotation, now)
+	out.Gates = phases.Gates(doc, pl.config.Domain, e, now)
+	out.RemovedBy = phases.RootRemovedBy(doc.Of(pl.config.Domain), e, now)
+	// No deadline skips the gate successor. Only in prepare does the server pass it by itself.
+	lacksSuccessor := func(g phases.Gate) bool { return g.Name == phases.GateSuccessor && !g.Passed }
+	if phases.HoldsDeadline(out.Gates) ||
+		(out.Rotation.Phase != document.PhasePrepare && slices.ContainsFunc(out.Gates, lacksSuccessor)) {
+		out.RemovedBy = time.Time{}
+	}
+	if out.Rotation.Migration != nil {
+		out.Former = pl.formerDomainUses(doc, now)
+	}
+	if p, err := pl.outline(doc, requestOf(out.Rotation), now); err == nil { // the estimates are optional
+		out.Phases = p.Phases
+		extendPhase(out.Phases, out.Rotation.Phase, out.Rotation.Since, fixedWait(out.Gates, pl.lostUntil()))
+		pl.extendPrepare(out.Phases, out.Rotation)
+	}
+	out.Failure = pl.filesBehind(out.Rotation, now)
+}
+
+// filesLag is how long a changed Secret may take to reach the files of every replica.
+const filesLag = 5 * time.Minute
+
+// filesBehind says how to correct this replica's files, if they have lacked a rotation's successor for too long. The
+// replica cannot acknowledge the rotation without its key. r may be nil.
+func (pl *Planner) filesBehind(r *document.Rotation, now time.Time) string {
+	if r == nil || r.Reason != document.ReasonFiles || r.ToIssuer == "" || now.Sub(r.Since) < filesLag {
+		return ""
+	}
+	if _, step, err := pl.config.Authority.Swap(now); err == nil && step.Behind {
+		return step.Hint
+	}
+	return ""
+}

@@ -72,8 +72,19 @@ func (e *Effective) Explain(q Query) Trace {
 		t.tryGrants(e.port(q.Destination.Port()), &f)
 		t.DryRun = e.dryRun(asked)
 	}
-	t.Why = t.reason(e, &q, v)
+	t.Why = e.reason(t.Decision, &q, v)
 	return t
+}
+
+// Why returns the Decision and the Why of Explain, without evaluating every rule.
+func (e *Effective) Why(q Query) (Decision, string) {
+	d := e.Decide(q)
+	e = e.ForService(q.Service)
+	e.normalize(&q)
+	if q.Capability == Linkerd {
+		return d, e.portReason(d)
+	}
+	return d, e.reason(d, &q, e.ready(q.Capability))
 }
 
 // try evaluates every rule.
@@ -137,8 +148,7 @@ func (e *Effective) dryRun(q Query) *Decision {
 }
 
 // reason explains the decision in one sentence.
-func (t *Trace) reason(e *Effective, q *Query, v *ready) string {
-	d := t.Decision
+func (e *Effective) reason(d Decision, q *Query, v *ready) string {
 	if why := e.portReason(d); why != "" {
 		return why
 	}

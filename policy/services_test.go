@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -35,7 +36,7 @@ func waypointSet(t *testing.T, services []string, policies ...string) *policy.Se
 			w.Gateway.Services = append(w.Gateway.Services, policy.TargetRef{Kind: "Service", Name: name})
 		}
 	}
-	sets, _ := attach.Sets(nil, policy.Mesh{}, objects, []policy.Workload{w})
+	sets := collect.Map([]policy.Workload{w}, attach.NewFixed(nil, policy.Mesh{}, objects).Set)
 	if (sets[0].Workload.Gateway == nil) != (services == nil) {
 		t.Fatal("the set's workload differs from the requested one, so an agent would reject it")
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -240,7 +241,7 @@ func TestAccountsThatShareADecisionAreAlike(t *testing.T) {
 			objects = append(objects, parse.Parser{}.ParseJSON(data, ""))
 			texts = append(texts, spec)
 		}
-		sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"example.org", "old.org"}}, objects, podsOf("a/web"))
+		sets := collect.Map(podsOf("a/web"), attach.NewFixed(nil, policy.Mesh{TrustDomains: []string{"example.org", "old.org"}}, objects).Set)
 		e, err := policy.NewEffective(sets[0])
 		if err != nil {
 			t.Fatal(err)

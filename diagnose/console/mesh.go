@@ -178,7 +178,7 @@ func (m *mesh) find(query url.Values) (*workloads.Workload, error) {
 		}
 	}
 	// The errors of Find are for commands: they suggest flags, and assume that all workloads are loaded.
-	w, err := workloads.Find(m.workloads, name)
+	w, err := workloads.NewIndex(m.workloads).Find(name)
 	switch {
 	case err == nil:
 		return w, nil

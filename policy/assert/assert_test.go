@@ -91,7 +91,7 @@ assertions:
 	if err != nil {
 		t.Fatal(err)
 	}
-	cases, err := test.Cases(domain(t, "td"), known())
+	cases, err := test.Cases(domain(t, "td"), workloads.NewIndex(known()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func TestCasesRefuse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := test.Cases(domain(t, "td"), known()); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := test.Cases(domain(t, "td"), workloads.NewIndex(known())); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", text[:min(len(text), 90)], err, want)
 		}
 	}

@@ -32,7 +32,7 @@ type Case struct {
 }
 
 // Cases expands the assertions into cases.
-func (t *Test) Cases(own trust.Domain, all []*workloads.Workload) ([]Case, error) {
+func (t *Test) Cases(own trust.Domain, all *workloads.Index) ([]Case, error) {
 	var out []Case
 	for i := range t.Assertions {
 		cases, err := t.Assertions[i].cases(own, all)
@@ -49,7 +49,7 @@ func (t *Test) Cases(own trust.Domain, all []*workloads.Workload) ([]Case, error
 	return out, nil
 }
 
-func (a *Assertion) cases(own trust.Domain, all []*workloads.Workload) ([]Case, error) {
+func (a *Assertion) cases(own trust.Domain, all *workloads.Index) ([]Case, error) {
 	if n := len(a.To) * len(a.From) * max(1, len(a.Methods)) * max(1, len(a.Paths)); n > maxCases {
 		return nil, fmt.Errorf("it expands to %d requests; at most %d are allowed", n, maxCases)
 	}
@@ -59,7 +59,7 @@ func (a *Assertion) cases(own trust.Domain, all []*workloads.Workload) ([]Case, 
 		if err != nil {
 			return nil, fmt.Errorf("to: %w", err)
 		}
-		w, err := workloads.Find(all, name)
+		w, err := all.Find(name)
 		if err != nil {
 			return nil, fmt.Errorf("to: %w", err)
 		}

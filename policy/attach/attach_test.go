@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 )
@@ -75,7 +76,7 @@ func names(s *policy.Set) string {
 
 func one(t *testing.T, w policy.Workload, objects ...policy.Object) *policy.Set {
 	t.Helper()
-	sets, _ := attach.Sets(nil, mesh, objects, []policy.Workload{w})
+	sets := collect.Map([]policy.Workload{w}, attach.NewFixed(nil, mesh, objects).Set)
 	if _, err := policy.NewEffective(sets[0]); err != nil {
 		t.Fatal(err)
 	}
@@ -426,7 +427,7 @@ func TestChangesComeToTheSame(t *testing.T) {
 		}
 		var objects []policy.Object
 		objects = append(objects, a.Objects()...)
-		want, _ := attach.Sets(nil, mesh, objects, workloads)
+		want := collect.Map(workloads, attach.NewFixed(nil, mesh, objects).Set)
 		for i, s := range subs {
 			got, generation, _ := s.Set()
 			if generation < last[i] {
@@ -449,7 +450,10 @@ func TestTwoOfAName(t *testing.T) {
 	second := object("shop", "p", []policy.Problem{{Message: "bad"}})
 	first.Source = "a.yaml:1"
 	second.Source = "b.yaml:7"
-	sets, statuses := attach.Sets(nil, mesh, []policy.Object{first, second}, []policy.Workload{workload("shop", "web"), workload("shop", "api", "app", "api")})
+	fixed := attach.NewFixed(nil, mesh, []policy.Object{first, second})
+	of := []policy.Workload{workload("shop", "web"), workload("shop", "api", "app", "api")}
+	sets := collect.Map(of, fixed.Set)
+	statuses := fixed.Statuses(of)
 	if names(sets[0]) != "" || names(sets[1]) != "shop/p" {
 		t.Errorf("web has %q, api %q", names(sets[0]), names(sets[1]))
 	}

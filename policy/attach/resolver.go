@@ -33,20 +33,6 @@ func (a *Attacher) shareMesh() {
 	}
 }
 
-// Sets computes each workload's set, for commands that have all input at once. It also returns the objects' statuses
-// with respect to these workloads. It resolves objects that have a Spec with r, which must be nil or unused.
-func Sets(
-	r Resolver, mesh policy.Mesh, objects []policy.Object, workloads []policy.Workload,
-) ([]*policy.Set, []policy.Status) {
-	a := NewResolving(r, mesh)
-	a.Replace("", objects)
-	out := make([]*policy.Set, len(workloads))
-	for i, w := range workloads {
-		out[i], _, _ = a.Subscribe(w).Set()
-	}
-	return out, a.Statuses(nil)
-}
-
 // resolved reports whether the part belongs to the resolver rather than to the index of targets.
 func (p part) resolved() bool { return p.object != nil && p.object.Spec != nil }
 

@@ -27,11 +27,12 @@ func (a *Attacher) Statuses(known []policy.Workload) []policy.Status {
 	reviewed := a.review(all)
 	a.mu.Unlock()
 	out := make([]policy.Status, 0, len(entries))
+	selections := map[string]selection{}
 	for some := range slices.Chunk(entries, atOnce) {
 		a.mu.Lock()
 		for _, e := range some {
 			if len(e.by) > 0 { // it may be gone by now
-				out = append(out, a.status(e, all, reviewed))
+				out = append(out, a.status(e, all, reviewed, selections))
 			}
 		}
 		a.mu.Unlock()
@@ -48,7 +49,7 @@ func (a *Attacher) Status(ref policy.Ref, known []policy.Workload) (policy.Statu
 		return policy.Status{}, false
 	}
 	all := a.workloads(known)
-	return a.status(e, all, a.review(all)), true
+	return a.status(e, all, a.review(all), map[string]selection{}), true
 }
 
 // workloads indexes the subscribed and the given workloads. One that is both counts as subscribed.
@@ -77,7 +78,33 @@ func (a *Attacher) sorted() []*entry {
 	return slices.SortedFunc(maps.Values(a.entries), func(x, y *entry) int { return compareRefs(x.ref, y.ref) })
 }
 
-func (a *Attacher) status(e *entry, all *workloadIndex, reviewed map[policy.Ref]*policy.Status) policy.Status {
+// selection is the workloads that an object attaches to.
+type selection struct {
+	count    int
+	examples []string
+}
+
+// selectionOf finds an object's workloads. Objects with the same target, such as all namespace-wide ones, share one
+// search through known.
+func (a *Attacher) selectionOf(o *policy.Object, all *workloadIndex, known map[string]selection) selection {
+	key := fmt.Sprintf("%q %q %q %q %t", o.Ref.Namespace, o.Ref.Kind, o.Target.Labels, o.Target.Refs, ambiguous(o))
+	if s, ok := known[key]; ok {
+		return s
+	}
+	var names []string
+	for n := range all.attached(o, a.mesh.RootNamespace) {
+		for _, name := range n.names() {
+			names = append(names, n.named(name).String())
+		}
+	}
+	slices.Sort(names)
+	known[key] = selection{len(names), slices.Clone(names[:min(len(names), maxExamples)])}
+	return known[key]
+}
+
+func (a *Attacher) status(
+	e *entry, all *workloadIndex, reviewed map[policy.Ref]*policy.Status, selections map[string]selection,
+) policy.Status {
 	source := e.source()
 	v := e.by[source]
 	s := policy.Status{Ref: e.ref, Source: v.newest.Source, Accepted: len(v.newest.Errors) == 0, LastGood: len(v.newest.Errors) > 0 && v.good != nil,
@@ -96,15 +123,9 @@ func (a *Attacher) status(e *entry, all *workloadIndex, reviewed map[policy.Ref]
 		s.Warnings = append(s.Warnings, e.overridden()...)
 		return s
 	}
-	var names []string
-	for n := range all.attached(e.now.object, a.mesh.RootNamespace) {
-		for _, name := range n.names() {
-			names = append(names, n.named(name).String())
-		}
-	}
-	s.Attached = len(names)
-	slices.Sort(names)
-	s.Examples = slices.Clone(names[:min(len(names), maxExamples)])
+	selected := a.selectionOf(e.now.object, all, selections)
+	s.Attached = selected.count
+	s.Examples = slices.Clone(selected.examples)
 	s.Warnings = append(s.Warnings, a.warnings(e, s.Attached, all)...)
 	return s
 }

@@ -83,7 +83,8 @@ func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
 	r := &Result{Changed: map[policy.Outcome]Count{}}
 	var changed []comparison
 	var sets []*policy.Set
-	v := versions{numbers: map[*policy.Authorization]uint32{}, byRef: map[policy.Ref][]*policy.Authorization{}}
+	v := versions{numbers: map[*policy.Authorization]uint32{}, byRef: map[policy.Ref][]*policy.Authorization{},
+		digests: map[*policy.Set]string{}}
 	results := map[string]*Result{} // by comparison.key
 	for _, p := range pairs {
 		if err := ctx.Err(); err != nil {
@@ -189,6 +190,7 @@ func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int
 type versions struct {
 	numbers map[*policy.Authorization]uint32
 	byRef   map[policy.Ref][]*policy.Authorization
+	digests map[*policy.Set]string // workloads may share a set
 }
 
 func (v *versions) number(a *policy.Authorization) uint32 {
@@ -209,20 +211,28 @@ func (v *versions) number(a *policy.Authorization) uint32 {
 	return v.numbers[a]
 }
 
+// digest identifies a set's authorization and port policies.
+func (v *versions) digest(set *policy.Set) (string, error) {
+	if d, ok := v.digests[set]; ok {
+		return d, nil
+	}
+	b := binary.AppendUvarint(nil, uint64(len(set.Authorizations)))
+	for _, a := range set.Authorizations {
+		b = binary.AppendUvarint(b, uint64(v.number(a)))
+	}
+	ports, err := json.Marshal(set.Ports)
+	sum := sha256.Sum256(append(b, ports...))
+	v.digests[set] = string(sum[:])
+	return v.digests[set], err
+}
+
 // comparison describes how the sets of a pair differ, or reports that they must decide alike.
 func (v *versions) comparison(p Pair) (c comparison, same bool, err error) {
 	var rules, settings [2]string
 	for side, set := range []*policy.Set{p.Old.Set(), p.New.Set()} {
-		b := binary.AppendUvarint(nil, uint64(len(set.Authorizations)))
-		for _, a := range set.Authorizations {
-			b = binary.AppendUvarint(b, uint64(v.number(a)))
-		}
-		ports, err := json.Marshal(set.Ports)
-		if err != nil {
+		if rules[side], err = v.digest(set); err != nil {
 			return c, false, err
 		}
-		digest := sha256.Sum256(append(b, ports...))
-		rules[side] = string(digest[:])
 		if settings[side], err = settingsOf(set); err != nil {
 			return c, false, err
 		}

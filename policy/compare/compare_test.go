@@ -25,7 +25,7 @@ func effective(t *testing.T, w *workloads.Workload, text string) *policy.Effecti
 			t.Fatalf("%s: %v", o.Ref, o.Errors)
 		}
 	}
-	sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects, []policy.Workload{w.Workload})
+	sets := collect.Map([]policy.Workload{w.Workload}, attach.NewFixed(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects).Set)
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

@@ -20,6 +20,7 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -198,7 +199,7 @@ func TestConformanceIsAccepted(t *testing.T) {
 		m.Providers = providers
 		m.SeveralProviders = true
 		m.Paths = []policy.PathNormalization{policy.PathNone, policy.PathBase, policy.PathMerge, policy.PathDecodeMerge}[i%4]
-		of, _ := attach.Sets(nil, m, objects, []policy.Workload{httpbin})
+		of := collect.Map([]policy.Workload{httpbin}, attach.NewFixed(nil, m, objects).Set)
 		set := *of[0]
 		set.Peer.Mode = []policy.Mode{policy.Strict, policy.Permissive, policy.Disable}[i%3]
 		sets = append(sets, &set)

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -119,7 +120,7 @@ func effective(t testing.TB, data []byte, source string, mesh policy.Mesh) *poli
 		}
 	}
 	w := policy.Workload{Namespace: "foo", Labels: map[string]string{"app": "httpbin", "version": "v1"}}
-	sets, _ := attach.Sets(nil, mesh, objects, []policy.Workload{w})
+	sets := collect.Map([]policy.Workload{w}, attach.NewFixed(nil, mesh, objects).Set)
 	if len(sets) != 1 || len(sets[0].Authorizations) != len(objects) {
 		t.Fatalf("%s: %d objects, and not all are for the workload: %+v", source, len(objects), sets)
 	}

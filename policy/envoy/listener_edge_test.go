@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -68,7 +69,7 @@ func TestOddObjectsAreAccepted(t *testing.T) {
 	// Bisect to find the object that Envoy rejects.
 	var find func(lo, hi int)
 	find = func(lo, hi int) {
-		set, _ := attach.Sets(nil, mesh, taken[lo:hi], []policy.Workload{httpbin})
+		set := collect.Map([]policy.Workload{httpbin}, attach.NewFixed(nil, mesh, taken[lo:hi]).Set)
 		switch {
 		case acceptable(t, set):
 		case hi-lo == 1:

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -93,7 +94,7 @@ var (
 
 func effective(t *testing.T, w policy.Workload, o policy.Object) *policy.Effective {
 	t.Helper()
-	sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"td"}}, []policy.Object{o}, []policy.Workload{w})
+	sets := collect.Map([]policy.Workload{w}, attach.NewFixed(nil, policy.Mesh{TrustDomains: []string{"td"}}, []policy.Object{o}).Set)
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

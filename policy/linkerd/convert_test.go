@@ -10,6 +10,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/linkerd"
@@ -47,8 +48,7 @@ func conversionBase(t *testing.T, s linkerd.Settings) []policy.Object {
 // outcomesOf decides connections to three ports from many clients and addresses.
 func outcomesOf(t *testing.T, s linkerd.Settings, objects []policy.Object) (out []policy.Outcome) {
 	t.Helper()
-	sets, _ := attach.Sets(linkerd.NewResolver(s), policy.Mesh{TrustDomains: []string{"td"}}, objects,
-		[]policy.Workload{{Namespace: "shop", Name: "cart"}})
+	sets := collect.Map([]policy.Workload{{Namespace: "shop", Name: "cart"}}, attach.NewFixed(linkerd.NewResolver(s), policy.Mesh{TrustDomains: []string{"td"}}, objects).Set)
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -116,7 +117,7 @@ func FuzzParse(f *testing.F) {
 		p := parse.Parser{DefaultNamespace: "emoji"}
 		objects, _ := p.ParseYAML([]byte(manifest+"\n---\n"+srv+"---\n"+authorize("ap", toSrv, ref("MeshTLSAuthentication", "a"))), "")
 		w := policy.Workload{Namespace: "emoji", Labels: map[string]string{"app": "web"}}
-		sets, _ := attach.Sets(p.Resolver(), policy.Mesh{}, objects, []policy.Workload{w})
+		sets := collect.Map([]policy.Workload{w}, attach.NewFixed(p.Resolver(), policy.Mesh{}, objects).Set)
 		e, err := policy.NewEffective(sets[0])
 		if err == nil {
 			_, err = envoy.Compile(e, envoy.Options{})

@@ -2,6 +2,7 @@ package lint
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -177,30 +178,41 @@ func (l *linter) tokens(a *policy.Authorization) {
 	if !uses(a, aboutToken) {
 		return
 	}
-	for _, i := range l.on[a.Ref] {
-		requests := l.Effectives[i].Set().Requests
-		eachMatch(a, func(m *policy.Match) {
-			if !aboutToken(m.Field) {
-				return
+	gaps := map[int][]policy.Problem{} // by workload
+	for _, first := range l.on[a.Ref] {
+		if found := unverified(a, l.Effectives[first].Set().Requests); len(found) > 0 {
+			for _, i := range l.alike[first] {
+				gaps[i] = found
 			}
-			if len(requests) == 0 {
-				l.add(NoTokens, a.Ref, m.At, fmt.Sprintf(
-					"%s verifies no tokens: no RequestAuthentication applies to it, so no request has a verified token",
-					l.Workloads[i]))
-				return
-			}
-			for _, v := range m.Values {
-				cut := strings.LastIndexByte(v.Text, '/')
-				if m.Field != policy.FieldRequestPrincipal || (v.Type != policy.Exact && v.Type != policy.Prefix) || cut < 0 {
-					continue
-				}
-				if issuer := v.Text[:cut]; !issues(requests, issuer, v.Type == policy.Prefix) {
-					l.add(NoTokens, a.Ref, m.At, fmt.Sprintf("%s verifies no tokens from issuer %q",
-						l.Workloads[i], issuer))
-				}
-			}
-		})
+		}
 	}
+	for _, i := range slices.Sorted(maps.Keys(gaps)) {
+		for _, p := range gaps[i] {
+			l.add(NoTokens, a.Ref, p.Field, fmt.Sprintf("%s %s", l.Workloads[i], p.Message))
+		}
+	}
+}
+
+// unverified returns where a policy tests tokens that a workload with these RequestAuthentications does not verify.
+// Each message follows the workload's name.
+func unverified(a *policy.Authorization, requests []*policy.RequestAuthentication) (all []policy.Problem) {
+	eachMatch(a, func(m *policy.Match) {
+		if aboutToken(m.Field) && len(requests) == 0 {
+			all = append(all, policy.Problem{Field: m.At,
+				Message: "verifies no tokens: no RequestAuthentication applies to it, so no request has a verified token"})
+			return
+		}
+		for _, v := range m.Values {
+			cut := strings.LastIndexByte(v.Text, '/')
+			namesIssuer := m.Field == policy.FieldRequestPrincipal && cut >= 0 &&
+				(v.Type == policy.Exact || v.Type == policy.Prefix)
+			if namesIssuer && !issues(requests, v.Text[:cut], v.Type == policy.Prefix) {
+				all = append(all, policy.Problem{Field: m.At,
+					Message: fmt.Sprintf("verifies no tokens from issuer %q", v.Text[:cut])})
+			}
+		}
+	})
+	return all
 }
 
 func issues(requests []*policy.RequestAuthentication, issuer string, begins bool) bool {
@@ -224,8 +236,8 @@ func (l *linter) requests() {
 		return requires[a]
 	}
 	reported := map[policy.Ref]bool{}
-	for i, e := range l.Effectives {
-		set := e.Set()
+	for _, i := range slices.Sorted(maps.Keys(l.alike)) {
+		set := l.Effectives[i].Set()
 		required := len(set.Requests) == 0 || slices.ContainsFunc(set.Authorizations, aboutTokens)
 		places := map[string]string{}
 		for _, r := range set.Requests {

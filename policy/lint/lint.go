@@ -2,6 +2,7 @@ package lint
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/collect"
@@ -90,9 +91,12 @@ type linter struct {
 	Input
 	found []Finding
 	seen  map[Finding]bool
-	// on are the workloads by object.
-	on     map[policy.Ref][]int
-	source map[policy.Ref]string
+	// on are the workloads by object. Of those with the same Effective and ports, it has only the first.
+	on map[policy.Ref][]int
+	// alike are all workloads that such a first one stands for, itself included.
+	alike   map[int][]int
+	source  map[policy.Ref]string
+	objects map[policy.Ref]*policy.Object // the first of each name
 	// portsOn are the workloads by the PeerAuthentication that sets their ports.
 	portsOn   map[policy.Ref][]int
 	waypoints []int
@@ -101,26 +105,13 @@ type linter struct {
 // Run returns what is found, in the order of the objects' sources.
 func Run(in Input) []Finding {
 	l := &linter{Input: in, on: map[policy.Ref][]int{}, source: map[policy.Ref]string{}, seen: map[Finding]bool{},
-		portsOn: map[policy.Ref][]int{}}
-	for i, e := range in.Effectives {
-		set := e.Set()
-		if set.Workload.IsWaypoint() {
-			l.waypoints = append(l.waypoints, i)
-		}
-		for _, a := range set.Authorizations {
-			l.on[a.Ref] = append(l.on[a.Ref], i)
-		}
-		for _, r := range set.Requests {
-			l.on[r.Ref] = append(l.on[r.Ref], i)
-		}
-		if from := set.Peer.PortsFrom; from != nil {
-			l.portsOn[*from] = append(l.portsOn[*from], i)
-		}
-	}
+		portsOn: map[policy.Ref][]int{}, alike: map[int][]int{}, objects: map[policy.Ref]*policy.Object{}}
+	l.indexWorkloads()
 	order := map[policy.Ref]int{}
 	for i, o := range in.Objects {
 		l.source[o.Ref] = o.Source
 		order[o.Ref] = i
+		l.objects[o.Ref] = cmp.Or(l.objects[o.Ref], &in.Objects[i])
 	}
 	var rules []*policy.Authorization
 	for _, o := range in.Objects {
@@ -148,6 +139,37 @@ func Run(in Input) []Finding {
 	l.statuses()
 	slices.SortStableFunc(l.found, func(a, b Finding) int { return cmp.Compare(order[a.Ref], order[b.Ref]) })
 	return l.found
+}
+
+// indexWorkloads records which workloads each object applies to.
+func (l *linter) indexWorkloads() {
+	type class struct {
+		policies *policy.Effective
+		ports    string
+	}
+	firstOf := map[class]int{}
+	for i, e := range l.Effectives {
+		key := class{e, fmt.Sprint(l.Workloads[i].Ports)}
+		if first, seen := firstOf[key]; seen {
+			l.alike[first] = append(l.alike[first], i)
+			continue
+		}
+		firstOf[key] = i
+		l.alike[i] = []int{i}
+		set := e.Set()
+		if set.Workload.IsWaypoint() {
+			l.waypoints = append(l.waypoints, i)
+		}
+		for _, a := range set.Authorizations {
+			l.on[a.Ref] = append(l.on[a.Ref], i)
+		}
+		for _, r := range set.Requests {
+			l.on[r.Ref] = append(l.on[r.Ref], i)
+		}
+		if from := set.Peer.PortsFrom; from != nil {
+			l.portsOn[*from] = append(l.portsOn[*from], i)
+		}
+	}
 }
 
 // add adds a finding, once.

@@ -9,6 +9,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -57,7 +58,10 @@ func run(t *testing.T, text string, mesh policy.Mesh, all []*workloads.Workload,
 	for _, w := range all {
 		plain = append(plain, w.Workload)
 	}
-	sets, statuses := attach.Sets(linkerd.NewResolver(linkerd.Defaults()), mesh, objects, plain)
+	fixed := attach.NewFixed(linkerd.NewResolver(linkerd.Defaults()), mesh, objects)
+	of := plain
+	sets := collect.Map(of, fixed.Set)
+	statuses := fixed.Statuses(of)
 	in.Statuses = statuses
 	for _, s := range sets {
 		e, err := policy.NewEffective(s)

@@ -39,11 +39,7 @@ func (l *linter) statuses() {
 
 // whyUnattached tells a Server that names a missing port from an object whose selector matches nothing.
 func (l *linter) whyUnattached(ref policy.Ref) string {
-	for _, o := range l.Objects {
-		s, isServer := o.Spec.(*linkerd.Server)
-		if !isServer || o.Ref != ref || s.PortName == "" {
-			continue
-		}
+	if s, isServer := l.objects[ref].Spec.(*linkerd.Server); isServer && s.PortName != "" {
 		for _, w := range l.Workloads {
 			if w.Namespace == ref.Namespace && s.Pods.Matches(labels.Set(w.Labels)) {
 				return fmt.Sprintf("no workload that it selects, such as %s, has a port named %q", w, s.PortName)
@@ -55,8 +51,7 @@ func (l *linter) whyUnattached(ref policy.Ref) string {
 
 // selectsWaypoint reports whether an object selects the pods of a waypoint, at whose ztunnel it applies.
 func (l *linter) selectsWaypoint(ref policy.Ref) bool {
-	i := slices.IndexFunc(l.Objects, func(o policy.Object) bool { return o.Ref == ref })
-	return i >= 0 && l.Objects[i].Target.Labels[dataplane.OwnProxyLabel] == string(dataplane.Waypoint)
+	return l.objects[ref].Target.Labels[dataplane.OwnProxyLabel] == string(dataplane.Waypoint)
 }
 
 // hasOwnLint reports whether a status warning is about an unattached Istio object or an inexpressible field.

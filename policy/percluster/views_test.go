@@ -11,6 +11,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/linkerd"
@@ -152,7 +153,7 @@ func TestInvariant13NoClusterWeakensAnother(t *testing.T) {
 			return slices.ContainsFunc(objects["west"], func(y policy.Object) bool { return x.Ref == y.Ref })
 		})
 		for cluster, s := range subscriptions {
-			alone, _ := attach.Sets(parser().Resolver(), testMesh, objects[cluster], []policy.Workload{web("")})
+			alone := collect.Map([]policy.Workload{web("")}, attach.NewFixed(parser().Resolver(), testMesh, objects[cluster]).Set)
 			own := admitted(t, alone[0])
 			now := admitted(t, setOf(s[0]))
 			if got := admitted(t, setOf(s[1])); fmt.Sprint(got) != fmt.Sprint(own) {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -76,7 +77,7 @@ func judge(t *testing.T, text string) *Judge {
 			t.Fatalf("%s: %v", o.Ref, o.Errors)
 		}
 	}
-	sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects, []policy.Workload{{Namespace: "shop", Name: "web"}})
+	sets := collect.Map([]policy.Workload{{Namespace: "shop", Name: "web"}}, attach.NewFixed(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects).Set)
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
@@ -24,7 +25,7 @@ type Judge struct {
 	// Values that the policies check, for the fields that a line may omit.
 	headers        map[string][]string // values that tell them apart
 	claims         []map[string]any    // nil among them
-	peers          []trust.ID
+	peers          func() []trust.ID   // computed on first use, because most lines name their caller
 	identity       bool
 	tokens         bool
 	source, remote []netip.Addr
@@ -37,7 +38,9 @@ type Judge struct {
 // NewJudge returns a Judge for a workload's policies. peers are the possible callers for lines that name none.
 func NewJudge(e *policy.Effective, own trust.Domain, peers []trust.ID) *Judge {
 	set := e.Set()
-	j := &Judge{effective: e, headers: map[string][]string{}, claims: []map[string]any{nil}, peers: witness.Peers(own, peers, set), tokens: len(set.Requests) > 0}
+	j := &Judge{effective: e, headers: map[string][]string{}, claims: []map[string]any{nil}}
+	j.tokens = len(set.Requests) > 0
+	j.peers = sync.OnceValue(func() []trust.ID { return witness.Peers(own, peers, set) })
 	probes, more := witness.Probes(set)
 	j.partial = more
 	for _, p := range probes {
@@ -147,7 +150,7 @@ func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []
 	}
 	if j.identity && !r.PeerKnown {
 		by("the caller's identity (downstream_peer_uri_san)",
-			len(j.peers), func(q *policy.Query, i int) { q.Peer.ID = j.peers[i] })
+			len(j.peers()), func(q *policy.Query, i int) { q.Peer.ID = j.peers()[i] })
 	}
 	if len(j.source) > 1 && !r.Source.IsValid() {
 		by("the direct peer's address (downstream_direct_remote_address)",

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -22,7 +23,7 @@ func set(t *testing.T, text string) *policy.Set {
 			t.Fatalf("%s: %v", o.Ref, o.Errors)
 		}
 	}
-	sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects, []policy.Workload{{Namespace: "shop", Name: "web"}})
+	sets := collect.Map([]policy.Workload{{Namespace: "shop", Name: "web"}}, attach.NewFixed(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects).Set)
 	return sets[0]
 }
 

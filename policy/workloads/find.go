@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -29,23 +28,67 @@ func ParsePort(s string) (name string, port uint16, err error) {
 			"listens on", s)
 }
 
+// Index finds workloads by name. It is not safe for concurrent use.
+type Index struct {
+	all         []*Workload
+	byName      map[indexKey][]*Workload
+	byNamespace map[string][]*Workload
+	described   map[string]string // the workloads that an error names, by namespace; "" is all of them
+}
+
+type indexKey struct {
+	by              nameKind
+	namespace, name string
+}
+
+// nameKind is one of the names that a workload goes by.
+type nameKind int
+
+// In order of precedence.
+const (
+	byName nameKind = iota
+	byOwner
+	byPod
+	byAccount
+	byApp
+	nameKinds
+)
+
+// NewIndex indexes the workloads.
+func NewIndex(all []*Workload) *Index {
+	x := &Index{
+		all: all, byName: map[indexKey][]*Workload{}, byNamespace: map[string][]*Workload{},
+		described: map[string]string{},
+	}
+	for _, w := range all {
+		x.byNamespace[w.Namespace] = append(x.byNamespace[w.Namespace], w)
+		x.add(w, byName, w.Name)
+		x.add(w, byOwner, w.owner)
+		for _, pod := range w.pods {
+			x.add(w, byPod, pod.name)
+		}
+		x.add(w, byAccount, w.ServiceAccount)
+		x.add(w, byApp, w.Labels["app"])
+	}
+	return x
+}
+
+func (x *Index) add(w *Workload, by nameKind, name string) {
+	key := indexKey{by, w.Namespace, name}
+	if list := x.byName[key]; name != "" && (len(list) == 0 || list[len(list)-1] != w) {
+		x.byName[key] = append(list, w)
+	}
+}
+
 // Find returns the workload for NAMESPACE/NAME. It matches by name, or else by owner, pod name, service account or app
 // label, if that is unique or all matches are equivalent.
-func Find(all []*Workload, name string) (*Workload, error) {
+func (x *Index) Find(name string) (*Workload, error) {
 	namespace, short, ok := strings.Cut(name, "/")
 	if !ok || namespace == "" || short == "" || strings.Contains(short, "/") {
 		return nil, fmt.Errorf("workload %q should be NAMESPACE/NAME, such as shop/cart", name)
 	}
-	for _, by := range []func(*Workload) bool{
-		func(w *Workload) bool { return w.Name == short },
-		func(w *Workload) bool { return w.owner == short },
-		func(w *Workload) bool {
-			return slices.ContainsFunc(w.pods, func(p instance) bool { return p.name == short })
-		},
-		func(w *Workload) bool { return w.ServiceAccount == short },
-		func(w *Workload) bool { return w.Labels["app"] == short },
-	} {
-		found := collect.Filter(all, func(w *Workload) bool { return w.Namespace == namespace && by(w) })
+	for by := range nameKinds {
+		found := x.byName[indexKey{by, namespace, short}]
 		switch {
 		case len(found) > 0 && !slices.ContainsFunc(found, func(w *Workload) bool { return !w.same(found[0]) }):
 			return found[0], nil // policies cannot distinguish it from the others
@@ -54,15 +97,19 @@ func Find(all []*Workload, name string) (*Workload, error) {
 				"app label that only one of them has", name, describe(found))
 		}
 	}
-	if len(all) == 0 {
+	if len(x.all) == 0 {
 		return nil, fmt.Errorf("unknown workload %s: no workloads were loaded; give files with Pods, Deployments or "+
 			"Workloads", name)
 	}
-	near := collect.Filter(all, func(w *Workload) bool { return w.Namespace == namespace })
+	near := x.byNamespace[namespace]
 	if near == nil {
-		near = all
+		namespace = ""
+		near = x.all
 	}
-	return nil, fmt.Errorf("unknown workload %s; known workloads are %s", name, describe(near))
+	if x.described[namespace] == "" {
+		x.described[namespace] = describe(near)
+	}
+	return nil, fmt.Errorf("unknown workload %s; known workloads are %s", name, x.described[namespace])
 }
 
 func describe(all []*Workload) string {

@@ -84,7 +84,7 @@ func TestOfPod(t *testing.T) {
 		}
 	}
 	alike := []*Workload{OfPod(policy.Workload{Namespace: "shop", Name: "a", ServiceAccount: "cart"}, ""), OfPod(policy.Workload{Namespace: "shop", Name: "b", ServiceAccount: "cart"}, "")}
-	if w, err := Find(alike, "shop/cart"); err != nil || w.Name != "a" {
+	if w, err := NewIndex(alike).Find("shop/cart"); err != nil || w.Name != "a" {
 		t.Errorf("pods that are alike: %v, %v", w, err)
 	}
 }
@@ -139,7 +139,7 @@ func TestFind(t *testing.T) {
 {apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: web, namespace: shop, labels: {app: front}}, serviceAccount: web-account}
 `)
 	for name, want := range map[string]string{"shop/cart-v1": "shop/cart-v1", "shop/web": "shop/web", "shop/web-account": "shop/web", "shop/front": "shop/web"} {
-		if w, err := Find(all, name); err != nil || w.String() != want {
+		if w, err := NewIndex(all).Find(name); err != nil || w.String() != want {
 			t.Errorf("%s: %v, %v", name, w, err)
 		}
 	}
@@ -151,11 +151,11 @@ func TestFind(t *testing.T) {
 		"a/b/c":      "should be NAMESPACE/NAME",
 		"shop/":      "should be NAMESPACE/NAME",
 	} {
-		if _, err := Find(all, name); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := NewIndex(all).Find(name); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", name, err, want)
 		}
 	}
-	if _, err := Find(nil, "a/b"); err == nil || !strings.Contains(err.Error(), "no workloads were loaded") {
+	if _, err := NewIndex(nil).Find("a/b"); err == nil || !strings.Contains(err.Error(), "no workloads were loaded") {
 		t.Errorf("without any: %v", err)
 	}
 	for _, bad := range []string{"shop/cart", "cart:80", "shop/cart:0", "shop/cart:99999", "shop/cart:http", "a/b/c:80"} {
@@ -194,10 +194,10 @@ func TestAgentsOfOneHostAreToldApart(t *testing.T) {
 		all = append(all, OfPod(policy.Workload{Namespace: "shop", Name: "vm", ServiceAccount: account}, ""))
 	}
 	const want = "shop/vm with service account cart, shop/vm with service account web; give"
-	if _, err := Find(all, "shop/vm"); err == nil || !strings.Contains(err.Error(), want) {
+	if _, err := NewIndex(all).Find("shop/vm"); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v; want %q", err, want)
 	}
-	if w, err := Find(all, "shop/web"); w != all[1] {
+	if w, err := NewIndex(all).Find("shop/web"); w != all[1] {
 		t.Errorf("got %v, %v", w, err)
 	}
 }

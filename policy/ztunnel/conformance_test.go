@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -38,7 +39,7 @@ func goldenSet(t *testing.T, file, compat string) *policy.Effective {
 			t.Fatalf("%s: %v", file, o.Errors)
 		}
 	}
-	sets, _ := attach.Sets(nil, policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}, Compat: compat}, objects, []policy.Workload{w})
+	sets := collect.Map([]policy.Workload{w}, attach.NewFixed(nil, policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}, Compat: compat}, objects).Set)
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

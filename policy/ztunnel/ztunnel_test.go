@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -33,7 +34,7 @@ func effective(t *testing.T, mesh policy.Mesh, documents string) *policy.Effecti
 	if mesh.TrustDomains == nil {
 		mesh.TrustDomains = []string{"cluster.local"}
 	}
-	sets, _ := attach.Sets(nil, mesh, objects, []policy.Workload{{Namespace: "foo", Name: "web", Labels: map[string]string{"app": "web"}}})
+	sets := collect.Map([]policy.Workload{{Namespace: "foo", Name: "web", Labels: map[string]string{"app": "web"}}}, attach.NewFixed(nil, mesh, objects).Set)
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

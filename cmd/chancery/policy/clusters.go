@@ -8,11 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/parse"
-	"github.com/chancery-project/chancery/policy/percluster"
 )
 
 // This file evaluates the policies of one of a server's clusters as the server does.
@@ -44,19 +40,5 @@ func (w *World) inheritFrom(p parse.Parser) {
 	for _, data := range w.allExported {
 		w.mentions(data)
 		w.all = append(w.all, p.ParseJSON(data, sourceServer))
-	}
-}
-
-// inherit adds the restrictions of other clusters to the sets of some workloads.
-func (w *World) inherit(sets []*policy.Set, of []policy.Workload) {
-	if w.all == nil {
-		return
-	}
-	all, _ := attach.Sets(w.Parser().Resolver(), w.Mesh, w.all, of)
-	for i := range sets {
-		annotated := slices.ContainsFunc(w.Objects, func(o policy.Object) bool {
-			return o.Ref.Kind == linkerd.KindNamespace && o.Ref.Name == of[i].Namespace && o.Source == sourceServer
-		})
-		sets[i], _ = percluster.Inherit(sets[i], all[i], annotated)
 	}
 }

@@ -42,7 +42,7 @@ func TestSamplesOnEnvoy(t *testing.T) {
 			}
 		}
 		n[got]++
-		if want := d.Trace.Decision.Outcome; got != want {
+		if want := d.Decision.Outcome; got != want {
 			t.Errorf("%s: assertions[%d]: %s: Decide says %s, Envoy %s (%s)", one.Source, d.Case.Index, describe(d.Case), want, got, r.By)
 		}
 	})

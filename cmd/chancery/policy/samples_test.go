@@ -88,11 +88,14 @@ func TestSamples(t *testing.T) {
 func decisions(t *testing.T, f func(one *assert.Test, d Decision)) {
 	t.Helper()
 	for one, w := range sampleTests(t) {
-		all, err := Decided(w, one, time.Now())
+		all, err := (&subject{world: w, policies: w.attach()}).decide(one, time.Now())
 		if err != nil {
 			t.Fatalf("%s: %v", one.Source, err)
 		}
 		for _, d := range all {
+			if trace := d.Effective.Explain(d.Case.Query); trace.Why != d.Why {
+				t.Errorf("%s: the reason is %q, but Explain says %q", one.Source, d.Why, trace.Why)
+			}
 			f(one, d)
 		}
 	}
@@ -104,7 +107,7 @@ func TestSamplesOnZtunnel(t *testing.T) {
 	n := map[bool]int{}
 	decisions(t, func(one *assert.Test, d Decision) {
 		q := d.Case.Query
-		want := d.Trace.Decision.Outcome == policy.Allowed
+		want := d.Decision.Outcome == policy.Allowed
 		if q.Capability != policy.Ztunnel {
 			q.Capability = policy.Ztunnel
 			q.Request = nil

@@ -138,11 +138,13 @@ const (
 // replayer holds the state of one run.
 type replayer struct {
 	*simulateFlags
-	world  *World
-	own    trust.Domain
-	peers  []trust.ID
-	judges map[string]*judged
-	groups map[string]*replayGroup
+	world    *World
+	policies *attached
+	own      trust.Domain
+	peers    []trust.ID
+	judges   map[string]*judged // by workload name
+	shared   map[*policy.Effective]*replay.Judge
+	groups   map[string]*replayGroup
 	// problems are keyed by parse error.
 	problems map[string]*problem
 	out      *simulation
@@ -186,6 +188,7 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 		return nil, err
 	}
 	r := &replayer{simulateFlags: s, world: w, own: own, peers: w.Peers(own), judges: map[string]*judged{},
+		policies: w.attach(), shared: map[*policy.Effective]*replay.Judge{},
 		groups: map[string]*replayGroup{}, problems: map[string]*problem{}, kept: map[string]int{},
 		out: &simulation{Notes: w.Notes}}
 	if s.to != "" {
@@ -233,16 +236,20 @@ func (r *replayer) judge(name string) *judged {
 		return j
 	}
 	j := &judged{}
-	var e *policy.Effective
 	j.workload, j.err = r.chosen.Find(r.world, name)
+	var e *policy.Effective
 	if j.err == nil {
-		e, j.err = r.world.Effective(j.workload)
-		if j.err == nil {
+		e, j.err = r.policies.effective(j.workload)
+	}
+	if j.err == nil {
+		j.judge = r.shared[e]
+		if j.judge == nil {
 			j.judge = replay.NewJudge(e, r.own, r.peers)
 		}
 	}
-	if len(r.judges) < maxGroups { // a log may name any number of workloads
+	if len(r.judges) < maxGroups+len(r.world.Workloads) { // a log may name any number of workloads
 		r.judges[name] = j
+		r.shared[e] = j.judge
 	}
 	return j
 }

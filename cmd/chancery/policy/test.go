@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"io"
+	"reflect"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
+	"github.com/chancery-project/chancery/policy/workloads"
 )
 
 func testCommand() *cobra.Command {
@@ -90,9 +92,13 @@ func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSO
 			assert.Kind, strings.Join(args[:min(len(args), 5)], ", "))
 	}
 	all := &testsJSON{Tests: []*testJSON{}}
+	var last *subject // tests in a row usually have the same one
 	for _, t := range w.Tests {
+		if last == nil || !last.serves(t) {
+			last = loadSubject(t, stdin, empty)
+		}
 		one := &testJSON{Name: t.Metadata.Name, Source: t.Source, Results: []resultJSON{}}
-		if err := all.run(one, t, stdin, empty, now); err != nil {
+		if err := all.run(one, t, last, now); err != nil {
 			one.Error = err.Error()
 			all.Failed++
 		}
@@ -101,21 +107,49 @@ func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSO
 	return all, nil
 }
 
-func (r *testsJSON) run(j *testJSON, t *assert.Test, stdin *input, empty bool, now time.Time) error {
-	w, err := forTest(t, stdin)
-	if err == nil && !empty {
-		err = w.Empty(FilesOf(t))
+// subject is the policies and workloads that tests name.
+type subject struct {
+	of       *assert.Test
+	world    *World
+	policies *attached
+	err      error // of loading them
+}
+
+func loadSubject(t *assert.Test, stdin *input, allowEmpty bool) *subject {
+	s := &subject{of: t}
+	s.world, s.err = forTest(t, stdin)
+	if s.err == nil && !allowEmpty {
+		s.err = s.world.Empty(FilesOf(t))
 	}
-	if err != nil {
-		return err
+	if s.err == nil {
+		s.policies = s.world.attach()
 	}
-	j.Notes = w.Notes
-	decided, err := Decided(w, t, now)
+	return s
+}
+
+// serves reports whether a test has the same files and settings as the one that the subject was loaded for.
+func (s *subject) serves(t *assert.Test) bool {
+	settings := func(t assert.Test) assert.Test {
+		t.Metadata = assert.Metadata{}
+		t.Source = ""
+		t.Defaults = nil
+		t.Assertions = nil
+		return t
+	}
+	return reflect.DeepEqual(settings(*s.of), settings(*t))
+}
+
+func (r *testsJSON) run(j *testJSON, t *assert.Test, s *subject, now time.Time) error {
+	if s.err != nil {
+		return s.err
+	}
+	j.Notes = s.world.Notes
+	decided, err := s.decide(t, now)
 	if err != nil {
 		return err
 	}
 	for _, d := range decided {
-		problem := d.Case.Assertion.Problem(d.Trace.Decision)
+		problem := d.Case.Assertion.Problem(d.Decision)
 		kept := r.Passed
 		if problem == "" {
 			j.Passed++
@@ -130,7 +164,7 @@ func (r *testsJSON) run(j *testJSON, t *assert.Test, stdin *input, empty bool, n
 			continue
 		}
 		j.Results = append(j.Results, resultJSON{Assertion: d.Case.Index, Name: d.Case.Assertion.Name, Request: describe(d.Case), Passed: problem == "",
-			Problem: problem, Decision: d.Trace.Decision, Why: d.Trace.Why})
+			Problem: problem, Decision: d.Decision, Why: d.Why})
 	}
 	return nil
 }
@@ -139,37 +173,38 @@ func (r *testsJSON) run(j *testJSON, t *assert.Test, stdin *input, empty bool, n
 type Decision struct {
 	Case      assert.Case // its Query includes the result of token verification
 	Effective *policy.Effective
-	Trace     policy.Trace
+	Decision  policy.Decision
+	Why       string
 }
 
-// Decided evaluates each request of a test.
-func Decided(w *World, t *assert.Test, now time.Time) ([]Decision, error) {
-	own, err := w.Own()
+// decide evaluates each request of a test.
+func (s *subject) decide(t *assert.Test, now time.Time) ([]Decision, error) {
+	own, err := s.world.Own()
 	if err != nil {
 		return nil, err
 	}
-	cases, err := t.Cases(own, w.Workloads)
+	cases, err := t.Cases(own, s.world.index())
 	if err != nil {
 		return nil, err
 	}
-	effective, _, err := w.Effectives(w.Workloads)
-	if err != nil {
-		return nil, err
-	}
+	effective := map[*workloads.Workload]*policy.Effective{}
 	var out []Decision
 	for _, c := range cases {
-		for i, one := range w.Workloads {
-			if one != c.Workload {
-				continue
-			}
-			e := effective[i]
-			c.Query, err = assert.Present(e.Set(), c.Query, c.Claims, c.Token, now)
+		e := effective[c.Workload]
+		if e == nil {
+			e, err = s.policies.effective(c.Workload)
 			if err != nil {
-				return nil, fmt.Errorf("assertions[%d]: %w", c.Index, Keyless(err,
-					"the test's jwks field, as jwks: {%q: FILE}"))
+				return nil, err
 			}
-			out = append(out, Decision{c, e, e.Explain(c.Query)})
+			effective[c.Workload] = e
 		}
+		c.Query, err = assert.Present(e.Set(), c.Query, c.Claims, c.Token, now)
+		if err != nil {
+			return nil, fmt.Errorf("assertions[%d]: %w", c.Index, Keyless(err,
+				"the test's jwks field, as jwks: {%q: FILE}"))
+		}
+		decision, why := e.Why(c.Query)
+		out = append(out, Decision{c, e, decision, why})
 	}
 	return out, nil
 }

@@ -33,7 +33,7 @@ func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
 		if c.account != "" {
 			return nil, fmt.Errorf("--service-account requires --labels")
 		}
-		one, err := workloads.Find(w.Workloads, name)
+		one, err := w.index().Find(name)
 		if len(w.Workloads) == 0 {
 			err = fmt.Errorf("%w, or use --labels", err)
 		}

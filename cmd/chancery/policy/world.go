@@ -10,7 +10,6 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
-	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -51,6 +50,7 @@ type World struct {
 	unenforced []Wrong // see skipped
 	services   workloads.Services
 	unresolved []*workloads.Workload // as they were read
+	indexed    *workloads.Index      // see index
 	volatile   []string              // the volatile labels that policies mention
 
 	skippedEntries []skippedEntry
@@ -73,6 +73,7 @@ func (w *World) resolve(volatile []string) {
 		w.unresolved = w.Workloads
 	}
 	w.Workloads = workloads.Distinguish(w.unresolved, volatile)
+	w.indexed = nil
 	notes := w.services.Apply(w.Workloads)
 	for _, key := range w.volatile {
 		if !slices.ContainsFunc(w.Workloads, func(one *workloads.Workload) bool { return one.Labels[key] != "" }) {
@@ -91,35 +92,12 @@ func (w *World) Own() (trust.Domain, error) {
 	return trust.ParseDomain(w.Mesh.TrustDomains[0])
 }
 
-// Effective returns the policies that apply to one workload.
-func (w *World) Effective(one *workloads.Workload) (*policy.Effective, error) {
-	all, _, err := w.Effectives([]*workloads.Workload{one})
-	if err != nil {
-		return nil, err
+// index finds the workloads by name.
+func (w *World) index() *workloads.Index {
+	if w.indexed == nil {
+		w.indexed = workloads.NewIndex(w.Workloads)
 	}
-	return all[0], nil
-}
-
-// Effectives returns the policies that apply to each workload, and the status of each object.
-func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []policy.Status, error) {
-	portNames := map[string]bool{}
-	for _, o := range w.Objects {
-		if s, ok := o.Spec.(*linkerd.Server); ok {
-			portNames[s.PortName] = true
-		}
-	}
-	plain := collect.Map(of, func(one *workloads.Workload) policy.Workload { return one.Injected(portNames) })
-	sets, statuses := attach.Sets(w.Parser().Resolver(), w.Mesh, w.Objects, plain)
-	w.inherit(sets, plain)
-	out := make([]*policy.Effective, len(of))
-	for i, set := range sets {
-		e, err := policy.NewEffective(set)
-		if err != nil {
-			return nil, nil, fmt.Errorf("policies of %s: %w", of[i], err)
-		}
-		out[i] = e
-	}
-	return out, statuses, nil
+	return w.indexed
 }
 
 // Peers returns the identities of the workloads.

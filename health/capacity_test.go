@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/ca/retention"
 )
 
 func TestCapacityFindings(t *testing.T) {
@@ -28,7 +30,7 @@ func TestCapacityFindings(t *testing.T) {
 
 func TestLogsThatDoNotFit(t *testing.T) {
 	s := caWith(t, RenewedByServer)
-	s.Storage = &Storage{Disks: []Disk{
+	s.Storage = &retention.Status{Disks: []retention.DiskStatus{
 		{Pruned: new(s.Time.Add(-25 * time.Hour))}, {Pruned: new(s.Time.Add(-time.Hour))}, {Exhausted: true},
 	}}
 	got := judged(t, s)

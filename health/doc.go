@@ -157,7 +157,7 @@
 //   - `ca.capacity`, `ca.agentCapacity`: the server's limits, and those that its agents are near. Each has a `name`,
 //     the amount `used` and the `limit`. For agents, `agent` names the fullest, and `agents` counts those near the
 //     limit.
-//   - `ca.retrying`: current failures of watches and sources, including those too recent to be findings.
+//   - `ca.retrying`: current failures of watches and sources that are too recent to be findings.
 //
 // These describe its certificates and keys:
 //

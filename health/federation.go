@@ -3,6 +3,11 @@ package health
 import (
 	"cmp"
 	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/rpc"
 )
 
 // Federated is a federated trust domain that has a bundle or is configured to get one.
@@ -16,6 +21,18 @@ type Federated struct {
 	LastTry     *time.Time `json:"lastTry,omitempty"`
 	NextTry     *time.Time `json:"nextTry,omitempty"` // nil unless this server is the leader
 	Error       string     `json:"error,omitempty"`   // of the last fetch
+	// Relationship is what `trust list` shows. A response to GetStatus repeats it.
+	Relationship *chanceryv1.Relationship `json:"-"`
+}
+
+// NewFederated describes a federated trust domain. r is nil if it has no endpoint.
+func NewFederated(domain string, since *timestamppb.Timestamp, roots int, r *chanceryv1.Relationship) Federated {
+	return Federated{
+		TrustDomain: domain, Since: rpc.OptionalTime(since), Roots: roots, Relationship: r, URL: r.GetUrl(),
+		RefreshHint: r.GetRefreshHint().AsDuration().Seconds(), Error: r.GetError(),
+		LastSuccess: rpc.OptionalTime(r.GetLastSuccess()), LastTry: rpc.OptionalTime(r.GetLastTry()),
+		NextTry: rpc.OptionalTime(r.GetNextTry()),
+	}
 }
 
 // BundleEndpoint is the state of the endpoint that serves this CA's bundle.

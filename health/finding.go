@@ -79,6 +79,14 @@ func (f Finding) WithRemedy(remedy string) Finding {
 	return f
 }
 
+// OwnRemedy returns the remedy if it is not the catalogue's, or else "".
+func (f Finding) OwnRemedy() string {
+	if f.Remedy == entry(f.ID).Remedy {
+		return ""
+	}
+	return f.Remedy
+}
+
 // Sentence joins the subject and the problem.
 func (f Finding) Sentence() string { return strings.TrimSpace(f.Subject + " " + f.Problem) }
 

@@ -40,17 +40,13 @@ func Judge(s *State) []Finding {
 // Pending describes what Judge does not report yet: what has not been checked since the server started, and failures
 // that may still pass by themselves. A server is known to be healthy only if it has no findings and nothing is pending.
 func Pending(s *State) (lines []string) {
-	all := s.judge()
-	for _, f := range all {
+	for _, f := range s.judge() {
 		if f.Severity == Unknown {
 			lines = append(lines, f.Sentence())
 		}
 	}
-	for _, why := range s.Retrying { // a server lists a failure here also once it is a finding
-		said := strings.TrimSuffix(OneLine(why), "...")
-		if !slices.ContainsFunc(all, func(f Finding) bool { return strings.Contains(f.Problem, said) }) {
-			lines = collect.AppendNew(lines, "being retried: "+OneLine(why))
-		}
+	for _, why := range s.Retrying {
+		lines = collect.AppendNew(lines, "being retried: "+OneLine(why))
 	}
 	return lines
 }
@@ -212,7 +208,7 @@ func (s *State) checkOverdue(k *Key) bool {
 }
 
 func (s *State) judgeLogs() (all []Finding) {
-	all = append(all, s.Storage.judge(s.Time)...)
+	all = append(all, judgeStorage(s.Storage, s.Time)...)
 	if a := s.AuditLog; a != nil {
 		if a.Error != "" {
 			all = append(all, Found("audit-log.failed", Critical, "audit log "+a.Path, "cannot be written: %s",

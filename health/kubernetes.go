@@ -1,7 +1,5 @@
 package health
 
-import "strings"
-
 // Kubernetes holds the errors of a server's Kubernetes controllers, most of which run only on the leader.
 type Kubernetes struct {
 	Signing    string `json:"signingError,omitempty"`    // of PodCertificateRequests and CertificateSigningRequests
@@ -32,18 +30,8 @@ func (s *State) judgeKubernetes() (all []Finding) {
 		all = append(all, Found("naming.failing", Critical, "secure naming of trust domain "+s.TrustDomain,
 			"has no data for any service: %s", e))
 	default:
-		all = append(all, Found("naming.failing", whileLoading(e), "secure naming of trust domain "+s.TrustDomain,
+		all = append(all, Found("naming.failing", Unknown, "secure naming of trust domain "+s.TrustDomain,
 			"has no data for any service yet: %s", e))
 	}
 	return all
-}
-
-// whileLoading returns Unknown if a status field says only that sources have not been read yet, or else Warning.
-func whileLoading(reasons string) Severity {
-	for reason := range strings.SplitSeq(OneLine(reasons), "; ") {
-		if reason != "" && !strings.Contains(reason, " yet") {
-			return Warning
-		}
-	}
-	return Unknown
 }

@@ -24,11 +24,11 @@ func TestNoFailureIsSilent(t *testing.T) {
 		}, "", "are not sent to agents yet"},
 		{"malformed policy file", func(s *State) {
 			Starting(s)
-			s.Policies = &Policies{Unread: true, Error: "files: not synced yet; policy.yaml: line 1"}
-		}, "warning policy.failing", ""},
+			s.Policies = &Policies{Unread: true, Error: "policy.yaml: line 1"}
+		}, "", "policy.yaml: line 1"},
+		{"policies never read", func(s *State) { s.Policies = &Policies{Unread: true} }, "critical policy.failing", ""},
 		{"policy file just broke", func(s *State) { s.Retrying = []string{"a.yaml: line 1"} }, "", "a.yaml: line 1"},
 		{"policy file stays broken", func(s *State) {
-			s.Retrying = []string{"a.yaml: line 1"}
 			s.Policies = &Policies{Error: "a.yaml: line 1"}
 		}, "warning policy.failing", ""},
 		{"naming loading", func(s *State) {
@@ -36,9 +36,8 @@ func TestNoFailureIsSilent(t *testing.T) {
 			s.Kubernetes = Kubernetes{Unread: true, Naming: "cluster a: not synced yet"}
 		}, "", "secure naming"},
 		{"naming forbidden", func(s *State) {
-			Starting(s)
 			s.Kubernetes = Kubernetes{Unread: true, Naming: "services: forbidden"}
-		}, "warning naming.failing", ""},
+		}, "critical naming.failing", ""},
 		{"CRL retried", func(s *State) { s.CRLs = &CRLs{Error: "no key", Failing: &s.Time} }, "", "no key"},
 		{"CRL failing", func(s *State) {
 			s.CRLs = &CRLs{Error: "no key", Failing: new(s.Time.Add(-time.Hour))}

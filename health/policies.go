@@ -8,7 +8,7 @@ import (
 
 // Policies is the state of a server's policies, if it has any configured.
 type Policies struct {
-	Error        string   `json:"error,omitempty"`      // sources and key sets that cannot be read
+	Error        string   `json:"error,omitempty"`      // sources that cannot be read
 	Unread       bool     `json:"unread,omitempty"`     // not all sources have synced, so agents get no policies
 	WriteError   string   `json:"writeError,omitempty"` // of statuses, and of the webhook's configuration
 	Objects      int      `json:"objects"`
@@ -25,29 +25,19 @@ type Policies struct {
 	UnresolvedNames []string `json:"unresolvedObjects,omitempty"`
 }
 
-// keysError starts each error of a JWKS fetch in Policies.Error. Servers list these last.
-const keysError = `keys of issuer "`
-
 func (s *State) judgePolicies() (all []Finding) {
 	p := s.Policies
 	if p == nil {
 		return nil
 	}
 	subject := "policies of trust domain " + s.TrustDomain
-	sources, keys, noKeys := strings.Cut(p.Error, keysError)
-	sources = strings.TrimSuffix(sources, "; ")
-	if noKeys {
-		all = append(all, Found("policy.jwks", Warning, subject, "reject tokens whose keys cannot be fetched: %s",
-			keysError+keys))
-	}
 	switch {
-	case sources != "" && !p.Unread:
-		all = append(all, Found("policy.failing", Warning, subject, "are stale: %s", sources))
-	case p.Unread && !s.Starting():
-		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", sources))
+	case p.Unread && s.Starting():
+		all = append(all, Found("policy.failing", Unknown, subject, "are not sent to agents yet%s", because(p.Error)))
 	case p.Unread:
-		all = append(all, Found("policy.failing", whileLoading(sources), subject, "are not sent to agents yet%s",
-			because(sources)))
+		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", p.Error))
+	case p.Error != "":
+		all = append(all, Found("policy.failing", Warning, subject, "are stale: %s", p.Error))
 	}
 	if p.Rejected > 0 {
 		all = append(all, Found("policy.rejected", Critical, subject,

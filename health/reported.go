@@ -3,11 +3,11 @@ package health
 import (
 	"slices"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file takes the findings of a server's components into its State, and into its response to GetStatus.
+// This file takes the findings of a server's components into its State.
 
 // The IDs of the unknown results that have a field of their own.
 const (
@@ -25,8 +25,14 @@ func Retrying(failures ...string) (all []Finding) {
 	return all
 }
 
-// Add records findings of components. Some are fields of the state, from which Judge derives their severity.
-func (s *State) Add(all ...Finding) {
+// RetryingExcept is Retrying for the failures that are not among those of a finding.
+func RetryingExcept(failures, reported []string) []Finding {
+	return Retrying(collect.Filter(failures, func(why string) bool { return !slices.Contains(reported, why) })...)
+}
+
+// Add records findings of components. Some are fields of the state, from which Judge derives their severity. It
+// returns s.
+func (s *State) Add(all ...Finding) *State {
 	for _, f := range all {
 		switch f.ID {
 		case retrying:
@@ -41,37 +47,11 @@ func (s *State) Add(all ...Finding) {
 			s.Kubernetes.Naming = f.Cause
 		case "mesh.failing":
 			s.Kubernetes.Mesh = f.Cause
-			fallthrough
 		default:
 			s.Reported = append(s.Reported, f)
 		}
 	}
-}
-
-// StatusOf returns a response that has only the findings.
-func StatusOf(all []Finding) *chanceryv1.GetStatusResponse {
-	var s State
-	s.Add(all...)
-	k := s.Kubernetes
-	r := &chanceryv1.GetStatusResponse{
-		Retrying: s.Retrying, SigningError: k.Signing, PublishingError: k.Publishing, NamingError: k.Naming,
-		NamingUnread: k.Unread, MeshError: k.Mesh,
-	}
-	for _, f := range s.Reported {
-		p := &chanceryv1.GetStatusResponse_Problem{
-			Id: f.ID, Subject: f.Subject, Text: f.Problem, Critical: f.Severity == Critical,
-			Unknown: f.Severity == Unknown,
-		}
-		if f.Remedy != entry(f.ID).Remedy {
-			p.Remedy = f.Remedy
-		}
-		if p.Unknown {
-			r.Unknown = append(r.Unknown, p)
-		} else {
-			r.Problems = append(r.Problems, p)
-		}
-	}
-	return r
+	return s
 }
 
 // withReported adds the components' findings. One that was also derived from the state only contributes its remedy,

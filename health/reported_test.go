@@ -4,31 +4,19 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"google.golang.org/protobuf/proto"
-
-	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
 func TestStatusFieldsAreDerived(t *testing.T) {
-	got := StatusOf(slices.Concat(
-		Warn("mesh.failing", "registry", "is stale", "a: b", "c"),
-		[]Finding{Found("crl.held", Critical, "part", "fails").WithRemedy("Mend it.")},
-		List("", Unknown, "", "whether it works", "not asked"), Retrying("a watch"), Warn("good", "part", "fails"),
+	held := Found("crl.held", Critical, "part", "fails")
+	got := new(State).Add(slices.Concat(
+		Warn("mesh.failing", "registry", "is stale", "a: b", "c"), []Finding{held}, Warn("good", "part", "fails"),
+		RetryingExcept([]string{"a watch", "c"}, []string{"a: b", "c"}),
 		Warn("signing.failing", "signer", "fails: again", "signer x: forbidden"),
 		Warn("publishing.failing", "roots", "fail", "no right"),
-		Warn("naming.failing", "naming", "fails", "pods"), []Finding{{ID: NamingUnread, Severity: Unknown}}))
-	want := &chanceryv1.GetStatusResponse{
-		SigningError: "signer x: forbidden", PublishingError: "no right", NamingError: "pods", NamingUnread: true,
-		MeshError: "a: b; c", Retrying: []string{"a watch"},
-		Problems: []*chanceryv1.GetStatusResponse_Problem{
-			{Id: "mesh.failing", Subject: "registry", Text: "is stale: a: b; c"},
-			{Id: "crl.held", Subject: "part", Text: "fails", Critical: true, Remedy: "Mend it."},
-		},
-		Unknown: []*chanceryv1.GetStatusResponse_Problem{{Text: "whether it works: not asked", Unknown: true}},
-	}
-	if !proto.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
+		Warn("naming.failing", "naming", "fails", "pods"), []Finding{{ID: NamingUnread, Severity: Unknown}})...)
+	want := Kubernetes{Signing: "signer x: forbidden", Publishing: "no right", Naming: "pods", Unread: true, Mesh: "a: b; c"}
+	if got.Kubernetes != want || !slices.Equal(got.Retrying, []string{"a watch"}) || !slices.Equal(got.Reported, []Finding{held}) {
+		t.Errorf("got %+v", got)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
 )
@@ -30,6 +31,8 @@ type Rotation struct {
 	Failure       string     `json:"trouble,omitempty"` // the leader's last error
 	Gates         []Gate     `json:"gates"`             // of the current phase; empty if read from files
 	Overrides     []Override `json:"overrides"`
+	// Details is what `rotate status` shows, which a response to GetStatus repeats. It is nil if read from files.
+	Details *chanceryv1.Rotation `json:"-"`
 }
 
 // Gate is a condition that must hold before a phase finishes.

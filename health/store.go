@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // Thresholds for the store.
@@ -93,13 +95,16 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	return all
 }
 
+// ClockOf returns the subject of findings about the clock of a replica, or of clock.Store.
+func ClockOf(witness string) string { return "clock of " + clock.Dissenter{Witness: witness}.Name() }
+
 // distrustsClocks reports whether the server has found that its own clock or a replica's is not to be trusted.
 func (s *State) distrustsClocks(st *Store, r *Replica) bool {
 	return slices.ContainsFunc(s.Reported, func(f Finding) bool {
 		if f.ID != "clock.wrong" && f.ID != "clock.disputed" {
 			return false
 		}
-		return f.Subject == "clock of replica "+r.Name || f.Subject == "clock of replica "+st.Replica
+		return f.Subject == ClockOf(r.Name) || f.Subject == ClockOf(st.Replica)
 	})
 }
 

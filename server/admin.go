@@ -4,7 +4,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/machine"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/adminapi/remote"
@@ -41,38 +40,4 @@ func (s *Server) exporter() adminapi.Exporter {
 		Store: s.store, Authority: s.authority, Sealer: s.sealer, Replica: s.settings.stateStore.Replica(),
 		Logger: s.logger, Rows: s.rows,
 	}
-}
-
-// newReport connects the server's components to its status report.
-func (s *Server) newReport() *adminapi.Reporter {
-	c := s.settings
-	r := adminapi.ReportConfig{
-		Domain: c.domain, MaxTTL: c.profile.MaxTTL(), Parented: c.parent != nil,
-		Ready: s.ready, WasReady: s.wasReady.Load, Authority: s.authority, Health: s.health,
-		Own: s.own, Recent: s.requests.Recent(), Log: s.log, AuditLog: c.AuditLog, Issuance: s.issuance,
-		IssuanceLog: c.IssuanceLog, Crls: s.distributor.Status, Store: s.replicas.Status, Rotation: s.rotations.Current,
-		Reads: s.reads, Federation: s.federation.Report, BundleKey: s.distributor.BundleKey,
-		Policies: s.policies.Status,
-		Checks: []health.Check{
-			s.signer.Problems, s.publisher.Problems, s.policies.Problems, s.naming.Problems, s.mesh.Problems,
-			s.clusterProblems, s.downstream.Problems, s.follower.Problems, s.podIDProblems,
-			s.replicas.Problems, s.lag.problems, s.clockProblems, s.distributor.Problems, s.programProblems,
-			s.machineProblems,
-			s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
-			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
-			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,
-			s.configProblems, s.sharedConfig.problems, s.mirrorProblems, s.backupProblems,
-			health.TaskCheck(&s.tasks),
-			s.chainProblems, s.unsupportedAgents,
-		},
-	}
-	for _, k := range s.clusters {
-		r.Clusters = append(r.Clusters, adminapi.ReportCluster{
-			Name: k.Name, Ready: k.Ready, WasReady: k.WasReady, LacksSigningKey: k.LacksSigningKey,
-		})
-	}
-	s.declareLimits()
-	s.observeProxies()
-	r.Logs = s.reportResources
-	return adminapi.NewReporter(r)
 }

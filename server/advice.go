@@ -25,15 +25,8 @@ func AdviceSetupOf(s *Sources) advice.Setup {
 }
 
 // theftProblems reports what is left to do after a theft.
-func (s *Server) theftProblems() (all []health.Finding) {
+func (s *Server) theftProblems() []health.Finding {
 	doc := s.authority.Document()
 	ca := advice.CA{Setup: s.settings.AdviceSetup(), State: doc.Of(s.settings.domain)}
-	for _, p := range ca.Problems(doc.Federated, time.Now()) {
-		f := health.Found(p.ID, health.CriticalIf(p.Critical), p.Subject, "%s", p.Text).WithRemedy(p.Remedy)
-		if p.Unknown {
-			f.Severity = health.Unknown
-		}
-		all = append(all, f)
-	}
-	return all
+	return health.JudgeTheft(ca, doc.Federated, time.Now())
 }

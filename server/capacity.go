@@ -1,11 +1,9 @@
 package server
 
 import (
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/limits"
-	"github.com/chancery-project/chancery/internal/process"
 )
 
 // declareLimits declares the limits of the authority document. Other components declare their own.
@@ -22,14 +20,4 @@ func (s *Server) declareLimits() {
 		}
 		return n
 	})
-}
-
-// reportResources adds the release, the disks and the usage of limits to a status.
-func (s *Server) reportResources(r *chanceryv1.GetStatusResponse) {
-	r.Release = process.Release()
-	s.logs.Report(r)
-	for _, u := range limits.ReadCapacity(s.registry) {
-		r.Capacity = append(r.Capacity, &chanceryv1.Capacity{Name: u.Name, Used: u.Used, Limit: u.Limit})
-	}
-	r.AgentCapacity = s.distributor.Agents().NearLimits()
 }

@@ -73,7 +73,7 @@ func (s *core) watchClock(ctx context.Context) error {
 
 // clockProblems names the clocks that are in the minority.
 func (s *core) clockProblems() (all []health.Finding) {
-	own := "clock of replica " + s.authority.ReplicaName()
+	own := health.ClockOf(s.authority.ReplicaName())
 	if err := s.clock.MayLead(); errors.Is(err, clock.ErrWrong) {
 		return []health.Finding{health.Found("clock.wrong", health.Critical, own,
 			"stops it from issuing and leading: %v", err)}
@@ -81,7 +81,7 @@ func (s *core) clockProblems() (all []health.Finding) {
 		return []health.Finding{health.Found("clock.disputed", health.Critical, own, "stops it from leading: %v", err)}
 	}
 	for _, d := range s.clock.Dissenters() {
-		all = append(all, health.Found("clock.wrong", health.Warning, "clock of "+d.Name(), "is %s the majority",
+		all = append(all, health.Found("clock.wrong", health.Warning, health.ClockOf(d.Witness), "is %s the majority",
 			clock.Offset(d.Ahead)))
 	}
 	if skew := s.clock.Doubt(); skew.Jumped {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/syncwire"
@@ -215,34 +214,40 @@ func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 // never is the age of a status record that does not exist.
 const never = time.Duration(math.MaxInt64)
 
-// MergeFindings lists each finding of the named replicas once. If there are several replicas, it says which of them
-// report it. Findings that differ only in their numbers, such as ages, count as one.
+// MergeFindings lists each finding of the named replicas once, by its ID, severity, subject and remedy. If there are
+// several replicas, it says which of them report it, and keeps each wording of the problem.
 func MergeFindings(replicas []string, findings [][]health.Finding) (all []health.Finding) {
-	type key struct {
-		finding health.Finding
-		repeat  int // tells such findings of one replica apart
+	if len(replicas) == 1 {
+		return findings[0]
 	}
-	index := map[key]int{}
-	var reporters [][]string
+	type key struct {
+		health.Finding     // without the problem
+		repeat         int // tells such findings of one replica apart
+	}
+	type wording struct {
+		key
+		problem string
+	}
+	var keys []key
+	problems := map[key][]string{}
+	reporters := map[wording][]string{}
 	for i, list := range findings {
 		repeats := map[health.Finding]int{}
 		for _, f := range list {
-			alike := f
-			alike.Problem = strings.Join(strings.FieldsFunc(f.Problem, unicode.IsDigit), "")
+			alike := health.Finding{ID: f.ID, Severity: f.Severity, Subject: f.Subject, Meaning: f.Meaning, Remedy: f.Remedy}
 			k := key{alike, repeats[alike]}
 			repeats[alike]++
-			if _, ok := index[k]; !ok {
-				index[k] = len(all)
-				all = append(all, f)
-				reporters = append(reporters, nil)
-			}
-			reporters[index[k]] = append(reporters[index[k]], replicas[i])
+			keys = collect.AppendNew(keys, k)
+			problems[k] = collect.AppendNew(problems[k], f.Problem)
+			reporters[wording{k, f.Problem}] = append(reporters[wording{k, f.Problem}], replicas[i])
 		}
 	}
-	if len(replicas) > 1 {
-		for i := range all {
-			all[i].Problem += " (reported by " + strings.Join(reporters[i], ", ") + ")"
-		}
+	for _, k := range keys {
+		f := k.Finding
+		f.Problem = strings.Join(collect.Map(problems[k], func(problem string) string {
+			return problem + " (reported by " + strings.Join(reporters[wording{k, problem}], ", ") + ")"
+		}), "; ")
+		all = append(all, f)
 	}
 	return all
 }

@@ -146,11 +146,11 @@ func TestMergeFindings(t *testing.T) {
 	late := func(problem string) health.Finding { return health.Finding{ID: "late", Problem: problem} }
 	var got []string
 	for _, f := range MergeFindings([]string{"a", "b"}, [][]health.Finding{
-		{late("by 9 s"), late("by 70 s")}, {late("by 10 s"), late("for another reason")},
+		{late("at 10.0.0.1"), late("again"), {ID: "own", Problem: "fails"}}, {late("at 10.0.0.2"), late("again")},
 	}) {
 		got = append(got, f.Problem)
 	}
-	const want = "by 9 s (reported by a, b)|by 70 s (reported by a)|for another reason (reported by b)"
+	const want = "at 10.0.0.1 (reported by a); at 10.0.0.2 (reported by b)|again (reported by a, b)|fails (reported by a)"
 	if strings.Join(got, "|") != want {
 		t.Errorf("got %q", got)
 	}

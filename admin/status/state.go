@@ -4,19 +4,18 @@ package status
 import (
 	"crypto/x509"
 	"fmt"
-	"time"
-
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/retention"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // StateOf converts a status response.
 func StateOf(r *chanceryv1.GetStatusResponse) (*health.State, error) {
 	s := &health.State{
-		Running: true, Time: r.GetTime().AsTime(), Started: TimeOf(r.GetStarted()), TrustDomain: r.GetTrustDomain(),
+		Running: true, Time: r.GetTime().AsTime(), Started: rpc.OptionalTime(r.GetStarted()), TrustDomain: r.GetTrustDomain(),
 		NotReady: r.GetNotReady(), WasReady: r.GetWasReady(), Release: r.GetRelease(),
 		RenewedBy: r.GetIssuerRenewedBy(), MaxTTL: r.GetMaxTtl().AsDuration().Seconds(), Certs: []health.Certificate{},
 		Keys: []health.Key{}, Clusters: []health.Cluster{},
@@ -30,41 +29,41 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*health.State, error) {
 			return nil, fmt.Errorf("invalid %s certificate in the server's response: %w", c.GetKind(), err)
 		}
 		one := health.NewCertificate(c.GetKind(), c.GetState(), c.GetInUse(), cert, s.Time)
-		one.Tainted = TimeOf(c.GetTainted())
+		one.Tainted = rpc.OptionalTime(c.GetTainted())
 		s.Certs = append(s.Certs, one)
 	}
 	for _, k := range r.GetKeys() {
 		s.Keys = append(s.Keys, health.Key{
-			Name: k.GetName(), Store: k.GetStore(), Checked: TimeOf(k.GetChecked()),
+			Name: k.GetName(), Store: k.GetStore(), Checked: rpc.OptionalTime(k.GetChecked()),
 			SignSeconds: k.GetTook().AsDuration().Seconds(),
-			Waiting:     TimeOf(k.GetWaiting()), Error: k.GetError(),
+			Waiting:     rpc.OptionalTime(k.GetWaiting()), Error: k.GetError(),
 		})
 	}
 	for _, o := range r.GetOutcomes() {
 		s.Requests.Add(o.GetOutcome(), health.Count{Minute: o.GetMinute(), Hour: o.GetHour(), Total: o.GetTotal()})
 	}
 	s.Storage = storageOf(r)
-	s.Capacity = capacityOf(r.GetCapacity())
-	s.AgentCapacity = capacityOf(r.GetAgentCapacity())
+	s.Capacity = CapacityOf(r.GetCapacity())
+	s.AgentCapacity = CapacityOf(r.GetAgentCapacity())
 	if a := r.GetAuditLog(); a != nil {
 		s.AuditLog = &health.AuditLog{Path: a.GetPath(), Bytes: a.GetSize(), Error: a.GetError(), Moved: a.GetMoved()}
 	}
 	if l := r.GetIssuanceLog(); l != nil {
 		s.IssuanceLog = &health.IssuanceLog{
-			Dir: l.GetDir(), Size: l.GetSize(), Covered: l.GetCheckpointSize(), Checkpoint: TimeOf(l.GetCheckpoint()),
-			Sequenced: TimeOf(l.GetSequenced()),
+			Dir: l.GetDir(), Size: l.GetSize(), Covered: l.GetCheckpointSize(), Checkpoint: rpc.OptionalTime(l.GetCheckpoint()),
+			Sequenced: rpc.OptionalTime(l.GetSequenced()),
 			Error:     l.GetError(), CheckpointError: l.GetCheckpointError(),
 		}
 	}
 	if c := r.GetCrls(); c != nil {
 		s.CRLs = &health.CRLs{
-			Off: c.GetOff(), Stale: c.GetStale(), Error: c.GetError(), Failing: TimeOf(c.GetFailing()),
-			NextUpdate: TimeOf(c.GetEnds()), Due: TimeOf(c.GetDue()), Revocations: c.GetRevocations(),
+			Off: c.GetOff(), Stale: c.GetStale(), Error: c.GetError(), Failing: rpc.OptionalTime(c.GetFailing()),
+			NextUpdate: rpc.OptionalTime(c.GetEnds()), Due: rpc.OptionalTime(c.GetDue()), Revocations: c.GetRevocations(),
 			Certificates: c.GetCertificates(), Agents: c.GetAgents(), Acknowledged: c.GetAcknowledged(),
-			Published: TimeOf(c.GetPublished()),
+			Published: rpc.OptionalTime(c.GetPublished()),
 		}
 	}
-	s.Rotation = rotationOf(r.GetRotation())
+	s.Rotation = RotationOf(r.GetRotation())
 	s.Federation, s.BundleEndpoint = federationOf(r)
 	for _, c := range r.GetClusters() {
 		s.Clusters = append(s.Clusters, health.Cluster{Name: c.GetName(), NotReady: c.GetNotReady(),
@@ -101,31 +100,26 @@ func policiesOf(r *chanceryv1.GetStatusResponse) *health.Policies {
 
 func federationOf(r *chanceryv1.GetStatusResponse) (all []health.Federated, e *health.BundleEndpoint) {
 	for _, f := range r.GetFederation() {
-		x := f.GetRelationship()
-		all = append(all, health.Federated{
-			TrustDomain: f.GetTrustDomain(), Since: TimeOf(f.GetSince()), Roots: int(f.GetRoots()), URL: x.GetUrl(),
-			RefreshHint: x.GetRefreshHint().AsDuration().Seconds(),
-			LastSuccess: TimeOf(x.GetLastSuccess()), LastTry: TimeOf(x.GetLastTry()), NextTry: TimeOf(x.GetNextTry()),
-			Error: x.GetError(),
-		})
+		all = append(all, health.NewFederated(f.GetTrustDomain(), f.GetSince(), int(f.GetRoots()), f.GetRelationship()))
 	}
 	if b := r.GetBundleEndpoint(); b != nil {
-		e = &health.BundleEndpoint{Listen: b.GetListen(), Error: b.GetError(), NotAfter: TimeOf(b.GetNotAfter())}
+		e = &health.BundleEndpoint{Listen: b.GetListen(), Error: b.GetError(), NotAfter: rpc.OptionalTime(b.GetNotAfter())}
 	}
 	return all, e
 }
 
-func rotationOf(r *chanceryv1.Rotation) *health.Rotation {
+// RotationOf converts the rotation in progress, which may be nil.
+func RotationOf(r *chanceryv1.Rotation) *health.Rotation {
 	if r == nil {
 		return nil
 	}
 	out := &health.Rotation{
 		ID: r.GetId(), Kind: r.GetKind(), Reason: r.GetReason(), FromDomain: r.GetFromDomain(),
 		ToDomain: r.GetToDomain(), Started: r.GetStarted().AsTime(), Phase: r.GetPhase(), Since: r.GetSince().AsTime(),
-		Latest: TimeOf(r.GetLatest()), TrustedUntil: TimeOf(r.GetTrustedUntil()),
-		Paused: TimeOf(r.GetPaused()), PausedBy: r.GetPausedBy(), Back: r.GetBack(), Failure: r.GetTrouble(),
-		PausedBecause: r.GetPausedBecause(),
-		Gates:         []health.Gate{}, Overrides: []health.Override{},
+		Latest: rpc.OptionalTime(r.GetLatest()), TrustedUntil: rpc.OptionalTime(r.GetTrustedUntil()),
+		Paused: rpc.OptionalTime(r.GetPaused()), PausedBy: r.GetPausedBy(), Back: r.GetBack(), Failure: r.GetTrouble(),
+		PausedBecause: r.GetPausedBecause(), Details: r,
+		Gates: []health.Gate{}, Overrides: []health.Override{},
 	}
 	if d := r.GetPhaseEstimate(); d != nil {
 		out.PhaseEstimate = new(d.AsDuration().Seconds())
@@ -149,11 +143,12 @@ func documentOf(r *chanceryv1.GetStatusResponse) *health.Document {
 		return nil
 	}
 	out := &health.Document{
-		Version: d.GetVersion(), Generation: d.GetGeneration(), Requested: TimeOf(d.GetRequested()),
+		Version: d.GetVersion(), Generation: d.GetGeneration(), Requested: rpc.OptionalTime(d.GetRequested()),
 		BundleKeyError: d.GetBundleKeyError(), RecoveryKey: d.GetRecoveryKey(), Logs: []health.Log{},
 	}
 	if key := d.GetBundleKey(); len(key) > 0 {
 		out.BundleKey = trust.KeyFingerprint(key)
+		out.BundleKeyBytes = key
 	}
 	for _, l := range d.GetLogs() {
 		out.Logs = append(out.Logs, health.Log{ID: l.GetId(), Key: l.GetKey()})
@@ -163,9 +158,10 @@ func documentOf(r *chanceryv1.GetStatusResponse) *health.Document {
 
 func storeOf(r *chanceryv1.GetStatusResponse_Store) *health.Store {
 	s := &health.Store{
-		Kind: r.GetKind(), Location: r.GetPlace(), Replica: r.GetReplica(), Confirmed: TimeOf(r.GetConfirmed()),
-		Error: r.GetError(), Changed: TimeOf(r.GetChanged()),
-		Leader: r.GetDriver(), Imported: TimeOf(r.GetImported()), By: r.GetImportedBy(), Replicas: []health.Replica{},
+		Kind: r.GetKind(), Location: r.GetPlace(), Replica: r.GetReplica(), Confirmed: rpc.OptionalTime(r.GetConfirmed()),
+		Error: r.GetError(), Changed: rpc.OptionalTime(r.GetChanged()),
+		Leader: r.GetDriver(), Imported: rpc.OptionalTime(r.GetImported()), By: r.GetImportedBy(),
+		Replicas: []health.Replica{},
 	}
 	for _, one := range r.GetReplicas() {
 		s.Replicas = append(s.Replicas, ReplicaOf(one))
@@ -177,8 +173,8 @@ func storeOf(r *chanceryv1.GetStatusResponse_Store) *health.Store {
 func ReplicaOf(r *chanceryv1.Replica) health.Replica {
 	one := health.Replica{
 		Name: r.GetName(), LogID: r.GetLogId(), LogKey: r.GetLogKey(), Own: r.GetOwn(), IsLeader: r.GetDrives(),
-		Seen:         TimeOf(r.GetSeen()),
-		Acknowledged: r.GetAcknowledged(), DeclaredDead: TimeOf(r.GetDeclaredDead()), Format: r.GetFormat(),
+		Seen:         rpc.OptionalTime(r.GetSeen()),
+		Acknowledged: r.GetAcknowledged(), DeclaredDead: rpc.OptionalTime(r.GetDeclaredDead()), Format: r.GetFormat(),
 		Failure: r.GetTrouble(),
 	}
 	if n := r.GetLogSize(); n >= 0 {
@@ -187,15 +183,8 @@ func ReplicaOf(r *chanceryv1.Replica) health.Replica {
 	return one
 }
 
-// TimeOf returns nil for an absent timestamp.
-func TimeOf(t *timestamppb.Timestamp) *time.Time {
-	if t == nil {
-		return nil
-	}
-	return new(t.AsTime())
-}
-
-func capacityOf(limits []*chanceryv1.Capacity) (all []health.Capacity) {
+// CapacityOf converts the usage of limits.
+func CapacityOf(limits []*chanceryv1.Capacity) (all []health.Capacity) {
 	for _, c := range limits {
 		all = append(all, health.Capacity{
 			Name: c.GetName(), Used: c.GetUsed(), Limit: c.GetLimit(), Agent: c.GetAgent(), Agents: c.GetAgents(),
@@ -204,13 +193,14 @@ func capacityOf(limits []*chanceryv1.Capacity) (all []health.Capacity) {
 	return all
 }
 
-func storageOf(r *chanceryv1.GetStatusResponse) *health.Storage {
-	s := &health.Storage{Retention: r.GetLogRetention(), Error: r.GetLogMaintenanceError(), Disks: []health.Disk{}}
+func storageOf(r *chanceryv1.GetStatusResponse) *retention.Status {
+	s := &retention.Status{Retention: r.GetLogRetention(), Error: r.GetLogMaintenanceError(),
+		Disks: []retention.DiskStatus{}}
 	for _, d := range r.GetDisks() {
-		s.Disks = append(s.Disks, health.Disk{
+		s.Disks = append(s.Disks, retention.DiskStatus{
 			Path: d.GetPath(), FreeBytes: d.GetFree(), Full: d.GetFull(),
 			DaysLeft: d.DaysLeft, ObservedSeconds: d.GetObserved().GetSeconds(),
-			Pruned: TimeOf(d.GetPruned()), Exhausted: d.GetExhausted(),
+			Pruned: rpc.OptionalTime(d.GetPruned()), Exhausted: d.GetExhausted(),
 		})
 	}
 	return s

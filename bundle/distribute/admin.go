@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -144,15 +144,17 @@ func (d Distributor) notEnforcing() []string {
 }
 
 // Status reports on revocations and agents without blocking. It is nil until CRLs have first been computed.
-func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
+func (d Distributor) Status() *health.CRLs {
 	if d.Ready() != nil {
 		return nil
 	}
 	s := d.manager.State()
 	all, have := d.hub.Counts()
-	out := &chanceryv1.GetStatusResponse_Crls{
+	out := &health.CRLs{
 		Off: s.Off, Stale: s.Stale, Revocations: uint64(len(s.Revocations)), Agents: uint32(all),
-		Acknowledged: uint32(have),
+		Acknowledged: uint32(have), Error: health.ErrorText(s.Err), Failing: health.TimeOrNil(s.Failing),
+		NextUpdate: health.TimeOrNil(s.NextUpdate), Due: health.TimeOrNil(s.Due),
+		Published: health.TimeOrNil(d.hub.Published()),
 	}
 	for _, n := range s.Counts {
 		out.Certificates += n
@@ -165,17 +167,6 @@ func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 	out.Stale = slices.Concat(out.Stale, crls.Stale)
 	if crls.Revoking { // noCRL is harmless while nothing is revoked
 		out.Off = append(out.Off, withheld(crls.Disabled)...)
-	}
-	if s.Err != nil {
-		out.Error = s.Err.Error()
-	}
-	for _, t := range []struct {
-		at time.Time
-		to **timestamppb.Timestamp
-	}{{s.Failing, &out.Failing}, {s.NextUpdate, &out.Ends}, {s.Due, &out.Due}, {d.hub.Published(), &out.Published}} {
-		if !t.at.IsZero() {
-			*t.to = timestamppb.New(clock.Rebase(t.at))
-		}
 	}
 	return out
 }

@@ -115,8 +115,8 @@ func testD4DistributorAnnouncesToAllReplicas(t *testing.T) {
 		t.Errorf("a dry run says %v", dry.GetMissingLogs())
 	}
 	r := must(a.Revoke(t.Context(), &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/foo/sa/web"}}))
-	if len(r.GetMissingLogs()) > 0 || r.GetDelayed() != "" || len(a.Status().GetStale()) > 0 {
-		t.Errorf("both are up: missing %v, delayed %q, stale %v", r.GetMissingLogs(), r.GetDelayed(), a.Status().GetStale())
+	if len(r.GetMissingLogs()) > 0 || r.GetDelayed() != "" || len(a.Status().Stale) > 0 {
+		t.Errorf("both are up: missing %v, delayed %q, stale %v", r.GetMissingLogs(), r.GetDelayed(), a.Status().Stale)
 	}
 	if !r.GetConfirmed() || len(r.GetUnconfirmed()) > 0 || dry.GetConfirmed() {
 		t.Errorf("both are up: %v", r)
@@ -129,7 +129,7 @@ func testD4DistributorAnnouncesToAllReplicas(t *testing.T) {
 	if missing := strings.Join(r.GetMissingLogs(), "; "); !strings.Contains(missing, "of replica b, last seen at ") || !strings.Contains(missing, "was not searched") || r.GetDelayed() != "" {
 		t.Errorf("b is down: missing %q, delayed %q", missing, r.GetDelayed())
 	}
-	if stale := strings.Join(a.Status().GetStale(), "; "); !strings.Contains(stale, "replica b") {
+	if stale := strings.Join(a.Status().Stale, "; "); !strings.Contains(stale, "replica b") {
 		t.Errorf("the status says %q", stale)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -266,9 +267,7 @@ func (d *Controller) relationship(s Status) *chanceryv1.Relationship {
 }
 
 // Report returns the federation part of the server's status.
-func (d *Controller) Report() (
-	all []*chanceryv1.GetStatusResponse_Federated, e *chanceryv1.GetStatusResponse_BundleEndpoint,
-) {
+func (d *Controller) Report() (all []health.Federated, e *health.BundleEndpoint) {
 	domains, err := d.domains(trust.Domain{})
 	if err != nil {
 		return nil, nil // reported elsewhere in the status
@@ -278,24 +277,22 @@ func (d *Controller) Report() (
 		if x.GetStanding() != Federated {
 			continue
 		}
-		one := &chanceryv1.GetStatusResponse_Federated{
-			TrustDomain: x.GetTrustDomain(), Since: x.GetSince(), Relationship: x.GetRelationship(),
-		}
+		roots := 0
 		if td, err := trust.ParseDomain(x.GetTrustDomain()); err == nil && k.bundleOf(td) != nil {
-			one.Roots = uint32(len(k.bundleOf(td).Roots))
+			roots = len(k.bundleOf(td).Roots)
 		}
-		all = append(all, one)
+		all = append(all, health.NewFederated(x.GetTrustDomain(), x.GetSince(), roots, x.GetRelationship()))
 	}
 	if d.config.Settings.endpoint == nil {
 		return all, nil
 	}
-	e = &chanceryv1.GetStatusResponse_BundleEndpoint{Listen: d.config.Settings.endpoint.Listen}
+	e = &health.BundleEndpoint{Listen: d.config.Settings.endpoint.Listen}
 	if d.listener != nil {
 		e.Listen = d.listener.Addr().String()
 	}
 	if d.pair != nil {
 		if pair := d.pair.Current(); pair != nil {
-			e.NotAfter = timestamppb.New(pair.Leaf.NotAfter)
+			e.NotAfter = &pair.Leaf.NotAfter
 		}
 		if err := d.pair.Failure.Err(); err != nil {
 			e.Error = err.Error()

@@ -493,7 +493,7 @@ chancery_trust_bundle_sequence{trust_domain="cluster.local"} 3
 		t.Error(err)
 	}
 	all, e := a.Report()
-	if len(all) != 1 || all[0].GetRoots() != 1 || all[0].GetSince() == nil || !strings.Contains(all[0].GetRelationship().GetError(), "sequence number decreased") || e != nil {
+	if len(all) != 1 || all[0].Roots != 1 || all[0].Since == nil || !strings.Contains(all[0].Error, "sequence number decreased") || e != nil {
 		t.Errorf("%v, %v", all, e)
 	}
 }
@@ -590,7 +590,7 @@ func TestEndpointOfAServer(t *testing.T) {
 	if line := d.AddrLine(); line != "bundleEndpoint="+d.listener.Addr().String()+"\n" {
 		t.Errorf("%q", line)
 	}
-	if _, e := d.Report(); e.GetListen() != d.listener.Addr().String() || e.GetNotAfter() == nil || e.GetError() != "" {
+	if _, e := d.Report(); e.Listen != d.listener.Addr().String() || e.NotAfter == nil || e.Error != "" {
 		t.Errorf("%v", e)
 	}
 	svid := must(Open(Config{

@@ -13,47 +13,12 @@ import (
 
 // This file leads from a tainted key to the end of its replacement.
 
-// Problem is a finding or, with Unknown, something that the CA cannot tell.
-type Problem struct {
-	ID, Subject, Text string
-	Remedy            string // empty if the catalogue's applies
-	Critical, Unknown bool
-}
-
 const (
 	// peerFetches is the number of refresh periods after which a peer counts as having fetched, as in a rotation.
 	peerFetches = 5
 	// importTime is how long the peers that need an import are named.
 	importTime = 24 * time.Hour
 )
-
-// Problems returns what is left to do after a theft. peers are the federated trust domains.
-func (c CA) Problems(peers document.FederatedDomains, now time.Time) (all []Problem) {
-	var tainted []string
-	for _, a := range c.State.Authorities {
-		if a.Tainted != nil && !a.Expired(now) {
-			tainted = append(tainted, string(a.Kind)+" "+a.ID)
-		}
-	}
-	absent := slices.Concat(c.absentClusters(), c.uncheckedPeers(peers, now))
-	if len(tainted) == 0 {
-		return absent
-	}
-	remedy := c.nextStep()
-	if c.recovering() {
-		all = append(all, Problem{
-			ID: "recovery.unfinished", Critical: true, Subject: "the recovery of " + text.Time(c.State.Recovered.Time),
-			Text: c.progress(), Remedy: remedy,
-		})
-		remedy = "Follow the remedy of `recovery.unfinished`."
-	}
-	for _, name := range tainted { // clients derive this finding themselves, and take only the remedy
-		all = append(all, Problem{
-			ID: "authority.tainted", Critical: true, Subject: name, Text: "is tainted", Remedy: remedy,
-		})
-	}
-	return append(all, absent...)
-}
 
 // replacing returns the rotation that removes the tainted keys, or nil. One from before a recovery may be the thief's.
 func (c CA) replacing() *document.Rotation {
@@ -81,10 +46,11 @@ func (c CA) replaced() *document.PastRotation {
 	return nil
 }
 
-func (c CA) recovering() bool { return c.State.Recovered != nil && c.replaced() == nil }
+// Recovering reports whether the last recovery from a theft has yet to replace the root.
+func (c CA) Recovering() bool { return c.State.Recovered != nil && c.replaced() == nil }
 
-// progress continues a sentence about the recovery with the steps that are done, and the one that is not.
-func (c CA) progress() string {
+// Progress continues a sentence about the recovery with the steps that are done, and the one that is not.
+func (c CA) Progress() string {
 	const keys = "the sealing key, the bundle key, the JWT keys and the issuance logs are replaced"
 	if r := c.replacing(); r != nil {
 		return fmt.Sprintf("is at step 3 of 3. Done: %s, and rotation %s has started. Open: the stolen keys work "+
@@ -94,13 +60,13 @@ func (c CA) progress() string {
 		"replaces it"
 }
 
-// nextStep returns what an admin does next about tainted keys.
-func (c CA) nextStep() string {
+// NextStep returns what an admin does next about tainted keys.
+func (c CA) NextStep() string {
 	const watch = "chancery rotate status -w"
 	r := c.replacing()
 	var step Remedy
 	switch {
-	case r == nil && (c.State.Parent == nil || c.recovering()):
+	case r == nil && (c.State.Parent == nil || c.Recovering()):
 		return sentences(c.pinStep(), absentFirst, c.ReplaceStolen().String(), c.tokenStep())
 	case r != nil && r.Paused != nil:
 		step = Remedy{Command: "chancery rotate resume"}
@@ -113,7 +79,7 @@ func (c CA) nextStep() string {
 	default:
 		step = Remedy{Command: watch, Caution: c.unjoined()}
 	}
-	if c.recovering() {
+	if c.Recovering() {
 		return sentences(step.String(), afterwards)
 	}
 	return step.String()
@@ -127,7 +93,7 @@ const afterwards = "Afterwards, make a backup with `chancery state export -o FIL
 
 // pinStep tells an admin to hand out the new pin, if the recovery had no ticket.
 func (c CA) pinStep() string {
-	if !c.recovering() || len(c.State.History().Last().Recovery) > 0 {
+	if !c.Recovering() || len(c.State.History().Last().Recovery) > 0 {
 		return ""
 	}
 	return fmt.Sprintf("First give each client the new pin %s (docs/security/stolen-server.md#change-a-clients-pin); "+
@@ -157,8 +123,8 @@ func (c CA) unjoined() string {
 	return "First give these clusters their new join tokens: " + strings.Join(names, ", ") + "."
 }
 
-// absentClusters names the clusters that have not reported since the recovery.
-func (c CA) absentClusters() []Problem {
+// AbsentClusters names the clusters that have not reported since the recovery.
+func (c CA) AbsentClusters() []string {
 	at := c.State.Recovered
 	var names []string
 	for i := range c.State.Downstream {
@@ -168,28 +134,20 @@ func (c CA) absentClusters() []Problem {
 			names = append(names, c.State.DownstreamName(x))
 		}
 	}
-	if len(names) == 0 {
-		return nil
-	}
 	slices.Sort(names)
-	return []Problem{{
-		ID:      "recovery.absent-clusters",
-		Subject: fmt.Sprintf("%d of %s", len(names), text.Count(len(c.State.Downstream), "cluster")),
-		Text: fmt.Sprintf("did not report since the recovery of %s: %s", text.Time(at.Time),
-			strings.Join(names, ", ")),
-	}}
+	return names
 }
 
-// uncheckedPeers names the federated peers while they may still trust the stolen root. Their fetches are anonymous, so
-// this CA never learns which of them has returned.
-func (c CA) uncheckedPeers(peers document.FederatedDomains, now time.Time) []Problem {
+// UncheckedPeers names the federated peers while they may still trust the stolen root. Their fetches are anonymous, so
+// this CA never learns which of them has returned. step says how to make sure.
+func (c CA) UncheckedPeers(peers document.FederatedDomains, now time.Time) (names []string, step string) {
 	inherited := func(name string) bool { return peers[name].Inherited() }
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(peers)), inherited)
+	names = slices.DeleteFunc(slices.Sorted(maps.Keys(peers)), inherited)
 	if c.State.Recovered == nil || len(names) == 0 {
-		return nil
+		return nil, ""
 	}
 	lasts := peerFetches * c.PeerRefresh
-	step := "run `chancery trust refresh` at each, and then `chancery trust list`"
+	step = "run `chancery trust refresh` at each, and then `chancery trust list`"
 	if c.PeerRefresh == 0 {
 		lasts = importTime
 		step = "give each the output of `chancery trust export`, for `chancery trust import`"
@@ -198,11 +156,7 @@ func (c CA) uncheckedPeers(peers document.FederatedDomains, now time.Time) []Pro
 	case done == nil && len(c.State.Tainted()) > 0:
 		step = "once the rotation has started and again when it has finished, " + step
 	case done == nil || now.After(done.Ended.Add(lasts)):
-		return nil
+		return nil, ""
 	}
-	return []Problem{{
-		ID: "recovery.unfinished", Unknown: true,
-		Text: fmt.Sprintf("whether these federated peers have dropped the stolen root: %s; %s",
-			strings.Join(names, ", "), step),
-	}}
+	return names, step
 }

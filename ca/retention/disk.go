@@ -8,10 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
-	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
@@ -68,7 +64,7 @@ func disksOf(state, audit, issuance string) (disks []*disk) {
 }
 
 // measure returns nil if the file system does not report its size.
-func (d *disk) measure(now time.Time) *chanceryv1.GetStatusResponse_Disk {
+func (d *disk) measure(now time.Time) *DiskStatus {
 	space, err := sys.DiskOf(d.dir)
 	if err != nil || space.Size == 0 {
 		return nil
@@ -79,7 +75,7 @@ func (d *disk) measure(now time.Time) *chanceryv1.GetStatusResponse_Disk {
 	return status
 }
 
-func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse_Disk {
+func (d *disk) observe(now time.Time, free uint64) *DiskStatus {
 	limit := d.reserve
 	if d.full {
 		limit *= 3 // so that freeing the reserve does not count as recovery
@@ -88,10 +84,12 @@ func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse
 		d.full = full
 		d.adjusted = false
 	}
-	s := &chanceryv1.GetStatusResponse_Disk{Path: d.dir, Free: free, Full: d.full}
+	s := &DiskStatus{Path: d.dir, FreeBytes: free, Full: d.full}
 	if v := d.survey.Load(); v != nil {
 		s.Exhausted = v.exhausted
-		s.Pruned = rpc.Timestamp(v.pruned)
+		if !v.pruned.IsZero() {
+			s.Pruned = new(v.pruned.UTC())
+		}
 		// Logs that will be pruned in time do not fill the disk, so the trend is that of the other files.
 		if room := v.free + v.logs; !v.exhausted && room > v.size/100*2*ownShare {
 			free = uint64(room)
@@ -106,7 +104,7 @@ func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse
 	}
 	first := d.samples[0]
 	span := now.Sub(first.at)
-	s.Observed = durationpb.New(span)
+	s.ObservedSeconds = int64(span.Seconds())
 	if span >= time.Minute && free < first.free {
 		s.DaysLeft = new(float64(free) / float64(first.free-free) * span.Hours() / 24)
 	}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/clock"
@@ -44,7 +43,7 @@ type Manager struct {
 	percent   int // how full a disk may get; 0 if the logs are not pruned by size
 	disks     []*disk
 
-	status  atomic.Pointer[[]*chanceryv1.GetStatusResponse_Disk]
+	status  atomic.Pointer[[]DiskStatus]
 	failure *task.Failure // of the last maintenance
 }
 
@@ -76,7 +75,7 @@ func New(e Env) *Manager {
 		days := math.Inf(1)
 		for _, d := range *m.status.Load() {
 			if d.DaysLeft != nil {
-				days = min(days, d.GetDaysLeft())
+				days = min(days, *d.DaysLeft)
 			}
 		}
 		return days
@@ -133,10 +132,10 @@ func (m *Manager) maintain(ctx context.Context, now time.Time) {
 
 // checkDisks stops issuance before it frees a reserve, so that only admin actions, CRLs and CA certificates use it.
 func (m *Manager) checkDisks(now time.Time) {
-	var status []*chanceryv1.GetStatusResponse_Disk
+	status := []DiskStatus{}
 	for _, d := range m.disks {
 		if s := d.measure(now); s != nil {
-			status = append(status, s)
+			status = append(status, *s)
 		}
 	}
 	m.status.Store(&status)
@@ -158,22 +157,10 @@ func (m *Manager) checkDisks(now time.Time) {
 // Err returns an error while a disk is too full to issue certificates.
 func (m *Manager) Err() error {
 	for _, d := range *m.status.Load() {
-		if d.GetFull() {
+		if d.Full {
 			return fmt.Errorf("no space left on the disk of %s, except for admin actions; free some or "+
-				"lower logs.retention", d.GetPath())
+				"lower logs.retention", d.Path)
 		}
 	}
 	return nil
-}
-
-// Report adds the disks and the retention to a status.
-func (m *Manager) Report(r *chanceryv1.GetStatusResponse) {
-	r.Disks = *m.status.Load()
-	r.LogRetention = "forever"
-	if m.enabled && m.retention.Entries > 0 {
-		r.LogRetention = m.retention.Entries.String()
-	}
-	if err := m.failure.Err(); err != nil {
-		r.LogMaintenanceError = err.Error()
-	}
 }

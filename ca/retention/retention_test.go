@@ -13,7 +13,6 @@ import (
 
 	prometheus "github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/issuelogtest"
@@ -144,9 +143,8 @@ func TestOnlyNewInstallsAreBounded(t *testing.T) {
 	for existing, want := range map[string]string{"other": "168h0m0s", "audit": "forever", "mark": "forever"} {
 		dir := t.TempDir()
 		must(0, errors.Join(os.WriteFile(dir+"/"+existing, nil, 0o600), MarkIfNew(dir+"/audit", dir+"/mark")))
-		var status chanceryv1.GetStatusResponse
-		if newManager(t, dir, nil).Report(&status); status.LogRetention != want {
-			t.Errorf("with the file %s: %s", existing, status.LogRetention)
+		if status := newManager(t, dir, nil).Status(); status.Retention != want {
+			t.Errorf("with the file %s: %s", existing, status.Retention)
 		}
 	}
 }
@@ -156,7 +154,7 @@ func TestDaysLeft(t *testing.T) {
 	if s := d.observe(issuelogtest.Start, 49<<20); s.DaysLeft != nil {
 		t.Errorf("an estimate from one sample: %v", s)
 	}
-	if s := d.observe(issuelogtest.Start.Add(time.Hour), 48<<20); s.GetDaysLeft() != 2 {
+	if s := d.observe(issuelogtest.Start.Add(time.Hour), 48<<20); s.DaysLeft == nil || *s.DaysLeft != 2 {
 		t.Errorf("%v", s)
 	}
 }

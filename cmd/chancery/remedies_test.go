@@ -240,8 +240,8 @@ func TestEveryAdvisedCommandParses(t *testing.T) {
 		for _, r := range []advice.Remedy{c.ReplaceRoot(), c.ReplaceStolen(), c.ShutOut(&x), c.Readmit(&x)} {
 			texts = append(texts, message{at: fmt.Sprint(bits), text: r.String()})
 		}
-		for _, p := range c.Problems(document.FederatedDomains{"b.example": {}}, now) {
-			texts = append(texts, message{at: p.ID, text: p.Text + " " + p.Remedy})
+		for _, p := range health.JudgeTheft(c, document.FederatedDomains{"b.example": {}}, now) {
+			texts = append(texts, message{at: p.ID, text: p.Problem + " " + p.Remedy})
 		}
 	}
 	n, bad := badSuggestions(texts)

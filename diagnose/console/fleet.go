@@ -39,17 +39,11 @@ type replica struct {
 	recovered []*adminv1.SurveyedAgent // stand for the agents at hosts that have rejected its certificate
 }
 
-// problem is a finding and the replicas that report it.
-type problem struct {
-	health.Finding
-	Replicas []string // empty if there is only one
-}
-
 // fleet is what the replicas report for one page.
 type fleet struct {
 	Address  string
-	Replicas []*replica // the leader first
-	Problems []problem  // the worst first
+	Replicas []*replica       // the leader first
+	Problems []health.Finding // the worst first
 	// Unasked are the live replicas that did not answer.
 	Unasked []string
 	// Unknown is what was not checked, or has not settled.
@@ -174,28 +168,24 @@ func (f *fleet) judge() {
 	}
 	f.judged = true
 	if len(f.Replicas) == 0 {
-		f.Problems = []problem{{Finding: health.Finding{ID: "server.down", Severity: health.Critical,
+		f.Problems = []health.Finding{{ID: "server.down", Severity: health.Critical,
 			Subject: "the server", Problem: "cannot be queried: " + health.OneLine(fmt.Sprint(errors.Join(f.failures...))),
 			Meaning: "Its health is unknown. If no replica is running, nothing is issued.",
-			Remedy:  "Check that the server is running, and that this machine and user may reach its admin address."}}}
+			Remedy:  "Check that the server is running, and that this machine and user may reach its admin address."}}
 		return
 	}
-	var findings []health.Finding
+	var names []string
+	var findings [][]health.Finding
 	var answers []*status.Answer
 	var workloads []*status.WorkloadsAnswer
-	reporters := map[health.Finding][]string{}
 	for _, r := range f.Replicas {
 		r.answer.Agents, r.answer.AgentsErr = r.agents()
 		answers = append(answers, r.answer)
 		w := r.workloads()
 		w.Replica = r.Name
 		workloads = append(workloads, w)
-		for _, one := range w.WithoutCovered(health.Judge(r.State)) {
-			if reporters[one] == nil {
-				findings = append(findings, one)
-			}
-			reporters[one] = append(reporters[one], r.Name)
-		}
+		names = append(names, r.Name)
+		findings = append(findings, w.WithoutCovered(health.Judge(r.State)))
 	}
 	f.joinAgents()
 	in := f.assess(func(r *replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) {
@@ -206,17 +196,9 @@ func (f *fleet) judge() {
 	in.AssessWorkloads(workloads)
 	f.Workloads = in.Workloads
 	f.absent = len(in.AbsentMachines)
-	findings = append(findings, in.Findings...)
 	f.Unknown = in.Unknown
 	f.Clusters = in.Clusters
-	health.Sort(findings)
-	for _, one := range findings {
-		p := problem{Finding: one}
-		if len(f.Replicas)+len(f.Unasked) > 1 {
-			p.Replicas = reporters[one]
-		}
-		f.Problems = append(f.Problems, p)
-	}
+	f.Problems = status.NewReport(append(in.Findings, status.MergeFindings(names, findings)...)).Findings
 }
 
 // State returns the status of the leader, or else of any replica. It is nil if none answered.

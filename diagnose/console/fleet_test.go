@@ -273,7 +273,7 @@ func TestReplicasAreMerged(t *testing.T) {
 	b := &fakeReplica{name: "b",
 		identities: []*adminv1.IdentityInUse{inUse("x/moved", 3, time.Hour), inUse("x/two", 4, time.Hour)}}
 	get := browse(t, a.serve(t), "gone", b.serve(t))
-	get("", "its key is missing", "<br>on a</div>", "the agents of replica c,", "gone refused the connection",
+	get("", "its key is missing", "(reported by a)", "the agents of replica c,", "gone refused the connection",
 		"the health of the agents of replica a: rpc error: code = Unavailable desc = overloaded")
 	if body := get("identities", "1–3 of 3", "ab03", "missing: c."); strings.Contains(body, "ab01") {
 		t.Error("a certificate that was renewed at another replica is still listed")
@@ -291,7 +291,7 @@ func TestARefusedAgentOfAnyReplicaIsShown(t *testing.T) {
 		{Id: "agent.unsupported", Critical: true, Subject: "some agents", Text: "are refused: machine vm1"},
 	}}
 	leader := &fakeReplica{name: "b", replicas: "a b"}
-	browse(t, leader.serve(t), a.serve(t))("", "are refused: machine vm1", "<br>on a</div>", "Upgrade the named agents")
+	browse(t, leader.serve(t), a.serve(t))("", "are refused: machine vm1", "(reported by a)", "Upgrade the named agents")
 }
 
 func TestTruncatedExportIsMarked(t *testing.T) {

@@ -11,7 +11,6 @@ import (
 	grpcstatus "google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/admin/client"
-	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
@@ -20,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -199,13 +199,13 @@ func namesOf(path string, lineage []trust.Domain) []string {
 // storedForm returns the fields of a listed revocation that decide what it covers.
 func storedForm(r *chanceryv1.Revocation) document.Revocation {
 	p := r.GetPredicate()
-	out := document.Revocation{ID: r.GetId(), Time: timeOf(r.GetTime()), Restored: status.TimeOf(r.GetRestored())}
+	out := document.Revocation{ID: r.GetId(), Time: timeOf(r.GetTime()), Restored: rpc.OptionalTime(r.GetRestored())}
 	if r.GetReason() == "superseded" { // the only reason that spares a serial's renewals
 		out.Reason = reasonSuperseded
 	}
 	out.Serial = p.GetSerial()
 	out.SPIFFEID = p.GetSpiffeId()
-	out.IssuedBefore = status.TimeOf(p.GetIssuedBefore())
+	out.IssuedBefore = rpc.OptionalTime(p.GetIssuedBefore())
 	out.Cluster, out.Node, _ = strings.Cut(p.GetNode(), "/")
 	return out
 }

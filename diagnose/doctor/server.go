@@ -35,8 +35,7 @@ type exam struct {
 	routine  bool // see server.Examination
 	now      time.Time
 
-	state    *health.State  // nil if nothing is known
-	survey   *status.Report // of the installation, without the findings of state; nil unless the server answered
+	state    *health.State // nil if nothing is known
 	servers  diagnoses
 	findings []health.Finding
 	checked  []string
@@ -67,11 +66,33 @@ func advice(ca *health.State, findings []health.Finding) (lines []string) {
 }
 
 func (e *exam) run(ctx context.Context) *status.Report {
+	r := e.askServer(ctx)
+	if e.checked == nil { // the local server has not answered, or is this process
+		e.check(ctx)
+		r = status.NewReport(append(e.findings, r.Findings...))
+		r.CA = e.state
+	}
+	r.Checked = e.checked
+	r.Advice = advice(e.state, e.findings)
+	if r.Installation != nil {
+		r.Checked = append(r.Checked, checkedInstallation)
+		e.servers.addProductionAdvice(ctx, r)
+	} else if e.offline {
+		r.AddUnknown("the running server, other replicas and agents, because of --offline")
+	}
+	if e.isOtherUser() && r.Severity != health.OK {
+		r.Advice = append(r.Advice, "Only root and the server's user can check everything. Run this with sudo.")
+	}
+	return r
+}
+
+// check runs the checks of this host.
+func (e *exam) check(ctx context.Context) {
+	e.checked = []string{"server"}
 	for _, check := range []struct {
 		name string
 		run  func(context.Context)
 	}{
-		{"server", e.askServer},
 		{"state", e.readState},
 		{"chain, keys, logs and clusters", e.judge},
 		{"trust domain", e.checkDomain},
@@ -88,34 +109,6 @@ func (e *exam) run(ctx context.Context) *status.Report {
 		check.run(ctx)
 		e.checked = append(e.checked, check.name)
 	}
-	r := status.NewReport(append(e.findings, e.othersFindings()...))
-	r.CA = e.state
-	r.Checked = e.checked
-	r.Advice = advice(e.state, e.findings)
-	if e.survey != nil {
-		r.Installation = e.survey.Installation
-		r.Checked = append(r.Checked, checkedInstallation)
-		r.AddUnknown(e.survey.Unknown...)
-		e.servers.addProductionAdvice(ctx, r)
-	} else if e.offline {
-		r.AddUnknown("the running server, other replicas and agents, because of --offline")
-	}
-	if e.isOtherUser() && health.Worst(r.Findings) != health.OK {
-		r.Advice = append(r.Advice, "Only root and the server's user can check everything. Run this with sudo.")
-	}
-	return r
-}
-
-// othersFindings returns the findings of the installation and of other replicas, unless this server has them too.
-func (e *exam) othersFindings() []health.Finding {
-	if e.survey == nil {
-		return nil
-	}
-	return slices.DeleteFunc(e.survey.Findings, func(f health.Finding) bool {
-		return slices.ContainsFunc(e.findings, func(own health.Finding) bool {
-			return own.ID == f.ID && own.Subject == f.Subject && strings.HasPrefix(f.Problem, own.Problem)
-		})
-	})
 }
 
 func (e *exam) found(id string, s health.Severity, subject, problem string, args ...any) {
@@ -126,29 +119,33 @@ func (e *exam) unchecked(what string, err error) {
 	e.findings = append(e.findings, health.Unchecked(what, err))
 }
 
-// askServer queries the server, if it is running.
-func (e *exam) askServer(ctx context.Context) {
+// askServer surveys the installation, with this process's checks in place of the local server's own. The report is
+// empty if that server is not asked or does not answer.
+func (e *exam) askServer(ctx context.Context) *status.Report {
 	if e.offline || e.state != nil {
-		return
+		return new(status.Report)
 	}
 	socket := e.settings.AdminSocket()
 	e.servers.address = socket
 	examine := func(ctx context.Context, conn *client.Conn, s *health.State) ([]health.Finding, error) {
 		findings, err := e.servers.ask(ctx, conn, s)
-		if !conn.Relayed { // this process checks the local server
-			return nil, nil
+		if conn.Relayed {
+			return findings, err
 		}
-		return findings, err
+		e.state = s
+		e.check(ctx)
+		return slices.Clone(e.findings), nil
 	}
 	survey, err := status.Survey(ctx, socket, examine)
 	if err == nil {
-		e.state = survey.CA
-		e.survey = survey
-	} else if f, ok := status.FindingOf(err, socket); ok {
+		return survey
+	}
+	if f, ok := status.FindingOf(err, socket); ok {
 		e.findings = append(e.findings, f)
 	} else {
 		e.unchecked("server", err)
 	}
+	return new(status.Report)
 }
 
 // judge adds the findings of the state, or reports that they could not be checked.

@@ -29,3 +29,11 @@ func Time(t *timestamppb.Timestamp) time.Time {
 	}
 	return t.AsTime()
 }
+
+// OptionalTime returns nil for an absent timestamp.
+func OptionalTime(t *timestamppb.Timestamp) *time.Time {
+	if t == nil {
+		return nil
+	}
+	return new(t.AsTime())
+}

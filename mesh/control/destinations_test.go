@@ -226,7 +226,7 @@ func TestInvalidObjectsKeepTheLastGoodVersion(t *testing.T) {
 			s, err := m.GetMeshStatus(t.Context(), nil)
 			if got := fmt.Sprint(s.GetSourceErrors()); len(s.GetInvalid()) == 1 && s.GetInvalid()[0].GetLastGood() {
 				got = fmt.Sprint(s.GetInvalid()[0].GetErrors())
-				if !strings.Contains(got, want) || health.StatusOf(m.Problems()).GetMeshError() == "" {
+				if !strings.Contains(got, want) || new(health.State).Add(m.Problems()...).Kubernetes.Mesh == "" {
 					t.Errorf("errors are %s; want %s", got, want)
 				}
 			} else if err != nil || !strings.Contains(got, want) {
@@ -234,7 +234,7 @@ func TestInvalidObjectsKeepTheLastGoodVersion(t *testing.T) {
 			}
 			m.write(rule("mode: ISTIO_MUTUAL"))
 		}
-		if why := health.StatusOf(m.Problems()).GetMeshError(); why != "" {
+		if why := new(health.State).Add(m.Problems()...).Kubernetes.Mesh; why != "" {
 			t.Errorf("after the fix: %s", why)
 		}
 		m.write(rule("mode: STRICT"))

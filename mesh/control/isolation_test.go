@@ -51,8 +51,8 @@ func (m *fileMesh) expectFaulty(want ...string) {
 	for _, o := range s.GetInvalid() {
 		got = append(got, fmt.Sprintf("%s/%s %v", o.GetNamespace(), o.GetName(), o.GetClosed()))
 	}
-	if err != nil || !slices.Equal(got, want) || (health.StatusOf(m.Problems()).GetMeshError() == "") != (len(want) == 0) {
-		m.Errorf("status lists %v, %v; want %q; trouble %q", s.GetInvalid(), err, want, health.StatusOf(m.Problems()).GetMeshError())
+	if err != nil || !slices.Equal(got, want) || (new(health.State).Add(m.Problems()...).Kubernetes.Mesh == "") != (len(want) == 0) {
+		m.Errorf("status lists %v, %v; want %q; trouble %q", s.GetInvalid(), err, want, new(health.State).Add(m.Problems()...).Kubernetes.Mesh)
 	}
 }
 

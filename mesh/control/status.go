@@ -170,7 +170,7 @@ func (c *Controller) Problems() []health.Finding {
 	}
 	overlaps, unreachable, ignored := c.GlobalProblems(health.Grace("mesh.peer-unreachable"))
 	return slices.Concat(
-		health.Retrying(append(c.failures(0), c.unreachablePeers(0)...)...),
+		health.RetryingExcept(append(c.failures(0), c.unreachablePeers(0)...), slices.Concat(all, unreachable)),
 		health.Warn("mesh.failing", "service registry", "is incomplete or stale", all...),
 		health.Warn("mesh.ineffective", "mesh objects", "do not have the effect that they ask for", c.ineffective()...),
 		health.Warn("mesh.overlap", "pod networks", "overlap", overlaps...),

@@ -335,13 +335,15 @@ func (d *Controller) Problems() []health.Finding {
 	if d == nil {
 		return nil
 	}
-	all := health.Retrying(d.failures(0)...)
+	var all []health.Finding
 	grace := health.Grace("naming.failing")
 	if !d.Synced() {
 		all = append(all, health.Finding{ID: health.NamingUnread, Severity: health.Unknown})
 		grace = 0
 	}
-	return append(all, health.Warn("naming.failing", "secure naming", "is stale", d.failures(grace)...)...)
+	lasting := d.failures(grace)
+	return slices.Concat(all, health.RetryingExcept(d.failures(0), lasting),
+		health.Warn("naming.failing", "secure naming", "is stale", lasting...))
 }
 
 // failures lists the watches that have failed for at least long, or have not synced.

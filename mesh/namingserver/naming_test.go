@@ -256,7 +256,7 @@ func TestShowNaming(t *testing.T) {
 		t.Errorf("%v, %v", resp, err)
 	}
 	for _, one := range []*Controller{d, nil} {
-		if s := health.StatusOf(one.Problems()); s.GetNamingError() != "" || s.GetNamingUnread() {
+		if s := new(health.State).Add(one.Problems()...); s.Kubernetes.Naming != "" || s.Kubernetes.Unread {
 			t.Errorf("status %v", s)
 		}
 	}
@@ -311,8 +311,8 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	s := health.StatusOf(d.Problems())
-	if !s.GetNamingUnread() || !strings.Contains(s.GetNamingError(), "cluster east: pods unreadable since") {
+	s := new(health.State).Add(d.Problems()...)
+	if !s.Kubernetes.Unread || !strings.Contains(s.Kubernetes.Naming, "cluster east: pods unreadable since") {
 		t.Errorf("status %v", s)
 	}
 	families, err := reg.Gather()

@@ -76,51 +76,60 @@ func (d *Controller) ListPolicies(
 }
 
 // Status reports on policies for `chancery status`. It is nil if they are not configured.
-func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
+func (d *Controller) Status() *health.Policies {
 	if d == nil {
 		return nil
 	}
-	out := &chanceryv1.GetStatusResponse_Policies{
+	out := &health.Policies{
 		Unread: d.unread(), WriteError: text.Shorten(d.unwritten(health.Grace("policy.unwritten")), maxMessage),
 	}
-	long := health.Grace("policy.failing")
-	if out.Unread {
-		long = 0
-	}
-	for _, t := range d.failures(long) {
+	for _, t := range d.lastingFailures() {
 		if out.Error != "" {
 			out.Error += "; "
 		}
 		out.Error = text.Shorten(out.Error+t, 10*maxMessage)
 	}
 	n, invalid := d.intake.Counted()
-	out.Objects = uint32(n)
-	out.Invalid = uint32(len(invalid))
+	out.Objects = n
+	out.Invalid = len(invalid)
 	for _, r := range invalid[:min(len(invalid), maxNamed)] {
 		out.InvalidNames = append(out.InvalidNames,
 			text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxMessage))
 	}
 	said := d.problems()
-	out.Rejected, out.Rejections = Rejected(said)
-	out.Older, out.OlderNames = Older(said)
+	rejected, rejections := Rejected(said)
+	out.Rejected = int(rejected)
+	out.Rejections = rejections
+	older, olderNames := Older(said)
+	out.Older = int(older)
+	out.OlderNames = olderNames
 	out.Unresolved, out.UnresolvedNames = d.unresolved()
 	return out
 }
 
-// Problems is the health check of the failures that Status does not report yet. d may be nil.
+// lastingFailures returns the failures of sources that are a finding.
+func (d *Controller) lastingFailures() []string {
+	if d.unread() {
+		return d.sourceFailures(0)
+	}
+	return d.sourceFailures(health.Grace("policy.failing"))
+}
+
+// Problems is the health check of the key sets, and of the failures that Status does not report yet. d may be nil.
 func (d *Controller) Problems() []health.Finding {
 	if d == nil {
 		return nil
 	}
-	all := d.failures(0)
-	if why := d.unwritten(0); why != "" {
-		all = append(all, why)
+	all := health.RetryingExcept(d.sourceFailures(0), d.lastingFailures())
+	if why := d.unwritten(0); why != "" && d.unwritten(health.Grace("policy.unwritten")) == "" {
+		all = append(all, health.Retrying(why)...)
 	}
-	return health.Retrying(all...)
+	return append(all,
+		health.Warn("policy.jwks", "policies", "reject tokens whose keys cannot be fetched", d.missingKeys()...)...)
 }
 
 // unresolved counts the objects with unresolved references, and describes the first few.
-func (d *Controller) unresolved() (n uint32, some []string) {
+func (d *Controller) unresolved() (n int, some []string) {
 	if d.unread() || !d.intake.hasReferences() {
 		return 0, nil
 	}

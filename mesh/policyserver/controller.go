@@ -226,7 +226,12 @@ func (d *Controller) Run(ctx context.Context) error {
 }
 
 // failures lists the sources that have failed for at least long, or have not synced.
-func (d *Controller) failures(long time.Duration) (all []string) {
+func (d *Controller) failures(long time.Duration) []string {
+	return append(d.sourceFailures(long), d.missingKeys()...)
+}
+
+// sourceFailures is failures without the key sets.
+func (d *Controller) sourceFailures(long time.Duration) (all []string) {
 	if d.files != nil {
 		all = append(all, d.files.Failures(long)...)
 		if len(all) == 0 && !d.files.Synced() {
@@ -262,8 +267,7 @@ func (d *Controller) failures(long time.Duration) (all []string) {
 		}
 	}
 	slices.Sort(untold)
-	all = append(all, untold[:min(len(untold), maxNamed)]...)
-	return append(all, d.missingKeys()...) // last, because health cuts them off to make a finding of their own
+	return append(all, untold[:min(len(untold), maxNamed)]...)
 }
 
 // serves reports whether the agents of a cluster get policies.

@@ -197,7 +197,7 @@ func TestD26LastGood(t *testing.T) {
 	if failure := strings.Join(w.failures(0), "; "); !strings.Contains(failure, filepath.Join(w.dir, "a.yaml")+":") {
 		t.Errorf("%q names no line", failure)
 	}
-	if s := w.Status(); s.GetUnread() || s.GetInvalid() != 0 || s.GetObjects() != 1 {
+	if s := w.Status(); s.Unread || s.Invalid != 0 || s.Objects != 1 {
 		t.Errorf("%v", s)
 	}
 	w.write("a.yaml", strings.Replace(good, "principals", "colours", 1)+strings.Replace(authorization("shop", "new", "ALLOW", "x"), "principals", "colours", 1))
@@ -214,7 +214,7 @@ func TestD26LastGood(t *testing.T) {
 	if len(all) != 2 || all[0].Ref.Name != "new" || all[0].LastGood || all[0].Accepted || !all[1].LastGood || len(all[1].Errors) == 0 || !strings.Contains(all[1].Source, "a.yaml:1") {
 		t.Errorf("%+v", all)
 	}
-	if s := w.Status(); s.GetInvalid() != 2 || len(s.GetInvalidNames()) != 2 || !strings.Contains(s.GetInvalidNames()[0], "colours") {
+	if s := w.Status(); s.Invalid != 2 || len(s.InvalidNames) != 2 || !strings.Contains(s.InvalidNames[0], "colours") {
 		t.Errorf("%v", s)
 	}
 	resp, err := w.ExportPolicies(context.WithValue(t.Context(), who{}, true), &chanceryv1.ExportPoliciesRequest{})
@@ -243,7 +243,7 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 	first.until("the first set", func(s *policy.Set) bool { return s != nil && len(s.Authorizations) == 2 })
 	broken := strings.Replace(good, "principals", "colours", 1)
 	first.write("b.yaml", broken)
-	for deadline := time.Now().Add(30 * time.Second); first.Status().GetInvalid() != 1; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); first.Status().Invalid != 1; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(first.Status())
 		}
@@ -276,7 +276,7 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 			// later.
 			w := newWorld(t, &Config{}, map[string]string{"b.yaml": broken, "c.yaml": "{{ not yaml"}, file)
 			w.run()
-			for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0 || w.Status().GetObjects() == 0; time.Sleep(10 * time.Millisecond) {
+			for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0 || w.Status().Objects == 0; time.Sleep(10 * time.Millisecond) {
 				if time.Now().After(deadline) {
 					t.Fatal("a file that is no YAML is no trouble")
 				}
@@ -298,13 +298,13 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 func TestD26NothingBeforeAllIsRead(t *testing.T) {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh, "b.yaml": "{{ not yaml"})
 	w.run()
-	for deadline := time.Now().Add(30 * time.Second); len(w.Status().GetError()) == 0 || !strings.Contains(w.Status().GetError(), "b.yaml"); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); len(w.Status().Error) == 0 || !strings.Contains(w.Status().Error, "b.yaml"); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(w.Status())
 		}
 	}
-	if set, _, _ := w.sub.Set(); set != nil || !w.Status().GetUnread() {
-		t.Errorf("%+v is told, unread %t", set, w.Status().GetUnread())
+	if set, _, _ := w.sub.Set(); set != nil || !w.Status().Unread {
+		t.Errorf("%+v is told, unread %t", set, w.Status().Unread)
 	}
 	admin := context.WithValue(t.Context(), who{}, true)
 	if _, err := w.ExportPolicies(admin, &chanceryv1.ExportPoliciesRequest{}); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "b.yaml") {
@@ -370,7 +370,7 @@ func TestReached(t *testing.T) {
 			t.Errorf("%s: %v", all[i].Ref, p)
 		}
 	}
-	if s := w.Status(); s.GetRejected() != 1 || !strings.Contains(strings.Join(s.GetRejections(), ""), "chancery.http.deny: no such filter") {
+	if s := w.Status(); s.Rejected != 1 || !strings.Contains(strings.Join(s.Rejections, ""), "chancery.http.deny: no such filter") {
 		t.Errorf("%v", s)
 	}
 	for _, q := range []*chanceryv1.ListPoliciesRequest{{Namespace: "other"}, {Name: "web"}} {

@@ -82,7 +82,7 @@ func TestAnInvalidObjectThatRestrictsNothingClosesNothing(t *testing.T) {
 			w.run()
 			set := w.until("a set", func(s *policy.Set) bool { return s != nil })
 			all, _ := w.list()
-			if len(set.Authorizations) > 0 != c.closes || all[0].Ignored == c.closes || w.Status().GetInvalid() != 1 {
+			if len(set.Authorizations) > 0 != c.closes || all[0].Ignored == c.closes || w.Status().Invalid != 1 {
 				t.Errorf("%+v: the set has %d policies, and the status is %+v", c, len(set.Authorizations), all)
 			}
 		})

@@ -56,7 +56,7 @@ func TestKeysOverRestarts(t *testing.T) {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
 	first.write("a.yaml", strings.Replace(tokens(server.URL), "issuer:", "issuers:", 1))
-	for deadline := time.Now().Add(30 * time.Second); first.Status().GetInvalid() != 1; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); first.Status().Invalid != 1; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(first.Status())
 		}
@@ -170,7 +170,7 @@ func TestNewKeysOfAnInvalidObject(t *testing.T) {
 	go func() { done <- w.followFiles(ctx) }()
 	w.until("the object without keys", func(s *policy.Set) bool { return s != nil && len(s.Requests) == 1 && !keyed(s) })
 	w.write("a.yaml", strings.NewReplacer("issuer:", "issuers:", "app: web", "app: other").Replace(good))
-	for deadline := time.Now().Add(30 * time.Second); w.Status().GetInvalid() != 1; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); w.Status().Invalid != 1; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(w.Status())
 		}

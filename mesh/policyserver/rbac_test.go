@@ -111,7 +111,7 @@ func TestPermissions(t *testing.T) {
 	}
 	until("it is said what cannot be read", func() (string, bool) {
 		all := strings.Join(w.failures(0), "\n")
-		return all, strings.Count(all, "forbidden") == 3 && strings.Contains(all, "needs get, list and watch") && w.Status().GetUnread()
+		return all, strings.Count(all, "forbidden") == 3 && strings.Contains(all, "needs get, list and watch") && w.Status().Unread
 	})
 	if set, _, _ := w.sub.Set(); set != nil {
 		t.Errorf("%+v is told", set)

@@ -9,10 +9,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
@@ -21,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store/backends"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/task"
 )
@@ -133,29 +135,27 @@ func (d *Replicas) Forget(
 		return nil, err
 	}
 	if err := d.config.Authority.Forget(ctx, actor, q.GetName()); err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
+		return nil, grpcstatus.Error(codes.FailedPrecondition, err.Error())
 	}
 	return new(chanceryv1.ForgetReplicaResponse), nil
 }
 
 // Status reports the health of the store without blocking.
-func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
+func (d *Replicas) Status() *health.Store {
 	doc := d.config.Authority.Document()
 	c := d.config
 	confirmed, why := c.Authority.Fresh()
-	out := &chanceryv1.GetStatusResponse_Store{
-		Kind: c.Settings.Kind(), Place: c.Settings.String(), Replica: c.Settings.Replica(),
-		Changed: optionalTime(d.record(doc.Version)), Confirmed: optionalTime(confirmed), Replicas: d.list(),
-	}
-	if why != nil {
-		out.Error = why.Error()
+	out := &health.Store{
+		Kind: c.Settings.Kind(), Location: c.Settings.String(), Replica: c.Settings.Replica(), Error: health.ErrorText(why),
+		Changed: health.TimeOrNil(d.record(doc.Version)), Confirmed: health.TimeOrNil(confirmed),
+		Replicas: collect.Map(d.list(), status.ReplicaOf),
 	}
 	if doc.Leader != nil {
-		out.Driver = doc.Leader.Replica
+		out.Leader = doc.Leader.Replica
 	}
 	if doc.Imported != nil {
-		out.Imported = timestamppb.New(doc.Imported.Time)
-		out.ImportedBy = doc.Imported.Actor
+		out.Imported = &doc.Imported.Time
+		out.By = doc.Imported.Actor
 	}
 	return out
 }

@@ -1,15 +1,17 @@
 package adminapi
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
 )
 
 // metrics exports the store status: last confirmation, leadership and replica heartbeats.
 type metrics struct {
-	status   func() *chanceryv1.GetStatusResponse_Store
+	status   func() *health.Store
 	document func() *document.Document
 }
 
@@ -41,16 +43,23 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	}
 	truth := map[bool]float64{true: 1}
 	s := m.status()
-	send(confirmedDesc, float64(s.GetConfirmed().GetSeconds()))
-	send(failingDesc, truth[s.GetError() != ""])
+	send(confirmedDesc, unixOrZero(s.Confirmed))
+	send(failingDesc, truth[s.Error != ""])
 	send(versionDesc, float64(m.document().Version))
-	send(leaderDesc, truth[s.GetDriver() == s.GetReplica()])
+	send(leaderDesc, truth[s.Leader == s.Replica])
 	sent := map[string]bool{}
-	for _, r := range s.GetReplicas() {
+	for _, r := range s.Replicas {
 		// a name can briefly be listed twice
-		if name := r.GetName(); !r.GetOwn() && r.GetDeclaredDead() == nil && !sent[name] {
+		if name := r.Name; !r.Own && r.DeclaredDead == nil && !sent[name] {
 			sent[name] = true
-			send(seenDesc, float64(r.GetSeen().GetSeconds()), name)
+			send(seenDesc, unixOrZero(r.Seen), name)
 		}
 	}
+}
+
+func unixOrZero(t *time.Time) float64 {
+	if t == nil {
+		return 0
+	}
+	return float64(t.Unix())
 }

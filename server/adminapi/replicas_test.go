@@ -11,9 +11,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -132,11 +130,11 @@ func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
 
 // TestMetrics checks the metrics with which monitoring detects a failing store or a missing replica.
 func TestMetrics(t *testing.T) {
-	at := timestamppb.New(time.Unix(1_800_000_000, 0))
+	at := new(time.Unix(1_800_000_000, 0))
 	doc := document.New()
 	doc.Version = 7
-	m := metrics{func() *chanceryv1.GetStatusResponse_Store {
-		return &chanceryv1.GetStatusResponse_Store{Confirmed: at, Error: "connection refused", Replica: "ca-1", Driver: "ca-1", Replicas: []*chanceryv1.Replica{
+	m := metrics{func() *health.Store {
+		return &health.Store{Confirmed: at, Error: "connection refused", Replica: "ca-1", Leader: "ca-1", Replicas: []health.Replica{
 			{Name: "ca-1", Own: true, Seen: at}, {Name: "ca-2", Seen: at}, {Name: "ca-2", Seen: at}, {Name: "ca-3"}, {Name: "ca-4", DeclaredDead: at},
 		}}
 	}, func() *document.Document { return doc }}

@@ -98,7 +98,7 @@ func (d *Rotations) current(s *planner.Status, now time.Time) *chanceryv1.Rotati
 	for _, g := range s.Gates {
 		one := &chanceryv1.Gate{
 			Name: g.Name, Passed: g.Passed, Overridden: g.Overridden, Have: g.Have, Want: g.Want, Waiting: g.Waiting,
-			Waits: collect.Map(g.Waits(), describeWait), Until: optionalTime(g.Until),
+			Waits: collect.Map(g.Waits(), describeWait), Until: rpc.OptionalTimestamp(health.TimeOrNil(g.Until)),
 		}
 		out.Gates = append(out.Gates, one)
 	}
@@ -128,8 +128,9 @@ func (d *Rotations) current(s *planner.Status, now time.Time) *chanceryv1.Rotati
 
 func describeWait(w wait.Wait) *chanceryv1.RotationWait {
 	return &chanceryv1.RotationWait{
-		Phase: w.Phase, Gate: w.Gate, Who: w.Who, Why: w.Why, Expected: optionalTime(w.Expected),
-		Until: optionalTime(w.Until), Command: w.Command, Consumer: w.Consumer, Lasts: durationpb.New(w.Lasts),
+		Phase: w.Phase, Gate: w.Gate, Who: w.Who, Why: w.Why, Expected: rpc.OptionalTimestamp(health.TimeOrNil(w.Expected)),
+		Until: rpc.OptionalTimestamp(health.TimeOrNil(w.Until)), Command: w.Command, Consumer: w.Consumer,
+		Lasts:  durationpb.New(w.Lasts),
 		Remedy: w.Remedy, LastResort: w.LastResort,
 	}
 }

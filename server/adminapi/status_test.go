@@ -3,7 +3,6 @@ package adminapi
 import (
 	"context"
 	"crypto"
-	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -23,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/retention"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/health"
@@ -71,17 +71,28 @@ func partsWithStore(t *testing.T) (ReportConfig, store.Store) {
 	manager, err := authority.Open(t.Context(), c)
 	must(err)
 	return ReportConfig{
-		Domain: td, MaxTTL: p.MaxTTL(), Ready: func() error { return nil }, WasReady: func() bool { return true }, Authority: manager, Own: func() *trust.Identity { return nil },
+		Domain: td, MaxTTL: p.MaxTTL(), Authority: manager,
 		Health: keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(manager.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
-		Checks: []health.Check{func() []health.Finding {
-			return slices.Concat(
+		Server: components(func(s *health.State) {
+			s.Add(slices.Concat(
 				health.Warn("signing.failing", "signer", "fails", "no right"),
 				health.Warn("publishing.failing", "roots", "fail", "another manager"),
 				health.Warn("naming.failing", "naming", "fails", "pods cannot be read"),
-				[]health.Finding{{ID: health.NamingUnread, Severity: health.Unknown}})
-		}},
+				[]health.Finding{{ID: health.NamingUnread, Severity: health.Unknown}})...)
+			s.Store = &health.Store{Replica: "a", Confirmed: &s.Time}
+			s.Storage = new(retention.Status)
+		}),
 		Recent: csr.NewTally(), Log: log, Reads: access.NewReadLog(log), AuditLog: file, Issuance: issued, IssuanceLog: logDir,
 	}, st
+}
+
+type components func(*health.State)
+
+func (c components) AddHealth(s *health.State) { c(s) }
+
+// with returns the components, and more.
+func with(c Components, more components) components {
+	return func(s *health.State) { c.AddHealth(s); more(s) }
 }
 
 // gone is a key that is missing from its key store.
@@ -98,11 +109,11 @@ func ask(t *testing.T, r *Reporter, actor string) *chanceryv1.GetStatusResponse 
 
 func TestStatusSaysWhatThePartsSay(t *testing.T) {
 	c := parts(t)
-	c.Ready = func() error { return errors.New("the disk is full") }
-	c.Clusters = []ReportCluster{
-		{Name: "east", Ready: func() error { return nil }, WasReady: func() bool { return true }},
-		{Name: "west", Ready: func() error { return errors.New("no keys") }, WasReady: func() bool { return false }},
-	}
+	c.Server = with(c.Server, func(s *health.State) {
+		s.NotReady = "the disk is full"
+		s.WasReady = true
+		s.Clusters = []health.Cluster{{Name: "east", WasReady: true}, {Name: "west", NotReady: "no keys"}}
+	})
 	c.Recent.Add("ok")
 	c.Recent.Add("BUSY")
 	c.Recent.Add("BUSY")
@@ -207,9 +218,9 @@ func TestD14StatusIsAuditedOnceAnHour(t *testing.T) {
 
 func TestAServerJudgesItselfAsCommandsDo(t *testing.T) {
 	c := parts(t)
-	c.Checks = append(c.Checks, func() []health.Finding {
-		return slices.Concat(health.Retrying("a watch"), health.List("", health.Unknown, "", "whether it works", "not asked"),
-			[]health.Finding{health.Found("crl.held", health.Critical, "part", "is 100%% stuck").WithRemedy("Mend it.")})
+	c.Server = with(c.Server, func(s *health.State) {
+		s.Add(slices.Concat(health.Retrying("a watch"), health.List("", health.Unknown, "", "whether it works", "not asked"),
+			[]health.Finding{health.Found("crl.held", health.Critical, "part", "is 100%% stuck").WithRemedy("Mend it.")})...)
 	})
 	r := NewReporter(c)
 	own, err := r.State()

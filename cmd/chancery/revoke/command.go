@@ -102,7 +102,7 @@ func send(
 	}
 	resp, delivery, err := client.Revoke(ctx, address, req)
 	if err == nil { // each replica knows only its own clients
-		resp.Warnings = append(resp.Warnings, restarts(ctx, server, resp.Warnings)...)
+		resp.Warnings = append(resp.Warnings, restarts(ctx, server, len(resp.Warnings) > 0)...)
 	}
 	if err == nil && req.GetPredicate().GetNode() != "" { // and its own nodes
 		dry := &chanceryv1.RevokeRequest{Predicate: req.GetPredicate(), DryRun: true}
@@ -207,7 +207,7 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			warnings := restarts(cmd.Context(), &o.Server, nil)
+			warnings := restarts(cmd.Context(), &o.Server, false)
 			if o.Format == "json" {
 				return process.WriteJSON(cmd.OutOrStdout(), struct {
 					Restored bool     `json:"restored"`

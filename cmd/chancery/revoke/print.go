@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/admin/client"
-	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -27,7 +27,7 @@ type predicateJSON struct {
 }
 
 func predicateOf(p *chanceryv1.Predicate) predicateJSON {
-	return predicateJSON{p.GetSerial(), p.GetSpiffeId(), status.TimeOf(p.GetIssuedBefore()), p.GetNode()}
+	return predicateJSON{p.GetSerial(), p.GetSpiffeId(), rpc.OptionalTime(p.GetIssuedBefore()), p.GetNode()}
 }
 
 func (p predicateJSON) String() string {
@@ -250,7 +250,7 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 	}{[]revocationJSON{}, d}
 	for _, x := range r.GetRevocations() {
 		v.Revocations = append(v.Revocations, revocationJSON{x.GetId(), predicateOf(x.GetPredicate()), x.GetReason(),
-			x.GetTime().AsTime(), x.GetActor(), status.TimeOf(x.GetRestored()), x.GetCount()})
+			x.GetTime().AsTime(), x.GetActor(), rpc.OptionalTime(x.GetRestored()), x.GetCount()})
 	}
 	if format == "json" {
 		return cmp.Or(process.WriteJSON(out, v), incomplete(d))

@@ -2,20 +2,20 @@ package revoke
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 const restartsTimeout = 10 * time.Second
 
-// restarts asks every replica at the address which pods must restart because they hold a revoked certificate. It omits
-// what known already says.
-func restarts(ctx context.Context, server *adminflags.Flags, known []string) (all []string) {
+// restarts asks every replica at the address which pods must restart because they hold a revoked certificate. If warned
+// is set, the first replica has named its pods already.
+func restarts(ctx context.Context, server *adminflags.Flags, warned bool) (all []string) {
 	const more = "more pods may need a restart: "
 	replicas, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
@@ -30,26 +30,14 @@ func restarts(ctx context.Context, server *adminflags.Flags, known []string) (al
 			return chanceryv1.NewAdminClient(r.Conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 		})
 	for _, a := range answers {
-		all = append(all, restartsIn(a.Value, slices.Concat(known, all))...)
+		for _, p := range a.Value.GetProblems() {
+			if named := warned && a.Replica == replicas.Reached[0]; p.GetId() == "revocation.restart" && !named {
+				all = collect.AppendNew(all, p.GetSubject()+" "+p.GetText())
+			}
+		}
 	}
 	for _, replica := range silent.All() {
 		all = append(all, more+"the clients of "+replica)
-	}
-	return all
-}
-
-// restartsIn returns a line for each kind of client in a replica's finding, unless one of known ends with it.
-func restartsIn(status *chanceryv1.GetStatusResponse, known []string) (all []string) {
-	for _, p := range status.GetProblems() {
-		if p.GetId() != "revocation.restart" {
-			continue
-		}
-		intro, lines, _ := strings.Cut(p.GetText(), ": ")
-		for line := range strings.SplitSeq(lines, "; ") {
-			if !slices.ContainsFunc(known, func(k string) bool { return strings.HasSuffix(k, line) }) {
-				all = append(all, p.GetSubject()+" "+intro+": "+line)
-			}
-		}
 	}
 	return all
 }

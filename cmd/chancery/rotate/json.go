@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/forecast"
 	"github.com/chancery-project/chancery/rotate/phases"
@@ -261,6 +262,6 @@ func (p *planJSON) foresee(prospect *chanceryv1.RotationProspect, c forecast.Con
 
 func secondsOf(d *durationpb.Duration) float64 { return d.AsDuration().Seconds() }
 
-var timeOf = status.TimeOf
+var timeOf = rpc.OptionalTime
 
 func orEmpty(s []string) []string { return append([]string{}, s...) }

@@ -6,11 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/retention"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-func (w summary) storage(s *health.Storage) {
+func (w summary) storage(s *retention.Status) {
 	w.row("log retention", "%s", s.RetentionText())
 	for _, d := range s.Disks {
 		trend := "growth not measured yet"

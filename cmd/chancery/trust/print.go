@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -57,10 +57,11 @@ type relationshipJSON struct {
 	Error          string     `json:"error,omitempty"`   // of the last try
 }
 
-var timeOf = status.TimeOf
+var timeOf = rpc.OptionalTime
 
 func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
-	x := domainJSON{TrustDomain: d.GetTrustDomain(), Standing: d.GetStanding(), Roots: []rootJSON{}, Since: timeOf(d.GetSince()), From: d.GetActor()}
+	x := domainJSON{TrustDomain: d.GetTrustDomain(), Standing: d.GetStanding(), Roots: []rootJSON{},
+		Since: timeOf(d.GetSince()), From: d.GetActor()}
 	switch b, err := parse(d.GetTrustDomain(), d.GetBundle()); {
 	case err != nil:
 		x.Failure = err.Error()
@@ -74,8 +75,10 @@ func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
 	}
 	if r := d.GetRelationship(); r != nil {
 		x.Relationship = &relationshipJSON{
-			URL: r.GetUrl(), Profile: r.GetProfile(), EndpointID: r.GetEndpointSpiffeId(), RefreshSeconds: r.GetRefreshHint().AsDuration().Seconds(),
-			LastSuccess: timeOf(r.GetLastSuccess()), LastTry: timeOf(r.GetLastTry()), NextTry: timeOf(r.GetNextTry()), Error: r.GetError(),
+			URL: r.GetUrl(), Profile: r.GetProfile(), EndpointID: r.GetEndpointSpiffeId(),
+			RefreshSeconds: r.GetRefreshHint().AsDuration().Seconds(),
+			LastSuccess:    timeOf(r.GetLastSuccess()), LastTry: timeOf(r.GetLastTry()), NextTry: timeOf(r.GetNextTry()),
+			Error: r.GetError(),
 		}
 	}
 	return x

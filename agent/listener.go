@@ -338,6 +338,7 @@ func (l *listener) report(id *trust.Identity, generation uint64) *chanceryv1.Rep
 	case s.down.how != "" && (p.Untested || p.Stuck):
 		notes(s.down, startTime, "does not answer: "+s.down.how)
 	case s.down.how != "":
+	case s.current.how != "" && id.Bundle.FileCRLs().Check(id.Leaf()) != nil: // it rightly refuses a revoked SVID
 	case replaced && !rests && time.Now().After(s.served.NotAfter) && s.newChain.how == "":
 		p.Failure = syncwire.Expired
 		p.Why = "serves a certificate that expired at " + text.Time(s.served.NotAfter)

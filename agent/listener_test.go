@@ -3,11 +3,13 @@ package agent
 import (
 	"context"
 	"crypto"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"io"
 	"log/slog"
+	"math/big"
 	"net"
 	"net/netip"
 	"net/url"
@@ -29,6 +31,7 @@ type probedProgram struct {
 	l               *listener
 	old, new, cross *pkitest.CA
 	id              *trust.Identity
+	issuer          *pkitest.CA // of the first SVID
 	successor       *pkitest.CA // signs trial certificates
 
 	mu           sync.Mutex // the test holds it except during a round
@@ -109,6 +112,9 @@ func (p *probedProgram) serve(raw net.Conn) {
 // svid returns an SVID from a new issuer. Under p.cross, its chain ends with that certificate.
 func (p *probedProgram) svid(root *pkitest.CA, path string, key crypto.Signer) *trust.Identity {
 	issuer := pkitest.New(p, "issuer", root)
+	if p.id == nil {
+		p.issuer = issuer
+	}
 	leaf := pkitest.New(p, "leaf", issuer, func(s *pkitest.Spec) {
 		s.IsCA = false
 		s.KeyUsage = x509.KeyUsageDigitalSignature
@@ -285,6 +291,29 @@ func TestListenerThatRefusesAfterActivationPauses(t *testing.T) {
 		p.roots = append(p.roots, p.new)
 		p.expect("proven", "")
 	})
+}
+
+func TestListenerThatRefusesARevokedSVIDIsNoFinding(t *testing.T) {
+	for name, with := range map[string]func(*trust.Bundle, *trust.CRLs) *trust.Bundle{
+		"published": (*trust.Bundle).WithCRLs, "held": (*trust.Bundle).WithFileCRLs,
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newProbedProgram(t)
+			p.expect("proven", "")
+			p.refusesOwnID = true
+			p.expect("finding pauses", "")
+
+			now := time.Now()
+			list := &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: now.Add(-time.Minute), NextUpdate: now.Add(time.Hour)}
+			crls := [][]byte{must(x509.CreateRevocationList(rand.Reader, list, p.old.Cert, p.old.Key))}
+			list.RevokedCertificateEntries = []x509.RevocationListEntry{{SerialNumber: p.id.Leaf().SerialNumber, RevocationTime: list.ThisUpdate}}
+			crls = append(crls, must(x509.CreateRevocationList(rand.Reader, list, p.issuer.Cert, p.issuer.Key)))
+			p.id.Bundle = with(p.id.Bundle, must(trust.NewCRLs(p.id.Bundle, crls, p.id.Chain[1:], now)))
+			if report := p.l.report(p.id, p.id.Bundle.Generation()); report.GetFailure() != "" || report.GetFailingFor() != nil {
+				t.Errorf("the report is %v", report)
+			}
+		})
+	}
 }
 
 func TestListenerHoldsWhileItRestarts(t *testing.T) {

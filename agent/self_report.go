@@ -12,7 +12,9 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
@@ -29,15 +31,13 @@ const (
 	kubeletDelay = 5 * time.Minute
 )
 
-type ownFinding = chanceryv1.AgentFinding
-
 // reportFindings tells the server what only the agent can see, until ctx is canceled. Unlike a Doctor, it makes no
 // connection, and leaves out what the server judges itself and what a healthy agent can have.
 func (s *Settings) reportFindings(ctx context.Context, a *assembly) {
-	equal := func(x, y []*ownFinding) bool {
-		return slices.EqualFunc(x, y, func(f, g *ownFinding) bool { return proto.Equal(f, g) })
+	equal := func(x, y []*chanceryv1.AgentFinding) bool {
+		return slices.EqualFunc(x, y, func(f, g *chanceryv1.AgentFinding) bool { return proto.Equal(f, g) })
 	}
-	var reported []*ownFinding
+	var reported []*chanceryv1.AgentFinding
 	for {
 		found := s.ownFindings(ctx, a)
 		if !equal(found, reported) && clock.Sleep(ctx, confirmAfter) && equal(found, s.ownFindings(ctx, a)) {
@@ -50,61 +50,70 @@ func (s *Settings) reportFindings(ctx context.Context, a *assembly) {
 	}
 }
 
-func (s *Settings) ownFindings(ctx context.Context, a *assembly) (all []*ownFinding) {
+// ownFindings checks the agent's credentials and roots, and returns the findings as they are sent.
+func (s *Settings) ownFindings(ctx context.Context, a *assembly) []*chanceryv1.AgentFinding {
+	var all []health.Finding
+	var tokenExpiry time.Time
 	if s.Machine != nil {
 		all = enrollmentFindings(s.Machine.StateDir)
-	} else if f := tokenFinding(ctx, s.TokenFile, time.Now()); f != nil {
-		if s.Node == nil { // a node agent has no SVID of its own to renew with
-			f.Attested = attestationTime(a.mode.managers()[0])
-		}
-		all = append(all, f)
+	} else {
+		all, tokenExpiry = tokenFindings(ctx, s.TokenFile, time.Now())
 	}
 	if _, err := client.RootsFile(s.ServerRoots)(); err != nil {
-		all = append(all, newFinding(syncwire.RootsUnusable, err.Error()))
+		all = append(all, ownFinding(syncwire.RootsUnusable, err.Error()))
 	}
-	return all
+	return collect.Map(all, func(f health.Finding) *chanceryv1.AgentFinding {
+		m := &chanceryv1.AgentFinding{Id: f.ID, Text: text.Clip(f.Problem, syncwire.MaxFindingText)}
+		if f.ID == syncwire.TokenExpiring {
+			m.Hurts = timestamppb.New(tokenExpiry)
+		}
+		ofToken := f.ID == syncwire.TokenExpiring || f.ID == syncwire.TokenUnusable
+		if ofToken && s.Node == nil { // a node agent has no SVID of its own to renew with
+			m.Attested = attestationTime(a.mode.managers()[0])
+		}
+		return m
+	})
 }
 
-func newFinding(id, what string) *ownFinding {
-	return &ownFinding{Id: id, Text: text.Clip(what, syncwire.MaxFindingText)}
+// ownFinding returns a warning, because a server cannot verify what an agent reports.
+func ownFinding(id, problem string) health.Finding {
+	return health.Found(id, health.Warning, "", "%s", problem)
 }
 
-func enrollmentFindings(dir string) (all []*ownFinding) {
+func enrollmentFindings(dir string) (all []health.Finding) {
 	if _, err := join.Load(dir); err != nil {
-		all = append(all, newFinding(syncwire.EnrollmentUnusable, err.Error()))
+		all = append(all, ownFinding(syncwire.EnrollmentUnusable, err.Error()))
 	}
 	// Access by the group is no finding here, because Kubernetes adds it to the files of a volume.
 	if info, err := os.Stat(join.File(dir)); err == nil && info.Mode()&0o004 != 0 {
-		all = append(all, newFinding(syncwire.KeyExposed, "every user can read the machine's key in "+join.File(dir)))
+		all = append(all, ownFinding(syncwire.KeyExposed, "every user can read the machine's key in "+join.File(dir)))
 	}
 	return all
 }
 
-// tokenFinding returns the problem of a token file, or nil. Its text never quotes the token.
-func tokenFinding(ctx context.Context, file string, now time.Time) *ownFinding {
+// tokenFindings returns the problem of a token file, if any, and the token's expiry. It never quotes the token.
+func tokenFindings(ctx context.Context, file string, now time.Time) (all []health.Finding, expiry time.Time) {
 	token, err := client.TokenFile(file)(ctx)
 	if err != nil {
-		return newFinding(syncwire.TokenUnusable, err.Error())
+		return append(all, ownFinding(syncwire.TokenUnusable, err.Error())), expiry
 	}
 	var claims struct {
 		Expires float64 `json:"exp"`
 		Issued  float64 `json:"iat"`
 	}
 	if oidc.UnverifiedClaims(token, &claims) != nil {
-		return newFinding(syncwire.TokenUnusable, "the token in "+file+" is not a JWT")
+		return append(all, ownFinding(syncwire.TokenUnusable, "the token in "+file+" is not a JWT")), expiry
 	}
-	expiry := time.Unix(int64(claims.Expires), 0)
+	expiry = time.Unix(int64(claims.Expires), 0)
 	var notice time.Duration
 	if claims.Issued > 0 {
 		lifetime := expiry.Sub(time.Unix(int64(claims.Issued), 0))
 		notice = max(0, min(lifetime/10, lifetime/5-kubeletDelay))
 	}
-	if claims.Expires <= 0 || now.Before(expiry.Add(-notice)) {
-		return nil
+	if claims.Expires > 0 && !now.Before(expiry.Add(-notice)) {
+		all = append(all, ownFinding(syncwire.TokenExpiring, "the token in "+file+" is no longer refreshed"))
 	}
-	f := newFinding(syncwire.TokenExpiring, "the token in "+file+" is no longer refreshed")
-	f.Hurts = timestamppb.New(expiry)
-	return f
+	return all, expiry
 }
 
 // attestationTime returns when a token was last presented for the current SVID, or nil.

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -25,8 +26,8 @@ func TestOnlyATokenThatIsOverdueIsAFinding(t *testing.T) {
 		if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		f := tokenFinding(t.Context(), file, issued.Add(age))
-		if f.GetId() != want || strings.Contains(f.GetText(), "c2VjcmV0") {
+		all, _ := tokenFindings(t.Context(), file, issued.Add(age))
+		if f := cmp.Or(all...); f.ID != want || strings.Contains(f.Problem, "c2VjcmV0") {
 			t.Errorf("%s after %s: got %v, want %q", token, age, f, want)
 		}
 	}
@@ -59,7 +60,7 @@ func TestAMachineKeyIsExposedOnlyIfEveryoneCanReadIt(t *testing.T) {
 		if err := errors.Join(os.WriteFile(join.File(dir), nil, mode), os.Chmod(join.File(dir), mode)); err != nil {
 			t.Fatal(err)
 		}
-		if all := enrollmentFindings(dir); len(all) != want || all[0].GetId() != syncwire.EnrollmentUnusable {
+		if all := enrollmentFindings(dir); len(all) != want || all[0].ID != syncwire.EnrollmentUnusable {
 			t.Errorf("mode %o: %v", mode, all)
 		}
 	}

@@ -43,7 +43,7 @@ func (s *Service) expire(ctx context.Context) {
 			continue
 		}
 		event := "removing the record of cluster " + old.Cluster + ", which has no valid issuer and cannot get one"
-		err := s.env.Log.Append(audit.Record{Event: audit.Admin, Actor: "server " + a.ReplicaName(), Detail: event})
+		err := s.env.Log.Append(audit.Record{Event: audit.Admin, Actor: audit.ServerActor(a.ReplicaName()), Detail: event})
 		if err == nil {
 			err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
 				state := next.State(s.env.Domain)

@@ -40,8 +40,8 @@ var Catalogue = slices.Concat([]Entry{
 	// Server, issuer and clusters.
 	{"server.down", criticals,
 		"The server is not running. Agents use other replicas if there are any; otherwise nothing is issued.",
-		"Start it, and read its log for why it exited. If it is meant to be down, " +
-			"run `chancery doctor -c FILE --offline` on its host."},
+		"On Kubernetes, read the events and logs of the StatefulSet's pods. On a host, start it, and read its log " +
+			"for why it exited. If it is meant to be down, run `chancery doctor -c FILE --offline` there."},
 	{"server.silent", criticals,
 		"The admin socket accepts connections but does not respond. The server is hung or overloaded.",
 		"Check its log, the load and the disks; restart it if it does not recover."},
@@ -340,12 +340,13 @@ var Catalogue = slices.Concat([]Entry{
 	{"crl.unacknowledged", warns,
 		"These agents rejected or did not acknowledge the last update, so their workloads accept revoked " +
 			"certificates.",
-		"`chancery revoke list` names them. Check their logs, or restart them."},
+		"`chancery revoke list` names them, and their logs give the cause. A restart helps only an agent that " +
+			"hangs."},
 	{"crl.withheld", warns,
 		"An agent has no current CRL of a workload's issuer, so it serves that workload none. The workload accepts " +
 			"revoked certificates. A restore that loses an issuer causes this.",
-		"The agent renews the SVID within seconds. If the finding stays, check the agent's log and clock, and " +
-			"restart it."},
+		"The agent renews the SVID within seconds. If the finding stays, check the agent's clock, and read its log " +
+			"for why the renewal fails."},
 	{"crl.held", criticals,
 		"Other CAs may share the external root, and a proxy with a CRL would reject their workloads. So proxies get " +
 			"no CRL, and their handshakes accept revoked certificates. Renewals are refused, a revoked identity " +
@@ -385,7 +386,8 @@ var Catalogue = slices.Concat([]Entry{
 			"`siblings` (docs/clusters/shared-root.md)."},
 	{"revocation.restart", warns,
 		"A client without an agent still uses a revoked certificate. Peers that check CRLs refuse it until it renews.",
-		"Delete the pods that the finding names. For ztunnel, restarting the workload is not enough."},
+		"Delete the pods that the finding names. For ztunnel, restarting the workload is not enough. If their " +
+			"identity is revoked, they get no certificate before `chancery restore`."},
 	{"revocation.unenforced", warns,
 		"Some proxies check no CRLs, and accept revoked certificates until they expire.",
 		"Publish CRLs for Istio's proxies (docs/move-in/istio.md#revocation), or deny the revoked identity with a " +
@@ -459,32 +461,38 @@ var Catalogue = slices.Concat([]Entry{
 
 	// Store and replicas.
 	{"store.down", both,
-		"The store is unavailable. Issuance continues until the issuer expires, or for up to an hour during a root " +
-			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +
-			"or when the issuer is due for renewal. A store that was rolled back stops issuance at once.",
+		"The store does not confirm the state, so revocations, issuer renewals and imports fail. Critical after 5 " +
+			"minutes, or when the issuer is due for renewal.",
 		"See `state.unreachable`. If the store is lost, `chancery state export -o FILE` still works on a running " +
-			"server (docs/operate/recovery.md)."},
+			"server (docs/operate/recovery.md#restore-on-kubernetes, or docs/operate/recovery.md#the-store-is-lost on " +
+			"hosts)."},
 	{"replica.gone", both,
 		"A registered replica is not reporting, and the next issuer waits for it. Critical after an hour if " +
 			"the issuer is due for renewal.",
-		"Start it. If it is lost, run `chancery replica forget NAME`. Its issuance log is needed to revoke " +
-			"what it issued (docs/operate/recovery.md)."},
+		"Start it. If it is lost, follow docs/operate/recovery.md#replace-a-server-on-kubernetes or, on hosts, run " +
+			"`chancery replica forget NAME`. Its issuance log is needed to revoke what it issued."},
 	{"replica.unreachable", warns,
 		"A server did not answer. It may be down, restarting or cut off, and agents use the others.",
-		"Check its process or pod, its log and its network. If it is lost, run `chancery replica forget NAME`."},
+		"Check its process or pod, its log and its network. If it is lost, follow " +
+			"docs/operate/recovery.md#replace-a-server-on-kubernetes or, on hosts, run `chancery replica forget NAME`."},
+	{"replica.unregistered", warns,
+		"The admin address names a server that does not answer and has not joined the other replicas.",
+		"On Kubernetes, read the events and the log of its pod. On hosts, start it, or remove it from the address."},
 	{"replica.behind", both,
 		"The replica runs, but does not serve the newest authority document, and the next issuer waits for it. " +
 			"Critical, without the grace, if it lacks a revocation or a taint.",
 		"Check its status and log. Its disk may be full, or it may be unable to reach the store or an issuer's key. " +
-			"If this is critical, stop it, so that its agents move."},
+			"If this is critical, stop it or delete its pod, so that its agents move."},
 	{"replica.refused", warns,
 		"The replica's status record is invalid: it was modified, or comes from another version or sealing " +
 			"key.",
 		"Give all replicas the same sealing key, which after a recovery is the new one, and upgrade the oldest."},
 
 	// State and keys at rest.
-	{"state.missing", criticals, "There is no authority document, so the server does not start.",
-		"Restore it, or for a new CA run `chancery authority init`."},
+	{"state.missing", criticals,
+		"There is no authority document, so the server does not start.",
+		"Restore it (docs/operate/recovery.md#restore-on-kubernetes, or docs/operate/recovery.md#restore-a-host), " +
+			"or for a new CA run `chancery authority init`."},
 	{"state.refused", criticals,
 		"The document was modified, has another sealing key, or comes from a newer version. The server does " +
 			"not start.",
@@ -492,21 +500,25 @@ var Catalogue = slices.Concat([]Entry{
 	{"state.rolled-back", criticals,
 		"The store has an older document than this server has seen, which could undo revocations. The server " +
 			"does not start.",
-		"Import the newest document from a server or an export (docs/operate/recovery.md), and find out " +
-			"who can write to the store."},
+		"Restore the newest state from a server or a backup (docs/operate/recovery.md#the-store-was-rolled-back), " +
+			"and find out who can write to the store."},
 	{"backup.stopped", warns,
 		"Backups once ran, and no replica has had a recent one. A restore would lose all later changes.",
-		"Check chancery-backup.timer, or whatever runs them. The next backup ends the finding. If you have " +
-			"stopped them on purpose, delete `last-backup` and `backup-times` in each server's state directory."},
+		"Check the CronJob chancery-backup on Kubernetes, chancery-backup.timer on hosts, or whatever runs them. " +
+			"The next backup ends the finding. If you have stopped them on purpose, delete `last-backup` and " +
+			"`backup-times` in each server's state directory."},
 	{"task.failing", warns, "Work that the server does in the background has failed for 5 minutes.",
 		"Fix the stated cause. The server keeps retrying."},
-	{"config.unapplied", warns, "The server runs with other settings than its config file has.",
-		"Reload or restart the server, as the finding says. `systemctl reload chancery-server` or " +
-			"`chancery config reload` reloads it."},
+	{"config.unapplied", warns,
+		"The server runs with other settings than its config file has.",
+		"Reload or restart the server, as the finding says. `chancery config reload`, or on a host `systemctl " +
+			"reload chancery-server`, reloads it. On Kubernetes, `kubectl rollout restart statefulset/chancery` in its " +
+			"namespace restarts all."},
 	{"config.differs", warns,
 		"The replicas have different rules, so the answer to a request depends on which one gets it. " +
 			"An admin whom only one lists still has access.",
-		"Give every server the same value of the named key, and reload or restart each."},
+		"Give every server the same value of the named key, and reload or restart each. On Kubernetes, find out why " +
+			"the StatefulSet's rollout has not finished."},
 	{"config.invalid", warns,
 		"The server or agent cannot use its config file. A reload changes nothing, and a restart would fail.",
 		"Correct the file until `chancery config check` accepts it, and reload the server."},
@@ -523,17 +535,19 @@ var Catalogue = slices.Concat([]Entry{
 	{"mark.unusable", criticals,
 		"The high-water mark is unusable, so a rollback of the store could go unnoticed. The server does not " +
 			"start.",
-		"Restore the file. If it is lost, remove it and run `chancery replica forget NAME` for this server " +
-			"(docs/operate/recovery.md)."},
+		"Restore the file. If it is lost, follow docs/operate/recovery.md#replace-a-server-on-kubernetes or, on " +
+			"hosts, remove it and run `chancery replica forget NAME` for this server."},
 	{"state.unreachable", criticals, "The shared store is unreachable from here, so a server does not start.",
 		"Check the address, password, certificates and permissions (docs/install/postgres.md, " +
 			"docs/install/state.md), and the store itself."},
 	{"sealing-key.unusable", criticals,
 		"Without the sealing key the state cannot be read, and the server does not start.",
-		"Restore it from its backup, with mode 0600, owned by the server's user."},
+		"Restore it from its backup: on Kubernetes as the Secret chancery-sealing-key, and on hosts with mode 0600, " +
+			"owned by the server's user (docs/operate/recovery.md#the-sealing-key-is-lost)."},
 	{"bundle-key.unusable", criticals,
 		"Bundles are not signed. Agents that pinned the bundle key keep their last roots and CRLs.",
-		"Restore an export from before the damage (docs/operate/recovery.md). Issuance continues meanwhile."},
+		"Restore an export from before the damage (docs/operate/recovery.md#the-bundle-key-is-lost). Issuance " +
+			"continues meanwhile."},
 	{"bundle-key.waiting", warns, "The old bundle key stays in use. Nothing fails meanwhile.",
 		"Start or forget the named replicas. `chancery bundle-key abort` gives up."},
 	{"sealing-key.beside-state", warns, "Anyone with a copy of this directory, such as a backup, has the CA's keys.",
@@ -565,7 +579,8 @@ var Catalogue = slices.Concat([]Entry{
 	{"disk.low", both,
 		"Issuance stops when the disk is full. Warning below 1 GiB (or a tenth, if less) or 5 % of inodes; " +
 			"critical below 100 MiB (or a fiftieth) or 1 %. Also a warning if it will be full within 7 days.",
-		"Free some space, or set or lower `logs.retention`."},
+		"Free some space, or set or lower `logs.retention`. On Kubernetes, you can also expand the server's " +
+			"PersistentVolumeClaim."},
 	{"logs.pruned-early", warns,
 		"The oldest log entries were deleted within the last day to keep the disk below `logs.maxDiskPercent`.",
 		"Expand the volume, or lower `logs.retention` to what fits."},
@@ -633,8 +648,8 @@ var Catalogue = slices.Concat([]Entry{
 	{"agent.undelivered", both,
 		"A connected workload lacks the SVID that its agent has for it. Critical if it has no valid one, or if " +
 			"the agent has lost its socket.",
-		"Fix the stated cause, and restart a program that hangs. `chancery why NAMESPACE/POD` or `chancery why " +
-			"MACHINE` has the details."},
+		"Fix the stated cause. Restart a program that hangs, or an agent that has lost its socket. `chancery why " +
+			"NAMESPACE/POD` or `chancery why MACHINE` has the details."},
 	{"machine.copied", warns,
 		"Two running agents use one enrollment, so the machine was cloned or its key was stolen. Both get its " +
 			"identities.",
@@ -652,7 +667,8 @@ var Catalogue = slices.Concat([]Entry{
 			"If the CA was replaced by mistake, restore it (docs/operate/recovery.md). If only its bundle key is " +
 			"new, change the agent's pin " +
 			"(docs/security/stolen-server.md#the-bundle-key). For a new CA, update the agent's serverRoots, " +
-			"delete its `bundle` file and restart it; a machine must join again."},
+			"delete its `bundle` file and restart it; a machine must join again. On Kubernetes, follow " +
+			"docs/operate/recovery.md#create-a-new-ca."},
 	{"identity.ambiguous", warns,
 		"Policies find `/ns/NAMESPACE/` and `/sa/ACCOUNT` anywhere in an ID. So these identities get the access of a " +
 			"namespace or a service account with which their path does not begin.",

@@ -24,8 +24,9 @@ var graces = map[string]time.Duration{
 	"replica.gone":        3 * time.Minute,
 
 	// A rollout takes this long.
-	"config.differs":   10 * time.Minute,
-	"config.unapplied": 10 * time.Minute,
+	"config.differs":       10 * time.Minute,
+	"config.unapplied":     10 * time.Minute,
+	"replica.unregistered": 10 * time.Minute,
 
 	// An agent may be starting, moving to another replica, or fetching new roots.
 	"node.no-agent":      30 * time.Second,

@@ -5,8 +5,8 @@ var presenceEntries = []Entry{
 	{"leader.missing", criticals,
 		"No replica has led for 30 s, because the holder of the lease does not. Rotations, renewals of the issuer " +
 			"and new JWT keys wait meanwhile.",
-		"Read the named replica's log, and stop it. Another replica takes the lease within 20 s. If it has the " +
-			"sealing key from before a recovery, also end its sessions at the store."},
+		"Read the named replica's log, and stop it or delete its pod. Another replica takes the lease within 20 s. " +
+			"If it has the sealing key from before a recovery, also end its sessions at the store."},
 	{"machine.absent", warns,
 		"The agent of an enrolled machine is connected to no replica. Its workloads miss revocations and new roots, " +
 			"and their SVIDs expire.",

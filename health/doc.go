@@ -93,8 +93,8 @@
 //   - A client that rejects the server's certificate. Warning: three failed handshakes from one address, the last
 //     within 90 s.
 //   - The store. A call that fails is a warning at once.
-//   - Another replica. The grace of `replica.unreachable` counts from its last heartbeat. A server that fails to answer
-//     and is no registered replica, such as a new pod, is unknown.
+//   - Another replica. The grace of `replica.unreachable` counts from its last heartbeat. That of
+//     `replica.unregistered` counts from its pod's creation, or from a replica's latest start if that is later.
 //   - A replica that is behind. Its grace counts from the first version that it lacks. A revocation or a taint is
 //     critical as soon as a heartbeat of 30 s later still lacks it.
 //   - The config file. `config.unapplied` has its grace, from the file's last change, only if the file is in a

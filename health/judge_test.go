@@ -240,11 +240,12 @@ func TestJudge(t *testing.T) {
 			s.Policies, s.Started = &Policies{Error: "not read yet", Unread: true}, ago(s, time.Second)
 		}, ""},
 		{"a jwksUri is unreachable", func(s *State) {
-			s.Policies = &Policies{Error: `keys of issuer "https://a/keys": refused`}
+			s.Add(Warn("policy.jwks", "policies", "reject tokens", "refused")...)
 		}, "warning policy.jwks"},
 		{"a jwksUri and a source are unreachable", func(s *State) {
-			s.Policies = &Policies{Error: `forbidden; keys of issuer "https://a/keys": refused`}
-		}, "warning policy.jwks, warning policy.failing"},
+			s.Add(Warn("policy.jwks", "policies", "reject tokens", "refused")...)
+			s.Policies = &Policies{Error: "forbidden"}
+		}, "warning policy.failing, warning policy.jwks"},
 		{"policies are healthy", func(s *State) { s.Policies = &Policies{Objects: 3} }, ""},
 		{"an invalid policy", func(s *State) { s.Policies = &Policies{Objects: 3, Invalid: 1} }, "warning policy.invalid"},
 		{"a rejected policy", func(s *State) { s.Policies = &Policies{Rejected: 1, Rejections: []string{"no such filter"}} }, "critical policy.rejected"},
@@ -312,7 +313,7 @@ func TestSpan(t *testing.T) {
 func TestCatalogue(t *testing.T) {
 	made := idsInCode(t, ".", "../diagnose/doctor", "../admin/status", "../server",
 		"../bundle/distribute", "../bundle/federation", "../bundle/jwtkeys",
-		"../sync/hub", "../server/adminapi", "../fleet", "../ca/advice",
+		"../sync/hub", "../server/adminapi", "../fleet", "../mesh/policyserver",
 		"../rotate/bundlekey", "../server/sources", "../mesh/control",
 		"../cmd/chancery/status")
 	seen := map[string]bool{}

@@ -40,9 +40,15 @@ func (s *State) judgeConfirmation(st *Store) []Finding {
 	subject := "store " + st.Location
 	switch {
 	case since > Grace("store.down") || st.Error != "":
-		return []Finding{Found("store.down", CriticalIf(since > downStore || s.renewalDue()), subject,
-			"has not confirmed the authority document for %s: %s", Span(since),
-			cmp.Or(st.Error, "it does not respond"))}
+		f := Found("store.down", CriticalIf(since > downStore || s.renewalDue()), subject,
+			"has not confirmed the authority document for %s: %s", Span(since), cmp.Or(st.Error, "it does not respond"))
+		if s.NotReady == "" {
+			f.Meaning += " Issuance continues until the issuer expires, or for up to an hour during a root rotation."
+		} else { // as after a rollback
+			f.Remedy = "Follow `server.not-ready`. Do not restart the server, which may have the only copy of the " +
+				"newest state in memory. `chancery state export -o FILE` saves it."
+		}
+		return []Finding{f}
 	case st.Confirmed == nil && s.Running:
 		return []Finding{Found("store.down", Unknown, subject, "has not confirmed the authority document yet")}
 	}

@@ -153,7 +153,7 @@ func differences(prefix string, before, after map[string]any) (paths []string) {
 
 // Reload applies the reloadable keys of the config file to a running server: all of them, or none.
 func (s *Server) Reload() error {
-	actor := "server " + s.authority.ReplicaName()
+	actor := audit.ServerActor(s.authority.ReplicaName())
 	_, err := s.ReloadAs(actor)
 	if err != nil { // the record omits err, which may quote a secret in the wrong place
 		_ = s.log.AppendAsync(audit.Record{ // the log reports its own errors

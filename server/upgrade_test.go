@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -177,6 +178,14 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 		m.Throughout(time.Now().Add(30*time.Minute), namesIt)
 		m.roll()
 		m.Within(2*time.Minute, namesIt)
+
+		t.Log("`why` learns of it only for its own pod")
+		for pod, want := range map[string]bool{"outdated": true, "api": false} {
+			refusals := m.servers[0].distributor.Agents().RefusalsOf(func(a hub.Agent) bool { return strings.HasSuffix(a.ID, pod) })
+			if (len(refusals) == 1) != want {
+				t.Errorf("the refusals of %s are %v", pod, refusals)
+			}
+		}
 
 		t.Log("a revocation does not count as delivered to it")
 		list := must(m.servers[0].distributor.ListRevocations(m.asAdmin(), nil))

@@ -29,6 +29,14 @@ func CleanSerial(s string) (string, error) {
 // IsID reports whether an argument is meant as a SPIFFE ID or as its path.
 func IsID(arg string) bool { return strings.HasPrefix(arg, "spiffe:") || strings.HasPrefix(arg, "/") }
 
+// FullID returns a SPIFFE ID as it is, and completes a path with a trust domain.
+func FullID(arg, domain string) string {
+	if strings.HasPrefix(arg, "/") {
+		return "spiffe://" + domain + arg
+	}
+	return arg
+}
+
 // CheckID validates a SPIFFE ID or its path, which needs no server.
 func CheckID(arg string) error {
 	if !strings.HasPrefix(arg, "/") {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -91,6 +93,7 @@ func verifyServer(chain []*x509.Certificate, want trust.ID, c *credential, from 
 			"is in another trust domain than you", id, want)
 	}
 	if _, _, err := trust.Verify(chain, lookup(c.rootsOf), time.Now()); err != nil {
+		err = cmp.Or(advice.ExpiredRoots(c.rootsOf(want.Domain()), time.Now()), err)
 		return fmt.Errorf("its certificate does not verify against the roots from %s; check the address and the "+
 			"clock, and get new credentials if the root was rotated: %w", from, err)
 	}
@@ -225,6 +228,15 @@ var ErrUnreachable = errors.New("the server is unreachable")
 
 // Unreachable returns an error with the text of err that also matches ErrUnreachable.
 func Unreachable(err error) error { return unreachableError{err} }
+
+// PodError is why a server's pod cannot be dialed.
+type PodError struct {
+	Err     error
+	Created time.Time
+}
+
+func (e *PodError) Error() string { return e.Err.Error() }
+func (e *PodError) Unwrap() error { return e.Err }
 
 type unreachableError struct{ error }
 

@@ -135,11 +135,12 @@ func (c *cluster) podNames(ctx context.Context) ([]string, error) {
 
 // pod is what the API server says about a server's pod.
 type pod struct {
-	name  string
-	node  string
-	port  int32
-	ready bool
-	err   error // why it cannot be dialed
+	name    string
+	node    string
+	port    int32
+	ready   bool
+	created time.Time
+	err     error // why it cannot be dialed
 }
 
 // pods reads the named pods, and returns the ready ones first.
@@ -161,7 +162,7 @@ func (c *cluster) pod(ctx context.Context, name string) pod {
 	} else if err != nil {
 		return pod{name: name, err: c.explain("reading the pod", err)}
 	}
-	p := pod{name: name, node: object.Spec.NodeName}
+	p := pod{name: name, node: object.Spec.NodeName, created: object.CreationTimestamp.Time}
 	for _, container := range object.Spec.Containers {
 		for _, port := range container.Ports {
 			if port.Name == portName {

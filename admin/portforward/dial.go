@@ -105,7 +105,9 @@ func resolve(ctx context.Context, address string) ([]client.Target, error) {
 // dial connects at once, so that a failure leads to the next pod, and gives that connection to gRPC as its first.
 func (c *sharedClient) dial(ctx context.Context, p pod, roots []*x509.Certificate) (*client.Conn, error) {
 	raw, err := c.connect(ctx, p, roots)
-	if err != nil {
+	if err != nil && !p.created.IsZero() {
+		return nil, &client.PodError{Err: err, Created: p.created}
+	} else if err != nil {
 		return nil, err
 	}
 	first := make(chan net.Conn, 1)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/health"
@@ -203,12 +204,32 @@ func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 		}
 	}
 	why := cmp.Or(errors.Join(failures...), errors.New("its heartbeat has stopped too"))
-	if len(missed) > 0 {
+	switch {
+	case len(missed) > 0:
 		in.Findings = append(in.Findings, health.Found("replica.unreachable", health.Warning,
 			"replica "+strings.Join(missed, ", "), "did not answer: %v", why))
-	} else if len(failures) > 0 {
+	case len(failures) == 0:
+	case len(silence) == 0 && timeToJoin(answers, why) >= health.Grace("replica.unregistered"):
+		in.Findings = append(in.Findings, health.Found("replica.unregistered", health.Warning, "a server",
+			"does not answer, and is none of the registered replicas: %v", why))
+	default:
 		in.unknown("a server did not answer, and may be restarting: %v", why)
 	}
+}
+
+// timeToJoin returns for how long a failing server has had time to register: since its pod's creation, and since the
+// latest start of a replica, which an installation or a rollout causes.
+func timeToJoin(answers []*Answer, failure error) time.Duration {
+	shortest := never
+	pod, isPod := errors.AsType[*client.PodError](failure)
+	for _, a := range answers {
+		s := a.State
+		shortest = min(shortest, s.Time.Sub(*cmp.Or(s.Started, &s.Time)))
+		if isPod {
+			shortest = min(shortest, s.Time.Sub(pod.Created))
+		}
+	}
+	return shortest
 }
 
 // never is the age of a status record that does not exist.

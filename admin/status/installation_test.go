@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/health"
 )
@@ -46,6 +47,9 @@ func TestAssess(t *testing.T) {
 		}
 	}
 	silent := func(w *world, d time.Duration) { w.a.State.Store.Replicas[1].Seen = new(w.a.State.Time.Add(-d)) }
+	pending := func(w *world, d time.Duration) {
+		w.failures = []error{errors.Join(&client.PodError{Err: errors.New("Pending"), Created: w.a.State.Time.Add(-d)})}
+	}
 	each := func(w *world, change func(*adminv1.ExpectedAgent)) {
 		change(w.a.Agents.Expected[0])
 		change(w.b.Agents.Expected[0])
@@ -105,6 +109,14 @@ func TestAssess(t *testing.T) {
 			w.b = nil
 			w.failures = []error{errors.New("refused")}
 		}, 0, "", "may be restarting: refused"},
+		{"server never registered", func(w *world) { w.failures = []error{errors.New("refused")} },
+			1, "warning replica.unregistered", ""},
+		{"server not registered during an installation", func(w *world) {
+			w.failures = []error{errors.New("refused")}
+			w.b.State.Started = new(w.b.State.Time.Add(-9 * time.Minute))
+		}, 1, "", "may be restarting: refused"},
+		{"new pod", func(w *world) { pending(w, 9*time.Minute) }, 1, "", "may be restarting: Pending"},
+		{"pod never started", func(w *world) { pending(w, 10*time.Minute) }, 1, "warning replica.unregistered", ""},
 		{"replica silent behind the relay", func(w *world) { w.b = nil; silent(w, 80*time.Second) },
 			0, "warning replica.unreachable", "last reported 1 min 20 s ago"},
 		{"replica gone", func(w *world) { w.b = nil; silent(w, time.Hour) }, 0, "", "last reported 1 h"},

@@ -32,6 +32,9 @@ type Production struct {
 	Advice      []string  `json:"advice,omitempty"` // on choices that have a price
 }
 
+// incomplete lists the findings that mean that something was not checked.
+var incomplete = []string{"unchecked", "server.down", "server.silent", "replica.unreachable", "replica.unregistered"}
+
 // NewReport sorts the findings, the worst first.
 func NewReport(findings []health.Finding) *Report {
 	if findings == nil {
@@ -39,7 +42,7 @@ func NewReport(findings []health.Finding) *Report {
 	}
 	health.Sort(findings)
 	unchecked := slices.ContainsFunc(findings, func(f health.Finding) bool {
-		return slices.Contains([]string{"unchecked", "server.down", "server.silent", "replica.unreachable"}, f.ID)
+		return slices.Contains(incomplete, f.ID)
 	})
 	return &Report{Severity: health.Worst(findings), Findings: findings, Complete: !unchecked, Unknown: []string{}}
 }

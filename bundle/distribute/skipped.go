@@ -64,7 +64,7 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 			d.config.Logger.Warn("the rotation proceeded without these consumers",
 				"rotation", was.rotation, "phase", string(was.phase), "consumers", chunk)
 			d.config.Log.AppendAsync(audit.Record{
-				Event: audit.Admin, Actor: "server " + d.config.Authority.ReplicaName(), Detail: detail,
+				Event: audit.Admin, Actor: audit.ServerActor(d.config.Authority.ReplicaName()), Detail: detail,
 			})
 		}
 	}

@@ -226,7 +226,7 @@ func (d *Controller) Take(
 	}
 	detail := fmt.Sprintf("federation: %s, from %s", describe(b), r.URL)
 	if err := d.config.Log.Append(audit.Record{
-		Event: audit.Admin, Actor: "server " + a.ReplicaName(), Detail: detail,
+		Event: audit.Admin, Actor: audit.ServerActor(a.ReplicaName()), Detail: detail,
 	}); err != nil {
 		return false, err
 	}
@@ -312,7 +312,7 @@ func (d *Controller) drop(
 		if f := d.known().byDomain[td]; f == nil || !f.stored.Fetched() || d.peers.Load().relation[td] != nil {
 			continue
 		}
-		err := d.forget(ctx, td, "server "+d.config.Authority.ReplicaName(),
+		err := d.forget(ctx, td, audit.ServerActor(d.config.Authority.ReplicaName()),
 			"federation: forget "+td.String()+", with which the config does not federate any more",
 			change, (*document.FederatedDomain).Fetched)
 		if err != nil {

@@ -150,7 +150,7 @@ func (c *Controller) lead(ctx context.Context) (err error) {
 		id = "history"
 	}
 	detail := fmt.Sprintf("jwt: %s key %s", t.action, id)
-	record := audit.Record{Event: audit.Admin, Actor: "server " + a.ReplicaName(), Detail: detail}
+	record := audit.Record{Event: audit.Admin, Actor: audit.ServerActor(a.ReplicaName()), Detail: detail}
 	if err := c.env.Log.Append(record); err != nil {
 		return err
 	}

@@ -153,3 +153,11 @@ func field(b []byte, name, value string) []byte {
 	}
 	return append(append(append(b, '"'), value...), '"')
 }
+
+// ServerActor returns the actor of what a replica does by itself. A single server's replica is named "server".
+func ServerActor(replica string) string {
+	if replica == "server" {
+		return replica
+	}
+	return "server " + replica
+}

@@ -57,7 +57,7 @@ func (g *formatGate) pass(ctx context.Context, before, next *document.Document) 
 		return err
 	}
 	g.audited = detail
-	return c.Log.Announce(ctx, audit.Record{Actor: cmp.Or(notice.Actor(ctx), "server "+c.Name), Detail: detail})
+	return c.Log.Announce(ctx, audit.Record{Actor: cmp.Or(notice.Actor(ctx), audit.ServerActor(c.Name)), Detail: detail})
 }
 
 // migrate stores the document if the store has it in an earlier format. Caller holds the lock or has exclusive access.

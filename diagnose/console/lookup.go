@@ -13,14 +13,13 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/internal/rpc"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // This file looks up a serial or an identity in the issuance logs, as `revoke --dry-run` and `log search` do.
@@ -30,8 +29,6 @@ const (
 	lookupTimeout = time.Minute
 	// minSerial is the number of hex digits from which a search is a serial, and not a word such as "db".
 	minSerial = 16
-	// reasonSuperseded is that CRLReason of RFC 5280 section 5.3.1.
-	reasonSuperseded = 4
 )
 
 // subject is what a search names. At most one field is set.
@@ -70,21 +67,19 @@ type logged struct {
 
 // lookUp returns the certificates that a revocation of the subject would affect, and the subject's expired ones.
 func lookUp(ctx context.Context, f *fleet, s subject, revocations []*chanceryv1.Revocation) (*lookup, error) {
-	lineage, err := fetchLineage(ctx, f)
+	lineage, err := client.FetchLineage(ctx, f.Replicas[0].conn)
 	if err != nil {
-		return nil, err
+		return nil, f.explain(err)
 	}
 	l := &lookup{subject: s}
 	var ids []string
-	if s.ID != "" {
-		path := document.IdentityPath(s.ID)
-		if ids = namesOf(path, lineage); s.ID == path || slices.Contains(ids, s.ID) {
-			l.Path = path
-		} else {
-			ids = []string{s.ID}
-		}
+	if s.ID != "" && lineage.Owns(s.ID) {
+		l.Path = document.IdentityPath(s.ID)
+		ids = lineage.NamesOf(l.Path)
+	} else if s.ID != "" {
+		ids = []string{s.ID}
 	}
-	predicates := revocation.NewPredicates(lineage, collect.Map(revocations, storedForm))
+	predicates := revocation.NewPredicates(lineage, collect.Map(revocations, distribute.RevocationOf))
 	found, err := gather(f, func(c *client.Conn) ([]*logged, error) { return l.search(ctx, c, ids) })
 	l.Certificates = slices.Concat(found...)
 	l.Complete = len(found) == len(f.Replicas) && len(f.Unasked) == 0
@@ -141,12 +136,12 @@ func (l *lookup) search(ctx context.Context, c *client.Conn, ids []string) ([]*l
 }
 
 // fetchAncestors returns the certificates of the identity of a renewal, whose intent may not name all its ancestors.
-func fetchAncestors(ctx context.Context, f *fleet, of []*logged, lineage []trust.Domain) []*logged {
+func fetchAncestors(ctx context.Context, f *fleet, of []*logged, lineage client.Lineage) []*logged {
 	i := slices.IndexFunc(of, func(c *logged) bool { return len(ca.AncestorsOf(c.Record)) > 0 })
 	if i < 0 {
 		return nil
 	}
-	ids := namesOf(document.IdentityPath(of[i].SPIFFEID), lineage)
+	ids := lineage.NamesOf(document.IdentityPath(of[i].SPIFFEID))
 	found, err := gather(f, func(c *client.Conn) ([]*logged, error) { return searchIdentity(ctx, c, ids) })
 	if err != nil {
 		f.addGap("It is not known whether the certificate was renewed from a revoked one: " + err.Error())
@@ -178,36 +173,6 @@ func searchLog(ctx context.Context, c *client.Conn, q *adminv1.SearchLogRequest)
 		return nil
 	})
 	return all, err
-}
-
-// fetchLineage returns the CA's trust domains, the current one first.
-func fetchLineage(ctx context.Context, f *fleet) (lineage []trust.Domain, _ error) {
-	resp, err := f.admin().ListTrust(ctx, new(chanceryv1.ListTrustRequest), largeResponse)
-	for _, d := range resp.GetDomains() {
-		if domain, err := trust.ParseDomain(d.GetTrustDomain()); err == nil && d.GetStanding() != "federated" {
-			lineage = append(lineage, domain)
-		}
-	}
-	return lineage, f.explain(err)
-}
-
-// namesOf returns the SPIFFE IDs of one identity.
-func namesOf(path string, lineage []trust.Domain) []string {
-	return collect.Map(lineage, func(d trust.Domain) string { return "spiffe://" + d.String() + path })
-}
-
-// storedForm returns the fields of a listed revocation that decide what it covers.
-func storedForm(r *chanceryv1.Revocation) document.Revocation {
-	p := r.GetPredicate()
-	out := document.Revocation{ID: r.GetId(), Time: timeOf(r.GetTime()), Restored: rpc.OptionalTime(r.GetRestored())}
-	if r.GetReason() == "superseded" { // the only reason that spares a serial's renewals
-		out.Reason = reasonSuperseded
-	}
-	out.Serial = p.GetSerial()
-	out.SPIFFEID = p.GetSpiffeId()
-	out.IssuedBefore = rpc.OptionalTime(p.GetIssuedBefore())
-	out.Cluster, out.Node, _ = strings.Cut(p.GetNode(), "/")
-	return out
 }
 
 // revocations returns those that cover the serial, or an unexpired certificate of the identity.

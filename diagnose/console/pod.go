@@ -64,9 +64,6 @@ func (v *pod) diagnoseIdentity(ctx context.Context, f *fleet, id string) (err er
 	if err := client.CheckID(id); err != nil {
 		return err
 	}
-	if strings.HasPrefix(id, "/") {
-		id = "spiffe://" + f.State().TrustDomain + id
-	}
-	v.Report, err = why.RunIdentity(ctx, f.Address, id)
+	v.Report, err = why.RunIdentity(ctx, f.Address, client.FullID(id, f.State().TrustDomain))
 	return err
 }

@@ -267,8 +267,10 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 	}
 	conn.Close()
 	e.checkCapacity(ctx)
-	if e.agent.Node != nil || e.agent.Machine != nil {
-		e.checkReady(ctx, subject)
+	if e.agent.Node != nil || e.agent.Machine != nil { // the socket serves only workloads
+		if err := e.checkReady(ctx, subject); err != nil {
+			e.unchecked(subject, err)
+		}
 		return
 	}
 	agent, err := svidclient.New("unix://" + e.agent.Socket)
@@ -286,6 +288,7 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 		e.found("agent.no-identity", health.Critical, subject, "serves no identity: %v", err)
 		return
 	}
+	_ = e.checkReady(ctx, subject) // an agent that its servers refuse still serves; its SVIDs suffice as a check
 	for _, svid := range got.SVIDs {
 		leaf := svid.Certificates[0]
 		e.facts.SVIDs = append(e.facts.SVIDs,
@@ -326,24 +329,23 @@ func (e *agentExam) checkAgentFiles(context.Context) {
 	}
 }
 
-// checkReady queries the readiness of a node's or a machine's agent, because its socket serves only workloads.
-func (e *agentExam) checkReady(ctx context.Context, subject string) {
+// checkReady reports an agent that is not ready. It returns why the agent could not be asked.
+func (e *agentExam) checkReady(ctx context.Context, subject string) error {
 	if strings.HasSuffix(e.agent.Metrics, ":0") {
-		e.unchecked(subject, errors.New("its readiness is served on a random port; set metrics to a fixed one"))
-		return
+		return errors.New("its readiness is served on a random port; set metrics to a fixed one")
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+e.agent.Metrics+"/readyz", nil)
-	var resp *http.Response
-	if err == nil {
-		resp, err = (&http.Transport{DisableKeepAlives: true, DialContext: network.Dial}).RoundTrip(req)
-	}
 	if err != nil {
-		e.unchecked(subject, err)
-		return
+		return err
+	}
+	resp, err := (&http.Transport{DisableKeepAlives: true, DialContext: network.Dial}).RoundTrip(req)
+	if err != nil {
+		return err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1024)) // the reason is given only on loopback
 		e.found("agent.no-identity", health.Critical, subject, "is not ready (%s); see its log", bytes.TrimSpace(why))
 	}
+	return nil
 }

@@ -37,8 +37,7 @@ func TestAgentLimitsAndFailuresAreReadFromItsMetrics(t *testing.T) {
 func TestARandomMetricsPortIsNotDialed(t *testing.T) {
 	e := &agentExam{agent: new(agent.Settings)}
 	e.agent.Metrics = "127.0.0.1:0"
-	e.checkReady(t.Context(), "the agent")
-	if got := fmt.Sprint(e.findings); len(e.findings) != 1 || !strings.Contains(got, "set metrics to a fixed one") {
+	if got := fmt.Sprint(e.checkReady(t.Context(), "the agent")); !strings.Contains(got, "set metrics to a fixed one") {
 		t.Errorf("got %s", got)
 	}
 }

@@ -103,6 +103,8 @@ var cases = []struct {
 }{
 	{"healthy", func(*site) {}, Healthy, "Server, agent and proxy agree"},
 	{"no proxy", func(s *site) { s.agent.Report.Consumers = nil }, Healthy, "Server and agent agree; no proxy"},
+	{"refused agent", func(s *site) { s.Agents = nil; s.Refusals = refusal("agent", "", "AGENT_UNSUPPORTED", 1) },
+		Unhealthy, "has a problem: the server refuses its agent"},
 	{"agent on another replica", func(s *site) { s.replica() }, Healthy, "on replica a"},
 	{"agent's release", func(s *site) { s.agent.Release = "0.8.0" }, Healthy, "; release 0.8.0"},
 	{"agent's own finding", func(s *site) {

@@ -6,9 +6,11 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // Kinds of agents, as in InspectedAgent.kind.
@@ -49,6 +51,9 @@ func (d *diagnosis) checkHolders() {
 			d.checkClient(c)
 		}
 	}
+	if d.checkRefusedAgent() {
+		return
+	}
 	for _, kind := range []string{kindSidecar, kindMachine, kindNode} {
 		i := slices.IndexFunc(d.issued, func(c *certificate) bool { return c.GetVia() == kind })
 		if i >= 0 && !covered[kind] {
@@ -60,6 +65,21 @@ func (d *diagnosis) checkHolders() {
 		d.noAgent(unlisted)
 	}
 }
+
+// checkRefusedAgent reports an agent that is not connected because it is too old, and whether there is one.
+func (d *diagnosis) checkRefusedAgent() bool {
+	for _, a := range d.Answers {
+		if r := collect.Find(a.GetRefusals(), refusesAgent); r != nil {
+			d.unsure = true
+			d.add("agent", Problem, r.GetDetail()+" (docs/install/upgrades.md)",
+				"the server refuses its agent at %s as too old, so it gets no new roots, CRLs or policies", r.GetRemote())
+			return true
+		}
+	}
+	return false
+}
+
+func refusesAgent(r *adminv1.RecentRefusal) bool { return r.GetReason() == hub.ReasonUnsupported }
 
 // absent adds a finding about a missing agent, which is certain only if every replica answered.
 func (d *diagnosis) absent(fix, format string, args ...any) {
@@ -127,6 +147,9 @@ func (d *diagnosis) checkClient(c *certificate) {
 	fix := "restart it, so that it requests a new certificate"
 	if c.GetVia() == "ztunnel" {
 		fix = "restart the ztunnel pod of its node, because " + enforcement.RestartReason(dataplane.Ztunnel)
+	}
+	if d.revoked {
+		fix = "once the identity is restored, " + fix
 	}
 	if d.checkUsable(c, "the server issued it", fix) {
 		d.add("svid", OK, "", "the server issued it %s", d.describe(c))

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -107,11 +106,11 @@ func (f *identityFacts) readState(ctx context.Context, conn *client.Conn) error 
 	if err != nil {
 		return err
 	}
-	who, err := adminv1.NewAccessClient(conn).WhoAmI(ctx, new(adminv1.WhoAmIRequest))
+	lineage, err := client.FetchLineage(ctx, conn)
 	if err != nil {
 		return err
 	}
-	ours := strings.HasPrefix(f.id, "spiffe://"+who.GetTrustDomain()+"/")
+	ours := lineage.Owns(f.id)
 	f.revoked = slices.ContainsFunc(revocations.GetRevocations(), func(r *chanceryv1.Revocation) bool {
 		id := r.GetPredicate().GetSpiffeId() // after a migration, it has the former trust domain
 		return (id == f.id || (ours && id != "" && pathOf(id) == pathOf(f.id))) && r.GetRestored() == nil

@@ -66,7 +66,7 @@ func (d *diagnosis) checkRefusals() {
 		all = append(all, a.GetRefusals()...)
 	}
 	all = slices.DeleteFunc(all, func(r *adminv1.RecentRefusal) bool {
-		return d.now.Sub(r.GetLast().AsTime()) > remembered
+		return d.now.Sub(r.GetLast().AsTime()) > remembered || refusesAgent(r) // checkHolders has the latter
 	})
 	slices.SortStableFunc(all, func(a, b *adminv1.RecentRefusal) int {
 		return b.GetLast().AsTime().Compare(a.GetLast().AsTime())

@@ -158,7 +158,7 @@ func (m *Manager) advance(ctx context.Context, e phases.Evidence, now time.Time)
 	next, actions := phases.Next(doc, td, e, now)
 	for _, act := range actions {
 		if act.Event != "" && !m.audited[act.Event] {
-			if err := m.audit(ctx, "server "+a.ReplicaName(), act.Event); err != nil {
+			if err := m.audit(ctx, audit.ServerActor(a.ReplicaName()), act.Event); err != nil {
 				return false, fmt.Errorf("writing the rotation step to the audit log: %w", err)
 			}
 			m.audited[act.Event] = true

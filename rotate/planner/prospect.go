@@ -125,7 +125,7 @@ func (pl *Planner) replicaWaits(doc *document.Document, q Request, now time.Time
 			"after the loss of the store, so the rotation waits for their certificates to expire, until %s", text.Time(until))
 		w.Until = until
 		if q.Reason == document.ReasonCompromised {
-			w.Why += ". The stolen root stays trusted for that long; --deadline shortens the wait"
+			w.Why += ". The stolen key stays trusted for that long; --deadline shortens the wait"
 		}
 	}
 	return f

@@ -231,7 +231,7 @@ func TestAServerJudgesItselfAsCommandsDo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a, b := health.Judge(own), health.Judge(received); len(a) < 4 || !slices.Equal(a, b) {
+	if a, b := health.Judge(own), health.Judge(received); len(a) < 3 || !slices.Equal(a, b) {
 		t.Errorf("the server finds %v, and a command %v", a, b)
 	}
 	if a, b := health.Pending(own), health.Pending(received); len(a) < 2 || !slices.Equal(a, b) {

@@ -140,7 +140,7 @@ func (p polledEndpoint) Take(ctx context.Context, _ federation.Relationship, b *
 
 // take stores a polled bundle. A refusal is audited once while it repeats.
 func (c *Controller) take(ctx context.Context, e document.FollowedEndpoint, b *spiffebundle.Bundle) (bool, error) {
-	u := update{bundle: b, actor: "server " + c.env.Authority.ReplicaName(), source: e.URL, polled: &e}
+	u := update{bundle: b, actor: audit.ServerActor(c.env.Authority.ReplicaName()), source: e.URL, polled: &e}
 	changed, err := c.store(ctx, u)
 	r, is := errors.AsType[*access.Rejection](err)
 	if !is {

@@ -9,7 +9,9 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/collect"
@@ -40,8 +42,9 @@ type unsupportedAgents struct {
 type agentKey struct{ identity, instance string }
 
 type refusedAgent struct {
-	name string
-	last time.Time
+	agent Agent // only what its credential shows
+	name  string
+	last  time.Time
 }
 
 // admit decides on a stream by its first request, before anything in that request takes effect.
@@ -55,7 +58,8 @@ func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
 		return nil
 	}
 	name := text.Shorten(s.origin.AgentName(s.id)+" at "+s.remote, 2*maxText)
-	if h.unsupported.add(key, name, time.Now()) {
+	agent := Agent{ID: s.id, Remote: s.remote, Origin: s.origin, Pod: s.pod, NodeMode: s.origin.NodeAgent}
+	if h.unsupported.add(key, refusedAgent{agent, name, time.Now()}) {
 		h.config.Logger.Error("refusing Sync to an unsupported agent; "+upgradeAgent, "agent", name)
 	}
 	// With a reason, the agent backs off as for any denial, instead of retrying as in an outage.
@@ -68,7 +72,8 @@ func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
 const upgradeAgent = "upgrade the agent to " + syncwire.Baseline + " or later"
 
 // add records a refusal, and reports whether the agent is newly named.
-func (u *unsupportedAgents) add(key agentKey, name string, now time.Time) (isNew bool) {
+func (u *unsupportedAgents) add(key agentKey, refused refusedAgent) (isNew bool) {
+	now := refused.last
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if a, known := u.named[key]; !known || a.stopped(now) {
@@ -79,7 +84,7 @@ func (u *unsupportedAgents) add(key agentKey, name string, now time.Time) (isNew
 		}
 		isNew = true
 	}
-	u.named = collect.Put(u.named, key, refusedAgent{name, now})
+	u.named = collect.Put(u.named, key, refused)
 	return isNew
 }
 
@@ -111,4 +116,21 @@ func (h *Hub) Unsupported() (names []string) {
 		names = append(names, "further agents, which were too many to name")
 	}
 	return names
+}
+
+// RefusalsOf describes the refused streams of the matching agents, for as long as Unsupported names them.
+func (h *Hub) RefusalsOf(matches func(Agent) bool) (all []*adminv1.RecentRefusal) {
+	u := &h.unsupported
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.expire(time.Now())
+	for _, a := range u.named {
+		if matches(a.agent) {
+			all = append(all, &adminv1.RecentRefusal{
+				Reason: ReasonUnsupported, Detail: upgradeAgent, Caller: a.agent.ID, Remote: a.agent.Remote,
+				Count: 1, First: timestamppb.New(a.last), Last: timestamppb.New(a.last),
+			})
+		}
+	}
+	return all
 }

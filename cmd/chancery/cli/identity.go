@@ -23,5 +23,5 @@ func FullID(ctx context.Context, arg string, address func(context.Context) (stri
 	if err != nil {
 		return "", err
 	}
-	return "spiffe://" + who.GetTrustDomain() + arg, nil
+	return client.FullID(arg, who.GetTrustDomain()), nil
 }

@@ -46,7 +46,7 @@ func parseDeadline(reason document.Reason, value string) (*durationpb.Duration, 
 	return durationpb.New(d), phases.CheckDeadline(reason, d)
 }
 
-// exposure says how long a stolen root stays trusted, and how to shorten that.
+// exposure says how long a stolen key stays trusted, and how to shorten that.
 func exposure(s *statusJSON) (l lines) {
 	x := s.Rotation
 	in := func(t *time.Time) string { return health.Span(max(0, t.Sub(s.Time))) }
@@ -54,14 +54,14 @@ func exposure(s *statusJSON) (l lines) {
 	case x.Reason != string(document.ReasonCompromised):
 		return nil
 	case x.Phase == string(document.PhaseRetire):
-		l.add("The stolen root has left the bundle; only lagging consumers still trust it.")
+		l.add("The stolen key's root has left the bundle; only lagging consumers still trust it.")
 		return l
 	case x.Paused != nil:
-		l.add("THE STOLEN ROOT STAYS TRUSTED for as long as the rotation is paused, even past a deadline.")
+		l.add("THE STOLEN KEY STAYS TRUSTED for as long as the rotation is paused, even past a deadline.")
 	case x.TrustedUntil != nil:
-		l.add("THE STOLEN ROOT STAYS TRUSTED for up to %s more, until %s.", in(x.TrustedUntil), stamp(*x.TrustedUntil))
+		l.add("THE STOLEN KEY STAYS TRUSTED for up to %s more, until %s.", in(x.TrustedUntil), stamp(*x.TrustedUntil))
 	default:
-		l.add("THE STOLEN ROOT STAYS TRUSTED until the gates pass, and no time limits that.")
+		l.add("THE STOLEN KEY STAYS TRUSTED until the gates pass, and no time limits that.")
 	}
 	switch {
 	case x.ToRoot != "" && x.ToIssuer == "":
@@ -86,13 +86,13 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 		return nil
 	}
 	if t := x.TrustedUntil; t != nil {
-		l.add("It has no deadline, so THE STOLEN ROOT MAY STAY TRUSTED for up to %s, until %s.",
+		l.add("It has no deadline, so THE STOLEN KEY MAY STAY TRUSTED for up to %s, until %s.",
 			health.Span(max(0, t.Sub(s.Time))), stamp(*t))
 	} else if estimate := x.PhaseEstimate; estimate != nil && *estimate >= 1 {
-		l.add("It has no deadline, so THE STOLEN ROOT MAY STAY TRUSTED for as long as a consumer lags. Phase %s alone "+
+		l.add("It has no deadline, so THE STOLEN KEY MAY STAY TRUSTED for as long as a consumer lags. Phase %s alone "+
 			"may take up to %s.", x.Phase, health.Span(time.Duration(*estimate*float64(time.Second))))
 	} else {
-		l.add("It has no deadline, so the stolen root stays trusted for as long as a consumer lags.")
+		l.add("It has no deadline, so the stolen key stays trusted for as long as a consumer lags.")
 	}
 	l.add("--deadline shortens that. To set one now, run `chancery rotate deadline 2m`.")
 	return append(l, readersWarning(x)...)

@@ -254,7 +254,7 @@ func (d Distributor) ListRevocations(
 		return nil, err
 	}
 	select {
-	case <-d.manager.Looked():
+	case <-d.manager.Refreshed():
 	case <-ctx.Done():
 		return nil, status.FromContextError(ctx.Err()).Err()
 	case <-time.After(MaxWait): // a long log or an unresponsive key: report what is known

@@ -17,7 +17,7 @@ func (d Distributor) Current() uint64 {
 // Retry tries to publish now, instead of after the delay that follows a failure.
 func (d Distributor) Retry(ctx context.Context) {
 	select {
-	case <-d.manager.Looked():
+	case <-d.manager.Refreshed():
 		_ = d.manager.Refresh(ctx) // Run reports a failure
 	default: // Run makes the first attempt, once it has the siblings' CRLs
 	}

@@ -170,7 +170,7 @@ func (d Distributor) Revoked() *revocation.Set {
 // Ready returns an error until the first search for revoked certificates has ended. Agents get no update before that.
 func (d Distributor) Ready() error {
 	select {
-	case <-d.manager.Looked():
+	case <-d.manager.Refreshed():
 		return nil
 	default:
 		return errors.New("the server is still preparing its CRLs, for which it searches its issuance log")

@@ -44,7 +44,7 @@ type object struct {
 	data map[string]string // the current values of the published keys; nil if it does not exist
 	ownership
 	existed bool // pods may have read roots from it
-	told    int  // how often the watch has set these three
+	events  int  // how often the watch has set these three
 	contest contest
 	err     error
 	tries   int
@@ -235,7 +235,7 @@ func (m *configMaps) read(x runtime.Object) {
 	if o.ours {
 		m.writable[strings.Clone(c.Name)] = true
 	}
-	o.told++
+	o.events++
 	m.share(at, o)
 	m.push(at, o)
 }
@@ -275,7 +275,7 @@ func (m *configMaps) lost(at objectKey) {
 	case m.selects(at):
 		o.data = nil
 		o.ownership = ownership{}
-		o.told++
+		o.events++
 		m.push(at, o)
 	default:
 		delete(m.objects, at)
@@ -323,7 +323,7 @@ func (m *configMaps) pop() (objectKey, *object) {
 		for len(*queue) > 0 {
 			at := (*queue)[0]
 			*queue = (*queue)[1:]
-			if o := m.objects[at]; o != nil && !o.working { // otherwise its worker looks once more
+			if o := m.objects[at]; o != nil && !o.working { // otherwise its worker checks it again
 				return at, o
 			}
 		}
@@ -394,7 +394,7 @@ func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) 
 		return false
 	}
 	other := o.other
-	told := o.told
+	events := o.events
 	inherited := o.unclaimed() || (!o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want))
 	force, err := o.contest.force(at.name, ownership{o.ours || inherited, other, o.former}, m.p.config.Force, now)
 	managers := []string{m.p.config.Manager}
@@ -418,7 +418,7 @@ func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) 
 		if force && other != "" && !inherited {
 			m.p.config.Logger.Warn("restored a modified ConfigMap", "config_map", at.String(), "by", other)
 		}
-		if o.told == told { // else the watch may have told of a change after ours, which it will not tell again
+		if o.events == events { // else the watch may have reported a change after ours, which it will not repeat
 			o.data = data
 			o.ours = true
 			o.other = ""

@@ -109,7 +109,7 @@ func newMesh(p *Writer) *mesh {
 			Replace: func(all []runtime.Object) { x.update(func() { x.replace(ns, all) }) },
 		})
 	}
-	x.look()
+	x.refresh()
 	return x
 }
 
@@ -197,8 +197,8 @@ func firstOf(pods map[objectKey]bool) (first string) {
 	return first
 }
 
-// look updates the state and reports whether it changed.
-func (x *mesh) look() bool {
+// refresh updates the state and reports whether it changed.
+func (x *mesh) refresh() bool {
 	var next meshState
 	if crls := x.config.CRLs(); crls != nil {
 		next.crls = *crls

@@ -120,9 +120,11 @@ func (s *secret) problem() error {
 func (s *secret) run(ctx context.Context) {
 	task.Loop{
 		Every: time.Second,
-		Retry: backoff.Backoff{Initial: time.Second, Max: 8 * time.Second, Jitter: 0.5}, // the first write waits for a ConfigMap
+		// The first write waits for a ConfigMap, so the backoff stays short.
+		Retry: backoff.Backoff{Initial: time.Second, Max: 8 * time.Second, Jitter: 0.5},
 		Failure: &task.Failure{
-			Logger: s.p.config.Logger.With("secret", s.at.String()), Message: "cannot update istiod's certificate; retrying",
+			Logger:  s.p.config.Logger.With("secret", s.at.String()),
+			Message: "cannot update istiod's certificate; retrying",
 		},
 	}.Run(ctx, func(ctx context.Context) error {
 		err := s.reconcile(ctx)

@@ -32,7 +32,7 @@ type bundles struct {
 
 	mu       sync.Mutex        // guards the rest
 	found    map[string]*found // by version
-	told     map[string]int    // how often the watch has set found, by version
+	events   map[string]int    // how often the watch has set found, by version
 	watches  []*kube.Watch
 	err      error
 	contests map[string]*contest // by version
@@ -49,7 +49,7 @@ type found struct {
 
 func newBundles(p *Writer) *bundles {
 	return &bundles{
-		p: p, found: map[string]*found{}, told: map[string]int{}, contests: map[string]*contest{Live: {}, Canary: {}},
+		p: p, found: map[string]*found{}, events: map[string]int{}, contests: map[string]*contest{Live: {}, Canary: {}},
 		wake: make(chan struct{}, 1),
 		err:  fmt.Errorf("%s: %w", trustBundles, kube.ErrNotListed),
 	}
@@ -125,7 +125,7 @@ func (b *bundles) watch(version string) *kube.Watch {
 	set := func(f *found) {
 		b.mu.Lock()
 		b.found[version] = f
-		b.told[version]++
+		b.events[version]++
 		b.mu.Unlock()
 		notify.Wake(b.wake)
 	}
@@ -235,7 +235,7 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 		Metadata: metadata{Name: name, Labels: map[string]string{VersionLabel: version}, Annotations: annotations},
 	}
 	b.mu.Lock()
-	told := b.told[version]
+	events := b.events[version]
 	b.mu.Unlock()
 	if err := b.p.apply(ctx, b.client, trustBundles, b.p.config.Manager, o, force); err != nil {
 		return fmt.Errorf("writing ClusterTrustBundle %s: %w", name, b.hint(err))
@@ -246,7 +246,7 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 	b.p.config.Logger.Info("roots published", "cluster_trust_bundle", name)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.told[version] != told { // perhaps of a change after ours, which it will not tell again
+	if b.events[version] != events { // perhaps a change after ours, which the watch will not repeat
 		return nil
 	}
 	f := &found{TrustBundleState: TrustBundleState{Roots: roots}, label: version}

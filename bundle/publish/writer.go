@@ -170,7 +170,7 @@ func (p *Writer) lead(ctx context.Context) {
 	p.set(b, m)
 	for ctx.Err() == nil && p.config.Authority.IsLeader() {
 		changed := p.loadRoots(ctx)
-		meshChanged := x != nil && x.look()
+		meshChanged := x != nil && x.refresh()
 		if meshChanged || (changed && m != nil) {
 			m.all()
 		}

@@ -219,6 +219,6 @@ func NewPoller(dir string, l Layout, logger *slog.Logger) *task.Poller[*Set] {
 
 // equal also compares the certificates, because the same files give another set once a renewed one becomes valid.
 func (s *Set) equal(o *Set) bool {
-	return s.digest == o.digest &&
-		slices.EqualFunc(slices.Concat(s.Served(), s.Roots), slices.Concat(o.Served(), o.Roots), (*x509.Certificate).Equal)
+	same := func(a, b []*x509.Certificate) bool { return slices.EqualFunc(a, b, (*x509.Certificate).Equal) }
+	return s.digest == o.digest && same(s.Served(), o.Served()) && same(s.Roots, o.Roots)
 }

@@ -66,7 +66,10 @@ func New(e Env) *Manager {
 	for _, d := range m.disks {
 		limits.DeclareCapacity(e.Metrics, "log_bytes", func() (used, limit int64) { return m.usage(d) })
 	}
-	m.failure = &task.Failure{Logger: m.env.Logger, Message: "log maintenance failed; retrying", Recovered: "log maintenance works again", Severe: true}
+	m.failure = &task.Failure{
+		Logger: m.env.Logger, Message: "log maintenance failed; retrying", Severe: true,
+		Recovered: "log maintenance works again",
+	}
 	m.checkDisks(time.Now())
 	e.Metrics.MustRegister(diskCollector(m.disks), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_server_disk_days_left",

@@ -69,11 +69,11 @@ type Lists struct {
 
 // Manager applies revocations and maintains the CRLs.
 type Manager struct {
-	config Config
-	set    atomic.Pointer[Set]
-	state  atomic.Pointer[State]
-	looked chan struct{} // closed after the first Refresh
-	once   sync.Once     // of looked
+	config    Config
+	set       atomic.Pointer[Set]
+	state     atomic.Pointer[State]
+	refreshed chan struct{} // closed after the first Refresh
+	once      sync.Once     // of refreshed
 
 	maxSmall, maxEntries, maxFull int // see smallEntries, MaxEntries and MaxFullEntries
 
@@ -126,7 +126,7 @@ type State struct {
 // New returns a Manager. The document's revocations are enforced at once; CRLs follow with Refresh or Run.
 func New(c Config) *Manager {
 	m := &Manager{
-		config: c, looked: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{},
+		config: c, refreshed: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{},
 		replicaState: replicaState{numbers: numbering{started: time.Now(), gather: gather}},
 
 		rootWait: rootWait, maxSmall: smallEntries, maxEntries: MaxEntries, maxFull: MaxFullEntries,
@@ -201,8 +201,8 @@ func sameRevocations(a, b []document.Revocation) bool {
 	})
 }
 
-// Looked returns a channel that is closed after the first Refresh.
-func (m *Manager) Looked() <-chan struct{} { return m.looked }
+// Refreshed returns a channel that is closed after the first Refresh.
+func (m *Manager) Refreshed() <-chan struct{} { return m.refreshed }
 
 // loadDocument loads the document's revocations. Caller holds mu.
 func (m *Manager) loadDocument(doc *document.Document) {
@@ -368,7 +368,7 @@ func (m *Manager) Refresh(ctx context.Context) error {
 		m.failing = time.Now()
 	}
 	m.describe(err)
-	m.once.Do(func() { close(m.looked) })
+	m.once.Do(func() { close(m.refreshed) })
 	return err
 }
 

@@ -69,10 +69,10 @@ func (m *Manager) publishStatus(doc *document.Document) {
 	if b == nil {
 		return
 	}
-	told := m.sharedRevoked(doc)
+	shared := m.sharedRevoked(doc)
 	b.Own(func(n *statusrecord.Record) {
 		n.LogID = m.config.Authority.LogID()
-		n.Share(*told)
+		n.Share(*shared)
 		if m.covered.current {
 			n.Resolved = doc.Version
 		}
@@ -103,7 +103,7 @@ func (m *Manager) union(doc *document.Document) map[string]Certificate {
 			all[c.Serial] = c
 		}
 	}
-	told := func(revoked []statusrecord.Revoked) {
+	addAll := func(revoked []statusrecord.Revoked) {
 		for _, r := range revoked {
 			if i, ok := m.predicates.ByID[r.Revocation]; ok { // otherwise it is from another document version
 				add(Certificate{Serial: r.Serial, Issuer: r.Issuer, NotAfter: r.NotAfter, Revocation: i})
@@ -115,11 +115,11 @@ func (m *Manager) union(doc *document.Document) map[string]Certificate {
 			add(c)
 		}
 	} else {
-		told(m.sharedRevoked(doc).Revoked)
+		addAll(m.sharedRevoked(doc).Revoked)
 		for _, l := range m.others(doc) {
 			for i := range m.peers.records {
 				if n := &m.peers.records[i]; n.LogID == l.ID && n == m.peers.statusOf(l) {
-					told(n.Revoked)
+					addAll(n.Revoked)
 				}
 			}
 		}

@@ -89,7 +89,7 @@ type Store struct {
 	loud      bool              // the failure was logged as an error
 	heartbeat time.Duration     // the current heartbeat interval
 	former    *Record           // the previous process's record; see Former
-	looked    bool              // former was loaded
+	hasFormer bool              // former was loaded
 	hurry     bool              // the next write need not wait for evidenceEvery
 	last      func()            // see Last
 	stopped   string            // for Evidence.stopped
@@ -168,7 +168,7 @@ func (b *Store) Announced() int64 { return b.announced.Load() }
 func (b *Store) Former() (n *Record, known bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.former, b.looked
+	return b.former, b.hasFormer
 }
 
 // Last sets a function that is called before Run's final write.
@@ -312,10 +312,10 @@ func HeirName(replica string, logID uint32) string {
 // remember loads the previous process's record, once. Its evidence applies until SetEvidence replaces it. Caller holds
 // mu.
 func (b *Store) remember(raw []byte) {
-	if b.looked {
+	if b.hasFormer {
 		return
 	}
-	b.looked = true
+	b.hasFormer = true
 	n, err := decode(raw, b.config.Sealer, b.config.Domain, b.config.Replica)
 	if err != nil { // missing or not authentic
 		return

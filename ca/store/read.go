@@ -51,7 +51,7 @@ func ReadCopy(ctx context.Context, path string, f func(*SQLite) error) error {
 func copyStill(ctx context.Context, from, to string) error {
 	const tries = 5
 	for range tries {
-		before := looks(from)
+		before := stateOfFiles(from)
 		if err := copyFile(from, to); err != nil {
 			return err
 		}
@@ -60,7 +60,7 @@ func copyStill(ctx context.Context, from, to string) error {
 		} else if err != nil {
 			return err
 		}
-		if looks(from) == before {
+		if stateOfFiles(from) == before {
 			return nil
 		}
 		if !clock.Sleep(ctx, 50*time.Millisecond) {
@@ -76,7 +76,7 @@ type fileState struct {
 	time time.Time
 }
 
-func looks(path string) (all [2]fileState) {
+func stateOfFiles(path string) (all [2]fileState) {
 	for i, p := range []string{path, path + "-wal"} {
 		if info, err := os.Stat(p); err == nil {
 			all[i] = fileState{info.Size(), info.ModTime()}

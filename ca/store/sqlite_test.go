@@ -119,7 +119,7 @@ var _ Store = (*SQLite)(nil)
 func TestLeaseWritesNothing(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.db")
 	s := create(t, path)
-	before := looks(path)
+	before := stateOfFiles(path)
 	for range 3 {
 		if held, _, err := s.Acquire(t.Context(), "a", time.Minute); !held || err != nil {
 			t.Fatal(held, err)
@@ -128,7 +128,7 @@ func TestLeaseWritesNothing(t *testing.T) {
 	if err := s.GiveUp(t.Context(), "a"); err != nil {
 		t.Fatal(err)
 	}
-	if after := looks(path); after != before || before[1].size == 0 {
+	if after := stateOfFiles(path); after != before || before[1].size == 0 {
 		t.Errorf("the database was written: %v became %v", before, after)
 	}
 }

@@ -94,7 +94,7 @@ func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 	m.followConfig(ctx, now)
 	if !a.IsLeader() {
 		_, err := m.startFromFiles(ctx, now)
-		m.stepFailure.Record(ctx, err)
+		m.stepFailure.Record(ctx, cmp.Or(err, task.ErrIdle))
 		return
 	}
 	err := m.lead(ctx, now)

@@ -17,7 +17,8 @@ import (
 // Check returns what an admin's request starts, or an error with the remedy. Unlike Plan, it may ask the parent CA.
 func (pl *Planner) Check(ctx context.Context, q Request) (phases.Request, error) {
 	if q.Reason != document.ReasonRequested && !q.Reason.Urgent() {
-		return phases.Request{}, fmt.Errorf("the reason must be %q or empty, not %.40q", document.ReasonCompromised, q.Reason)
+		return phases.Request{}, fmt.Errorf("the reason must be %q or empty, not %.40q",
+			document.ReasonCompromised, q.Reason)
 	}
 	if pl.config.Follows && q.replacesRoot() {
 		return phases.Request{}, ErrFollows

@@ -21,32 +21,34 @@ func (pl *Planner) CurrentEvidence(r *document.Rotation, now time.Time) phases.E
 
 // evidence returns the current evidence without Files, which the caller adds.
 func (pl *Planner) evidence() phases.Evidence {
+	c := pl.config
 	e := phases.Evidence{
-		StatusRecords: pl.config.StatusRecords.All(), Floor: pl.floor(document.ReasonRequested).length, LeafTTL: pl.config.LeafTTL,
-		Webhooks: pl.config.Webhooks, CannotSign: pl.config.Authority.InUse() == nil,
-		Breaks: pl.breaks, UndoFor: pl.config.UndoFor, TokenTTL: pl.config.TokenTTL, Polling: pl.pollingTime(),
+		StatusRecords: c.StatusRecords.All(), Floor: pl.floor(document.ReasonRequested).length, LeafTTL: c.LeafTTL,
+		Webhooks: c.Webhooks, CannotSign: c.Authority.InUse() == nil,
+		Breaks: pl.breaks, UndoFor: c.UndoFor, TokenTTL: c.TokenTTL, Polling: pl.pollingTime(),
 	}
-	if p := pl.config.Parent; p != nil && p.Err() != nil {
-		e.ParentError = fmt.Sprint(p.Err())
+	if c.Parent != nil && c.Parent.Err() != nil {
+		e.ParentError = fmt.Sprint(c.Parent.Err())
 	}
-	if r := pl.config.Authority.Document().Rotating(pl.config.Domain); r != nil {
+	if r := c.Authority.Document().Rotating(c.Domain); r != nil {
+		hasDeadline := !r.Deadline.IsZero()
 		e.Floor = pl.floorOf(requestOf(r)).length
-		if !r.Deadline.IsZero() { // also for a cluster that the others already reject
-			e.Floor = pl.config.Floor
+		if hasDeadline { // also for a cluster that the others already reject
+			e.Floor = c.Floor
 		}
-		e.LoadingCRLs = pl.config.Distributor != nil && pl.config.Distributor.SidecarsLoading()
-		if !r.Deadline.IsZero() && pl.config.Distributor != nil {
-			e.ReissueTime = pl.config.Distributor.ReissueTime()
+		e.LoadingCRLs = c.Distributor != nil && c.Distributor.SidecarsLoading()
+		if hasDeadline && c.Distributor != nil {
+			e.ReissueTime = c.Distributor.ReissueTime()
 		}
 	}
-	if pl.config.Linkerd != nil {
-		e.Holders = pl.config.Linkerd.LinkerdHolders
+	if c.Linkerd != nil {
+		e.Holders = c.Linkerd.LinkerdHolders
 	}
-	if pl.config.Siblings != nil {
-		e.Siblings = pl.config.Siblings.Gate
+	if c.Siblings != nil {
+		e.Siblings = c.Siblings.Gate
 	}
-	if pl.config.Publisher != nil {
-		e.Unpublished = pl.config.Publisher.Unpublished()
+	if c.Publisher != nil {
+		e.Unpublished = c.Publisher.Unpublished()
 	}
 	return e
 }

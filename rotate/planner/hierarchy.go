@@ -63,7 +63,9 @@ func (pl *Planner) hasClusters(doc *document.Document, root *x509.Certificate, n
 
 // CheckClusters refuses a new root under which the downstream clusters would get no issuers. root is nil if it is
 // generated, and migrate unless the rotation is a migration.
-func (pl *Planner) CheckClusters(doc *document.Document, root *x509.Certificate, migrate *phases.Target, now time.Time) error {
+func (pl *Planner) CheckClusters(
+	doc *document.Document, root *x509.Certificate, migrate *phases.Target, now time.Time,
+) error {
 	return pl.checkFollowed(doc, root, pl.newDomain(migrate), now)
 }
 

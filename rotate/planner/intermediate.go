@@ -19,7 +19,8 @@ import (
 const probeTime = 5 * time.Second
 
 var errUnderChancery = errors.New("the issuers under that root come from a parent Chancery, and a fleet has only two " +
-	"levels. Run `chancery downstream add NAME --server HOST:PORT` at that parent instead, and give the cluster those values")
+	"levels. Run `chancery downstream add NAME --server HOST:PORT` at that parent instead, and give the " +
+	"cluster those values")
 
 // CheckSignsIssuers returns an error, with the remedy, unless this CA can sign the issuers of a further cluster, or
 // will get an intermediate for that by itself. If ask is set, it may ask its parent CA.

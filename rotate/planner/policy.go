@@ -88,7 +88,8 @@ func (pl *Planner) RootToFollow() *x509.Certificate {
 	active := inUse[len(inUse)-1].Certificate
 	for _, root := range pl.config.Parent.Roots() {
 		id := pki.ID(root)
-		tried := slices.ContainsFunc(state.Past, func(p document.PastRotation) bool { return p.ToRoot == id || p.FromRoot == id })
+		involves := func(p document.PastRotation) bool { return p.ToRoot == id || p.FromRoot == id }
+		tried := slices.ContainsFunc(state.Past, involves)
 		allowed := pl.config.FollowRoots || pki.Renews(root, active, time.Now())
 		if allowed && !tried && a.IsNewRoot(root) {
 			return root

@@ -75,7 +75,8 @@ func (pl *Planner) laterWaits(doc *document.Document, q Request, now time.Time) 
 		isPartial = t.Share < phases.All
 	}
 	if floor := pl.floorOf(q); floor.length > 0 {
-		f.add(document.PhaseDistribute, phases.GateReaders, floor.explain("readers of published roots get %s to fetch them"),
+		f.add(document.PhaseDistribute, phases.GateReaders,
+			floor.explain("readers of published roots get %s to fetch them"),
 			text.Duration(floor.length)).Lasts = floor.length + phases.GateMargin
 	}
 	if floor := pl.fileReadersTime(doc, q, now); floor.length > 0 {

@@ -113,7 +113,8 @@ func (c *Controller) poll(ctx context.Context, e document.FollowedEndpoint) (sto
 		return func() {}
 	}
 	p := federation.NewPoller(federation.PollerConfig{
-		Clients: []*federation.Client{client}, Replica: c.env.Authority, Store: polledEndpoint{c, e}, Logger: c.env.Logger,
+		Clients: []*federation.Client{client}, Replica: c.env.Authority, Store: polledEndpoint{c, e},
+		Logger: c.env.Logger,
 	})
 	c.poller.Store(p)
 	ctx, cancel := context.WithCancel(ctx)
@@ -134,7 +135,9 @@ func (polledEndpoint) RefreshHint(trust.Domain) (time.Duration, bool) {
 }
 
 // Take stores a polled bundle.
-func (p polledEndpoint) Take(ctx context.Context, _ federation.Relationship, b *spiffebundle.Bundle, _ bool) (bool, error) {
+func (p polledEndpoint) Take(
+	ctx context.Context, _ federation.Relationship, b *spiffebundle.Bundle, _ bool,
+) (bool, error) {
 	return p.controller.take(ctx, p.endpoint, b)
 }
 

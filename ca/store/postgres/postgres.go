@@ -201,7 +201,7 @@ func newStatements(t target) statements {
 			"@most", strconv.Itoa(store.MaxStatusRecords), "@document", strconv.Itoa(store.MaxDocument),
 			"@note", strconv.Itoa(store.MaxStatusRecord)).Replace(s)
 	}
-	told := func(change string) string {
+	notifying := func(change string) string {
 		return in(`WITH changed AS (` + change + ` RETURNING 1)
 			SELECT pg_notify('@channel', '` + recordsPayload + `') FROM changed`)
 	}
@@ -226,11 +226,11 @@ func newStatements(t target) statements {
 					OR l.until > clock_timestamp() + interval '61 seconds' RETURNING holder)
 			SELECT holder, true, false FROM new UNION ALL SELECT holder, false, taken FROM now WHERE NOT EXISTS (SELECT FROM new)`),
 		giveUp:       in(`DELETE FROM @schema.lease WHERE id = 1 AND holder = $1`),
-		updateRecord: told(`UPDATE @schema.note SET data = $2 WHERE replica = $1`),
+		updateRecord: notifying(`UPDATE @schema.note SET data = $2 WHERE replica = $1`),
 		lockRecords:  in(`LOCK TABLE @schema.note IN SHARE ROW EXCLUSIVE MODE`),
 		countRecords: in(`SELECT count(*) FROM @schema.note WHERE replica <> $1`),
-		insertRecord: told(`INSERT INTO @schema.note (replica, data) VALUES ($1, $2) ON CONFLICT (replica) DO UPDATE SET data = excluded.data`),
-		drop:         told(`DELETE FROM @schema.note WHERE replica = $1`),
+		insertRecord: notifying(`INSERT INTO @schema.note (replica, data) VALUES ($1, $2) ON CONFLICT (replica) DO UPDATE SET data = excluded.data`),
+		drop:         notifying(`DELETE FROM @schema.note WHERE replica = $1`),
 		list:         in(`SELECT left(replica, 300), octet_length(data), CASE WHEN octet_length(data) <= @note THEN data END FROM @schema.note LIMIT @most + 1`),
 		listen:       in(`LISTEN @channel`),
 		// xmin is the transaction that last wrote a row.

@@ -122,7 +122,7 @@ func (s *Store) listen(ctx context.Context, changed func(payload string)) error 
 	}
 	for payload := ""; ; {
 		changed(payload)
-		for told := false; !told; {
+		for notified := false; !notified; {
 			wait, cancel := context.WithTimeout(ctx, s.keepAlive)
 			n, err := conn.WaitForNotification(wait)
 			silent := errors.Is(err, context.DeadlineExceeded)
@@ -130,7 +130,7 @@ func (s *Store) listen(ctx context.Context, changed func(payload string)) error 
 			if ctx.Err() != nil {
 				return nil
 			}
-			if told = err == nil; told {
+			if notified = err == nil; notified {
 				payload = n.Payload
 				continue
 			}

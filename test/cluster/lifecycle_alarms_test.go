@@ -4,14 +4,22 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/test/internal/alarms"
+	"github.com/chancery-project/chancery/test/internal/mishaps"
 	"github.com/chancery-project/chancery/test/process"
 )
 
 const statusPause = 3 * time.Second // kubectl is expensive
 
-// trueAlarms has the steps that take the SVID from a workload, with a pattern for the findings about that.
+const fullDisk = `^` + mishaps.DiskFinding + ` .*\bn1\b`
+
+// trueAlarms has the steps in which the test has broken something, with a pattern for the findings about that.
 var trueAlarms = map[string]string{
-	"revoke an identity": `^1 workload .*demo/billing\b`, // from the restoration until its next SVID
+	"fill a disk and stall a log":            fullDisk,
+	"add an admin":                           fullDisk,
+	"revoke an identity":                     fullDisk + `|^\S+ 1 workload .*demo/billing\b`, // from the restoration until its next SVID
+	"mistype values and restart the servers": fullDisk,
+	"deploy a pod without its proxy":         fullDisk + `|^policy.unenforced .*default/forgotten`,
+	"free the disk and the log":              fullDisk,
 }
 
 // watchAlarms polls the status until the test ends. The first node always has power.

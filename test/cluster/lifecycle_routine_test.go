@@ -45,13 +45,15 @@ func growCluster(n *node) {
 	restartPrograms(n)
 }
 
-// shrinkCluster removes the newest node, which has programs, and a server since the servers' last restart.
+// drainNewestNode drains a node that has programs, and a server since the servers' last restart.
+func drainNewestNode(n *node) {
+	drainNode(n, n.on(len(n.hosts)).name())
+	awaitProgramsOn(n, "n1")
+}
+
+// shrinkCluster removes the drained node.
 func shrinkCluster(n *node) {
 	leaving := n.on(len(n.hosts))
-	drainNode(n, leaving.name())
-	awaitProgramsOn(n, "n1")
-
-	n.step("switch it off")
 	leaving.powerOff()
 	n.await("kubectl chancery status", "node "+leaving.name())
 

@@ -30,7 +30,8 @@ var lifecycle = []struct {
 	{"restart the programs", restartPrograms},
 	{"remove an admin", removeAdmin},
 	{"issue SVIDs for 12 hours", lengthenLifetime},
-	{"drain and delete a node", shrinkCluster},
+	{"drain a node", drainNewestNode},
+	{"switch off and delete that node", shrinkCluster},
 	{"rotate the root of a busy cluster", rotateBusyRoot},
 	{"add another node", growCluster},
 	{"reboot a spot node, and lose it", loseSpotNode},
@@ -38,7 +39,7 @@ var lifecycle = []struct {
 
 // TestLifecycle takes one installation of the last release through an ordinary year, while real programs judge it. It
 // uses only the commands, the manual and the screen. A lost request fails its step, and the next steps still run.
-// So does a false alarm about workloads in `status`, which is polled throughout.
+// So does a false alarm in `status`, which is polled throughout.
 //
 // -run can select steps, together with those whose node, admin or migration they need. With LIFECYCLE_UPGRADE=never,
 // the installation stays on the release.

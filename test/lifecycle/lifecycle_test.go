@@ -90,7 +90,7 @@ func (s *site) live(steps []step) {
 			process.LogSummary(s, "in the step: "+unfinished)
 		}
 	}()
-	s.alarms = alarms.Start(s.T, pollPause, s.poller.status)
+	s.alarms = alarms.Start(s.T, pollPause, s.poller.status, "workload.stale", "agent.undelivered")
 	started := time.Now()
 	for _, step := range steps {
 		if step.skip {

@@ -1,5 +1,4 @@
-// Package alarms polls `chancery status` during a lifecycle test, and fails the test if the check of workloads raises a
-// false alarm.
+// Package alarms polls `chancery status` during a lifecycle test, and fails the test for each false alarm.
 package alarms
 
 import (
@@ -7,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -17,9 +17,11 @@ import (
 // Arguments follow the name of the program in the shell command of a poll. The exit code says nothing more.
 const Arguments = " status -o json 2>/dev/null || true"
 
+type finding struct{ ID, Severity, Subject, Problem string }
+
 // report is the output of `status -o json`.
 type report struct {
-	Findings     []struct{ ID, Severity, Subject, Problem string }
+	Findings     []finding
 	Installation *struct {
 		Workloads *struct{ Current int } // nil if no replica has answered
 	}
@@ -27,14 +29,16 @@ type report struct {
 
 // step is a part of the test, and its alarms.
 type step struct {
-	name    string
-	lacking *regexp.Regexp // may be nil
-	first   string         // of its false alarms
-	alarms  int            // the false ones that are not reported yet
+	name   string
+	faults *regexp.Regexp    // may be nil
+	first  map[string]string // the first false alarm with each ID that is not reported yet
+	alarms map[string]int    // their number
 }
 
 // Watch holds the results of the polls. It is safe for concurrent use.
 type Watch struct {
+	only []string // if any, no other ID is an alarm
+
 	mu    sync.Mutex
 	steps []*step // the last is in progress
 
@@ -44,9 +48,11 @@ type Watch struct {
 }
 
 // Start calls status until the test ends, with a pause between the calls. status returns the output of a command with
-// Arguments. It runs beside the test, and may fail.
-func Start(t *testing.T, pause time.Duration, status func() (string, error)) *Watch {
-	w := &Watch{steps: []*step{{name: "before the first step"}}}
+// Arguments. It runs beside the test. Every finding is an alarm, and so is a poll without a report, unless only lists
+// the IDs that count.
+func Start(t *testing.T, pause time.Duration, status func() (string, error), only ...string) *Watch {
+	w := &Watch{only: only}
+	w.Begin("before the first step", "")
 	var polling sync.WaitGroup
 	polling.Go(func() { w.run(t.Context(), pause, status) })
 	t.Cleanup(func() {
@@ -65,9 +71,10 @@ func (w *Watch) run(ctx context.Context, pause time.Duration, status func() (str
 		w.polls++
 		w.mu.Unlock()
 		var r report
-		if out, err := status(); err == nil && json.Unmarshal([]byte(out), &r) == nil {
-			w.record(during, r)
+		if out, err := status(); err != nil || json.Unmarshal([]byte(out), &r) != nil {
+			r.Findings = []finding{{ID: "no-report", Problem: fmt.Sprint(out, err)}}
 		}
+		w.record(during, r)
 	}
 }
 
@@ -82,27 +89,28 @@ func (w *Watch) record(during *step, r report) {
 		w.current = r.Installation.Workloads.Current
 	}
 	for _, f := range r.Findings {
-		if f.ID != "workload.stale" && f.ID != "agent.undelivered" {
+		if len(w.only) > 0 && !slices.Contains(w.only, f.ID) {
 			continue
 		}
-		text := f.Subject + " " + f.Problem
-		if during.lacking != nil && during.lacking.MatchString(text) {
+		text := f.ID + " " + f.Subject + " " + f.Problem
+		if during.faults != nil && during.faults.MatchString(text) {
 			w.trueAlarms++
 			continue
 		}
-		if during.alarms == 0 {
-			during.first = fmt.Sprintf("%s %s %s: %s", time.Now().UTC().Format(time.TimeOnly), f.Severity, f.ID, text)
+		if during.alarms[f.ID] == 0 {
+			during.first[f.ID] = fmt.Sprintf("%s %s %s", time.Now().UTC().Format(time.TimeOnly), f.Severity, text)
 		}
-		during.alarms++
+		during.alarms[f.ID]++
 		w.falseAlarms++
 	}
 }
 
-// Begin starts a step. If the step takes the SVID from a workload, lacking is a pattern for the findings about that.
-func (w *Watch) Begin(name, lacking string) {
-	s := &step{name: name}
-	if lacking != "" {
-		s.lacking = regexp.MustCompile(lacking)
+// Begin starts a step. If the test itself breaks something in it, faults is a pattern for the ID, subject and problem
+// of the findings about that.
+func (w *Watch) Begin(name, faults string) {
+	s := &step{name: name, first: map[string]string{}, alarms: map[string]int{}}
+	if faults != "" {
+		s.faults = regexp.MustCompile(faults)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -115,10 +123,10 @@ func (w *Watch) Report(t testing.TB) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range w.steps {
-		if s.alarms > 0 {
-			t.Errorf("%s: status raised %d false alarms, the first at %s", s.name, s.alarms, s.first)
-			s.alarms = 0
+		for id, n := range s.alarms {
+			t.Errorf("%s: status raised %d false alarms, the first at %s", s.name, n, s.first[id])
 		}
+		clear(s.alarms)
 	}
 }
 

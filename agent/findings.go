@@ -4,11 +4,9 @@ import (
 	"context"
 	"crypto/x509"
 	"log/slog"
-	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/limits"
 )
@@ -57,6 +55,5 @@ func (s *Settings) exportFindings(
 // misannotated reports whether the last request was refused because of the pod's own annotation. That is a mistake of
 // the pod's team, and no failure of the agent.
 func (k *IdentityManager) misannotated() bool {
-	why, _ := k.lastError.Load().(string)
-	return k.requester.registration == "" && strings.Contains(why, syncwire.ChoiceRefused)
+	return k.requester.registration == "" && k.refusalReason() == "CHOICE_INVALID"
 }

@@ -33,10 +33,11 @@ type IdentityManager struct {
 	jwt       *jwtsvid.Source // nil: no JWT-SVIDs
 	programs  *programs       // nil if they are not watched
 
-	lastError      atomic.Value               // a string: why the last request for an SVID failed
-	labelsError    atomic.Value               // a string: why the workload's labels cannot be read
-	revocation     atomic.Pointer[revocation] // the last one; see revoked
-	refusedRenewal atomic.Pointer[refusal]    // see refusedForChain; nil if the last answer was an SVID
+	lastError      atomic.Value                   // a string: why the last request for an SVID failed
+	lastRefusal    atomic.Pointer[client.Refused] // nil unless a server has refused that request
+	labelsError    atomic.Value                   // a string: why the workload's labels cannot be read
+	revocation     atomic.Pointer[revocation]     // the last one; see revoked
+	refusedRenewal atomic.Pointer[refusal]        // see refusedForChain; nil if the last answer was an SVID
 
 	mu            sync.Mutex        // guards all below
 	renewing      *x509.Certificate // the last SVID for which an early renewal was scheduled

@@ -96,12 +96,22 @@ func (k *IdentityManager) observe(err error) {
 		message = text.Shorten(err.Error(), maxReportedText)
 	}
 	k.lastError.Store(message)
+	refused, _ := errors.AsType[*client.Refused](err)
+	k.lastRefusal.Store(refused)
 	k.observeRevocation(err)
 	if id, _ := k.Current(); err == nil {
 		k.refusedRenewal.Store(nil)
-	} else if r, _ := errors.AsType[*client.Refused](err); id != nil && refusedForChain(err) {
-		k.refusedRenewal.CompareAndSwap(nil, &refusal{r.Message, time.Now()})
+	} else if id != nil && refusedForChain(err) {
+		k.refusedRenewal.CompareAndSwap(nil, &refusal{refused.Message, time.Now()})
 	}
+}
+
+// refusalReason returns the reason with which a server has refused the last request for an SVID, or "".
+func (k *IdentityManager) refusalReason() string {
+	if r := k.lastRefusal.Load(); r != nil {
+		return r.Reason
+	}
+	return ""
 }
 
 func (k *IdentityManager) describe(name string) *adminv1.AgentIdentity {

@@ -72,7 +72,7 @@ func TestOnlyAPodsOwnChoiceCountsAsMisannotated(t *testing.T) {
 		want                 bool
 	}{{"", "CHOICE_INVALID", true}, {"db", "CHOICE_INVALID", false}, {"", "TOKEN_EXPIRED", false}} {
 		k := &IdentityManager{requester: &requester{subject: subject{registration: c.registration}}}
-		k.lastError.Store((&client.Refused{Code: codes.PermissionDenied, Reason: c.reason}).Error())
+		k.lastRefusal.Store(&client.Refused{Code: codes.PermissionDenied, Reason: c.reason})
 		if k.misannotated() != c.want {
 			t.Errorf("%+v", c)
 		}

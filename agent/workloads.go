@@ -3,6 +3,7 @@ package agent
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -47,7 +48,23 @@ func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.Repor
 	listed := all[:min(len(all), syncwire.MaxWorkloads)]
 	return &chanceryv1.WorkloadsState{
 		Listed: listed, Omitted: uint32(len(all) - len(listed)), Unobserved: uint32(unobserved),
+		Mounted: a.mountedVolumes(listed),
 	}, lacking
+}
+
+// mountedVolumes returns the volumes of the pods that have no SVID in use, or nil if they are unknown.
+func (a *assembly) mountedVolumes(workloads []*chanceryv1.ReportedWorkload) *chanceryv1.MountedVolumes {
+	all, known := a.server.Volumes()
+	if !known {
+		return nil
+	}
+	pods := maps.Clone(all)
+	for _, w := range workloads {
+		if w.Expires != 0 {
+			delete(pods, w.PodUid)
+		}
+	}
+	return &chanceryv1.MountedVolumes{Pods: pods}
 }
 
 // managerFor returns the manager of a workload's identity, or nil if that is gone. A workload that has never had an
@@ -108,6 +125,7 @@ func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorklo
 	if !r.Undelivered {
 		failure, _ := k.lastError.Load().(string)
 		r.Why = "its agent cannot renew it: " + cmp.Or(failure, "no server has answered")
+		r.Refusal = k.refusalReason()
 	}
 	r.Why = text.Clip(r.Why, maxWhy)
 	return r

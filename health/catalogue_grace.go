@@ -27,11 +27,14 @@ var graces = map[string]time.Duration{
 	"config.differs":       10 * time.Minute,
 	"config.unapplied":     10 * time.Minute,
 	"replica.unregistered": 10 * time.Minute,
+	"proxy.not-injected":   10 * time.Minute, // only for the pods that are older than their Namespace's label
 
 	// An agent may be starting, moving to another replica, or fetching new roots.
 	"node.no-agent":      30 * time.Second,
 	"agent.disconnected": 30 * time.Second,
 	"agent.rejects-ca":   30 * time.Second,
+
+	"pod.waiting": time.Minute,
 
 	// These follow a rotation's wait for readers.
 	"program.failing":     time.Minute,

@@ -17,6 +17,19 @@ var presenceEntries = []Entry{
 			"lifetime; critical after expiry, and under a removed root or a tainted key.",
 		"Fix the cause that this or another finding states, or restart what it names. `chancery why NAMESPACE/POD` " +
 			"or `chancery why MACHINE` has the details."},
+	{"pod.waiting", warns,
+		"Scheduled pods have not got their volumes or a ready proxy from Chancery, whatever the cause.",
+		"Fix the stated cause. `kubectl describe pod` shows the kubelet's errors, and `chancery why NAMESPACE/POD` " +
+			"checks the agent. The CSIDriver csi.chancery.dev must exist."},
+	{"proxy.not-injected", warns,
+		"Running pods ask for a proxy by their own or their Namespace's label, and have none. Anyone can call them.",
+		"If the webhook chancery-inject is missing, upgrade the release. Then replace the pods, as with `kubectl " +
+			"rollout restart`."},
+	{"injection.failing", criticals,
+		"The API server cannot use the injection webhook, so it refuses every new pod that opts in. Only commands " +
+			"with a `kubernetes://` address check this, by a dry run with your credentials.",
+		"Check the Service chancery-inject, and that the API server may reach its port. Upgrading the release " +
+			"restores deleted objects."},
 	{"scope.unhealthy", warns, "A machine or pod in your scope has a problem. Only a scoped admin gets this finding.",
 		"Run `chancery why NAME` for all its checks."},
 	{"recovery.absent-machines", warns,

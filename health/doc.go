@@ -18,7 +18,7 @@
 //     judges them.
 //   - Istio's gateways, files whose writer has exited, and other direct clients: `status` counts them as not observed
 //     while their SVIDs last. That changes neither `complete` nor the exit code.
-//   - Pods that are starting, terminating or finished, or on a node that Kubernetes has given up; revoked identities;
+//   - Pods that are terminating or finished, or on a node that Kubernetes has given up; revoked identities;
 //     absent machines that come and go or are evicted: `status` ignores them.
 //
 // A renewal is overdue when a sixth of the SVID's lifetime is left, which is a warning. An SVID that has expired, or is
@@ -35,6 +35,26 @@
 // A proxy without an agent is judged from its first certificate on. `status` cannot tell a new pod that never reaches a
 // server from one that uses another CA. If you point running proxies at another CA, restart their pods. In a cluster
 // whose pods are not watched, a sidecar agent is judged only while it is connected.
+//
+// A running pod that mounts its SVID by a subPath is overdue from its start.
+//
+// # Pods that have got nothing
+//
+// `pod.waiting` covers a pending pod that mounts a volume of Chancery's driver, as every injected pod does. Its grace
+// counts from its scheduling, or from its proxy's start. The pod is waiting in two cases:
+//
+//   - The driver has not reported all of those volumes as mounted. The kubelet mounts volumes side by side, so a pod
+//     that waits for another volume or for its image has them. Nothing is known during an agent's first 30 seconds, or
+//     from an agent of 0.8.0.
+//   - An injected container cannot be pulled, fails, or keeps the pod's own containers from starting.
+//
+// Once one of the pod's own containers has started, only its SVID is judged. Volumes that name csi.spiffe.io are not
+// checked, because another driver may serve them.
+//
+// `proxy.not-injected` needs `mesh.injection`. It does not cover a pod with another mesh's proxy.
+//
+// `status` and `doctor` probe the injection webhook with the dry run of a pod in the namespace default. They repeat a
+// failed call, because a server may be stopping. A caller who may not create pods there gets advice instead.
 //
 // # Missing agents
 //
@@ -68,9 +88,8 @@
 //
 // # Settings that must agree
 //
-// `config.differs` names each key in which running replicas differ. It reports `admins`, `viewers`, `scopes` and the
-// federated trust domains at once. Other differences count as unknown until 10 minutes after the last start or reload
-// of a replica, which leaves time for a rollout.
+// `config.differs` names each key in which running replicas differ. A difference counts as unknown until 10 minutes
+// after the last start or reload of a replica, which leaves time for a rollout.
 //
 // Addresses, paths, the contents of files and key stores are not compared. Neither are `trustDomain`, `serverNames`,
 // `state`, the logs, `issuer`, `parent`, `previous`, `admission`, `connections` and `bundleEndpoint`. A default that

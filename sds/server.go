@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
@@ -72,12 +73,14 @@ type Service interface{ Register(grpc.ServiceRegistrar) }
 // Server serves views on a socket. Its methods are safe for concurrent use.
 type Server struct {
 	cfg     Config
+	started time.Time
 	files   *FileWatcher
 	watches Subscriptions
 	shares  podShares
 	cache   SecretCache
 
 	receipts sync.Map // *acknowledgments, by the receipt of a stream's latest response
+	volumes  atomic.Pointer[delivery.ReportVolumesRequest]
 
 	wakes    xds.Hub       // wakes SDS streams when their view changes
 	stopping chan struct{} // closed when Run's context is canceled
@@ -105,6 +108,7 @@ func NewServer(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg:      cfg,
+		started:  time.Now(),
 		files:    f,
 		watches:  Subscriptions{Files: f, Services: cfg.Services, Logger: cfg.Logger},
 		stopping: make(chan struct{}),

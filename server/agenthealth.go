@@ -4,6 +4,7 @@ import (
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/server/adminapi/agenthealth"
@@ -21,6 +22,9 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 	for name, c := range clusters {
 		if index, ok := c.Cluster.(agenthealth.PodIndex); ok {
 			pods[name] = index
+		}
+		if cluster, ok := c.Cluster.(*podauth.Cluster); ok && s.settings.Mesh != nil && s.settings.Mesh.Injection != nil {
+			cluster.WatchInjection()
 		}
 	}
 	s.workloads = agenthealth.NewWorkloads(agenthealth.WorkloadsConfig{

@@ -95,12 +95,12 @@ func (c *sharedConfig) own() (rules map[string]any, _ replicaFacts) {
 	return c.rules, c.facts
 }
 
-// problems names the running replicas that trust others than this one does or, after a rollout, have other rules.
+// problems names the running replicas that trust others than this one does, or have other rules.
 func (c *sharedConfig) problems() []health.Finding {
 	trusted := c.current().sharedDigests()
 	rules, facts := c.own()
 	changed := facts.Changed
-	var cases, otherRules []string
+	var cases []string
 	for _, n := range c.statusRecords.Others() {
 		if n.Stopped() || time.Since(n.Seen) >= 2*statusrecord.HeartbeatInterval {
 			continue
@@ -115,12 +115,10 @@ func (c *sharedConfig) problems() []health.Finding {
 		changed = max(changed, other.Changed)
 		for _, key := range differingRules(rules, strings.Fields(other.Rules)) {
 			if other.Rules != "" && !slices.Contains(cases, key+at) {
-				otherRules = append(otherRules, key+at)
+				cases = append(cases, key+at)
 			}
 		}
 	}
-	differs := func(keys []string) []health.Finding {
-		return health.Warn("config.differs", "replica "+c.statusRecords.Replica(), "has other settings", keys...)
-	}
-	return append(differs(cases), health.Lasted(time.Since(time.Unix(changed, 0)).Abs(), differs(otherRules)...)...)
+	differs := health.Warn("config.differs", "replica "+c.statusRecords.Replica(), "has other settings", cases...)
+	return health.Lasted(time.Since(time.Unix(changed, 0)).Abs(), differs...)
 }

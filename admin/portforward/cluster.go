@@ -32,6 +32,7 @@ const (
 	// Annotations of the viewer's ClusterRole, which can be found without knowing a namespace.
 	namespaceAnnotation = "chancery.dev/namespace"
 	rootsAnnotation     = "chancery.dev/roots"
+	injectsAnnotation   = "chancery.dev/injects"
 	releaseAnnotation   = "meta.helm.sh/release-name"
 )
 
@@ -42,6 +43,7 @@ type cluster struct {
 	namespace string
 	rootsMap  string
 	release   string // Helm's name for it; empty if Helm did not install it
+	injects   bool   // it has the injection webhook
 }
 
 // openCluster loads the kubeconfig as kubectl does, and finds the release.
@@ -59,6 +61,7 @@ func openCluster(ctx context.Context, a Address) (*cluster, error) {
 	c.namespace = cmp.Or(a.Namespace, role.Annotations[namespaceAnnotation], defaultNamespace)
 	c.rootsMap = cmp.Or(role.Annotations[rootsAnnotation], defaultRoots)
 	c.release = role.Annotations[releaseAnnotation]
+	c.injects = role.Annotations[injectsAnnotation] == "true"
 	return c, nil
 }
 
@@ -66,12 +69,16 @@ func (c *cluster) get(ctx context.Context, into any, path ...string) error {
 	return decode(c.client.Get().AbsPath(path...).Do(ctx), into)
 }
 
-func (c *cluster) create(ctx context.Context, object any, path string) error {
+func (c *cluster) create(ctx context.Context, object any, path string, dryRun ...string) error {
 	body, err := json.Marshal(object)
 	if err != nil {
 		return err
 	}
-	return decode(c.client.Post().AbsPath(path).SetHeader("Content-Type", "application/json").Body(body).Do(ctx), object)
+	r := c.client.Post().AbsPath(path).SetHeader("Content-Type", "application/json").Body(body)
+	for _, stage := range dryRun {
+		r.Param("dryRun", stage)
+	}
+	return decode(r.Do(ctx), object)
 }
 
 func decode(r rest.Result, into any) error {

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/portforward"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/health"
 )
@@ -28,6 +29,10 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	}
 	replies := make([]reply, len(conns))
 	var wg sync.WaitGroup
+	var injection error
+	if len(conns) > 0 {
+		wg.Go(func() { injection = portforward.ProbeInjection(ctx, address) })
+	}
 	for i, conn := range conns {
 		defer conn.Close()
 		wg.Go(func() {
@@ -79,6 +84,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	r := NewReport(append(in.Findings, MergeFindings(names, findings)...))
 	r.CA = answers[0].State
 	r.Installation = in
+	r.addInjection(injection)
 	r.AddUnknown(in.Unknown...)
 	return r, nil
 }

@@ -80,6 +80,7 @@ type WorkloadsResult struct {
 var failingStates = []adminv1.WorkloadState{
 	adminv1.WorkloadState_WORKLOAD_STATE_INVALID, adminv1.WorkloadState_WORKLOAD_STATE_UNSERVED,
 	adminv1.WorkloadState_WORKLOAD_STATE_OVERDUE, adminv1.WorkloadState_WORKLOAD_STATE_UNDELIVERED,
+	adminv1.WorkloadState_WORKLOAD_STATE_WAITING, adminv1.WorkloadState_WORKLOAD_STATE_UNINJECTED,
 }
 
 // findingFor returns the finding about n workloads in a failing state.
@@ -93,6 +94,10 @@ func findingFor(state adminv1.WorkloadState, n int, examples []*adminv1.Workload
 		return health.Found("agent.undelivered", health.Critical, subject, "did not get a valid SVID%s", list)
 	case adminv1.WorkloadState_WORKLOAD_STATE_OVERDUE:
 		return health.Found("workload.stale", health.Warning, subject, "missed a renewal%s", list)
+	case adminv1.WorkloadState_WORKLOAD_STATE_WAITING:
+		return health.Found("pod.waiting", health.Warning, text.Count(n, "pod"), "cannot start%s", list)
+	case adminv1.WorkloadState_WORKLOAD_STATE_UNINJECTED:
+		return health.Found("proxy.not-injected", health.Warning, text.Count(n, "pod"), "opted in, but got no proxy%s", list)
 	}
 	return health.Found("agent.undelivered", health.Warning, subject, "did not get the renewed SVID%s", list)
 }
@@ -215,6 +220,9 @@ func describe(examples []*adminv1.WorkloadExample, n int) string {
 	list := strings.Join(collect.Map(examples, (*adminv1.WorkloadExample).GetText), "; ")
 	if n > len(examples) {
 		list += fmt.Sprintf("; and %d more", n-len(examples))
+	}
+	if delete(restarts, ""); len(restarts) == 0 {
+		return ": " + list
 	}
 	return fmt.Sprintf(": %s. Unless another finding has the cause, restart %s", list,
 		strings.Join(slices.Sorted(maps.Keys(restarts)), "; "))

@@ -18,11 +18,13 @@ import (
 	"sync"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube/volumes"
 )
 
@@ -52,8 +54,9 @@ type driver struct {
 	spec.UnimplementedNodeServer
 	registration.UnimplementedRegistrationServer
 	Config
-	stop     context.CancelCauseFunc
-	stopping <-chan struct{}
+	stop      context.CancelCauseFunc
+	stopping  <-chan struct{}
+	published sync.Map // the time.Time at which each volume was complete, by target path
 
 	mu       sync.Mutex         // serializes mounts, and guards what follows
 	writers  map[string]*writer // by target path
@@ -67,17 +70,11 @@ const maxRequest = 2 << 20
 func Serve(ctx context.Context, c Config) error {
 	c.Name = cmp.Or(c.Name, DriverName)
 	path := filepath.Join(c.KubeletDir, "plugins_registry", c.Name+".sock")
-	if err := sys.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	l, err := net.Listen("unix", path)
+	l, err := listen(path)
 	if err != nil {
-		return fmt.Errorf("registering with the kubelet (check --kubelet-dir): %w", err)
+		return err
 	}
 	defer l.Close()
-	if err := sys.ChmodSocket(path, 0o600); err != nil {
-		return err
-	}
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	d := &driver{
@@ -95,11 +92,43 @@ func Serve(ctx context.Context, c Config) error {
 	spec.RegisterNodeServer(g, d)
 	registration.RegisterRegistrationServer(g, d)
 	context.AfterFunc(serving, g.GracefulStop)
+	go task.Loop{Every: reportInterval}.Run(serving, task.Do(func() { d.registerAgain(g.Server, path) }))
+	if c.Name == DriverName {
+		go task.Loop{Every: reportInterval}.Run(serving, d.reportVolumes) // the servers report an agent that is down
+	}
 	err = g.Serve(l)
 	if ctx.Err() != nil {
 		return nil
 	}
 	return cmp.Or(context.Cause(serving), err)
+}
+
+// listen creates the socket by which the kubelet finds the driver.
+func listen(path string) (net.Listener, error) {
+	if err := sys.IgnoreMissing(sys.Remove(path)); err != nil {
+		return nil, err
+	}
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		return nil, fmt.Errorf("registering with the kubelet (check --kubelet-dir): %w", err)
+	}
+	if err := sys.ChmodSocket(path, 0o600); err != nil {
+		l.Close()
+		return nil, err
+	}
+	return l, nil
+}
+
+// registerAgain replaces a deleted socket, without which the kubelet forgets the driver.
+func (d *driver) registerAgain(g *grpc.Server, path string) {
+	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	if l, err := listen(path); err != nil {
+		d.stop(err)
+	} else {
+		go g.Serve(l)
+	}
 }
 
 // GetInfo names no endpoint, which makes the kubelet send CSI calls to the registration socket.

@@ -139,7 +139,7 @@ func (d *driver) mountFiles(target string, c Content, group string) (*writer, er
 	return d.startWriter(target, c, int(gid)), nil
 }
 
-// resume starts a writer for each volume that an earlier process has mounted.
+// resume finds the volumes that an earlier process has mounted, and starts a writer for each with files.
 func (d *driver) resume() error {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	d.mu.Lock()
@@ -153,7 +153,13 @@ func (d *driver) resume() error {
 			c.Format = volumes.PKCS12
 		}
 		target, _ := strconv.Unquote(`"` + escaped + `"`) // the kernel writes a space as \040
-		if source != d.Name || kind != "tmpfs" || d.podOf(target) == "" || d.writers[target] != nil {
+		if d.podOf(target) == "" {
+			continue
+		}
+		if d.isOwn(target) {
+			d.published.Store(target, time.Time{})
+		}
+		if source != d.Name || kind != "tmpfs" || d.writers[target] != nil {
 			continue
 		}
 		if info, err := os.Stat(target); err == nil {

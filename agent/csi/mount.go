@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -32,18 +33,27 @@ func (d *driver) NodePublishVolume(
 	ctx context.Context, r *spec.NodePublishVolumeRequest,
 ) (*spec.NodePublishVolumeResponse, error) {
 	target := filepath.Clean(r.GetTargetPath())
-	if err := d.checkTarget(target); err != nil {
+	if err := d.publish(ctx, target, r); err != nil {
 		return nil, err
+	}
+	d.published.LoadOrStore(target, time.Now())
+	return &spec.NodePublishVolumeResponse{}, nil
+}
+
+// publish mounts a volume of any kind.
+func (d *driver) publish(ctx context.Context, target string, r *spec.NodePublishVolumeRequest) error {
+	if err := d.checkTarget(target); err != nil {
+		return err
 	}
 	format, hasFiles := r.GetVolumeContext()[volumes.Files]
 	// The container runtime makes the mount read-only. A remount here would not propagate to the host.
 	if !r.GetReadonly() && format != volumes.ProxyState {
-		return nil, status.Error(codes.InvalidArgument, "the volume must set csi.readOnly: true")
+		return status.Error(codes.InvalidArgument, "the volume must set csi.readOnly: true")
 	}
 	publish := d.publishSocket
 	switch {
 	case hasFiles && d.podOf(target) == "":
-		return nil, status.Errorf(codes.InvalidArgument, "unexpected target path %q", target)
+		return status.Errorf(codes.InvalidArgument, "unexpected target path %q", target)
 	case format == volumes.ProxyProgram:
 		publish = d.publishProgram
 	case format == volumes.ProxyState:
@@ -51,14 +61,14 @@ func (d *driver) NodePublishVolume(
 	case hasFiles:
 		c := Content{Format: format, NoCRLs: r.GetVolumeContext()[volumes.CRL] == volumes.NoCRL}
 		group := r.GetVolumeCapability().GetMount().GetVolumeMountGroup()
-		return &spec.NodePublishVolumeResponse{}, d.publishFiles(ctx, target, c, group)
+		return d.publishFiles(ctx, target, c, group)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err := publish(target); err != nil {
-		return nil, status.Errorf(codes.Internal, "mounting %s: %v", target, err)
+		return status.Errorf(codes.Internal, "mounting %s: %v", target, err)
 	}
-	return &spec.NodePublishVolumeResponse{}, nil
+	return nil
 }
 
 func (d *driver) publishSocket(target string) error {
@@ -114,6 +124,7 @@ func (d *driver) NodeUnpublishVolume(
 func (d *driver) unmount(target string) (err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.published.Delete(target)
 	if w := d.writers[target]; w != nil {
 		w.stop()
 		delete(d.writers, target)

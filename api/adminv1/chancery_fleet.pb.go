@@ -38,6 +38,10 @@ const (
 	// Like OVERDUE and INVALID, but its agent has a current SVID for it.
 	WorkloadState_WORKLOAD_STATE_UNDELIVERED WorkloadState = 4
 	WorkloadState_WORKLOAD_STATE_UNSERVED    WorkloadState = 5
+	// A pod cannot start, because it waits for its volumes or its proxy.
+	WorkloadState_WORKLOAD_STATE_WAITING WorkloadState = 6
+	// A running pod has opted in to injection, and has no proxy.
+	WorkloadState_WORKLOAD_STATE_UNINJECTED WorkloadState = 7
 )
 
 // Enum value maps for WorkloadState.
@@ -49,6 +53,8 @@ var (
 		3: "WORKLOAD_STATE_INVALID",
 		4: "WORKLOAD_STATE_UNDELIVERED",
 		5: "WORKLOAD_STATE_UNSERVED",
+		6: "WORKLOAD_STATE_WAITING",
+		7: "WORKLOAD_STATE_UNINJECTED",
 	}
 	WorkloadState_value = map[string]int32{
 		"WORKLOAD_STATE_UNKNOWN":     0,
@@ -57,6 +63,8 @@ var (
 		"WORKLOAD_STATE_INVALID":     3,
 		"WORKLOAD_STATE_UNDELIVERED": 4,
 		"WORKLOAD_STATE_UNSERVED":    5,
+		"WORKLOAD_STATE_WAITING":     6,
+		"WORKLOAD_STATE_UNINJECTED":  7,
 	}
 )
 
@@ -1210,7 +1218,7 @@ type WorkloadExample struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A sentence that names the workload and its fault. It may quote an agent.
 	Text string `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
-	// What to restart, such as "pod shop/web".
+	// What to restart, such as "pod shop/web". Empty if no restart can help.
 	Restart       string `protobuf:"bytes,2,opt,name=restart,proto3" json:"restart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1360,14 +1368,16 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\bexamples\x18\x03 \x03(\v2\x1c.chancery.v1.WorkloadExampleR\bexamples\"?\n" +
 	"\x0fWorkloadExample\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x18\n" +
-	"\arestart\x18\x02 \x01(\tR\arestart*\xbf\x01\n" +
+	"\arestart\x18\x02 \x01(\tR\arestart*\xfa\x01\n" +
 	"\rWorkloadState\x12\x1a\n" +
 	"\x16WORKLOAD_STATE_UNKNOWN\x10\x00\x12\x1d\n" +
 	"\x19WORKLOAD_STATE_UNOBSERVED\x10\x01\x12\x1a\n" +
 	"\x16WORKLOAD_STATE_OVERDUE\x10\x02\x12\x1a\n" +
 	"\x16WORKLOAD_STATE_INVALID\x10\x03\x12\x1e\n" +
 	"\x1aWORKLOAD_STATE_UNDELIVERED\x10\x04\x12\x1b\n" +
-	"\x17WORKLOAD_STATE_UNSERVED\x10\x052\xb1\x01\n" +
+	"\x17WORKLOAD_STATE_UNSERVED\x10\x05\x12\x1a\n" +
+	"\x16WORKLOAD_STATE_WAITING\x10\x06\x12\x1d\n" +
+	"\x19WORKLOAD_STATE_UNINJECTED\x10\a2\xb1\x01\n" +
 	"\x05Fleet\x12S\n" +
 	"\fSurveyAgents\x12 .chancery.v1.SurveyAgentsRequest\x1a!.chancery.v1.SurveyAgentsResponse\x12S\n" +
 	"\x0fSurveyWorkloads\x12#.chancery.v1.SurveyWorkloadsRequest\x1a\x1b.chancery.v1.WorkloadSurveyB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"

@@ -321,7 +321,9 @@ type WorkloadsState struct {
 	// The number of the others. None of them is worse than the last one listed.
 	Omitted uint32 `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	// The directories with a valid SVID whose writer has left. Nothing shows whether a program reads them.
-	Unobserved    uint32 `protobuf:"varint,3,opt,name=unobserved,proto3" json:"unobserved,omitempty"`
+	Unobserved uint32 `protobuf:"varint,3,opt,name=unobserved,proto3" json:"unobserved,omitempty"`
+	// Unset while a node agent does not know them.
+	Mounted       *MountedVolumes `protobuf:"bytes,4,opt,name=mounted,proto3" json:"mounted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -377,6 +379,59 @@ func (x *WorkloadsState) GetUnobserved() uint32 {
 	return 0
 }
 
+func (x *WorkloadsState) GetMounted() *MountedVolumes {
+	if x != nil {
+		return x.Mounted
+	}
+	return nil
+}
+
+// MountedVolumes says what the CSI driver has given the pods that have no SVID in use.
+type MountedVolumes struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of its volumes, by the pod's UID.
+	Pods          map[string]uint32 `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MountedVolumes) Reset() {
+	*x = MountedVolumes{}
+	mi := &file_chancery_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MountedVolumes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MountedVolumes) ProtoMessage() {}
+
+func (x *MountedVolumes) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MountedVolumes.ProtoReflect.Descriptor instead.
+func (*MountedVolumes) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *MountedVolumes) GetPods() map[string]uint32 {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
 // ReportedWorkload is a connected consumer, a pod's volume, or a running program that has lost its connection.
 type ReportedWorkload struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -398,14 +453,16 @@ type ReportedWorkload struct {
 	// It is a volume, which the CSI driver in the agent's pod writes.
 	Volume bool `protobuf:"varint,9,opt,name=volume,proto3" json:"volume,omitempty"`
 	// The path of its SPIFFE ID. Only a machine's agent sets it, also for a workload that is current.
-	Path          string `protobuf:"bytes,10,opt,name=path,proto3" json:"path,omitempty"`
+	Path string `protobuf:"bytes,10,opt,name=path,proto3" json:"path,omitempty"`
+	// The reason with which a server has refused the renewal, from docs/reference/reason-codes.md.
+	Refusal       string `protobuf:"bytes,11,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportedWorkload) Reset() {
 	*x = ReportedWorkload{}
-	mi := &file_chancery_proto_msgTypes[4]
+	mi := &file_chancery_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +474,7 @@ func (x *ReportedWorkload) String() string {
 func (*ReportedWorkload) ProtoMessage() {}
 
 func (x *ReportedWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[4]
+	mi := &file_chancery_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,7 +487,7 @@ func (x *ReportedWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedWorkload.ProtoReflect.Descriptor instead.
 func (*ReportedWorkload) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{4}
+	return file_chancery_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReportedWorkload) GetPodUid() string {
@@ -503,6 +560,13 @@ func (x *ReportedWorkload) GetPath() string {
 	return ""
 }
 
+func (x *ReportedWorkload) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
 // ReportedProgram is what an agent has seen of a program's use of its SVID and roots.
 type ReportedProgram struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -528,7 +592,7 @@ type ReportedProgram struct {
 
 func (x *ReportedProgram) Reset() {
 	*x = ReportedProgram{}
-	mi := &file_chancery_proto_msgTypes[5]
+	mi := &file_chancery_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -540,7 +604,7 @@ func (x *ReportedProgram) String() string {
 func (*ReportedProgram) ProtoMessage() {}
 
 func (x *ReportedProgram) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[5]
+	mi := &file_chancery_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -553,7 +617,7 @@ func (x *ReportedProgram) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedProgram.ProtoReflect.Descriptor instead.
 func (*ReportedProgram) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{5}
+	return file_chancery_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReportedProgram) GetName() string {
@@ -654,7 +718,7 @@ type ReportedConsumer struct {
 
 func (x *ReportedConsumer) Reset() {
 	*x = ReportedConsumer{}
-	mi := &file_chancery_proto_msgTypes[6]
+	mi := &file_chancery_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +730,7 @@ func (x *ReportedConsumer) String() string {
 func (*ReportedConsumer) ProtoMessage() {}
 
 func (x *ReportedConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[6]
+	mi := &file_chancery_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +743,7 @@ func (x *ReportedConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedConsumer.ProtoReflect.Descriptor instead.
 func (*ReportedConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{6}
+	return file_chancery_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReportedConsumer) GetName() string {
@@ -813,7 +877,7 @@ type HeldIssuer struct {
 
 func (x *HeldIssuer) Reset() {
 	*x = HeldIssuer{}
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -825,7 +889,7 @@ func (x *HeldIssuer) String() string {
 func (*HeldIssuer) ProtoMessage() {}
 
 func (x *HeldIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -838,7 +902,7 @@ func (x *HeldIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldIssuer.ProtoReflect.Descriptor instead.
 func (*HeldIssuer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{7}
+	return file_chancery_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HeldIssuer) GetIssuer() []byte {
@@ -889,7 +953,7 @@ type OwnSVIDs struct {
 
 func (x *OwnSVIDs) Reset() {
 	*x = OwnSVIDs{}
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +965,7 @@ func (x *OwnSVIDs) String() string {
 func (*OwnSVIDs) ProtoMessage() {}
 
 func (x *OwnSVIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +978,7 @@ func (x *OwnSVIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnSVIDs.ProtoReflect.Descriptor instead.
 func (*OwnSVIDs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{8}
+	return file_chancery_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OwnSVIDs) GetFirstRenewal() *timestamppb.Timestamp {
@@ -953,7 +1017,7 @@ type LaggingConsumer struct {
 
 func (x *LaggingConsumer) Reset() {
 	*x = LaggingConsumer{}
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -965,7 +1029,7 @@ func (x *LaggingConsumer) String() string {
 func (*LaggingConsumer) ProtoMessage() {}
 
 func (x *LaggingConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -978,7 +1042,7 @@ func (x *LaggingConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaggingConsumer.ProtoReflect.Descriptor instead.
 func (*LaggingConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{9}
+	return file_chancery_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LaggingConsumer) GetName() string {
@@ -1020,7 +1084,7 @@ type Reissue struct {
 
 func (x *Reissue) Reset() {
 	*x = Reissue{}
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1096,7 @@ func (x *Reissue) String() string {
 func (*Reissue) ProtoMessage() {}
 
 func (x *Reissue) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1109,7 @@ func (x *Reissue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reissue.ProtoReflect.Descriptor instead.
 func (*Reissue) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{10}
+	return file_chancery_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Reissue) GetIssuers() [][]byte {
@@ -1141,7 +1205,7 @@ type SyncRequest struct {
 
 func (x *SyncRequest) Reset() {
 	*x = SyncRequest{}
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1217,7 @@ func (x *SyncRequest) String() string {
 func (*SyncRequest) ProtoMessage() {}
 
 func (x *SyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1230,7 @@ func (x *SyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncRequest.ProtoReflect.Descriptor instead.
 func (*SyncRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{11}
+	return file_chancery_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SyncRequest) GetAcknowledged() uint64 {
@@ -1341,7 +1405,7 @@ type AgentFinding struct {
 
 func (x *AgentFinding) Reset() {
 	*x = AgentFinding{}
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1353,7 +1417,7 @@ func (x *AgentFinding) String() string {
 func (*AgentFinding) ProtoMessage() {}
 
 func (x *AgentFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1366,7 +1430,7 @@ func (x *AgentFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentFinding.ProtoReflect.Descriptor instead.
 func (*AgentFinding) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{12}
+	return file_chancery_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AgentFinding) GetId() string {
@@ -1410,7 +1474,7 @@ type AgentQuery struct {
 
 func (x *AgentQuery) Reset() {
 	*x = AgentQuery{}
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1422,7 +1486,7 @@ func (x *AgentQuery) String() string {
 func (*AgentQuery) ProtoMessage() {}
 
 func (x *AgentQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1435,7 +1499,7 @@ func (x *AgentQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentQuery.ProtoReflect.Descriptor instead.
 func (*AgentQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{13}
+	return file_chancery_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AgentQuery) GetId() uint64 {
@@ -1465,7 +1529,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1477,7 +1541,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1490,7 +1554,7 @@ func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentAnswer.ProtoReflect.Descriptor instead.
 func (*AgentAnswer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{14}
+	return file_chancery_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AgentAnswer) GetId() uint64 {
@@ -1523,7 +1587,7 @@ type NodePods struct {
 
 func (x *NodePods) Reset() {
 	*x = NodePods{}
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1535,7 +1599,7 @@ func (x *NodePods) String() string {
 func (*NodePods) ProtoMessage() {}
 
 func (x *NodePods) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1548,7 +1612,7 @@ func (x *NodePods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePods.ProtoReflect.Descriptor instead.
 func (*NodePods) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{15}
+	return file_chancery_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NodePods) GetNode() string {
@@ -1594,7 +1658,7 @@ type NodePod struct {
 
 func (x *NodePod) Reset() {
 	*x = NodePod{}
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1606,7 +1670,7 @@ func (x *NodePod) String() string {
 func (*NodePod) ProtoMessage() {}
 
 func (x *NodePod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1619,7 +1683,7 @@ func (x *NodePod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePod.ProtoReflect.Descriptor instead.
 func (*NodePod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{16}
+	return file_chancery_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NodePod) GetUid() string {
@@ -1700,7 +1764,7 @@ type PodRegistration struct {
 
 func (x *PodRegistration) Reset() {
 	*x = PodRegistration{}
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1776,7 @@ func (x *PodRegistration) String() string {
 func (*PodRegistration) ProtoMessage() {}
 
 func (x *PodRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1789,7 @@ func (x *PodRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodRegistration.ProtoReflect.Descriptor instead.
 func (*PodRegistration) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{17}
+	return file_chancery_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PodRegistration) GetPath() string {
@@ -1782,7 +1846,7 @@ type PolicyWorkload struct {
 
 func (x *PolicyWorkload) Reset() {
 	*x = PolicyWorkload{}
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1794,7 +1858,7 @@ func (x *PolicyWorkload) String() string {
 func (*PolicyWorkload) ProtoMessage() {}
 
 func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1807,7 +1871,7 @@ func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyWorkload.ProtoReflect.Descriptor instead.
 func (*PolicyWorkload) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{18}
+	return file_chancery_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PolicyWorkload) GetKey() string {
@@ -1904,7 +1968,7 @@ type PolicyReading struct {
 
 func (x *PolicyReading) Reset() {
 	*x = PolicyReading{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +1980,7 @@ func (x *PolicyReading) String() string {
 func (*PolicyReading) ProtoMessage() {}
 
 func (x *PolicyReading) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +1993,7 @@ func (x *PolicyReading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyReading.ProtoReflect.Descriptor instead.
 func (*PolicyReading) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PolicyReading) GetCluster() string {
@@ -1977,7 +2041,7 @@ type PolicyRejection struct {
 
 func (x *PolicyRejection) Reset() {
 	*x = PolicyRejection{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1989,7 +2053,7 @@ func (x *PolicyRejection) String() string {
 func (*PolicyRejection) ProtoMessage() {}
 
 func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2002,7 +2066,7 @@ func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRejection.ProtoReflect.Descriptor instead.
 func (*PolicyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PolicyRejection) GetGeneration() uint64 {
@@ -2051,7 +2115,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2063,7 +2127,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2076,7 +2140,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PolicySet) GetKey() string {
@@ -2123,7 +2187,7 @@ type DocumentMark struct {
 
 func (x *DocumentMark) Reset() {
 	*x = DocumentMark{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2135,7 +2199,7 @@ func (x *DocumentMark) String() string {
 func (*DocumentMark) ProtoMessage() {}
 
 func (x *DocumentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2148,7 +2212,7 @@ func (x *DocumentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentMark.ProtoReflect.Descriptor instead.
 func (*DocumentMark) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DocumentMark) GetVersion() uint64 {
@@ -2193,7 +2257,7 @@ type ServedSvid struct {
 
 func (x *ServedSvid) Reset() {
 	*x = ServedSvid{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2205,7 +2269,7 @@ func (x *ServedSvid) String() string {
 func (*ServedSvid) ProtoMessage() {}
 
 func (x *ServedSvid) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2282,7 @@ func (x *ServedSvid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedSvid.ProtoReflect.Descriptor instead.
 func (*ServedSvid) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ServedSvid) GetSpiffeId() string {
@@ -2341,7 +2405,7 @@ type SyncUpdate struct {
 
 func (x *SyncUpdate) Reset() {
 	*x = SyncUpdate{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2353,7 +2417,7 @@ func (x *SyncUpdate) String() string {
 func (*SyncUpdate) ProtoMessage() {}
 
 func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2366,7 +2430,7 @@ func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncUpdate.ProtoReflect.Descriptor instead.
 func (*SyncUpdate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SyncUpdate) GetVersion() uint64 {
@@ -2554,7 +2618,7 @@ type Closures struct {
 
 func (x *Closures) Reset() {
 	*x = Closures{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2566,7 +2630,7 @@ func (x *Closures) String() string {
 func (*Closures) ProtoMessage() {}
 
 func (x *Closures) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2579,7 +2643,7 @@ func (x *Closures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Closures.ProtoReflect.Descriptor instead.
 func (*Closures) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Closures) GetPaths() []string {
@@ -2627,7 +2691,7 @@ type ShorterCRLs struct {
 
 func (x *ShorterCRLs) Reset() {
 	*x = ShorterCRLs{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2639,7 +2703,7 @@ func (x *ShorterCRLs) String() string {
 func (*ShorterCRLs) ProtoMessage() {}
 
 func (x *ShorterCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2652,7 +2716,7 @@ func (x *ShorterCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShorterCRLs.ProtoReflect.Descriptor instead.
 func (*ShorterCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ShorterCRLs) GetCrls() [][]byte {
@@ -2674,7 +2738,7 @@ type PodNames struct {
 
 func (x *PodNames) Reset() {
 	*x = PodNames{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2686,7 +2750,7 @@ func (x *PodNames) String() string {
 func (*PodNames) ProtoMessage() {}
 
 func (x *PodNames) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2699,7 +2763,7 @@ func (x *PodNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames.ProtoReflect.Descriptor instead.
 func (*PodNames) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PodNames) GetPods() []*PodNames_Pod {
@@ -2736,7 +2800,7 @@ type MeshInterest struct {
 
 func (x *MeshInterest) Reset() {
 	*x = MeshInterest{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2812,7 @@ func (x *MeshInterest) String() string {
 func (*MeshInterest) ProtoMessage() {}
 
 func (x *MeshInterest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2825,7 @@ func (x *MeshInterest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshInterest.ProtoReflect.Descriptor instead.
 func (*MeshInterest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MeshInterest) GetSerial() uint64 {
@@ -2840,7 +2904,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2852,7 +2916,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2865,7 +2929,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -2932,7 +2996,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2944,7 +3008,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2957,7 +3021,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 type GetExternalServicesResponse struct {
@@ -2970,7 +3034,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2982,7 +3046,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2995,7 +3059,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -3017,7 +3081,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3029,7 +3093,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3042,7 +3106,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -3071,7 +3135,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3083,7 +3147,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3160,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -3140,7 +3204,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3152,7 +3216,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3165,7 +3229,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -3239,7 +3303,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3251,7 +3315,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3264,7 +3328,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 type GetMeshStatusResponse struct {
@@ -3301,7 +3365,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3313,7 +3377,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3326,7 +3390,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -3440,7 +3504,7 @@ type GlobalCluster struct {
 
 func (x *GlobalCluster) Reset() {
 	*x = GlobalCluster{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3452,7 +3516,7 @@ func (x *GlobalCluster) String() string {
 func (*GlobalCluster) ProtoMessage() {}
 
 func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3465,7 +3529,7 @@ func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalCluster.ProtoReflect.Descriptor instead.
 func (*GlobalCluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GlobalCluster) GetName() string {
@@ -3527,7 +3591,7 @@ type GlobalService struct {
 
 func (x *GlobalService) Reset() {
 	*x = GlobalService{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3539,7 +3603,7 @@ func (x *GlobalService) String() string {
 func (*GlobalService) ProtoMessage() {}
 
 func (x *GlobalService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3552,7 +3616,7 @@ func (x *GlobalService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalService.ProtoReflect.Descriptor instead.
 func (*GlobalService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GlobalService) GetName() string {
@@ -3605,7 +3669,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3617,7 +3681,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3630,7 +3694,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -3701,7 +3765,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3713,7 +3777,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3726,7 +3790,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -3780,7 +3844,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3792,7 +3856,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3805,7 +3869,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -3887,7 +3951,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3899,7 +3963,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3912,7 +3976,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -3957,7 +4021,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3969,7 +4033,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3982,7 +4046,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -4046,7 +4110,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4058,7 +4122,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4071,7 +4135,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -4126,7 +4190,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4138,7 +4202,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4151,7 +4215,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -4207,7 +4271,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4219,7 +4283,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4232,7 +4296,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -4288,7 +4352,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4300,7 +4364,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4313,7 +4377,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -4345,7 +4409,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4357,7 +4421,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4370,7 +4434,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -4408,7 +4472,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4420,7 +4484,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4433,7 +4497,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -4473,7 +4537,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4485,7 +4549,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4498,7 +4562,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -4538,7 +4602,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4550,7 +4614,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4563,7 +4627,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -4619,7 +4683,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4631,7 +4695,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4644,7 +4708,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -4734,7 +4798,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4746,7 +4810,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4759,7 +4823,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PlanRotationResponse) GetNewRoot() string {
@@ -4837,7 +4901,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4849,7 +4913,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4862,7 +4926,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -4908,7 +4972,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4920,7 +4984,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4933,7 +4997,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 type ChangeRotationRequest struct {
@@ -4974,7 +5038,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4986,7 +5050,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4999,7 +5063,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -5112,7 +5176,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5124,7 +5188,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5137,7 +5201,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -5226,7 +5290,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5238,7 +5302,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5251,7 +5315,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -5352,7 +5416,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5364,7 +5428,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5377,7 +5441,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Rotation) GetId() string {
@@ -5615,7 +5679,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5627,7 +5691,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5640,7 +5704,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Gate) GetName() string {
@@ -5726,7 +5790,7 @@ type RotationWait struct {
 
 func (x *RotationWait) Reset() {
 	*x = RotationWait{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5738,7 +5802,7 @@ func (x *RotationWait) String() string {
 func (*RotationWait) ProtoMessage() {}
 
 func (x *RotationWait) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5751,7 +5815,7 @@ func (x *RotationWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationWait.ProtoReflect.Descriptor instead.
 func (*RotationWait) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RotationWait) GetPhase() string {
@@ -5854,7 +5918,7 @@ type RotationProspect struct {
 
 func (x *RotationProspect) Reset() {
 	*x = RotationProspect{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5866,7 +5930,7 @@ func (x *RotationProspect) String() string {
 func (*RotationProspect) ProtoMessage() {}
 
 func (x *RotationProspect) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5879,7 +5943,7 @@ func (x *RotationProspect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationProspect.ProtoReflect.Descriptor instead.
 func (*RotationProspect) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RotationProspect) GetTime() *timestamppb.Timestamp {
@@ -5940,7 +6004,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5952,7 +6016,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5965,7 +6029,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -6011,7 +6075,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6023,7 +6087,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6036,7 +6100,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 type ListReplicasResponse struct {
@@ -6051,7 +6115,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6063,7 +6127,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6076,7 +6140,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -6124,7 +6188,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6136,7 +6200,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6149,7 +6213,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Replica) GetName() string {
@@ -6239,7 +6303,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6251,7 +6315,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6264,7 +6328,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -6282,7 +6346,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6294,7 +6358,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6307,7 +6371,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 type ResealStateRequest struct {
@@ -6318,7 +6382,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6330,7 +6394,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6343,7 +6407,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 type ResealStateResponse struct {
@@ -6356,7 +6420,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6368,7 +6432,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6381,7 +6445,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -6399,7 +6463,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6411,7 +6475,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6424,7 +6488,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 type ExportStateResponse struct {
@@ -6437,7 +6501,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6449,7 +6513,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6462,7 +6526,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -6490,7 +6554,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6502,7 +6566,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6515,7 +6579,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -6563,7 +6627,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6575,7 +6639,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6588,7 +6652,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -6656,7 +6720,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6668,7 +6732,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6681,7 +6745,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -6795,7 +6859,7 @@ type PublishedCRLs struct {
 
 func (x *PublishedCRLs) Reset() {
 	*x = PublishedCRLs{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6807,7 +6871,7 @@ func (x *PublishedCRLs) String() string {
 func (*PublishedCRLs) ProtoMessage() {}
 
 func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6820,7 +6884,7 @@ func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedCRLs.ProtoReflect.Descriptor instead.
 func (*PublishedCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PublishedCRLs) GetNumber() uint64 {
@@ -6853,7 +6917,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6865,7 +6929,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6878,7 +6942,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -6919,7 +6983,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6931,7 +6995,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6944,7 +7008,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -6962,7 +7026,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6974,7 +7038,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6987,7 +7051,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 type ListRevocationsRequest struct {
@@ -7002,7 +7066,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7014,7 +7078,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7027,7 +7091,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListRevocationsRequest) GetWait() *durationpb.Duration {
@@ -7067,7 +7131,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7079,7 +7143,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7092,7 +7156,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -7171,7 +7235,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7183,7 +7247,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7196,7 +7260,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Revocation) GetId() string {
@@ -7256,7 +7320,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7268,7 +7332,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7281,7 +7345,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 type ListServedResponse struct {
@@ -7295,7 +7359,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7307,7 +7371,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7320,7 +7384,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -7351,7 +7415,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7363,7 +7427,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7376,7 +7440,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -7412,7 +7476,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7424,7 +7488,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7437,7 +7501,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -7464,7 +7528,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7476,7 +7540,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7489,7 +7553,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -7509,7 +7573,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7521,7 +7585,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7534,7 +7598,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -7556,7 +7620,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7568,7 +7632,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7581,7 +7645,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ImportIssuerResponse) GetRotation() string {
@@ -7606,7 +7670,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7618,7 +7682,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7631,7 +7695,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 type GetAuthoritiesResponse struct {
@@ -7643,7 +7707,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7655,7 +7719,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7668,7 +7732,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -7693,7 +7757,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7705,7 +7769,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7718,7 +7782,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -7769,7 +7833,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7781,7 +7845,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7794,7 +7858,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Authority) GetId() string {
@@ -7856,7 +7920,7 @@ type Capacity struct {
 
 func (x *Capacity) Reset() {
 	*x = Capacity{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7868,7 +7932,7 @@ func (x *Capacity) String() string {
 func (*Capacity) ProtoMessage() {}
 
 func (x *Capacity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7881,7 +7945,7 @@ func (x *Capacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
 func (*Capacity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Capacity) GetName() string {
@@ -7927,7 +7991,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7939,7 +8003,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7952,7 +8016,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 // GetStatusResponse describes the health of the responding server. An error field is empty if there is no error.
@@ -8031,7 +8095,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8043,7 +8107,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8056,7 +8120,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -8314,7 +8378,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8326,7 +8390,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8339,7 +8403,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -8361,7 +8425,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8373,7 +8437,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8386,7 +8450,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -8428,7 +8492,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8440,7 +8504,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8453,7 +8517,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99}
+	return file_chancery_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -8537,7 +8601,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8549,7 +8613,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8562,7 +8626,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{100}
+	return file_chancery_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -8637,7 +8701,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8649,7 +8713,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8662,7 +8726,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{101}
+	return file_chancery_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -8703,7 +8767,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8715,7 +8779,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8728,7 +8792,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{102}
+	return file_chancery_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -8748,7 +8812,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8760,7 +8824,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8773,7 +8837,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{103}
+	return file_chancery_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -8793,7 +8857,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8805,7 +8869,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8818,7 +8882,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{104}
+	return file_chancery_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -8838,7 +8902,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8850,7 +8914,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8863,7 +8927,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{105}
+	return file_chancery_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -8887,7 +8951,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8899,7 +8963,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8912,7 +8976,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{106}
+	return file_chancery_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -8952,7 +9016,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8964,7 +9028,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8977,7 +9041,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{107}
+	return file_chancery_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *NamedService) GetService() string {
@@ -9024,7 +9088,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9036,7 +9100,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9049,7 +9113,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{108}
+	return file_chancery_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -9094,7 +9158,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9106,7 +9170,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9119,7 +9183,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{109}
+	return file_chancery_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -9166,7 +9230,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9178,7 +9242,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9191,7 +9255,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{110}
+	return file_chancery_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -9254,7 +9318,7 @@ type WorkloadCohorts struct {
 
 func (x *WorkloadCohorts) Reset() {
 	*x = WorkloadCohorts{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9266,7 +9330,7 @@ func (x *WorkloadCohorts) String() string {
 func (*WorkloadCohorts) ProtoMessage() {}
 
 func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9279,7 +9343,7 @@ func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{111}
+	return file_chancery_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *WorkloadCohorts) GetAll() []*WorkloadCohorts_Cohort {
@@ -9306,7 +9370,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9318,7 +9382,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9331,7 +9395,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{112}
+	return file_chancery_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -9372,7 +9436,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9384,7 +9448,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9397,7 +9461,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{113}
+	return file_chancery_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
@@ -9433,7 +9497,7 @@ type WorkloadQuery struct {
 
 func (x *WorkloadQuery) Reset() {
 	*x = WorkloadQuery{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9445,7 +9509,7 @@ func (x *WorkloadQuery) String() string {
 func (*WorkloadQuery) ProtoMessage() {}
 
 func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9458,7 +9522,7 @@ func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadQuery.ProtoReflect.Descriptor instead.
 func (*WorkloadQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{114}
+	return file_chancery_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *WorkloadQuery) GetSearch() string {
@@ -9542,7 +9606,7 @@ type WorkloadSummary struct {
 
 func (x *WorkloadSummary) Reset() {
 	*x = WorkloadSummary{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9554,7 +9618,7 @@ func (x *WorkloadSummary) String() string {
 func (*WorkloadSummary) ProtoMessage() {}
 
 func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9567,7 +9631,7 @@ func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSummary.ProtoReflect.Descriptor instead.
 func (*WorkloadSummary) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{115}
+	return file_chancery_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *WorkloadSummary) GetPods() uint64 {
@@ -9635,7 +9699,7 @@ type WorkloadCoverage struct {
 
 func (x *WorkloadCoverage) Reset() {
 	*x = WorkloadCoverage{}
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9647,7 +9711,7 @@ func (x *WorkloadCoverage) String() string {
 func (*WorkloadCoverage) ProtoMessage() {}
 
 func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9660,7 +9724,7 @@ func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCoverage.ProtoReflect.Descriptor instead.
 func (*WorkloadCoverage) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{116}
+	return file_chancery_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *WorkloadCoverage) GetNamespace() string {
@@ -9715,7 +9779,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9727,7 +9791,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9740,7 +9804,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{117}
+	return file_chancery_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -9814,7 +9878,7 @@ type Closures_Cutoff struct {
 
 func (x *Closures_Cutoff) Reset() {
 	*x = Closures_Cutoff{}
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9826,7 +9890,7 @@ func (x *Closures_Cutoff) String() string {
 func (*Closures_Cutoff) ProtoMessage() {}
 
 func (x *Closures_Cutoff) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9839,7 +9903,7 @@ func (x *Closures_Cutoff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Closures_Cutoff.ProtoReflect.Descriptor instead.
 func (*Closures_Cutoff) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{26, 0}
 }
 
 func (x *Closures_Cutoff) GetTime() *timestamppb.Timestamp {
@@ -9882,7 +9946,7 @@ type Closures_StolenRoot struct {
 
 func (x *Closures_StolenRoot) Reset() {
 	*x = Closures_StolenRoot{}
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9894,7 +9958,7 @@ func (x *Closures_StolenRoot) String() string {
 func (*Closures_StolenRoot) ProtoMessage() {}
 
 func (x *Closures_StolenRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9907,7 +9971,7 @@ func (x *Closures_StolenRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Closures_StolenRoot.ProtoReflect.Descriptor instead.
 func (*Closures_StolenRoot) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{26, 1}
 }
 
 func (x *Closures_StolenRoot) GetKeyId() []byte {
@@ -9935,7 +9999,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9947,7 +10011,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9960,7 +10024,7 @@ func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames_Pod.ProtoReflect.Descriptor instead.
 func (*PodNames_Pod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{28, 0}
 }
 
 func (x *PodNames_Pod) GetPodHash() []byte {
@@ -9994,7 +10058,7 @@ type RotationStatus_CrossCertificate struct {
 
 func (x *RotationStatus_CrossCertificate) Reset() {
 	*x = RotationStatus_CrossCertificate{}
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10006,7 +10070,7 @@ func (x *RotationStatus_CrossCertificate) String() string {
 func (*RotationStatus_CrossCertificate) ProtoMessage() {}
 
 func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10019,7 +10083,7 @@ func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_CrossCertificate.ProtoReflect.Descriptor instead.
 func (*RotationStatus_CrossCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{58, 0}
 }
 
 func (x *RotationStatus_CrossCertificate) GetSigner() string {
@@ -10065,7 +10129,7 @@ type RotationStatus_Undo struct {
 
 func (x *RotationStatus_Undo) Reset() {
 	*x = RotationStatus_Undo{}
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10077,7 +10141,7 @@ func (x *RotationStatus_Undo) String() string {
 func (*RotationStatus_Undo) ProtoMessage() {}
 
 func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10090,7 +10154,7 @@ func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_Undo.ProtoReflect.Descriptor instead.
 func (*RotationStatus_Undo) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{58, 1}
 }
 
 func (x *RotationStatus_Undo) GetRotation() string {
@@ -10151,7 +10215,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10163,7 +10227,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10176,7 +10240,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -10293,7 +10357,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10305,7 +10369,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10318,7 +10382,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -10364,7 +10428,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10376,7 +10440,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10389,7 +10453,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -10435,7 +10499,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10447,7 +10511,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10460,7 +10524,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -10525,7 +10589,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10537,7 +10601,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10550,7 +10614,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -10595,7 +10659,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10607,7 +10671,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10620,7 +10684,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -10711,7 +10775,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10723,7 +10787,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10736,7 +10800,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -10795,7 +10859,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10807,7 +10871,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10820,7 +10884,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -10882,7 +10946,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10894,7 +10958,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10907,7 +10971,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -10961,7 +11025,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10973,7 +11037,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10986,7 +11050,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -11054,7 +11118,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11066,7 +11130,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11079,7 +11143,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -11133,7 +11197,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[137]
+	mi := &file_chancery_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11145,7 +11209,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[137]
+	mi := &file_chancery_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11158,7 +11222,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -11242,7 +11306,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[138]
+	mi := &file_chancery_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11254,7 +11318,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[138]
+	mi := &file_chancery_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11267,7 +11331,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -11364,7 +11428,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[139]
+	mi := &file_chancery_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11376,7 +11440,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[139]
+	mi := &file_chancery_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11389,7 +11453,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -11441,7 +11505,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[140]
+	mi := &file_chancery_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11453,7 +11517,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[140]
+	mi := &file_chancery_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11466,7 +11530,7 @@ func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Problem.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Problem) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96, 14}
+	return file_chancery_proto_rawDescGZIP(), []int{97, 14}
 }
 
 func (x *GetStatusResponse_Problem) GetId() string {
@@ -11527,7 +11591,7 @@ type WorkloadCohorts_Cohort struct {
 
 func (x *WorkloadCohorts_Cohort) Reset() {
 	*x = WorkloadCohorts_Cohort{}
-	mi := &file_chancery_proto_msgTypes[141]
+	mi := &file_chancery_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11539,7 +11603,7 @@ func (x *WorkloadCohorts_Cohort) String() string {
 func (*WorkloadCohorts_Cohort) ProtoMessage() {}
 
 func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[141]
+	mi := &file_chancery_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11552,7 +11616,7 @@ func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts_Cohort.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts_Cohort) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{111, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{112, 0}
 }
 
 func (x *WorkloadCohorts_Cohort) GetCluster() string {
@@ -11615,13 +11679,19 @@ const file_chancery_proto_rawDesc = "" +
 	"unrecorded\x12*\n" +
 	"\x0eown_generation\x18\x14 \x01(\x04H\x00R\rownGeneration\x88\x01\x01\x129\n" +
 	"\tworkloads\x18\x15 \x01(\v2\x1b.chancery.v1.WorkloadsStateR\tworkloadsB\x11\n" +
-	"\x0f_own_generation\"\x81\x01\n" +
+	"\x0f_own_generation\"\xb8\x01\n" +
 	"\x0eWorkloadsState\x125\n" +
 	"\x06listed\x18\x01 \x03(\v2\x1d.chancery.v1.ReportedWorkloadR\x06listed\x12\x18\n" +
 	"\aomitted\x18\x02 \x01(\rR\aomitted\x12\x1e\n" +
 	"\n" +
 	"unobserved\x18\x03 \x01(\rR\n" +
-	"unobserved\"\x85\x02\n" +
+	"unobserved\x125\n" +
+	"\amounted\x18\x04 \x01(\v2\x1b.chancery.v1.MountedVolumesR\amounted\"\x84\x01\n" +
+	"\x0eMountedVolumes\x129\n" +
+	"\x04pods\x18\x01 \x03(\v2%.chancery.v1.MountedVolumes.PodsEntryR\x04pods\x1a7\n" +
+	"\tPodsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x9f\x02\n" +
 	"\x10ReportedWorkload\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x16\n" +
 	"\x06issuer\x18\x02 \x01(\fR\x06issuer\x12\x18\n" +
@@ -11633,7 +11703,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\vundelivered\x18\b \x01(\bR\vundelivered\x12\x16\n" +
 	"\x06volume\x18\t \x01(\bR\x06volume\x12\x12\n" +
 	"\x04path\x18\n" +
-	" \x01(\tR\x04path\"\xe9\x01\n" +
+	" \x01(\tR\x04path\x12\x18\n" +
+	"\arefusal\x18\v \x01(\tR\arefusal\"\xe9\x01\n" +
 	"\x0fReportedProgram\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x10\n" +
@@ -12615,408 +12686,412 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 143)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
 	(*ConsumersState)(nil),                   // 2: chancery.v1.ConsumersState
 	(*WorkloadsState)(nil),                   // 3: chancery.v1.WorkloadsState
-	(*ReportedWorkload)(nil),                 // 4: chancery.v1.ReportedWorkload
-	(*ReportedProgram)(nil),                  // 5: chancery.v1.ReportedProgram
-	(*ReportedConsumer)(nil),                 // 6: chancery.v1.ReportedConsumer
-	(*HeldIssuer)(nil),                       // 7: chancery.v1.HeldIssuer
-	(*OwnSVIDs)(nil),                         // 8: chancery.v1.OwnSVIDs
-	(*LaggingConsumer)(nil),                  // 9: chancery.v1.LaggingConsumer
-	(*Reissue)(nil),                          // 10: chancery.v1.Reissue
-	(*SyncRequest)(nil),                      // 11: chancery.v1.SyncRequest
-	(*AgentFinding)(nil),                     // 12: chancery.v1.AgentFinding
-	(*AgentQuery)(nil),                       // 13: chancery.v1.AgentQuery
-	(*AgentAnswer)(nil),                      // 14: chancery.v1.AgentAnswer
-	(*NodePods)(nil),                         // 15: chancery.v1.NodePods
-	(*NodePod)(nil),                          // 16: chancery.v1.NodePod
-	(*PodRegistration)(nil),                  // 17: chancery.v1.PodRegistration
-	(*PolicyWorkload)(nil),                   // 18: chancery.v1.PolicyWorkload
-	(*PolicyReading)(nil),                    // 19: chancery.v1.PolicyReading
-	(*PolicyRejection)(nil),                  // 20: chancery.v1.PolicyRejection
-	(*PolicySet)(nil),                        // 21: chancery.v1.PolicySet
-	(*DocumentMark)(nil),                     // 22: chancery.v1.DocumentMark
-	(*ServedSvid)(nil),                       // 23: chancery.v1.ServedSvid
-	(*SyncUpdate)(nil),                       // 24: chancery.v1.SyncUpdate
-	(*Closures)(nil),                         // 25: chancery.v1.Closures
-	(*ShorterCRLs)(nil),                      // 26: chancery.v1.ShorterCRLs
-	(*PodNames)(nil),                         // 27: chancery.v1.PodNames
-	(*MeshInterest)(nil),                     // 28: chancery.v1.MeshInterest
-	(*MeshChange)(nil),                       // 29: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 30: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 31: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 32: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 33: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 34: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 35: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 36: chancery.v1.GetMeshStatusResponse
-	(*GlobalCluster)(nil),                    // 37: chancery.v1.GlobalCluster
-	(*GlobalService)(nil),                    // 38: chancery.v1.GlobalService
-	(*InvalidMeshObject)(nil),                // 39: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 40: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 41: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 42: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 43: chancery.v1.Result
-	(*Refusal)(nil),                          // 44: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 45: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 46: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 47: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 48: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 49: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 50: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 51: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 52: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 53: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 54: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 55: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 56: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 57: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 58: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 59: chancery.v1.Rotation
-	(*Gate)(nil),                             // 60: chancery.v1.Gate
-	(*RotationWait)(nil),                     // 61: chancery.v1.RotationWait
-	(*RotationProspect)(nil),                 // 62: chancery.v1.RotationProspect
-	(*RotationOverride)(nil),                 // 63: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 64: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 65: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 66: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 67: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 68: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 69: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 70: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 71: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 72: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 73: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 74: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 75: chancery.v1.RevokeResponse
-	(*PublishedCRLs)(nil),                    // 76: chancery.v1.PublishedCRLs
-	(*RevokedCertificate)(nil),               // 77: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 78: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 79: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 80: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 81: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 82: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 83: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 84: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 85: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 86: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 87: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 88: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 89: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 90: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 91: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 92: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 93: chancery.v1.Authority
-	(*Capacity)(nil),                         // 94: chancery.v1.Capacity
-	(*GetStatusRequest)(nil),                 // 95: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 96: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 97: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 98: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 99: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 100: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 101: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 102: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 103: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 104: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 105: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 106: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 107: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 108: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 109: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 110: chancery.v1.ListPoliciesResponse
-	(*WorkloadCohorts)(nil),                  // 111: chancery.v1.WorkloadCohorts
-	(*PolicyStatus)(nil),                     // 112: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 113: chancery.v1.ExportPoliciesRequest
-	(*WorkloadQuery)(nil),                    // 114: chancery.v1.WorkloadQuery
-	(*WorkloadSummary)(nil),                  // 115: chancery.v1.WorkloadSummary
-	(*WorkloadCoverage)(nil),                 // 116: chancery.v1.WorkloadCoverage
-	(*ExportPoliciesResponse)(nil),           // 117: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 118: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 119: chancery.v1.PolicyWorkload.LabelsEntry
-	(*Closures_Cutoff)(nil),                  // 120: chancery.v1.Closures.Cutoff
-	(*Closures_StolenRoot)(nil),              // 121: chancery.v1.Closures.StolenRoot
-	(*PodNames_Pod)(nil),                     // 122: chancery.v1.PodNames.Pod
-	nil,                                      // 123: chancery.v1.GlobalService.RemoteEndpointsEntry
-	(*RotationStatus_CrossCertificate)(nil),  // 124: chancery.v1.RotationStatus.CrossCertificate
-	(*RotationStatus_Undo)(nil),              // 125: chancery.v1.RotationStatus.Undo
-	(*GetStatusResponse_Policies)(nil),       // 126: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 127: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 128: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 129: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 130: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 131: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 132: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 133: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 134: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 135: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 136: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 137: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 138: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 139: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 140: chancery.v1.GetStatusResponse.Problem
-	(*WorkloadCohorts_Cohort)(nil),           // 141: chancery.v1.WorkloadCohorts.Cohort
-	nil,                                      // 142: chancery.v1.WorkloadSummary.UnenforcedEntry
-	(*timestamppb.Timestamp)(nil),            // 143: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 144: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 145: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 146: chancery.v1.SignedJWTBundles
+	(*MountedVolumes)(nil),                   // 4: chancery.v1.MountedVolumes
+	(*ReportedWorkload)(nil),                 // 5: chancery.v1.ReportedWorkload
+	(*ReportedProgram)(nil),                  // 6: chancery.v1.ReportedProgram
+	(*ReportedConsumer)(nil),                 // 7: chancery.v1.ReportedConsumer
+	(*HeldIssuer)(nil),                       // 8: chancery.v1.HeldIssuer
+	(*OwnSVIDs)(nil),                         // 9: chancery.v1.OwnSVIDs
+	(*LaggingConsumer)(nil),                  // 10: chancery.v1.LaggingConsumer
+	(*Reissue)(nil),                          // 11: chancery.v1.Reissue
+	(*SyncRequest)(nil),                      // 12: chancery.v1.SyncRequest
+	(*AgentFinding)(nil),                     // 13: chancery.v1.AgentFinding
+	(*AgentQuery)(nil),                       // 14: chancery.v1.AgentQuery
+	(*AgentAnswer)(nil),                      // 15: chancery.v1.AgentAnswer
+	(*NodePods)(nil),                         // 16: chancery.v1.NodePods
+	(*NodePod)(nil),                          // 17: chancery.v1.NodePod
+	(*PodRegistration)(nil),                  // 18: chancery.v1.PodRegistration
+	(*PolicyWorkload)(nil),                   // 19: chancery.v1.PolicyWorkload
+	(*PolicyReading)(nil),                    // 20: chancery.v1.PolicyReading
+	(*PolicyRejection)(nil),                  // 21: chancery.v1.PolicyRejection
+	(*PolicySet)(nil),                        // 22: chancery.v1.PolicySet
+	(*DocumentMark)(nil),                     // 23: chancery.v1.DocumentMark
+	(*ServedSvid)(nil),                       // 24: chancery.v1.ServedSvid
+	(*SyncUpdate)(nil),                       // 25: chancery.v1.SyncUpdate
+	(*Closures)(nil),                         // 26: chancery.v1.Closures
+	(*ShorterCRLs)(nil),                      // 27: chancery.v1.ShorterCRLs
+	(*PodNames)(nil),                         // 28: chancery.v1.PodNames
+	(*MeshInterest)(nil),                     // 29: chancery.v1.MeshInterest
+	(*MeshChange)(nil),                       // 30: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 31: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 32: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 33: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 34: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 35: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 36: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 37: chancery.v1.GetMeshStatusResponse
+	(*GlobalCluster)(nil),                    // 38: chancery.v1.GlobalCluster
+	(*GlobalService)(nil),                    // 39: chancery.v1.GlobalService
+	(*InvalidMeshObject)(nil),                // 40: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 41: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 42: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 43: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 44: chancery.v1.Result
+	(*Refusal)(nil),                          // 45: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 46: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 47: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 48: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 49: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 50: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 51: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 52: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 53: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 54: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 55: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 56: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 57: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 58: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 59: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 60: chancery.v1.Rotation
+	(*Gate)(nil),                             // 61: chancery.v1.Gate
+	(*RotationWait)(nil),                     // 62: chancery.v1.RotationWait
+	(*RotationProspect)(nil),                 // 63: chancery.v1.RotationProspect
+	(*RotationOverride)(nil),                 // 64: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 65: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 66: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 67: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 68: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 69: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 70: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 71: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 72: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 73: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 74: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 75: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 76: chancery.v1.RevokeResponse
+	(*PublishedCRLs)(nil),                    // 77: chancery.v1.PublishedCRLs
+	(*RevokedCertificate)(nil),               // 78: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 79: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 80: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 81: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 82: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 83: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 84: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 85: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 86: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 87: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 88: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 89: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 90: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 91: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 92: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 93: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 94: chancery.v1.Authority
+	(*Capacity)(nil),                         // 95: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 96: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 97: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 98: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 99: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 100: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 101: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 102: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 103: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 104: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 105: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 106: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 107: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 108: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 109: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 110: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 111: chancery.v1.ListPoliciesResponse
+	(*WorkloadCohorts)(nil),                  // 112: chancery.v1.WorkloadCohorts
+	(*PolicyStatus)(nil),                     // 113: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 114: chancery.v1.ExportPoliciesRequest
+	(*WorkloadQuery)(nil),                    // 115: chancery.v1.WorkloadQuery
+	(*WorkloadSummary)(nil),                  // 116: chancery.v1.WorkloadSummary
+	(*WorkloadCoverage)(nil),                 // 117: chancery.v1.WorkloadCoverage
+	(*ExportPoliciesResponse)(nil),           // 118: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 119: chancery.v1.MountedVolumes.PodsEntry
+	nil,                                      // 120: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 121: chancery.v1.PolicyWorkload.LabelsEntry
+	(*Closures_Cutoff)(nil),                  // 122: chancery.v1.Closures.Cutoff
+	(*Closures_StolenRoot)(nil),              // 123: chancery.v1.Closures.StolenRoot
+	(*PodNames_Pod)(nil),                     // 124: chancery.v1.PodNames.Pod
+	nil,                                      // 125: chancery.v1.GlobalService.RemoteEndpointsEntry
+	(*RotationStatus_CrossCertificate)(nil),  // 126: chancery.v1.RotationStatus.CrossCertificate
+	(*RotationStatus_Undo)(nil),              // 127: chancery.v1.RotationStatus.Undo
+	(*GetStatusResponse_Policies)(nil),       // 128: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 129: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 130: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 131: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 132: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 133: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 134: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 135: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 136: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 137: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 138: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 139: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 140: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 141: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 142: chancery.v1.GetStatusResponse.Problem
+	(*WorkloadCohorts_Cohort)(nil),           // 143: chancery.v1.WorkloadCohorts.Cohort
+	nil,                                      // 144: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 145: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 146: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 147: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 148: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	143, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
-	7,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
-	9,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
-	6,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
-	5,   // 4: chancery.v1.ConsumersState.programs:type_name -> chancery.v1.ReportedProgram
+	145, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	8,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
+	10,  // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
+	7,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
+	6,   // 4: chancery.v1.ConsumersState.programs:type_name -> chancery.v1.ReportedProgram
 	3,   // 5: chancery.v1.ConsumersState.workloads:type_name -> chancery.v1.WorkloadsState
-	4,   // 6: chancery.v1.WorkloadsState.listed:type_name -> chancery.v1.ReportedWorkload
-	144, // 7: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
-	143, // 8: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
-	143, // 9: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	8,   // 10: chancery.v1.HeldIssuer.own:type_name -> chancery.v1.OwnSVIDs
-	143, // 11: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
-	143, // 12: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
-	144, // 13: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
-	144, // 14: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
-	23,  // 15: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
-	22,  // 16: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
-	2,   // 17: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
-	18,  // 18: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
-	14,  // 19: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	28,  // 20: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	94,  // 21: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
-	12,  // 22: chancery.v1.SyncRequest.findings:type_name -> chancery.v1.AgentFinding
-	143, // 23: chancery.v1.AgentFinding.hurts:type_name -> google.protobuf.Timestamp
-	143, // 24: chancery.v1.AgentFinding.attested:type_name -> google.protobuf.Timestamp
-	16,  // 25: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	118, // 26: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	17,  // 27: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
-	119, // 28: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	20,  // 29: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	19,  // 30: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	19,  // 31: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	143, // 32: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	46,  // 33: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	22,  // 34: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 35: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	10,  // 36: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	50,  // 37: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	51,  // 38: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	21,  // 39: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	15,  // 40: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	29,  // 41: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	145, // 42: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	146, // 43: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
-	13,  // 44: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	27,  // 45: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	26,  // 46: chancery.v1.SyncUpdate.shorter_crls:type_name -> chancery.v1.ShorterCRLs
-	25,  // 47: chancery.v1.SyncUpdate.closures:type_name -> chancery.v1.Closures
-	120, // 48: chancery.v1.Closures.cutoffs:type_name -> chancery.v1.Closures.Cutoff
-	121, // 49: chancery.v1.Closures.stolen_roots:type_name -> chancery.v1.Closures.StolenRoot
-	144, // 50: chancery.v1.Closures.backdate:type_name -> google.protobuf.Duration
-	122, // 51: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
-	34,  // 52: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	39,  // 53: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	37,  // 54: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
-	38,  // 55: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
-	123, // 56: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
-	41,  // 57: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	144, // 58: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	143, // 59: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	43,  // 60: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	46,  // 61: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 62: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	45,  // 63: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	44,  // 64: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	144, // 65: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	143, // 66: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	47,  // 67: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	49,  // 68: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	144, // 69: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	54,  // 70: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	62,  // 71: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
-	144, // 72: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	144, // 73: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	144, // 74: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	59,  // 75: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	59,  // 76: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	143, // 77: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	58,  // 78: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	125, // 79: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
-	124, // 80: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
-	143, // 81: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	143, // 82: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	143, // 83: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	143, // 84: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	60,  // 85: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	63,  // 86: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	143, // 87: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	144, // 88: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	143, // 89: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	143, // 90: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	62,  // 91: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
-	143, // 92: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	61,  // 93: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
-	143, // 94: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
-	143, // 95: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
-	144, // 96: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
-	143, // 97: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
-	61,  // 98: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
-	144, // 99: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
-	144, // 100: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
-	144, // 101: chancery.v1.RotationProspect.polling:type_name -> google.protobuf.Duration
-	143, // 102: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	66,  // 103: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	143, // 104: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	143, // 105: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	143, // 106: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	73,  // 107: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	144, // 108: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	77,  // 109: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	76,  // 110: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	143, // 111: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	144, // 112: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	82,  // 113: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	76,  // 114: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	73,  // 115: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	143, // 116: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	143, // 117: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	85,  // 118: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	23,  // 119: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	143, // 120: chancery.v1.ImportIssuerResponse.signs_after:type_name -> google.protobuf.Timestamp
-	92,  // 121: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	93,  // 122: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	143, // 123: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	143, // 124: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	143, // 125: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	129, // 126: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	132, // 127: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	144, // 128: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	133, // 129: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	134, // 130: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	136, // 131: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	137, // 132: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	139, // 133: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	138, // 134: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	131, // 135: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	59,  // 136: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	126, // 137: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	127, // 138: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	128, // 139: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	135, // 140: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	94,  // 141: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	94,  // 142: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	140, // 143: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	140, // 144: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
-	99,  // 145: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	143, // 146: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	143, // 147: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	100, // 148: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	143, // 149: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	143, // 150: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	143, // 151: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	144, // 152: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	99,  // 153: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	107, // 154: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	108, // 155: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	143, // 156: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	112, // 157: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	111, // 158: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	141, // 159: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	20,  // 160: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	114, // 161: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	116, // 162: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	142, // 163: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	115, // 164: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	143, // 165: chancery.v1.Closures.Cutoff.time:type_name -> google.protobuf.Timestamp
-	143, // 166: chancery.v1.Closures.StolenRoot.removed:type_name -> google.protobuf.Timestamp
-	143, // 167: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
-	143, // 168: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	143, // 169: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	100, // 170: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	143, // 171: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	130, // 172: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	143, // 173: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	143, // 174: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	66,  // 175: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	143, // 176: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	143, // 177: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	143, // 178: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	143, // 179: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	144, // 180: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	143, // 181: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	144, // 182: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	143, // 183: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	143, // 184: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	143, // 185: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	143, // 186: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	143, // 187: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	143, // 188: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	143, // 189: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	40,  // 190: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	11,  // 191: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 192: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	35,  // 193: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	32,  // 194: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	30,  // 195: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	90,  // 196: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	86,  // 197: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	88,  // 198: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	74,  // 199: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	78,  // 200: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	80,  // 201: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	83,  // 202: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	95,  // 203: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	64,  // 204: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	67,  // 205: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	71,  // 206: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	52,  // 207: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	52,  // 208: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	55,  // 209: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	97,  // 210: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	101, // 211: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	103, // 212: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	105, // 213: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	109, // 214: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	113, // 215: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	56,  // 216: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	69,  // 217: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	42,  // 218: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	24,  // 219: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 220: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	36,  // 221: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	33,  // 222: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	31,  // 223: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	91,  // 224: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	87,  // 225: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	89,  // 226: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	75,  // 227: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	79,  // 228: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	81,  // 229: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	84,  // 230: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	96,  // 231: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	65,  // 232: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	68,  // 233: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	72,  // 234: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	53,  // 235: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	57,  // 236: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	57,  // 237: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	98,  // 238: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	102, // 239: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	104, // 240: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	106, // 241: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	110, // 242: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	117, // 243: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	57,  // 244: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	70,  // 245: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	218, // [218:246] is the sub-list for method output_type
-	190, // [190:218] is the sub-list for method input_type
-	190, // [190:190] is the sub-list for extension type_name
-	190, // [190:190] is the sub-list for extension extendee
-	0,   // [0:190] is the sub-list for field type_name
+	5,   // 6: chancery.v1.WorkloadsState.listed:type_name -> chancery.v1.ReportedWorkload
+	4,   // 7: chancery.v1.WorkloadsState.mounted:type_name -> chancery.v1.MountedVolumes
+	119, // 8: chancery.v1.MountedVolumes.pods:type_name -> chancery.v1.MountedVolumes.PodsEntry
+	146, // 9: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
+	145, // 10: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
+	145, // 11: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	9,   // 12: chancery.v1.HeldIssuer.own:type_name -> chancery.v1.OwnSVIDs
+	145, // 13: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
+	145, // 14: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
+	146, // 15: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
+	146, // 16: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	24,  // 17: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
+	23,  // 18: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
+	2,   // 19: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
+	19,  // 20: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
+	15,  // 21: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
+	29,  // 22: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
+	95,  // 23: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	13,  // 24: chancery.v1.SyncRequest.findings:type_name -> chancery.v1.AgentFinding
+	145, // 25: chancery.v1.AgentFinding.hurts:type_name -> google.protobuf.Timestamp
+	145, // 26: chancery.v1.AgentFinding.attested:type_name -> google.protobuf.Timestamp
+	17,  // 27: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
+	120, // 28: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	18,  // 29: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
+	121, // 30: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	21,  // 31: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	20,  // 32: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	20,  // 33: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	145, // 34: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	47,  // 35: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	23,  // 36: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 37: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	11,  // 38: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	51,  // 39: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	52,  // 40: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	22,  // 41: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	16,  // 42: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	30,  // 43: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	147, // 44: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	148, // 45: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	14,  // 46: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
+	28,  // 47: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
+	27,  // 48: chancery.v1.SyncUpdate.shorter_crls:type_name -> chancery.v1.ShorterCRLs
+	26,  // 49: chancery.v1.SyncUpdate.closures:type_name -> chancery.v1.Closures
+	122, // 50: chancery.v1.Closures.cutoffs:type_name -> chancery.v1.Closures.Cutoff
+	123, // 51: chancery.v1.Closures.stolen_roots:type_name -> chancery.v1.Closures.StolenRoot
+	146, // 52: chancery.v1.Closures.backdate:type_name -> google.protobuf.Duration
+	124, // 53: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	35,  // 54: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	40,  // 55: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	38,  // 56: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
+	39,  // 57: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
+	125, // 58: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
+	42,  // 59: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	146, // 60: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	145, // 61: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	44,  // 62: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	47,  // 63: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 64: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	46,  // 65: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	45,  // 66: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	146, // 67: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	145, // 68: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	48,  // 69: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	50,  // 70: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	146, // 71: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	55,  // 72: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	63,  // 73: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
+	146, // 74: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	146, // 75: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	146, // 76: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	60,  // 77: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	60,  // 78: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	145, // 79: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	59,  // 80: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	127, // 81: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
+	126, // 82: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
+	145, // 83: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	145, // 84: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	145, // 85: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	145, // 86: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	61,  // 87: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	64,  // 88: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	145, // 89: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	146, // 90: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	145, // 91: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	145, // 92: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	63,  // 93: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
+	145, // 94: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	62,  // 95: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
+	145, // 96: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
+	145, // 97: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
+	146, // 98: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
+	145, // 99: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
+	62,  // 100: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
+	146, // 101: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
+	146, // 102: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
+	146, // 103: chancery.v1.RotationProspect.polling:type_name -> google.protobuf.Duration
+	145, // 104: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	67,  // 105: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	145, // 106: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	145, // 107: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	145, // 108: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	74,  // 109: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	146, // 110: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	78,  // 111: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	77,  // 112: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	145, // 113: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	146, // 114: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	83,  // 115: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	77,  // 116: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	74,  // 117: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	145, // 118: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	145, // 119: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	86,  // 120: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	24,  // 121: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	145, // 122: chancery.v1.ImportIssuerResponse.signs_after:type_name -> google.protobuf.Timestamp
+	93,  // 123: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	94,  // 124: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	145, // 125: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	145, // 126: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	145, // 127: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	131, // 128: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	134, // 129: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	146, // 130: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	135, // 131: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	136, // 132: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	138, // 133: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	139, // 134: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	141, // 135: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	140, // 136: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	133, // 137: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	60,  // 138: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	128, // 139: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	129, // 140: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	130, // 141: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	137, // 142: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	95,  // 143: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	95,  // 144: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	142, // 145: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	142, // 146: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
+	100, // 147: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	145, // 148: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	145, // 149: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	101, // 150: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	145, // 151: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	145, // 152: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	145, // 153: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	146, // 154: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	100, // 155: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	108, // 156: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	109, // 157: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	145, // 158: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	113, // 159: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	112, // 160: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	143, // 161: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	21,  // 162: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	115, // 163: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	117, // 164: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	144, // 165: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	116, // 166: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	145, // 167: chancery.v1.Closures.Cutoff.time:type_name -> google.protobuf.Timestamp
+	145, // 168: chancery.v1.Closures.StolenRoot.removed:type_name -> google.protobuf.Timestamp
+	145, // 169: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	145, // 170: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	145, // 171: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	101, // 172: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	145, // 173: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	132, // 174: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	145, // 175: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	145, // 176: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	67,  // 177: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	145, // 178: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	145, // 179: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	145, // 180: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	145, // 181: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	146, // 182: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	145, // 183: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	146, // 184: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	145, // 185: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	145, // 186: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	145, // 187: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	145, // 188: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	145, // 189: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	145, // 190: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	145, // 191: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	41,  // 192: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	12,  // 193: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 194: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	36,  // 195: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	33,  // 196: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	31,  // 197: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	91,  // 198: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	87,  // 199: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	89,  // 200: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	75,  // 201: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	79,  // 202: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	81,  // 203: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	84,  // 204: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	96,  // 205: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	65,  // 206: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	68,  // 207: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	72,  // 208: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	53,  // 209: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	53,  // 210: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	56,  // 211: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	98,  // 212: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	102, // 213: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	104, // 214: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	106, // 215: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	110, // 216: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	114, // 217: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	57,  // 218: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	70,  // 219: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	43,  // 220: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	25,  // 221: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 222: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	37,  // 223: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	34,  // 224: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	32,  // 225: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	92,  // 226: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	88,  // 227: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	90,  // 228: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	76,  // 229: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	80,  // 230: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	82,  // 231: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	85,  // 232: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	97,  // 233: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	66,  // 234: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	69,  // 235: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	73,  // 236: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	54,  // 237: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	58,  // 238: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	58,  // 239: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	99,  // 240: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	103, // 241: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	105, // 242: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	107, // 243: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	111, // 244: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	118, // 245: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	58,  // 246: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	71,  // 247: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	220, // [220:248] is the sub-list for method output_type
+	192, // [192:220] is the sub-list for method input_type
+	192, // [192:192] is the sub-list for extension type_name
+	192, // [192:192] is the sub-list for extension extendee
+	0,   // [0:192] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -13027,22 +13102,22 @@ func file_chancery_proto_init() {
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
 	file_chancery_proto_msgTypes[2].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[6].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[43].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[7].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[44].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[52].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[56].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[114].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[135].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[53].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[57].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[115].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[137].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   143,
+			NumMessages:   145,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -447,6 +447,87 @@ func (x *FetchCRLsResponse) GetMissing() int64 {
 	return 0
 }
 
+type ReportVolumesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of mounted volumes, by the pod's UID.
+	Pods          map[string]uint32 `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportVolumesRequest) Reset() {
+	*x = ReportVolumesRequest{}
+	mi := &file_chancery_delivery_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportVolumesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportVolumesRequest) ProtoMessage() {}
+
+func (x *ReportVolumesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportVolumesRequest.ProtoReflect.Descriptor instead.
+func (*ReportVolumesRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ReportVolumesRequest) GetPods() map[string]uint32 {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
+type ReportVolumesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportVolumesResponse) Reset() {
+	*x = ReportVolumesResponse{}
+	mi := &file_chancery_delivery_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportVolumesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportVolumesResponse) ProtoMessage() {}
+
+func (x *ReportVolumesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportVolumesResponse.ProtoReflect.Descriptor instead.
+func (*ReportVolumesResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{8}
+}
+
 var File_chancery_delivery_proto protoreflect.FileDescriptor
 
 const file_chancery_delivery_proto_rawDesc = "" +
@@ -479,11 +560,18 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\aomitted\x18\x02 \x01(\x03R\aomitted\x12!\n" +
 	"\flonger_bytes\x18\x03 \x01(\x03R\vlongerBytes\x12\x1a\n" +
 	"\bshortest\x18\x04 \x01(\bR\bshortest\x12\x18\n" +
-	"\amissing\x18\x05 \x01(\x03R\amissing2\xf4\x01\n" +
+	"\amissing\x18\x05 \x01(\x03R\amissing\"\x90\x01\n" +
+	"\x14ReportVolumesRequest\x12?\n" +
+	"\x04pods\x18\x01 \x03(\v2+.chancery.v1.ReportVolumesRequest.PodsEntryR\x04pods\x1a7\n" +
+	"\tPodsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x17\n" +
+	"\x15ReportVolumesResponse2\xcc\x02\n" +
 	"\bDelivery\x12P\n" +
 	"\vAcknowledge\x12\x1f.chancery.v1.AcknowledgeRequest\x1a .chancery.v1.AcknowledgeResponse\x12J\n" +
 	"\tReloading\x12\x1d.chancery.v1.ReloadingRequest\x1a\x1e.chancery.v1.ReloadingResponse\x12J\n" +
-	"\tFetchCRLs\x12\x1d.chancery.v1.FetchCRLsRequest\x1a\x1e.chancery.v1.FetchCRLsResponseB3Z1github.com/chancery-project/chancery/api/deliveryb\x06proto3"
+	"\tFetchCRLs\x12\x1d.chancery.v1.FetchCRLsRequest\x1a\x1e.chancery.v1.FetchCRLsResponse\x12V\n" +
+	"\rReportVolumes\x12!.chancery.v1.ReportVolumesRequest\x1a\".chancery.v1.ReportVolumesResponseB3Z1github.com/chancery-project/chancery/api/deliveryb\x06proto3"
 
 var (
 	file_chancery_delivery_proto_rawDescOnce sync.Once
@@ -497,28 +585,34 @@ func file_chancery_delivery_proto_rawDescGZIP() []byte {
 	return file_chancery_delivery_proto_rawDescData
 }
 
-var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_chancery_delivery_proto_goTypes = []any{
-	(*DeliveryDetails)(nil),     // 0: chancery.v1.DeliveryDetails
-	(*AcknowledgeRequest)(nil),  // 1: chancery.v1.AcknowledgeRequest
-	(*AcknowledgeResponse)(nil), // 2: chancery.v1.AcknowledgeResponse
-	(*ReloadingRequest)(nil),    // 3: chancery.v1.ReloadingRequest
-	(*ReloadingResponse)(nil),   // 4: chancery.v1.ReloadingResponse
-	(*FetchCRLsRequest)(nil),    // 5: chancery.v1.FetchCRLsRequest
-	(*FetchCRLsResponse)(nil),   // 6: chancery.v1.FetchCRLsResponse
+	(*DeliveryDetails)(nil),       // 0: chancery.v1.DeliveryDetails
+	(*AcknowledgeRequest)(nil),    // 1: chancery.v1.AcknowledgeRequest
+	(*AcknowledgeResponse)(nil),   // 2: chancery.v1.AcknowledgeResponse
+	(*ReloadingRequest)(nil),      // 3: chancery.v1.ReloadingRequest
+	(*ReloadingResponse)(nil),     // 4: chancery.v1.ReloadingResponse
+	(*FetchCRLsRequest)(nil),      // 5: chancery.v1.FetchCRLsRequest
+	(*FetchCRLsResponse)(nil),     // 6: chancery.v1.FetchCRLsResponse
+	(*ReportVolumesRequest)(nil),  // 7: chancery.v1.ReportVolumesRequest
+	(*ReportVolumesResponse)(nil), // 8: chancery.v1.ReportVolumesResponse
+	nil,                           // 9: chancery.v1.ReportVolumesRequest.PodsEntry
 }
 var file_chancery_delivery_proto_depIdxs = []int32{
-	1, // 0: chancery.v1.Delivery.Acknowledge:input_type -> chancery.v1.AcknowledgeRequest
-	3, // 1: chancery.v1.Delivery.Reloading:input_type -> chancery.v1.ReloadingRequest
-	5, // 2: chancery.v1.Delivery.FetchCRLs:input_type -> chancery.v1.FetchCRLsRequest
-	2, // 3: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
-	4, // 4: chancery.v1.Delivery.Reloading:output_type -> chancery.v1.ReloadingResponse
-	6, // 5: chancery.v1.Delivery.FetchCRLs:output_type -> chancery.v1.FetchCRLsResponse
-	3, // [3:6] is the sub-list for method output_type
-	0, // [0:3] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	9, // 0: chancery.v1.ReportVolumesRequest.pods:type_name -> chancery.v1.ReportVolumesRequest.PodsEntry
+	1, // 1: chancery.v1.Delivery.Acknowledge:input_type -> chancery.v1.AcknowledgeRequest
+	3, // 2: chancery.v1.Delivery.Reloading:input_type -> chancery.v1.ReloadingRequest
+	5, // 3: chancery.v1.Delivery.FetchCRLs:input_type -> chancery.v1.FetchCRLsRequest
+	7, // 4: chancery.v1.Delivery.ReportVolumes:input_type -> chancery.v1.ReportVolumesRequest
+	2, // 5: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
+	4, // 6: chancery.v1.Delivery.Reloading:output_type -> chancery.v1.ReloadingResponse
+	6, // 7: chancery.v1.Delivery.FetchCRLs:output_type -> chancery.v1.FetchCRLsResponse
+	8, // 8: chancery.v1.Delivery.ReportVolumes:output_type -> chancery.v1.ReportVolumesResponse
+	5, // [5:9] is the sub-list for method output_type
+	1, // [1:5] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_chancery_delivery_proto_init() }
@@ -532,7 +626,7 @@ func file_chancery_delivery_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_delivery_proto_rawDesc), len(file_chancery_delivery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,9 +24,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Delivery_Acknowledge_FullMethodName = "/chancery.v1.Delivery/Acknowledge"
-	Delivery_Reloading_FullMethodName   = "/chancery.v1.Delivery/Reloading"
-	Delivery_FetchCRLs_FullMethodName   = "/chancery.v1.Delivery/FetchCRLs"
+	Delivery_Acknowledge_FullMethodName   = "/chancery.v1.Delivery/Acknowledge"
+	Delivery_Reloading_FullMethodName     = "/chancery.v1.Delivery/Reloading"
+	Delivery_FetchCRLs_FullMethodName     = "/chancery.v1.Delivery/FetchCRLs"
+	Delivery_ReportVolumes_FullMethodName = "/chancery.v1.Delivery/ReportVolumes"
 )
 
 // DeliveryClient is the client API for Delivery service.
@@ -43,6 +44,8 @@ type DeliveryClient interface {
 	Reloading(ctx context.Context, in *ReloadingRequest, opts ...grpc.CallOption) (*ReloadingResponse, error)
 	// FetchCRLs returns the CRLs that DeliveryDetails.crl_version stands for. It fails as Acknowledge does.
 	FetchCRLs(ctx context.Context, in *FetchCRLsRequest, opts ...grpc.CallOption) (*FetchCRLsResponse, error)
+	// ReportVolumes replaces the list of the node's volumes. Only the CSI driver in the agent's pod may call it.
+	ReportVolumes(ctx context.Context, in *ReportVolumesRequest, opts ...grpc.CallOption) (*ReportVolumesResponse, error)
 }
 
 type deliveryClient struct {
@@ -83,6 +86,16 @@ func (c *deliveryClient) FetchCRLs(ctx context.Context, in *FetchCRLsRequest, op
 	return out, nil
 }
 
+func (c *deliveryClient) ReportVolumes(ctx context.Context, in *ReportVolumesRequest, opts ...grpc.CallOption) (*ReportVolumesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportVolumesResponse)
+	err := c.cc.Invoke(ctx, Delivery_ReportVolumes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DeliveryServer is the server API for Delivery service.
 // All implementations must embed UnimplementedDeliveryServer
 // for forward compatibility.
@@ -97,6 +110,8 @@ type DeliveryServer interface {
 	Reloading(context.Context, *ReloadingRequest) (*ReloadingResponse, error)
 	// FetchCRLs returns the CRLs that DeliveryDetails.crl_version stands for. It fails as Acknowledge does.
 	FetchCRLs(context.Context, *FetchCRLsRequest) (*FetchCRLsResponse, error)
+	// ReportVolumes replaces the list of the node's volumes. Only the CSI driver in the agent's pod may call it.
+	ReportVolumes(context.Context, *ReportVolumesRequest) (*ReportVolumesResponse, error)
 	mustEmbedUnimplementedDeliveryServer()
 }
 
@@ -115,6 +130,9 @@ func (UnimplementedDeliveryServer) Reloading(context.Context, *ReloadingRequest)
 }
 func (UnimplementedDeliveryServer) FetchCRLs(context.Context, *FetchCRLsRequest) (*FetchCRLsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FetchCRLs not implemented")
+}
+func (UnimplementedDeliveryServer) ReportVolumes(context.Context, *ReportVolumesRequest) (*ReportVolumesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportVolumes not implemented")
 }
 func (UnimplementedDeliveryServer) mustEmbedUnimplementedDeliveryServer() {}
 func (UnimplementedDeliveryServer) testEmbeddedByValue()                  {}
@@ -191,6 +209,24 @@ func _Delivery_FetchCRLs_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Delivery_ReportVolumes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportVolumesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DeliveryServer).ReportVolumes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Delivery_ReportVolumes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DeliveryServer).ReportVolumes(ctx, req.(*ReportVolumesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Delivery_ServiceDesc is the grpc.ServiceDesc for Delivery service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -209,6 +245,10 @@ var Delivery_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FetchCRLs",
 			Handler:    _Delivery_FetchCRLs_Handler,
+		},
+		{
+			MethodName: "ReportVolumes",
+			Handler:    _Delivery_ReportVolumes_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,9 +1,12 @@
 package delivery
 
 import (
+	"context"
 	"crypto/rand"
 	"net"
 	"strings"
+
+	"google.golang.org/grpc"
 )
 
 // volumePrefix begins the abstract socket address by which the CSI driver names the pod of a connection.
@@ -15,6 +18,14 @@ const SharedCRLsHeader = "chancery-shared-crls"
 // VolumeAddress returns a new local address for a connection that serves a volume of a pod.
 func VolumeAddress(podUID string) net.Addr {
 	return &net.UnixAddr{Net: "unix", Name: volumePrefix + podUID + "/" + rand.Text()}
+}
+
+// DialVolume returns the option that makes a connection to the agent's socket one for the volumes of a pod.
+func DialVolume(socket, podUID string) grpc.DialOption {
+	return grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+		d := net.Dialer{LocalAddr: VolumeAddress(podUID)}
+		return d.DialContext(ctx, "unix", socket)
+	})
 }
 
 // VolumePod returns the pod that a client's address names, if any. Every client can choose its address.

@@ -112,6 +112,17 @@ func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) e
 	return deny(codes.Unauthenticated, csr.ReasonAccountGone, "ServiceAccount %s/%s was deleted", namespace, name)
 }
 
+// AccountDeleted reports whether the watch is up to date, and lacks a ServiceAccount.
+func (c *Cluster) AccountDeleted(namespace, name string) bool {
+	w := c.accounts
+	if w == nil || !isCurrent(w.watch.Lag(time.Now())) {
+		return false
+	}
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.uids[accountName{namespace, name}] == ""
+}
+
 var _ csr.UnboundCluster = (*Cluster)(nil)
 
 // AccountAlive implements csr.UnboundCluster. The ServiceAccount is all that ties a VM to the cluster.

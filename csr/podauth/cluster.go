@@ -114,11 +114,12 @@ type Cluster struct {
 	agents    map[string]bool
 
 	tokens   *satoken.Verifier
-	linkerd  *satoken.Verifier // of csr.LinkerdAudience
-	client   *Client           // nil if the cluster has no API server for us
-	pods     *podWatch         // nil if pods are not watched
-	accounts *accountWatch     // nil if ServiceAccounts are not checked
-	watches  []*kube.Watch     // besides those of live pods and Nodes
+	linkerd  *satoken.Verifier  // of csr.LinkerdAudience
+	client   *Client            // nil if the cluster has no API server for us
+	pods     *podWatch          // nil if pods are not watched
+	accounts *accountWatch      // nil if ServiceAccounts are not checked
+	optedIn  *optedInNamespaces // nil without injection
+	watches  []*kube.Watch      // besides those of live pods and Nodes
 	reviews  calls[satoken.Answer]
 	gets     calls[*pod]
 	lists    calls[podList]

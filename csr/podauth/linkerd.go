@@ -1,7 +1,6 @@
 package podauth
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/pem"
@@ -79,13 +78,7 @@ func (c *Cluster) WatchLinkerd(namespace string) bool {
 func (l *linkerdRoots) put(o runtime.Object) {
 	m := o.(*corev1.ConfigMap)
 	roots := l.parse(m.Data[names.LinkerdKey])
-	var written time.Time // changing a key makes the writer its manager, with a new time
-	for _, e := range m.ManagedFields {
-		if e.Time != nil && e.Time.After(written) && e.FieldsV1 != nil &&
-			bytes.Contains(e.FieldsV1.GetRawBytes(), []byte(`"f:`+names.LinkerdKey+`"`)) {
-			written = e.Time.Time
-		}
-	}
+	written := lastWritten(&m.ObjectMeta, names.LinkerdKey)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !written.IsZero() {

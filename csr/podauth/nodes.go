@@ -149,10 +149,13 @@ func (c *Cluster) PodOnNode(ctx context.Context, caller csr.Caller, namespace, a
 		return err
 	}
 	err := c.Alive(ctx, namespace, account, caller.Node, csr.PodHash(c.name, uid))
-	if d, ok := errors.AsType[*csr.Denial](err); ok && d.Code == codes.Unauthenticated {
-		return refuse(csr.ReasonNotOnNode, "node %s runs no live pod of %s/%s with UID %.80q", caller.Node, namespace, account, uid)
+	switch d, denied := errors.AsType[*csr.Denial](err); {
+	case !denied || d.Code != codes.Unauthenticated:
+		return err
+	case d.Reason == csr.ReasonAccountGone: // the caller itself is authenticated
+		return refuse(d.Reason, "%s", d.Detail)
 	}
-	return err
+	return refuse(csr.ReasonNotOnNode, "node %s runs no live pod of %s/%s with UID %.80q", caller.Node, namespace, account, uid)
 }
 
 // NodePods implements csr.NodeCluster. During an outage it returns the last known pods along with an error.

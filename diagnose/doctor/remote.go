@@ -74,7 +74,7 @@ func ExamineRemote(ctx context.Context, address string, notes io.Writer) (*statu
 		return nil, fmt.Errorf("doctor: %w", err)
 	}
 	r.Checked = append(d.checked, checkedInstallation)
-	r.Advice = advice(r.CA, r.Findings)
+	r.Advice = append(advice(r.CA, r.Findings), r.Advice...)
 	d.addProductionAdvice(ctx, r)
 	slices.Sort(d.places)
 	for _, place := range slices.Compact(d.places) {

@@ -110,7 +110,7 @@ func (d *diagnosis) checkIdentity() {
 	}
 	switch {
 	case p.GetAccountDeleted():
-		d.add("identity", Problem, "create the ServiceAccount again, and restart the pod",
+		d.add("identity", Problem, "create the ServiceAccount again",
 			"its service account %s was deleted", p.GetServiceAccount())
 	case refused != "":
 		d.add("identity", Problem, "check the service account, the server's profile and `chancery rotate status`",

@@ -22,7 +22,11 @@ func (d *diagnosis) checkWorkloads() {
 	}
 	r := status.CheckWorkloads(answers, !d.partial())
 	for _, f := range r.Findings {
-		d.behind("delivery", "fix the stated cause, or restart what is named", "%s %s", f.Subject, f.Problem)
+		fix := "fix the stated cause, or restart what is named"
+		if f.ID == "pod.waiting" || f.ID == "proxy.not-injected" {
+			fix = f.Remedy
+		}
+		d.behind("delivery", fix, "%s %s", f.Subject, f.Problem)
 	}
 	switch {
 	case r.Workloads.Unknown > 0:

@@ -38,6 +38,8 @@ type Workloads struct {
 	Leases []Lease `json:",omitempty"` // the worst first
 	// Omitted counts the workloads that are no worse than the last lease, and Unobserved those that cannot be judged.
 	Omitted, Unobserved uint32 `json:",omitempty"`
+	// Mounted counts the volumes of a node's pods that have no SVID in use. It is nil if they are unknown.
+	Mounted map[PodHash]uint32 `json:"-"`
 }
 
 // Lease is the SVID that one workload was delivered. Its times are Unix seconds, and 0 if it has no valid one.
@@ -54,6 +56,7 @@ type Lease struct {
 type Fault struct {
 	Name, Why                    string `json:",omitempty"`
 	Invalid, Undelivered, Volume bool   `json:",omitempty"`
+	Refusal                      string `json:"-"`
 }
 
 // Renewal is the last certificate that an agent was issued, and has not reported to this replica.

@@ -12,6 +12,12 @@ const OwnProxyLabel = "chancery.dev/proxy"
 // InjectLabel asks for Chancery's proxy with the value "enabled", and declines it with "disabled".
 const InjectLabel = "chancery.dev/inject"
 
+// The containers that injection adds. Only capture by the pod needs InitContainer.
+const (
+	InitContainer  = "chancery-init"
+	ProxyContainer = "chancery-proxy"
+)
+
 // ZtunnelAccount is the name of the service account that Istio gives ztunnel.
 const ZtunnelAccount = "ztunnel"
 

@@ -1,6 +1,7 @@
 package podwatch
 
 import (
+	"bytes"
 	"net/http"
 	"slices"
 
@@ -11,6 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/volumes"
 )
 
 // Client reads the pods of one API server.
@@ -48,8 +50,23 @@ func NewClient(cfg *rest.Config, transport *http.Client) (c Client, err error) {
 // briefPod is a pod whose containers, volumes and managed fields are not decoded from protobuf. They are most of it.
 type briefPod struct{ corev1.Pod }
 
+// needsWhole reports whether the record of an encoded pod depends on its volumes and containers: see waitOf and
+// volumes.Use. It spares the injected pods that run.
+func needsWhole(data []byte) bool {
+	const spec, status, phase = 2, 3, 1
+	if string(kube.Field(kube.Field(data, status), phase)) == string(corev1.PodPending) {
+		return bytes.Contains(data, []byte(volumes.Driver))
+	}
+	body := kube.Field(data, spec)
+	has := func(s string) bool { return bytes.Contains(body, []byte(s)) }
+	return has(volumes.Driver) && (has(volumes.PEM) || has(volumes.PKCS12))
+}
+
 // Unmarshal decodes the fields that a record needs.
 func (p *briefPod) Unmarshal(data []byte) error {
+	if needsWhole(data) {
+		return p.Pod.Unmarshal(data)
+	}
 	return eachField(data, func(n protowire.Number, field []byte) error {
 		body := kube.Field(field, n)
 		switch n {

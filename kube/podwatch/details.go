@@ -62,7 +62,7 @@ type detailedPod struct{ briefPod }
 
 // Unmarshal decodes the fields that a record with details needs.
 func (p *detailedPod) Unmarshal(data []byte) error {
-	if err := p.briefPod.Unmarshal(data); err != nil {
+	if err := p.briefPod.Unmarshal(data); err != nil || needsWhole(data) {
 		return err
 	}
 	const metadata, generateName, spec, containers, hostname, subdomain, name, image = 1, 2, 2, 2, 16, 17, 1, 2

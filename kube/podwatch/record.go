@@ -21,7 +21,8 @@ type Pod struct {
 	Addresses       []netip.Addr
 	// Running means that its phase is Pending or Running. Ready is false once it is being deleted.
 	Running, Ready bool
-	Pending        bool // its phase
+	Pending        bool  // its phase
+	Wait           *Wait // nil unless it may be waiting for Chancery
 
 	created  int64     // in Unix seconds
 	deletion int64     // in Unix nanoseconds; 0 if nobody deleted it
@@ -80,7 +81,7 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 	p := &Pod{
 		Template: w.templates.of(o, &w.needs), Name: o.Name, UID: string(o.UID), Node: Intern(o.Spec.NodeName),
 		Running: o.Status.Phase == corev1.PodPending || o.Status.Phase == corev1.PodRunning,
-		Pending: o.Status.Phase == corev1.PodPending,
+		Pending: o.Status.Phase == corev1.PodPending, Wait: waitOf(o),
 		created: o.CreationTimestamp.Unix(),
 	}
 	if o.DeletionTimestamp != nil {
@@ -108,7 +109,8 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 		p.Name, p.UID = both[:len(p.Name)], both[len(p.Name):]
 		return p
 	}
-	sameState := old.Running == p.Running && old.Ready == p.Ready && old.Pending == p.Pending
+	sameState := old.Running == p.Running && old.Ready == p.Ready && old.Pending == p.Pending &&
+		reflect.DeepEqual(old.Wait, p.Wait)
 	if old.Template == p.Template && old.Node == p.Node && sameState &&
 		old.created == p.created && old.deletion == p.deletion && slices.Equal(old.Addresses, p.Addresses) &&
 		old.optional.equal(p.optional) {

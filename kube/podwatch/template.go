@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/names"
+	"github.com/chancery-project/chancery/kube/volumes"
 )
 
 const (
@@ -39,6 +40,10 @@ type Template struct {
 	HostNetwork bool
 	// Injected marks a pod that Chancery has given a proxy.
 	Injected bool
+	// Injectable marks a pod without any proxy that has not opted out. OptedIn marks one whose own label asks for one.
+	Injectable, OptedIn bool
+	// Frozen: see volumes.Use.
+	Frozen bool
 	// Sidecar marks a pod with Istio's sidecar, which a gateway is not. Ambient marks one that ztunnel serves.
 	Sidecar, Ambient bool
 	// OnDemand: see names.RenewsOnDemand.
@@ -97,6 +102,9 @@ type templates struct{ sharedValues[Template] }
 func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	t := Template{Namespace: o.Namespace, Account: o.Spec.ServiceAccountName, Choices: names.AnnotationsOf(o.Annotations)}
 	t.Injected = dataplane.OfPod(o.Labels, nil) == dataplane.Injected
+	t.Injectable = isInjectable(o)
+	t.OptedIn = o.Labels[dataplane.InjectLabel] == "enabled"
+	t.Frozen = volumes.UseOf(&o.Spec).Frozen
 	t.Sidecar = dataplane.HasIstioSidecar(o.Labels, o.Annotations)
 	t.OnDemand = names.RenewsOnDemand(o.Annotations)
 	t.Ambient = dataplane.OfPod(nil, o.Annotations) == dataplane.Ztunnel
@@ -137,6 +145,12 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	})
 }
 
+func isInjectable(o *corev1.Pod) bool {
+	_, static := o.Annotations[corev1.MirrorPodAnnotationKey]
+	return !static && dataplane.OfPod(o.Labels, o.Annotations) == dataplane.None &&
+		!dataplane.OptedOut(dataplane.Pod{Namespace: o.Namespace, Labels: o.Labels, HostNetwork: o.Spec.HostNetwork})
+}
+
 // sum identifies a Template. The hash resists collisions, because tenants choose its input.
 func (t *Template) sum() [sha256.Size]byte {
 	data := make([]byte, 0, 1024)
@@ -161,7 +175,9 @@ func (t *Template) sum() [sha256.Size]byte {
 			text(entries[key])
 		}
 	}
-	for _, set := range [...]bool{t.HostNetwork, t.LabelsDropped, t.Injected, t.Sidecar, t.Ambient, t.OnDemand} {
+	for _, set := range [...]bool{
+		t.HostNetwork, t.LabelsDropped, t.Injected, t.Injectable, t.OptedIn, t.Frozen, t.Sidecar, t.Ambient, t.OnDemand,
+	} {
 		if data = append(data, 0); set {
 			data[len(data)-1] = 1
 		}

@@ -72,22 +72,19 @@ func Check(pod *corev1.PodSpec) (mistakes []string) {
 			add("it is not read-only, so the pod cannot start; set csi.readOnly: true")
 		}
 		checkAttributes(v.CSI.VolumeAttributes, add)
-		for i, c := range slices.Concat(pod.InitContainers, pod.Containers) {
-			finishes := i < len(pod.InitContainers) && c.RestartPolicy == nil
-			for _, m := range c.VolumeMounts {
-				switch whole := path.Clean(m.SubPath+m.SubPathExpr) == "."; {
-				case m.Name != v.Name:
-				case whole && format == PEM && (group == nil || *group == 0) && refusesOpenKey(&c, m.MountPath):
-					add("PostgreSQL in container %.63q refuses the key, whose mode is 0644; "+
-						"set the pod's securityContext.fsGroup, and not to 0", c.Name)
-				case whole || finishes:
-				case hasFiles:
-					add("container %.63q mounts a subPath, which gets no renewals, so the files expire; "+
-						"mount the whole volume", c.Name)
-				default:
-					add("container %.63q mounts a subPath, which loses the socket when the agent restarts; "+
-						"mount the whole volume", c.Name)
-				}
+		for m := range mountsOf(pod, v.Name) {
+			c := m.container
+			switch {
+			case m.isWhole() && format == PEM && (group == nil || *group == 0) && refusesOpenKey(c, m.MountPath):
+				add("PostgreSQL in container %.63q refuses the key, whose mode is 0644; "+
+					"set the pod's securityContext.fsGroup, and not to 0", c.Name)
+			case !m.outdates():
+			case hasFiles:
+				add("container %.63q mounts a subPath, which gets no renewals, so the files expire; "+
+					"mount the whole volume", c.Name)
+			default:
+				add("container %.63q mounts a subPath, which loses the socket when the agent restarts; "+
+					"mount the whole volume", c.Name)
 			}
 		}
 	}

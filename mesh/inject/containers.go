@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/mesh/inject/drain"
 	"github.com/chancery-project/chancery/mesh/inject/probe"
@@ -18,8 +19,8 @@ import (
 
 // Names of what is injected. Only capture by the pod adds initContainer.
 const (
-	initContainer  = "chancery-init"
-	proxyContainer = "chancery-proxy"
+	initContainer  = dataplane.InitContainer
+	proxyContainer = dataplane.ProxyContainer
 )
 
 // Annotations that override Config.Metrics for a pod, and widen Config.AccessLog.

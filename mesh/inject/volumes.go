@@ -11,11 +11,11 @@ import (
 	"github.com/chancery-project/chancery/mesh/inject/gate"
 )
 
-// Names of the injected volumes. The kubelet names gateVolume in its Event while the gate is closed.
+// Names of the injected volumes.
 const (
 	socketVolume  = "chancery-proxy-socket"
 	programVolume = "chancery-proxy-program"
-	gateVolume    = "chancery-proxy-ready"
+	gateVolume    = volumes.Gate
 )
 
 const (

@@ -65,9 +65,21 @@ func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState) (h delivered.Workload
 		if x.Fault != nil && i < named {
 			x.Fault.Name = shortenCopy(r.GetName(), maxName)
 			x.Fault.Why = shortenCopy(r.GetWhy(), maxWhy)
+			x.Fault.Refusal = shortenCopy(r.GetRefusal(), maxName)
+		}
+	}
+	if m := w.GetMounted(); m != nil && s.origin.NodeAgent && len(m.GetPods()) <= syncwire.MaxWorkloads {
+		h.Mounted = make(map[delivered.PodHash]uint32, len(m.GetPods()))
+		for uid, n := range m.GetPods() {
+			h.Mounted[delivered.HashPod(s.origin.Cluster, uid)] = n
 		}
 	}
 	return h
+}
+
+// NodeHolder returns the holder of a node whose agent has never been connected.
+func NodeHolder(cluster, node string) delivered.Holder {
+	return agentHolder("", &Origin{Cluster: cluster, Node: node, NodeAgent: true}, nil)
 }
 
 // maxClaimed bounds a count in an agent's report. No table has more rows.

@@ -10,7 +10,10 @@ import (
 
 const statusPause = 3 * time.Second // kubectl is expensive
 
-const fullDisk = `^` + mishaps.DiskFinding + ` .*\bn1\b`
+const (
+	fullDisk    = `^` + mishaps.DiskFinding + ` .*\bn1\b`
+	newPodWaits = `^pod.waiting 1 pod .* default/new `
+)
 
 // trueAlarms has the steps in which the test has broken something, with a pattern for the findings about that.
 var trueAlarms = map[string]string{
@@ -20,6 +23,13 @@ var trueAlarms = map[string]string{
 	"mistype values and restart the servers": fullDisk,
 	"deploy a pod without its proxy":         fullDisk + `|^policy.unenforced .*default/forgotten`,
 	"free the disk and the log":              fullDisk,
+
+	"starts: delete the CSIDriver":         newPodWaits,
+	"starts: lose the proxy's image":       newPodWaits,
+	"starts: hide the capture socket":      newPodWaits,
+	"starts: delete the webhook's Service": `^injection.failing `,
+	"starts: block the webhook's port":     `^injection.failing `,
+	"starts: bypass the webhook":           `^proxy.not-injected 1 pod .* late/new$`,
 }
 
 // watchAlarms polls the status until the test ends. The first node always has power.

@@ -15,6 +15,7 @@ var lifecycle = []struct {
 	{"start a download from outside", startDownload},
 	{"deploy nginx with a volume", deployNginxWithVolume},
 	{"upgrade", upgradeRelease},
+	{"deploy slow pods", deploySlowPods},
 	{"add a node", growCluster},
 	{"prepare for production", prepareForProduction},
 	{"back up", func(n *node) { backUp(n) }},
@@ -35,6 +36,14 @@ var lifecycle = []struct {
 	{"rotate the root of a busy cluster", rotateBusyRoot},
 	{"add another node", growCluster},
 	{"reboot a spot node, and lose it", loseSpotNode},
+	{"starts: suspend the CronJobs", suspendCronJobs},
+	{"starts: delete the driver's socket", deleteRegistration},
+	{"starts: delete the CSIDriver", deleteCSIDriver},
+	{"starts: lose the proxy's image", loseProxyImage},
+	{"starts: hide the capture socket", hideCaptureSocket},
+	{"starts: delete the webhook's Service", deleteInjectionService},
+	{"starts: block the webhook's port", blockInjectionPort},
+	{"starts: bypass the webhook", bypassWebhook},
 }
 
 // TestLifecycle takes one installation of the last release through an ordinary year, while real programs judge it. It

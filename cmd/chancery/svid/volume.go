@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 
 	"google.golang.org/grpc"
 
@@ -64,10 +63,7 @@ func (f *flags) dialOptions() []grpc.DialOption {
 	if f.volume == nil {
 		return nil
 	}
-	return []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-		d := net.Dialer{LocalAddr: delivery.VolumeAddress(f.volume.PodUID)}
-		return d.DialContext(ctx, "unix", f.volume.Socket)
-	})}
+	return []grpc.DialOption{delivery.DialVolume(f.volume.Socket, f.volume.PodUID)}
 }
 
 // checkPod keeps the driver's own SVID out of a volume.

@@ -1,9 +1,7 @@
 package agenthealth
 
 import (
-	"cmp"
 	"encoding/hex"
-	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -96,6 +94,10 @@ func (t tally) isCurrent(x delivered.Lease) bool {
 // add counts n workloads with a lease. p is their pod, or nil if they have none or it is not known.
 func (t tally) add(x delivered.Lease, p *podwatch.Pod, n uint32) {
 	what, invalid := t.fault(x)
+	frozen := p != nil && t.frozen[p.Hash]
+	if what == "" && frozen {
+		what = "is never renewed"
+	}
 	if what == "" {
 		t.out.Current += n
 		return
@@ -103,26 +105,26 @@ func (t tally) add(x delivered.Lease, p *podwatch.Pod, n uint32) {
 	if (p != nil && p.Pending) || t.isRevoked(x, p) {
 		return
 	}
-	cause := ""
-	if x.Fault != nil {
-		cause = x.Fault.Why
-	}
-	if err := t.checkChoices(p); err != nil { // only its own team can have caused that, and can mend it
+	if t.checkChoices(p) != nil { // only its own team can have caused that, and can mend it
 		invalid = false
-		cause = err.Error()
 	}
 	pods := t.clusters[t.holder.Cluster]
 	unlisted := pods.PodIndex != nil && !pods.synced
 	restarted := t.now.Sub(t.started) < restartTime && t.overdue(x) > t.started.Add(-restartTime).Unix()
 	state := stateOf(invalid, x.Fault != nil && x.Fault.Undelivered)
-	if unlisted || (restarted && !invalid && x.Fault == nil) {
+	if unlisted || (restarted && !invalid && x.Fault == nil && !frozen) {
 		state = adminv1.WorkloadState_WORKLOAD_STATE_UNKNOWN
 	}
 	t.out.Lifetime = max(t.out.Lifetime, t.lifetime(x))
+	t.count(state, n, func() *adminv1.WorkloadExample { return t.example(x, p, what) })
+}
+
+// count adds n workloads to the group of a state, with an example if examples are asked for.
+func (t tally) count(state adminv1.WorkloadState, n uint32, example func() *adminv1.WorkloadExample) {
 	g := t.group(state)
 	g.Count += n
 	if t.describe && len(g.Examples) < maxExamples {
-		g.Examples = append(g.Examples, t.example(x, p, what, cause))
+		g.Examples = append(g.Examples, example())
 	}
 }
 
@@ -176,57 +178,4 @@ func (t tally) checkChoices(p *podwatch.Pod) error {
 		return nil
 	}
 	return checkChoices(p.Choices, t.config.Profile.CheckChoice)
-}
-
-// example describes a failing workload.
-func (t tally) example(x delivered.Lease, p *podwatch.Pod, what, cause string) *adminv1.WorkloadExample {
-	h := t.holder
-	f := cmp.Or(x.Fault, new(delivered.Fault))
-	o := cmp.Or(h.Agent, new(delivered.Agent))
-	where := ""
-	if len(t.config.Clusters) > 1 {
-		where = " of cluster " + h.Cluster
-	}
-	pod := "pod " + cmp.Or(o.PodName, "of unknown name") + where
-	node := "node " + o.Node + where
-	if p != nil {
-		pod = "pod " + p.Namespace + "/" + p.Name + where
-		node = "node " + p.Node + where
-	}
-	name := pod
-	restart := pod
-	switch {
-	case o.Machine != "":
-		name = cmp.Or(f.Name, strings.TrimSpace("a workload "+x.Path)) + " on machine " + o.Machine
-		restart = "the agent of machine " + o.Machine
-		if f.Undelivered && strings.HasPrefix(name, "files in ") {
-			restart = "the writer of the " + name
-		} else if f.Undelivered {
-			restart = name
-		}
-	case o.NodeAgent:
-		if f.Name != "" {
-			name = f.Name + where
-		} else if p == nil {
-			name = "a pod on " + node
-		}
-		if f.Volume || !f.Undelivered {
-			restart = "the agent's pod on " + node
-		} else if p == nil {
-			restart = name
-		}
-	case h.Client == dataplane.Ztunnel:
-		restart = "the ztunnel pod on " + node
-	}
-	if h.Agent != nil && !h.Connected {
-		cause = cmp.Or(cause, "its agent is connected to no replica")
-	}
-	if t.checkChoices(p) != nil {
-		restart = pod + " with a correct annotation"
-	}
-	sentence := "the SVID of " + name + " " + what
-	if cause != "" {
-		sentence += " (" + cause + ")"
-	}
-	return &adminv1.WorkloadExample{Text: sentence, Restart: restart}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/health/delivered"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/kube/dataplane"
@@ -34,11 +35,13 @@ type WorkloadsConfig struct {
 	ExpectsMachine func(name, uid string) bool
 }
 
-// PodIndex is the part of a *policy.clusterObjects that tells which pods run.
+// PodIndex is the part of a *podauth.Cluster that tells which pods run.
 type PodIndex interface {
 	PodsKnown() (watched, synced bool)
 	LivePod(hash [16]byte) *podwatch.Pod
 	LivePodsOn(node string) []*podwatch.Pod
+	UnservedPods() map[string][]podauth.Unserved
+	AccountDeleted(namespace, name string) bool
 }
 
 // Workloads is one replica's part of the check of workloads. It is safe for concurrent use.
@@ -106,6 +109,7 @@ type pass struct {
 	issuers  map[uint64]string // see issuerFaults
 	clusters map[string]watch
 	ambient  map[ambientKey][]*podwatch.Pod // filled in by node, on demand
+	frozen   map[delivered.PodHash]bool     // the running pods that mount their SVID by a subPath
 	describe bool
 	only     delivered.PodHash // unless it is zero, no other pod counts
 }
@@ -123,6 +127,7 @@ func (w *Workloads) newPass() *pass {
 	v := &pass{
 		Workloads: w, now: time.Now(), issuers: issuerFaults(w.config.Document().Of(w.config.Domain)),
 		clusters: map[string]watch{}, ambient: map[ambientKey][]*podwatch.Pod{},
+		frozen: map[delivered.PodHash]bool{},
 	}
 	for name, c := range w.config.Clusters {
 		if watched, synced := c.PodsKnown(); watched {
@@ -143,7 +148,8 @@ func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
 	if !unrecorded.IsZero() {
 		out.UnrecordedBefore = durationpb.New(max(0, v.now.Sub(unrecorded)))
 	}
-	v.config.Ledger.Holders(func(h *delivered.Holder) {
+	unserved := v.unservedPods()
+	add := func(h *delivered.Holder) {
 		if !match(h) || (!h.Connected && v.isGone(h)) {
 			return
 		}
@@ -156,8 +162,18 @@ func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
 		} else {
 			t.addClient()
 		}
+		if n := unserved[h.Key]; n != nil {
+			n.hasAgent = true
+			t.addUnserved(n.pods)
+		}
 		out.Holders = append(out.Holders, t.out)
-	})
+	}
+	v.config.Ledger.Holders(add)
+	for _, n := range unserved {
+		if !n.hasAgent { // here, at least; the holder of any other replica takes precedence
+			add(&n.holder)
+		}
+	}
 	return out
 }
 
@@ -258,7 +274,7 @@ func (t tally) addAgent() {
 		inPod := pods.PodIndex != nil && hash != delivered.PodHash{}
 		switch {
 		case !t.includes(hash):
-		case h.Connected && t.isCurrent(x): // spares most lookups
+		case h.Connected && t.isCurrent(x) && !t.frozen[hash]: // spares most lookups
 			t.out.Current += n
 		case !inPod:
 			t.add(x, nil, n)

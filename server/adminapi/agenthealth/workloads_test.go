@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/health/delivered"
 	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/kube/podwatch"
@@ -26,6 +27,8 @@ type site struct {
 	pod              *podwatch.Pod // nil if it is gone
 	state            document.DomainState
 	logs             []document.LogState
+	unserved         podauth.Unserved // without its pod
+	accountDeleted   bool
 	unsynced         bool
 	revokedID        string
 	revoked, expects bool
@@ -42,6 +45,14 @@ func (s *site) LivePodsOn(string) []*podwatch.Pod {
 		return nil
 	}
 	return []*podwatch.Pod{s.pod}
+}
+
+func (s *site) AccountDeleted(_, _ string) bool { return s.accountDeleted }
+func (s *site) UnservedPods() map[string][]podauth.Unserved {
+	if s.unserved.Pod = s.pod; s.pod == nil || (s.pod.Wait == nil && !s.pod.Frozen && !s.unserved.LacksProxy) {
+		return nil
+	}
+	return map[string][]podauth.Unserved{"n1": {s.unserved}}
 }
 
 func inSite(t *testing.T, test func(*site)) {

@@ -42,6 +42,9 @@ metadata:
   annotations: # kubectl chancery finds the release by these
     chancery.dev/namespace: {{ $.Release.Namespace | quote }}
     chancery.dev/roots: {{ $roots | quote }}
+    {{- if include "chancery.injection" $ }}
+    chancery.dev/injects: "true"
+    {{- end }}
   {{- end }}
 rules:
 - {apiGroups: [admin.chancery.dev], resources: [servers], verbs: [{{ $verb }}]}

@@ -1,0 +1,113 @@
+package podauth
+
+import (
+	"bytes"
+	"maps"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/kube/podwatch"
+)
+
+// Unserved is a live pod that may be waiting for Chancery, whose volume is frozen, or that runs without the proxy that
+// it asks for.
+type Unserved struct {
+	*podwatch.Pod
+	LacksProxy bool
+	// OptedInLater is when its Namespace opted in, if the pod had been created by then.
+	OptedInLater time.Time
+}
+
+// UnservedPods returns those pods, by node. Pods must be watched.
+func (c *Cluster) UnservedPods() map[string][]Unserved {
+	w := c.pods
+	now := time.Now()
+	optedIn := c.optedIn.all()
+	all := map[string][]Unserved{}
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	for p := range w.byHash.All() {
+		u := Unserved{Pod: (*podwatch.Pod)(p)}
+		if c.optedIn != nil && p.Injectable && !p.Pending {
+			since, byNamespace := optedIn[p.Namespace]
+			u.LacksProxy = p.OptedIn || byNamespace
+			if !p.OptedIn && !since.Before(u.Created()) {
+				u.OptedInLater = since
+			}
+		}
+		if (p.Wait != nil || p.Frozen || u.LacksProxy) && p.stays() && !w.givenUp(p.Node, now) {
+			all[p.Node] = append(all[p.Node], u)
+		}
+	}
+	return all
+}
+
+// optedInNamespaces has the time at which each Namespace was labeled for injection.
+type optedInNamespaces struct {
+	mu    sync.Mutex
+	since map[string]time.Time
+}
+
+// all returns a copy. n may be nil.
+func (n *optedInNamespaces) all() map[string]time.Time {
+	if n == nil {
+		return nil
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return maps.Clone(n.since)
+}
+
+// WatchInjection makes UnservedPods expect a proxy in each pod that has opted in. Call it before Run.
+func (c *Cluster) WatchInjection() {
+	if c.pods == nil {
+		return
+	}
+	type namespace struct {
+		name    string
+		optedIn bool
+		since   time.Time
+	}
+	n := &optedInNamespaces{since: map[string]time.Time{}}
+	update := func(reset bool, all ...namespace) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if reset {
+			clear(n.since)
+		}
+		for _, x := range all {
+			if delete(n.since, x.name); x.optedIn {
+				n.since[x.name] = x.since
+			}
+		}
+	}
+	watch := kube.Reader[namespace]{
+		Parse: func(o runtime.Object) namespace {
+			m := &o.(*corev1.Namespace).ObjectMeta
+			return namespace{m.Name, m.Labels[dataplane.InjectLabel] == "enabled", lastWritten(m, dataplane.InjectLabel)}
+		},
+		Put:     func(x namespace) { update(false, x) },
+		Drop:    func(x namespace) { update(false, namespace{name: x.name}) },
+		Replace: func(all []namespace) { update(true, all...) },
+	}.Attach(&kube.Watch{Logger: c.log})
+	c.optedIn = n
+	c.watches = append(c.watches, c.pods.shared.View().Watch(kube.Namespaces, watch))
+}
+
+// lastWritten returns when a key of an object was last set at the latest, or the zero time. Changing a key makes the
+// writer its manager, with a new time.
+func lastWritten(m *metav1.ObjectMeta, key string) (written time.Time) {
+	for _, e := range m.ManagedFields {
+		if e.Time != nil && e.Time.After(written) && e.FieldsV1 != nil &&
+			bytes.Contains(e.FieldsV1.GetRawBytes(), []byte(`"f:`+key+`"`)) {
+			written = e.Time.Time
+		}
+	}
+	return written
+}

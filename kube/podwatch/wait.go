@@ -1,0 +1,86 @@
+package podwatch
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/kube/volumes"
+)
+
+// Wait describes a scheduled pod that needs Chancery, and of whose own containers none has started.
+type Wait struct {
+	Since int64 // in Unix seconds
+	// Proxy is why its proxy holds it back. If it is empty, the pod waits for Chancery only if it lacks one of its
+	// Volumes. Its status looks the same while it waits for an image or for another volume.
+	Proxy   string
+	Volumes int
+}
+
+// maxReason bounds a reason in a container's status.
+const maxReason = 64
+
+// waitOf returns nil for a pod that cannot be waiting for Chancery.
+func waitOf(o *corev1.Pod) *Wait {
+	if o.Status.Phase != corev1.PodPending || o.Spec.NodeName == "" {
+		return nil
+	}
+	w := Wait{Since: scheduledAt(o), Volumes: volumes.UseOf(&o.Spec).Mounted}
+	if w.Volumes == 0 {
+		return nil
+	}
+	mounted := false // the kubelet touches no container before it has mounted all volumes
+	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
+		mounted = mounted || !isUntouched(c)
+		switch {
+		case c.Name == dataplane.ProxyContainer || c.Name == dataplane.InitContainer:
+			w.Proxy = cmp.Or(w.Proxy, faultOf(c))
+			if c.State.Running != nil && c.RestartCount == 0 { // the time before may have gone to an image
+				w.Since = max(w.Since, c.State.Running.StartedAt.Unix())
+			}
+		case c.State.Waiting == nil || c.RestartCount > 0:
+			return nil
+		case strings.Contains(c.State.Waiting.Message, `"`+volumes.Gate+`"`):
+			w.Proxy = cmp.Or(w.Proxy, "it is not ready")
+		}
+	}
+	if mounted && w.Proxy == "" {
+		return nil
+	}
+	return &w
+}
+
+func scheduledAt(o *corev1.Pod) int64 {
+	at := o.CreationTimestamp.Unix()
+	for _, c := range o.Status.Conditions {
+		if c.Type == corev1.PodScheduled {
+			at = max(at, c.LastTransitionTime.Unix())
+		}
+	}
+	return at
+}
+
+// isUntouched reports whether the kubelet has reported no attempt to start a container.
+func isUntouched(c corev1.ContainerStatus) bool {
+	w := c.State.Waiting
+	return w != nil && c.RestartCount == 0 && (w.Reason == "ContainerCreating" || w.Reason == "PodInitializing")
+}
+
+// faultOf returns why an injected container holds back the next, or "".
+func faultOf(c corev1.ContainerStatus) string {
+	switch s := c.State; {
+	case isUntouched(c):
+	case s.Waiting != nil:
+		return fmt.Sprintf("container %s is in %s", c.Name, text.Clip(s.Waiting.Reason, maxReason))
+	case s.Terminated != nil && s.Terminated.ExitCode != 0:
+		return fmt.Sprintf("container %s has exited with %d", c.Name, s.Terminated.ExitCode)
+	case s.Running != nil && (c.Name == dataplane.InitContainer || c.Started == nil || !*c.Started):
+		return fmt.Sprintf("container %s is still starting", c.Name)
+	}
+	return ""
+}

@@ -3,13 +3,11 @@
 package agent
 
 import (
-	"context"
-	"net"
-
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
@@ -20,10 +18,7 @@ import (
 func (s *nodeSite) checkVolumes(agent, web, db *corev1.Pod) {
 	fetch := func(caller, volume *corev1.Pod) (*x509svid.SVID, error) {
 		s.caller.Store(string(caller.UID))
-		dial := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			d := net.Dialer{LocalAddr: delivery.VolumeAddress(string(volume.UID))}
-			return d.DialContext(ctx, "unix", s.dir+"/s/a.sock")
-		})
+		dial := delivery.DialVolume(s.dir+"/s/a.sock", string(volume.UID))
 		return workloadapi.FetchX509SVID(s.Context(), workloadapi.WithAddr("unix:///unused"), workloadapi.WithDialOptions(dial))
 	}
 	if svid, err := fetch(agent, web); err != nil || svid.ID.String() != idOfPod(web).String() {
@@ -31,5 +26,17 @@ func (s *nodeSite) checkVolumes(agent, web, db *corev1.Pod) {
 	}
 	if svid, err := fetch(db, web); status.Code(err) != codes.PermissionDenied {
 		s.Errorf("a pod that names another got %v, %v", svid, err)
+	}
+	for caller, want := range map[*corev1.Pod]codes.Code{agent: codes.OK, db: codes.PermissionDenied} {
+		s.caller.Store(string(caller.UID))
+		conn, err := grpc.NewClient("passthrough:///agent", delivery.DialVolume(s.dir+"/s/a.sock", ""),
+			grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err == nil {
+			_, err = delivery.NewDeliveryClient(conn).ReportVolumes(s.Context(), new(delivery.ReportVolumesRequest))
+			conn.Close()
+		}
+		if status.Code(err) != want {
+			s.Errorf("pod %s reports volumes: %v", caller.Name, err)
+		}
 	}
 }

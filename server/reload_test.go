@@ -169,7 +169,9 @@ func TestAnAdminWhoStaysAtOneReplicaIsAFinding(t *testing.T) {
 			m.configure("admins: [" + []string{alice + ", " + sam, sam + ", " + alice}[i%2] + "]")
 			m.Replicas[i].WriteConfig()
 			m.Check(m.on(i, m.servers[i].Reload))
-			time.Sleep(15 * time.Second)
+			time.Sleep(health.Grace("config.differs") - time.Minute)
+			m.hasOnly("config.differs", "") // a rollout may be under way
+			time.Sleep(2 * time.Minute)
 			if got := strings.Join(m.findings(0, "config."), ""); !strings.HasSuffix(got, want) || (want == "" && got != "") {
 				t.Errorf("after %d reloads: %q", i+1, got)
 			}

@@ -52,8 +52,12 @@ func TestADeletedServiceAccountAuthenticatesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newAPIServer(t)
 		s.put(testPod())
-		w := watching{t, s, newCluster(t, Config{Client: s.client(t), CheckAccounts: true})}
+		w := watching{t, s, newCluster(t, Config{
+			Client: s.client(t), CheckAccounts: true, NodeAgents: []string{"istio-system/ztunnel"},
+		})}
 		w.gone(csr.ReasonAccountGone)
+		err := w.c.PodOnNode(w.Context(), agent(), "foo", "web", "uid-0")
+		tokentest.WantDenial(w, err, codes.PermissionDenied, csr.ReasonAccountGone)
 		tokentest.WantDenial(w, w.c.AccountAlive(w.Context(), "foo", "vm", ""), codes.Unauthenticated, csr.ReasonTokenNoPod)
 
 		// Without permission to look, the server cannot tell, for a pod's token as for a VM.

@@ -89,7 +89,7 @@ func (r *runner) printTable(rows []row) {
 			if result.Outcome == partial {
 				notes = append(notes, fmt.Sprintf("The stage %s does not count as passed: %s.", row.Stage, result.Note))
 			}
-			if result.Duration > stageLimit {
+			if result.Duration > stageLimit+row.stage.Steps[0].Overtime {
 				notes = append(notes, fmt.Sprintf("The stage %s took more than %d minutes; split it.",
 					row.Stage, stageLimit/time.Minute))
 			}

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // stage is a group of checks that installs its own tools, and takes at most stageLimit on two cores.
@@ -35,9 +36,10 @@ type step struct {
 	Except   []string // likewise
 	Kind     kind
 	Short    bool
-	Long     bool // selects the long forms
-	Race     bool // with Short, it leaves out the packages in which nothing is concurrent
-	Repeat   bool // runs each test many times; see repeat.go
+	Long     bool          // selects the long forms
+	Race     bool          // with Short, it leaves out the packages in which nothing is concurrent
+	Repeat   bool          // runs each test many times; see repeat.go
+	Overtime time.Duration // added to stageLimit, for one test that cannot be split
 	Tags     []string
 	Flags    []string // more flags of go test
 	Env      []string // in which $ROOT is the repository's directory
@@ -168,7 +170,7 @@ func (s step) buildFlags() []string {
 
 // testFlags returns the flags that select and run the step's tests.
 func (s step) testFlags(t *tree) []string {
-	flags := []string{"-json", "-timeout=" + stageLimit.String()}
+	flags := []string{"-json", "-timeout=" + (stageLimit + s.Overtime).String()}
 	only := s.Only
 	if only == nil && s.Kind != anyTest {
 		for _, test := range s.tests(t) {

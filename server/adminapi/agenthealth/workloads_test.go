@@ -49,7 +49,8 @@ func (s *site) LivePodsOn(string) []*podwatch.Pod {
 
 func (s *site) AccountDeleted(_, _ string) bool { return s.accountDeleted }
 func (s *site) UnservedPods() map[string][]podauth.Unserved {
-	if s.unserved.Pod = s.pod; s.pod == nil || (s.pod.Wait == nil && !s.pod.Frozen && !s.unserved.LacksProxy) {
+	s.unserved.Pod = s.pod
+	if s.pod == nil || (s.pod.Wait == nil && !s.pod.Frozen && !s.unserved.LacksProxy) {
 		return nil
 	}
 	return map[string][]podauth.Unserved{"n1": {s.unserved}}

@@ -42,9 +42,8 @@ const migrationFloor = 2 * time.Second
 func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	pods := clusters.PodWatches(all)
 	src.naming, err = s.settings.naming.Open(namingserver.Env{
-		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases,
+		Authority: s.authority, Domain: s.settings.domain, Aliases: s.settings.aliases,
 		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
-		NextDocument: s.authority.NextDocument,
 	})
 	if err != nil {
 		return src, err

@@ -13,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/kube/podwatch"
-	"github.com/chancery-project/chancery/kube/webhook"
 	"github.com/chancery-project/chancery/mesh/control"
 	"github.com/chancery-project/chancery/mesh/linkerd"
 	"github.com/chancery-project/chancery/mesh/namingserver"
@@ -43,10 +42,9 @@ func (s *core) openMesh(names *namingserver.Controller, pods podwatch.Shared) (m
 	}
 	m.policies, err = c.policies.Open(policyserver.Env{
 		Linkerd: linkerdSettings, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
-		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Federated: s.federated,
-		ActorOf: access.ActorOf, RecordRead: s.reads.Record, NextDocument: s.authority.NextDocument,
-		Pods: names.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), IsLeader: s.authority.IsLeader,
-		Own: s.own, Logger: s.logger, Metrics: s.registry,
+		Authority: s.authority, Certificate: s.certificate, Domain: c.domain, Aliases: c.aliases, Federated: s.federated,
+		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Naming: names,
+		KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Logger: s.logger, Metrics: s.registry,
 	})
 	if err != nil {
 		return m, err
@@ -55,13 +53,7 @@ func (s *core) openMesh(names *namingserver.Controller, pods podwatch.Shared) (m
 		Isolated: c.Policy != nil && c.Policy.IsolateClusters, GlobalFile: c.globalExports(),
 		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
 		Naming: names, Policies: m.policies.Views(), ActorOf: access.ActorOf, Logger: s.logger,
-		Metrics:      s.registry,
-		NextDocument: s.authority.NextDocument,
-		TrustDomains: func() []string { return policyserver.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
-		Webhook: webhook.Env{
-			Own: s.own, Leader: s.authority.IsLeader, Logger: s.logger,
-			Roots: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(c.domain) },
-		},
+		Authority: s.authority, Certificate: s.certificate, Domain: c.domain, Aliases: c.aliases, Metrics: s.registry,
 	})
 	return m, err
 }
@@ -123,8 +115,7 @@ func (s *Server) openPeers() *peers.Exchange {
 // ztunnelServices returns the gRPC services that configure ztunnel, if there are any.
 func (s *Server) ztunnelServices(service *csr.Service) []*grpc.ServiceDesc {
 	return s.mesh.ServeZtunnel(control.ZtunnelEnv{
-		Service: service, Policies: s.policies.Subscribe(), Linkerd: s.settings.Linkerd != nil, Domain: s.settings.domain,
-		Authority: s.authority,
+		Service: service, Policies: s.policies.Subscribe(), Linkerd: s.settings.Linkerd != nil,
 	})
 }
 

@@ -15,8 +15,8 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 	c := s.settings
 	ids := podids.New(podids.Env{
 		Domain: c.domain, Federated: s.federated, Rows: s.rows, Profile: c.profile, Names: s.names,
-		IsAdmin: s.access.svids.Listed, Leader: s.authority.IsLeader, ActorOf: access.ActorOf, RecordRead: s.reads.Record,
-		TokenTTL: c.jwt.TokenTTL, Issuer: s.authority.Issuer, Logger: s.logger,
+		Admins: s.access.svids, Authority: s.authority, ActorOf: access.ActorOf, RecordRead: s.reads.Record,
+		TokenTTL: c.jwt.TokenTTL(), Logger: s.logger,
 	})
 	for i, cluster := range s.clusters {
 		registrar, err := ids.Add(c.Clusters[i], cluster.Pods)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/limits"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // Connection limits. A review is small and answered at once.
@@ -29,7 +28,7 @@ var reviews = limits.NewBodies(4<<20, 32<<20)
 // serve serves the handlers over HTTPS with the server's current certificate, until ctx is canceled. Callers are not
 // authenticated: a response depends only on the request and on public information.
 func serve(
-	ctx context.Context, l net.Listener, own func() *trust.Identity, byPath map[string]http.Handler, logger *slog.Logger,
+	ctx context.Context, l net.Listener, own Certificate, byPath map[string]http.Handler, logger *slog.Logger,
 ) error {
 	mux := http.NewServeMux()
 	for path, h := range byPath {
@@ -43,7 +42,7 @@ func serve(
 		TLSConfig: &tls.Config{
 			MinVersion: tls.VersionTLS12,
 			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-				if id := own(); id != nil {
+				if id := own.Current(); id != nil {
 					return id.TLSCertificate(), nil
 				}
 				return nil, errors.New("the server has no certificate yet")

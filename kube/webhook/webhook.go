@@ -12,22 +12,33 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 )
 
+// Authority is a server's view of its CA.
+type Authority interface {
+	// Bundle returns the roots, which the leader writes into each caBundle.
+	Bundle() (*trust.Bundle, error)
+	IsLeader() bool
+}
+
+// Certificate is a server's own certificate.
+type Certificate interface {
+	// Current returns nil before the first one is issued.
+	Current() *trust.Identity
+}
+
 // Env holds the parts of a server that a webhook needs.
 type Env struct {
-	Own    func() *trust.Identity
-	Roots  func() (*trust.Bundle, error)
-	Leader func() bool // whether this server is the leader, which maintains the caBundle
-	Logger *slog.Logger
+	Authority   Authority
+	Certificate Certificate
+	Logger      *slog.Logger
 }
 
 // Server is one webhook. A nil Server does nothing.
@@ -43,10 +54,7 @@ type Server struct {
 	Others map[string]*Server
 
 	listener net.Listener
-
-	mu     sync.Mutex
-	failed error // updating the caBundle
-	since  time.Time
+	failure  task.Failure // of updating the caBundle
 }
 
 // Listen opens the address.
@@ -78,14 +86,14 @@ func (s *Server) Run(ctx context.Context) error {
 		return nil
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { s.maintain(ctx); return nil })
+	g.Go(func() error { return s.maintain(ctx) })
 	byPath := map[string]http.Handler{s.Path: s.Handler}
 	for _, o := range s.Others {
 		byPath[o.Path] = o.Handler
-		g.Go(func() error { o.maintain(ctx); return nil })
+		g.Go(func() error { return o.maintain(ctx) })
 	}
 	if s.listener != nil {
-		g.Go(func() error { return serve(ctx, s.listener, s.Own, byPath, s.Logger) })
+		g.Go(func() error { return serve(ctx, s.listener, s.Certificate, byPath, s.Logger) })
 	}
 	return g.Wait()
 }
@@ -99,45 +107,36 @@ const (
 	resyncEvery = 10 * time.Second
 )
 
-func (s *Server) maintain(ctx context.Context) {
-	var last []byte
+// maintain keeps the roots in the caBundle while this server is the leader.
+func (s *Server) maintain(ctx context.Context) error {
+	s.failure.Logger = s.Logger
+	s.failure.Message = "cannot update the " + s.Name + " webhook configuration; retrying"
+	var written []byte
 	var due time.Time
-	for tick := time.Tick(pollEvery); ctx.Err() == nil; {
-		if !s.Leader() {
-			s.record(nil)
-		} else if b, err := s.Roots(); err != nil {
-			s.record(err)
-		} else if roots := trust.EncodeCertificates(b.All()...); !bytes.Equal(roots, last) || time.Now().After(due) {
-			last = roots
-			due = time.Now().Add(s.update(ctx, roots))
+	return task.Loop{Every: pollEvery, Failure: &s.failure}.Run(ctx, func(ctx context.Context) error {
+		if !s.Authority.IsLeader() {
+			return task.ErrIdle
 		}
-		clock.Await(ctx, tick)
-	}
-}
-
-// update writes the caBundle, and returns when to check it again.
-func (s *Server) update(ctx context.Context, roots []byte) time.Duration {
-	changed, err := s.Bundle.Keep(ctx, roots)
-	if ctx.Err() == nil {
-		s.record(err)
-	}
-	if err != nil {
-		return retryEvery
-	}
-	if changed {
-		s.Logger.Info(s.Name+" webhook caBundle updated", "configuration", s.Bundle.Name)
-	}
-	return resyncEvery
-}
-
-func (s *Server) record(err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err != nil && s.failed == nil {
-		s.since = time.Now()
-		s.Logger.Warn("cannot update the "+s.Name+" webhook configuration; retrying", "reason", err.Error())
-	}
-	s.failed = err
+		b, err := s.Authority.Bundle()
+		if err != nil {
+			return err
+		}
+		roots := trust.EncodeCertificates(b.All()...)
+		if bytes.Equal(roots, written) && !time.Now().After(due) {
+			return s.failure.Err()
+		}
+		written = roots
+		changed, err := s.Bundle.Keep(ctx, roots)
+		if err != nil {
+			due = time.Now().Add(retryEvery)
+			return err
+		}
+		due = time.Now().Add(resyncEvery)
+		if changed {
+			s.Logger.Info(s.Name+" webhook caBundle updated", "configuration", s.Bundle.Name)
+		}
+		return nil
+	})
 }
 
 // Failure returns the error of caBundle updates that have failed for at least this long.
@@ -151,10 +150,5 @@ func (s *Server) Failure(long time.Duration) error {
 			all = append(all, fmt.Errorf("cluster %s: %w", cluster, err))
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if time.Since(s.since) >= long {
-		all = append(all, s.failed)
-	}
-	return errors.Join(all...)
+	return errors.Join(append(all, s.failure.Lasting(long))...)
 }

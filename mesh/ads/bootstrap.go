@@ -35,7 +35,7 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 		return nil, err
 	}
 	reported := *p
-	reported.OnDemand = true
+	reported.HasInternalListeners = true
 	node, err := reported.Node()
 	if err != nil {
 		return nil, err

@@ -17,9 +17,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -107,29 +107,31 @@ type CertificateWatcher struct {
 
 // Run checks the directories until ctx is canceled.
 func (k CertificateWatcher) Run(ctx context.Context) {
-	for problem := k.check(); ctx.Err() == nil; {
-		lasting, end := context.WithCancel(ctx)
+	var reported *string
+	endReport := func() {}
+	task.Loop{Every: certificateInterval}.Run(ctx, task.Do(func() {
+		problem := k.check()
+		if reported != nil && *reported == problem {
+			return
+		}
+		reported = &problem
 		if problem != "" {
 			k.Logger.Warn("an HTTPS certificate needs to be replaced", "reason", problem)
 		}
+		endReport()
+		lasting, end := context.WithCancel(ctx)
+		endReport = end
 		go k.report(lasting, problem)
-		for was := problem; problem == was && sleep(ctx, certificateInterval); {
-			problem = k.check()
-		}
-		end()
-	}
+	}))
 }
 
+// report keeps a report open until ctx is canceled. Report returns only when it has failed.
 func (k CertificateWatcher) report(ctx context.Context, problem string) {
-	for first := true; first || sleep(ctx, certificateRetryPause); first = false {
-		if err := k.Report(ctx, problem); first && ctx.Err() == nil {
-			k.Logger.Warn("cannot report the state of the HTTPS certificates to the agent; retrying", "error", err)
-		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	return clock.Sleep(ctx, d) && ctx.Err() == nil
+	task.Loop{Failure: &task.Failure{
+		Logger: k.Logger, Message: "cannot report the state of the HTTPS certificates to the agent; retrying",
+	}}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
+		return certificateRetryPause, k.Report(ctx, problem)
+	})
 }
 
 func (k CertificateWatcher) check() string {

@@ -42,7 +42,7 @@ type precheckState struct {
 	missing string
 }
 
-func (p *Proxy) canPrecheck() bool { return p.recent && p.OnDemand }
+func (p *Proxy) canPrecheck() bool { return p.recent && p.HasInternalListeners }
 
 // restricts reports whether a policy may deny a TCP connection to a port. Port 0 stands for those that none names.
 func (o *own) restricts(port uint16) bool {

@@ -34,7 +34,7 @@ const (
 	maxMetadata = 256 << 10
 )
 
-var errNotOnDemand = errors.New("cannot configure this proxy: its bootstrap is outdated, and lacks onDemand; restart " +
+var errNoInternalListeners = errors.New("cannot configure this proxy: its bootstrap is outdated, and lacks onDemand; restart " +
 	"the pod, or on a host run `chancery proxy bootstrap` again and restart Envoy")
 
 // Proxy is what an Envoy reports about itself. It decides where the proxy listens, never what it may reach.
@@ -52,9 +52,9 @@ type Proxy struct {
 	NoAccessLog bool `json:"noAccessLog,omitempty"`
 	// AccessLog may be mesh.LogExceptions.
 	AccessLog string `json:"accessLog,omitempty"`
-	// OnDemand is set by Bootstrap, whose Envoy has internal listeners. The precheck needs them. So does capture,
+	// HasInternalListeners is set by Bootstrap, which enables them in Envoy. The precheck needs them. So does capture,
 	// because the proxy gets a destination when it dials it.
-	OnDemand bool `json:"onDemand,omitempty"`
+	HasInternalListeners bool `json:"onDemand,omitempty"`
 	// Metrics serves /metrics on the Ready address.
 	Metrics bool `json:"metrics,omitempty"`
 	// Certificates are the paths of files from CertificateSource, for the workload's HTTPS ports.
@@ -204,8 +204,8 @@ func proxyOf(node *corev3.Node) (*Proxy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node metadata %q: %w", metadataKey, err)
 	}
-	if p.captured() && !p.OnDemand {
-		return nil, errNotOnDemand
+	if p.captured() && !p.HasInternalListeners {
+		return nil, errNoInternalListeners
 	}
 	return p, nil
 }

@@ -409,7 +409,7 @@ func TestRoutesEndWithTheADSStream(t *testing.T) {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), ioTimeout)
 	defer cancel()
-	node := pkitest.Must((&ads.Proxy{OnDemand: true}).Node())
+	node := pkitest.Must((&ads.Proxy{HasInternalListeners: true}).Node())
 	main := pkitest.Must(discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(ctx))
 	must(t, main.Send(&discoveryv3.DeltaDiscoveryRequest{Node: node, TypeUrl: ads.ClusterType}))
 	routes := pkitest.Must(rdsv3.NewRouteDiscoveryServiceClient(conn).StreamRoutes(ctx))

@@ -74,7 +74,7 @@ func TestAProxysTopicsSelectEachRelatedDestination(t *testing.T) {
 	}))
 	ips := []netip.Addr{podIP}
 	served := []mesh.Port{{Endpoints: []mesh.Endpoint{{Address: podIP.String()}}}}
-	for _, p := range []*Proxy{{IPs: ips, OnDemand: true}, {IPs: ips, Outbound: []Outbound{{Destination: "bank/db"}}}} {
+	for _, p := range []*Proxy{{IPs: ips, HasInternalListeners: true}, {IPs: ips, Outbound: []Outbound{{Destination: "bank/db"}}}} {
 		o := own{proxy: p, client: client, policies: policies}
 		topics := p.topics(client, policies)
 		for _, d := range []*mesh.Destination{
@@ -91,7 +91,7 @@ func TestAProxysTopicsSelectEachRelatedDestination(t *testing.T) {
 		} {
 			selected := slices.ContainsFunc(d.Topics(), func(t mesh.Topic) bool { return slices.Contains(topics, t) })
 			if selected != o.relates(d) {
-				t.Errorf("on demand %v: %s is selected: %v", p.OnDemand, d.Name, selected)
+				t.Errorf("on demand %v: %s is selected: %v", p.HasInternalListeners, d.Name, selected)
 			}
 		}
 	}

@@ -79,8 +79,8 @@ type proxyForm struct {
 func proxyForms() map[string]proxyForm {
 	ips := []netip.Addr{netip.MustParseAddr(webIP), netip.MustParseAddr("fd00::2")}
 	ready := netip.MustParseAddrPort("0.0.0.0:15021")
-	injected := ads.Proxy{IPs: ips, OnDemand: true, Ready: ready}
-	counting := ads.Proxy{IPs: ips[:1], OnDemand: true, Ready: ready, Metrics: true, AccessLog: mesh.LogExceptions}
+	injected := ads.Proxy{IPs: ips, HasInternalListeners: true, Ready: ready}
+	counting := ads.Proxy{IPs: ips[:1], HasInternalListeners: true, Ready: ready, Metrics: true, AccessLog: mesh.LogExceptions}
 	explicit := ads.Proxy{IPs: ips, Ready: ready, Inbound: []ads.Inbound{pkitest.Must(ads.ParseInbound("7000=8080"))}}
 	for _, out := range []string{"7001=shop/web:80", "7002=shop/web:81", "7003=shop/web:3306"} {
 		explicit.Outbound = append(explicit.Outbound, pkitest.Must(ads.ParseOutbound(out)))
@@ -242,7 +242,7 @@ func TestChangedListenersAreAnnounced(t *testing.T) {
 
 func TestACapturingBootstrapWithoutOnDemandIsRefused(t *testing.T) {
 	f := proxyForms()["sidecar"]
-	f.proxy.OnDemand = false
+	f.proxy.HasInternalListeners = false
 	sent, err := f.start(t).listenersFor(f.proxy, nil)
 	if len(sent) > 0 || status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "restart the pod") {
 		t.Errorf("the proxy gets %d listeners and %v", len(sent), err)

@@ -70,7 +70,7 @@ func (t Traffic) DescribeCall(
 		return nil, err
 	}
 	f := &callpath.Facts{
-		Client: client.Workload, TrustDomains: c.env.TrustDomains(), SourceErrors: c.failures(0),
+		Client: client.Workload, TrustDomains: c.trustDomains(), SourceErrors: c.failures(0),
 		Cilium: c.hasCilium(client),
 	}
 	service := registry.Name{Namespace: q.GetServiceNamespace(), Name: q.GetService()}

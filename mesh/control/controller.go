@@ -25,15 +25,16 @@ import (
 	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/percluster"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // Env holds the parts of a server that a Controller needs.
 type Env struct {
-	// TrustDomains returns the local trust domains and their aliases, the current one first.
-	TrustDomains func() []string
-	// NextDocument returns a channel that is closed when TrustDomains may have changed. Optional.
-	NextDocument func() <-chan struct{}
-	Naming       *namingserver.Controller
+	Authority   policyserver.Authority
+	Certificate webhook.Certificate
+	Domain      trust.Domain
+	Aliases     []trust.Domain // trustDomainAliases
+	Naming      *namingserver.Controller
 	// Policies is nil if policies are not configured.
 	Policies *percluster.Views
 	// Isolated is policy.isolateClusters.
@@ -47,7 +48,6 @@ type Env struct {
 	ActorOf  access.ActorFunc
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
-	Webhook  webhook.Env
 	PodWatch podwatch.Shared // optional
 }
 
@@ -124,7 +124,8 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 		})
 	}
 	var err error
-	c.injection, err = s.injection.open(env.Webhook, env.PodWatch)
+	hook := webhook.Env{Authority: env.Authority, Certificate: env.Certificate, Logger: env.Logger}
+	c.injection, err = s.injection.open(hook, env.PodWatch)
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +183,10 @@ func (c *Controller) Run(ctx context.Context) error {
 		g.Go(func() error { return c.followWaypointPods(ctx, pods) })
 	}
 	if len(c.global.group) > 0 {
-		g.Go(func() error { return c.maintainGlobal(ctx) })
+		g.Go(func() error { return c.followDomains(ctx) })
+		if c.env.GlobalFile != "" {
+			g.Go(func() error { return c.saveGlobal(ctx) })
+		}
 	}
 	for _, cluster := range c.clusters {
 		g.Go(func() error { return cluster.Run(ctx) })

@@ -47,8 +47,8 @@ func (c *Controller) publish(ctx context.Context) error {
 	}
 	for {
 		var peers, domains <-chan struct{}
-		if c.settings.config.Kuma.On() && c.env.NextDocument != nil {
-			domains = c.env.NextDocument()
+		if c.settings.config.Kuma.On() {
+			domains = c.env.Authority.NextDocument()
 		}
 		if c.env.Policies != nil {
 			peers = c.env.Policies.PeersChanged()

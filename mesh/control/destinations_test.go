@@ -1,12 +1,15 @@
 package control
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,12 +20,14 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/mesh/namingserver"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/percluster"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const (
@@ -75,7 +80,7 @@ func startMeshIn(
 	metrics := prometheus.NewRegistry()
 	root, clusterDomain := settings.Names()
 	names, err := (*namingserver.Settings)(nil).WithRegistry(settings.Clusters(), domain, root, clusterDomain).Open(namingserver.Env{
-		Document: func() *document.Document { return &document.Document{} }, Domain: domain, Logger: logger, Metrics: metrics,
+		Authority: new(fakeAuthority), Domain: domain, Logger: logger, Metrics: metrics,
 	})
 	must(err)
 	policies := attach.New(policy.Mesh{}, "test")
@@ -84,7 +89,7 @@ func startMeshIn(
 		goodFile = config.Files[0] + ".good"
 	}
 	env := Env{
-		GoodFile: goodFile, TrustDomains: func() []string { return []string{"cluster.local"} },
+		GoodFile: goodFile, Authority: new(fakeAuthority), Domain: pkitest.Must(trust.ParseDomain("cluster.local")),
 		Naming: names, Policies: percluster.Of(policies), Logger: logger, Metrics: metrics,
 		ActorOf: func(context.Context) (string, error) { return "test", nil },
 	}
@@ -264,3 +269,16 @@ func TestOnlySustainedChangesAreCollected(t *testing.T) {
 		m.expect("web", states[0])
 	})
 }
+
+// fakeAuthority is a replica whose document is empty until another one is adopted.
+type fakeAuthority struct {
+	doc     atomic.Pointer[document.Document]
+	adopted notify.Signal
+}
+
+func (a *fakeAuthority) Document() *document.Document {
+	return cmp.Or(a.doc.Load(), new(document.Document))
+}
+func (a *fakeAuthority) NextDocument() <-chan struct{}  { return a.adopted.Next() }
+func (a *fakeAuthority) IsLeader() bool                 { return false }
+func (a *fakeAuthority) Bundle() (*trust.Bundle, error) { return nil, errors.New("no roots") }

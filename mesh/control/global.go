@@ -2,17 +2,15 @@ package control
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/mesh/global"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds"
@@ -50,7 +48,9 @@ func (c *Controller) openGlobal() {
 			v.global.others = slices.DeleteFunc(slices.Clone(group), func(s *global.Source) bool { return s == own })
 		}
 	}
-	c.restoreGlobal()
+	if len(group) > 0 && c.env.GlobalFile != "" {
+		group.Restore(global.File(c.env.GlobalFile, c.env.Logger))
+	}
 }
 
 // Global returns the sources of the clusters that exchange global Services. c may be nil.
@@ -130,39 +130,22 @@ func (c *Controller) awaitExports() {
 	}
 }
 
-// restoreGlobal loads the saved exports, before any source is updated.
-func (c *Controller) restoreGlobal() {
-	if len(c.global.group) == 0 || c.env.GlobalFile == "" {
-		return
-	}
-	if err := c.global.group.Restore(c.env.GlobalFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		c.env.Logger.Warn("cannot load the saved endpoints of global Services; each cluster's are missing until it "+
-			"answers", "file", c.env.GlobalFile, "reason", err.Error())
-	}
+// saveGlobal keeps the file of exports current until ctx is canceled.
+func (c *Controller) saveGlobal(ctx context.Context) error {
+	changed := func() bool { return c.global.unsaved.Swap(false) }
+	file := global.File(c.env.GlobalFile, c.env.Logger)
+	return file.Keep(ctx, task.Loop{Every: saveInterval, Delayed: true}, changed, c.global.group.Save)
 }
 
-// maintainGlobal keeps the file of exports current until ctx is canceled. It also derives the remote identities again
-// when a migration adds or removes a trust domain.
-func (c *Controller) maintainGlobal(ctx context.Context) error {
-	tick := time.Tick(saveInterval)
+// followDomains derives the remote identities again when a migration adds or removes a trust domain.
+func (c *Controller) followDomains(ctx context.Context) error {
 	domains := c.env.Naming.Domains()
-	for failing := false; ctx.Err() == nil; {
-		clock.Await(ctx, tick)
+	return task.Loop{Every: time.Second, Delayed: true}.Run(ctx, task.Do(func() {
 		if now := c.env.Naming.Domains(); !slices.Equal(now, domains) {
 			domains = now
 			for _, s := range c.global.group {
 				c.exportsChanged(s, slices.Collect(maps.Keys(s.All())))
 			}
 		}
-		if unsaved := c.global.unsaved.Swap(false) || failing; !unsaved || c.env.GlobalFile == "" {
-			continue
-		}
-		err := c.global.group.Save(c.env.GlobalFile)
-		health.ReportTask(ctx, "cannot save the endpoints of global Services", err)
-		if err != nil && !failing {
-			c.env.Logger.Warn("cannot save the endpoints of global Services; retrying", "reason", err.Error())
-		}
-		failing = err != nil
-	}
-	return nil
+	}))
 }

@@ -64,7 +64,7 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 	if !config.On() {
 		return
 	}
-	in := kuma.Input{Config: config, TrustDomains: c.env.TrustDomains()}
+	in := kuma.Input{Config: config, TrustDomains: c.trustDomains()}
 	if c.kumaWatch != nil {
 		in.Cluster = c.cluster
 		in.Isolated = c.env.Isolated

@@ -11,13 +11,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sync/hub"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // ZtunnelConfig is the group `mesh.ztunnel`.
@@ -53,12 +51,6 @@ type ZtunnelEnv struct {
 	Policies hub.PolicySource
 	// Linkerd is set if policies depend on the details of each pod.
 	Linkerd bool
-	// Domain is the configured trust domain.
-	Domain    trust.Domain
-	Authority interface {
-		Document() *document.Document
-		NextDocument() <-chan struct{}
-	}
 }
 
 // ServeZtunnel returns the gRPC service for ztunnels, if `mesh.ztunnel` is set. Call it before Run.
@@ -73,8 +65,8 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 	}
 	config := wds.Config{
 		Registry: c.registry, Networks: map[string]string{}, ClusterDomain: c.settings.config.ClusterDomain,
-		TrustDomain:   func() string { return ztunnelDomain(env.Authority.Document(), env.Domain) },
-		DomainChanged: env.Authority.NextDocument, Scopes: scopes, SingleCluster: z.SingleCluster, PerPod: env.Linkerd,
+		TrustDomain:   func() string { return ztunnelDomain(c.env.Authority.Document(), c.env.Domain) },
+		DomainChanged: c.env.Authority.NextDocument, Scopes: scopes, SingleCluster: z.SingleCluster, PerPod: env.Linkerd,
 		RootNamespace: c.settings.config.RootNamespace, GatewayNamespaces: z.GatewayNamespaces,
 		WaitUntil: c.waitUntil, Logger: c.env.Logger, Metrics: c.env.Metrics,
 	}

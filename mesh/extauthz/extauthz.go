@@ -43,7 +43,6 @@ type Config struct {
 	Policies func(context.Context, socket.Peer) (*policy.Effective, error)
 	// Explain adds the reason and the denying policy to the response body, which is otherwise just "access denied".
 	Explain bool
-	Now     func() time.Time      // nil: time.Now
 	Logger  *slog.Logger          // nil: nothing is logged
 	Metrics prometheus.Registerer // nil: metrics are not exported
 }
@@ -58,9 +57,6 @@ type Server struct {
 
 // New returns the service.
 func New(cfg Config) *Server {
-	if cfg.Now == nil {
-		cfg.Now = time.Now
-	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &Server{cfg: cfg, checks: promauto.With(cfg.Metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_agent_authz_checks_total",
@@ -140,7 +136,7 @@ func (s *Server) judge(ctx context.Context, q checkQuery) verdict {
 	if effective == nil {
 		return refused(resultUnknown, "no policies have been received yet")
 	}
-	r, err := s.ready.of(p, effective, q.service, s.cfg.Now())
+	r, err := s.ready.of(p, effective, q.service, time.Now())
 	if err != nil {
 		return refused(resultUnknown, err.Error())
 	}
@@ -150,7 +146,7 @@ func (s *Server) judge(ctx context.Context, q checkQuery) verdict {
 	var tokens jwt.Outcome
 	if q.Request != nil {
 		// After calling a CUSTOM provider the proxy verifies tokens itself, so they must stay in the request.
-		if tokens = r.tokens.Verify(q.Request, s.cfg.Now()); q.provider {
+		if tokens = r.tokens.Verify(q.Request, time.Now()); q.provider {
 			tokens.RemoveHeaders = nil
 			tokens.AddHeaders = nil
 			tokens.RemoveParams = nil

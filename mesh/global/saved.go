@@ -1,44 +1,48 @@
 package global
 
 import (
-	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/strictjson"
+	"log/slog"
+
+	"github.com/chancery-project/chancery/mesh/lastgood"
 )
 
-const (
-	savedFormat   = 1
-	maxSavedBytes = 512 << 20
-)
+const maxSavedBytes = 512 << 20
 
-// saved is an export in the file of Save.
-type saved struct {
+// Saved is an export in the file of exports.
+type Saved struct {
 	Cluster string `json:"cluster"`
 	Service string `json:"service"`
 	Export  Export `json:"export"`
 }
 
-// Save writes the accepted exports of all clusters to a file.
-func (g Group) Save(path string) error {
-	var all []saved
-	for _, s := range g {
-		for service, x := range s.All() {
-			all = append(all, saved{s.Name, service, *x})
-		}
+// JSONSize implements lastgood.Object.
+func (s Saved) JSONSize() int { return 64 + 48*s.Export.Cost() }
+
+// File returns the file that keeps the exports across restarts.
+func File(path string, logger *slog.Logger) *lastgood.File[Saved] {
+	return &lastgood.File[Saved]{
+		Path: path, FormatKey: "format", MaxBytes: maxSavedBytes, Report: true, Logger: logger,
+		Contents: "the endpoints of global Services", Loss: "each cluster's are missing until it answers",
 	}
-	data, err := strictjson.JoinObjects("format", savedFormat, all, func(s saved) int { return 64 + 48*s.Export.Cost() })
-	if err != nil {
-		return err
-	}
-	return process.ReplaceFile(path, data, 0o600)
 }
 
-// Restore loads such a file. The current config decides what is accepted of it.
-func (g Group) Restore(path string) error {
+// Save returns the accepted exports of all clusters.
+func (g Group) Save() (all []Saved) {
+	for _, s := range g {
+		for service, x := range s.All() {
+			all = append(all, Saved{s.Name, service, *x})
+		}
+	}
+	return all
+}
+
+// Restore loads the exports, before any source is updated. The current config decides what is accepted of them.
+func (g Group) Restore(file *lastgood.File[Saved]) {
 	byCluster := map[string]Exports{}
 	for _, s := range g {
 		byCluster[s.Name] = Exports{}
 	}
-	err := strictjson.EachObject(path, maxSavedBytes, "format", savedFormat, func(s saved) {
+	file.Load(func(s Saved) {
 		if exports := byCluster[s.Cluster]; exports != nil && Check(s.Service, &s.Export) == nil {
 			exports[s.Service] = &s.Export
 		}
@@ -46,5 +50,4 @@ func (g Group) Restore(path string) error {
 	for _, s := range g {
 		_ = s.Update(byCluster[s.Name], true) // the peer's first change reports any excess again
 	}
-	return err
 }

@@ -1,13 +1,17 @@
 package global
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // groupOf returns the own cluster c0, and peers for the further ranges.
@@ -85,11 +89,13 @@ func TestTheCurrentConfigAppliesToASavedCopy(t *testing.T) {
 	before := groupOf("10.1.0.0/16", "10.2.0.0/16", "10.3.0.0/16")
 	before[1].Update(Exports{"a/b": exportAt("10.2.0.1", "10.2.1.1")}, true)
 	before[2].Update(Exports{"a/b": exportAt("10.3.0.1")}, true)
-	if err := before.Save(path); err != nil {
-		t.Fatal(err)
-	}
+	file := File(path, slog.New(slog.DiscardHandler))
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	file.Keep(stopped, task.Loop{}, func() bool { return true }, before.Save)
 	after := groupOf("10.1.0.0/16", "10.2.0.0/24")
-	if err := after.Restore(path); err != nil || fmt.Sprint(after[1].All()["a/b"]) != "&{[a] [{80 10.2.0.1:8080}]}" {
-		t.Errorf("restored %v: %v", after[1].All()["a/b"], err)
+	after.Restore(file)
+	if fmt.Sprint(after[1].All()["a/b"]) != "&{[a] [{80 10.2.0.1:8080}]}" {
+		t.Errorf("restored %v", after[1].All()["a/b"])
 	}
 }

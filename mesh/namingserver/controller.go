@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -29,9 +30,16 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
+// Authority is a server's view of its CA.
+type Authority interface {
+	// Document returns the newest version, and NextDocument a channel that is closed when there is another.
+	Document() *document.Document
+	NextDocument() <-chan struct{}
+}
+
 // Env holds the parts of a server that a Controller needs.
 type Env struct {
-	Document   func() *document.Document // the newest one
+	Authority  Authority
 	Domain     trust.Domain
 	Aliases    []trust.Domain // trustDomainAliases
 	ActorOf    access.ActorFunc
@@ -39,8 +47,6 @@ type Env struct {
 	Logger     *slog.Logger
 	Metrics    prometheus.Registerer
 	PodWatch   podwatch.Shared // optional
-	// NextDocument returns a channel that is closed when Document changes. Without it, a change takes up to a second.
-	NextDocument func() <-chan struct{}
 }
 
 // Controller keeps secure naming up to date. It is nil if naming is not configured.
@@ -182,31 +188,20 @@ func (d *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// pollInterval is how often the authority document is checked, for an Env without NextDocument.
+// pollInterval is how often the authority document is checked without a signal.
 const pollInterval = time.Second
 
 // follow applies the document's changes to aliases and revocations.
 func (d *Controller) follow(ctx context.Context) error {
-	ticker := time.Tick(pollInterval)
 	var seen uint64
-	for {
-		var adopted <-chan struct{}
-		if d.env.NextDocument != nil {
-			adopted = d.env.NextDocument()
-		}
-		if v := d.env.Document().Version; v != seen {
+	return task.Loop{Every: pollInterval, Changed: task.Signals{d.env.Authority.NextDocument}}.Run(ctx, task.Do(func() {
+		if v := d.env.Authority.Document().Version; v != seen {
 			seen = v
 			if d.update() { // recomputes every list, so skip unrelated versions
 				d.engine.Refresh()
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-adopted:
-		case <-ticker:
-		}
-	}
+	}))
 }
 
 // snapshot holds what naming needs from one version of the document.
@@ -219,7 +214,7 @@ type snapshot struct {
 
 // update reads the aliases and revocations from a new version of the document, and reports whether they changed.
 func (d *Controller) update() (news bool) {
-	doc := d.env.Document()
+	doc := d.env.Authority.Document()
 	others := slices.Clone(d.env.Aliases)
 	if b, err := doc.Bundle(d.env.Domain); err == nil {
 		others = append(others, b.Domain())
@@ -403,7 +398,7 @@ func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
 	if !d.Synced() {
 		return []string{"secure naming cannot be checked, because its clusters have not synced"}
 	}
-	own := d.env.Document().CurrentDomain(d.env.Domain)
+	own := d.env.Authority.Document().CurrentDomain(d.env.Domain)
 	for _, service := range d.engine.Naming().Services() {
 		ids := d.engine.Naming().Allowed(service)
 		count := len(ids)

@@ -23,7 +23,7 @@ func TestNewDocumentAppliesAtOnce(t *testing.T) {
 		doc.Store(&document.Document{Version: 1})
 		d := openController(t, &doc)
 		id := pkitest.Must(trust.ParseID("spiffe://td/x"))
-		d.env.NextDocument = adopted.Next
+		d.env.Authority = signaling{d.env.Authority, &adopted}
 		go d.Run(t.Context())
 		synctest.Wait()
 		doc.Store(&document.Document{Version: 2, Domains: map[string]*document.DomainState{
@@ -49,7 +49,7 @@ func TestMigrationBreaks(t *testing.T) {
 	open := func(aliases ...trust.Domain) *Controller {
 		aliases = append(aliases, domain(t, "a"), domain(t, "b"), domain(t, "c"), domain(t, "d"))
 		return pkitest.Must(pkitest.Must(Parse(config, domain(t, "td"), nil)).Open(Env{
-			Document: func() *document.Document { return &document.Document{} }, Domain: domain(t, "td"),
+			Authority: polled(func() *document.Document { return &document.Document{} }), Domain: domain(t, "td"),
 			Aliases: aliases, Metrics: prometheus.NewRegistry(),
 		}))
 	}
@@ -61,3 +61,11 @@ func TestMigrationBreaks(t *testing.T) {
 		t.Errorf("the engine lists %d identities, not %d", len(ids), maxListed)
 	}
 }
+
+// signaling is an Authority that signals its changes.
+type signaling struct {
+	Authority
+	adopted *notify.Signal
+}
+
+func (s signaling) NextDocument() <-chan struct{} { return s.adopted.Next() }

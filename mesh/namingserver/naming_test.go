@@ -82,7 +82,7 @@ func openController(t *testing.T, doc *atomic.Pointer[document.Document], aliase
 		t.Fatal(err)
 	}
 	env := Env{
-		Document: doc.Load, Domain: domain(t, "td"), Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), RecordRead: func(string, string) {},
+		Authority: polled(doc.Load), Domain: domain(t, "td"), Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), RecordRead: func(string, string) {},
 		ActorOf: func(ctx context.Context) (string, error) {
 			if ctx.Value(who{}) == nil {
 				return "", status.Error(codes.PermissionDenied, "who are you?")
@@ -277,7 +277,7 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 	doc := &document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}}
 	reg := prometheus.NewRegistry()
 	d, err := p.Open(Env{
-		Document: func() *document.Document { return doc }, Domain: domain(t, "td"), Logger: slog.New(slog.DiscardHandler), Metrics: reg,
+		Authority: polled(func() *document.Document { return doc }), Domain: domain(t, "td"), Logger: slog.New(slog.DiscardHandler), Metrics: reg,
 		RecordRead: func(string, string) {}, ActorOf: func(context.Context) (string, error) { return "root", nil },
 	})
 	if err != nil {
@@ -353,3 +353,9 @@ func TestFormer(t *testing.T) {
 		t.Errorf("%+v", uses)
 	}
 }
+
+// polled is an Authority that signals no change.
+type polled func() *document.Document
+
+func (p polled) Document() *document.Document  { return p() }
+func (p polled) NextDocument() <-chan struct{} { return nil }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
@@ -22,28 +23,13 @@ type reader struct {
 	controller *Controller
 	*watch.Reader
 
-	changes       atomic.Uint64 // that may outdate a status
-	routesChanged chan struct{}
+	changes         atomic.Uint64 // that may outdate a status
+	routesChanged   chan struct{}
+	objects, routes task.Failure // of writing their statuses
 
-	mu              sync.Mutex // guards what follows
-	read            map[string]bool
-	relisted        map[string]bool // since the watches last started
-	objects, routes failure         // writing their statuses
-}
-
-// failure is an error and the time when it began.
-type failure struct {
-	err   error
-	since time.Time
-}
-
-func (f *failure) record(err error, now time.Time) (news bool) {
-	news = (err == nil) != (f.err == nil)
-	if err != nil && f.err == nil {
-		f.since = now
-	}
-	f.err = err
-	return news
+	mu       sync.Mutex // guards what follows
+	read     map[string]bool
+	relisted map[string]bool // since the watches last started
 }
 
 // openClusters creates a reader for each cluster, without contacting any.
@@ -59,11 +45,7 @@ func (d *Controller) openClusters() error {
 		}
 		r.Reader, err = watch.New(watch.Config{
 			View: view, Source: r.source, Logger: d.env.Logger.With("cluster", c.name),
-			Options: d.istioOptions(), Kinds: d.linkerdKinds(),
-			Parse: func(data []byte, source string) (policy.Object, bool) { return parseKnown(d.parse, data, source) },
-			Put:   func(o watch.Read) { d.intake.Put(r.source, ReadObjects(o)) },
-			Drop:  func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
-			WrapCallback: d.revisions.OnChange(c.name), Changed: r.changed,
+			Options: d.istioOptions(), Kinds: d.linkerdKinds(), Sink: r,
 		})
 		if err != nil {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
@@ -110,8 +92,24 @@ func (r *reader) dropUnwatched() {
 	}
 }
 
-// replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
-func (r *reader) replace(kind string, all []watch.Read) {
+// Parse implements watch.Sink.
+func (r *reader) Parse(data []byte, source string) (policy.Object, bool) {
+	return parseKnown(r.controller.parse, data, source)
+}
+
+// Put implements watch.Sink.
+func (r *reader) Put(o watch.Read) { r.controller.intake.Put(r.source, ReadObjects(o)) }
+
+// Drop implements watch.Sink.
+func (r *reader) Drop(ref policy.Ref) { r.controller.intake.Drop(r.source, ref) }
+
+// Advance implements watch.Sink.
+func (r *reader) Advance(kind, version string, listed bool, apply func()) {
+	r.controller.revisions.Advance(r.name, kind, version, listed, apply)
+}
+
+// Replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
+func (r *reader) Replace(kind string, all []watch.Read) {
 	objects := collect.Map(all, func(o watch.Read) ReadObjects { return ReadObjects(o) })
 	r.controller.intake.Replace(r.source, kind, objects)
 	r.mu.Lock()

@@ -33,20 +33,27 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// Authority is a server's view of its CA.
+type Authority interface {
+	webhook.Authority
+	// Document returns the newest version, and NextDocument a channel that is closed when there is another.
+	Document() *document.Document
+	NextDocument() <-chan struct{}
+}
+
 // Env holds the parts of a server that a Controller needs.
 type Env struct {
-	Document func() *document.Document // the newest one
-	Domain   trust.Domain
-	Aliases  []trust.Domain // trustDomainAliases
+	Authority   Authority
+	Certificate webhook.Certificate
+	Domain      trust.Domain
+	Aliases     []trust.Domain // trustDomainAliases
 	// Federated returns the federated trust domains in the config. It is optional.
 	Federated  func() []trust.Domain
 	ActorOf    access.ActorFunc
 	RecordRead access.RecordReadFunc
-	Pods       func() []policy.Workload // known pods, besides subscribed workloads
-	KeysFile   string                   // JWKS cache
-	GoodFile   string                   // last valid version of each object
-	IsLeader   func() bool              // whether this server is the leader
-	Own        func() *trust.Identity
+	Naming     interface{ Pods() []policy.Workload } // knows pods besides the subscribed workloads
+	KeysFile   string                                // JWKS cache
+	GoodFile   string                                // last valid version of each object
 	Logger     *slog.Logger
 	Metrics    prometheus.Registerer
 	// Linkerd is nil without the group `linkerd`. Linkerd's objects are then read only from files, with the defaults.
@@ -56,8 +63,6 @@ type Env struct {
 	// MeshFiles describes the files that the service registry reads.
 	MeshFiles FileSources
 	PodWatch  podwatch.Shared // optional
-	// NextDocument returns a channel that is closed when Document changes. Without it, a change takes up to a second.
-	NextDocument func() <-chan struct{}
 }
 
 // Controller keeps policies up to date and reports their status. It is nil if policies are not configured.
@@ -86,7 +91,7 @@ type Controller struct {
 	mesh       meshes
 	duplicates atomic.Pointer[[]string] // objects that files define twice
 	stored     string                   // contents of the JWKS cache file
-	good       LastGood
+	good       *LastGood
 	namesakes  namesakes
 
 	installation *installation // nil unless Linkerd proxies are served
@@ -131,7 +136,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	d.intake = newIntake(d.views, d.fetcher)
 	d.intake.limit(d.mesh.root, env.Logger)
 	d.denyRevoked()
-	d.good = LastGood{File: env.GoodFile, Logger: env.Logger}
+	d.good = NewLastGood(env.GoodFile, env.Logger)
 	names := collect.Map(sources, func(s percluster.Source) string { return s.Name })
 	d.good.Restore(d.intake, d.parse.ParseJSON, names)
 	if err := d.openClusters(); err != nil {

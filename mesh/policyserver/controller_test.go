@@ -3,6 +3,7 @@ package policyserver
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -85,12 +86,10 @@ func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) 
 		t.Fatal(err)
 	}
 	w.Controller, err = p.Open(Env{
-		Document: w.doc.Load, Domain: domain(t, "td"), Aliases: []trust.Domain{domain(t, "alias")},
+		Authority: fakeAuthority{&w.doc}, Domain: domain(t, "td"), Aliases: []trust.Domain{domain(t, "alias")},
 		Federated: func() []trust.Domain { return []trust.Domain{domain(t, "foreign")} },
-		KeysFile:  keys[0], GoodFile: keys[0] + ".good", Pods: func() []policy.Workload {
-			return []policy.Workload{{Namespace: "shop", Name: "web-1", Labels: map[string]string{"app": "web"}}, {Namespace: "shop", Name: "cart-1", ServiceAccount: "cart"}}
-		},
-		IsLeader: func() bool { return true }, Own: func() *trust.Identity { return nil },
+		KeysFile:  keys[0], GoodFile: keys[0] + ".good",
+		Naming: namedPods{{Namespace: "shop", Name: "web-1", Labels: map[string]string{"app": "web"}}, {Namespace: "shop", Name: "cart-1", ServiceAccount: "cart"}},
 		Logger: slog.New(slog.DiscardHandler), Metrics: w.reg, RecordRead: func(string, string) {},
 		ActorOf: func(ctx context.Context) (string, error) {
 			if ctx.Value(who{}) == nil {
@@ -575,3 +574,18 @@ func TestHalfWrittenMesh(t *testing.T) {
 
 // reportedBy sets one source for all reports and for those of problems.
 func (w *world) reportedBy(reports func() []hub.PolicyReport) { w.SetReports(reports, reports) }
+
+// fakeAuthority is a leader whose document has to be polled.
+type fakeAuthority struct {
+	doc *atomic.Pointer[document.Document]
+}
+
+func (a fakeAuthority) Document() *document.Document  { return a.doc.Load() }
+func (a fakeAuthority) NextDocument() <-chan struct{} { return nil }
+func (a fakeAuthority) IsLeader() bool                { return true }
+
+func (a fakeAuthority) Bundle() (*trust.Bundle, error) { return nil, errors.New("no roots") }
+
+type namedPods []policy.Workload
+
+func (p namedPods) Pods() []policy.Workload { return p }

@@ -202,9 +202,7 @@ func TestAPolicyThatClosesTrafficIsProgrammedOnlyWithAConnectedZtunnel(t *testin
 
 func TestTheConsoleIsToldOfUnprotectedPods(t *testing.T) {
 	w := coveredWorld(t, istioObject("PeerAuthentication", "a", "mtls: {mode: STRICT}"), "a/bare", "a/ambient")
-	w.env.Pods = func() []policy.Workload {
-		return []policy.Workload{{Cluster: "c", Namespace: "a", Name: "bare"}, {Cluster: "c", Namespace: "a", Name: "ambient"}}
-	}
+	w.env.Naming = namedPods{{Cluster: "c", Namespace: "a", Name: "bare"}, {Cluster: "c", Namespace: "a", Name: "ambient"}}
 	resp, err := w.ExportPolicies(context.WithValue(t.Context(), who{}, true),
 		&chanceryv1.ExportPoliciesRequest{Query: &chanceryv1.WorkloadQuery{Search: "a/"}})
 	if err != nil || len(resp.Workloads) != 2 {

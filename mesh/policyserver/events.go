@@ -36,7 +36,7 @@ func (d *Controller) Notices(cluster string) func() []events.Notice {
 
 func (r *reader) notices() (all []events.Notice) {
 	d := r.controller
-	for _, s := range d.cover(d.views.StatusesOf(r.name, d.env.Pods())) {
+	for _, s := range d.cover(d.views.StatusesOf(r.name, d.knownPods())) {
 		if s.Source != r.source || (s.Accepted && len(s.Warnings) == 0) {
 			continue
 		}

@@ -109,7 +109,7 @@ func (d *Controller) exportedCluster(ctx context.Context) (cluster string, _ err
 // withWatched iterates over the workloads that agents subscribe to, and then over the other watched pods. A cluster
 // other than "" selects among them.
 func (d *Controller) withWatched(cluster string, subscribed iter.Seq[policy.Workload]) iter.Seq[policy.Workload] {
-	watched := d.env.Pods()
+	watched := d.knownPods()
 	if len(watched) == 0 && cluster == "" {
 		return subscribed
 	}

@@ -19,7 +19,7 @@ func TestExportSendsOnlyTheRequestedPage(t *testing.T) {
 	pod := func(i int) policy.Workload {
 		return policy.Workload{Namespace: "bank", ServiceAccount: "api", Name: fmt.Sprint("api", i)}
 	}
-	w.env.Pods = func() []policy.Workload { return []policy.Workload{pod(3), pod(9)} }
+	w.env.Naming = namedPods{pod(3), pod(9)}
 	w.run()
 	w.until("the set", func(s *policy.Set) bool { return s != nil })
 	for i := range 9 {

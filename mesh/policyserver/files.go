@@ -1,7 +1,6 @@
 package policyserver
 
 import (
-	"context"
 	"crypto/sha256"
 	"errors"
 	"log/slog"
@@ -11,17 +10,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/policy/manifests"
 )
 
-const (
-	pollEvery = time.Second
-	// rereadEvery is how often an apparently unchanged file is reread, because some file systems have coarse
-	// timestamps.
-	rereadEvery = 30 * time.Second
-)
+// rereadEvery is how often an apparently unchanged file is reread, because some file systems have coarse timestamps.
+const rereadEvery = 30 * time.Second
 
 // FilesConfig configures a Watcher.
 type FilesConfig struct {
@@ -93,12 +87,6 @@ func NewWatcher(c FilesConfig) *Watcher {
 	}
 }
 
-// Run polls every second until ctx is canceled.
-func (w *Watcher) Run(ctx context.Context) error {
-	clock.Repeat(ctx, pollEvery, func() { w.Poll() })
-	return nil
-}
-
 // Synced reports whether every file has been loaded once.
 func (w *Watcher) Synced() bool {
 	w.mu.Lock()
@@ -119,7 +107,7 @@ func (w *Watcher) Failures(long time.Duration) (all []string) {
 }
 
 // Poll polls once, and reports whether it passed on any change.
-func (w *Watcher) Poll() (told bool) {
+func (w *Watcher) Poll() (changed bool) {
 	w.polling.Lock()
 	defer w.polling.Unlock()
 	sources, bad := w.list()
@@ -136,9 +124,9 @@ func (w *Watcher) Poll() (told bool) {
 			f = &file{path: sources[name].path, parts: map[string]part{}}
 		}
 		before := f.size
-		news, err := w.read(sources[name].Source, f, manifests.MaxBytes-bytes+before)
+		updated, err := w.read(sources[name].Source, f, manifests.MaxBytes-bytes+before)
 		bytes += f.size - before
-		told = told || news
+		changed = changed || updated
 		w.record(name, err)
 		synced = synced && f.taken
 		if err != nil && sources[name].Builds() {
@@ -150,13 +138,13 @@ func (w *Watcher) Poll() (told bool) {
 	}
 	for name, f := range w.files {
 		if _, exists := sources[name]; !exists && !bad[f.path] {
-			told = w.forget(name, f) || told
+			changed = w.forget(name, f) || changed
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.synced = w.synced || synced
-	return told
+	return changed
 }
 
 // list returns the existing sources by name, and the paths that could not be listed.
@@ -186,14 +174,14 @@ func (w *Watcher) list() (sources map[string]found, bad map[string]bool) {
 }
 
 // read reads a source that may have changed, and passes on the parts that have.
-func (w *Watcher) read(s manifests.Source, f *file, room int64) (told bool, err error) {
+func (w *Watcher) read(s manifests.Source, f *file, room int64) (changed bool, err error) {
 	if time.Since(f.read) < rereadEvery && slices.Equal(f.listed, s.Listed()) && unchanged(f.inputs) {
 		return false, f.refused
 	}
 	f.listed = s.Listed()
 	f.inputs = map[string]fingerprint{}
 	f.read = time.Now()
-	c, err := s.Read(room, func(name string) { f.inputs[name] = printOf(name) })
+	c, err := s.Read(room, func(name string) { f.inputs[name] = fingerprintOf(name) })
 	f.refused = err
 	if err != nil {
 		return false, err
@@ -214,27 +202,27 @@ func (w *Watcher) read(s manifests.Source, f *file, room int64) (told bool, err 
 			p.sum = sum
 			p.refused = w.config.Take(one.Name, one.Data)
 			p.taken = p.taken || p.refused == nil
-			told = told || p.refused == nil
+			changed = changed || p.refused == nil
 		}
 		f.parts[one.Name] = p
 		f.refused = errors.Join(f.refused, p.refused)
 		delete(before, one.Name)
 	}
 	f.taken = f.taken || f.refused == nil
-	return w.drop(before) || told, f.refused
+	return w.drop(before) || changed, f.refused
 }
 
 func unchanged(inputs map[string]fingerprint) bool {
 	for name, was := range inputs {
-		if printOf(name) != was {
+		if fingerprintOf(name) != was {
 			return false
 		}
 	}
 	return true
 }
 
-// printOf returns a file's fingerprint, which is zero if it does not exist.
-func printOf(name string) fingerprint {
+// fingerprintOf returns a file's fingerprint, which is zero if it does not exist.
+func fingerprintOf(name string) fingerprint {
 	info, err := os.Stat(name)
 	if err != nil {
 		return fingerprint{}
@@ -293,7 +281,7 @@ func (w *Watcher) forget(name string, f *file) bool {
 
 // drop reports parts as gone. If another source has a part of the same name, as when a kustomization is added to a
 // directory, that one is passed on again instead.
-func (w *Watcher) drop(parts map[string]part) (told bool) {
+func (w *Watcher) drop(parts map[string]part) (changed bool) {
 	for name, p := range parts {
 		if p.taken && !w.reclaim(name) {
 			w.config.Gone(name)
@@ -301,9 +289,9 @@ func (w *Watcher) drop(parts map[string]part) (told bool) {
 			delete(w.warnings, name)
 			w.mu.Unlock()
 		}
-		told = told || p.taken
+		changed = changed || p.taken
 	}
-	return told
+	return changed
 }
 
 // reclaim makes the next poll pass on the part of this name again, and reports whether any source has one.

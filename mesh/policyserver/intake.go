@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
@@ -30,9 +29,8 @@ type Intake struct {
 
 	mu      sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
 	objects map[string]map[policy.Ref]*tracked
-	version uint64         // counts changes
-	changed notify.Guarded // notified at the next change
-	quotas  *quotas        // nil unless limit was called
+	version uint64  // counts changes
+	quotas  *quotas // nil unless limit was called
 	// complete has the sources that have synced, now or before their objects were stored. completed signals a new one.
 	complete  map[string]bool
 	completed chan struct{}
@@ -75,7 +73,7 @@ func (in *Intake) Put(source string, r ReadObjects) {
 		in.attacher.Drop(source, r.Ref)
 	}
 	in.quotas.reopen()
-	in.touched()
+	in.version++
 }
 
 // admit stores an object's new version. If its quota refuses that, it removes the object and returns nil. The caller
@@ -106,7 +104,7 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 	}
 	in.attacher.Drop(source, ref)
 	in.quotas.reopen()
-	in.touched()
+	in.version++
 }
 
 // Replace replaces all objects of a source, or only those of kind, as Ref.GroupKind names it, if that is not empty.
@@ -135,7 +133,7 @@ func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 	}
 	in.wantKeys()
 	put := collect.Map(news, in.fillKeys)
-	in.touched()
+	in.version++
 	in.attacher.Change(source, put, gone) // atomically, so that there is no gap when one denial replaces another
 	in.quotas.reopen()
 }

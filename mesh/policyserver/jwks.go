@@ -10,10 +10,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/strictjson"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -71,26 +72,17 @@ const (
 
 // followKeys passes new keys to agents and caches them.
 func (d *Controller) followKeys(ctx context.Context) error {
-	for {
-		changed := d.fetcher.Changed()
+	return task.Loop{
+		Changed: task.Signals{d.fetcher.Changed}, Spacing: keysPause,
+		Retry: backoff.Backoff{Initial: keysAgain, Max: keysAgain},
+		Failure: &task.Failure{
+			Logger:  d.env.Logger,
+			Message: "cannot store the JWKS cache; after a restart, tokens are rejected until the keys are fetched",
+		},
+	}.Run(ctx, func(context.Context) error {
 		d.intake.Refill()
-		var again <-chan time.Time
-		if err := d.storeKeys(); err != nil {
-			again = time.After(keysAgain)
-			d.env.Logger.Warn(
-				"cannot store the JWKS cache; after a restart, tokens are rejected until the keys are fetched",
-				"reason", err.Error())
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		case <-again:
-		}
-		if !clock.Sleep(ctx, keysPause) { // batch changes
-			return nil
-		}
-	}
+		return d.storeKeys()
+	})
 }
 
 func (d *Controller) storeKeys() error {

@@ -3,29 +3,30 @@ package policyserver
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"io/fs"
 	"log/slog"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/strictjson"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/task"
+	"github.com/chancery-project/chancery/mesh/lastgood"
 	"github.com/chancery-project/chancery/policy"
 )
 
 // LastGood stores the last valid version of each object, so that it still applies after a restart while the current
 // version is invalid.
-type LastGood struct {
-	File   string
-	Logger *slog.Logger
-	stored [sha256.Size]byte // of the file's contents, which may be megabytes
+type LastGood struct{ file lastgood.File[goodObject] }
+
+// NewLastGood returns a LastGood that has not read its file yet.
+func NewLastGood(path string, logger *slog.Logger) *LastGood {
+	return &LastGood{lastgood.File[goodObject]{
+		Path: path, FormatKey: "version", MaxBytes: maxGood, Logger: logger,
+		Contents: "the last valid policy versions", Loss: "invalid objects deny the traffic that they target",
+	}}
 }
 
 // goodObject is an entry of the file.
@@ -40,11 +41,11 @@ type goodObject struct {
 // framing bounds the JSON around an object's fields, and that around the objects.
 const framing = 64
 
-func (o goodObject) size() int { return framing + len(o.From) + len(o.Source) + len(o.Object) }
+// JSONSize implements lastgood.Object.
+func (o goodObject) JSONSize() int { return framing + len(o.From) + len(o.Source) + len(o.Object) }
 
 const (
-	goodVersion = 1
-	maxGood     = 256 << 20 // bytes of the file
+	maxGood = 256 << 20 // bytes of the file
 	// completeMark ends From in an entry that has no object, and says that the file has all of that source's. These
 	// entries come last, so a damaged file never counts as complete.
 	completeMark = " (complete)"
@@ -53,10 +54,9 @@ const (
 	goodAgain = time.Minute
 )
 
-// Restore loads the stored objects of these sources into an empty intake, without marking any source as ready. A
-// failure is only logged, because it affects only objects that are invalid now.
+// Restore loads the stored objects of these sources into an empty intake, without marking any source as ready.
 func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) policy.Object, sources []string) {
-	err := strictjson.EachObject(g.File, maxGood, "version", goodVersion, func(o goodObject) {
+	g.file.Load(func(o goodObject) {
 		if source, is := strings.CutSuffix(o.From, completeMark); is && slices.Contains(sources, source) {
 			in.markComplete(source)
 		}
@@ -67,63 +67,35 @@ func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) po
 			in.Put(o.From, read)
 		}
 	})
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		g.Logger.Warn("cannot load the last valid policy versions: invalid objects deny the traffic that they target",
-			"file", g.File, "reason", err.Error())
-	}
 }
 
 // Keep stores the objects after each change, until ctx is canceled.
 func (g *LastGood) Keep(ctx context.Context, in *Intake) error {
-	for {
-		changed := in.changes()
-		pause := goodPause
-		if err := g.store(in); err != nil {
-			pause = goodAgain
-			g.Logger.Warn(
-				"cannot store the last valid policy versions; after a restart, invalid objects would deny the traffic "+
-					"that they target", "reason", err.Error())
-		} else {
-			clock.Await(ctx, changed)
-		}
-		select { // batch changes
-		case <-ctx.Done():
-			return g.store(in)
-		case <-in.completed:
-		case <-time.After(pause):
-		}
+	saved := uint64(math.MaxUint64) // no version, so that the file is written at the start
+	changed := func() bool {
+		before := saved
+		saved = in.Version()
+		return saved != before
 	}
+	schedule := task.Loop{
+		Every: goodPause, Wake: in.completed, Retry: backoff.Backoff{Initial: goodAgain, Max: goodAgain},
+	}
+	return g.file.Keep(ctx, schedule, changed, func() []goodObject { return g.entries(in) })
 }
 
-// store replaces the file atomically.
-func (g *LastGood) store(in *Intake) error {
+// entries returns what the file should hold.
+func (g *LastGood) entries(in *Intake) []goodObject {
 	complete := in.completeSources() // first, so that none is named whose objects are still to come
 	objects, omitted := withinFile(in.good(), maxGood-len(complete)<<10)
-	for _, source := range complete {
-		if len(omitted) == 0 {
-			objects = append(objects, goodObject{From: source + completeMark, Object: json.RawMessage("{}")})
-		}
-	}
-	data, err := strictjson.JoinObjects("version", goodVersion, objects, goodObject.size)
-	if err != nil {
-		return err
-	}
-	sum := sha256.Sum256(data)
-	if sum == g.stored {
-		return nil
-	}
-	if len(data) > maxGood {
-		return fmt.Errorf("they take %d bytes; the limit is %d", len(data), maxGood)
-	}
-	if err := process.ReplaceFile(g.File, data, 0o600); err != nil {
-		return err
-	}
-	g.stored = sum
 	if len(omitted) > 0 {
-		g.Logger.Warn("not storing the last valid policy versions of the largest namespaces; after a restart, their "+
+		g.file.Logger.Warn("not storing the last valid policy versions of the largest namespaces; after a restart, their "+
 			"invalid objects would deny the traffic that they target", "namespaces", omitted, "limit", maxGood)
+		return objects
 	}
-	return nil
+	for _, source := range complete {
+		objects = append(objects, goodObject{From: source + completeMark, Object: json.RawMessage("{}")})
+	}
+	return objects
 }
 
 // withinFile omits the namespaces with the most bytes until the others fit, so that none can cost the others theirs.
@@ -131,8 +103,8 @@ func withinFile(all []goodObject, limit int) (_ []goodObject, omitted []string) 
 	sizes := map[string]int{}
 	total := framing
 	for _, o := range all {
-		sizes[o.namespace] += o.size()
-		total += o.size()
+		sizes[o.namespace] += o.JSONSize()
+		total += o.JSONSize()
 	}
 	for _, namespace := range slices.SortedFunc(maps.Keys(sizes), func(a, b string) int {
 		return cmp.Or(sizes[b]-sizes[a], strings.Compare(a, b))
@@ -160,17 +132,4 @@ func (in *Intake) good() []goodObject {
 		}
 	}
 	return all
-}
-
-// changes returns a channel that is closed at the next change.
-func (in *Intake) changes() <-chan struct{} {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	return in.changed.Next()
-}
-
-// touched signals a change. The caller holds mu.
-func (in *Intake) touched() {
-	in.version++
-	in.changed.Notify()
 }

@@ -23,7 +23,7 @@ func (in *Intake) markComplete(source string) {
 		return
 	}
 	in.complete[source] = true
-	in.touched()
+	in.version++
 	notify.Wake(in.completed)
 }
 

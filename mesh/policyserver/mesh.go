@@ -10,13 +10,13 @@ import (
 	"reflect"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
@@ -116,7 +116,7 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 
 // meshNow returns the current mesh-wide settings.
 func (d *Controller) meshNow() policy.Mesh {
-	doc := d.env.Document()
+	doc := d.env.Authority.Document()
 	local := LocalDomains(doc, d.env.Domain, d.env.Aliases)
 	m := &d.mesh
 	m.mu.Lock()
@@ -166,7 +166,7 @@ func LocalDomains(doc *document.Document, configured trust.Domain, aliases []tru
 
 // federated returns the configured and imported federated trust domains, sorted.
 func (d *Controller) federated() (all []string) {
-	all = slices.Collect(maps.Keys(d.env.Document().Federated))
+	all = slices.Collect(maps.Keys(d.env.Authority.Document().Federated))
 	var configured []trust.Domain
 	if d.env.Federated != nil {
 		configured = d.env.Federated()
@@ -179,26 +179,15 @@ func (d *Controller) federated() (all []string) {
 
 // followMesh passes changes of the mesh-wide settings to the attacher. Only the mesh config file needs polling.
 func (d *Controller) followMesh(ctx context.Context) error {
-	var told policy.Mesh
-	tick := time.Tick(pollInterval)
-	for {
-		var adopted <-chan struct{}
-		if d.env.NextDocument != nil {
-			adopted = d.env.NextDocument()
-		}
+	var applied policy.Mesh
+	return task.Loop{Every: pollInterval, Changed: task.Signals{d.env.Authority.NextDocument}}.Run(ctx, task.Do(func() {
 		if d.meshFile != nil {
-			look(ctx, d.meshFile)
+			d.meshFile.pollUntilSettled(ctx)
 		}
 		d.denyRevoked()
-		if next := d.meshNow(); !reflect.DeepEqual(next, told) {
+		if next := d.meshNow(); !reflect.DeepEqual(next, applied) {
 			d.views.SetMesh(next)
-			told = next
+			applied = next
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-adopted:
-		case <-tick:
-		}
-	}
+	}))
 }

@@ -99,7 +99,7 @@ func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
 	others := slices.DeleteFunc(slices.Clone(before.TrustDomains), func(d string) bool { return d == name })
 	after := before
 	after.TrustDomains = append(slices.Clip(others), name)
-	after.Lineage = LocalDomains(d.env.Document(), d.env.Domain, []trust.Domain{to})
+	after.Lineage = LocalDomains(d.env.Authority.Document(), d.env.Domain, []trust.Domain{to})
 	for _, o := range d.views.Objects() {
 		if id := loneID(linkerdIDs(o.Spec), &before, name); id != "" {
 			all = append(all, fmt.Sprintf("%s: %s would become a local identity; remove it, or write it in %s",

@@ -23,7 +23,7 @@ func TestDenialsFollowAMigrationAtOnce(t *testing.T) {
 		w := newWorld(t, &Config{}, map[string]string{"p.yaml": denyingWhen("a", "source.principal", "td/ns/a/*") +
 			denyingWhen("b", "request.auth.claims[sub]", "'spiffe://td/job', '*//td/cron'")})
 		var adopted notify.Signal
-		w.env.NextDocument = adopted.Next
+		w.env.Authority = signaling{w.env.Authority, &adopted}
 		w.run()
 		w.until("the first set", func(s *policy.Set) bool { return s != nil })
 		w.doc.Store(&document.Document{Version: 2, Domains: map[string]*document.DomainState{"td": {
@@ -95,3 +95,11 @@ func TestMigrationBreaks(t *testing.T) {
 		})
 	}
 }
+
+// signaling is an Authority that signals its changes.
+type signaling struct {
+	Authority
+	adopted *notify.Signal
+}
+
+func (s signaling) NextDocument() <-chan struct{} { return s.adopted.Next() }

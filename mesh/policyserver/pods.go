@@ -44,9 +44,15 @@ func (d *Controller) openPods() error {
 		}
 		d.podSources = append(d.podSources, pods.NewSource(d.pods, c.name, watch, d.checkPod))
 	}
-	known := d.env.Pods
-	d.env.Pods = func() []policy.Workload { return append(d.pods.Workloads(), known()...) }
 	return nil
+}
+
+// knownPods returns the pods that are watched for Linkerd or for secure naming.
+func (d *Controller) knownPods() []policy.Workload {
+	if d.pods == nil {
+		return d.env.Naming.Pods()
+	}
+	return append(d.pods.Workloads(), d.env.Naming.Pods()...)
 }
 
 func (d *Controller) checkPod(w *policy.Workload) {

@@ -207,5 +207,5 @@ func (in *Intake) refusedStatuses() (all []policy.Status) {
 
 // statuses returns the statuses of the kept objects, followed by those of refused ones.
 func (d *Controller) statuses() []policy.Status {
-	return append(d.views.Statuses(d.env.Pods()), d.intake.refusedStatuses()...)
+	return append(d.views.Statuses(d.knownPods()), d.intake.refusedStatuses()...)
 }

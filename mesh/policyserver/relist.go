@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // relistPause is the least time between two lists of a cluster that a tenant can cause.
@@ -14,20 +14,17 @@ const relistPause = 30 * time.Second
 // watch runs the cluster's watches. It restarts them when objects that a quota refused would fit, because only the API
 // server has those.
 func (r *reader) watch(ctx context.Context) error {
-	for next := time.Now(); ctx.Err() == nil; next = time.Now().Add(relistPause) {
+	for pause := time.Duration(0); ctx.Err() == nil; pause = relistPause {
+		next := time.Now().Add(pause)
 		r.mu.Lock()
 		r.relisted = map[string]bool{}
 		r.mu.Unlock()
 		run, stop := context.WithCancel(ctx)
-		go func(earliest time.Time) {
-			defer stop()
-			tick := time.Tick(pollInterval)
-			for time.Now().Before(earliest) || r.listing() || !r.controller.intake.needsList(r.source) {
-				if !clock.Await(run, tick) {
-					return
-				}
+		go task.Loop{Every: pollInterval}.Run(run, task.Do(func() {
+			if !time.Now().Before(next) && !r.listing() && r.controller.intake.needsList(r.source) {
+				stop()
 			}
-		}(next)
+		}))
 		err := r.Run(run)
 		stop()
 		if err != nil {

@@ -39,15 +39,12 @@ func (b *ResourceVersions) AddCluster(cluster string, failing func() []string) {
 	b.names = append(b.names, cluster)
 }
 
-// OnChange returns the callback for a cluster's changes. It runs tell and records version atomically; all marks a full
-// list.
-func (b *ResourceVersions) OnChange(cluster string) func(kind, version string, all bool, tell func()) {
-	return func(kind, version string, all bool, tell func()) {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		tell()
-		b.record(cluster, kind, version, all)
-	}
+// Advance applies a change in a cluster and records its version, atomically. listed marks a full list.
+func (b *ResourceVersions) Advance(cluster, kind, version string, listed bool, apply func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	apply()
+	b.record(cluster, kind, version, listed)
 }
 
 // record stores a version. Only a full list may lower it, as after restoring an API server. The caller holds mu.
@@ -67,11 +64,11 @@ func (b *ResourceVersions) record(cluster, kind, version string, all bool) {
 	b.of[cluster] = collect.Put(b.of[cluster], kind, n)
 }
 
-// At calls look while changes are blocked, and returns the sorted versions at that point. The result is read-only.
-func (b *ResourceVersions) At(look func()) []hub.ResourceVersion {
+// At calls read while changes are blocked, and returns the sorted versions at that point. The result is read-only.
+func (b *ResourceVersions) At(read func()) []hub.ResourceVersion {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	look()
+	read()
 	var all []hub.ResourceVersion
 	for _, name := range b.names {
 		if len(b.of[name]) == 0 {

@@ -27,8 +27,8 @@ func TestRevisions(t *testing.T) {
 		}
 	}
 	wants()
-	east := b.OnChange("east")
-	west := b.OnChange("west")
+	east := advancer(&b, "east")
+	west := advancer(&b, "west")
 	told := false
 	east("K", "100", true, func() { told = true })
 	if !told {
@@ -60,7 +60,7 @@ func TestRevisions(t *testing.T) {
 func TestNobodySeesHalf(t *testing.T) {
 	var b ResourceVersions
 	b.AddCluster("east", func() []string { return nil })
-	tell := b.OnChange("east")
+	tell := advancer(&b, "east")
 	n := uint64(0)
 	const most = 1000
 	go func() {
@@ -90,14 +90,20 @@ func TestMostClusters(t *testing.T) {
 		name := fmt.Sprint("c", i)
 		b.AddCluster(name, func() []string { return nil })
 		for k := range hub.PolicyKinds {
-			b.OnChange(name)(fmt.Sprint("k", k), "1", true, nothing)
+			b.Advance(name, fmt.Sprint("k", k), "1", true, nothing)
 		}
-		b.OnChange(name)("Server.policy.linkerd.io", "1", true, nothing)
+		b.Advance(name, "Server.policy.linkerd.io", "1", true, nothing)
 	}
 	if slices.ContainsFunc(b.At(nothing), func(r hub.ResourceVersion) bool { return r.Kind[0] != 'k' }) {
 		t.Error("Linkerd's kinds displace Istio's")
 	}
 	if n := len(b.At(nothing)); n != hub.MaxResourceVersions {
 		t.Errorf("of %d kinds and clusters it is said how far they were read", n)
+	}
+}
+
+func advancer(b *ResourceVersions, cluster string) func(kind, version string, listed bool, apply func()) {
+	return func(kind, version string, listed bool, apply func()) {
+		b.Advance(cluster, kind, version, listed, apply)
 	}
 }

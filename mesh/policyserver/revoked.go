@@ -13,7 +13,7 @@ const sourceRevocations = "revocations"
 // denyRevoked keeps a mesh-wide DENY policy for the revoked identities, because Envoy's SPIFFE validator ignores CRLs.
 // Package inbound reads it too, for Linkerd's proxies.
 func (d *Controller) denyRevoked() {
-	doc := d.env.Document()
+	doc := d.env.Authority.Document()
 	state := doc.Of(d.env.Domain)
 	if state == nil {
 		return

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -26,55 +27,51 @@ const (
 
 // followFiles polls the policy files.
 func (d *Controller) followFiles(ctx context.Context) error {
-	tick := time.Tick(pollInterval)
 	ready := false
-	for {
-		told := look(ctx, d.files)
-		if ctx.Err() != nil {
-			return nil
-		}
-		synced := d.files.Synced()
+	return task.Loop{Every: pollInterval}.Run(ctx, task.Do(func() {
+		changed := d.files.pollUntilSettled(ctx)
 		switch {
-		case ready && told, synced && !ready:
+		case ctx.Err() != nil: // the files may not have settled
+		case !ready && d.files.Synced():
 			d.intake.Replace(sourceFiles, "", d.joined())
-		case told: // other restored objects may be in a file that has not loaded yet
+			d.intake.ready(sourceFiles)
+			ready = true
+		case ready && changed:
+			d.intake.Replace(sourceFiles, "", d.joined())
+		case changed: // other restored objects may be in a file that has not loaded yet
 			for _, r := range d.joined() {
 				d.intake.Put(sourceFiles, r)
 			}
 		}
-		if synced && !ready {
-			ready = true
-			d.intake.ready(sourceFiles)
-		}
-		if !clock.Await(ctx, tick) {
-			return nil
-		}
-	}
+	}))
 }
 
-// Watch polls until ctx is canceled. It calls changed once every file has been loaded, and after each later change
-// has settled.
-func (w *Watcher) Watch(ctx context.Context, changed func()) error {
+// Watch polls until ctx is canceled. It calls apply once every file has been loaded, and after each later change has
+// settled.
+func (w *Watcher) Watch(ctx context.Context, apply func()) error {
 	ready := false
-	clock.Repeat(ctx, pollInterval, func() {
-		if told := look(ctx, w); ctx.Err() == nil && ((ready && told) || (!ready && w.Synced())) {
-			ready = true
-			changed()
+	return task.Loop{Every: pollInterval}.Run(ctx, task.Do(func() {
+		due := w.pollUntilSettled(ctx)
+		if !ready {
+			due = w.Synced()
 		}
-	})
-	return nil
+		if due && ctx.Err() == nil {
+			ready = true
+			apply()
+		}
+	}))
 }
 
-// look polls until the files stop changing, because a half-written file would lack policies. It reports whether
-// anything changed.
-func look(ctx context.Context, w *Watcher) (told bool) {
+// pollUntilSettled polls until the files stop changing, because a half-written file would lack policies. It reports
+// whether anything changed.
+func (w *Watcher) pollUntilSettled(ctx context.Context) (changed bool) {
 	for n := 0; n < mostSettles && w.Poll(); n++ {
-		told = true
+		changed = true
 		if !clock.Sleep(ctx, settle) {
-			return told
+			break
 		}
 	}
-	return told
+	return changed
 }
 
 // takeFile parses a file. Invalid YAML, or an object without a kind or name, rejects the whole file, and its previous

@@ -1,13 +1,16 @@
 package policyserver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
@@ -26,8 +29,8 @@ const (
 // serverKind is the kind of a route's parents.
 var serverKind = policy.Ref{Group: linkerd.Group, Kind: linkerd.KindServer}
 
-// changed records a change in the cluster. A route waits for its status, so that is written at once.
-func (r *reader) changed(kind string) {
+// Changed records a change in the cluster. A route waits for its status, so that is written at once.
+func (r *reader) Changed(kind string) {
 	r.changes.Add(1)
 	if name, _, _ := strings.Cut(kind, "."); slices.Contains(
 		[]string{linkerd.KindServer, linkerd.KindHTTPRoute, linkerd.KindGRPCRoute}, name) {
@@ -43,54 +46,36 @@ func (r *reader) knowsServers() bool {
 
 // keepStatuses keeps statuses current while this server is the leader, and ready.
 func (r *reader) keepStatuses(
-	ctx context.Context, failed *failure, urgent <-chan struct{}, ready func() bool,
+	ctx context.Context, failure *task.Failure, urgent <-chan struct{}, ready func() bool,
 	write func(context.Context, func() []watch.Outcome) error,
 ) {
-	tick := time.Tick(writeEvery)
-	var seen string
-	var last time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-		case <-urgent:
-			time.Sleep(writeSettle)
+	failure.Logger = r.controller.env.Logger.With("cluster", r.name)
+	failure.Message = "cannot write policy statuses; retrying"
+	var written string
+	var writtenAt time.Time
+	loop := task.Loop{Every: writeEvery, Delayed: true, Wake: urgent, Failure: failure}
+	loop.Run(ctx, func(ctx context.Context) error {
+		if !r.controller.env.Authority.IsLeader() || !ready() {
+			return task.ErrIdle
 		}
-		if !r.controller.env.IsLeader() || !ready() {
-			r.note(failed, nil)
-			continue
+		clock.Sleep(ctx, writeSettle)
+		state := r.state()
+		if state == written && time.Since(writtenAt) <= writeAgain {
+			return failure.Err()
 		}
-		if now := r.state(); now != seen || time.Since(last) > writeAgain {
-			err := write(ctx, r.outcomes)
-			if ctx.Err() != nil {
-				return
-			}
-			r.note(failed, err)
-			if err == nil {
-				seen = now
-				last = time.Now()
-			}
+		err := write(ctx, r.outcomes)
+		if err == nil {
+			written = state
+			writtenAt = time.Now()
 		}
-	}
-}
-
-func (r *reader) note(failed *failure, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if failed.record(err, time.Now()) && err != nil {
-		r.controller.env.Logger.Warn("cannot write policy statuses; retrying", "cluster", r.name, "reason", err.Error())
-	}
+		return err
+	})
 }
 
 // unwritten returns the error of status writes that have failed for at least long, or "".
 func (r *reader) unwritten(long time.Duration) string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, f := range []failure{r.routes, r.objects} {
-		if f.err != nil && time.Since(f.since) >= long {
-			return fmt.Sprintf("cluster %s: %v", r.name, f.err)
-		}
+	if err := cmp.Or(r.routes.Lasting(long), r.objects.Lasting(long)); err != nil {
+		return fmt.Sprintf("cluster %s: %v", r.name, err)
 	}
 	return ""
 }
@@ -115,7 +100,7 @@ func (r *reader) state() string {
 func (r *reader) outcomes() (all []watch.Outcome) {
 	d := r.controller
 	reached := d.rollouts(d.reports())(r.source)
-	for _, s := range d.cover(append(d.views.StatusesOf(r.name, d.env.Pods()), d.intake.refusedStatuses()...)) {
+	for _, s := range d.cover(append(d.views.StatusesOf(r.name, d.knownPods()), d.intake.refusedStatuses()...)) {
 		if istio := s.Ref.Group == ""; s.Source != r.source || (istio && !r.status) || (!istio && !r.linkerdStatus) {
 			continue
 		}

@@ -21,7 +21,6 @@ import (
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/workloads"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // WebhookPath is the URL path that the API server calls.
@@ -65,10 +64,7 @@ func (d *Controller) openHook() error {
 	d.hook = &webhook.Server{
 		Name: "policy", Key: "policy.webhook.listen", Address: c.Listen,
 		Path: WebhookPath, Handler: handler, Bundle: newBundle(view, c.Configuration),
-		Env: webhook.Env{
-			Own: d.env.Own, Leader: d.env.IsLeader, Logger: d.env.Logger,
-			Roots: func() (*trust.Bundle, error) { return d.env.Document().Bundle(d.env.Domain) },
-		},
+		Env: webhook.Env{Authority: d.env.Authority, Certificate: d.env.Certificate, Logger: d.env.Logger},
 	}
 	d.openRedirect(view)
 	return nil

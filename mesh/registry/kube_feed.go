@@ -10,8 +10,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube"
 )
 
@@ -77,13 +77,13 @@ func (f *kindFeed) follow(ctx context.Context, w *kube.Watch) {
 
 // refill lists a namespace again when objects that were over its quota may fit, until ctx is canceled.
 func (f *kindFeed) refill(ctx context.Context, w *kube.Watch) {
-	for pause := refillPause; clock.Sleep(ctx, pause); {
+	task.Loop{Every: refillPause, Delayed: true}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		began := time.Now()
 		for _, namespace := range f.gate.stale() {
 			f.refillNamespace(ctx, w, namespace)
 		}
-		pause = max(refillPause, min(10*time.Since(began), time.Minute)) // so that no tenant keeps a processor busy
-	}
+		return max(refillPause, min(10*time.Since(began), time.Minute)), nil // so that no tenant keeps a processor busy
+	})
 }
 
 func (f *kindFeed) refillNamespace(ctx context.Context, w *kube.Watch, namespace string) {

@@ -15,6 +15,11 @@ type Saved struct {
 	Object    json.RawMessage `json:"object"`
 }
 
+// JSONSize estimates the length of its JSON.
+func (s Saved) JSONSize() int {
+	return 80 + len(s.Cluster) + len(s.Kind) + len(s.Namespace) + len(s.Source) + len(s.Object)
+}
+
 // Persistent returns the kinds that have Persist set.
 func (r *Registry) Persistent() []*Kind {
 	return slices.DeleteFunc(slices.Clone(r.kinds), func(k *Kind) bool { return !k.Persist })

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -109,22 +110,13 @@ func (b *builder) run(ctx context.Context) {
 	if !b.awaitPolicies(ctx) {
 		return
 	}
-	tick := time.Tick(pollInterval)
-	var domainChanged <-chan struct{}
-	for published := false; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-watch.Wake:
-		case <-tick:
-		case <-domainChanged: // ztunnels reject each other until all replicas have switched, so this must not wait
-		}
-		if b.DomainChanged != nil {
-			domainChanged = b.DomainChanged()
-		}
+	published := false
+	// ztunnels reject each other until all replicas have switched the trust domain, so that must not wait for a poll.
+	loop := task.Loop{Every: pollInterval, Delayed: true, Wake: watch.Wake, Changed: task.Signals{b.DomainChanged}}
+	loop.Run(ctx, task.Do(func() {
 		unsynced := b.Registry.Unsynced()
 		if slices.ContainsFunc(unsynced, b.local) || b.waitsForClusters(unsynced) {
-			continue
+			return
 		}
 		b.update(watch.Take())
 		// A client that reconnects would drop the pods that the first version lacks.
@@ -132,7 +124,7 @@ func (b *builder) run(ctx context.Context) {
 			b.publish()
 			b.missing.set(unsynced)
 		}
-	}
+	}))
 }
 
 func (b *builder) awaitPolicies(ctx context.Context) bool {

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -88,17 +88,13 @@ func (c *Controller) Run(ctx context.Context) error {
 	var polled document.FollowedEndpoint
 	stop := func() {}
 	defer func() { stop() }()
-	for {
-		next := c.env.Authority.NextDocument()
+	return task.Loop{Changed: task.Signals{c.env.Authority.NextDocument}}.Run(ctx, task.Do(func() {
 		if e := endpointOf(c.state()); e != polled {
 			stop()
 			polled = e
 			stop = c.poll(ctx, e)
 		}
-		if !clock.Await(ctx, next) {
-			return nil
-		}
-	}
+	}))
 }
 
 // poll starts polling an endpoint, if there is one.

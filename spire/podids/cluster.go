@@ -162,7 +162,7 @@ func addDetails(pod *Pod, details *corev1.Pod) {
 
 func (k *Cluster) taken(id trust.ID) error {
 	switch {
-	case k.env.IsAdmin(id):
+	case k.env.Admins.Listed(id):
 		return fmt.Errorf("%s is the ID of an admin or a viewer", id)
 	case k.owners.has(id.Path()):
 		return fmt.Errorf("%s is the ID of a machine or of a registration for machines", id)

@@ -131,7 +131,7 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 	case !hadAccount:
 		add("gains %s, after its other IDs; the mesh and the SDS name `default` use this one", own)
 	}
-	if k.env.TokenTTL() == 0 {
+	if k.env.TokenTTL == 0 {
 		add("gets no JWT-SVIDs; set jwt.enabled in the chart, or `jwt` in the server's config")
 	}
 	if served > 1 {
@@ -164,7 +164,7 @@ func (k *Cluster) compareTerms(r *Result, names []string, add func(format string
 	if len(r.DNSNames) > 0 && r.DNSNames[0] != commonName {
 		add("loses the common name %s of %s", r.DNSNames[0], r.ID)
 	}
-	if issuer, err := k.env.Issuer(); err != nil {
+	if issuer, err := k.env.Authority.Issuer(); err != nil {
 		add("gets no SVID for %s now: %v", r.ID, err)
 	} else if err := issuer.CheckNames(names, strings.TrimPrefix(commonName, "*.")); err != nil {
 		add("cannot get the names of %s: %v", r.ID, err)
@@ -175,7 +175,7 @@ func (k *Cluster) compareTerms(r *Result, names []string, add func(format string
 	if limit := k.env.Profile.MaxTTL(); r.TTL > limit {
 		add(shorter, "X.509-SVIDs", r.ID, text.FlagValue(limit), text.FlagValue(r.TTL), "profile.maxTTL")
 	}
-	if limit := k.env.TokenTTL(); limit > 0 && r.JWTTTL > limit {
+	if limit := k.env.TokenTTL; limit > 0 && r.JWTTTL > limit {
 		add(shorter, "JWT-SVIDs", r.ID, text.FlagValue(limit), text.FlagValue(r.JWTTTL), "jwt.maxTTL")
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/dnsnames"
@@ -25,11 +26,10 @@ type Env struct {
 	Federated  func() []trust.Domain
 	Rows       *rows.Table
 	Profile    *ca.Profile
-	TokenTTL   func() time.Duration // the longest that an object may choose; 0 if JWT-SVIDs are not enabled
-	Issuer     func() (*ca.Issuer, error)
+	TokenTTL   time.Duration // the longest that an object may choose; 0 if JWT-SVIDs are not enabled
+	Authority  *authority.Manager
 	Names      *dnsnames.Guard
-	IsAdmin    func(trust.ID) bool
-	Leader     func() bool
+	Admins     interface{ Listed(trust.ID) bool }
 	ActorOf    access.ActorFunc
 	RecordRead access.RecordReadFunc
 	Logger     *slog.Logger

@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -104,14 +104,11 @@ func (k *Cluster) report(ctx context.Context) {
 	var surveyed [2]uint64
 	var conditions map[*Object]metav1.Condition
 	var sent map[*Object]written
-	for pause := surveyInterval; ; {
-		if !clock.Sleep(ctx, pause) {
-			return
-		}
-		pause = surveyInterval
+	task.Loop{Every: surveyInterval, Delayed: true}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
+		pause := surveyInterval
 		epoch, err := k.Epoch()
 		if err != nil || !k.follower.Synced() {
-			continue
+			return pause, nil
 		}
 		if now := [2]uint64{epoch, k.podChanges.Load()}; now != surveyed {
 			start := time.Now()
@@ -126,10 +123,11 @@ func (k *Cluster) report(ctx context.Context) {
 			}
 			k.problems.Store(&problems)
 		}
-		if k.env.Leader() {
+		if k.env.Authority.IsLeader() {
 			sent = k.write(ctx, conditions, sent)
 		}
-	}
+		return pause, nil
+	})
 }
 
 // write patches the conditions that differ from the objects'. It returns what has been sent for each.

@@ -104,7 +104,7 @@ func readConfig(file string) error {
 }
 
 func lastGood(file string) error {
-	return logged(func(l *slog.Logger) { (&policyserver.LastGood{File: file, Logger: l}).Restore(nil, nil, nil) })
+	return logged(func(l *slog.Logger) { policyserver.NewLastGood(file, l).Restore(nil, nil, nil) })
 }
 
 // repeated returns a file that repeats an item to fill about size bytes.

@@ -126,7 +126,7 @@ var dialed = []string{
 
 // followOnDemand is the Envoy of a pod that has dialed those addresses, and any further ones.
 func followOnDemand(socket, podIP string, further ...string) func(context.Context, *observer) error {
-	proxy := &ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(podIP)}, OnDemand: true}
+	proxy := &ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(podIP)}, HasInternalListeners: true}
 	node := must(proxy.Node())
 	return func(ctx context.Context, o *observer) error {
 		g, ctx := errgroup.WithContext(ctx)

@@ -1,14 +1,11 @@
 package watch
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
-
-	"github.com/chancery-project/chancery/policy"
 )
 
 func TestStrayFieldsAreIgnored(t *testing.T) {
@@ -67,12 +64,7 @@ func TestFinalizersOfAnInvalidObjectCanBeRemoved(t *testing.T) {
 }
 
 func TestAPanicClosesOnlyItsObject(t *testing.T) {
-	r := &Reader{config: Config{Parse: func(data []byte, _ string) (policy.Object, bool) {
-		if bytes.Contains(data, []byte("bomb")) {
-			panic("a bug")
-		}
-		return policy.Object{}, true
-	}}}
+	r := &Reader{config: Config{Sink: new(bench)}} // whose parser panics at a bomb
 	f := &feed{r: r, kind: Kind{Group: "policy.linkerd.io", Kind: "Server", Versions: []string{"v1"}}, log: slog.New(slog.DiscardHandler)}
 	o := &object{spec: json.RawMessage(`{"bomb": 1}`)}
 	o.Namespace = "tenant"

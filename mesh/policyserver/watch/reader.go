@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -33,29 +32,33 @@ type Read struct {
 	JSON []byte
 }
 
-// Config names the cluster to watch and the callbacks. Callbacks for one kind run in order, never concurrently.
+// Sink receives a cluster's policies. The calls for one kind come in order, never concurrently.
+type Sink interface {
+	// Parse parses an object of Config.Kinds. It returns false for one that is not a policy, such as a gateway's route,
+	// which is treated as absent.
+	Parse(data []byte, source string) (policy.Object, bool)
+	// Put takes a new or changed object. It is not called for status changes other than a route's acceptance.
+	Put(Read)
+	Drop(policy.Ref)
+	// Replace takes all objects of a kind, at the start and whenever changes may have been missed. A kind without a CRD
+	// has none.
+	Replace(kind string, all []Read)
+	// Advance must call apply, which may call one of those three. The kind is then current up to the resourceVersion
+	// (empty if unknown). If listed is set, the previous version is void.
+	Advance(kind, version string, listed bool, apply func())
+	// Changed is called once Write and WriteRoutes can see a change that may outdate a status.
+	Changed(kind string)
+}
+
+// Config names the cluster to watch.
 type Config struct {
 	View *kube.View
 	// Source is the prefix of each object's Source, such as "cluster east".
 	Source  string
 	Options istio.Options
-	// Kinds are watched besides Istio's. Parse parses their objects, and returns false for one that is not a policy,
-	// such as a gateway's route. That is treated as absent.
+	// Kinds are watched besides Istio's.
 	Kinds []Kind
-	Parse func(data []byte, source string) (policy.Object, bool)
-
-	// Put is called for each new or changed object, but not for status changes other than a route's acceptance. Drop
-	// is called for a deleted one. Replace is called with all objects of a kind, at the start and whenever changes may
-	// have been missed; a kind without a CRD has none.
-	Put     func(Read)
-	Drop    func(policy.Ref)
-	Replace func(kind string, all []Read)
-	// WrapCallback, if not nil, wraps each call of these. It must call tell, after which the kind is current up to the
-	// given resourceVersion (empty if unknown). If all is set, the previous version is void. It is also called when only
-	// the version advanced.
-	WrapCallback func(kind, version string, all bool, tell func())
-	// Changed, if not nil, is called once Write and WriteRoutes can see a change that may outdate a status.
-	Changed func(kind string)
+	Sink  Sink
 
 	// StatusesPerSecond bounds what Write writes. Default 10.
 	StatusesPerSecond int
@@ -73,9 +76,6 @@ type Reader struct {
 
 // New returns a Reader. It does not contact the API server before Run.
 func New(c Config) (*Reader, error) {
-	if len(c.Kinds) > 0 && c.Parse == nil {
-		return nil, errors.New("Config.Kinds needs Config.Parse")
-	}
 	r := &Reader{config: c, limit: newLimiter(c.StatusesPerSecond), routeLimit: newLimiter(c.StatusesPerSecond)}
 	for _, k := range slices.Concat(istioKinds, c.Kinds) {
 		f := &feed{r: r, kind: k, log: c.Logger.With("resource", k.resourceName()), known: map[policy.Ref]*entry{}}
@@ -180,9 +180,11 @@ type feed struct {
 	mu     sync.Mutex // guards the rest
 	read   bool       // it was read once
 	known  map[policy.Ref]*entry
-	upTo   string           // resourceVersion of what is about to be told anew
+	upTo   string           // resourceVersion of the list that the sink gets next
 	client *rest.RESTClient // of the version that is followed, or was last
 }
+
+func (f *feed) sink() Sink { return f.r.config.Sink }
 
 // newWatch returns the watch of one version.
 func (f *feed) newWatch() *kube.Watch {
@@ -248,7 +250,7 @@ func (f *feed) parseAsIs(o *object) (Read, *entry) {
 	if f.kind.isIstio() {
 		r.Object = c.Options.ParseJSON(r.JSON, c.Source)
 	} else {
-		r.Object, ours = c.Parse(r.JSON, c.Source)
+		r.Object, ours = c.Sink.Parse(r.JSON, c.Source)
 		if !ours {
 			return Read{}, nil
 		}
@@ -269,14 +271,7 @@ func (f *feed) parseAsIs(o *object) (Read, *entry) {
 	return r, e
 }
 
-// changed calls Config.Changed, if that is set.
-func (f *feed) changed() {
-	if f.r.config.Changed != nil {
-		f.r.config.Changed(f.kind.Name())
-	}
-}
-
-// version takes how far a watch has come, or what the list has that is told next.
+// version takes the resourceVersion that a watch has reached, or that of the list which follows.
 func (f *feed) version(version string, listed bool) {
 	if listed {
 		f.mu.Lock()
@@ -284,16 +279,7 @@ func (f *feed) version(version string, listed bool) {
 		f.upTo = version
 		return
 	}
-	f.runCallback(version, false, func() {})
-}
-
-// runCallback runs a callback through Config.WrapCallback, if that is set.
-func (f *feed) runCallback(version string, all bool, tell func()) {
-	if f.r.config.WrapCallback == nil {
-		tell()
-		return
-	}
-	f.r.config.WrapCallback(f.kind.Name(), version, all, tell)
+	f.sink().Advance(f.kind.Name(), version, false, func() {})
 }
 
 func (f *feed) put(x runtime.Object) {
@@ -311,9 +297,9 @@ func (f *feed) put(x runtime.Object) {
 	was := f.known[r.Ref]
 	f.mu.Unlock()
 	differs := was == nil || was.digest != e.digest
-	f.runCallback(o.ResourceVersion, false, func() {
+	f.sink().Advance(f.kind.Name(), o.ResourceVersion, false, func() {
 		if differs {
-			f.r.config.Put(r)
+			f.sink().Put(r)
 		}
 	})
 	// Record the version only now, so that anyone who sees it knows that the callbacks have run.
@@ -324,7 +310,7 @@ func (f *feed) put(x runtime.Object) {
 	f.known[r.Ref] = e
 	f.mu.Unlock()
 	if differs || !f.kind.isIstio() {
-		f.changed()
+		f.sink().Changed(f.kind.Name())
 	}
 }
 
@@ -341,11 +327,11 @@ func (f *feed) drop(x runtime.Object) {
 		f.version(o.ResourceVersion, false)
 		return
 	}
-	f.runCallback(o.ResourceVersion, false, func() { f.r.config.Drop(ref) }) // of the deletion
+	f.sink().Advance(f.kind.Name(), o.ResourceVersion, false, func() { f.sink().Drop(ref) }) // of the deletion
 	f.mu.Lock()
 	delete(f.known, ref)
 	f.mu.Unlock()
-	f.changed()
+	f.sink().Changed(f.kind.Name())
 }
 
 func (f *feed) replace(list []runtime.Object) {
@@ -365,7 +351,7 @@ func (f *feed) replace(list []runtime.Object) {
 	f.mu.Lock()
 	upTo := f.upTo
 	f.mu.Unlock()
-	f.runCallback(upTo, true, func() { f.r.config.Replace(f.kind.Name(), all) })
+	f.sink().Advance(f.kind.Name(), upTo, true, func() { f.sink().Replace(f.kind.Name(), all) })
 	f.watch.ClearFailure()
 	f.mu.Lock()
 	for ref, e := range next {
@@ -376,5 +362,5 @@ func (f *feed) replace(list []runtime.Object) {
 	f.known = next
 	f.read = true
 	f.mu.Unlock()
-	f.changed()
+	f.sink().Changed(f.kind.Name())
 }

@@ -110,42 +110,7 @@ func (b *bench) follow(cfg *rest.Config) {
 	}
 	b.reader, err = New(Config{
 		View: view, Source: "cluster east", Logger: slog.New(slog.NewTextHandler(b.log, nil)), StatusesPerSecond: 1000,
-		Put: func(r Read) {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			b.told[r.Ref] = r
-			b.puts++
-		},
-		Drop: func(ref policy.Ref) {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			delete(b.told, ref)
-		},
-		Replace: func(kind string, all []Read) {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			maps.DeleteFunc(b.told, func(ref policy.Ref, _ Read) bool { return ref.Kind == kind })
-			for _, r := range all {
-				b.told[r.Ref] = r
-			}
-			b.whole[kind]++
-		},
-		WrapCallback: func(kind, version string, all bool, tell func()) {
-			tell()
-			n, err := strconv.ParseUint(version, 10, 64)
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			switch {
-			case all && version == "":
-				delete(b.upTo, kind)
-			case err != nil:
-				b.t.Errorf("%s were read up to %q", kind, version)
-			case all:
-				b.upTo[kind] = n
-			default:
-				b.upTo[kind] = max(n, b.upTo[kind])
-			}
-		},
+		Sink: b,
 	})
 	if err != nil {
 		b.t.Fatal(err)
@@ -708,4 +673,53 @@ func (r *Reader) Synced() bool {
 		defer f.mu.Unlock()
 		return !f.read
 	})
+}
+
+func (b *bench) Put(r Read) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.told[r.Ref] = r
+	b.puts++
+}
+
+func (b *bench) Drop(ref policy.Ref) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.told, ref)
+}
+
+func (b *bench) Replace(kind string, all []Read) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	maps.DeleteFunc(b.told, func(ref policy.Ref, _ Read) bool { return ref.Kind == kind })
+	for _, r := range all {
+		b.told[r.Ref] = r
+	}
+	b.whole[kind]++
+}
+
+func (b *bench) Advance(kind, version string, all bool, tell func()) {
+	tell()
+	n, err := strconv.ParseUint(version, 10, 64)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case all && version == "":
+		delete(b.upTo, kind)
+	case err != nil:
+		b.t.Errorf("%s were read up to %q", kind, version)
+	case all:
+		b.upTo[kind] = n
+	default:
+		b.upTo[kind] = max(n, b.upTo[kind])
+	}
+}
+
+func (b *bench) Changed(string) {}
+
+func (b *bench) Parse(data []byte, _ string) (policy.Object, bool) {
+	if bytes.Contains(data, []byte("bomb")) {
+		panic("a bug")
+	}
+	return policy.Object{}, true
 }

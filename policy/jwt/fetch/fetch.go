@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/oidc"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
@@ -299,23 +300,16 @@ func compareSources(a, b source) int {
 func (f *Fetcher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-f.wake:
-		case <-timer.C:
-		}
-		timer.Reset(f.start(time.Now(), func(s source, st *state, namespace string) {
-			timeout := st.timeout
-			wg.Go(func() {
-				f.fetch(ctx, s, st, timeout)
-				f.finish(namespace)
-			})
-		}))
+	begin := func(s source, st *state, namespace string) {
+		timeout := st.timeout
+		wg.Go(func() {
+			f.fetch(ctx, s, st, timeout)
+			f.finish(namespace)
+		})
 	}
+	return task.Loop{Wake: f.wake}.RunTimed(ctx, func(context.Context) (time.Duration, error) {
+		return f.start(time.Now(), begin), nil
+	})
 }
 
 // start begins the due fetches that have a free slot, the longest due first, and returns the time until the next is

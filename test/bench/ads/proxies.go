@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
-var node = parts.Must((&ads.Proxy{OnDemand: true}).Node())
+var node = parts.Must((&ads.Proxy{HasInternalListeners: true}).Node())
 
 type request = discoveryv3.DeltaDiscoveryRequest
 

@@ -188,7 +188,7 @@ func simulateProxy(p pod, conn *grpc.ClientConn) {
 			"config.core.v3.TypedExtensionConfig", name)
 	}
 	type request = discoveryv3.DeltaDiscoveryRequest
-	node := must((&ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(p.ip())}, OnDemand: true}).Node())
+	node := must((&ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(p.ip())}, HasInternalListeners: true}).Node())
 	stream := must(discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(ctx))
 	check(stream.Send(&request{Node: node, TypeUrl: ads.ClusterType}))
 	check(stream.Send(&request{TypeUrl: ads.ListenerType}))

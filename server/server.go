@@ -131,7 +131,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	if err := s.assembleIssuance(byName); err != nil {
 		return nil, err
 	}
-	s.listeners = []listener{s.access, s.federation, s.policies, s.proxies, s.mesh.Injection(), s.jwt}
+	s.listeners = []listener{s.access, s.federation, s.policies.Webhook(), s.proxies, s.mesh.Injection(), s.jwt}
 	s.registerMetrics()
 	return s, nil
 }

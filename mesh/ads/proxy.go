@@ -34,8 +34,8 @@ const (
 	maxMetadata = 256 << 10
 )
 
-var errNoInternalListeners = errors.New("cannot configure this proxy: its bootstrap is outdated, and lacks onDemand; restart " +
-	"the pod, or on a host run `chancery proxy bootstrap` again and restart Envoy")
+var errNoInternalListeners = errors.New("cannot configure this proxy: its bootstrap is outdated, and lacks " +
+	"onDemand; restart the pod, or on a host run `chancery proxy bootstrap` again and restart Envoy")
 
 // Proxy is what an Envoy reports about itself. It decides where the proxy listens, never what it may reach.
 type Proxy struct {

@@ -91,7 +91,7 @@ func TestAProxysTopicsSelectEachRelatedDestination(t *testing.T) {
 		} {
 			selected := slices.ContainsFunc(d.Topics(), func(t mesh.Topic) bool { return slices.Contains(topics, t) })
 			if selected != o.relates(d) {
-				t.Errorf("on demand %v: %s is selected: %v", p.HasInternalListeners, d.Name, selected)
+				t.Errorf("internal listeners %v: %s is selected: %v", p.HasInternalListeners, d.Name, selected)
 			}
 		}
 	}

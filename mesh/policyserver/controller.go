@@ -253,9 +253,7 @@ func (d *Controller) sourceFailures(long time.Duration) (all []string) {
 		all = append(all, r.failures(long)...)
 	}
 	for _, s := range d.podSources {
-		if why := s.Failure(long); why != "" {
-			all = append(all, why)
-		}
+		all = append(all, s.Failures(long)...)
 	}
 	for _, w := range d.namespaces {
 		all = append(all, watchFailures(w.Watch, w.source, long)...)
@@ -264,15 +262,15 @@ func (d *Controller) sourceFailures(long time.Duration) (all []string) {
 	all = append(all, d.unserved()...)
 	closed := d.views.Closed()
 	all = append(all, closed[:min(len(closed), maxNamed)]...)
-	var untold []string
+	var outdated []string
 	for _, r := range d.problems() {
 		if r.Failure != "" {
-			untold = append(untold, fmt.Sprintf("workload %s of %s keeps its previous policies: %s",
+			outdated = append(outdated, fmt.Sprintf("workload %s of %s keeps its previous policies: %s",
 				r.Workload, r.Agent, r.Failure))
 		}
 	}
-	slices.Sort(untold)
-	return append(all, untold[:min(len(untold), maxNamed)]...)
+	slices.Sort(outdated)
+	return append(all, outdated[:min(len(outdated), maxNamed)]...)
 }
 
 // serves reports whether the agents of a cluster get policies.

@@ -88,8 +88,8 @@ func (g *LastGood) entries(in *Intake) []goodObject {
 	complete := in.completeSources() // first, so that none is named whose objects are still to come
 	objects, omitted := withinFile(in.good(), maxGood-len(complete)<<10)
 	if len(omitted) > 0 {
-		g.file.Logger.Warn("not storing the last valid policy versions of the largest namespaces; after a restart, their "+
-			"invalid objects would deny the traffic that they target", "namespaces", omitted, "limit", maxGood)
+		g.file.Logger.Warn("not storing the last valid policy versions of the largest namespaces; after a restart, "+
+			"their invalid objects would deny the traffic that they target", "namespaces", omitted, "limit", maxGood)
 		return objects
 	}
 	for _, source := range complete {

@@ -138,27 +138,12 @@ func (d *Controller) selectsOnlyGateways(t *policy.Target) (some bool) {
 	return some
 }
 
-// Listen opens the webhook's address, so that one in use is an error before anything runs.
-func (d *Controller) Listen() error {
+// Webhook returns the admission webhook, or nil if it is not configured. d may be nil.
+func (d *Controller) Webhook() *webhook.Server {
 	if d == nil {
 		return nil
 	}
-	return d.hook.Listen()
-}
-
-// Close closes the listener. It works on a nil Controller.
-func (d *Controller) Close() {
-	if d != nil {
-		d.hook.Close()
-	}
-}
-
-// AddrLine is the webhook's line of the address file; empty without one.
-func (d *Controller) AddrLine() string {
-	if d == nil {
-		return ""
-	}
-	return d.hook.AddrLine()
+	return d.hook
 }
 
 // unwritten returns the errors of cluster writes that have failed for at least long, or "".

@@ -2,12 +2,11 @@ package registry
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
@@ -51,20 +50,9 @@ func (c *Cluster) Run(ctx context.Context) error {
 
 // Failures describes the kinds that have not been listed yet, or have failed for at least long.
 func (c *Cluster) Failures(long time.Duration) (all []string) {
-	describe := func(kind *Kind, listed bool, since time.Time, err error) {
-		switch {
-		case err != nil && (!listed || time.Since(since) >= long):
-			all = append(all, fmt.Sprintf("cannot read %s from cluster %s since %s: %.300s",
-				kind.Resource, c.name, text.Time(since), err))
-		case !listed:
-			all = append(all, fmt.Sprintf("%s of cluster %s: not synced yet", kind.Resource, c.name))
-		}
-	}
-	since, err := c.pods.Failing()
-	describe(Pods, c.pods.Synced(), since, err)
+	all = kube.DescribeFailure(c.pods, c.pods.Synced(), long, Pods.Resource, c.name)
 	for _, f := range c.feeds {
-		since, err := f.watch.Failing()
-		describe(f.kind, f.listed.Load(), since, err)
+		all = append(all, kube.DescribeFailure(&f.watch, f.listed.Load(), long, f.kind.Resource, c.name)...)
 	}
 	return all
 }

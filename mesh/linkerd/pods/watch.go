@@ -2,10 +2,9 @@ package pods
 
 import (
 	"context"
-	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
@@ -62,14 +61,7 @@ func (s *Source) Run(ctx context.Context) error {
 	return nil
 }
 
-// Failure describes a watch that has not listed the pods yet, or has failed for at least long. Otherwise it is empty.
-func (s *Source) Failure(long time.Duration) string {
-	since, err := s.follower.Failing()
-	switch listed := s.follower.Synced(); {
-	case err != nil && (!listed || time.Since(since) >= long):
-		return fmt.Sprintf("cannot read pods from cluster %s since %s: %.300s", s.cluster, text.Time(since), err)
-	case !listed:
-		return fmt.Sprintf("pods of cluster %s: not synced yet", s.cluster)
-	}
-	return ""
+// Failures describes a watch that has not listed the pods yet, or has failed for at least long.
+func (s *Source) Failures(long time.Duration) []string {
+	return kube.DescribeFailure(s.follower, s.follower.Synced(), long, "pods", s.cluster)
 }

@@ -65,9 +65,9 @@ func (s *Settings) addADS(
 	return server
 }
 
-func (s *sidecar) rulesOf(peer socket.Peer) (*Rules, error) { return s.policies.of(peer) }
+func (s *sidecar) rulesOf(peer socket.Peer) (*Rules, error) { return s.policies.rulesOf(peer) }
 
-func (n *node) rulesOf(peer socket.Peer) (*Rules, error) { return n.policies.of(peer) }
+func (n *node) rulesOf(peer socket.Peer) (*Rules, error) { return n.policies.rulesOf(peer) }
 
 // withProxiesPage adds /proxies, unless any pod or host could read it about other workloads.
 func (s *Settings) withProxiesPage(pages map[string]func() string, server *ads.Server) map[string]func() string {

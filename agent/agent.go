@@ -9,9 +9,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/sys"
@@ -30,7 +31,7 @@ type mode interface {
 	attest(context.Context, socket.Peer) (sds.Source, error)
 	// configure adds the policy services, and what the socket must learn about its callers.
 	configure(*sds.Config)
-	rulesOf(socket.Peer) (*Rules, error)
+	rulesSource
 	// revocationOf returns a function that reports whether a proxy's identity is revoked, until ctx is canceled.
 	revocationOf(context.Context, socket.Peer) func() bool
 	managers() []*IdentityManager
@@ -40,6 +41,7 @@ type mode interface {
 	pages() map[string]func() string
 	// describe adds a workload's identities and policies to a report. podUID is for node mode.
 	describe(podUID string, _ *adminv1.AgentReport)
+	// run restores the cached SVIDs, and keeps them and the Sync stream up to date until ctx is canceled.
 	run(context.Context) error
 }
 
@@ -72,22 +74,37 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	}
 	defer a.table.Close()
 	defer s.ownFiles().Close() // while the table is locked
-	a.delivery.socket = l.ready
-	ready := func() error { return cmp.Or(l.ready(), a.mode.ready()) }
-	checkFindings := s.exportFindings(registry, a, ready, logger)
+	a.daemon = &daemon{assembly: a, socket: l, metrics: metrics, registry: registry, logger: logger}
+	a.daemon.registerFindings()
 	logger.Info("agent is serving",
 		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil,
 		"machine_mode", s.Machine != nil)
 	defer process.LogStopping(ctx, logger)()
-	g, ctx := errgroup.WithContext(ctx)
-	go s.reportFindings(ctx, a) // not waited for, because a disk may hang
-	g.Go(func() error { return a.serve(ctx, l) })
-	g.Go(func() error { return checkFindings(ctx) })
-	pages := s.withProxiesPage(a.mode.pages(), a.proxies)
-	g.Go(func() error { return process.HTTP{Metrics: registry, Ready: ready, Texts: pages}.Run(ctx, metrics) })
-	g.Go(func() error { return l.run(ctx, logger) })
-	g.Go(func() error { process.NotifyWhenReady(ctx, ready, startTimeout, logger); return nil })
-	return g.Wait()
+	return a.serve(ctx, l)
+}
+
+// daemon is what an agent has in addition if it is the main job of its process.
+type daemon struct {
+	*assembly
+	socket   *keptSocket
+	metrics  net.Listener
+	registry *prometheus.Registry
+	logger   *slog.Logger
+	findings *health.Gauge // nil without a Doctor
+}
+
+func (d *daemon) ready() error { return cmp.Or(d.socket.ready(), d.mode.ready()) }
+
+func (d *daemon) keepSocket(ctx context.Context) error { return d.socket.run(ctx, d.logger) }
+
+func (d *daemon) serveMetrics(ctx context.Context) error {
+	pages := d.settings.withProxiesPage(d.mode.pages(), d.proxies)
+	return process.HTTP{Metrics: d.registry, Ready: d.ready, Texts: pages}.Run(ctx, d.metrics)
+}
+
+func (d *daemon) notifySystemd(ctx context.Context) error {
+	process.NotifyWhenReady(ctx, d.ready, startTimeout, d.logger)
+	return nil
 }
 
 // listen opens the metrics listener and the socket, and writes the address file.

@@ -27,9 +27,11 @@ type Credentials struct {
 	Token func(context.Context) (string, error) // authenticates the agent
 }
 
-// assembly is an agent without its socket and its metrics endpoint.
+// assembly is the connected parts of an agent.
 type assembly struct {
+	settings      *Settings
 	mode          mode
+	naming        *client.NamingTable
 	table         *consumers.Table
 	clientMetrics *client.Metrics
 	programs      *programs
@@ -37,7 +39,7 @@ type assembly struct {
 	proxies       *ads.Server
 	brokers       *brokerEndpoint // nil if none is configured
 	refusals      refusalLog
-	delivery      deliveryWatch
+	daemon        *daemon // nil if the agent is embedded
 }
 
 // assemble opens the agent's files and connects its parts. The caller must close the result's table.
@@ -51,23 +53,22 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 			table.Close()
 		}
 	}()
-	a := &assembly{table: table, clientMetrics: client.NewMetrics(reg)}
+	a := &assembly{settings: s, table: table, clientMetrics: client.NewMetrics(reg)}
 	a.clientMetrics.SetSelfReport(process.Release(), nil)
-	a.programs = newPrograms(table, a)
-	named := client.OpenNaming(client.NamingConfig{File: s.Bundle + suffixNaming, Logger: logger})
+	a.programs = newPrograms(a)
+	a.naming = client.OpenNaming(client.NamingConfig{File: s.Bundle + suffixNaming, Logger: logger})
 	destinations := newMeshTable(logger)
 	config := IdentityConfig{
 		Client: client.Config{
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
 			Roots: c.Roots, RootsAt: "serverRoots, " + s.ServerRoots, Token: c.Token,
-			Metrics: a.clientMetrics, PinnedTrust: pinned, Naming: named, Mesh: destinations,
+			Metrics: a.clientMetrics, PinnedTrust: pinned, Naming: a.naming, Mesh: destinations,
 			Closures: new(closures.Tracker),
 			Federation: client.OpenFederation(client.FederationConfig{
 				File: s.Bundle + suffixFederation, Anchor: pinned, Logger: logger,
 			}),
 		},
-		Logger: logger, Observe: CountRenewals(reg), Table: table,
-		NotEnforcing: a.notEnforcing, Streams: a.streams, agent: a, programs: a.programs,
+		Logger: logger, Observe: CountRenewals(reg), Table: table, agent: a, programs: a.programs,
 	}
 	config.EnableJWT(jwtsvid.NewCache(reg), s.Bundle+suffixJWT)
 	a.mode, err = s.newMode(config, reg)
@@ -76,9 +77,8 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 	}
 
 	serving := sds.Config{
-		Files: s.Files, Logger: logger, Metrics: sds.NewMetrics(reg), Services: services{named, s.naming},
-		Attest: a.attest, Consumers: func(socket.Peer) *consumers.Table { return table },
-		FederateROOTCA: s.FederateROOTCA,
+		Files: s.Files, Logger: logger, Metrics: sds.NewMetrics(reg), Services: services{a.naming, s.naming},
+		Attest: a.attest, Consumers: table, FederateROOTCA: s.FederateROOTCA,
 	}
 	a.mode.configure(&serving)
 	a.proxies = s.addADS(&serving, a.mode, destinations, config.Client.Closures, reg, logger)
@@ -90,8 +90,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 	if err != nil {
 		return nil, s.configError(err)
 	}
-	a.delivery = deliveryWatch{files: s.ownFiles(), agent: a, socket: func() error { return nil }}
-	declareLimits(reg, table, named, a.server)
+	declareLimits(reg, table, a.naming, a.server)
 	reg.MustRegister(Expiries(a.mode.managers)...)
 	reg.MustRegister(append(Evidence(a.mode.managers), healthCollector{a.mode}, a.programs)...)
 	return a, nil
@@ -106,27 +105,14 @@ func (a *assembly) attest(ctx context.Context, peer socket.Peer) (sds.Source, er
 	return source, err
 }
 
-// notEnforcing returns the notices about proxies that do not apply all that they were sent.
+// notEnforcing returns the notices about proxies that do not apply all that they were sent. a may be nil.
 func (a *assembly) notEnforcing() []string {
-	streams := a.streams()
+	if a == nil {
+		return nil
+	}
+	streams := a.server.Streams()
 	return slices.Concat(a.proxies.Complaints(), unreadableFiles(streams), shortCRLs(streams), NotEnforcing(streams),
 		a.proxies.NotClosing())
-}
-
-func (a *assembly) streams() []sds.StreamStatus { return a.server.Streams() }
-
-// serve keeps the agent's SVIDs up to date and serves them on l, until ctx is canceled.
-func (a *assembly) serve(ctx context.Context, l net.Listener) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return a.mode.run(ctx) })
-	g.Go(func() error { a.proxies.Run(ctx); return nil })
-	g.Go(func() error { a.delivery.run(ctx, a.programs); return nil })
-	g.Go(func() error { return a.programs.run(ctx) })
-	g.Go(func() error { return a.server.Run(ctx, l) })
-	if a.brokers != nil {
-		g.Go(func() error { return a.brokers.server.Run(ctx, a.brokers.socket) })
-	}
-	return g.Wait()
 }
 
 func (s *Settings) newMode(c IdentityConfig, reg prometheus.Registerer) (mode, error) {
@@ -152,4 +138,40 @@ func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.PinnedTr
 		return nil, nil, s.configError(fmt.Errorf("consumers: %w", err))
 	}
 	return table, kept, nil
+}
+
+// component runs until ctx is canceled. An error stops the agent.
+type component = func(context.Context) error
+
+func runAll(ctx context.Context, all ...component) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, run := range all {
+		g.Go(func() error { return run(ctx) })
+	}
+	return g.Wait()
+}
+
+// serve runs the agent, with l as its socket, until ctx is canceled.
+func (a *assembly) serve(ctx context.Context, l net.Listener) error {
+	serveSocket := func(ctx context.Context) error { return a.server.Run(ctx, l) }
+	serveProxies := func(ctx context.Context) error { a.proxies.Run(ctx); return nil }
+	all := []component{
+		// What comes from a server: SVIDs, roots, CRLs, policies and secure naming.
+		a.mode.run, a.naming.Run,
+		// What workloads are served.
+		serveSocket, serveProxies, a.serveBrokers,
+		// The evidence for rotations.
+		a.table.Run, a.programs.run, a.checkDelivery,
+	}
+	if d := a.daemon; d != nil {
+		all = append(all, d.keepSocket, d.serveMetrics, d.exportFindings, d.reportFindings, d.notifySystemd)
+	}
+	return runAll(ctx, all...)
+}
+
+func (a *assembly) serveBrokers(ctx context.Context) error {
+	if a.brokers == nil {
+		return nil
+	}
+	return a.brokers.server.Run(ctx, a.brokers.socket)
 }

@@ -12,7 +12,7 @@ func TestABrokerFindsAPodByItsCurrentName(t *testing.T) {
 	n := &node{pool: new(pool), pods: map[string]*pod{"1": web}}
 	n.settings = new(Settings)
 	n.settings.Node = &NodeConfig{StateDir: t.TempDir()}
-	n.policies = &nodePolicies{node: n, budget: newPolicyBudget(), pods: map[string]*podRules{}}
+	n.policies = &nodePolicies{node: n, budget: newPolicyBudget()}
 	find := func(namespace, name string) *pod {
 		p, _ := (&nodeHost{node: n}).find(namespace, name, "")
 		return p
@@ -20,7 +20,7 @@ func TestABrokerFindsAPodByItsCurrentName(t *testing.T) {
 	if find("shop", "cached") != web || find("bank", "cached") != nil {
 		t.Error("the pod is not found in its namespace alone")
 	}
-	n.setPods(t.Context(), &chanceryv1.NodePods{Pods: []*chanceryv1.NodePod{{Uid: "1", Namespace: "shop", Name: "web"}}})
+	n.SetPods(t.Context(), &chanceryv1.NodePods{Pods: []*chanceryv1.NodePod{{Uid: "1", Namespace: "shop", Name: "web"}}})
 	if find("shop", "web") != web || find("shop", "cached") != nil {
 		t.Error("the new list has no effect")
 	}

@@ -88,17 +88,16 @@ func (k *IdentityManager) withheld() string {
 	return ""
 }
 
-// notices returns the NotEnforcing messages, preceded by the fallbacks that are in effect.
-func (k *IdentityManager) notices() []string {
+// Notices returns the NotEnforcing messages, preceded by the fallbacks that are in effect.
+func (k *IdentityManager) Notices() []string {
 	var out []string
 	if why := k.withheld(); why != "" {
 		out = append(out, syncwire.NoticeWithheld+", which would otherwise reject peers that are not revoked: "+why)
 	}
-	if why, _ := k.labelsError.Load().(string); why != "" {
-		out = append(out, syncwire.NoticeFallback+"policies use the labels last read: "+why)
+	if labels := k.config.labels; labels != nil {
+		if err := labels.Err(); err != nil {
+			out = append(out, syncwire.NoticeFallback+"policies use the labels last read: "+err.Error())
+		}
 	}
-	if k.config.NotEnforcing != nil {
-		out = append(out, k.config.NotEnforcing()...)
-	}
-	return out
+	return append(out, k.config.agent.notEnforcing()...)
 }

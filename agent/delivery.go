@@ -8,19 +8,12 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 // deliveryInterval is how often the agent checks its delivery, and repeats failed writes.
 const deliveryInterval = 3 * time.Second
-
-// deliveryWatch finds what keeps the agent's SVIDs from its workloads, or would without a server.
-type deliveryWatch struct {
-	files  durable.Prefixes
-	agent  *assembly
-	socket func() error
-}
 
 // ownFiles selects the files that the agent writes.
 func (s *Settings) ownFiles() durable.Prefixes {
@@ -37,25 +30,30 @@ func (s *Settings) ownFiles() durable.Prefixes {
 	return all
 }
 
-// run adds the failures to the agent's reports until ctx is canceled.
-func (d deliveryWatch) run(ctx context.Context, p *programs) {
+// checkDelivery reports what keeps the agent's SVIDs from its workloads, or would without a server, until ctx is
+// canceled.
+func (a *assembly) checkDelivery(ctx context.Context) error {
+	files := a.settings.ownFiles()
 	var last *chanceryv1.WorkloadsState
-	for range clock.Ticks(ctx, deliveryInterval) {
-		workloads, all := d.agent.deliveries()
+	return task.Loop{Every: deliveryInterval, Delayed: true}.Run(ctx, task.Do(func() {
+		workloads, all := a.deliveries()
 		add := func(kind, what string, err error) {
 			if err != nil {
 				all = append(all,
 					&chanceryv1.ReportedProgram{Name: syncwire.TheAgent, Failure: kind, Why: what + err.Error()})
 			}
 		}
-		add(syncwire.FailedDisk, "cannot store its state: ", d.files.Retry())
-		add(syncwire.Unserved, "cannot serve new workloads: ", d.socket())
+		add(syncwire.FailedDisk, "cannot store its state: ", files.Retry())
+		if a.daemon != nil {
+			add(syncwire.Unserved, "cannot serve new workloads: ", a.daemon.socket.ready())
+		}
+		p := a.programs
 		p.mu.Lock()
+		defer p.mu.Unlock()
 		p.delivery = all
 		if !proto.Equal(workloads, last) {
 			p.table.SetProbed(p.probed) // which causes a report
 		}
 		last = workloads
-		p.mu.Unlock()
-	}
+	}))
 }

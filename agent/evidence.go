@@ -32,11 +32,11 @@ const (
 // repeatSpread widens the window for an early renewal when the previous one returned an SVID from the same issuer.
 var repeatSpread = backoff.Backoff{Initial: 10 * time.Second, Max: 10 * time.Minute}
 
-// apply adopts new roots and CRLs. If the current SVID does not verify against them, it requests a new SVID, and they
+// Apply adopts new roots and CRLs. If the current SVID does not verify against them, it requests a new SVID, and they
 // take effect with it. If none arrives within unfitTime, roots signed by the pinned bundle key are enforced anyway:
 // peers that have them already reject this SVID, and a possibly compromised root must not stay trusted. They
 // are enforced at once if the SVID no longer works anyway.
-func (k *IdentityManager) apply(b *trust.Bundle) error {
+func (k *IdentityManager) Apply(b *trust.Bundle) error {
 	if k.config.Table != nil {
 		served, _ := k.Current()
 		k.config.Table.SetBundle(b, served)
@@ -95,12 +95,16 @@ func chainID(id *trust.Identity) []byte {
 	return pki.ChainID(id.Leaf().AuthorityKeyId, len(id.Chain)-1)
 }
 
-// toReissue returns the SVID if one of these issuers signed it and its renewal is not scheduled yet, or else nil.
-func (k *IdentityManager) toReissue(issuers [][]byte) *trust.Identity {
+// toReissue returns the SVID if the server wants it replaced and its renewal is not scheduled yet, or else nil.
+func (k *IdentityManager) toReissue(issuers [][]byte, only *document.Portion) *trust.Identity {
 	id, _ := k.Current()
-	if id == nil || !slices.ContainsFunc(issuers, func(i []byte) bool {
-		return bytes.Equal(i, id.Leaf().AuthorityKeyId) || bytes.Equal(i, chainID(id))
-	}) {
+	if id == nil || (only != nil && !only.Takes(id.ID)) {
+		return nil
+	}
+	signed := func(issuer []byte) bool {
+		return bytes.Equal(issuer, id.Leaf().AuthorityKeyId) || bytes.Equal(issuer, chainID(id))
+	}
+	if !slices.ContainsFunc(issuers, signed) {
 		return nil
 	}
 	k.mu.Lock()
@@ -111,9 +115,9 @@ func (k *IdentityManager) toReissue(issuers [][]byte) *trust.Identity {
 	return id
 }
 
-// reissue renews the SVID within the given time if one of these issuers signed it.
-func (k *IdentityManager) reissue(issuers [][]byte, within time.Duration) {
-	id := k.toReissue(issuers)
+// Reissue renews the SVID within the given time if one of these issuers signed it. only may be nil.
+func (k *IdentityManager) Reissue(issuers [][]byte, within time.Duration, only *document.Portion) {
+	id := k.toReissue(issuers, only)
 	if id == nil {
 		return
 	}
@@ -124,15 +128,11 @@ func (k *IdentityManager) reissue(issuers [][]byte, within time.Duration) {
 	k.renewEarly(id, within)
 }
 
-// reissueSome is reissue for a rotation that moves only some identities.
-func (k *IdentityManager) reissueSome(issuers [][]byte, within time.Duration, share int, namespaces []string) {
-	if id, _ := k.Current(); id != nil && (document.Portion{Share: share, Namespaces: namespaces}).Takes(id.ID) {
-		k.reissue(issuers, within)
+// Consumers returns the report to the server on the agent and its consumers, which rotation gates rely on.
+func (k *IdentityManager) Consumers() (*chanceryv1.ConsumersState, <-chan struct{}) {
+	if k.config.Table == nil {
+		return nil, nil
 	}
-}
-
-// evidence returns the report to the server on the agent and its consumers, which rotation gates rely on.
-func (k *IdentityManager) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 	changed := k.config.Table.Changed() // before reading, so that no change is missed
 	id, _ := k.Current()
 	var own uint64
@@ -141,7 +141,7 @@ func (k *IdentityManager) evidence() (*chanceryv1.ConsumersState, <-chan struct{
 	}
 	s := consumersState(k.config.Table, own)
 	addHeld(s, id, k.RenewsAt(), "")
-	s.Programs = k.programs.report(own)
+	s.Programs = k.config.programs.report(own)
 	s.Workloads, _ = k.config.agent.deliveries()
 	return s, changed
 }

@@ -114,7 +114,7 @@ func startWorld(t *testing.T, by authority) *world {
 	go func() { done <- w.Rotator.Run(ctx) }()
 	t.Cleanup(func() { cancel(); <-done })
 	synctest.Wait()
-	if err := w.apply(bundleOf(1, by)); err != nil {
+	if err := w.Apply(bundleOf(1, by)); err != nil {
 		t.Fatal(err)
 	}
 	return w
@@ -139,14 +139,14 @@ func TestD6AnAgentThatMissedTheReissue(t *testing.T) {
 		w := startWorld(t, old)
 		w.set(next, bundleOf(3, next), nil)
 		_, changed := w.Current()
-		if _, unfit := errors.AsType[*rotate.Unfit](w.apply(bundleOf(3, next))); !unfit {
+		if _, unfit := errors.AsType[*rotate.Unfit](w.Apply(bundleOf(3, next))); !unfit {
 			t.Error("a bundle that does not vouch for the SVID in use was taken as it stands")
 		}
 		w.shows(t, 1, old, old)
 		time.Sleep(unfitSpread)
 		<-changed
 		w.shows(t, 3, next, next) // the refused update is installed with the SVID
-		if err := w.apply(bundleOf(3, next)); err != nil {
+		if err := w.Apply(bundleOf(3, next)); err != nil {
 			t.Errorf("the bundle with another SVID: %v", err)
 		}
 		w.shows(t, 3, next, next)
@@ -167,13 +167,13 @@ func TestD6RootsDoNotWaitForEver(t *testing.T) {
 			w.pinned = pinned
 			w.set(next, nil, errors.New("this issuer is tainted: come with a token"))
 			for range 6 { // retry, as Sync does
-				if err := w.apply(bundleOf(3, next)); err == nil {
+				if err := w.Apply(bundleOf(3, next)); err == nil {
 					t.Error("it was taken at once")
 				}
 				time.Sleep(10 * time.Second)
 			}
 			w.shows(t, 1, old, old)
-			err := w.apply(bundleOf(3, next))
+			err := w.Apply(bundleOf(3, next))
 			if pinned != (err == nil) {
 				t.Errorf("after a minute, signed %v: %v", pinned, err)
 			}
@@ -182,7 +182,7 @@ func TestD6RootsDoNotWaitForEver(t *testing.T) {
 				return
 			}
 			w.shows(t, 3, old, next)
-			if err := w.apply(bundleOf(4, next)); err != nil {
+			if err := w.Apply(bundleOf(4, next)); err != nil {
 				t.Errorf("the next roots wait for the same SVID again: %v", err)
 			}
 			w.set(next, bundleOf(4, next), nil)
@@ -203,7 +203,7 @@ func TestRootsDoNotWaitForARevokedIdentity(t *testing.T) {
 			refusal := &client.Refused{Reason: refusalRevoked}
 			w.set(next, nil, refusal)
 			w.observeRevocation(refusal)
-			if err := w.apply(bundleOf(3, next)); pinned != (err == nil) {
+			if err := w.Apply(bundleOf(3, next)); pinned != (err == nil) {
 				t.Errorf("signed %v: %v", pinned, err)
 			}
 			if pinned {
@@ -222,14 +222,14 @@ func TestD6ReissueOnceForEachSVID(t *testing.T) {
 		old := newAuthority("old")
 		next := newAuthority("next")
 		w := startWorld(t, old)
-		w.reissue([][]byte{next.root.SubjectKeyId}, time.Second)
+		w.Reissue([][]byte{next.root.SubjectKeyId}, time.Second, nil)
 		time.Sleep(time.Minute)
 		if n := w.issued(); n != 1 {
 			t.Errorf("%d SVIDs: one of another issuer was replaced", n)
 		}
-		w.reissue([][]byte{next.root.SubjectKeyId, old.root.SubjectKeyId}, 2*time.Second)
+		w.Reissue([][]byte{next.root.SubjectKeyId, old.root.SubjectKeyId}, 2*time.Second, nil)
 		for range 5 { // repeating the request has no further effect
-			w.reissue([][]byte{old.root.SubjectKeyId}, 2*time.Second)
+			w.Reissue([][]byte{old.root.SubjectKeyId}, 2*time.Second, nil)
 		}
 		time.Sleep(2 * time.Second)
 		if n := w.issued(); n != 2 {
@@ -237,9 +237,9 @@ func TestD6ReissueOnceForEachSVID(t *testing.T) {
 		}
 		// The new SVID is from the old issuer again, as from a lagging server, so it must be replaced too.
 		w.set(next, bundleOf(2, old, next), nil)
-		w.reissue([][]byte{old.root.SubjectKeyId}, 2*time.Second)
+		w.Reissue([][]byte{old.root.SubjectKeyId}, 2*time.Second, nil)
 		time.Sleep(2 * time.Second)
-		w.reissue([][]byte{old.root.SubjectKeyId}, 2*time.Second)
+		w.Reissue([][]byte{old.root.SubjectKeyId}, 2*time.Second, nil)
 		time.Sleep(time.Minute)
 		if n := w.issued(); n != 3 {
 			t.Errorf("%d SVIDs at the end", n)
@@ -260,7 +260,7 @@ func TestD6ReissueDoesNotGoRound(t *testing.T) {
 		w := startWorld(t, old)
 		issuers := [][]byte{old.root.SubjectKeyId}
 		for range 600 { // Sync repeats the request whenever the SVID changes
-			w.reissue(issuers, 2*time.Second)
+			w.Reissue(issuers, 2*time.Second, nil)
 			time.Sleep(time.Second)
 		}
 		if n := w.issued(); n < 3 || n > 20 {
@@ -270,7 +270,7 @@ func TestD6ReissueDoesNotGoRound(t *testing.T) {
 		w.Renew(0)
 		time.Sleep(time.Second)
 		n := w.issued()
-		w.reissue([][]byte{next.root.SubjectKeyId}, 2*time.Second)
+		w.Reissue([][]byte{next.root.SubjectKeyId}, 2*time.Second, nil)
 		time.Sleep(2 * time.Second)
 		if w.issued() != n+1 {
 			t.Errorf("%d SVIDs within the time of an issuer that is named for the first time", w.issued()-n)
@@ -288,7 +288,7 @@ func TestD1WhatIsReported(t *testing.T) {
 		other := newAuthority("other")
 		w := startWorld(t, own)
 		w.config.Table = table
-		s, changed := w.evidence()
+		s, changed := w.Consumers()
 		id, _ := w.Current()
 		if !bytes.Equal(s.GetAgent(), table.ID()) || s.GetGeneration() != 1 || s.GetConsumers() != 0 || len(s.GetHeld()) != 1 || !s.GetUntil().AsTime().Equal(id.NotAfter()) {
 			t.Errorf("an agent without consumers says %v", s)
@@ -299,14 +299,14 @@ func TestD1WhatIsReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-changed
-		s, changed = w.evidence()
+		s, changed = w.Consumers()
 		if s.GetGeneration() != 0 || s.GetConsumers() != 1 || len(s.GetHeld()) != 2 || !s.GetUntil().AsTime().Equal(end) || len(s.GetDetails()) != 1 ||
 			!strings.Contains(s.GetDetails()[0].GetWhy(), "no validation context") {
 			t.Errorf("with one that trusts nobody knows what it says %v", s)
 		}
 		stream.See(consumers.Observed{SVIDs: map[string]string{"default": "v"}, Contexts: map[string]uint64{"ROOTCA": 1}})
 		<-changed
-		if s, _ = w.evidence(); s.GetGeneration() != 1 || s.GetDetails()[0].GetWhy() != "" {
+		if s, _ = w.Consumers(); s.GetGeneration() != 1 || s.GetDetails()[0].GetWhy() != "" {
 			t.Errorf("with one that has acknowledged it says %v", s)
 		}
 		for _, c := range Evidence(func() []*IdentityManager { return []*IdentityManager{w.IdentityManager} }) {
@@ -324,7 +324,7 @@ func TestAnEarlyRenewalLogsTheIssuerAsStatusNamesIt(t *testing.T) {
 		var log bytes.Buffer
 		synctest.Wait()
 		w.logger = slog.New(slog.NewTextHandler(&log, nil))
-		w.reissue([][]byte{old.root.SubjectKeyId}, time.Second)
+		w.Reissue([][]byte{old.root.SubjectKeyId}, time.Second, nil)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if want := "issuer=" + pki.ID(old.root) + " "; !strings.Contains(log.String(), want) {

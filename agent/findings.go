@@ -3,10 +3,6 @@ package agent
 import (
 	"context"
 	"crypto/x509"
-	"log/slog"
-
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/limits"
 )
@@ -29,27 +25,34 @@ type Doctor func(context.Context, Health) []health.Finding
 // SetDoctor makes an agent export its findings as metrics. The checks are in a package that imports this one.
 func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
 
-// exportFindings registers the gauge of the findings, and returns the function that runs it.
-func (s *Settings) exportFindings(
-	reg prometheus.Registerer, a *assembly, ready func() error, logger *slog.Logger,
-) func(context.Context) error {
-	if s.doctor == nil {
-		return func(context.Context) error { return nil }
+func (d *daemon) registerFindings() {
+	if d.settings.doctor != nil {
+		d.findings = health.NewGauge(d.examine, d.logger)
+		d.registry.MustRegister(d.findings)
 	}
-	gauge := health.NewGauge(func(ctx context.Context) ([]health.Finding, error) {
-		h := Health{NotReady: ready(), Connected: a.clientMetrics.Connected(), Limits: limits.ReadCapacity(reg)}
-		h.Failures = a.programs.counts()
-		for _, k := range a.mode.managers() {
-			if k.misannotated() {
-				h.Misannotated = s.Node == nil
-			} else if id, _ := k.Current(); id != nil {
-				h.SVIDs = append(h.SVIDs, id.Leaf())
-			}
+}
+
+// exportFindings keeps the gauge of the findings up to date until ctx is canceled.
+func (d *daemon) exportFindings(ctx context.Context) error {
+	if d.findings == nil {
+		return nil
+	}
+	return d.findings.Run(ctx)
+}
+
+func (d *daemon) examine(ctx context.Context) ([]health.Finding, error) {
+	h := Health{
+		NotReady: d.ready(), Connected: d.clientMetrics.Connected(), Limits: limits.ReadCapacity(d.registry),
+		Failures: d.programs.counts(),
+	}
+	for _, k := range d.mode.managers() {
+		if k.misannotated() {
+			h.Misannotated = d.settings.Node == nil
+		} else if id, _ := k.Current(); id != nil {
+			h.SVIDs = append(h.SVIDs, id.Leaf())
 		}
-		return s.doctor(ctx, h), nil
-	}, logger)
-	reg.MustRegister(gauge)
-	return gauge.Run
+	}
+	return d.settings.doctor(ctx, h), nil
 }
 
 // misannotated reports whether the last request was refused because of the pod's own annotation. That is a mistake of

@@ -11,11 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/chancery-project/chancery/agent/jwtsvid"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/rotate"
-	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
@@ -23,7 +22,7 @@ import (
 )
 
 // IdentityManager manages one identity. Its rotate.Rotator decides when to renew the SVID, and its requester asks a
-// server for the new one.
+// server for the new one. With a client of its own, it is the client.Handler of its Sync stream.
 type IdentityManager struct {
 	*rotate.Rotator
 	config    IdentityConfig
@@ -31,11 +30,9 @@ type IdentityManager struct {
 	logger    *slog.Logger
 	pinned    pinnedTrust     // nil if there is none
 	jwt       *jwtsvid.Source // nil: no JWT-SVIDs
-	programs  *programs       // nil if they are not watched
 
 	lastError      atomic.Value                   // a string: why the last request for an SVID failed
 	lastRefusal    atomic.Pointer[client.Refused] // nil unless a server has refused that request
-	labelsError    atomic.Value                   // a string: why the workload's labels cannot be read
 	revocation     atomic.Pointer[revocation]     // the last one; see revoked
 	refusedRenewal atomic.Pointer[refusal]        // see refusedForChain; nil if the last answer was an SVID
 
@@ -47,6 +44,8 @@ type IdentityManager struct {
 	since         time.Time         // when those roots first arrived
 }
 
+var _ client.Renamer = (*IdentityManager)(nil)
+
 // pinnedTrust is a *client.PinnedTrust.
 type pinnedTrust interface{ Pinned() bool }
 
@@ -55,18 +54,17 @@ type renewalObserver interface{ afterRenewal(error) }
 
 // IdentityConfig configures an IdentityManager.
 type IdentityConfig struct {
-	Client       client.Config // NewIdentityManager sets Current and Logger
-	Logger       *slog.Logger
-	Observe      func(error)               // receives the result of each renewal attempt; optional
-	NotEnforcing func() []string           // as in client.SyncConfig
-	Table        *consumers.Table          // records the identity's consumers; optional
-	Streams      func() []sds.StreamStatus // the open streams, to report the names in use; optional
+	Client  client.Config // NewIdentityManager sets Current and Logger
+	Logger  *slog.Logger
+	Observe func(error)      // receives the result of each renewal attempt; optional
+	Table   *consumers.Table // records the identity's consumers; optional
 
 	// The rest is optional.
 	jwt      *jwtsvid.Config // see EnableJWT
-	agent    *assembly       // answers the server's queries
-	programs *programs       // the agent's; without it, a manager with a Table watches its own
-	cache    *svidCache      // Run saves the SVID there
+	agent    *assembly       // has the socket, and answers the server's queries
+	programs *programs       // the agent's
+	labels   *task.Failure   // why the workload's labels cannot be read
+	cache    *svidCache      // receives the roots and CRLs
 	observer renewalObserver
 	stopped  <-chan struct{} // closed when the agent stops
 }
@@ -75,13 +73,10 @@ type IdentityConfig struct {
 func (c IdentityConfig) newClient() *client.Client {
 	c.Client.Logger = c.Logger
 	c.Client.KeyTypes = rotate.KeyTypes()
-	if c.Table == nil {
-		return client.New(c.Client)
+	if c.Table != nil {
+		c.Client.Agent = c.Table.ID()
 	}
-	c.Client.Agent = c.Table.ID()
-	out := client.New(c.Client)
-	out.OnJournaled(c.Table.Journaled)
-	return out
+	return client.New(c.Client)
 }
 
 // NewIdentityManager returns a manager with a client of its own, which authenticates with the managed SVID.
@@ -98,7 +93,7 @@ func (k *IdentityManager) init(ctx context.Context, c IdentityConfig, r *request
 		Rotator: rotate.NewRotator(rotate.RotatorConfig{
 			ID: r.id, Logger: c.Logger, KeyType: r.firstKeyType(), Issue: k.issue, Observe: k.afterRenewal,
 		}),
-		config: c, requester: r, logger: c.Logger, programs: c.programs,
+		config: c, requester: r, logger: c.Logger,
 	}
 	if c.Client.PinnedTrust != nil {
 		k.pinned = c.Client.PinnedTrust
@@ -107,13 +102,6 @@ func (k *IdentityManager) init(ctx context.Context, c IdentityConfig, r *request
 		id := jwtsvid.Identity{ID: r.id, PodUID: r.podUID, Registration: r.registration}
 		k.jwt = c.jwt.NewSource(ctx, id, r.client, c.Logger)
 	}
-	if k.ownsPrograms() {
-		k.programs = newPrograms(c.Table, k)
-	}
-}
-
-func (k *IdentityManager) ownsPrograms() bool {
-	return k.config.Table != nil && k.config.programs == nil
 }
 
 // identity returns the current SVID, or nil before the first.
@@ -138,54 +126,41 @@ func (k *IdentityManager) afterRenewal(err error) {
 	}
 }
 
-// reconnected cuts short the backoff of a failing renewal, because a server is reachable again.
-func (k *IdentityManager) reconnected() { k.Retry(2 * time.Second) }
+// Connected cuts short the backoff of a failing renewal, because a server is reachable again.
+func (k *IdentityManager) Connected() { k.Retry(2 * time.Second) }
 
 // Run keeps the SVID, roots and CRLs up to date until ctx is canceled. It is for a manager with its own client.
 // A pool's members share one Sync stream, and run only their rotate.Rotator.
 func (k *IdentityManager) Run(ctx context.Context) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return k.Rotator.Run(ctx) })
-	g.Go(func() error { return k.requester.client.Sync(ctx, k.syncConfig()) })
-	if k.config.Table != nil {
-		g.Go(func() error { return k.config.Table.Run(ctx) })
-	}
-	if k.ownsPrograms() {
-		g.Go(func() error { return k.programs.run(ctx) })
-	}
-	if k.config.cache != nil {
-		g.Go(func() error { return k.config.cache.run(ctx) })
-	}
-	if k.config.Client.Naming != nil {
-		g.Go(func() error { return k.config.Client.Naming.Run(ctx) })
-	}
-	return g.Wait()
+	return runAll(ctx, k.Rotator.Run, k.sync)
 }
 
-// syncConfig names the methods that the Sync stream calls.
-func (k *IdentityManager) syncConfig() client.SyncConfig {
-	s := client.SyncConfig{
-		Served: k.served, Apply: k.apply, NotEnforcing: k.notices, Names: k.names, Connected: k.reconnected,
-		Reissue: k.reissue, ReissueSome: k.reissueSome, Renew: k.rename,
-	}
-	if k.config.agent != nil {
-		s.Report = k.config.agent.report
-	}
+func (k *IdentityManager) sync(ctx context.Context) error { return k.requester.client.Sync(ctx, k) }
+
+// Applied caches the roots and CRLs.
+func (k *IdentityManager) Applied(u *chanceryv1.SyncUpdate) {
 	if k.config.cache != nil {
-		s.Applied = k.config.cache.setUpdate
+		k.config.cache.setUpdate(u)
 	}
-	if k.config.Table != nil {
-		s.Consumers = k.evidence
-	}
-	return s
 }
+
+// Journaled releases the SVIDs that a server has recorded in place of the consumer table.
+func (k *IdentityManager) Journaled(number uint64) {
+	if k.config.Table != nil {
+		k.config.Table.Journaled(number)
+	}
+}
+
+// Report answers a server's query.
+func (k *IdentityManager) Report(podUID string) []byte { return k.config.agent.report(podUID) }
 
 // checkpoints returns the latest checkpoint of each issuance log, concatenated.
 func (k *IdentityManager) checkpoints() string {
 	return strings.Join(k.requester.client.Checkpoints(), "\n")
 }
 
-func (k *IdentityManager) served() ([]*trust.Identity, <-chan struct{}) {
+// Served returns the SVID, if there is one.
+func (k *IdentityManager) Served() ([]*trust.Identity, <-chan struct{}) {
 	id, changed := k.Current()
 	if id == nil {
 		return nil, changed

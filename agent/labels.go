@@ -1,19 +1,17 @@
 package agent
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -96,36 +94,26 @@ func ReadLabels(file string) (map[string]string, error) {
 	return labels, nil
 }
 
-// watchLabels polls a labels file until ctx is canceled, and calls onChange with new labels. A change must be read
-// twice, because the file may not be written atomically. While the file is unreadable, the last labels stay in effect:
-// treating it as empty would let the workload escape the policies that select it.
-// failure receives why the file is unreadable, or "".
-func watchLabels(
-	ctx context.Context, file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string),
-	failure *atomic.Value,
-) error {
-	logged := ""
-	var before, next map[string]string
-	for range clock.Ticks(ctx, labelsPollInterval) {
-		var err error
-		before = next
-		next, err = ReadLabels(file)
-		if err != nil {
-			if logged != err.Error() {
-				logged = err.Error()
-				failure.Store(logged)
-				logger.Error("cannot read the workload's labels; policies use the labels last read", "reason", logged)
-			}
-			continue
-		}
-		failure.Store("")
-		if logged = ""; before != nil && maps.Equal(next, before) && !maps.Equal(next, labels) {
-			labels = next
-			logger.Info("workload labels changed", "labels", len(labels))
-			onChange(labels)
-		}
+// pollLabels returns the poller of a labels file, which calls onChange with new labels. While the file is unreadable,
+// the last labels stay in effect: treating it as empty would let the workload escape the policies that select it.
+func pollLabels(
+	file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string),
+) *task.Poller[map[string]string] {
+	p := &task.Poller[map[string]string]{
+		Every: labelsPollInterval, Equal: maps.Equal[map[string]string, map[string]string], Confirm: true,
+		Read: func() (map[string]string, error) { return ReadLabels(file) },
+		Apply: func(next map[string]string) error {
+			logger.Info("workload labels changed", "labels", len(next))
+			onChange(next)
+			return nil
+		},
+		Failure: task.Failure{
+			Logger: logger, Severe: true, EachReason: true,
+			Message: "cannot read the workload's labels; policies use the labels last read",
+		},
 	}
-	return nil
+	p.Set(labels)
+	return p
 }
 
 // GatewayOf validates a workload's gateway.

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -94,8 +93,8 @@ func TestFollow(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() {
-			ended <- watchLabels(ctx, file, first, slog.New(slog.NewTextHandler(&log, nil)),
-				func(l map[string]string) { told = append(told, fmt.Sprint(l)) }, new(atomic.Value))
+			ended <- pollLabels(file, first, slog.New(slog.NewTextHandler(&log, nil)),
+				func(l map[string]string) { told = append(told, fmt.Sprint(l)) }).Run(ctx)
 		}()
 		time.Sleep(labelsPollInterval / 2)
 		for _, text := range []string{"app=\"web\"\n", "app=\"api\"\n", "nonsense", "nonsense", "", "app=\"api\"\n"} {

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/collect"
@@ -34,6 +33,8 @@ type machine struct {
 
 	list *registrationList // guarded by mu
 }
+
+var _ client.MachineHandler = (*machine)(nil)
 
 // registrationList is an immutable snapshot of the machine's registrations.
 type registrationList struct {
@@ -69,11 +70,7 @@ func newMachine(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *ma
 }
 
 func (m *machine) run(ctx context.Context) error {
-	defer func() {
-		m.current() // waits for a caller that is starting a worker; later ones see that ctx is canceled
-		m.workers.Wait()
-	}()
-	g, ctx := errgroup.WithContext(ctx)
+	defer m.wait()
 	m.restore(func(e cacheEntry) {
 		if e.Registration == nil || e.Registration.Enrollment != m.settings.enrolled.UID() {
 			return
@@ -82,27 +79,21 @@ func (m *machine) run(ctx context.Context) error {
 			m.replaceList(&registrationList{all: append(m.list.all, r), known: true})
 		}
 	})
-	// An evicted agent keeps asking with the same key, because a restore or a recovery may admit it again.
-	m.follow(ctx, g, client.SyncConfig{
-		Registrations: func(list *chanceryv1.MachineRegistrations) {
-			if list.GetEvicted() {
-				m.evict("the server removed it", list.GetVersion())
-			} else {
-				m.setRegistrations(ctx, list)
-			}
-		},
-		Refused: func(r *client.Refused) {
-			if r.Reason == refusalNotEnrolled {
-				m.evict(r.Error(), 0)
-			}
-		},
-		Overruled: func() {
-			m.mu.Lock()
-			defer m.mu.Unlock()
-			m.list.version = 0
-		},
-	})
-	return g.Wait()
+	return runAll(ctx, m.sync, m.cache.run)
+}
+
+// Refused withdraws all identities if the machine is not enrolled. The agent keeps asking with the same key, because a
+// restore or a recovery may admit it again.
+func (m *machine) Refused(r *client.Refused) {
+	if r.Reason == refusalNotEnrolled {
+		m.evict(r.Error(), 0)
+	}
+}
+
+func (m *machine) Overruled() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.list.version = 0
 }
 
 func (m *machine) current() *registrationList {
@@ -152,9 +143,13 @@ func (m *machine) svidOf(r *registration) *trust.Identity {
 	return nil
 }
 
-// setRegistrations adds new registrations, and drops the SVIDs of removed ones. A list ends an eviction, unless it may
+// SetRegistrations adds new registrations, and drops the SVIDs of removed ones. A list ends an eviction, unless it may
 // come from a replica that has missed it.
-func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.MachineRegistrations) {
+func (m *machine) SetRegistrations(ctx context.Context, list *chanceryv1.MachineRegistrations) {
+	if list.GetEvicted() {
+		m.evict("the server removed it", list.GetVersion())
+		return
+	}
 	defer m.policies.listed()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -234,7 +229,7 @@ func (m *machine) configure(c *sds.Config) {
 	c.Executables = true
 }
 
-func (m *machine) rulesOf(peer socket.Peer) (*Rules, error) { return m.policies.of(peer) }
+func (m *machine) rulesOf(peer socket.Peer) (*Rules, error) { return m.policies.rulesOf(peer) }
 
 func (m *machine) ready() error { return m.readyFor(kindRegistration) }
 

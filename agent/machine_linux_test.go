@@ -71,7 +71,7 @@ func offlineMachine(t *testing.T) (*machine, func(version uint64, selectors ...s
 			list.Registrations = append(list.Registrations,
 				&chanceryv1.Registration{Id: s, SpiffeId: "spiffe://own.test/web", Selectors: []string{s}})
 		}
-		m.setRegistrations(t.Context(), list)
+		m.SetRegistrations(t.Context(), list)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestMachineListsAndRefusals(t *testing.T) {
 		{"a match", "<nil>", func() { list(5, "uid:7") }},
 		{"an older list", "<nil>", func() { list(4) }},
 		{"a server's error", "<nil>", func() {
-			m.setRegistrations(t.Context(), &chanceryv1.MachineRegistrations{Version: 6, Error: "down"})
+			m.SetRegistrations(t.Context(), &chanceryv1.MachineRegistrations{Version: 6, Error: "down"})
 		}},
 		{"a failing attestor beside a match", "process_not_visible", func() { list(6, "uid:7", "path:/bin/x") }},
 		{"an unknown selector type", reasonNotRegistered, func() { list(7, "future:7") }},
@@ -115,13 +115,12 @@ func TestMachineListsAndRefusals(t *testing.T) {
 
 func TestAnIgnoredRegistrationIsReportedWhileItIsListed(t *testing.T) {
 	m, list := offlineMachine(t)
-	m.config.NotEnforcing = func() []string { return nil }
 	list(1, "future:7")
-	if got := fmt.Sprint(m.notices()); !strings.Contains(got, "fallback: it ignores registration future:7") {
+	if got := fmt.Sprint(m.Notices()); !strings.Contains(got, "fallback: it ignores registration future:7") {
 		t.Errorf("the notices are %s", got)
 	}
 	list(2, "uid:7")
-	if got := m.notices(); got != nil {
+	if got := m.Notices(); got != nil {
 		t.Errorf("the notices are %s", got)
 	}
 }

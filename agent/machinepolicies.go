@@ -11,17 +11,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/mesh"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/infile"
-	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -29,46 +25,23 @@ import (
 // manyProxies is the number of remembered proxy processes from which those that have exited are dropped.
 const manyProxies = 256
 
-// machinePolicies carries the policies of a machine's workloads over its Sync stream, as a client.Policies. A workload
-// is an identity of the form /ns/NAMESPACE/sa/ACCOUNT, and subscribes when a proxy first requests its policies. The
-// server takes its labels from its WorkloadEntry, and the agent learns them from the policy set.
+// machinePolicies is the client.Policies of a machine's workloads. A workload is an identity of the form
+// /ns/NAMESPACE/sa/ACCOUNT. The server takes its labels from its WorkloadEntry, and the agent learns them from the
+// policy set. A subscription is never removed, because open streams refer to it.
 type machinePolicies struct {
-	machine  *machine
-	services []sds.Service
-	changed  notify.Signal
-
-	mu        sync.Mutex                   // guards the rest; taken before the machine's
-	workloads map[string]*machineRules     // by path; never removed, because open streams refer to them
-	proxies   map[consumers.Process]string // the path of the workload whose policies each process got
-	lists     int                          // part of the keys, so that each list of registrations subscribes anew
+	poolPolicies
+	machine *machine
+	proxies map[consumers.Process]string // the path of the workload whose policies each process got
+	lists   int                          // part of the keys, so that each list of registrations subscribes anew
 }
 
-type machineRules struct {
-	*Rules
-	path    string
-	waiting context.Context // canceled once policies are known, or after firstPoliciesWait
+func newMachinePolicies(m *machine, c RulesConfig) (*machinePolicies, error) {
+	p := &machinePolicies{machine: m, proxies: map[consumers.Process]string{}}
+	return p, p.open(p, c)
 }
 
-func newMachinePolicies(m *machine, c RulesConfig) (_ *machinePolicies, err error) {
-	p := &machinePolicies{machine: m, workloads: map[string]*machineRules{}, proxies: map[consumers.Process]string{}}
-	c.Metrics.MustRegister(RuleCollectors(func() []*Rules {
-		return collect.Map(p.all(), func(r *machineRules) *Rules { return r.Rules })
-	})...)
-	c.Of = p.of
-	p.services, err = RuleServices(c)
-	return p, err
-}
-
-func (p *machinePolicies) all() []*machineRules {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.SortedFunc(maps.Values(p.workloads), func(a, b *machineRules) int {
-		return strings.Compare(a.path, b.path)
-	})
-}
-
-// of returns the policies of a process's default identity, which is the one that a proxy presents.
-func (p *machinePolicies) of(peer socket.Peer) (*Rules, error) {
+// rulesOf returns the policies of a process's default identity, which is the one that a proxy presents.
+func (p *machinePolicies) rulesOf(peer socket.Peer) (*Rules, error) {
 	c, _, err := p.machine.callerOf(context.Background(), peer)
 	if err != nil {
 		return nil, err
@@ -81,7 +54,7 @@ func (p *machinePolicies) of(peer socket.Peer) (*Rules, error) {
 	return r.Rules, nil
 }
 
-func (p *machinePolicies) subscribe(peer socket.Peer, of *registration) (*machineRules, error) {
+func (p *machinePolicies) subscribe(peer socket.Peer, of *registration) (*subscription, error) {
 	w, err := WorkloadOf(of.id, p.machine.settings.enrolled.Name)
 	if err != nil {
 		return nil, fmt.Errorf("the process's default identity is not in the mesh: %w", err)
@@ -95,17 +68,10 @@ func (p *machinePolicies) subscribe(peer socket.Peer, of *registration) (*machin
 	}
 	// A SPIFFE ID has no plus sign, and its segments are safe in a file name.
 	file := filepath.Join(p.machine.settings.Machine.StateDir, w.Namespace+"+"+w.ServiceAccount+suffixPolicies)
-	waiting, known := context.WithTimeout(of.running, firstPoliciesWait)
-	r := &machineRules{NewRules(file, cachedWorkload(file, w), p.machine.config.Logger.With("workload", path)), path,
-		waiting}
-	p.workloads[path] = r
+	logger := p.machine.config.Logger.With("workload", path)
+	r := &subscription{Rules: NewRules(file, cachedWorkload(file, w), logger), key: path}
 	p.denyIfRemoved(r)
-	p.machine.mu.Lock() // see machine.run
-	if of.running.Err() == nil {
-		p.machine.workers.Go(func() { r.Table.Run(of.running) })
-	}
-	p.machine.mu.Unlock()
-	go r.announce(of.running, known, &p.changed)
+	p.start(of.running, p.machine.pool, r)
 	return r, nil
 }
 
@@ -171,29 +137,29 @@ func (p *machinePolicies) listed() {
 	}
 }
 
-func (p *machinePolicies) registered(r *machineRules) bool {
-	return slices.ContainsFunc(p.machine.current().all, func(x *registration) bool { return x.id.Path() == r.path })
+func (p *machinePolicies) registered(r *subscription) bool {
+	return slices.ContainsFunc(p.machine.current().all, func(x *registration) bool { return x.id.Path() == r.key })
 }
 
 // denyIfRemoved closes a workload that has lost its registration, since its proxies still hold the certificate.
-func (p *machinePolicies) denyIfRemoved(r *machineRules) {
+func (p *machinePolicies) denyIfRemoved(r *subscription) {
 	if p.registered(r) {
 		return
 	}
 	w := r.Table.Status().Workload
-	denial := policy.NotInMesh(w.Namespace, w.ServiceAccount, "the machine has no registration for "+r.path)
+	denial := policy.NotInMesh(w.Namespace, w.ServiceAccount, "the machine has no registration for "+r.key)
 	data, _ := denial.Encode() // if that failed, the table would report the empty set
 	p.take(r, &chanceryv1.PolicySet{Generation: denial.Generation, Set: data})
 }
 
-func (p *machinePolicies) take(r *machineRules, set *chanceryv1.PolicySet) {
+func (p *machinePolicies) take(r *subscription, set *chanceryv1.PolicySet) {
 	before := r.Table.Status()
 	r.Table.SetWorkload(withLabelsOf(set.GetSet(), before.Workload))
 	asked, _ := r.Table.Subscriptions()
 	set.Key = asked[0].GetKey()
 	r.Table.Take([]*chanceryv1.PolicySet{set})
 	if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" && why != policy.WhyNotInMesh(before.Set) {
-		p.machine.config.Logger.Error("denying all traffic to a workload", "workload", r.path, "reason", why)
+		p.machine.config.Logger.Error("denying all traffic to a workload", "workload", r.key, "reason", why)
 	}
 }
 
@@ -216,7 +182,7 @@ func (p *machinePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, cha
 	for _, r := range p.all() {
 		asked, _ := r.Table.Subscriptions()
 		w := asked[0]
-		w.Key = fmt.Sprint(r.path, "+", lists)
+		w.Key = fmt.Sprint(r.key, "+", lists)
 		w.PodUid = mesh.MachinePodUID
 		w.Labels = nil
 		w.Gateway = ""
@@ -225,22 +191,6 @@ func (p *machinePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, cha
 		}
 	}
 	return all, changed
-}
-
-func (p *machinePolicies) Leave() {
-	for _, r := range p.all() {
-		r.Table.Leave()
-	}
-}
-
-func (p *machinePolicies) ForgetRevisions() {
-	for _, r := range p.all() {
-		r.Table.ForgetRevisions()
-	}
-}
-
-func (p *machinePolicies) Older() bool {
-	return slices.ContainsFunc(p.all(), func(r *machineRules) bool { return r.Table.Older() })
 }
 
 // String returns the /policies page.
@@ -255,13 +205,13 @@ func (p *machinePolicies) String() string {
 // describe returns the state of the first registered workload, with the rejections of all, or nil if there is none.
 func (p *machinePolicies) describe() (out *adminv1.AgentPolicies) {
 	var rejections []*adminv1.ProxyRejection
-	for _, r := range slices.DeleteFunc(p.all(), func(r *machineRules) bool { return !p.registered(r) }) {
+	for _, r := range slices.DeleteFunc(p.all(), func(r *subscription) bool { return !p.registered(r) }) {
 		one := r.describe()
 		out = cmp.Or(out, one)
 		rejections = append(rejections, one.Rejections...)
 		if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" {
 			rejections = append(rejections, &adminv1.ProxyRejection{
-				By: mesh.NotInMeshRejecter, Resource: "the proxy of " + text.Clip(r.path, maxReportedName),
+				By: mesh.NotInMeshRejecter, Resource: "the proxy of " + text.Clip(r.key, maxReportedName),
 				Message: text.Clip(why, maxReportedText),
 			})
 		}

@@ -21,7 +21,7 @@ func TestAProxyOnAMachineKeepsTheIdentityOfItsPolicies(t *testing.T) {
 				Id: a, SpiffeId: "spiffe://own.test/ns/shop/sa/" + a, Selectors: []string{"uid:7"},
 			})
 		}
-		m.setRegistrations(t.Context(), l)
+		m.SetRegistrations(t.Context(), l)
 	}
 	proxy := socket.Peer{UID: 7, PID: 1}
 	other := socket.Peer{UID: 7, PID: 2}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/notify"
@@ -47,6 +46,11 @@ type node struct {
 	ownUID atomic.Pointer[string] // of the agent's pod, once it is known
 }
 
+var (
+	_ client.NodeHandler = (*node)(nil)
+	_ client.Renamer     = (*node)(nil)
+)
+
 func newNode(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *node, err error) {
 	n := &node{
 		conns: &socket.Pods{Of: s.podUID}, reconnect: make(chan struct{}), pods: map[string]*pod{},
@@ -75,20 +79,15 @@ func newNode(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *node,
 }
 
 func (n *node) run(ctx context.Context) error {
-	defer n.workers.Wait()
-	g, ctx := errgroup.WithContext(ctx)
+	defer n.wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	n.restore(func(e cacheEntry) {
 		if e.Pod != nil {
 			n.addPod(ctx, e)
 		}
 	})
-	g.Go(func() error { n.releaseTerminated(ctx); return nil })
-	g.Go(func() error { return n.serveCapture(ctx) })
-	n.follow(ctx, g, client.SyncConfig{
-		Pods: func(list *chanceryv1.NodePods) { n.setPods(ctx, list) }, Reconnect: n.reconnect, Renew: n.rename,
-		Disconnected: n.disconnected,
-	})
-	return g.Wait()
+	return runAll(ctx, n.sync, n.cache.run, n.releaseTerminated, n.serveCapture)
 }
 
 // all returns the pods, sorted by UID.
@@ -124,8 +123,8 @@ func specOf(m *chanceryv1.NodePod) *podSpec {
 	}
 }
 
-// setPods starts fetching SVIDs for new pods and evicts those that are gone.
-func (n *node) setPods(ctx context.Context, list *chanceryv1.NodePods) {
+// SetPods starts fetching SVIDs for new pods and evicts those that are gone.
+func (n *node) SetPods(ctx context.Context, list *chanceryv1.NodePods) {
 	defer n.changed.Notify()
 	if list.GetError() != "" {
 		n.setStalePods(ctx, list)
@@ -174,7 +173,9 @@ func (n *node) setStalePods(ctx context.Context, list *chanceryv1.NodePods) {
 	}
 }
 
-func (n *node) disconnected() {
+func (n *node) Reconnect() <-chan struct{} { return n.reconnect }
+
+func (n *node) Disconnected() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.following = false

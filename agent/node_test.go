@@ -39,6 +39,7 @@ import (
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/synchandler"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -309,10 +310,7 @@ func (s *nodeSite) checkAuthorization(agent, web, db, remote *corev1.Pod) {
 	follow := func(caller *corev1.Pod, pods func(*chanceryv1.NodePods)) {
 		var ctx context.Context
 		ctx, done = context.WithCancel(s.Context())
-		as(caller).Sync(ctx, client.SyncConfig{
-			Pods: pods, Apply: func(*trust.Bundle) error { return nil },
-			Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
-		})
+		as(caller).Sync(ctx, podsWatch{pods: pods})
 	}
 	follow(db, func(list *chanceryv1.NodePods) {
 		if len(list.GetPods()) > 0 || !strings.Contains(list.GetError(), "nodeAgents") {
@@ -353,3 +351,14 @@ func (s *nodeSite) checkWhy(served, idle *corev1.Pod, svid *x509svid.SVID) {
 		}
 	}
 }
+
+// podsWatch is a client.NodeHandler that passes on the lists of pods.
+type podsWatch struct {
+	synchandler.Idle
+	pods func(*chanceryv1.NodePods)
+}
+
+func (h podsWatch) SetPods(_ context.Context, list *chanceryv1.NodePods) { h.pods(list) }
+func (podsWatch) SetTrustError(error)                                    {}
+func (podsWatch) Disconnected()                                          {}
+func (podsWatch) Reconnect() <-chan struct{}                             { return nil }

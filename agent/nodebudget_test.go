@@ -13,7 +13,8 @@ import (
 )
 
 func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
-	p := &nodePolicies{node: &node{pool: new(pool)}, budget: newPolicyBudget(), pods: map[string]*podRules{}, listed: true}
+	p := &nodePolicies{node: &node{pool: new(pool)}, budget: newPolicyBudget(), listed: true}
+	p.workloads = map[string]*subscription{}
 	logger := slog.New(slog.DiscardHandler)
 	p.node.config.Logger = logger
 	asked := func(uid string) *chanceryv1.PolicyWorkload {
@@ -28,9 +29,9 @@ func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
 	// send gives a pod a set of 2 MiB, and reports whether that is in effect.
 	send := func(namespace, uid string) bool {
 		w := policy.Workload{Namespace: namespace}
-		if p.pods[uid] == nil {
+		if p.workloads[uid] == nil {
 			p.budget.add(uid, namespace)
-			p.pods[uid] = &podRules{Rules: NewRules("", w, logger), pod: &pod{uid: uid}}
+			p.workloads[uid] = &subscription{key: uid, Rules: NewRules("", w, logger), pod: &pod{uid: uid}}
 		}
 		data, err := (&policy.Set{Generation: 1, Workload: w, Peer: policy.PeerModes{Mode: policy.Permissive}}).Encode()
 		if err != nil {
@@ -38,7 +39,7 @@ func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
 		}
 		data = append(data, strings.Repeat(" ", 2<<20-len(data))...)
 		p.Take([]*chanceryv1.PolicySet{{Key: asked(uid).GetKey(), Generation: 1, Set: data}})
-		return p.pods[uid].enforced.Effective().Decide(policy.Query{}).Outcome == policy.Allowed
+		return p.workloads[uid].enforced.Effective().Decide(policy.Query{}).Outcome == policy.Allowed
 	}
 	for i := range 8 {
 		if !send("tenant", fmt.Sprint(i)) {
@@ -62,12 +63,13 @@ func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
 }
 
 func TestPodsBeyondTheLimitDoNotCostTheOthersTheirStream(t *testing.T) {
-	p := &nodePolicies{node: &node{pool: new(pool)}, budget: newPolicyBudget(), pods: map[string]*podRules{}, listed: true}
+	p := &nodePolicies{node: &node{pool: new(pool)}, budget: newPolicyBudget(), listed: true}
+	p.workloads = map[string]*subscription{}
 	for i := range maxNodePods + 1 {
 		uid := fmt.Sprintf("%04d", maxNodePods-i)
 		w := policy.Workload{Namespace: "shop", ServiceAccount: "web"}
 		p.budget.add(uid, w.Namespace)
-		p.pods[uid] = &podRules{Rules: NewRules("", w, slog.New(slog.DiscardHandler)), pod: &pod{uid: uid}, order: uint64(i)}
+		p.workloads[uid] = &subscription{key: uid, Rules: NewRules("", w, slog.New(slog.DiscardHandler)), pod: &pod{uid: uid}, order: uint64(i)}
 	}
 	asksForNewest := func() bool {
 		all, _ := p.Subscriptions()
@@ -79,7 +81,7 @@ func TestPodsBeyondTheLimitDoNotCostTheOthersTheirStream(t *testing.T) {
 	if asksForNewest() {
 		t.Error("the newest pod displaced an older one")
 	}
-	if delete(p.pods, "0500"); !asksForNewest() {
+	if delete(p.workloads, "0500"); !asksForNewest() {
 		t.Error("the newest pod did not take a free place")
 	}
 }

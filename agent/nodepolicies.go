@@ -9,65 +9,32 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/durable"
-	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// firstPoliciesWait is how long a pod's first callers wait for its policies.
-const firstPoliciesWait = 3 * time.Second
-
-// nodePolicies carries the policies of many pods over one Sync stream, as a client.Policies. A pod subscribes when its
-// proxy first requests them, so pods without a proxy cost neither the agent nor the server anything.
+// nodePolicies is the client.Policies of a node's pods.
 type nodePolicies struct {
-	node     *node
-	services []sds.Service
-	changed  notify.Signal
-	budget   *policyBudget
-
-	mu         sync.Mutex           // guards the rest
-	pods       map[string]*podRules // by UID
-	subscribed uint64               // how many have subscribed so far
-	listed     bool                 // the current stream's server has listed the pods
-}
-
-type podRules struct {
-	*Rules
-	pod     *pod
-	order   uint64          // of its subscription
-	waiting context.Context // canceled once policies are known, or after firstPoliciesWait
+	poolPolicies
+	node   *node
+	budget *policyBudget
+	listed bool // the current stream's server has listed the pods
 }
 
 // policyDir has one file per pod with its last accepted policies.
 func (s *Settings) policyDir() string { return filepath.Join(s.Node.StateDir, "policies") }
 
-func newNodePolicies(n *node, c RulesConfig) (_ *nodePolicies, err error) {
-	p := &nodePolicies{node: n, budget: newPolicyBudget(), pods: map[string]*podRules{}}
-	c.Metrics.MustRegister(RuleCollectors(func() []*Rules {
-		return collect.Map(p.all(), func(r *podRules) *Rules { return r.Rules })
-	})...)
-	c.Of = p.of
-	p.services, err = RuleServices(c)
-	return p, err
+func newNodePolicies(n *node, c RulesConfig) (*nodePolicies, error) {
+	p := &nodePolicies{node: n, budget: newPolicyBudget()}
+	return p, p.open(p, c)
 }
 
-func (p *nodePolicies) all() []*podRules {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.SortedFunc(maps.Values(p.pods), func(a, b *podRules) int {
-		return strings.Compare(a.pod.uid, b.pod.uid)
-	})
-}
-
-// of returns the policies of a caller's pod.
-func (p *nodePolicies) of(peer socket.Peer) (*Rules, error) {
+// rulesOf returns the policies of a caller's pod.
+func (p *nodePolicies) rulesOf(peer socket.Peer) (*Rules, error) {
 	pod, err := p.node.podOf(context.Background(), peer)
 	if err != nil {
 		return nil, err
@@ -77,24 +44,18 @@ func (p *nodePolicies) of(peer socket.Peer) (*Rules, error) {
 	return r.Rules, nil
 }
 
-func (p *nodePolicies) subscribe(pod *pod) *podRules {
+func (p *nodePolicies) subscribe(pod *pod) *subscription {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r := p.pods[pod.uid]; r != nil && r.pod == pod {
+	if r := p.workloads[pod.uid]; r != nil && r.pod == pod {
 		return r
 	}
 	// The UID matched a cgroup path, so it is safe as a file name.
 	file := filepath.Join(p.node.settings.policyDir(), pod.uid)
-	waiting, known := context.WithTimeout(pod.ctx, firstPoliciesWait)
 	p.budget.add(pod.uid, pod.spec.Load().workload().Namespace)
-	p.subscribed++
-	r := &podRules{NewRules(file, pod.spec.Load().workload(), pod.logger), pod, p.subscribed, waiting}
+	r := &subscription{Rules: NewRules(file, pod.spec.Load().workload(), pod.logger), key: pod.uid, pod: pod}
 	r.enforced.LimitCompiled(func(size int) error { return p.budget.compiled(pod.uid, size) })
-	p.pods[pod.uid] = r
-	if pod.ctx.Err() == nil {
-		p.node.workers.Go(func() { r.Table.Run(pod.ctx) })
-	}
-	go r.announce(pod.ctx, known, &p.changed)
+	p.start(pod.ctx, p.node.pool, r)
 	return r
 }
 
@@ -105,9 +66,9 @@ func (p *nodePolicies) podsListed() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.listed = true
-	maps.DeleteFunc(p.pods, func(uid string, r *podRules) bool { return current[uid] != r.pod })
-	p.budget.keep(func(uid string) bool { return p.pods[uid] != nil })
-	for _, r := range p.pods {
+	maps.DeleteFunc(p.workloads, func(uid string, r *subscription) bool { return current[uid] != r.pod })
+	p.budget.keep(func(uid string) bool { return p.workloads[uid] != nil })
+	for _, r := range p.workloads {
 		r.Table.SetWorkload(r.pod.spec.Load().workload())
 	}
 	dir := p.node.settings.policyDir()
@@ -121,19 +82,9 @@ func (p *nodePolicies) podsListed() {
 
 func (p *nodePolicies) Leave() {
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.listed = false
-	for _, r := range p.pods {
-		r.Table.Leave()
-	}
-}
-
-func (p *nodePolicies) ForgetRevisions() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, r := range p.pods {
-		r.Table.ForgetRevisions()
-	}
+	p.mu.Unlock()
+	p.poolPolicies.Leave()
 }
 
 func (p *nodePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
@@ -147,7 +98,7 @@ func (p *nodePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, change
 	// A server closes the stream of an agent that asks for more. Pods that came first keep their places.
 	pods := p.all()
 	if len(pods) > maxNodePods {
-		slices.SortFunc(pods, func(a, b *podRules) int { return cmp.Compare(a.order, b.order) })
+		slices.SortFunc(pods, func(a, b *subscription) int { return cmp.Compare(a.order, b.order) })
 		pods = pods[:maxNodePods]
 	}
 	for _, r := range pods {
@@ -173,9 +124,7 @@ func (p *nodePolicies) Take(sets []*chanceryv1.PolicySet) {
 		var uid string
 		uid, set.Key, _ = strings.Cut(set.GetKey(), "/")
 		uid, _, _ = strings.Cut(uid, "+")
-		p.mu.Lock()
-		r := p.pods[uid]
-		p.mu.Unlock()
+		r := p.get(uid)
 		if r == nil {
 			continue
 		}
@@ -190,11 +139,7 @@ func (p *nodePolicies) Take(sets []*chanceryv1.PolicySet) {
 	}
 }
 
-func (p *nodePolicies) Older() bool {
-	return slices.ContainsFunc(p.all(), func(r *podRules) bool { return r.Table.Older() })
-}
-
 func (p *nodePolicies) String() string {
-	pods := collect.Map(p.all(), (*podRules).String)
+	pods := collect.Map(p.all(), (*subscription).String)
 	return cmp.Or(strings.Join(pods, "\n\n"), "No pod has requested policies.")
 }

@@ -10,10 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/sync/client"
@@ -41,6 +40,7 @@ type pool struct {
 
 // poolOwner is the *node or *machine that embeds a pool.
 type poolOwner interface {
+	client.PoolHandler
 	cacheSource
 	// members returns the pool's members in a stable order. It takes the pool's mu.
 	members() []*poolMember
@@ -67,39 +67,43 @@ func (p *pool) restore(add func(cacheEntry)) {
 	}
 }
 
-// follow runs the Sync stream and saves the agent's state until ctx is canceled. s has the mode's own callbacks.
-func (p *pool) follow(ctx context.Context, g *errgroup.Group, s client.SyncConfig) {
-	s.Apply = p.apply
-	s.Applied = p.cache.setUpdate
-	s.Reissue = p.reissue
-	s.Connected = p.reconnected
-	s.Served = p.served
-	s.Consumers = p.evidence
-	s.NotEnforcing = p.notices
-	s.Names = p.names
-	s.Report = p.config.agent.report
-	s.Trust = p.setTrust
-	s.ReissueSome = p.reissueSome
-	g.Go(func() error { return p.cache.run(ctx) })
-	g.Go(func() error { return p.config.Table.Run(ctx) })
-	g.Go(func() error { return p.config.Client.Naming.Run(ctx) })
-	g.Go(func() error { return p.client.Sync(ctx, s) })
+// spawn runs a goroutine that the pool waits for, unless ctx is canceled.
+func (p *pool) spawn(ctx context.Context, run component) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if ctx.Err() == nil {
+		p.workers.Go(func() { run(ctx) })
+	}
 }
 
-// apply gives new roots and CRLs to every member. One that cannot take them yet does not hold up the others.
-func (p *pool) apply(b *trust.Bundle) (first error) {
+// wait waits for the goroutines of all members, whose context must be canceled.
+func (p *pool) wait() {
+	p.latestBundle() // takes mu, so that a caller that is starting a goroutine has done so
+	p.workers.Wait()
+}
+
+func (p *pool) sync(ctx context.Context) error { return p.client.Sync(ctx, p.owner) }
+
+// The exported methods below implement client.PoolHandler.
+
+func (p *pool) Applied(u *chanceryv1.SyncUpdate) { p.cache.setUpdate(u) }
+func (p *pool) Journaled(number uint64)          { p.config.Table.Journaled(number) }
+func (p *pool) Report(podUID string) []byte      { return p.config.agent.report(podUID) }
+
+// Apply gives new roots and CRLs to every member. One that cannot take them yet does not hold up the others.
+func (p *pool) Apply(b *trust.Bundle) (first error) {
 	p.mu.Lock()
 	p.bundle = b
 	p.mu.Unlock()
 	for _, m := range p.owner.members() {
-		if err := m.apply(b); err != nil && first == nil {
+		if err := m.Apply(b); err != nil && first == nil {
 			first = fmt.Errorf("%s: %w", m, err)
 		}
 	}
 	return first
 }
 
-func (p *pool) setTrust(err error) {
+func (p *pool) SetTrustError(err error) {
 	if err != nil {
 		err = fmt.Errorf("the agent rejects the CA: %w", err)
 	}
@@ -114,29 +118,23 @@ func (p *pool) latestBundle() *trust.Bundle {
 	return p.bundle
 }
 
-func (p *pool) reissue(issuers [][]byte, within time.Duration) {
-	due := collect.Filter(p.owner.members(), func(m *poolMember) bool { return m.toReissue(issuers) != nil })
-	if within == 0 {
+func (p *pool) Reissue(issuers [][]byte, within time.Duration, only *document.Portion) {
+	due := collect.Filter(p.owner.members(), func(m *poolMember) bool { return m.toReissue(issuers, only) != nil })
+	if within == 0 && only == nil {
 		p.client.ExpectRenewals(len(due))
 	}
 	for _, m := range due {
-		m.reissue(issuers, within)
+		m.Reissue(issuers, within, only)
 	}
 }
 
-func (p *pool) reissueSome(issuers [][]byte, within time.Duration, share int, namespaces []string) {
+func (p *pool) Connected() {
 	for _, m := range p.owner.members() {
-		m.reissueSome(issuers, within, share, namespaces)
+		m.Connected()
 	}
 }
 
-func (p *pool) reconnected() {
-	for _, m := range p.owner.members() {
-		m.reconnected()
-	}
-}
-
-func (p *pool) served() (ids []*trust.Identity, changed <-chan struct{}) {
+func (p *pool) Served() (ids []*trust.Identity, changed <-chan struct{}) {
 	changed = p.changed.Next()
 	for _, m := range p.owner.members() {
 		if id := m.identity(); id != nil {
@@ -146,8 +144,8 @@ func (p *pool) served() (ids []*trust.Identity, changed <-chan struct{}) {
 	return ids, changed
 }
 
-// evidence covers every SVID that the agent holds or has handed out, including those of evicted members.
-func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
+// Consumers covers every SVID that the agent holds or has handed out, including those of evicted members.
+func (p *pool) Consumers() (*chanceryv1.ConsumersState, <-chan struct{}) {
 	changed := p.config.Table.Changed()
 	var generation uint64
 	if b := p.latestBundle(); b != nil {
@@ -174,8 +172,8 @@ func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 	return s, changed
 }
 
-func (p *pool) notices() []string {
-	out := p.config.NotEnforcing()
+func (p *pool) Notices() []string {
+	out := p.config.agent.notEnforcing()
 	p.mu.Lock()
 	if p.ignored != "" {
 		out = append(out, syncwire.NoticeFallback+p.ignored)
@@ -189,8 +187,8 @@ func (p *pool) notices() []string {
 	return out
 }
 
-func (p *pool) names() (unknown, former []string) {
-	return namesOf(p.config.Streams(), p.latestBundle())
+func (p *pool) Names() (unknown, former []string) {
+	return namesOf(p.config.agent.server.Streams(), p.latestBundle())
 }
 
 // managers returns those that have an SVID.

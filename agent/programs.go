@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/api/syncwire"
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/mesh/handshakes"
@@ -50,13 +50,10 @@ type workload struct {
 	proxied    func(port uint16) bool // whether a sidecar terminates the mesh's TLS; nil outside node mode
 }
 
-// workloadLister is an *assembly, or an *IdentityManager that runs alone.
-type workloadLister interface{ workloads() []workload }
-
 // programs watches whether the programs behind an agent use their SVIDs and roots. Delivery shows only that they could.
 type programs struct {
 	table      *consumers.Table
-	owner      workloadLister
+	agent      *assembly
 	handshakes handshakes.Log
 	started    time.Time
 	probing    sync.WaitGroup
@@ -68,7 +65,7 @@ type programs struct {
 	svids     map[*IdentityManager]*trust.Identity
 	moved     time.Time                     // when an SVID last moved to another root
 	movedFrom []byte                        // that SVID's earlier issuer
-	delivery  []*chanceryv1.ReportedProgram // see deliveryWatch
+	delivery  []*chanceryv1.ReportedProgram // see assembly.checkDelivery
 	last      []*chanceryv1.ReportedProgram
 	probed    map[consumers.Listeners]string
 }
@@ -87,8 +84,8 @@ type rejecting struct {
 	worked bool
 }
 
-func newPrograms(table *consumers.Table, owner workloadLister) *programs {
-	return &programs{table: table, owner: owner, started: time.Now(), listeners: map[listenerKey]*listener{}}
+func newPrograms(a *assembly) *programs {
+	return &programs{table: a.table, agent: a, started: time.Now(), listeners: map[listenerKey]*listener{}}
 }
 
 func age(since time.Time) *durationpb.Duration {
@@ -100,12 +97,7 @@ func (p *programs) run(ctx context.Context) error {
 	p.mu.Lock()
 	p.ctx = ctx
 	p.mu.Unlock()
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for ctx.Err() == nil {
-		p.report(0)
-		clock.Await(ctx, tick.C)
-	}
+	task.Loop{Every: time.Second}.Run(ctx, task.Do(func() { p.report(0) }))
 	p.mu.Lock()
 	p.ctx = nil
 	p.mu.Unlock()
@@ -119,7 +111,7 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	if p == nil {
 		return nil
 	}
-	workloads := p.owner.workloads()
+	workloads := p.agent.mode.workloads()
 	declared, failing := p.table.Programs()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -373,11 +365,7 @@ func (p *programs) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func (a *assembly) workloads() []workload { return a.mode.workloads() }
-
-func (k *IdentityManager) workloads() []workload { return []workload{{IdentityManager: k}} }
-
-func (s *sidecar) workloads() []workload { return s.manager.workloads() }
+func (s *sidecar) workloads() []workload { return []workload{{IdentityManager: s.manager}} }
 
 func (n *node) workloads() (all []workload) {
 	for _, p := range n.all() {
@@ -408,11 +396,8 @@ func (n *node) proxied(spec *podSpec, port uint16) bool {
 	if !hasProxy || slices.Contains(strings.Split(spec.Labels[capture.DirectLabel], "."), strconv.Itoa(int(port))) {
 		return false
 	}
-	n.policies.mu.Lock()
-	r := n.policies.pods[spec.UID]
-	n.policies.mu.Unlock()
 	mode := policy.Strict
-	if r != nil {
+	if r := n.policies.get(spec.UID); r != nil {
 		if set := r.Table.Status().Set; set != nil {
 			mode, _ = set.Peer.At(port)
 		}

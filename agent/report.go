@@ -29,8 +29,11 @@ const (
 )
 
 // report answers a server's query about a workload, for `chancery why`. It returns an encoded
-// adminv1.AgentReport, or nil. The report holds no key and no token.
+// adminv1.AgentReport, or nil. The report holds no key and no token. a may be nil.
 func (a *assembly) report(podUID string) []byte {
+	if a == nil {
+		return nil
+	}
 	out := &adminv1.AgentReport{Time: timestamppb.Now()}
 	if _, isNode := a.mode.(*node); !isNode {
 		podUID = ""
@@ -38,7 +41,7 @@ func (a *assembly) report(podUID string) []byte {
 	a.mode.describe(podUID, out)
 	out.Refusals = a.refusals.list(podUID)
 	all := a.table.Consumers(podUID)
-	streams := a.streams()
+	streams := a.server.Streams()
 	slices.SortFunc(all, func(a, b consumers.Consumer) int {
 		return cmp.Or(urgency(b)-urgency(a), strings.Compare(a.Name, b.Name))
 	})
@@ -168,10 +171,7 @@ func (n *node) describe(podUID string, out *adminv1.AgentReport) {
 		}
 	}
 	p.registered.mu.Unlock()
-	n.policies.mu.Lock()
-	r := n.policies.pods[podUID]
-	n.policies.mu.Unlock()
-	if r != nil {
+	if r := n.policies.get(podUID); r != nil {
 		out.Policies = r.describe()
 	}
 }

@@ -11,9 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/closures"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/mesh/ecds"
 	"github.com/chancery-project/chancery/mesh/extauthz"
@@ -33,13 +31,16 @@ type Rules struct {
 func NewRules(file string, w policy.Workload, logger *slog.Logger) *Rules {
 	r := &Rules{enforced: ecds.NewWorkload(logger)}
 	r.Table = client.OpenPolicies(client.PolicyConfig{
-		File: file, Workload: w, Enforce: r.enforced.Enforce, State: r.state, Logger: logger,
+		File: file, Workload: w, Enforcer: r, Logger: logger,
 	})
 	return r
 }
 
-// state reports which policies the proxies have acknowledged or rejected.
-func (r *Rules) state() (client.PolicyState, <-chan struct{}) {
+// Enforce passes a set of policies to the proxies.
+func (r *Rules) Enforce(s *policy.Set) (uint64, error) { return r.enforced.Enforce(s) }
+
+// State reports which policies the proxies have acknowledged or rejected.
+func (r *Rules) State() (client.PolicyState, <-chan struct{}) {
 	is, changed := r.enforced.State()
 	s := client.PolicyState{Taken: is.Taken, Consumers: is.Consumers}
 	for _, x := range is.Rejections {
@@ -50,23 +51,13 @@ func (r *Rules) state() (client.PolicyState, <-chan struct{}) {
 	return s, changed
 }
 
-// announce passes on the changes of the subscription until ctx is canceled. It calls known once there are policies.
-func (r *Rules) announce(ctx context.Context, known func(), to *notify.Signal) {
-	defer known()
-	for ctx.Err() == nil {
-		_, changed := r.Table.Subscriptions()
-		if r.Ready() == nil {
-			known()
-		}
-		to.Notify()
-		clock.Await(ctx, changed)
-	}
+// rulesSource finds the policies that a peer enforces. An error refuses the peer.
+type rulesSource interface {
+	rulesOf(socket.Peer) (*Rules, error)
 }
 
-// RulesConfig configures RuleServices.
+// RulesConfig configures ruleServices.
 type RulesConfig struct {
-	// Of returns the policies that a peer enforces. An error refuses the peer.
-	Of      func(socket.Peer) (*Rules, error)
 	Explain bool // ext_authz denials name the policy
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
@@ -75,7 +66,7 @@ type RulesConfig struct {
 	closures *closures.Tracker // optional
 }
 
-// rulesConfig returns what all modes share. The mode adds Of.
+// rulesConfig returns what all modes share.
 func (s *Settings) rulesConfig(c IdentityConfig, reg prometheus.Registerer) RulesConfig {
 	return RulesConfig{
 		Explain: s.DenialsNamePolicies, Logger: c.Logger, Metrics: reg, programs: c.programs,
@@ -83,10 +74,10 @@ func (s *Settings) rulesConfig(c IdentityConfig, reg prometheus.Registerer) Rule
 	}
 }
 
-// RuleServices returns the ECDS and ext_authz services.
-func RuleServices(c RulesConfig) ([]sds.Service, error) {
+// ruleServices returns the ECDS and ext_authz services.
+func ruleServices(source rulesSource, c RulesConfig) ([]sds.Service, error) {
 	of := func(p socket.Peer) (*ecds.Workload, error) {
-		r, err := c.Of(p)
+		r, err := source.rulesOf(p)
 		if err != nil {
 			return nil, err
 		}

@@ -101,12 +101,20 @@ func TestWhatIsShown(t *testing.T) {
 	}
 }
 
+// fixedRules gives every peer the same policies, or the same error.
+type fixedRules struct {
+	rules  *Rules
+	refuse *error
+}
+
+func (f fixedRules) rulesOf(socket.Peer) (*Rules, error) { return f.rules, *f.refuse }
+
 // An unauthorized peer gets neither filters nor an allow decision. An authorized peer gets those of its workload.
 func TestServices(t *testing.T) {
 	r := NewRules("", rulesWeb, slog.New(slog.DiscardHandler))
 	take(t, r, 1, "admin")
 	var refuse error
-	services, err := RuleServices(RulesConfig{Of: func(socket.Peer) (*Rules, error) { return r, refuse }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()})
+	services, err := ruleServices(fixedRules{r, &refuse}, RulesConfig{Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatal(err)
 	}

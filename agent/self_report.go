@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/sync/client"
@@ -33,25 +34,25 @@ const (
 
 // reportFindings tells the server what only the agent can see, until ctx is canceled. Unlike a Doctor, it makes no
 // connection, and leaves out what the server judges itself and what a healthy agent can have.
-func (s *Settings) reportFindings(ctx context.Context, a *assembly) {
+func (d *daemon) reportFindings(ctx context.Context) error {
 	equal := func(x, y []*chanceryv1.AgentFinding) bool {
 		return slices.EqualFunc(x, y, func(f, g *chanceryv1.AgentFinding) bool { return proto.Equal(f, g) })
 	}
 	var reported []*chanceryv1.AgentFinding
-	for {
-		found := s.ownFindings(ctx, a)
-		if !equal(found, reported) && clock.Sleep(ctx, confirmAfter) && equal(found, s.ownFindings(ctx, a)) {
+	check := func() {
+		found := d.ownFindings(ctx)
+		if !equal(found, reported) && clock.Sleep(ctx, confirmAfter) && equal(found, d.ownFindings(ctx)) {
 			reported = found
-			a.clientMetrics.SetSelfReport(process.Release(), found)
-		}
-		if !clock.Sleep(ctx, selfCheckInterval) {
-			return
+			d.clientMetrics.SetSelfReport(process.Release(), found)
 		}
 	}
+	go task.Loop{Every: selfCheckInterval}.Run(ctx, task.Do(check)) // not waited for, because a disk may hang
+	return nil
 }
 
 // ownFindings checks the agent's credentials and roots, and returns the findings as they are sent.
-func (s *Settings) ownFindings(ctx context.Context, a *assembly) []*chanceryv1.AgentFinding {
+func (a *assembly) ownFindings(ctx context.Context) []*chanceryv1.AgentFinding {
+	s := a.settings
 	var all []health.Finding
 	var tokenExpiry time.Time
 	if s.Machine != nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -28,6 +27,9 @@ func newSidecar(settings *Settings, c IdentityConfig, reg prometheus.Registerer)
 	s := &sidecar{settings: settings, policies: policies, stopped: make(chan struct{})}
 	c.Client.Policies = policies.client()
 	c.stopped = s.stopped
+	if policies.labels != nil {
+		c.labels = &policies.labels.Failure
+	}
 	c.cache, err = openCache(settings, s, c.Logger)
 	if err != nil {
 		return nil, settings.configError(err)
@@ -63,8 +65,5 @@ func (s *sidecar) pages() map[string]func() string {
 
 func (s *sidecar) run(ctx context.Context) error {
 	defer close(s.stopped)
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return s.manager.Run(ctx) })
-	g.Go(func() error { return s.policies.run(ctx, &s.manager.labelsError) })
-	return g.Wait()
+	return runAll(ctx, s.manager.Run, s.manager.config.cache.run, s.policies.run)
 }

@@ -5,12 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
-	"sync/atomic"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -20,8 +17,8 @@ import (
 // sidecarPolicies serves the policies of a sidecar's workload.
 type sidecarPolicies struct {
 	settings *Settings
-	logger   *slog.Logger
-	rules    *Rules // nil if the config has no labels
+	labels   *task.Poller[map[string]string] // nil without a labels file
+	rules    *Rules                          // nil if the config has no labels
 	services []sds.Service
 }
 
@@ -76,13 +73,19 @@ func (s *Settings) parseWorkload() (err error) {
 
 // newSidecarPolicies creates the policy services. Cached policies take effect immediately.
 func (s *Settings) newSidecarPolicies(c RulesConfig) (_ *sidecarPolicies, err error) {
-	p := &sidecarPolicies{settings: s, logger: c.Logger}
+	p := &sidecarPolicies{settings: s}
 	if s.rules != nil {
 		p.rules = NewRules(s.Bundle+suffixPolicies, *s.rules, c.Logger)
 		c.Metrics.MustRegister(RuleCollectors(func() []*Rules { return []*Rules{p.rules} })...)
 	}
-	c.Of = p.of
-	p.services, err = RuleServices(c)
+	if s.LabelsFile != "" {
+		w := *s.rules
+		p.labels = pollLabels(s.LabelsFile, w.Labels, c.Logger, func(labels map[string]string) {
+			w.Labels = labels
+			p.rules.Table.SetWorkload(w)
+		})
+	}
+	p.services, err = ruleServices(p, c)
 	return p, err
 }
 
@@ -94,8 +97,8 @@ func (s *Settings) admit(p socket.Peer) error {
 	return &sds.Refused{Reason: "uid_not_allowed", Err: fmt.Errorf("uid %d is not in allowUIDs", p.UID)}
 }
 
-// of returns the policies for a peer.
-func (p *sidecarPolicies) of(peer socket.Peer) (*Rules, error) {
+// rulesOf returns the policies for a peer.
+func (p *sidecarPolicies) rulesOf(peer socket.Peer) (*Rules, error) {
 	if err := p.settings.admit(peer); err != nil {
 		return nil, err
 	}
@@ -114,22 +117,14 @@ func (p *sidecarPolicies) client() client.Policies {
 }
 
 // run maintains the policy cache and watches the labels file, until ctx is canceled.
-func (p *sidecarPolicies) run(ctx context.Context, labelsError *atomic.Value) error {
-	if p.rules == nil {
+func (p *sidecarPolicies) run(ctx context.Context) error {
+	switch {
+	case p.rules == nil:
 		return nil
+	case p.labels == nil:
+		return p.rules.Table.Run(ctx)
 	}
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return p.rules.Table.Run(ctx) })
-	if file := p.settings.LabelsFile; file != "" {
-		g.Go(func() error {
-			w := *p.settings.rules
-			return watchLabels(ctx, file, w.Labels, p.logger, func(labels map[string]string) {
-				w.Labels = labels
-				p.rules.Table.SetWorkload(w)
-			}, labelsError)
-		})
-	}
-	return g.Wait()
+	return runAll(ctx, p.rules.Table.Run, p.labels.Run)
 }
 
 // ready returns nil if the policies are known or none are served.

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/network"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -46,10 +46,7 @@ func (k *keptSocket) run(ctx context.Context, logger *slog.Logger) error {
 	if network.IsSimulated() { // its sockets are not files
 		return nil
 	}
-	for range clock.Ticks(ctx, socketInterval) {
-		k.restore(logger)
-	}
-	return nil
+	return task.Loop{Every: socketInterval, Delayed: true}.Run(ctx, task.Do(func() { k.restore(logger) }))
 }
 
 // restore creates the socket if it is missing.

@@ -236,11 +236,11 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 	return unknown[:min(len(unknown), maxNames)], former[:min(len(former), maxNames)]
 }
 
-// names returns the names to report to the server; see namesOf.
-func (k *IdentityManager) names() (unknown, former []string) {
+// Names returns the names to report to the server; see namesOf.
+func (k *IdentityManager) Names() (unknown, former []string) {
 	id, _ := k.Current()
-	if id == nil || k.config.Streams == nil {
+	if id == nil || k.config.agent == nil {
 		return nil, nil
 	}
-	return namesOf(k.config.Streams(), id.Bundle)
+	return namesOf(k.config.agent.server.Streams(), id.Bundle)
 }

@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"errors"
 	"log/slog"
 	"math/big"
 	"net/url"
@@ -15,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -62,7 +64,9 @@ func TestD23WithheldCRLsAreTold(t *testing.T) {
 		must(err)
 		return plain.WithCRLs(crls)
 	}
-	k := &IdentityManager{config: IdentityConfig{NotEnforcing: func() []string { return []string{"a proxy"} }}}
+	k := &IdentityManager{config: IdentityConfig{labels: new(task.Failure)}}
+	k.config.labels.Record(t.Context(), errors.New("no file"))
+	const fallback = "fallback: policies use the labels last read: no file"
 	k.Rotator = rotate.NewRotator(rotate.RotatorConfig{ID: id, Logger: slog.New(slog.DiscardHandler), Issue: func(_ context.Context, key crypto.Signer) (rotate.Issued, error) {
 		x := &x509.Certificate{
 			SerialNumber: big.NewInt(2), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
@@ -85,11 +89,11 @@ func TestD23WithheldCRLsAreTold(t *testing.T) {
 	}()
 	<-first
 	must(k.Adopt(bundle(other, otherKey)))
-	if got := k.notices(); len(got) != 2 || !strings.Contains(got[0], "are withheld from its proxies") || got[1] != "a proxy" {
+	if got := k.Notices(); len(got) != 2 || !strings.Contains(got[0], "are withheld from its proxies") || got[1] != fallback {
 		t.Errorf("CRLs without that of the own issuer: %q", got)
 	}
 	must(k.Adopt(bundle(own, ownKey)))
-	if got := k.notices(); len(got) != 1 || got[0] != "a proxy" {
+	if got := k.Notices(); len(got) != 1 || got[0] != fallback {
 		t.Errorf("CRLs that are served: %q", got)
 	}
 }

@@ -23,7 +23,7 @@ func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.Repor
 	lacking := a.server.Undelivered()
 	workloads, unobserved := a.table.Workloads()
 	managers := map[string][]*IdentityManager{}
-	for _, w := range a.workloads() {
+	for _, w := range a.mode.workloads() {
 		managers[w.podUID] = append(managers[w.podUID], w.IdentityManager)
 	}
 	var all []*chanceryv1.ReportedWorkload

@@ -189,9 +189,7 @@ func (s *deliveryService) Reloading(
 	ctx context.Context, r *delivery.ReloadingRequest,
 ) (*delivery.ReloadingResponse, error) {
 	if p, ok := socket.PeerOf(ctx); ok && s.server.cfg.Consumers != nil {
-		if table := s.server.cfg.Consumers(p); table != nil {
-			table.Reloading(consumers.ProcessOf(p), time.Duration(r.GetTimeoutSeconds())*time.Second)
-		}
+		s.server.cfg.Consumers.Reloading(consumers.ProcessOf(p), time.Duration(r.GetTimeoutSeconds())*time.Second)
 	}
 	return &delivery.ReloadingResponse{}, nil
 }

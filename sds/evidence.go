@@ -13,10 +13,7 @@ import (
 
 // join registers a stream in its caller's consumer table. It returns nil if there is no table.
 func (s *Server) join(sub *subscription) *consumers.Stream {
-	if s.cfg.Consumers == nil {
-		return nil
-	}
-	table := s.cfg.Consumers(sub.peer)
+	table := s.cfg.Consumers
 	if table == nil {
 		return nil
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/durable/durabletest"
 	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -31,7 +30,7 @@ func openTable(t *testing.T, dir string) *consumers.Table {
 }
 
 func withTable(box *viewBox, table *consumers.Table) Config {
-	return Config{Attest: box.attest, Consumers: func(socket.Peer) *consumers.Table { return table }}
+	return Config{Attest: box.attest, Consumers: table}
 }
 
 // waitState waits until the table's state satisfies is.

@@ -41,9 +41,8 @@ type Config struct {
 	// can read the keys in them, unless View.Pod restricts it. If it is empty, such names are unknown.
 	Files []string
 
-	// Consumers returns the table that records a caller before it gets an SVID. If it is nil or returns nil, the caller
-	// is not recorded.
-	Consumers func(socket.Peer) *consumers.Table
+	// Consumers records a caller before it gets an SVID. Optional.
+	Consumers *consumers.Table
 
 	// Services is notified of subscriptions to service: names; see View.LoadsNaming. Optional.
 	Services Services

@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/simulation/world"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/test/synchandler"
 )
 
 // One replica loses the store and misses a revocation. It is named until it has caught up, and it stops issuing when
@@ -73,10 +73,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		synced := make(chan struct{})
 		m.Publish(first)
 		stop := m.Background(func(ctx context.Context) error {
-			return c.Sync(ctx, client.SyncConfig{
-				Apply: func(*trust.Bundle) error { return nil }, Connected: sync.OnceFunc(func() { close(synced) }),
-				Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
-			})
+			return c.Sync(ctx, firstUpdate{arrived: sync.OnceFunc(func() { close(synced) })})
 		})
 		<-synced
 		time.Sleep(time.Second)
@@ -179,3 +176,11 @@ func TestARestartingReplicaIsNotBehind(t *testing.T) {
 		}
 	})
 }
+
+// firstUpdate is a client.Handler that only waits for a stream's first update.
+type firstUpdate struct {
+	synchandler.Idle
+	arrived func()
+}
+
+func (h firstUpdate) Connected() { h.arrived() }

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/simulation/world"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/test/synchandler"
 )
 
 func TestAnOldFormatIsMigratedOnceAtTheStart(t *testing.T) {
@@ -169,10 +169,7 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 		config.Metrics = client.NewMetrics(prometheus.NewRegistry())
 		config.Metrics.SetSelfReport("", nil)
 		stop := m.Background(func(ctx context.Context) error {
-			return client.New(config).Sync(ctx, client.SyncConfig{
-				Apply:  func(*trust.Bundle) error { return nil },
-				Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
-			})
+			return client.New(config).Sync(ctx, synchandler.Idle{})
 		})
 		m.Within(10*time.Second, namesIt)
 		m.Throughout(time.Now().Add(30*time.Minute), namesIt)

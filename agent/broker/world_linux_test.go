@@ -160,7 +160,7 @@ func newWorld(t *testing.T) *world {
 		Logger: slog.New(slog.NewTextHandler(log, nil)),
 		Workloads: must(sds.NewServer(sds.Config{
 			Attest:    func(context.Context, socket.Peer) (sds.Source, error) { panic("the broker has no socket there") },
-			Consumers: func(socket.Peer) *consumers.Table { return w.table },
+			Consumers: w.table,
 		})),
 	})
 	w.server = server

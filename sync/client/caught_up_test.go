@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/test/synchandler"
 )
 
 // sendCounter counts the requests of a stream.
@@ -21,20 +21,25 @@ func (s *sendCounter) Send(*chanceryv1.SyncRequest) error {
 	return nil
 }
 
+type changingConsumers struct {
+	synchandler.Idle
+	state *chanceryv1.ConsumersState
+}
+
+func (c *changingConsumers) Consumers() (*chanceryv1.ConsumersState, <-chan struct{}) {
+	return c.state, make(chan struct{})
+}
+
 // No time passes, so only the reports that a gate waits for are sent.
 func TestTheLastConsumerToCatchUpIsReportedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := []byte("old issuer")
 		stream := new(sendCounter)
-		var state *chanceryv1.ConsumersState
-		w := &syncStream{
-			Client: New(Config{}), stream: stream, state: new(chanceryv1.SyncRequest), unwatch: func() {}, newest: 2,
-			reissue: &chanceryv1.Reissue{Issuers: [][]byte{old}},
-			config: SyncConfig{
-				Served:    func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
-				Consumers: func() (*chanceryv1.ConsumersState, <-chan struct{}) { return state, make(chan struct{}) },
-			},
-		}
+		agent := new(changingConsumers)
+		w := New(Config{}).newStream(t.Context(), agent)
+		w.stream = stream
+		w.newest = 2
+		w.reissue = &chanceryv1.Reissue{Issuers: [][]byte{old}}
 		for i, step := range []struct {
 			generation uint64
 			holders    uint32 // of an SVID from the old issuer
@@ -43,9 +48,9 @@ func TestTheLastConsumerToCatchUpIsReportedAtOnce(t *testing.T) {
 		}{
 			{1, 3, 1, true}, {1, 2, 1, true}, {2, 2, 2, true}, {2, 1, 2, true}, {2, 0, 3, true}, {2, 0, 3, false},
 		} {
-			state = &chanceryv1.ConsumersState{Generation: step.generation, Consumers: uint32(10 + i)}
+			agent.state = &chanceryv1.ConsumersState{Generation: step.generation, Consumers: uint32(10 + i)}
 			if step.holders > 0 {
-				state.Held = []*chanceryv1.HeldIssuer{{Issuer: old, Consumers: step.holders}}
+				agent.state.Held = []*chanceryv1.HeldIssuer{{Issuer: old, Consumers: step.holders}}
 			}
 			next, err := w.sendRequest()
 			if err != nil || stream.sent != step.sent || (next.consumers != nil) != step.watches {

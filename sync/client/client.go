@@ -86,7 +86,6 @@ type Client struct {
 	batches batchQueue
 	jwt     jwtCalls
 
-	journaled func(uint64)  // see OnJournaled
 	uncovered notify.Signal // an SVID has arrived whose issuer has no CRL yet, so Sync should reconnect now
 
 	mu          sync.Mutex               // guards all below
@@ -109,7 +108,7 @@ func New(c Config) *Client {
 		c.PinnedTrust, _ = OpenPinnedTrust(PinnedTrustConfig{Domain: c.Domain, Logger: c.Logger}) // cannot fail without a file
 	}
 	return &Client{
-		config: c, last: c.PinnedTrust.Bundle(), era: c.PinnedTrust.currentEra(), journaled: func(uint64) {},
+		config: c, last: c.PinnedTrust.Bundle(), era: c.PinnedTrust.currentEra(),
 		servers: Servers{Names: c.Servers, Resolver: c.Resolver, known: addressBook{logger: c.Logger}},
 	}
 }

@@ -12,7 +12,7 @@ import (
 // Limits of SyncRequest.not_enforcing.
 const maxNotices, maxNotice = 20, 200
 
-// notices returns the client's own fallbacks, followed by the lines of SyncConfig.NotEnforcing. The server makes a
+// notices returns the client's own fallbacks, followed by the lines of Handler.Notices. The server makes a
 // finding of each fallback. It sees by itself if an agent keeps outdated roots, CRLs, JWT keys or policies.
 func (w *syncStream) notices() (all []string) {
 	add := func(what, why string) {
@@ -23,9 +23,11 @@ func (w *syncStream) notices() (all []string) {
 	if !w.federationOlder {
 		add("it keeps the previous federated bundles", w.federationError)
 	}
-	add("it keeps a service's previous identities", w.Client.config.Naming.firstRefusal())
-	add("a restart would load previous roots", w.Client.config.PinnedTrust.unsaved())
-	all = append(all, w.config.notEnforcing()...)
+	add("it keeps a service's previous identities", w.config.Naming.firstRefusal())
+	add("a restart would load previous roots", w.config.PinnedTrust.unsaved())
+	for _, notice := range w.handler.Notices() {
+		all = append(all, text.Clip(notice, maxNotice))
+	}
 	return all[:min(len(all), maxNotices)]
 }
 

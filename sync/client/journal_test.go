@@ -8,8 +8,20 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/sync/client"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/test/synchandler"
 )
+
+// unrecorded is an agent that cannot write its consumer table.
+type unrecorded struct {
+	synchandler.Idle
+	journaled *atomic.Uint64
+}
+
+func (h unrecorded) Journaled(n uint64) { h.journaled.Or(n) }
+
+func (unrecorded) Consumers() (*chanceryv1.ConsumersState, <-chan struct{}) {
+	return &chanceryv1.ConsumersState{Agent: []byte("table"), StandIn: []byte("other"), Unrecorded: 7}, nil
+}
 
 func TestUnrecordedSVIDsWaitUntilAServerHasJournaledThem(t *testing.T) {
 	w := newWorld(t)
@@ -18,19 +30,12 @@ func TestUnrecordedSVIDsWaitUntilAServerHasJournaledThem(t *testing.T) {
 	config.Servers = []string{addr}
 	c := client.New(config)
 	var journaled atomic.Uint64
-	c.OnJournaled(func(n uint64) { journaled.Or(n) })
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
-		c.Sync(ctx, client.SyncConfig{
-			Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
-			Apply:  func(*trust.Bundle) error { return nil },
-			Consumers: func() (*chanceryv1.ConsumersState, <-chan struct{}) {
-				return &chanceryv1.ConsumersState{Agent: []byte("table"), StandIn: []byte("other"), Unrecorded: 7}, nil
-			},
-		})
+		c.Sync(ctx, unrecorded{journaled: &journaled})
 	})
 	st := s.next(t)
 	st.request()

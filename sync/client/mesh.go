@@ -44,7 +44,7 @@ func (w *syncStream) sendInterest() (changed <-chan struct{}, err error) {
 	if !w.sent.GetMesh() {
 		return nil, nil
 	}
-	interest, changed := w.Client.config.Mesh.NextInterest()
+	interest, changed := w.config.Mesh.NextInterest()
 	if interest != nil {
 		err = w.stream.Send(&chanceryv1.SyncRequest{MeshInterest: interest})
 	}

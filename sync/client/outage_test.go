@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/synchandler"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -92,10 +93,7 @@ func testStreamLeavesACutOffReplica(t *testing.T, w *world) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() {
-		done <- client.New(cfg).Sync(ctx, client.SyncConfig{
-			Apply:  func(*trust.Bundle) error { return nil },
-			Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
-		})
+		done <- client.New(cfg).Sync(ctx, synchandler.Idle{})
 	}()
 	defer func() { cancel(); <-done }()
 	streams := func(n int32) {

@@ -24,7 +24,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/test/synchandler"
 	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -278,14 +280,14 @@ func TestD1ConsumersAreReported(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer func() { cancel(); <-done }()
 	go func() {
-		done <- client.New(c).Sync(ctx, client.SyncConfig{
-			Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, served }, Apply: func(*trust.Bundle) error { return nil },
-			Consumers: func() (*chanceryv1.ConsumersState, <-chan struct{}) {
+		done <- client.New(c).Sync(ctx, consumersAgent{
+			served: served,
+			consumers: func() (*chanceryv1.ConsumersState, <-chan struct{}) {
 				mu.Lock()
 				defer mu.Unlock()
 				return state, changed
 			},
-			Reissue: func(issuers [][]byte, within time.Duration) {
+			reissue: func(within time.Duration) {
 				mu.Lock()
 				defer mu.Unlock()
 				urged = append(urged, within)
@@ -465,4 +467,22 @@ func nextOf(t *testing.T, a, b *signing) (*syncStream, *signing) {
 		t.Fatal("no stream")
 		return nil, nil
 	}
+}
+
+// consumersAgent is a client.Handler whose consumers the test controls.
+type consumersAgent struct {
+	synchandler.Idle
+	served    <-chan struct{}
+	consumers func() (*chanceryv1.ConsumersState, <-chan struct{})
+	reissue   func(within time.Duration)
+}
+
+func (a consumersAgent) Served() ([]*trust.Identity, <-chan struct{}) { return nil, a.served }
+
+func (a consumersAgent) Consumers() (*chanceryv1.ConsumersState, <-chan struct{}) {
+	return a.consumers()
+}
+
+func (a consumersAgent) Reissue(_ [][]byte, within time.Duration, _ *document.Portion) {
+	a.reissue(within)
 }

@@ -24,8 +24,8 @@ const (
 // changed.
 type podNamesResource struct {
 	resourceDefaults
-	served func() ([]*trust.Identity, <-chan struct{}) // SyncConfig.Served
-	renew  func(*x509.Certificate)                     // SyncConfig.Renew
+	served func() ([]*trust.Identity, <-chan struct{}) // Handler.Served
+	renew  func(*x509.Certificate)                     // Renamer.Rename
 
 	wanted   map[string][]string  // by pod hash; nil until the server has sent them
 	renewals map[string]*renaming // by pod hash

@@ -44,16 +44,21 @@ type PolicyState struct {
 	Rejections []*chanceryv1.PolicyRejection // of the newest policies; their generation is filled in
 }
 
+// Enforcer passes a workload's policies to its proxies.
+type Enforcer interface {
+	// Enforce applies a set and returns an increasing number, for State. An error rejects the set, and the previous one
+	// stays in effect.
+	Enforce(*policy.Set) (number uint64, err error)
+	// State returns the state of enforcement, and a channel that is closed when it changes. It must not block.
+	State() (PolicyState, <-chan struct{})
+}
+
 // PolicyConfig configures a PolicyTable.
 type PolicyConfig struct {
 	File     string // empty: memory only
 	Workload policy.Workload
-	// Enforce applies a set and returns an increasing number, for State. An error rejects the set, and the previous one
-	// stays in effect.
-	Enforce func(*policy.Set) (number uint64, err error)
-	// State returns the state of enforcement, and a channel that is closed when it changes. It must not block.
-	State  func() (PolicyState, <-chan struct{})
-	Logger *slog.Logger // nil: nothing is logged
+	Enforcer Enforcer
+	Logger   *slog.Logger // nil: nothing is logged
 }
 
 // PolicyTable is the table for the policies of one workload. It rejects a set that is invalid, is for another workload,
@@ -111,7 +116,7 @@ func (t *PolicyTable) load(data []byte) error {
 	if err != nil {
 		return err
 	}
-	t.number, err = t.config.Enforce(set)
+	t.number, err = t.config.Enforcer.Enforce(set)
 	if err == nil {
 		t.set = set
 		t.known = known
@@ -196,7 +201,7 @@ func (t *PolicyTable) forget() {
 
 // Subscriptions returns the subscription with its report, and a channel that is closed when that changes.
 func (t *PolicyTable) Subscriptions() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
-	state, _ := t.config.State()
+	state, _ := t.config.Enforcer.State()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	w := &chanceryv1.PolicyWorkload{
@@ -277,7 +282,7 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	differs := t.set == nil || (err == nil && !same(t.set, set))
 	number := t.number
 	if err == nil && differs {
-		number, err = t.config.Enforce(set)
+		number, err = t.config.Enforcer.Enforce(set)
 	}
 	if err != nil {
 		t.refuse(s.GetGeneration(), err)
@@ -341,7 +346,7 @@ type PolicyStatus struct {
 
 // Status returns the table's state.
 func (t *PolicyTable) Status() PolicyStatus {
-	state, _ := t.config.State()
+	state, _ := t.config.Enforcer.State()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return PolicyStatus{
@@ -355,7 +360,7 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, policyReportInterval, changed) {
-			_, changed = t.config.State() // before the report, so that no change is missed
+			_, changed = t.config.Enforcer.State() // before the report, so that no change is missed
 			t.mu.Lock()
 			t.subscribedChanged.Notify()
 			t.mu.Unlock()

@@ -220,7 +220,7 @@ func TestOlderGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &lockedLog{}
 		p := newProxies()
-		n := OpenPolicies(PolicyConfig{Workload: web, Enforce: p.enforce, State: p.get, Logger: slog.New(slog.NewTextHandler(log, nil))})
+		n := OpenPolicies(PolicyConfig{Workload: web, Enforcer: p, Logger: slog.New(slog.NewTextHandler(log, nil))})
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- n.Run(ctx) }()

@@ -32,16 +32,18 @@ func TestPoliciesOverSync(t *testing.T) {
 	workload := policy.Workload{Namespace: "foo", ServiceAccount: "web", Labels: map[string]string{"app": "web"}}
 	table := client.OpenPolicies(client.PolicyConfig{
 		Workload: workload,
-		Enforce: func(s *policy.Set) (uint64, error) {
-			mu.Lock()
-			defer mu.Unlock()
-			enforced = s
-			return s.Generation, nil
-		},
-		State: func() (client.PolicyState, <-chan struct{}) {
-			mu.Lock()
-			defer mu.Unlock()
-			return state, changed
+		Enforcer: enforcer{
+			enforce: func(s *policy.Set) (uint64, error) {
+				mu.Lock()
+				defer mu.Unlock()
+				enforced = s
+				return s.Generation, nil
+			},
+			state: func() (client.PolicyState, <-chan struct{}) {
+				mu.Lock()
+				defer mu.Unlock()
+				return state, changed
+			},
 		},
 	})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -122,13 +124,15 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	var mu sync.Mutex // guards mode
 	table := client.OpenPolicies(client.PolicyConfig{
 		Workload: workload,
-		Enforce: func(s *policy.Set) (uint64, error) {
-			mu.Lock()
-			defer mu.Unlock()
-			mode = s.Peer.Mode
-			return s.Generation, nil
+		Enforcer: enforcer{
+			enforce: func(s *policy.Set) (uint64, error) {
+				mu.Lock()
+				defer mu.Unlock()
+				mode = s.Peer.Mode
+				return s.Generation, nil
+			},
+			state: func() (client.PolicyState, <-chan struct{}) { return client.PolicyState{}, nil },
 		},
-		State: func() (client.PolicyState, <-chan struct{}) { return client.PolicyState{}, nil },
 	})
 	c.Policies = table
 	agent := w.startSync(client.Behind(c, 200*time.Millisecond), own)
@@ -181,3 +185,12 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	say(last, policy.Disable)
 	until("it is taken", func(s client.PolicyStatus) bool { return s.FromCurrentServer && s.Set.Peer.Mode == policy.Disable })
 }
+
+// enforcer is a client.Enforcer that the test controls.
+type enforcer struct {
+	enforce func(*policy.Set) (uint64, error)
+	state   func() (client.PolicyState, <-chan struct{})
+}
+
+func (e enforcer) Enforce(s *policy.Set) (uint64, error)        { return e.enforce(s) }
+func (e enforcer) State() (client.PolicyState, <-chan struct{}) { return e.state() }

@@ -32,7 +32,7 @@ type proxies struct {
 
 func newProxies() *proxies { return &proxies{changed: make(chan struct{})} }
 
-func (p *proxies) enforce(s *policy.Set) (uint64, error) {
+func (p *proxies) Enforce(s *policy.Set) (uint64, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, err := policy.NewEffective(s); err != nil {
@@ -48,7 +48,7 @@ func (p *proxies) enforce(s *policy.Set) (uint64, error) {
 	return p.number, nil
 }
 
-func (p *proxies) get() (PolicyState, <-chan struct{}) {
+func (p *proxies) State() (PolicyState, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.state, p.changed
@@ -63,7 +63,7 @@ func (p *proxies) say(s PolicyState) {
 }
 
 func (p *proxies) open(file string, w policy.Workload, log *strings.Builder) *PolicyTable {
-	c := PolicyConfig{File: file, Workload: w, Enforce: p.enforce, State: p.get}
+	c := PolicyConfig{File: file, Workload: w, Enforcer: p}
 	if log != nil {
 		c.Logger = slog.New(slog.NewTextHandler(log, nil))
 	}

@@ -9,7 +9,7 @@ import (
 // an answer reflects all of the update that brought the query. Queries beyond the limit time out.
 type queriesResource struct {
 	resourceDefaults
-	report     func(podUID string) []byte // SyncConfig.Report
+	report     func(podUID string) []byte // Handler.Report
 	unanswered []*chanceryv1.AgentQuery
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto"
 	"crypto/x509"
-	"errors"
 	"time"
 
 	"github.com/chancery-project/chancery/trust"
@@ -30,14 +29,4 @@ func (c *Client) IssueRegistration(
 	req.Registration = r.Registration
 	req.ReplacesIssuer = issuerOf(r.Current)
 	return c.issueBatched(ctx, req, r.Replaces)
-}
-
-// servesMany reports whether the stream is that of a node's or a machine's agent.
-func (s *SyncConfig) servesMany() bool { return s.Pods != nil || s.Registrations != nil }
-
-// reportRefusal passes the error of a stream to Refused if it is a server's refusal.
-func (s *SyncConfig) reportRefusal(err error) {
-	if r, ok := errors.AsType[*Refused](err); ok && s.Refused != nil {
-		s.Refused(r)
-	}
 }

@@ -32,16 +32,17 @@ func (resourceDefaults) recheck()      {}
 func (resourceDefaults) stale() bool   { return false }
 func (resourceDefaults) disconnected() {}
 
-// resourceTypes returns the configured types for a new stream, in the order in which an update is applied.
-func resourceTypes(c *Config, s *SyncConfig) (types []resourceType) {
-	if s.Pods != nil {
-		types = append(types, podsResource{apply: s.Pods})
+// resourceTypes returns the configured types for a new stream, in the order in which an update is applied. ctx is that
+// of Sync.
+func resourceTypes(ctx context.Context, c *Config, h Handler) (types []resourceType) {
+	if node, ok := h.(NodeHandler); ok {
+		types = append(types, podsResource{ctx: ctx, node: node})
 	}
-	if s.Registrations != nil {
-		types = append(types, registrationsResource{apply: s.Registrations})
+	if machine, ok := h.(MachineHandler); ok {
+		types = append(types, registrationsResource{ctx: ctx, machine: machine})
 	}
-	if s.Renew != nil {
-		types = append(types, &podNamesResource{served: s.Served, renew: s.Renew})
+	if renamer, ok := h.(Renamer); ok {
+		types = append(types, &podNamesResource{served: h.Served, renew: renamer.Rename})
 	}
 	if c.Naming != nil {
 		types = append(types, namingResource{table: c.Naming})
@@ -55,10 +56,7 @@ func resourceTypes(c *Config, s *SyncConfig) (types []resourceType) {
 	if c.JWT != nil {
 		types = append(types, &jwtResource{table: c.JWT, pinned: c.PinnedTrust, logger: c.Logger})
 	}
-	if s.Report != nil {
-		types = append(types, &queriesResource{report: s.Report})
-	}
-	return types
+	return append(types, &queriesResource{report: h.Report})
 }
 
 // subscribe sets the subscriptions of all types in a request. It returns a channel that is closed when any of them
@@ -84,7 +82,8 @@ func subscribe(types []resourceType, m *chanceryv1.SyncRequest) (changed <-chan 
 // podsResource is the resource type for the pods of a node agent's node.
 type podsResource struct {
 	resourceDefaults
-	apply func(*chanceryv1.NodePods)
+	ctx  context.Context
+	node NodeHandler
 }
 
 func (podsResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
@@ -94,14 +93,15 @@ func (podsResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 
 func (r podsResource) receive(u *chanceryv1.SyncUpdate) {
 	if list := u.GetNode(); list != nil {
-		r.apply(list)
+		r.node.SetPods(r.ctx, list)
 	}
 }
 
 // registrationsResource is the resource type for the registrations of an agent's machine.
 type registrationsResource struct {
 	resourceDefaults
-	apply func(*chanceryv1.MachineRegistrations)
+	ctx     context.Context
+	machine MachineHandler
 }
 
 func (registrationsResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
@@ -111,7 +111,7 @@ func (registrationsResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{
 
 func (r registrationsResource) receive(u *chanceryv1.SyncUpdate) {
 	if list := u.GetRegistrations(); list != nil {
-		r.apply(list)
+		r.machine.SetRegistrations(r.ctx, list)
 	}
 }
 

@@ -1,33 +1,44 @@
 package client
 
 import (
+	"context"
 	"crypto/x509"
 	"testing"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/test/synchandler"
 )
+
+type (
+	idlePool    struct{ synchandler.Idle }
+	idleNode    struct{ idlePool }
+	idleMachine struct{ idlePool }
+	idleRenamer struct{ synchandler.Idle }
+)
+
+func (idlePool) SetTrustError(error)                                                   {}
+func (idleNode) SetPods(context.Context, *chanceryv1.NodePods)                         {}
+func (idleNode) Disconnected()                                                         {}
+func (idleNode) Reconnect() <-chan struct{}                                            { return nil }
+func (idleMachine) SetRegistrations(context.Context, *chanceryv1.MachineRegistrations) {}
+func (idleMachine) Refused(*Refused)                                                   {}
+func (idleMachine) Overruled()                                                         {}
+func (idleRenamer) Rename(*x509.Certificate)                                           {}
 
 // The numbers are literal, because servers of 0.8.0 read them.
 func TestARequestAnnouncesWhatTheAgentUses(t *testing.T) {
 	for name, c := range map[string]struct {
-		config        SyncConfig
+		handler       Handler
 		reads         uint32
 		node, machine bool
 	}{
-		"a sidecar":    {reads: 1567},
-		"a node agent": {config: SyncConfig{Pods: func(*chanceryv1.NodePods) {}}, reads: 1567, node: true},
-		"a machine agent": {
-			config: SyncConfig{Registrations: func(*chanceryv1.MachineRegistrations) {}}, reads: 1567, machine: true,
-		},
-		"queries":   {config: SyncConfig{Report: func(string) []byte { return nil }}, reads: 1567},
-		"pod names": {config: SyncConfig{Renew: func(*x509.Certificate) {}}, reads: 1567 + 256},
+		"a sidecar":       {handler: synchandler.Idle{}, reads: 1567},
+		"a node agent":    {handler: idleNode{}, reads: 1567, node: true},
+		"a machine agent": {handler: idleMachine{}, reads: 1567, machine: true},
+		"pod names":       {handler: idleRenamer{}, reads: 1567 + 256},
 	} {
-		c.config.Served = func() ([]*trust.Identity, <-chan struct{}) { return nil, nil }
-		w := &syncStream{
-			Client: New(Config{}), config: c.config, stream: new(sendCounter), state: new(chanceryv1.SyncRequest),
-			types: resourceTypes(new(Config), &c.config), unwatch: func() {},
-		}
+		w := New(Config{}).newStream(t.Context(), c.handler)
+		w.stream = new(sendCounter)
 		_, err := w.sendRequest()
 		w.unwatch()
 		if w.sent.GetRelease() == "" {

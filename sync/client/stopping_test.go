@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/test/synchandler"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -37,18 +38,14 @@ func testStopsWithAnUpdateInHand(t *testing.T) {
 	free := make(chan struct{})
 	ended := make(chan error, 1)
 	go func() {
-		ended <- client.New(c).Sync(ctx, client.SyncConfig{
-			Served: func() ([]*trust.Identity, <-chan struct{}) { return []*trust.Identity{own}, nil },
-			Apply:  func(*trust.Bundle) error { return nil },
-			NotEnforcing: func() []string {
-				if said.Add(1) != 2 {
-					return nil
-				}
-				close(busy)
-				<-free
-				return []string{"something new"}
-			},
-		})
+		ended <- client.New(c).Sync(ctx, noticesAgent{own: own, notices: func() []string {
+			if said.Add(1) != 2 {
+				return nil
+			}
+			close(busy)
+			<-free
+			return []string{"something new"}
+		}})
 	}()
 	st := s.next(t)
 	st.request()
@@ -71,3 +68,15 @@ func testStopsWithAnUpdateInHand(t *testing.T) {
 		t.Error("it does not end")
 	}
 }
+
+// noticesAgent is a client.Handler with one SVID, whose notices the test controls.
+type noticesAgent struct {
+	synchandler.Idle
+	own     *trust.Identity
+	notices func() []string
+}
+
+func (a noticesAgent) Served() ([]*trust.Identity, <-chan struct{}) {
+	return []*trust.Identity{a.own}, nil
+}
+func (a noticesAgent) Notices() []string { return a.notices() }

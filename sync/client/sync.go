@@ -1,11 +1,8 @@
 package client
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
@@ -20,15 +18,10 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/random"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -76,56 +69,7 @@ const (
 	maxRefusal = 1024 // bytes of a rejection reason
 )
 
-// SyncConfig holds the callbacks of Sync.
-type SyncConfig struct {
-	// Served returns the SVIDs that are served now and a channel that is closed when that changes. It does not block.
-	Served func() ([]*trust.Identity, <-chan struct{})
-	// NotEnforcing describes the consumers that ignore CRLs, in at most 20 lines of 200 bytes. It is polled. Optional.
-	NotEnforcing func() []string
-	// Apply installs verified roots and CRLs. An error rejects them and is reported to the server. A rejected update is
-	// retried periodically, and when the served SVIDs change.
-	Apply func(*trust.Bundle) error
-	// ReissueSome takes the place of Reissue if only the identities of a share and of some namespaces move. Optional.
-	ReissueSome func(issuers [][]byte, within time.Duration, share int, namespaces []string)
-	// Consumers returns the state of the agent's consumers, and a channel that is closed when it changes. It must not
-	// block. Optional.
-	Consumers func() (*chanceryv1.ConsumersState, <-chan struct{})
-	// Names returns the federated trust domains whose roots are missing, and the requested names in trust domains that
-	// the CA has left or is leaving. It must not block. Optional.
-	Names func() (unknown, former []string)
-	// Reissue is called, repeatedly, while the SVIDs of these issuers should be replaced within a time. Optional.
-	Reissue func(issuers [][]byte, within time.Duration)
-	// Connected is called when a stream delivers its first update. Optional.
-	Connected func()
-	// Disconnected is called when such a stream has closed. Optional.
-	Disconnected func()
-	// Applied receives each update that Apply accepted, before it is acknowledged. See Client.Restore. Optional.
-	Applied func(*chanceryv1.SyncUpdate)
-	// Pods makes this a node agent's stream, and receives each list of the node's pods.
-	Pods func(*chanceryv1.NodePods)
-	// Registrations makes this a machine agent's stream, and receives each list of the machine's registrations.
-	Registrations func(*chanceryv1.MachineRegistrations)
-	// Refused is called when a server refuses or closes the stream with a reason. Optional.
-	Refused func(*Refused)
-	// Trust receives the error when a server's certificate or its roots and CRLs fail verification, and nil when an
-	// update passes it. Optional.
-	Trust func(error)
-	// Reconnect closes the stream when it receives a value, so that another server is tried. Optional.
-	Reconnect <-chan struct{}
-	// Report answers a server's query about a workload; see chanceryv1.AgentQuery. It must not block. Optional.
-	Report func(podUID string) []byte
-	// Renew is called with a served SVID whose pod has other DNS names by now. It must not block. Optional.
-	Renew func(*x509.Certificate)
-	// Overruled is called before the first stream after the recovery key or a new pin has replaced the bundle key. The
-	// versions that earlier servers sent then count no more. Optional.
-	Overruled func()
-}
-
-// OnJournaled sets the function that receives each ConsumersState.unrecorded that a server has taken over. It must be
-// called before Sync.
-func (c *Client) OnJournaled(f func(uint64)) { c.journaled = f }
-
-// Restore verifies an update that SyncConfig.Applied received in an earlier run, and returns its roots and CRLs. It
+// Restore verifies an update that Handler.Applied received in an earlier run, and returns its roots and CRLs. It
 // fails if the update is older than the pinned trust state.
 func (c *Client) Restore(u *chanceryv1.SyncUpdate) (*trust.Bundle, error) {
 	if !c.config.PinnedTrust.Pinned() {
@@ -144,17 +88,14 @@ func (c *Client) Restore(u *chanceryv1.SyncUpdate) (*trust.Bundle, error) {
 
 // Sync keeps roots, CRLs and resources up to date until ctx is canceled, reconnecting whenever the stream closes. Roots
 // and CRLs that fail any check are rejected together, and the last good ones stay in effect.
-func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
+func (c *Client) Sync(ctx context.Context, h Handler) error {
 	var p pacing
 	warnings := rate.NewLimiter(rate.Every(time.Minute), 10)
 	for ctx.Err() == nil {
 		began := time.Now()
 		uncovered := c.uncovered.Next()
-		err := c.syncOnce(ctx, s)
-		s.reportRefusal(err)
-		if u, is := errors.AsType[*Untrusted](err); is && s.Trust != nil {
-			s.Trust(u)
-		}
+		err := c.syncOnce(ctx, h)
+		reportEnd(h, err)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -179,9 +120,10 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 }
 
 // syncOnce runs one stream with the current credentials. It fails over only before the first update.
-func (c *Client) syncOnce(ctx context.Context, s SyncConfig) error {
-	return c.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
-		began, err := c.runStream(ctx, conn, s, t)
+func (c *Client) syncOnce(ctx context.Context, h Handler) error {
+	return c.ask(ctx, func(call context.Context, conn *grpc.ClientConn, t attempt) error {
+		c.forgetOverruled(h)
+		began, err := c.newStream(ctx, h).run(call, conn, t)
 		if began {
 			return &streamClosed{err}
 		}
@@ -192,11 +134,11 @@ func (c *Client) syncOnce(ctx context.Context, s SyncConfig) error {
 // syncStream is the state of one Sync stream.
 type syncStream struct {
 	*Client
-	config SyncConfig
-	stream grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]
-	opened time.Time
-	types  []resourceType
-	known  logs // checkpoints seen before
+	handler Handler
+	stream  grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]
+	opened  time.Time
+	types   []resourceType
+	known   logs // checkpoints seen before
 
 	state, sent     *chanceryv1.SyncRequest // the next request, and the last one sent or nil
 	sentAt          time.Time
@@ -215,20 +157,28 @@ type syncStream struct {
 	distrusted      <-chan time.Time       // closes the stream of a server that is no longer trusted
 }
 
-// runStream runs one stream until it closes. began reports whether an update arrived. The server's side is
-// Service.sync, in csr/native.go.
-func (c *Client) runStream(
-	ctx context.Context, conn *grpc.ClientConn, s SyncConfig, t attempt,
-) (began bool, err error) {
-	ctx, cancel := context.WithCancel(ctx)
+// newStream returns a stream that is not open yet. ctx is that of Sync.
+func (c *Client) newStream(ctx context.Context, h Handler) *syncStream {
+	staleTimeout := cmp.Or(c.config.behind, behindTime)
+	return &syncStream{
+		Client: c, handler: h, types: resourceTypes(ctx, &c.config, h), known: c.seen(), opened: time.Now(),
+		state: new(chanceryv1.SyncRequest), unwatch: func() {},
+		staleTimeout: staleTimeout + random.N(staleTimeout/2), // agents should not all leave at once
+	}
+}
+
+// servesMany reports whether the stream is that of a node's or a machine's agent.
+func (w *syncStream) servesMany() bool {
+	_, is := w.handler.(PoolHandler)
+	return is
+}
+
+// run runs the stream until it closes. began reports whether an update arrived. The server's side is Service.sync, in
+// csr/native.go.
+func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) (began bool, err error) {
+	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, syncwire.FullCRLsHeader, "1"))
 	defer cancel()
-	c.forgetOverruled(s)
-	w := &syncStream{Client: c, config: s, known: c.seen(), opened: time.Now(), state: new(chanceryv1.SyncRequest),
-		unwatch: func() {}, staleTimeout: cmp.Or(c.config.behind, behindTime)}
-	w.types = resourceTypes(&c.config, &w.config)
-	w.staleTimeout += random.N(w.staleTimeout / 2) // agents should not all leave at once
-	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(metadata.AppendToOutgoingContext(ctx, syncwire.FullCRLsHeader, "1"),
-		grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
+	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(ctx, grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
 	if err != nil {
 		return false, refusedBy(err)
 	}
@@ -246,6 +196,11 @@ func (c *Client) runStream(
 	silence := time.NewTimer(timeout)
 	defer silence.Stop()
 	again := time.Tick(reportInterval)
+	var reconnect <-chan struct{}
+	node, isNode := w.handler.(NodeHandler)
+	if isNode {
+		reconnect = node.Reconnect()
+	}
 	for {
 		next, err := w.sendRequest()
 		if err == nil {
@@ -259,16 +214,14 @@ func (c *Client) runStream(
 			if !began {
 				began = true
 				silence.Stop()
-				c.config.Metrics.connected.Inc()
-				defer c.config.Metrics.connected.Dec()
+				w.config.Metrics.connected.Inc()
+				defer w.config.Metrics.connected.Dec()
 				conn.WaitForStateChange(ctx, connectivity.Connecting) // gRPC lets calls through before it reports Ready
-				w.leave = c.active.Join(&Connection{To: t.to, Only: t.all == 1, Conn: conn})
+				w.leave = w.active.Join(&Connection{To: t.to, Only: t.all == 1, Conn: conn})
 				defer w.leave()
-				if s.Connected != nil {
-					s.Connected()
-				}
-				if s.Disconnected != nil {
-					defer s.Disconnected()
+				w.handler.Connected()
+				if isNode {
+					defer node.Disconnected()
 				}
 			}
 			w.handleUpdate(u)
@@ -279,7 +232,7 @@ func (c *Client) runStream(
 		case <-next.topics:
 		case <-next.findings:
 		case <-next.wait:
-			if s.servesMany() {
+			if w.servesMany() {
 				w.retry() // changes of the served SVIDs were not watched meanwhile
 			}
 		case <-again:
@@ -287,7 +240,7 @@ func (c *Client) runStream(
 			w.recheckEndorsement()
 		case err := <-ended:
 			return began, refusedBy(err)
-		case <-s.Reconnect:
+		case <-reconnect:
 			return began, status.Error(codes.Unavailable, "the server does not list the pods of this node")
 		case <-w.staleTimer():
 			return began, errBehind
@@ -301,7 +254,7 @@ func (c *Client) runStream(
 
 // forgetOverruled drops the versions that servers of an overruled key have sent. A thief may have raised them beyond
 // any real one.
-func (c *Client) forgetOverruled(s SyncConfig) {
+func (c *Client) forgetOverruled(h Handler) {
 	era := c.config.PinnedTrust.currentEra()
 	c.mu.Lock()
 	ended := c.era != era
@@ -314,141 +267,9 @@ func (c *Client) forgetOverruled(s SyncConfig) {
 	if table, ok := c.config.Policies.(interface{ ForgetRevisions() }); ok && ended {
 		table.ForgetRevisions()
 	}
-	if s.Overruled != nil && ended {
-		s.Overruled()
+	if machine, ok := h.(MachineHandler); ok && ended {
+		machine.Overruled()
 	}
-}
-
-// handleUpdate applies an update. One with version 0 has only subscribed resources.
-func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
-	for _, r := range w.types {
-		r.receive(u)
-	}
-	w.journaled(u.GetJournaled())
-	if u.GetVersion() == 0 {
-		return
-	}
-	w.active.RequestReissue(u.GetReissue())
-	w.seeCheckpoints(u.GetCheckpoints(), w.known)
-	w.seeMark(u.GetDocumentMark())
-	w.applyTrust(u)
-	w.applyFederation(u.GetFederation())
-}
-
-// applyFederation applies federated bundles. An error in them does not affect roots and CRLs.
-func (w *syncStream) applyFederation(m *chanceryv1.SignedFederation) {
-	f := w.Client.config.Federation
-	if f == nil || m == nil {
-		return
-	}
-	err := f.Take(m)
-	if err == nil {
-		w.federationError = ""
-		return
-	}
-	if w.federationError == err.Error() {
-		return
-	}
-	w.federationError = err.Error()
-	_, w.federationOlder = errors.AsType[*trust.Older](err)
-	if w.federationOlder {
-		w.Client.config.Logger.Info("this server has older federated bundles than a previous one",
-			"reason", err.Error())
-		return
-	}
-	w.Client.config.Logger.Error("rejected federated bundles from the server; keeping the previous ones",
-		"reason", err.Error())
-}
-
-// wakeups are the events after which another request may be due.
-type wakeups struct {
-	served        <-chan struct{}  // the served SVIDs have changed
-	consumers     <-chan struct{}  // the state of the consumers has changed
-	subscriptions <-chan struct{}  // those of a resource type have changed
-	topics        <-chan struct{}  // those of the mesh have changed
-	findings      <-chan struct{}  // the agent's own findings have changed
-	wait          <-chan time.Time // a request that was held back may be sent
-}
-
-// sendRequest sends the agent's state if it has changed. Changes to consumers alone are sent at most once a second, but
-// at once when the last consumer has done what a rotation waits for. It returns the events to wait for.
-func (w *syncStream) sendRequest() (next wakeups, err error) {
-	if w.config.servesMany() {
-		if left := nodeReportInterval - time.Since(w.sentAt); left > 0 {
-			return wakeups{wait: time.After(left)}, nil
-		}
-	}
-	var served []*trust.Identity
-	served, next.served = w.config.Served()
-	w.state.Reads = syncwire.Reads
-	w.state.Served = servedOf(served)
-	w.state.NotEnforcing = w.notices()
-	w.state.DocumentMark = w.highest()
-	w.state.NearLimits = w.Client.config.Metrics.nearLimits()
-	next.findings = w.Client.config.Metrics.addSelfReport(w.state)
-	w.state.RecoveryKey = w.Client.config.PinnedTrust.recoveryKey()
-	if w.config.Consumers != nil {
-		w.state.Consumers, next.consumers = w.config.Consumers()
-	}
-	w.unwatch()
-	next.subscriptions, w.unwatch = subscribe(w.types, w.state)
-	if w.config.Names != nil {
-		unknown, former := w.config.Names()
-		w.state.UnknownAuthorities = unknown[:min(len(unknown), maxNames)]
-		w.state.FormerNames = former[:min(len(former), maxNames)]
-	}
-	if w.sent != nil && proto.Equal(w.sent, w.state) {
-		return next, nil
-	}
-	left := consumersInterval - time.Since(w.sentAt)
-	if w.sent != nil && left > 0 && !w.caughtUp() && w.onlyConsumersChanged() {
-		switch {
-		case !w.lacksRoots(w.sent) && !w.holdsOutgoing(w.sent): // no consumer lags, so no change can be urgent
-			next.consumers = nil
-		case w.config.servesMany(): // a report for each consumer's acknowledgment would cost too much
-			next.consumers = nil
-			left = min(left, nodeReportInterval)
-		}
-		next.wait = time.After(left)
-		return next, nil
-	}
-	if err := w.stream.Send(w.state); err != nil {
-		return wakeups{}, err
-	}
-	w.state.Answers = nil
-	w.state.MeshInterest = nil
-	w.sent = proto.CloneOf(w.state)
-	w.sentAt = time.Now()
-	return next, nil
-}
-
-// onlyConsumersChanged reports whether the next request equals the last one, apart from Consumers.
-func (w *syncStream) onlyConsumersChanged() bool {
-	before := w.sent.Consumers
-	w.sent.Consumers = w.state.Consumers
-	same := proto.Equal(w.sent, w.state)
-	w.sent.Consumers = before
-	return same
-}
-
-// caughtUp reports whether the consumers have stopped lagging in some respect since the last request.
-func (w *syncStream) caughtUp() bool {
-	gotRoots := w.lacksRoots(w.sent) && !w.lacksRoots(w.state)
-	leftOutgoing := w.holdsOutgoing(w.sent) && !w.holdsOutgoing(w.state)
-	return gotRoots || leftOutgoing
-}
-
-// lacksRoots reports whether a request has a consumer without the newest generation.
-func (w *syncStream) lacksRoots(r *chanceryv1.SyncRequest) bool {
-	return r.GetConsumers().GetGeneration() < w.newest
-}
-
-// holdsOutgoing reports whether a request has a consumer with an SVID that the server wants replaced.
-func (w *syncStream) holdsOutgoing(r *chanceryv1.SyncRequest) bool {
-	return slices.ContainsFunc(r.GetConsumers().GetHeld(), func(h *chanceryv1.HeldIssuer) bool {
-		held := func(id []byte) bool { return bytes.Equal(id, h.GetIssuer()) }
-		return slices.ContainsFunc(w.reissue.GetIssuers(), held)
-	})
 }
 
 // highest returns the highest high-water mark from any server, or nil.
@@ -509,104 +330,6 @@ func receive(
 	return updates, ended
 }
 
-// requestReissue forwards the server's reissue request.
-func (w *syncStream) requestReissue() {
-	r := w.reissue
-	if r == nil || len(r.GetIssuers()) > trust.MaxCRLs {
-		return
-	}
-	switch within := min(max(r.GetWithin().AsDuration(), 0), maxWithin); {
-	case r.GetPartial() && w.config.ReissueSome != nil:
-		w.config.ReissueSome(r.GetIssuers(), within, int(r.GetShare()), r.GetNamespaces())
-	case w.config.Reissue != nil:
-		w.config.Reissue(r.GetIssuers(), within)
-	}
-}
-
-// retry repeats the work that depends on the served SVIDs or the time. It applies the last update again if that was
-// rejected or deferred, because the cause may be gone.
-func (w *syncStream) retry() {
-	w.requestReissue() // a new SVID may again be from an old issuer
-	for _, r := range w.types {
-		r.recheck()
-	}
-	if w.unapplied != nil {
-		w.applyTrust(w.unapplied)
-	}
-}
-
-// applyTrust applies or rejects the roots and CRLs of an update, and records the result. It defers an outdated update
-// instead while the server is probably about to catch up.
-func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
-	w.reissue = u.GetReissue()
-	w.requestReissue()
-	metrics := w.Client.config.Metrics
-	logger := w.Client.config.Logger
-	bundle, err := w.readUpdate(u, time.Now())
-	if _, behind := errors.AsType[*trust.Older](err); !behind && w.config.Trust != nil {
-		w.config.Trust(err)
-	}
-	if err == nil {
-		err = w.config.Apply(bundle)
-		w.Client.config.Closures.Take(u, bundle, err == nil)
-	}
-	older, is := errors.AsType[*trust.Older](err)
-	w.older = is
-	if is && w.mayCatchUp() {
-		w.unapplied = u
-		if w.loggedReason != older.Error() {
-			w.loggedReason = older.Error()
-			metrics.updates.WithLabelValues("older").Inc()
-			logger.Info("this server has older CRLs or roots than a previous one; waiting for it to catch up",
-				"version", u.GetVersion(), "reason", w.loggedReason)
-		}
-		return
-	}
-	if err != nil {
-		again := w.unapplied == u && w.state.GetRefused() != ""
-		w.unapplied = u
-		w.state.Refused = text.Clip(err.Error(), maxRefusal)
-		if !again || w.loggedReason != err.Error() {
-			metrics.updates.WithLabelValues("refused").Inc()
-			logger.Error("rejected roots and CRLs from the server; keeping the last good ones",
-				"version", u.GetVersion(), "reason", err.Error())
-		}
-		w.loggedReason = err.Error()
-		return
-	}
-	w.mu.Lock()
-	w.last = bundle
-	w.mu.Unlock()
-	if w.config.Applied != nil {
-		w.config.Applied(u)
-	}
-	w.unapplied = nil
-	w.loggedReason = ""
-	w.newest = bundle.Generation()
-	w.state.Acknowledged = u.GetVersion()
-	w.state.Refused = ""
-	metrics.updates.WithLabelValues("applied").Inc()
-	metrics.lastUpdate.SetToCurrentTime()
-	w.reverifyServer()
-	logger.Debug("applied roots and CRLs",
-		"version", u.GetVersion(), "generation", bundle.Generation(), "crls", len(bundle.CRLs().DER()))
-}
-
-// mayCatchUp reports whether an outdated update is to be expected: early in a stream, or soon after the roots that came
-// with an SVID have overtaken the stream.
-func (w *syncStream) mayCatchUp() bool {
-	if w.state.GetAcknowledged() == 0 {
-		return time.Since(w.opened) < catchUp
-	}
-	return w.overtaken() && (w.staleSince.IsZero() || time.Since(w.staleSince) < catchUp)
-}
-
-// overtaken reports whether the agent has newer roots than the stream has delivered.
-func (w *syncStream) overtaken() bool {
-	newest := w.Client.config.PinnedTrust.Bundle()
-	return w.newest != 0 && newest != nil && newest.Generation() > w.newest
-}
-
 // reverifyServer verifies the stream's server against the current roots and CRLs. Its key may be compromised by now,
 // and an attacker could keep the stream open indefinitely. Expiry of its certificate is ignored.
 func (w *syncStream) reverifyServer() {
@@ -636,7 +359,7 @@ func (w *syncStream) recheckEndorsement() {
 		return
 	}
 	info, _ := p.AuthInfo.(credentials.TLSInfo)
-	err := w.Client.config.PinnedTrust.VerifyEndorsement(info.State)
+	err := w.config.PinnedTrust.VerifyEndorsement(info.State)
 	if _, is := errors.AsType[*unendorsed](err); is {
 		w.distrust(err)
 	}
@@ -644,10 +367,10 @@ func (w *syncStream) recheckEndorsement() {
 
 // distrust stops further calls over the stream's connection, and closes the stream soon.
 func (w *syncStream) distrust(why error) {
-	w.Client.config.Logger.Info("the server's certificate on this stream is no longer trusted; reconnecting",
+	w.config.Logger.Info("the server's certificate on this stream is no longer trusted; reconnecting",
 		"reason", why.Error())
 	w.leave()
-	w.distrusted = time.After(random.N(cmp.Or(w.Client.config.behind, leaveSpread)))
+	w.distrusted = time.After(random.N(cmp.Or(w.config.behind, leaveSpread)))
 }
 
 // staleTimer returns a timer for leaving a stale server, or nil if the server is current.
@@ -661,40 +384,4 @@ func (w *syncStream) staleTimer() <-chan time.Time {
 		w.staleSince = time.Now()
 	}
 	return time.After(w.staleTimeout - time.Since(w.staleSince))
-}
-
-// readUpdate verifies an update, by itself and against the last one.
-func (c *Client) readUpdate(u *chanceryv1.SyncUpdate, now time.Time) (*trust.Bundle, error) {
-	c.mu.Lock()
-	last := c.last
-	c.mu.Unlock()
-	return c.config.PinnedTrust.Update(u, last, now)
-}
-
-// servedOf describes the served SVIDs, in a stable order.
-func servedOf(ids []*trust.Identity) []*chanceryv1.ServedSvid {
-	var out []*chanceryv1.ServedSvid
-	for _, id := range ids[:min(len(ids), syncwire.MaxServed)] {
-		hash := sha256.Sum256(id.Leaf().Raw)
-		out = append(out, &chanceryv1.ServedSvid{
-			SpiffeId: id.ID.String(), Serial: id.Leaf().SerialNumber.Bytes(), CertificateHash: hash[:],
-			NotAfter: timestamppb.New(id.NotAfter()), Issuer: id.Leaf().AuthorityKeyId, PodHash: podHashOf(id.Leaf()),
-		})
-	}
-	slices.SortStableFunc(out, func(a, b *chanceryv1.ServedSvid) int {
-		return cmp.Compare(a.GetSpiffeId(), b.GetSpiffeId())
-	})
-	return out
-}
-
-func (s *SyncConfig) notEnforcing() []string {
-	if s.NotEnforcing == nil {
-		return nil
-	}
-	texts := s.NotEnforcing()
-	texts = texts[:min(len(texts), maxNotices)]
-	for i, t := range texts {
-		texts[i] = text.Clip(t, maxNotice)
-	}
-	return texts
 }

@@ -28,7 +28,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/test/synchandler"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -109,6 +111,7 @@ func (s *syncStream) push(u *chanceryv1.SyncUpdate) *chanceryv1.SyncRequest {
 
 // syncAgent is a client that runs Sync and records the updates that it applies.
 type syncAgent struct {
+	synchandler.Idle
 	*client.Client
 	log     *safeLog
 	metrics *prometheus.Registry
@@ -148,20 +151,7 @@ func (w *world) startSync(c client.Config, own ...*trust.Identity) *syncAgent {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() {
-		done <- a.Sync(ctx, client.SyncConfig{
-			Served: func() ([]*trust.Identity, <-chan struct{}) {
-				a.mu.Lock()
-				defer a.mu.Unlock()
-				return a.served, a.changed
-			},
-			Apply:        a.apply,
-			NotEnforcing: func() []string { return []string{strings.Repeat("ü", 150)} },
-			Reissue: func(issuers [][]byte, _ time.Duration) {
-				a.mu.Lock()
-				defer a.mu.Unlock()
-				a.reissued = issuers
-			},
-		})
+		done <- a.Sync(ctx, a)
 	}()
 	w.t.Cleanup(func() {
 		cancel()
@@ -172,7 +162,21 @@ func (w *world) startSync(c client.Config, own ...*trust.Identity) *syncAgent {
 	return a
 }
 
-func (a *syncAgent) apply(b *trust.Bundle) error {
+func (a *syncAgent) Served() ([]*trust.Identity, <-chan struct{}) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.served, a.changed
+}
+
+func (a *syncAgent) Notices() []string { return []string{strings.Repeat("ü", 150)} }
+
+func (a *syncAgent) Reissue(issuers [][]byte, _ time.Duration, _ *document.Portion) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.reissued = issuers
+}
+
+func (a *syncAgent) Apply(b *trust.Bundle) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.refuse == nil {

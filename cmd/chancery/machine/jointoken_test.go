@@ -24,6 +24,7 @@ import (
 	machinejoin "github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/test/synchandler"
 	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -287,12 +288,7 @@ func TestEvictionClosesTheSyncStream(t *testing.T) {
 	connected := make(chan struct{})
 	refused := make(chan string, 100)
 	wg.Go(func() {
-		s.client(m).Sync(t.Context(), client.SyncConfig{
-			Served:    func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
-			Apply:     func(*trust.Bundle) error { return nil },
-			Connected: sync.OnceFunc(func() { close(connected) }),
-			Refused:   func(r *client.Refused) { refused <- r.Reason },
-		})
+		s.client(m).Sync(t.Context(), refusalWatch{connected: sync.OnceFunc(func() { close(connected) }), refused: refused})
 	})
 	<-connected
 	opened := time.Now()
@@ -329,3 +325,17 @@ func TestMachineThatWasOfflineThroughARotation(t *testing.T) {
 		})
 	}
 }
+
+// refusalWatch is a client.MachineHandler that passes on the reasons of refusals.
+type refusalWatch struct {
+	synchandler.Idle
+	connected func()
+	refused   chan<- string
+}
+
+func (h refusalWatch) Connected()                { h.connected() }
+func (h refusalWatch) Refused(r *client.Refused) { h.refused <- r.Reason }
+func (refusalWatch) SetTrustError(error)         {}
+func (refusalWatch) Overruled()                  {}
+
+func (refusalWatch) SetRegistrations(context.Context, *chanceryv1.MachineRegistrations) {}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/process"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/test/synchandler"
 )
 
 func TestTheListHasTheReleasesOfConnectedAgents(t *testing.T) {
@@ -24,10 +24,7 @@ func TestTheListHasTheReleasesOfConnectedAgents(t *testing.T) {
 			c.Metrics.SetSelfReport(release, nil)
 		})
 		wg.Go(func() {
-			_ = c.Sync(ctx, client.SyncConfig{ // it ends with ctx
-				Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
-				Apply:  func(*trust.Bundle) error { return nil },
-			})
+			_ = c.Sync(ctx, synchandler.Idle{})
 		})
 	}
 	connect("new", "0.9.1")

@@ -56,7 +56,7 @@ func startChancery(dir string, first *sds.View) func(*sds.View) {
 	table := parts.Must(consumers.Open(consumers.Config{File: dir + "/consumers"}))
 	server := parts.Must(sds.NewServer(sds.Config{
 		Attest:    func(context.Context, socket.Peer) (sds.Source, error) { return source, nil },
-		Consumers: func(socket.Peer) *consumers.Table { return table },
+		Consumers: table,
 	}))
 	go table.Run(context.Background())
 	go server.Run(context.Background(), parts.Must(socket.Listen(dir+"/sock")))

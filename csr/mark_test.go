@@ -18,6 +18,18 @@ type cutOffCluster struct{ csr.Cluster }
 func (cutOffCluster) CutOff() bool                 { return true }
 func (cutOffCluster) UntilCutOff() context.Context { return context.Background() }
 
+// versionFive is a hub.History that keeps the version of the last higher mark.
+type versionFive struct{ seen *atomic.Uint64 }
+
+func (versionFive) Checkpoints() []string { return nil }
+func (versionFive) HighWaterMark() *chanceryv1.DocumentMark {
+	return &chanceryv1.DocumentMark{Version: 5}
+}
+
+func (h versionFive) CheckHighWaterMark(_ context.Context, m *chanceryv1.DocumentMark) {
+	h.seen.Store(m.GetVersion())
+}
+
 // A cut-off replica reads the mark of every authenticated caller, whether it serves the call or turns it away.
 func TestMarksReachACutOffReplica(t *testing.T) {
 	var seen atomic.Uint64
@@ -26,10 +38,7 @@ func TestMarksReachACutOffReplica(t *testing.T) {
 			config.Cluster = cutOffCluster{config.Cluster}
 			c.Clusters[name] = config
 		}
-		c.Agents = hub.New(hub.Config{
-			HighWaterMark: func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: 5} },
-			Seen:          func(_ context.Context, m *chanceryv1.DocumentMark) { seen.Store(m.GetVersion()) },
-		})
+		c.Agents = hub.New(hub.Config{History: versionFive{&seen}})
 	})
 	issue := func(c call) error {
 		_, err := w.native(c, askNative(""))

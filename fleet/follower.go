@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
@@ -53,8 +54,6 @@ type FollowerConfig struct {
 	// DeclaresSiblings reports whether the config lists the other CAs under its root, or says that there are none.
 	DeclaresSiblings func() bool
 	Federation       *federation.Controller
-	// Report returns the part of the report that follows from the document and the gates.
-	Report func() document.Report
 	// Findings returns this replica's findings, the most severe first.
 	Findings func() []document.ReportedFinding
 }
@@ -97,26 +96,19 @@ func (f *Follower) stored() *document.Parent {
 // Run follows the parent until ctx is canceled. Without a pin, it removes the state of a parent that was followed.
 func (f *Follower) Run(ctx context.Context) error {
 	a := f.config.Authority
-	for ctx.Err() == nil {
-		next := a.NextDocument()
-		var poll <-chan time.Time // a lease can come back without a new document
-		if f.config.Pin != "" || f.stored() != nil {
-			poll = time.After(tick)
-		}
+	loop := task.Loop{Changed: task.Signals{a.NextDocument}}
+	return loop.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		switch {
+		case f.config.Pin == "" && f.stored() == nil:
+			return task.Never, nil
 		case !a.IsLeader():
 		case f.config.Pin == "":
 			f.unfollow(ctx)
 		default:
 			f.lead(ctx)
 		}
-		select {
-		case <-ctx.Done():
-		case <-next:
-		case <-poll:
-		}
-	}
-	return nil
+		return tick, nil // a lease can come back without a new document
+	})
 }
 
 // lead keeps a stream, stores what arrives and reports, until this replica stops leading.
@@ -138,31 +130,26 @@ func (f *Follower) lead(ctx context.Context) {
 		f.latest = nil
 	}()
 	wg.Go(func() { f.connect(ctx) })
-	ticker := time.Tick(tick)
 	var w writer
-	for ctx.Err() == nil && a.IsLeader() {
-		next := a.NextDocument()
-		statuses := f.config.StatusRecords.Changed()
+	loop := task.Loop{Every: tick, Wake: f.wake, Changed: task.Signals{a.NextDocument, f.config.StatusRecords.Changed}}
+	loop.Run(ctx, task.Do(func() {
+		if !a.IsLeader() {
+			cancel()
+			return
+		}
 		f.apply(ctx, &w, time.Now())
 		f.report(ctx, time.Now())
-		select {
-		case <-ctx.Done():
-		case <-f.wake:
-		case <-next:
-		case <-statuses:
-		case <-ticker:
-		}
-	}
+	}))
 }
 
 // connect keeps a stream open until ctx is canceled.
 func (f *Follower) connect(ctx context.Context) {
 	retry := backoff.Backoff{Initial: tick / 4, Max: maxReconnect, Jitter: 0.2}
-	for {
+	task.Loop{}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		began := time.Now()
 		err := f.config.Parent.Call(ctx, f.stream)
 		if ctx.Err() != nil {
-			return
+			return 0, nil
 		}
 		if r, is := errors.AsType[*client.Refused](err); is && r.Reason == csr.ReasonKeyReplaced {
 			err = cmp.Or(f.replaceCredential(ctx), err)
@@ -171,10 +158,8 @@ func (f *Follower) connect(ctx context.Context) {
 		if time.Since(began) > answerTime+maxReconnect {
 			retry.Reset()
 		}
-		if !clock.Sleep(ctx, retry.Next()) {
-			return
-		}
-	}
+		return retry.Next(), nil
+	})
 }
 
 // replaceCredential makes the key with which this cluster uses its new join token. A copy of the cluster may do so too,
@@ -306,7 +291,7 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	if last == nil {
 		last = new(outgoing)
 	}
-	next := &outgoing{report: c.Report(), made: now, findings: last.findings, settled: last.settled}
+	next := &outgoing{report: c.Rotation.ReportForParent(), made: now, findings: last.findings, settled: last.settled}
 	next.inventory = f.inventory(last.inventory, now)
 	r := &next.report
 	if p := f.stored(); p == nil || p.Pin != c.Pin {

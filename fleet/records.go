@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -19,9 +20,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -36,29 +37,20 @@ const (
 
 // Run stores the reports until ctx is canceled.
 func (s *Service) Run(ctx context.Context) error {
-	expiry := time.Tick(expireEvery)
-	for failing := false; ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-expiry:
-			s.expire(ctx)
-			continue
-		case <-s.wake:
-		}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { task.Loop{Every: expireEvery, Delayed: true}.Run(ctx, task.Do(func() { s.expire(ctx) })) })
+	return task.Loop{
+		Wake: s.wake, Delayed: true, Spacing: writeEvery,
+		Retry: backoff.Backoff{Initial: 2 * tick, Max: 2 * tick}, StrictRetry: true,
+		Failure: &task.Failure{
+			Logger: s.env.Logger, Message: "cannot store the reports of downstream servers; retrying",
+			Severe: true, Report: true,
+		},
+	}.Run(ctx, func(ctx context.Context) error {
 		s.gather(ctx)
-		err := s.store(ctx)
-		health.ReportTask(ctx, "cannot store the reports of downstream servers", err)
-		if err != nil && !failing && ctx.Err() == nil {
-			s.env.Logger.Error("cannot store the reports of downstream servers; retrying", "reason", err.Error())
-		}
-		wait := writeEvery
-		if failing = err != nil; failing {
-			wait = 2 * tick
-			notify.Wake(s.wake)
-		}
-		clock.Sleep(ctx, wait)
-	}
+		return s.store(ctx)
+	})
 }
 
 // store writes what this replica has received, if the document lacks it.

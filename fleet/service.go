@@ -29,6 +29,15 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// Rotation is what both sides ask a server's rotation controller.
+type Rotation interface {
+	// CheckSignsIssuers returns an error unless this CA can sign the issuers of a further cluster. With ask, it may send
+	// a request to its parent CA.
+	CheckSignsIssuers(ctx context.Context, ask bool) error
+	// ReportForParent returns the part of a report that follows from the document and the gates.
+	ReportForParent() document.Report
+}
+
 // Env holds the parts of a server that both sides need.
 type Env struct {
 	Domain        trust.Domain
@@ -41,10 +50,9 @@ type Env struct {
 	RecordRead    access.RecordReadFunc
 	Logger        *slog.Logger
 	// Global names this CA's clusters that exchange global Services.
-	Global []string
-	Advice advice.Setup
-	// CheckSigner is controller.Manager.CheckSignsIssuers.
-	CheckSigner func(ctx context.Context, ask bool) error
+	Global   []string
+	Advice   advice.Setup
+	Rotation Rotation
 }
 
 const (

@@ -13,13 +13,15 @@ import (
 
 // This file tells admins when the parent cannot sign its clusters' issuers.
 
-// CheckSigner is Env.CheckSigner without a request to the parent CA.
-func (s *Service) CheckSigner() error { return s.env.CheckSigner(context.Background(), false) }
+// CheckSigner is Rotation.CheckSignsIssuers without a request to the parent CA.
+func (s *Service) CheckSigner() error {
+	return s.env.Rotation.CheckSignsIssuers(context.Background(), false)
+}
 
 // checkAdmits refuses a command that would admit a cluster which then gets no issuer.
 func (s *Service) checkAdmits(ctx context.Context) error {
 	s.env.Authority.Refresh(ctx) // validate against the newest document
-	if err := s.env.CheckSigner(ctx, true); err != nil {
+	if err := s.env.Rotation.CheckSignsIssuers(ctx, true); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	return nil

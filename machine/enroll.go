@@ -112,7 +112,7 @@ func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*adminv1.E
 		return nil, deny(codes.PermissionDenied, csr.ReasonIdentity, "%v", err)
 	}
 	call.Verified(c.name, id, c.credential)
-	if r.env.Revoked(id.String()) {
+	if r.env.Revocations.Revoked().Identity(id.String()) {
 		return nil, deny(codes.PermissionDenied, csr.ReasonRevoked, "%s is revoked until an admin restores it", id)
 	}
 	err = c.admitNow(r.env.Rows)

@@ -16,10 +16,11 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/machine/proof"
 	"github.com/chancery-project/chancery/trust"
@@ -43,9 +44,9 @@ type Env struct {
 	Rows          *rows.Table
 	StatusRecords *statusrecord.Store
 	Profile       *ca.Profile
-	Sealer        proof.MACKey         // derives the secrets of TPM challenges
-	Address       func() string        // the default for Config.Servers
-	Revoked       func(id string) bool // reports whether an identity is revoked
+	Sealer        proof.MACKey  // derives the secrets of TPM challenges
+	Address       func() string // the default for Config.Servers
+	Revocations   interface{ Revoked() *revocation.Set }
 	Log           *audit.Log
 	ActorOf       access.ActorFunc
 	RecordRead    access.RecordReadFunc
@@ -137,44 +138,33 @@ func (r *Registry) bundleKey() ([]byte, error) {
 // Run stores the contacts of machines until ctx is canceled. While this replica is the leader, it also purges stale
 // machines, and removes expired machines and tokens, which are refused from the moment that they expire.
 func (r *Registry) Run(ctx context.Context) error {
-	failing := map[string]string{}
-	failed := func(what string, err error) bool {
-		health.ReportTask(ctx, what, err)
-		if err == nil {
-			delete(failing, what)
-		} else if ctx.Err() == nil && failing[what] != err.Error() {
-			failing[what] = err.Error()
-			r.env.Logger.Warn(what, "reason", err.Error())
-		}
-		return err != nil
+	failure := func(message string) *task.Failure {
+		return &task.Failure{Logger: r.env.Logger, Message: message, EachReason: true, Report: true}
 	}
-	const notStored = "cannot store when machines were last seen"
-	tick := time.NewTimer(r.round())
-	defer tick.Stop()
+	storing := failure("cannot store when machines were last seen")
+	pruning := failure("cannot remove expired machines and join tokens")
+	purging := failure("not purging stale machines")
 	defer r.saveContacts(0)
-	for overdue := r.contacts.overdue; ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-overdue:
-			if failed(notStored, r.storeContacts(ctx)) {
-				overdue = nil // until the next round
+	nextRound := time.Now().Add(r.round())
+	loop := task.Loop{Every: r.round(), Delayed: true, Wake: r.contacts.overdue}
+	return loop.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
+		if time.Now().Before(nextRound) {
+			if storing.Err() == nil { // a failure waits for the next round
+				storing.Record(ctx, r.storeContacts(ctx))
 			}
-			continue
-		case <-tick.C:
+			return time.Until(nextRound), nil
 		}
-		overdue = r.contacts.overdue
 		r.saveContacts(r.resolution() / 60)
-		failed(notStored, r.storeContacts(ctx))
+		storing.Record(ctx, r.storeContacts(ctx))
 		if r.env.Replica.IsLeader() {
-			earliest := r.env.Replica.Clock().Earliest(time.Now())
-			failed("cannot remove expired machines and join tokens", r.prune(ctx, earliest))
-			failed("not purging stale machines", r.purge(ctx, time.Now()))
+			pruning.Record(ctx, r.prune(ctx, r.env.Replica.Clock().Earliest(time.Now())))
+			purging.Record(ctx, r.purge(ctx, time.Now()))
 		} else {
 			r.settled = 0
 		}
-		tick.Reset(r.round())
-	}
+		nextRound = time.Now().Add(r.round())
+		return time.Until(nextRound), nil
+	})
 }
 
 // backlogged reports whether background changes should wait for the rows to be written.

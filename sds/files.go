@@ -2,8 +2,8 @@ package sds
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -61,14 +61,12 @@ type FileWatcher struct {
 
 type fileWatch struct {
 	holders int
-	good    *FileContent
-	sum     [sha256.Size]byte // of good
-	failure string            // last error, so that it is logged once
+	content task.Poller[*FileContent]
 }
 
 // NewFileWatcher returns a watcher that reads nothing until a ref is held. The directories need not exist yet.
 func NewFileWatcher(cfg FileWatcherConfig) (*FileWatcher, error) {
-	w := &FileWatcher{log: cfg.Logger, watched: make(map[FileRef]*fileWatch)}
+	w := &FileWatcher{log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), watched: make(map[FileRef]*fileWatch)}
 	for _, d := range cfg.Dirs {
 		if d == "" {
 			return nil, errors.New("files: empty directory name; expected a path such as /etc/certs")
@@ -84,18 +82,31 @@ func NewFileWatcher(cfg FileWatcherConfig) (*FileWatcher, error) {
 
 // Run rereads the held files every 5s until ctx is canceled.
 func (w *FileWatcher) Run(ctx context.Context) {
-	for range clock.Ticks(ctx, filePollInterval) {
+	task.Loop{Every: filePollInterval, Delayed: true}.Run(ctx, task.Do(func() {
 		w.mu.Lock()
-		refs := slices.Collect(maps.Keys(w.watched))
+		watches := slices.Collect(maps.Values(w.watched))
 		w.mu.Unlock()
 		changed := false
-		for _, r := range refs {
-			changed = w.load(r) || changed
+		for _, held := range watches {
+			changed = held.content.Poll(ctx) || changed
 		}
 		if changed {
 			w.announce()
 		}
-	}
+	}))
+}
+
+func (w *FileWatcher) newWatch(r FileRef) *fileWatch {
+	return &fileWatch{content: task.Poller[*FileContent]{
+		Read: func() (*FileContent, error) { return w.read(r) },
+		Equal: func(a, b *FileContent) bool {
+			return bytes.Equal(a.Certificates, b.Certificates) && bytes.Equal(a.Key, b.Key)
+		},
+		Failure: task.Failure{
+			Logger: w.log.With("certificates", r.Certificates, "key", r.Key), EachReason: true,
+			Message: "cannot read certificate files; serving the last valid content",
+		},
+	}}
 }
 
 // announce signals a change.
@@ -114,18 +125,18 @@ func (w *FileWatcher) Subscribe(r FileRef) error {
 		}
 	}
 	w.mu.Lock()
-	held := w.watched[r]
-	switch {
-	case held != nil:
-		held.holders++
-	case len(w.watched) >= maxFileRefs:
+	held, known := w.watched[r]
+	if !known && len(w.watched) >= maxFileRefs {
 		w.mu.Unlock()
 		return fmt.Errorf("limit of %d watched file sets reached", maxFileRefs)
-	default:
-		w.watched[r] = &fileWatch{holders: 1}
 	}
+	if !known {
+		held = w.newWatch(r)
+		w.watched[r] = held
+	}
+	held.holders++
 	w.mu.Unlock()
-	if held == nil && w.load(r) {
+	if !known && held.content.Poll(context.Background()) {
 		w.announce() // another caller may have started holding it meanwhile
 	}
 	return nil
@@ -148,7 +159,7 @@ func (w *FileWatcher) Content(r FileRef) *FileContent {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if held := w.watched[r]; held != nil {
-		return held.good
+		return held.content.Current()
 	}
 	return nil
 }
@@ -158,34 +169,6 @@ func (w *FileWatcher) Changes() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.changed.Next()
-}
-
-// load reads a ref's files and stores their content, unless it is invalid or the ref is no longer held. It reports
-// whether the content changed.
-func (w *FileWatcher) load(r FileRef) (changed bool) {
-	c, err := w.read(r)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	held := w.watched[r]
-	if held == nil {
-		return false
-	}
-	if err != nil {
-		if text := err.Error(); text != held.failure {
-			held.failure = text
-			w.log.Warn("cannot read certificate files; serving the last valid content",
-				"certificates", r.Certificates, "key", r.Key, "reason", text)
-		}
-		return false
-	}
-	held.failure = ""
-	sum := sha256.Sum256(append(slices.Clone(c.Certificates), c.Key...))
-	if held.good != nil && sum == held.sum {
-		return false
-	}
-	held.good = c
-	held.sum = sum
-	return true
 }
 
 func (r FileRef) paths() []string {

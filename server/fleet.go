@@ -17,12 +17,12 @@ func (s *Server) openFleet(d *distribute.Distributor, rotation *controller.Manag
 	parent := s.settings.parent.Followed()
 	env := fleet.Env{
 		Domain: c.domain, Authority: s.authority, StatusRecords: s.statusRecords, Distribution: d.Hierarchy(), Log: s.log,
-		RecordRead: s.reads.Record, Logger: s.logger, JWT: s.jwt, CheckSigner: rotation.CheckSignsIssuers,
+		RecordRead: s.reads.Record, Logger: s.logger, JWT: s.jwt, Rotation: rotation,
 		Machines: fleet.WatchMachines(s.rows), Global: c.mesh.GlobalNames(), Advice: c.AdviceSetup(),
 	}
 	follower := fleet.FollowerConfig{
 		Env: env, Pin: parent.Pin, LeafTTL: c.profile.MaxTTL(), Version: process.Version(),
-		Report: rotation.ReportForParent, Findings: s.reportedFindings,
+		Findings:   s.reportedFindings,
 		Federation: s.federation, DeclaresSiblings: func() bool { return s.current().Siblings != nil },
 	}
 	if follower.Pin != "" {

@@ -18,10 +18,10 @@ func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (
 	c := s.settings
 	return machine.Open(c.Machines, machine.Env{
 		Replica: s.authority.Replica, Rows: s.rows, StatusRecords: s.statusRecords, Profile: s.settings.profile,
-		Sealer:  s.sealer,
-		Address: func() string { return outsideAddress(listen().(*net.TCPAddr), c.ServerNames) },
-		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
-		Log:     s.log, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,
+		Sealer:      s.sealer,
+		Address:     func() string { return outsideAddress(listen().(*net.TCPAddr), c.ServerNames) },
+		Revocations: d,
+		Log:         s.log, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,
 		ContactsFile: c.stateStore.Beside("machine-contacts"),
 	})
 }

@@ -107,7 +107,7 @@ func (s *Server) MigrationBreaks(to trust.Domain) []string {
 // openPeers opens the exchange of global Services with the other CAs of a fleet.
 func (s *Server) openPeers() *peers.Exchange {
 	return peers.New(peers.Env{
-		Group: s.mesh.Global(), Domain: s.settings.domain, Authority: s.authority, Own: s.own,
+		Group: s.mesh.Global(), Domain: s.settings.domain, Authority: s.authority, Certificate: s.certificate,
 		Endorse: s.distributor.Endorse, Logger: s.logger,
 	})
 }

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/volumes"
 )
@@ -191,11 +191,12 @@ func (d *driver) startWriter(target string, c Content, group int) *writer {
 	go func() {
 		defer close(done)
 		defer d.Memory.count(v, -1)
-		for ; ctx.Err() == nil; clock.Sleep(ctx, time.Second) {
+		task.Loop{}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 			if err := d.Write(ctx, v); err != nil {
 				v.Report(err)
 			}
-		}
+			return time.Second, nil
+		})
 	}()
 	d.writers[target] = w
 	return w

@@ -146,8 +146,7 @@ func Open(c Config) *Distributor {
 	d.bundles = csr.NewBundles(d.source)
 	d.ledger = evidence.New(d.consumers())
 	d.hub = hub.New(hub.Config{
-		Checkpoints: d.Checkpoints, HighWaterMark: d.mark, Seen: d.seen, Policies: c.Policies,
-		Naming: c.Naming, Mesh: c.Mesh, ClusterMesh: c.ClusterMesh,
+		History: d, Policies: c.Policies, Naming: c.Naming, Mesh: c.Mesh, ClusterMesh: c.ClusterMesh,
 		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
 	})
 	d.manager = revocation.New(revocation.Config{
@@ -209,14 +208,14 @@ func (d Distributor) Checkpoints() []string {
 	return all
 }
 
-// mark returns the high-water mark, which agents present to any server so that it can detect a rollback.
-func (d *Distributor) mark() *chanceryv1.DocumentMark {
+// HighWaterMark returns the high-water mark, which agents present to any server so that it can detect a rollback.
+func (d *Distributor) HighWaterMark() *chanceryv1.DocumentMark {
 	version, tainted, mac := d.config.Authority.HighWaterMark()
 	return &chanceryv1.DocumentMark{Version: version, Tainted: tainted, Mac: mac}
 }
 
-// seen checks a high-water mark from an agent.
-func (d *Distributor) seen(_ context.Context, m *chanceryv1.DocumentMark) {
+// CheckHighWaterMark checks a high-water mark from an agent.
+func (d *Distributor) CheckHighWaterMark(_ context.Context, m *chanceryv1.DocumentMark) {
 	if err := d.config.Authority.CheckHighWaterMark(m.GetVersion(), m.GetTainted(), m.GetMac()); err != nil {
 		d.badMarkLog.Do(func() { // an agent can send any number of these
 			d.config.Logger.Warn("agent sent an invalid high-water mark", "reason", err.Error())

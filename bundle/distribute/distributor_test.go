@@ -180,7 +180,7 @@ func TestMarksThatAreNone(t *testing.T) {
 	var lines atomic.Int64
 	a.config.Logger = slog.New(counted{slog.DiscardHandler, &lines})
 	for i := range uint64(1000) {
-		a.seen(t.Context(), &chanceryv1.DocumentMark{Version: 1<<60 + i, Mac: make([]byte, 32)})
+		a.CheckHighWaterMark(t.Context(), &chanceryv1.DocumentMark{Version: 1<<60 + i, Mac: make([]byte, 32)})
 	}
 	if n := lines.Load(); n != 1 || a.authority.Err() != nil {
 		t.Errorf("%d lines, and %v", n, a.authority.Err())

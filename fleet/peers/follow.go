@@ -19,9 +19,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/internal/backoff"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/internal/random"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/mesh/global"
 	"github.com/chancery-project/chancery/rotate/servercert"
@@ -49,7 +49,8 @@ func (x *Exchange) follow(ctx context.Context, s *global.Source) {
 	budget := rate.NewLimiter(readRate, readBurst)
 	s.SetLost(errors.New("not connected yet"))
 	refusals := 0 // in a row
-	for first := true; ctx.Err() == nil; first = false {
+	first := true
+	task.Loop{}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		began := time.Now()
 		err := errUnlisted
 		if x.pinOf(s.Name) != "" {
@@ -75,8 +76,9 @@ func (x *Exchange) follow(ctx context.Context, s *global.Source) {
 		if time.Since(began) > 2*silence {
 			retry.Reset()
 		}
-		clock.Sleep(ctx, retry.Next())
-	}
+		first = false
+		return retry.Next(), nil
+	})
 }
 
 // anyReplica returns a random address of a server's name, so that one faulty replica does not get every attempt.
@@ -112,7 +114,7 @@ func (x *Exchange) verifyServer(other endorsement.Peer, cluster string) error {
 
 // watch applies the changes of one stream, and returns the error that ends it.
 func (x *Exchange) watch(ctx context.Context, s *global.Source, budget *rate.Limiter) error {
-	own := x.env.Own()
+	own := x.env.Certificate.Current()
 	if own == nil {
 		return errors.New("this server has no certificate yet")
 	}

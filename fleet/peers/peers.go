@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/fleet"
 	"github.com/chancery-project/chancery/mesh/global"
+	"github.com/chancery-project/chancery/rotate/servercert"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
@@ -34,12 +35,12 @@ const (
 
 // Env holds the parts of a server that an Exchange needs.
 type Env struct {
-	Group     global.Group // empty if no cluster has opted in
-	Domain    trust.Domain
-	Authority *authority.Manager
-	Own       func() *trust.Identity // the server's certificate, or nil
-	Endorse   endorsement.Func
-	Logger    *slog.Logger
+	Group       global.Group // empty if no cluster has opted in
+	Domain      trust.Domain
+	Authority   *authority.Manager
+	Certificate *servercert.Manager // the server's own
+	Endorse     endorsement.Func
+	Logger      *slog.Logger
 }
 
 // Exchange is both sides: it serves the exports of this CA's clusters, and follows those of its peers.

@@ -1,7 +1,7 @@
 // Package oidc fetches an issuer's discovery document and keys (OpenID Connect Discovery 1.0, section 4), and
 // reads the claims of tokens.
 //
-// It decides nothing about which addresses may be reached: each caller brings its own HTTP client and URL check.
+// It decides nothing about which addresses may be reached: each caller brings its own URL check.
 package oidc
 
 import (

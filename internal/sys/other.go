@@ -39,7 +39,7 @@ func MountTmpfs(source, target, options string) error { return ErrNeedsLinux }
 func Unmount(string) error { return ErrNeedsLinux }
 
 // PeerCredentials is not supported.
-func PeerCredentials(uintptr) (Credentials, error) { return Credentials{}, ErrNeedsLinux }
+func PeerCredentials(uintptr, bool) (Credentials, error) { return Credentials{}, ErrNeedsLinux }
 
 // PIDFDExited reports false, because it is not known.
 func PIDFDExited(uintptr) bool { return false }

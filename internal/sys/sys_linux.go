@@ -58,13 +58,16 @@ func MountTmpfs(source, target, options string) error {
 // Unmount removes the topmost mount at a path. It returns EINVAL if there is none.
 func Unmount(target string) error { return unix.Unmount(target, unix.UMOUNT_NOFOLLOW) }
 
-// PeerCredentials identifies the peer of a connected Unix socket.
-func PeerCredentials(fd uintptr) (Credentials, error) {
+// PeerCredentials identifies the peer of a connected Unix socket. The caller must close a pidfd that it asks for.
+func PeerCredentials(fd uintptr, pidfd bool) (Credentials, error) {
 	cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
 	if err != nil {
 		return Credentials{}, err
 	}
-	c := Credentials{UID: cred.Uid, GID: cred.Gid, PID: cred.Pid}
+	c := Credentials{UID: cred.Uid, GID: cred.Gid, PID: cred.Pid, PIDFD: -1}
+	if !pidfd {
+		return c, nil
+	}
 	c.PIDFD, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PEERPIDFD)
 	if err != nil {
 		c.PIDFD = -1

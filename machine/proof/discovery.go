@@ -1,24 +1,16 @@
 package proof
 
 import (
-	"bytes"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
-	"strings"
-	"time"
 
-	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/trust/hostname"
 )
-
-const httpTimeout = 10 * time.Second
 
 // checkURL requires HTTPS, except on loopback.
 func checkURL(s string) error {
@@ -48,38 +40,10 @@ func (c OIDCConfig) discoverKeys(ctx context.Context) (io.ReadCloser, error) {
 			return nil, err
 		}
 	}
-	client := httpClient(roots)
-	defer client.CloseIdleConnections()
-	issuer := checked(client, nil)
-	keys, err := issuer.KeysURL(ctx, c.Issuer)
-	if err != nil {
-		return nil, fmt.Errorf("OIDC discovery: %w", err)
-	}
-	if strings.HasPrefix(c.Issuer, "https:") && !strings.HasPrefix(keys, "https:") {
-		return nil, errors.New("OIDC discovery: jwks_uri does not use https")
-	}
-	data, err := issuer.Get(ctx, keys)
-	if err != nil {
-		return nil, fmt.Errorf("fetching the issuer's keys: %w", err)
-	}
-	return io.NopCloser(bytes.NewReader(data)), nil
+	return newClient(roots).KeySet(ctx, c.Issuer)
 }
 
-// httpClient returns a client that honors the proxy variables and follows no redirect to another scheme.
-func httpClient(roots *x509.CertPool) *http.Client {
-	return &http.Client{
-		Timeout:   httpTimeout,
-		Transport: network.NewDialer().Transport(&tls.Config{RootCAs: roots}),
-		CheckRedirect: func(next *http.Request, via []*http.Request) error {
-			if len(via) > 5 || next.URL.Scheme != via[0].URL.Scheme {
-				return errors.New("too many redirects, or one to another scheme")
-			}
-			return checkURL(next.URL.String())
-		},
-	}
-}
-
-// checked returns a client that applies checkURL to each request.
-func checked(client *http.Client, header http.Header) oidc.Client {
-	return oidc.Client{HTTP: client, Header: header, Check: func(u *url.URL) error { return checkURL(u.String()) }}
+// newClient returns a client that applies checkURL to each request.
+func newClient(roots *x509.CertPool) oidc.Client {
+	return oidc.NewClient(roots, func(u *url.URL) error { return checkURL(u.String()) })
 }

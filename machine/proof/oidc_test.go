@@ -124,9 +124,9 @@ func TestAlteredSignatureIsTheSameUse(t *testing.T) {
 
 func TestDiscoveryIsChecked(t *testing.T) {
 	for want, edit := range map[string]func(map[string]string){
-		"is for issuer":      func(d map[string]string) { d["issuer"] += "2" },
-		"does not use https": func(d map[string]string) { d["jwks_uri"] = strings.Replace(d["jwks_uri"], "s:", ":", 1) },
-		"status 404":         func(d map[string]string) { d["jwks_uri"] += "2" },
+		"is for issuer":       func(d map[string]string) { d["issuer"] += "2" },
+		"is not an https URL": func(d map[string]string) { d["jwks_uri"] = strings.Replace(d["jwks_uri"], "s:", ":", 1) },
+		"status 404":          func(d map[string]string) { d["jwks_uri"] += "2" },
 	} {
 		c := gceConfig(t, edit)
 		token := tokentest.Sign(t, "rsa", "rsa", jose.RS256, gceClaims(c.Issuer))

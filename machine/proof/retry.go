@@ -16,13 +16,16 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// attemptTimeout limits each request for a credential.
+const attemptTimeout = 10 * time.Second
+
 // retry repeats a request for a credential while it fails transiently, until ctx is done. Machines enroll as they boot,
 // often from a script that runs once, and that is when metadata services throttle and networks are still starting.
 func retry[T any](ctx context.Context, request func(context.Context) (T, error)) (T, error) {
 	pause := backoff.Backoff{Initial: 200 * time.Millisecond, Max: 3 * time.Second, Jitter: 0.5}
 	var cause error
 	for attempts := 1; ; attempts++ {
-		bounded, cancel := context.WithTimeout(ctx, httpTimeout)
+		bounded, cancel := context.WithTimeout(ctx, attemptTimeout)
 		v, err := request(bounded)
 		cancel()
 		if err == nil || (!transient(err) && ctx.Err() == nil) {

@@ -63,9 +63,8 @@ func GitHubToken(ctx context.Context, audience string) (string, error) {
 	query := u.Query()
 	query.Set("audience", audience)
 	u.RawQuery = query.Encode()
-	client := httpClient(nil)
-	defer client.CloseIdleConnections()
-	github := checked(client, http.Header{"Authorization": {"Bearer " + secret}})
+	github := newClient(nil)
+	github.Header = http.Header{"Authorization": {"Bearer " + secret}}
 	data, err := retry(ctx, func(ctx context.Context) ([]byte, error) { return github.Get(ctx, u.String()) })
 	if err != nil {
 		return "", fmt.Errorf("requesting an ID token from GitHub Actions: %w", err)

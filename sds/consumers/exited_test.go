@@ -91,7 +91,7 @@ func TestTheRunsOfAJobShareARow(t *testing.T) {
 		t.Errorf("together they are %+v", s)
 	}
 	table.pruneAfter(2 * time.Minute)
-	if b := table.look(table.now(), 0); b != nil {
+	if b := table.maintain(table.now(), 0); b != nil {
 		<-b.done
 	}
 	next, _ := table.again(t)

@@ -44,7 +44,7 @@ func TestOnlyEvidenceReleases(t *testing.T) {
 		hand(t, s, svid("default", "v1", time.Hour))
 		table.ReleasePod("uid") // no effect while connected
 		s.Leave()
-		<-table.look(table.now(), 0).done
+		<-table.maintain(table.now(), 0).done
 		table, _ = table.again(t)
 		if n := table.State(1).Consumers; n != c.want || len(table.DisconnectedPods()) != c.want {
 			t.Errorf("%s: %d consumers, want %d", name, n, c.want)

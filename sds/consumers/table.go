@@ -20,9 +20,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
@@ -461,10 +461,8 @@ func (s *Stream) Leave() {
 
 // Run drops expired entries and saves the table periodically, until ctx is canceled.
 func (t *Table) Run(ctx context.Context) error {
-	for range clock.Ticks(ctx, time.Second) {
-		t.look(t.now(), saveEvery)
-	}
-	if b := t.look(t.now(), 0); b != nil {
+	task.Loop{Every: time.Second, Delayed: true}.Run(ctx, task.Do(func() { t.maintain(t.now(), saveEvery) }))
+	if b := t.maintain(t.now(), 0); b != nil {
 		<-b.done
 		if !durable.Faulty(b.err) {
 			return b.err
@@ -478,8 +476,8 @@ func (t *Table) now() moment {
 	return moment{now, now.Sub(t.opened)}
 }
 
-// look drops expired entries and starts a write if one is due.
-func (t *Table) look(now moment, every time.Duration) *batch {
+// maintain drops expired entries and starts a write if one is due.
+func (t *Table) maintain(now moment, every time.Duration) *batch {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.prune(now)

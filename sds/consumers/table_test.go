@@ -76,7 +76,7 @@ func TestD1SurvivesARestart(t *testing.T) {
 	if info, err := os.Stat(first.file); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info, err)
 	}
-	if b := first.look(first.now(), 0); b != nil { // flush, as Run does periodically and on exit
+	if b := first.maintain(first.now(), 0); b != nil { // flush, as Run does periodically and on exit
 		<-b.done
 	}
 
@@ -416,7 +416,7 @@ func TestD1AClockThatIsSetAhead(t *testing.T) {
 		set := func(table *Table, when string) {
 			ahead := table.now()
 			ahead.wall = ahead.wall.Add(2 * time.Hour)
-			if b := table.look(ahead, 0); b != nil {
+			if b := table.maintain(ahead, 0); b != nil {
 				<-b.done
 			}
 			if s := table.State(6); s.Consumers != 1 || s.Generation != 5 || len(s.Held) != 1 {
@@ -448,7 +448,7 @@ func TestD1ManyThatCameAndWent(t *testing.T) {
 		s.See(acked("x", "v", "x", 3+i%5))
 		s.Leave()
 	}
-	table.look(table.now(), time.Hour)
+	table.maintain(table.now(), time.Hour)
 	if n := table.count(); n != 2*5 {
 		t.Errorf("%d rows; want one for each user and generation", n)
 	}
@@ -456,7 +456,7 @@ func TestD1ManyThatCameAndWent(t *testing.T) {
 	if s.Consumers != maxApart+10 || s.Generation != 3 || !s.Until.Equal(end) || len(s.Held) != 1 || s.Held[0].Consumers != maxApart+10 {
 		t.Errorf("together they are %+v", s)
 	}
-	if b := table.look(table.now(), 0); b != nil {
+	if b := table.maintain(table.now(), 0); b != nil {
 		<-b.done
 	}
 	next, log := table.again(t)
@@ -547,7 +547,7 @@ func TestD1ARejectionStands(t *testing.T) {
 		}
 	}
 	is(first, 0, "rejected default: Invalid hash")
-	if b := first.look(first.now(), 0); b != nil {
+	if b := first.maintain(first.now(), 0); b != nil {
 		<-b.done
 	}
 	next, _ := first.again(t)

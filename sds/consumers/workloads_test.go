@@ -41,7 +41,7 @@ func asIs(*Stream) {}
 
 func expectWorkloads(t *testing.T, table *Table, when string, want ...string) {
 	t.Helper()
-	table.look(table.now(), saveEvery)
+	table.maintain(table.now(), saveEvery)
 	all, unobserved := table.Workloads()
 	var got []string
 	for _, w := range all {
@@ -59,7 +59,7 @@ func expectWorkloads(t *testing.T, table *Table, when string, want ...string) {
 
 // restarted saves the table, and opens it as the next process would.
 func (t *Table) restarted(tb *testing.T) *Table {
-	if b := t.look(t.now(), 0); b != nil {
+	if b := t.maintain(t.now(), 0); b != nil {
 		<-b.done
 	}
 	next, _ := t.again(tb)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/collect"
@@ -15,12 +14,9 @@ import (
 // Bounded limits the connections of a socket whose callers are not attested yet, and shares them among Unix users.
 func Bounded(l net.Listener) net.Listener {
 	return limits.RPCListener(l, func(c net.Conn) string {
-		cred, err := credentialsOf(c)
+		cred, err := credentialsOf(c, false)
 		if err != nil {
 			return "" // the handshake fails too
-		}
-		if cred.PIDFD >= 0 {
-			os.NewFile(uintptr(cred.PIDFD), "pidfd").Close()
 		}
 		return fmt.Sprint(cred.UID)
 	})

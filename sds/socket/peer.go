@@ -156,7 +156,7 @@ func (Info) AuthType() string { return "unix_peercred" }
 // simulatedConn is a connection of a simulated host, which takes the place of the kernel.
 type simulatedConn interface{ PeerCredentials() sys.Credentials }
 
-func credentialsOf(c net.Conn) (cred sys.Credentials, err error) {
+func credentialsOf(c net.Conn, pidfd bool) (cred sys.Credentials, err error) {
 	if simulated, ok := c.(simulatedConn); ok {
 		return simulated.PeerCredentials(), nil
 	}
@@ -169,7 +169,7 @@ func credentialsOf(c net.Conn) (cred sys.Credentials, err error) {
 		return cred, fmt.Errorf("reading peer credentials: %w", err)
 	}
 	var credErr error
-	err = raw.Control(func(fd uintptr) { cred, credErr = sys.PeerCredentials(fd) })
+	err = raw.Control(func(fd uintptr) { cred, credErr = sys.PeerCredentials(fd, pidfd) })
 	if err := errors.Join(err, credErr); err != nil {
 		return cred, fmt.Errorf("reading peer credentials: %w", err)
 	}
@@ -177,7 +177,7 @@ func credentialsOf(c net.Conn) (cred sys.Credentials, err error) {
 }
 
 func peerOfConn(c net.Conn) (Peer, error) {
-	cred, err := credentialsOf(c)
+	cred, err := credentialsOf(c, true)
 	if err != nil {
 		return Peer{}, err
 	}

@@ -432,7 +432,7 @@ func TestStreamsGrowOld(t *testing.T) { simulate(t, testStreamsGrowOld) }
 
 func testStreamsGrowOld(t *testing.T, w *world) {
 	var joined atomic.Int32
-	hub := hub.New(hub.Config{HighWaterMark: func() *chanceryv1.DocumentMark { joined.Add(1); return nil }}) // called for each update
+	hub := hub.New(hub.Config{History: history{updates: &joined}})
 	addr, _ := w.serve("127.0.0.1:0", withHub(t, w, hub), func(c *csr.Config) { c.MaxConnectionAge = time.Second })
 	cfg := w.config()
 	cfg.Servers = []string{addr}
@@ -477,14 +477,8 @@ func TestD9AgentsCarryTheHighestMark(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	hub := func(version uint64, seen chan string) *hub.Hub {
-		return hub.New(hub.Config{
-			HighWaterMark: func() *chanceryv1.DocumentMark {
-				return &chanceryv1.DocumentMark{Version: version, Tainted: version - 1, Mac: fmt.Append(nil, "mac of ", version)}
-			},
-			Seen: func(_ context.Context, m *chanceryv1.DocumentMark) {
-				seen <- fmt.Sprint(m.GetVersion(), " ", m.GetTainted(), " ", string(m.GetMac()))
-			},
-		})
+		mark := &chanceryv1.DocumentMark{Version: version, Tainted: version - 1, Mac: fmt.Append(nil, "mac of ", version)}
+		return hub.New(hub.Config{History: history{mark, seen, new(atomic.Int32)}})
 	}
 	ahead := make(chan string, 10)
 	behind := make(chan string, 10)
@@ -511,4 +505,22 @@ func TestD9AgentsCarryTheHighestMark(t *testing.T) {
 		t.Errorf("told twice: %s", got)
 	default:
 	}
+}
+
+// history is a hub.History with a fixed mark.
+type history struct {
+	mark    *chanceryv1.DocumentMark
+	seen    chan string
+	updates *atomic.Int32
+}
+
+func (h history) Checkpoints() []string {
+	h.updates.Add(1)
+	return nil
+}
+
+func (h history) HighWaterMark() *chanceryv1.DocumentMark { return h.mark }
+
+func (h history) CheckHighWaterMark(_ context.Context, m *chanceryv1.DocumentMark) {
+	h.seen <- fmt.Sprint(m.GetVersion(), " ", m.GetTainted(), " ", string(m.GetMac()))
 }

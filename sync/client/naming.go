@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/strictjson"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -318,10 +318,10 @@ func (t *NamingTable) Take(all []*chanceryv1.ServiceIdentities) {
 
 // Run saves the file and removes unused services until ctx is canceled.
 func (t *NamingTable) Run(ctx context.Context) error {
-	for now := range clock.Ticks(ctx, namingSaveInterval) {
-		t.sweep(now)
+	task.Loop{Every: namingSaveInterval, Delayed: true}.Run(ctx, task.Do(func() {
+		t.sweep(time.Now())
 		t.save()
-	}
+	}))
 	t.save()
 	return nil
 }

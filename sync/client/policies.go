@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/strictjson"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -358,29 +358,22 @@ func (t *PolicyTable) Status() PolicyStatus {
 // Run saves the file and reports the state of enforcement to servers, until ctx is canceled.
 func (t *PolicyTable) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
+	stateChanged := func() <-chan struct{} {
+		_, changed := t.config.Enforcer.State()
+		return changed
+	}
 	wg.Go(func() {
-		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, policyReportInterval, changed) {
-			_, changed = t.config.Enforcer.State() // before the report, so that no change is missed
+		task.Loop{Changed: task.Signals{stateChanged}, Spacing: policyReportInterval}.Run(ctx, task.Do(func() {
 			t.mu.Lock()
+			defer t.mu.Unlock()
 			t.subscribedChanged.Notify()
-			t.mu.Unlock()
-		}
+		}))
 	})
 	wg.Go(func() { t.acceptAfterGrace(ctx) })
-	for ctx.Err() == nil {
-		t.save()
-		pause(ctx, policiesSaveInterval, t.wake)
-	}
+	task.Loop{Wake: t.wake, Spacing: policiesSaveInterval}.Run(ctx, task.Do(t.save))
 	wg.Wait()
 	t.save()
 	return nil
-}
-
-// pause waits for a while, and then for a signal.
-func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	if clock.Sleep(ctx, d) {
-		clock.Await(ctx, wake)
-	}
 }
 
 // save writes unsaved changes, and schedules a retry if that fails.

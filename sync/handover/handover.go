@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
@@ -30,16 +30,20 @@ type Records interface {
 	Wake()
 }
 
+// Publisher sends this replica's roots and CRLs to its agents. Its methods may block.
+type Publisher interface {
+	// Current returns the version of the document that this replica has published in full, or 0 while it has not.
+	Current() uint64
+	// Retry tries to publish now.
+	Retry(context.Context)
+}
+
 // Config configures a Watcher.
 type Config struct {
-	Replica  Replica
-	Records  Records
-	Standing *hub.Standing
-	// Current returns the version of the document that this replica has published in full, or 0 while it has not. It
-	// may block.
-	Current func() uint64
-	// Retry tries to publish now. It may block.
-	Retry func(context.Context)
+	Replica   Replica
+	Records   Records
+	Publisher Publisher
+	Standing  *hub.Standing
 	// Ready returns an error if this replica should get no traffic.
 	Ready func() error
 	// Tell calls Watcher.Told at another replica. An error means that the replica may not have heard.
@@ -50,7 +54,7 @@ type Config struct {
 // Watcher compares this replica with the others. Its methods are safe for concurrent use.
 type Watcher struct {
 	config    Config
-	published atomic.Uint64 // the last result of Config.Current other than 0
+	published atomic.Uint64 // the last result of Publisher.Current other than 0
 
 	mu    sync.Mutex // guards the rest
 	lag   lag
@@ -64,16 +68,14 @@ func New(c Config) *Watcher { return &Watcher{config: c, peers: map[string]*peer
 func (w *Watcher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	loop := task.Loop{Every: tick, Delayed: true}
 	wg.Go(func() { // apart, because it blocks while publishing hangs
-		for range clock.Ticks(ctx, tick) {
+		loop.Run(ctx, task.Do(func() {
 			w.track(ctx)
 			w.announce(ctx, &wg)
-		}
+		}))
 	})
-	for range clock.Ticks(ctx, tick) {
-		w.judge()
-	}
-	return nil
+	return loop.Run(ctx, task.Do(w.judge))
 }
 
 // track updates the published version. Before a handover it retries, because the cause may have passed.
@@ -82,9 +84,9 @@ func (w *Watcher) track(ctx context.Context) {
 	imminent := w.lag.version != 0 && w.lag.moved.IsZero()
 	w.mu.Unlock()
 	if imminent {
-		w.config.Retry(ctx)
+		w.config.Publisher.Retry(ctx)
 	}
 	if w.published.Load() < w.config.Replica.Document().Version {
-		w.published.Store(max(w.config.Current(), w.published.Load()))
+		w.published.Store(max(w.config.Publisher.Current(), w.published.Load()))
 	}
 }

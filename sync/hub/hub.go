@@ -35,17 +35,28 @@ const (
 	maxHolders        = 10_000
 )
 
+// History is what a server has agents witness. It is read for each message, because an agent that saw a later
+// checkpoint elsewhere would take an earlier one for a rollback.
+type History interface {
+	// Checkpoints returns the latest checkpoint of each issuance log.
+	Checkpoints() []string
+	// HighWaterMark returns the high-water mark of the server's document, or nil.
+	HighWaterMark() *chanceryv1.DocumentMark
+	// CheckHighWaterMark is called when an agent presents a higher mark: the server is behind, its store was rolled back,
+	// or the mark is forged. It may block, which delays only that stream. ctx is canceled when the stream closes.
+	CheckHighWaterMark(context.Context, *chanceryv1.DocumentMark)
+}
+
+// noHistory is the History of a hub without a server.
+type noHistory struct{}
+
+func (noHistory) Checkpoints() []string                                        { return nil }
+func (noHistory) HighWaterMark() *chanceryv1.DocumentMark                      { return nil }
+func (noHistory) CheckHighWaterMark(context.Context, *chanceryv1.DocumentMark) {}
+
 // Config configures a Hub.
 type Config struct {
-	// Checkpoints returns the latest checkpoint of each issuance log. It is called for each message, because an agent
-	// that saw a later checkpoint elsewhere would take an earlier one for a rollback. Optional.
-	Checkpoints func() []string
-	// HighWaterMark returns the high-water mark of the server's document. It is also called for each message. Optional.
-	HighWaterMark func() *chanceryv1.DocumentMark
-	// Seen is called when an agent presents a high-water mark above HighWaterMark's: the server is behind, its store was
-	// rolled back, or the mark is forged. It verifies the mark and may block, which delays only that stream. ctx is
-	// canceled when the stream closes. Optional.
-	Seen func(ctx context.Context, mark *chanceryv1.DocumentMark)
+	History History // optional
 	// Naming returns the SPIFFE IDs that may serve a service, "NS/NAME", for a cluster's agents. It must not block. See
 	// NamingChanged. If it is nil, or returns trust.NamingUnread, agents are sent nothing and keep what another server
 	// sent, because replicas get a config change one at a time.
@@ -164,11 +175,8 @@ type stream struct {
 
 // New returns a hub that has nothing to send yet.
 func New(c Config) *Hub {
-	if c.Checkpoints == nil {
-		c.Checkpoints = func() []string { return nil }
-	}
-	if c.HighWaterMark == nil {
-		c.HighWaterMark = func() *chanceryv1.DocumentMark { return nil }
+	if c.History == nil {
+		c.History = noHistory{}
 	}
 	if c.Ledger == nil {
 		c.Ledger = evidence.New(evidence.Config{})

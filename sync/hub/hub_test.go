@@ -41,7 +41,26 @@ func (s server) Sync(g grpc.BidiStreamingServer[chanceryv1.SyncRequest, chancery
 
 var checkpoint atomic.Pointer[string] // of the log; nil for none
 
-func checkpoints() []string {
+// history is a History with that checkpoint.
+type history struct {
+	mark func() *chanceryv1.DocumentMark // may be nil
+	seen chan<- uint64
+}
+
+func (h history) HighWaterMark() *chanceryv1.DocumentMark {
+	if h.mark == nil {
+		return nil
+	}
+	return h.mark()
+}
+
+func (h history) CheckHighWaterMark(_ context.Context, m *chanceryv1.DocumentMark) {
+	if h.seen != nil {
+		h.seen <- m.GetVersion()
+	}
+}
+
+func (history) Checkpoints() []string {
 	if c := checkpoint.Load(); c != nil {
 		return []string{*c}
 	}
@@ -65,7 +84,7 @@ func start(t *testing.T) (*Hub, func(id string) chanceryv1.Issuance_SyncClient) 
 
 // startOn is start with a listener, and the options that agents need to reach it.
 func startOn(t *testing.T, l net.Listener, via ...grpc.DialOption) (*Hub, func(string) chanceryv1.Issuance_SyncClient) {
-	h := New(Config{Metrics: prometheus.NewRegistry(), Checkpoints: checkpoints})
+	h := New(Config{Metrics: prometheus.NewRegistry(), History: history{}})
 	via = append(via, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	g := grpc.NewServer(grpc.ForceServerCodecV2(NewCodec()))
 	chanceryv1.RegisterIssuanceServer(g, server{hub: h})
@@ -274,7 +293,7 @@ func TestAcknowledgements(t *testing.T) {
 func TestD21CheckpointsAreCoalescedAndNeverOld(t *testing.T) {
 	h, dial := start(t)
 	var mark atomic.Uint64
-	h.config.HighWaterMark = func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: mark.Add(1)} }
+	h.config.History = history{mark: func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: mark.Add(1)} }}
 	version := func() uint64 { return h.current.version }
 	now := time.Now()
 	setCheckpoint(t, "0")
@@ -309,7 +328,7 @@ func TestD21CheckpointsAreCoalescedAndNeverOld(t *testing.T) {
 // An agent answers only a new version, so one that is sent checkpoints alone stays silent.
 func TestCheckpointsAloneArriveEveryFiveMinutesUnderTheSameVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := New(Config{Checkpoints: checkpoints})
+		h := New(Config{History: history{}})
 		c := &crowd{Hub: h, t: t}
 		publish(t, h, crl("1"))
 		s := c.come()

@@ -18,7 +18,7 @@ type crowd struct {
 
 func newCrowd(t *testing.T, n int) *crowd {
 	c := &crowd{t: t}
-	c.Hub = New(Config{HighWaterMark: func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: c.mark} }})
+	c.Hub = New(Config{History: history{mark: func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: c.mark} }}})
 	publish(t, c.Hub, crl("1"))
 	now := time.Now()
 	for range n {

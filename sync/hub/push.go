@@ -40,8 +40,8 @@ func (h *Hub) requestReports() {
 // PushCheckpoints sends the checkpoints and the high-water mark, if they have changed and the last push is old enough.
 // Call it about once a second.
 func (h *Hub) PushCheckpoints(now time.Time) {
-	checkpoints := h.config.Checkpoints()
-	mark := h.config.HighWaterMark().GetVersion()
+	checkpoints := h.config.History.Checkpoints()
+	mark := h.config.History.HighWaterMark().GetVersion()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	age := now.Sub(h.pushed.time)

@@ -30,7 +30,7 @@ type receiver struct {
 	reports, interests *rate.Limiter
 	pace               *rate.Limiter // reports or interests, whichever the last message was
 	admitted           bool          // the first request has passed Hub.admit
-	seenMark           uint64        // the highest version passed to Config.Seen from this stream
+	seenMark           uint64        // the highest version of this stream's marks that was checked
 	journaled          uint64        // the last ConsumersState.unrecorded that was answered
 	unknown            []string      // the trust domains with unknown authorities in the last request
 }
@@ -99,10 +99,9 @@ func (r *receiver) receive() error {
 		s.journaled.Store(number)
 		h.wake(s)
 	}
-	if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > r.seenMark &&
-		mark.GetVersion() > h.config.HighWaterMark().GetVersion() {
+	if mark := m.GetDocumentMark(); mark.GetVersion() > r.seenMark && h.isAhead(mark) {
 		r.seenMark = mark.GetVersion()
-		h.config.Seen(ctx, mark)
+		h.config.History.CheckHighWaterMark(ctx, mark)
 	}
 	return nil
 }

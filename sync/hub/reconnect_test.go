@@ -1,7 +1,6 @@
 package hub
 
 import (
-	"context"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -77,14 +76,13 @@ func TestAgentsAreToldToMove(t *testing.T) {
 }
 
 // TestD9Marks checks that the hub sends the document's high-water mark with updates, and when only the mark has
-// changed. A higher mark from an agent is passed to Seen once, and an oversized one closes the stream.
+// changed. A higher mark from an agent is checked once, and an oversized one closes the stream.
 func TestD9Marks(t *testing.T) {
 	h, dial := start(t)
 	var mark atomic.Pointer[chanceryv1.DocumentMark]
 	mark.Store(&chanceryv1.DocumentMark{Version: 7, Mac: []byte("seven")})
 	seen := make(chan uint64, 10)
-	h.config.HighWaterMark = mark.Load
-	h.config.Seen = func(_ context.Context, m *chanceryv1.DocumentMark) { seen <- m.GetVersion() }
+	h.config.History = history{mark.Load, seen}
 	publish(t, h, crl("1"))
 	h.PushCheckpoints(time.Now())
 	s := dial("a")

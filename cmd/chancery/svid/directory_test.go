@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,24 +22,21 @@ func TestAWriterReplacesTheEarlierOneOfItsDirectory(t *testing.T) {
 	dir := pkitest.Must(os.MkdirTemp("", "svid")) // short enough for a socket
 	defer os.RemoveAll(dir)
 	t.Chdir(dir)
-	var table atomic.Pointer[consumers.Table]
 	view := viewOf(t, "/web")
-	server := pkitest.Must(sds.NewServer(sds.Config{
-		Attest: func(context.Context, socket.Peer) (sds.Source, error) {
-			return func() (*sds.View, <-chan struct{}) { return view, nil }, nil
-		},
-		Consumers: func(socket.Peer) *consumers.Table { return table.Load() },
-	}))
-	listener := pkitest.Must(net.Listen("unix", "agent.sock"))
-	done := make(chan error)
-	go func() { done <- server.Run(t.Context(), listener) }()
-	t.Cleanup(func() { <-done })
+	attest := func(context.Context, socket.Peer) (sds.Source, error) {
+		return func() (*sds.View, <-chan struct{}) { return view, nil }, nil
+	}
 	boot := strings.TrimSpace(string(pkitest.Must(os.ReadFile("/proc/sys/kernel/random/boot_id"))))
 	runs := ""
 	fetch := func(want int, args ...string) consumers.State {
 		t.Helper()
 		now := pkitest.Must(consumers.Open(consumers.Config{File: "consumers"}))
-		table.Store(now)
+		server := pkitest.Must(sds.NewServer(sds.Config{Attest: attest, Consumers: now}))
+		listener := pkitest.Must(net.Listen("unix", "agent.sock"))
+		serving, stop := context.WithCancel(t.Context())
+		defer stop()
+		done := make(chan error, 1)
+		go func() { done <- server.Run(serving, listener) }()
 		cmd := Command()
 		cmd.SetArgs(append([]string{"fetch", "--socket", "agent.sock"}, args...))
 		cmd.SetOut(io.Discard)
@@ -59,9 +55,9 @@ func TestAWriterReplacesTheEarlierOneOfItsDirectory(t *testing.T) {
 		if state.Consumers != want {
 			t.Fatalf("after %v, the table has %+v; want %d consumers", args, state.Details, want)
 		}
-		stopped, stop := context.WithCancel(t.Context())
 		stop()
-		pkitest.Must(0, now.Run(stopped))
+		<-done
+		pkitest.Must(0, now.Run(serving))
 		pkitest.Must(0, now.Close())
 		runs += "x"
 		for _, name := range pkitest.Must(filepath.Glob("consumers*")) {

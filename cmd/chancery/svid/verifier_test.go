@@ -82,7 +82,7 @@ func serveRecorded(t *testing.T, view *sds.View) (path string, _ *consumers.Tabl
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	table := pkitest.Must(consumers.Open(consumers.Config{File: filepath.Join(dir, "consumers")}))
 	server := pkitest.Must(sds.NewServer(sds.Config{
-		Consumers: func(socket.Peer) *consumers.Table { return table },
+		Consumers: table,
 		Attest: func(context.Context, socket.Peer) (sds.Source, error) {
 			return func() (*sds.View, <-chan struct{}) { return view, nil }, nil
 		},

@@ -18,6 +18,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"time"
@@ -46,10 +47,12 @@ func Hold(ctx context.Context, dir string) (*Gate, error) {
 	if err != nil {
 		return nil, err
 	}
-	for errors.Is(sys.TryLock(f), sys.ErrLocked) {
-		if !clock.Sleep(ctx, pollInterval) {
-			return nil, errors.Join(ctx.Err(), f.Close())
-		}
+	err = sys.TryLock(f)
+	for errors.Is(err, sys.ErrLocked) && clock.Sleep(ctx, pollInterval) {
+		err = sys.TryLock(f)
+	}
+	if err != nil { // CloseAbandoned relies on the lock
+		return nil, errors.Join(fmt.Errorf("locking %s: %w", dir, cmp.Or(ctx.Err(), err)), f.Close())
 	}
 	return &Gate{f}, nil
 }

@@ -21,23 +21,21 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/config"
-	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/server/sources"
 )
 
 // checkStoreTimeout keeps a store that does not answer from holding up `status`.
 const checkStoreTimeout = 3 * time.Second
 
-// stateCheck follows core.openState. Each step needs what the earlier ones have read.
+// stateCheck checks what a starting server would do with its state.
 type stateCheck struct {
 	*Settings
 	running *core // nil unless this process serves from the same store
 
-	data    []byte
-	version uint64
-	sealer  *keys.Sealer
-	doc     *document.Document
-	log     document.LogState
+	data   []byte // nil if running is set
+	sealer *keys.Sealer
+	doc    *document.Document
+	log    document.LogState
 }
 
 func (s *Settings) checkState(ctx context.Context, c *config.Check, running *core) {
@@ -45,8 +43,7 @@ func (s *Settings) checkState(ctx context.Context, c *config.Check, running *cor
 	if running != nil && s.sameStore(running.settings) {
 		k.running = running
 	}
-	isRead := c.Host("state."+s.stateStore.Kind(), func() error { return k.read(ctx) })
-	if !isRead || !c.Host("state.sealingKey", k.unseal) {
+	if !k.load(ctx, c) {
 		return
 	}
 	c.Refuse(s.checkDocument(k.doc))
@@ -75,7 +72,7 @@ func (s *Settings) checkState(ctx context.Context, c *config.Check, running *cor
 
 // checkDocument compares the config's trust domains with those of the CA.
 func (s *Settings) checkDocument(doc *document.Document) error {
-	return cmp.Or(doc.CheckDomain(s.domain), s.CheckIssuers(doc.Names(s.domain)...), s.federation.Check(doc, s.aliases))
+	return cmp.Or(s.CheckDomain(doc), s.federation.Check(doc, s.aliases))
 }
 
 // sameStore also knows a database file by another name: if its server read it, SQLite would lose its locks.
@@ -89,20 +86,47 @@ func (s *Settings) sameStore(other *Settings) bool {
 	return os.SameFile(a, b)
 }
 
-func (k *stateCheck) read(ctx context.Context) (err error) {
+// load reads the state, and reports whether it has the document. It records a failure under the key that caused it.
+func (k *stateCheck) load(ctx context.Context, c *config.Check) bool {
+	storeKey := "state." + k.stateStore.Kind()
 	if k.running != nil {
-		return nil
+		return c.Host("state.sealingKey", k.useRunning)
 	}
-	ctx, cancel := context.WithTimeout(ctx, checkStoreTimeout)
-	defer cancel()
-	read := k.stateStore.Read
-	if p := k.State.Postgres; p != nil && !network.IsSimulated() {
-		read = p.ReadDocument
-		if _, err := keys.ReadSecret("passwordFile", p.PasswordFile); err != nil && p.PasswordFile != "" {
+	var state *State
+	var err error
+	isRead := c.Host(storeKey, func() error {
+		ctx, cancel := context.WithTimeout(ctx, checkStoreTimeout)
+		defer cancel()
+		state, err = k.ReadState(ctx)
+		return k.judgeStore(err)
+	})
+	if !isRead {
+		return false
+	}
+	if state == nil {
+		return c.Host("state.sealingKey", func() error { return err })
+	}
+	if errors.Is(err, replica.ErrRolledBack) {
+		c.Refuse(fmt.Errorf("%s: %w", storeKey, err))
+	} else {
+		c.Skip(storeKey, err)
+	}
+	k.data = state.Data
+	k.sealer = state.Sealer
+	k.doc = state.Document
+	return true
+}
+
+// judgeStore returns what an error of ReadState, which may be nil, says about the config of the store.
+func (k *stateCheck) judgeStore(err error) error {
+	if FailedPart(err) != PartStore {
+		err = nil
+	}
+	if p := k.State.Postgres; err != nil && p != nil && p.PasswordFile != "" {
+		if _, err := keys.ReadSecret("passwordFile", p.PasswordFile); err != nil {
 			return err
 		}
 	}
-	k.data, k.version, err = read(ctx)
 	_, otherHost := errors.AsType[x509.HostnameError](err)
 	switch {
 	case errors.Is(err, store.ErrMissing):
@@ -115,18 +139,17 @@ func (k *stateCheck) read(ctx context.Context) (err error) {
 	return config.Inconclusive(err)
 }
 
-func (k *stateCheck) unseal() (err error) {
+// useRunning takes the document from the running server, if the config's sealing key would open it.
+func (k *stateCheck) useRunning() (err error) {
 	k.sealer, err = keys.LoadSealer(k.State.SealingKey)
-	switch {
-	case err != nil:
-	case k.running == nil:
-		k.doc, err = document.Decode(k.data, k.version, k.sealer)
-	case k.sealer.CheckMAC(nil, k.running.sealer.MAC(nil)):
-		k.doc = k.running.authority.Document()
-	default:
-		err = fmt.Errorf("%s lacks the key with which the server seals the state", k.State.SealingKey)
+	if err != nil {
+		return err
 	}
-	return err
+	if !k.sealer.CheckMAC(nil, k.running.sealer.MAC(nil)) {
+		return fmt.Errorf("%s lacks the key with which the server seals the state", k.State.SealingKey)
+	}
+	k.doc = k.running.authority.Document()
+	return nil
 }
 
 func (k *stateCheck) checkLog() error {
@@ -159,10 +182,17 @@ func (k *stateCheck) checkReplica(ctx context.Context) error {
 		c.MarkFile = k.stateStore.MarkFile()
 	}
 	err := c.Check(k.doc, k.data)
-	if before := k.version; err != nil && (k.read(ctx) != nil || k.version != before) {
+	if err != nil && k.running == nil && k.mayHaveChanged(ctx) {
 		return config.Inconclusive(errors.New("the state has changed during the check"))
 	}
 	return err
+}
+
+func (k *stateCheck) mayHaveChanged(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, checkStoreTimeout)
+	defer cancel()
+	_, version, err := k.stateStore.Read(ctx)
+	return err != nil || version != k.doc.Version
 }
 
 func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) error {

@@ -101,20 +101,18 @@ func (s *core) rootsFile() adminapi.RootsFile {
 func (s *core) openState(ctx context.Context) (err error) {
 	c := s.settings
 	s.clock = clock.NewMonitor()
-	s.store, err = c.stateStore.Open(ctx, s.logger)
-	if err != nil {
-		return c.explainStore(err)
-	}
-	s.sealer, err = keys.LoadSealer(c.State.SealingKey)
+	stored, err := c.openStored(ctx, s.logger)
 	if err != nil {
 		return err
 	}
+	s.store = stored.Store
+	s.sealer = stored.Sealer
 	s.log, err = c.OpenAuditLog()
 	if err != nil {
 		return err
 	}
 	s.openMirror()
-	opener, err := s.prepareDisk(ctx)
+	opener, err := s.prepareDisk(stored.Document)
 	if err != nil {
 		return err
 	}
@@ -174,20 +172,11 @@ func (s *core) openState(ctx context.Context) (err error) {
 
 // prepareDisk sets aside what a recovery has ended, and creates the issuance log of a replica that the document does not
 // list as live. A listed replica already had a log, and its loss must be reported. It returns the key stores' sealer.
-func (s *core) prepareDisk(ctx context.Context) (*keys.Sealer, error) {
+func (s *core) prepareDisk(doc *document.Document) (*keys.Sealer, error) {
 	c := s.settings
-	data, version, err := s.store.Load(ctx)
-	if err != nil {
-		return nil, c.explainStore(err)
-	}
-	doc, err := document.Decode(data, version, s.sealer)
-	if err != nil {
-		return nil, err
-	}
-	if err := cmp.Or(doc.CheckDomain(c.domain), c.CheckIssuers(doc.Names(c.domain)...)); err != nil {
+	if err := c.CheckDomain(doc); err != nil {
 		return nil, c.configError(err)
 	}
-	c.InLine(doc)
 	if now := doc.CurrentDomain(c.domain).String(); now != c.TrustDomain {
 		s.logger.Warn(
 			"trustDomain in the config is not the authority's current trust domain because of a migration; the "+

@@ -169,13 +169,9 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 			"separate CA, %[3]s", s.stateStore, process.Quote(s.file), s.stateStore.Another())})
 	_, err := os.Lstat(s.RootsFile())
 	rootsMissing := errors.Is(err, fs.ErrNotExist)
-	sealer, err := keys.LoadSealer(s.State.SealingKey)
-	var doc *document.Document
+	state, err := s.authenticate(data, version)
 	if err == nil {
-		doc, err = document.Decode(data, version, sealer)
-	}
-	if err == nil {
-		err = doc.CheckDomain(s.domain)
+		err = state.Document.CheckDomain(s.domain)
 	}
 	if err != nil {
 		return &existsError{fmt.Sprintf(
@@ -183,12 +179,12 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 				"cannot use them: %v", s.stateStore, err)}
 	}
 	if rootsMissing {
-		if err := s.WriteRoots(doc); err != nil {
+		if err := s.WriteRoots(state.Document); err != nil {
 			return errors.Join(have, err)
 		}
 		have = fmt.Errorf("%w; %s was missing and has been written", have, s.RootsFile())
 	}
-	made, err := s.attachIssuanceLog(ctx, st, sealer, doc)
+	made, err := s.attachIssuanceLog(ctx, st, state.Sealer, state.Document)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
@@ -44,13 +43,9 @@ func ImportIssuer(
 			if err := authority.Import(ctx, c, localActor(), chain); err != nil {
 				return err
 			}
-			data, version, err := c.Store.Load(ctx)
-			if err != nil {
-				return err
-			}
-			doc, err := document.Decode(data, version, c.Sealer)
+			state, err := t.Settings.loadState(ctx, c.Store)
 			if err == nil {
-				resp = &chanceryv1.ImportIssuerResponse{Rotation: adminapi.AwaitedBy(doc, chain[0])}
+				resp = &chanceryv1.ImportIssuerResponse{Rotation: adminapi.AwaitedBy(state.Document, chain[0])}
 			}
 			return err
 		})

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -136,6 +137,11 @@ func (s *Settings) explainStore(err error) error {
 			"OLD-FILE` instead", err, seen)
 	}
 	return s.stateStore.Explain(err, s.file)
+}
+
+// CheckDomain compares the config's trust domain and issuers with those of the CA.
+func (s *Settings) CheckDomain(doc *document.Document) error {
+	return cmp.Or(doc.CheckDomain(s.domain), s.CheckIssuers(doc.Names(s.domain)...))
 }
 
 // InLine switches to the name of the document's trust domain lineage, whichever of its names the config uses. Records

@@ -2,17 +2,11 @@ package server
 
 import (
 	"context"
-	"errors"
-	"io/fs"
-	"log/slog"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/retention"
-	"github.com/chancery-project/chancery/ca/store"
 )
 
 // adminTimeout bounds a call to a running server: an import may wait 10 s for agents.
@@ -45,40 +39,6 @@ func (s *Settings) Listed(ctx context.Context) (keys []string, err error) {
 		return err
 	})
 	return keys, err
-}
-
-// Stored is an open store and its document.
-type Stored struct {
-	Store    store.Store
-	Sealer   *keys.Sealer
-	Data     []byte // as it is stored
-	Document *document.Document
-}
-
-// OpenState opens the store, which the caller closes, and reads and authenticates the document.
-func (s *Settings) OpenState(ctx context.Context) (*Stored, error) {
-	sealer, err := keys.LoadSealer(s.State.SealingKey)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a missing state is reported before a missing key
-		return nil, err
-	}
-	st, openErr := s.stateStore.Open(ctx, slog.New(slog.DiscardHandler))
-	if openErr != nil {
-		return nil, s.explainStore(openErr)
-	}
-	data, version, loadErr := st.Load(ctx)
-	if loadErr != nil {
-		err = s.explainStore(loadErr)
-	}
-	var doc *document.Document
-	if err == nil {
-		doc, err = document.Decode(data, version, sealer)
-	}
-	if err != nil {
-		st.Close()
-		return nil, err
-	}
-	s.InLine(doc)
-	return &Stored{st, sealer, data, doc}, nil
 }
 
 // Direct opens the state and calls f with it and the audit log, while no server runs here.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -9,8 +10,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -66,6 +70,23 @@ func TestConfigThatCannotStartIsRefusedEverywhere(t *testing.T) {
 	s.says("config check", 0, "; 0 skipped")
 	s.sh("echo 'addrFile: none/addr' >>server.yaml")
 	s.says("doctor --offline", 2, "config.invalid")
+}
+
+func TestTheServerAndBothChecksRefuseMissingRows(t *testing.T) {
+	t.Parallel()
+	s := initialized(t, "")
+	s.says("config check", 0, "")
+	st := pkitest.Must(pkitest.Must(server.Load(s.path("server.yaml"))).OpenState(t.Context()))
+	err := replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
+		next.Rows = &document.Rows{Shards: map[int]document.Shard{0: {Digest: make([]byte, 32), Stamp: "lost"}}}
+		return nil
+	})
+	if err := errors.Join(err, st.Store.Close()); err != nil {
+		t.Fatal(err)
+	}
+	s.says("config check", 1, "state.sqlite: .*shard 0")
+	s.says("doctor --offline", 2, "(?s)state.refused.*shard 0")
+	s.failsWith("chancery server -c server.yaml", "shard 0")
 }
 
 func TestTypoDoesNotHideTheRunningServer(t *testing.T) {

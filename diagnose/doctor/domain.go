@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -10,8 +9,7 @@ import (
 
 // wrongDomain reports a config with a trust domain that the CA has never had.
 func (e *exam) wrongDomain(doc *document.Document) bool {
-	td := e.settings.Domain()
-	err := cmp.Or(doc.CheckDomain(td), e.settings.CheckIssuers(doc.Names(td)...))
+	err := e.settings.CheckDomain(doc)
 	if err != nil {
 		e.found("config.wrong-domain", health.Critical, "config "+e.config, "cannot be used: %v", err)
 	}
@@ -26,7 +24,7 @@ func (e *exam) checkDomain(ctx context.Context) {
 	}
 	// The config may have been edited since the server started, and only the document has the CA's other names.
 	if e.running() {
-		if doc, _ := e.document(ctx); doc == nil || e.wrongDomain(doc) {
+		if stored := e.loadState(ctx); stored == nil || e.wrongDomain(stored.Document) {
 			return
 		}
 	}

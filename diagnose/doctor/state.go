@@ -16,9 +16,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/plugged"
-	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -36,10 +36,12 @@ func (e *exam) readState(ctx context.Context) {
 		return
 	}
 	c := e.settings.Config
-	doc, sealer := e.document(ctx)
-	if doc == nil || e.wrongDomain(doc) {
+	stored := e.loadState(ctx)
+	if stored == nil || e.wrongDomain(stored.Document) {
 		return
 	}
+	doc := stored.Document
+	sealer := stored.Sealer
 	e.settings.InLine(doc)
 	td := e.settings.Domain()
 	e.recovered = doc.State(td).Recovered
@@ -70,56 +72,32 @@ func (e *exam) readState(ctx context.Context) {
 
 func (e *exam) stateName() string { return "state " + e.settings.Store().String() }
 
-// document reads and authenticates the document. On failure it adds a finding and returns nil.
-func (e *exam) document(ctx context.Context) (*document.Document, *keys.Sealer) {
-	c := e.settings.Config.State
-	data, version, err := e.settings.Store().Read(ctx)
+// loadState reads and authenticates the state. A failure adds a finding. The result is nil without a document.
+func (e *exam) loadState(ctx context.Context) *server.State {
+	state, err := e.settings.ReadState(ctx)
+	part := server.FailedPart(err)
+	subject := e.stateName()
+	if part == server.PartSealingKey {
+		subject = "sealing key " + e.settings.State.SealingKey
+	}
 	switch {
-	case errors.Is(err, store.ErrMissing):
-		e.found("state.missing", health.Critical, e.stateName(), "has no authority document")
-		return nil, nil
+	case err == nil:
 	case errors.Is(err, fs.ErrPermission) || errors.Is(err, store.ErrChanging) || ctx.Err() != nil:
-		e.unchecked(e.stateName(), err)
-		return nil, nil
-	case err != nil && e.settings.Store().Shared():
-		e.found("state.unreachable", health.Critical, e.stateName(), "cannot be read: %v", err)
-		return nil, nil
-	case err != nil:
-		e.found("state.refused", health.Critical, e.stateName(), "cannot be read: %v", err)
-		return nil, nil
+		e.unchecked(subject, err)
+	case part == server.PartSealingKey:
+		e.found("sealing-key.unusable", health.Critical, subject, "cannot be used: %v", err)
+	case part == server.PartDocument:
+		e.found("state.refused", health.Critical, subject, "is invalid: %v", err)
+	case part == server.PartRows:
+		e.found("state.refused", health.Critical, subject, "has rows that cannot be used: %v", err)
+	case errors.Is(err, store.ErrMissing):
+		e.found("state.missing", health.Critical, subject, "has no authority document")
+	case e.settings.Store().Shared():
+		e.found("state.unreachable", health.Critical, subject, "cannot be read: %v", err)
+	default:
+		e.found("state.refused", health.Critical, subject, "cannot be read: %v", err)
 	}
-	sealer, err := keys.LoadSealer(c.SealingKey)
-	switch {
-	case errors.Is(err, fs.ErrPermission):
-		e.unchecked("sealing key "+c.SealingKey, err)
-		return nil, nil
-	case err != nil:
-		e.found("sealing-key.unusable", health.Critical, "sealing key "+c.SealingKey, "cannot be used: %v", err)
-		return nil, nil
-	}
-	doc, err := document.Decode(data, version, sealer)
-	if err != nil {
-		e.found("state.refused", health.Critical, e.stateName(), "is invalid: %v", err)
-		return nil, nil
-	}
-	if doc.Rows != nil {
-		e.rows(ctx, sealer)
-	}
-	return doc, sealer
-}
-
-// rows authenticates the stored machines and registrations, without which no server starts.
-func (e *exam) rows(ctx context.Context, sealer *keys.Sealer) {
-	err := e.settings.Store().WithStore(ctx, func(st store.Document) error {
-		_, err := rows.Load(ctx, st, sealer)
-		return err
-	})
-	switch {
-	case errors.Is(err, store.ErrChanging) || ctx.Err() != nil:
-		e.unchecked(e.stateName(), err)
-	case err != nil:
-		e.found("state.refused", health.Critical, e.stateName(), "has rows that cannot be used: %v", err)
-	}
+	return state
 }
 
 // chain returns the active chain and the roots, and checks that the chain verifies against them.

@@ -169,12 +169,19 @@ func (p *Settings) WithStore(ctx context.Context, f func(store.Document) error) 
 	if !p.Shared() {
 		return store.ReadCopy(ctx, p.config.SQLite, func(st *store.SQLite) error { return f(st) })
 	}
-	st, err := p.Open(ctx, slog.New(slog.DiscardHandler))
+	st, err := p.openToRead(ctx)
 	if err != nil {
 		return err
 	}
 	defer st.Close()
 	return f(st)
+}
+
+func (p *Settings) openToRead(ctx context.Context) (store.Store, error) {
+	if c := p.config.Postgres; c != nil && !network.IsSimulated() {
+		return some(postgres.OpenToRead(ctx, *c))
+	}
+	return p.Open(ctx, slog.New(slog.DiscardHandler))
 }
 
 // readOnlyDirectory reports whether SQLite could not create its journal beside the database.

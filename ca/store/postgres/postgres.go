@@ -57,6 +57,17 @@ var _ store.Store = (*Store)(nil)
 // upgrades tables from an older version.
 func Open(ctx context.Context, c Config) (*Store, error) { return open(ctx, c, (*Store).upgrade) }
 
+// OpenToRead is like Open, but never upgrades the tables.
+func OpenToRead(ctx context.Context, c Config) (*Store, error) {
+	return open(ctx, c, func(s *Store, ctx context.Context) error {
+		v, err := s.readVersion(ctx)
+		if err == nil && v == 0 {
+			return store.ErrMissing
+		}
+		return err
+	})
+}
+
 // Create opens a database and creates the schema and tables if they are missing, which needs the CREATE privilege.
 func Create(ctx context.Context, c Config) (*Store, error) {
 	return open(ctx, c, func(s *Store, ctx context.Context) error {

@@ -2,6 +2,7 @@ package trust
 
 import (
 	"cmp"
+	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -9,12 +10,14 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -50,7 +53,7 @@ func importFile(cmd *cobra.Command, o *adminflags.Options, domain, file string, 
 	if err != nil {
 		return fmt.Errorf("trust import: %s: %w", file, err)
 	}
-	known, err := fetchDomains(cmd, o, "")
+	known, err := ask(cmd, o, timeout, listIfKnown, &chanceryv1.ListTrustRequest{TrustDomain: domain})
 	if err != nil {
 		return err
 	}
@@ -59,11 +62,22 @@ func importFile(cmd *cobra.Command, o *adminflags.Options, domain, file string, 
 	if err != nil {
 		return err
 	}
-	stored := collect.Find(known.GetDomains(), func(d *chanceryv1.TrustedDomain) bool {
-		return d.GetTrustDomain() == b.Domain.String()
-	})
-	before, _ := parse(domain, stored.GetBundle()) // nil if there was none, or it was unreadable
+	var before *spiffebundle.Bundle // nil if there was none, or it was unreadable
+	if stored := known.GetDomains(); len(stored) > 0 {
+		before, _ = parse(domain, stored[0].GetBundle())
+	}
 	return printImported(cmd.OutOrStdout(), o.Format, cmp.Or(before, b), b, resp.GetChanged())
+}
+
+// listIfKnown is ListTrust, for which an unknown trust domain is no error.
+func listIfKnown(c chanceryv1.AdminClient, ctx context.Context, q *chanceryv1.ListTrustRequest,
+	options ...grpc.CallOption,
+) (*chanceryv1.ListTrustResponse, error) {
+	resp, err := c.ListTrust(ctx, q, options...)
+	if status.Code(err) == codes.FailedPrecondition {
+		return new(chanceryv1.ListTrustResponse), nil
+	}
+	return resp, err
 }
 
 // diff compares the server's bundle with a file, or with its previous bundle.

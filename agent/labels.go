@@ -62,9 +62,9 @@ func CheckLabels(labels map[string]string) error {
 func ParseLabels(data []byte) (map[string]string, error) {
 	labels := map[string]string{}
 	n := 0
-	for line := range strings.Lines(string(data)) {
+	for line := range strings.Lines(infile.Text(data)) {
 		n++
-		if line = strings.TrimSuffix(line, "\n"); line == "" {
+		if line = strings.TrimRight(line, "\r\n"); line == "" {
 			continue
 		}
 		key, quoted, ok := strings.Cut(line, "=")

@@ -51,6 +51,7 @@ func TestParse(t *testing.T) {
 		{"", "map[]"},
 		{"app=\"web\"\napp.kubernetes.io/name=\"a b\"\nempty=\"\"", "map[app:web app.kubernetes.io/name:a b empty:]"},
 		{"a=\"quoted \\\" and \\n\"\n", "map[a:quoted \" and \n]"},
+		{"\ufeffa=\"b\"\r\n\r\nc=\"d\"\r\n", "map[a:b c:d]"},
 		{"a=b\n", "line 1"},
 		{"a=\"b\"\nno\n", "line 2"},
 		{"a=`b`\n", "line 1"},

@@ -4,14 +4,13 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
@@ -61,30 +60,21 @@ func readPair(certificateFile, keyFile string) (*tls.Certificate, error) {
 	return &pair, nil
 }
 
-// parsePair also reads the encodings that crypto/tls does not, such as OpenSSL's ML-DSA keys. Its errors hold no key.
+// parsePair converts the files to the PEM that crypto/tls reads. One file may hold both. Its errors hold no key.
 func parsePair(certificate, key []byte) (tls.Certificate, error) {
-	pair, err := tls.X509KeyPair(certificate, key)
-	if err == nil {
-		return pair, nil
-	}
 	signer, err := trust.ParseKey(key)
-	if err == nil {
-		key, err = trust.EncodeKey(signer)
-	}
 	if err != nil {
-		return pair, err
+		return tls.Certificate{}, err
+	}
+	keyPEM, err := trust.EncodeKey(signer)
+	if err != nil {
+		return tls.Certificate{}, err
 	}
 	blocks, err := pki.Decode(certificate)
 	if err != nil {
-		return pair, err
+		return tls.Certificate{}, err
 	}
-	chain, err := pki.ParseBlocks(slices.DeleteFunc(blocks, func(b *pem.Block) bool {
-		return strings.HasSuffix(b.Type, "PRIVATE KEY") || b.Type == "EC PARAMETERS" // one file may hold both
-	}), x509.ParseCertificate)
-	if err != nil {
-		return pair, err
-	}
-	return tls.X509KeyPair(trust.EncodeCertificates(chain...), key)
+	return tls.X509KeyPair(bytes.Join(collect.Map(blocks, pem.EncodeToMemory), nil), keyPEM)
 }
 
 // readFile reads a file of limited size.

@@ -16,6 +16,7 @@ import (
 	"github.com/cloudflare/cfssl/config"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -51,7 +52,7 @@ func Import(data []byte, name string) ([]Profile, error) {
 		return nil, fmt.Errorf("file is larger than %d bytes", MaxBytes)
 	}
 	var f file
-	if err := decode(data, &f); err != nil {
+	if err := decode(infile.UTF8(data), &f); err != nil {
 		return nil, err
 	}
 	chosen := f.Signing.Profiles

@@ -30,6 +30,9 @@ func TestImport(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}
+	if got, err := Import(append([]byte("\ufeff"), data...), ""); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("with a byte order mark: %+v, %v", got, err)
+	}
 	if one, err := Import(data, "short"); err != nil || !reflect.DeepEqual(one, want[1:]) {
 		t.Errorf("one by name: %+v, %v", one, err)
 	}

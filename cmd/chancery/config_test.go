@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -78,15 +79,16 @@ func TestTheServerAndBothChecksRefuseMissingRows(t *testing.T) {
 	s.says("config check", 0, "")
 	st := pkitest.Must(pkitest.Must(server.Load(s.path("server.yaml"))).OpenState(t.Context()))
 	err := replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
-		next.Rows = &document.Rows{Shards: map[int]document.Shard{0: {Digest: make([]byte, 32), Stamp: "lost"}}}
+		lost := document.Shard{Digest: bytes.Repeat([]byte{1}, 32), Stamp: "lost"}
+		next.Rows = &document.Rows{Shards: map[int]document.Shard{0: lost}}
 		return nil
 	})
 	if err := errors.Join(err, st.Store.Close()); err != nil {
 		t.Fatal(err)
 	}
 	s.says("config check", 1, "state.sqlite: .*shard 0")
-	s.says("doctor --offline", 2, "(?s)state.refused.*shard 0")
-	s.failsWith("chancery server -c server.yaml", "shard 0")
+	s.says("doctor --offline", 3, "(?s)state.refused.*shard 0")
+	s.failsWith("timeout 60 chancery server -c server.yaml", "shard 0")
 }
 
 func TestTypoDoesNotHideTheRunningServer(t *testing.T) {

@@ -72,7 +72,7 @@ func readKeys(file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	keys, err := fetch.Public(data)
+	keys, err := fetch.Public(infile.UTF8(data))
 	if err != nil {
 		return "", fmt.Errorf("%s %w", file, err)
 	}

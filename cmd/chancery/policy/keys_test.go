@@ -51,6 +51,7 @@ func newIssuing(t *testing.T) *issuing {
 		i.keys[name] = key
 		i.write(name+".json", string(i.set(name)))
 	}
+	i.write("a.json", "\ufeff"+string(i.set("a"))) // as some editors save it
 	i.write("policy.yaml", fmt.Sprintf(issued, i.set("inline")))
 	return i
 }

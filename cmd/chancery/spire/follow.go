@@ -8,9 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
@@ -55,11 +57,11 @@ func (o *options) follow(cmd *cobra.Command, args []string) (err error) {
 		q.Endpoint = &adminv1.FollowedEndpoint{Url: o.url, Profile: o.profile, SpiffeId: o.endpointID}
 	}
 	if o.webRoots != "" {
-		roots, err := infile.Read(o.webRoots, spiffebundle.MaxBytes)
+		roots, err := client.ReadFile(o.webRoots, trust.ParseCertificates)
 		if err != nil {
 			return fmt.Errorf("--web-roots: %w", err)
 		}
-		q.Endpoint.Roots = string(bytes.ToValidUTF8(roots, nil))
+		q.Endpoint.Roots = string(trust.EncodeCertificates(roots...))
 	}
 	st, err := call(cmd.Context(), o, adminv1.SPIREClient.FollowBundle, q)
 	if err != nil {

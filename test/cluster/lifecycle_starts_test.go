@@ -79,13 +79,22 @@ func hideCaptureSocket(n *node) {
 	expectNewPodWaits(n, "its proxy", "mv /run/chancery/hidden /run/chancery/capture.sock")
 }
 
+// deleteInjectionService also resets the API server's open connections, which would keep working.
 func deleteInjectionService(n *node) {
-	expectNewPodRefused(n, saved(n, "service chancery-inject -n chancery", "delete"))
+	rule := toInjectionService(n) + " -j REJECT --reject-with tcp-reset"
+	restore := saved(n, "service chancery-inject -n chancery", "delete")
+	n.sh("iptables -I" + rule)
+	expectNewPodRefused(n, "iptables -D"+rule+"; "+restore)
+}
+
+// toInjectionService returns the chain and the match of a firewall rule.
+func toInjectionService(n *node) string {
+	address := n.sh("kubectl -n chancery get service chancery-inject -o jsonpath={.spec.clusterIP}")
+	return " OUTPUT -p tcp -m conntrack --ctdir ORIGINAL --ctorigdst " + address
 }
 
 func blockInjectionPort(n *node) {
-	address := n.sh("kubectl -n chancery get service chancery-inject -o jsonpath={.spec.clusterIP}")
-	rule := " OUTPUT -t raw -p tcp -d " + address + " -j DROP"
+	rule := toInjectionService(n) + " -j DROP"
 	n.sh("iptables -I" + rule)
 	expectNewPodRefused(n, "iptables -D"+rule)
 }
@@ -105,6 +114,8 @@ func bypassWebhook(n *node) {
 
 // deleteRegistration is no fault for long, because the driver registers again.
 func deleteRegistration(n *node) {
-	n.sh("rm /var/lib/kubelet/plugins_registry/csi.chancery.dev.sock")
+	const socket = "/var/lib/kubelet/plugins_registry/csi.chancery.dev.sock"
+	n.sh("rm " + socket)
+	n.await("test -S "+socket+" && echo 'is back'", "is back")
 	n.sh(runNewPod + "; kubectl wait --for=condition=Ready --timeout=1m pod/new; kubectl delete pod new")
 }

@@ -289,7 +289,7 @@ var fullStages = []stage{{
 	Name: "lifecycle-cluster", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "nginx", "jdk", "java-spiffe", "py-spiffe", newestRelease),
 	covers: "one installation on real nodes through the guides and daily work, with a gateway, egress and CronJobs",
-	Steps:  []step{{Packages: cluster, Only: []string{"TestLifecycle"}, Long: true, Overtime: 15 * time.Minute}},
+	Steps:  []step{{Packages: cluster, Only: []string{"TestLifecycle"}, Long: true, Overtime: 20 * time.Minute}},
 }, {
 	Name: "nodes", Suite: "full", Tools: with(nodeTools, "nginx", "postgresql"), Root: true, Binary: true,
 	covers: "three nodes through an API server outage and a partition; dead peers",

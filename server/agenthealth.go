@@ -6,7 +6,6 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/server/adminapi/agenthealth"
 )
 
@@ -29,20 +28,13 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 	}
 	s.workloads = agenthealth.NewWorkloads(agenthealth.WorkloadsConfig{
 		Ledger: d.Consumers(), Clusters: pods, Document: s.authority.Document, Domain: s.settings.domain,
-		Profile: s.settings.profile, ExpectsMachine: s.machines.Expected,
+		Profile: s.settings.profile, ExpectsMachine: s.machines.Expected, Refusals: &s.refusals,
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 	})
 	return agenthealth.New(agenthealth.Config{
-		Workloads: s.workloads,
-		Agents:    d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
-		Domain: s.authority.CurrentDomain, DefaultTTL: s.settings.profile.DefaultTTL,
-		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan, Machines: s.machines.Survey,
+		Workloads: s.workloads, Agents: d.Agents(), Clusters: clusters, Revocations: d, Records: d,
+		Authority: s.authority, Domain: s.settings.domain, Profile: s.settings.profile, Machines: s.machines,
 		SeenFile: s.settings.stateStore.Beside("agents-seen"),
-		Recorded: func() []evidence.AbsentAgent { return d.RecordedAgents() },
-		Absent: func() []evidence.AbsentAgent {
-			return d.AbsentAgents(s.authority.Document().Of(s.settings.domain), s.settings.profile.MaxTTL())
-		},
-		CheckKeyType: s.settings.profile.CheckChoice,
 	})
 }
 

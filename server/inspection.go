@@ -15,5 +15,6 @@ func (s *Server) openInspection(
 		Replica: s.settings.stateStore.Replica(), Domain: s.settings.domain, Authority: s.authority, Rows: s.rows,
 		Ready: ready, Revocations: d, Profile: s.settings.profile, Agents: d.Agents(), Clusters: clusters,
 		Notices: s.policies.Notifier(), PodIDs: s.podIDs, Log: log, Workloads: s.workloads,
+		Refusals: &s.refusals,
 	})
 }

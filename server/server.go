@@ -60,6 +60,7 @@ type Server struct {
 	jwt           *jwtkeys.Controller
 	bundleKeys    *bundlekey.Controller
 	machines      *machine.Registry
+	refusals      inspection.Refusals
 	registrations *registrations.Registry
 	names         *dnsnames.Guard
 	podIDs        *podids.Controller

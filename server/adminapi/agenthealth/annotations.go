@@ -52,7 +52,7 @@ func (s *Service) annotationError(ctx context.Context, at evidence.Origin, podHa
 	}
 	namespace, _, _ := id.Workload()
 	chosen, _ := cluster.PodChoices(ctx, namespace, "", at.Node, podHash) // an error chooses nothing
-	return checkChoices(chosen, s.config.CheckKeyType)
+	return checkChoices(chosen, s.config.Profile.CheckChoice)
 }
 
 // checkChoices returns why a server refuses a pod with these annotations.

@@ -40,13 +40,20 @@ func (t tally) causeOf(x delivered.Lease, p *podwatch.Pod) (cause string, restar
 	case p != nil && t.frozen[p.Hash]:
 		return "a container mounts it by a subPath; mount the whole volume", false
 	case x.Fault != nil && x.Fault.Why != "":
-		// A new pod gets a new token. No other refusal depends on the process that asks.
-		return x.Fault.Why, x.Fault.Refusal == "" || strings.HasPrefix(x.Fault.Refusal, "TOKEN_")
+		return x.Fault.Why, x.Fault.Refusal == "" || endsWithRestart(x.Fault.Refusal)
 	case h.Agent != nil && !h.Connected:
 		return "its agent is connected to no replica", true
+	case h.Agent == nil && p != nil:
+		r := t.config.Refusals.Last(h.Cluster, p.Namespace+"/"+p.Name)
+		if r != nil && r.GetLast().AsTime().UnixMilli() > h.At {
+			return "it was refused with " + r.GetReason() + ": " + r.GetDetail(), endsWithRestart(r.GetReason())
+		}
 	}
 	return "", true
 }
+
+// endsWithRestart reports whether a refusal concerns the token, which a new pod gets anew.
+func endsWithRestart(reason string) bool { return strings.HasPrefix(reason, "TOKEN_") }
 
 // ofCluster ends the name of a pod or a node.
 func (t tally) ofCluster() string {

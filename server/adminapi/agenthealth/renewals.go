@@ -77,8 +77,8 @@ func (s *Service) checkRenewals(ctx context.Context, connected []hub.Agent, out 
 
 // suspectsOf returns an agent's suspects, the earliest expiry first. Revoked identities are meant to have no SVID.
 func (s *Service) suspectsOf(a hub.Agent) (all []suspect) {
-	overdue := time.Now().Add(s.config.DefaultTTL() / overdueDivisor)
-	revocations := s.config.Revocations()
+	overdue := time.Now().Add(s.config.Profile.DefaultTTL() / overdueDivisor)
+	revocations := s.config.Revocations.Revoked()
 	if !a.NodeMode {
 		if len(a.Served) == 0 { // a machine's agent may have only its own SVID
 			all = append(all, suspect{})
@@ -106,7 +106,7 @@ func (s *Service) suspectsOf(a hub.Agent) (all []suspect) {
 		if !at.Before(overdue) {
 			continue
 		}
-		id, err := trust.WorkloadID(s.config.Domain(), p.GetNamespace(), p.GetServiceAccount())
+		id, err := trust.WorkloadID(s.config.Authority.CurrentDomain(), p.GetNamespace(), p.GetServiceAccount())
 		if err == nil && s.needsSVID(a.Origin.Cluster, hash, id) {
 			all = append(all, suspect{
 				pod: p.GetNamespace() + "/" + p.GetName(), podUID: p.GetUid(), notAfter: at, podHash: hash, id: id,

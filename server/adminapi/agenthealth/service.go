@@ -7,7 +7,6 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
-	"iter"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,11 +15,13 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/machine"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
@@ -36,27 +37,31 @@ type Cluster interface {
 	NodeGivenUp(name string) bool
 }
 
+// Authority is an *authority.Manager.
+type Authority interface {
+	Document() *document.Document
+	CurrentDomain() trust.Domain
+}
+
+// Records is a *distribute.Distributor.
+type Records interface {
+	// AbsentAgents returns those that may be missing a revocation, and RecordedAgents also the other absent ones.
+	AbsentAgents(state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent
+	RecordedAgents() []evidence.AbsentAgent
+}
+
 // Config connects a Service to the server's components.
 type Config struct {
-	Agents      func() []hub.Agent
+	Agents      *hub.Hub
 	Clusters    map[string]csr.ClusterConfig
-	Revocations func() *revocation.Set
-	Domain      func() trust.Domain
-	DefaultTTL  func() time.Duration
-	// CheckKeyType returns why a pod may not choose a key type.
-	CheckKeyType func(ca.KeyType) error
-	// Sampled is a cheaper form of Agents for Run, which reads no SVIDs. Optional.
-	Sampled func() []hub.Agent
-	// Scan is a form of Agents that keeps none in memory, for summaries.
-	Scan func() iter.Seq[hub.Agent]
-	// Absent returns the agents that may be missing a revocation. Optional.
-	Absent func() []evidence.AbsentAgent
-	// Recorded returns the absent agents also while they can miss nothing. Optional.
-	Recorded func() []evidence.AbsentAgent
+	Revocations revocation.Source
+	Authority   Authority
+	Domain      trust.Domain // names the CA in the document
+	Profile     *ca.Profile
+	Records     Records           // optional
+	Machines    *machine.Registry // optional
 	// SeenFile keeps the time at which an agent was last connected. Optional.
 	SeenFile string
-	// Machines compares the enrolled machines with the connected ones. Optional.
-	Machines func(ctx context.Context, connected func(name string) bool) *adminv1.MachineSurvey
 	// Workloads answers SurveyWorkloads.
 	Workloads *Workloads
 }
@@ -101,13 +106,9 @@ func New(c Config) *Service {
 
 // Run samples the agents until ctx is canceled, so that a survey can tell a reconnecting agent from a missing one.
 func (s *Service) Run(ctx context.Context) error {
-	connected := s.config.Sampled
-	if connected == nil {
-		connected = s.config.Agents
-	}
 	var noted time.Time
 	for now := range clock.Ticks(ctx, sampleInterval) {
-		all := connected()
+		all := s.config.Agents.AgentsWithoutSVIDs()
 		s.sample(all)
 		if len(all) > 0 && now.Sub(noted) > recordEvery && s.config.recordAgents(now) {
 			noted = now
@@ -125,7 +126,7 @@ func (s *Service) SurveyAgents(
 	if q.GetSummarize() {
 		out.Summary, connected = s.summarize(q.GetByNode()) // Run samples the others
 	} else {
-		connected = s.config.Agents()
+		connected = s.config.Agents.Agents()
 	}
 	out.Absent = s.absent()
 	out.UnsyncedClusters = s.sample(connected)
@@ -160,7 +161,7 @@ func (s *Service) SurveyAgents(
 	}
 	s.mu.Unlock()
 	if s.config.Machines != nil {
-		out.Machines = s.config.Machines(ctx, func(name string) bool {
+		out.Machines = s.config.Machines.Survey(ctx, func(name string) bool {
 			return listed["machine "+name] || isConnected(out.Summary, "machine "+name)
 		})
 	}
@@ -170,10 +171,11 @@ func (s *Service) SurveyAgents(
 
 // absent returns the absent agents that another replica's survey could identify.
 func (s *Service) absent() (all []*adminv1.SurveyedAgent) {
-	if s.config.Absent == nil {
+	if s.config.Records == nil {
 		return nil
 	}
-	for _, a := range s.config.Absent() {
+	state := s.config.Authority.Document().Of(s.config.Domain)
+	for _, a := range s.config.Records.AbsentAgents(state, s.config.Profile.MaxTTL()) {
 		one := new(adminv1.SurveyedAgent)
 		switch o := a.Origin; {
 		case a == evidence.AbsentAgent{}:
@@ -252,7 +254,7 @@ func (s *Service) needsSVID(cluster string, pod []byte, id trust.ID) bool {
 		return false
 	}
 	running, _ := s.clusters[cluster].Running(pod, namespace, account)
-	return running && !s.config.Revocations().Identity(id.String())
+	return running && !s.config.Revocations.Revoked().Identity(id.String())
 }
 
 // identify returns an agent's key and its name for people.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/sync/hub"
 )
@@ -32,9 +32,7 @@ func survey(t *testing.T, s *Service) *adminv1.SurveyAgentsResponse {
 }
 
 func withoutAgents() *Service {
-	return New(Config{
-		Agents: func() []hub.Agent { return nil }, Revocations: func() *revocation.Set { return nil },
-	})
+	return New(Config{Agents: hub.New(hub.Config{}), Revocations: new(csrtest.Distributor)})
 }
 
 func TestAbsenceRestartsWithANewAgentPod(t *testing.T) {

@@ -18,7 +18,7 @@ func (s *Service) summarize(byNode bool) (sum *adminv1.AgentSummary, doubtful []
 	sum = &adminv1.AgentSummary{Keys: make([]uint64, 0, size), Hosts: make([]uint64, 0, size)}
 	nodes := map[[2]string]*adminv1.SurveyedNode{}
 	var buffer []byte
-	for a := range s.config.Scan() {
+	for a := range s.config.Agents.Scan() {
 		buffer = appendKey(buffer[:0], a)
 		key := paging.Fingerprint(buffer)
 		buffer = append(buffer[:0], limits.Host(a.Remote)...)

@@ -1,18 +1,14 @@
 package agenthealth
 
 import (
-	"iter"
-	"slices"
 	"testing"
 
 	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 func TestSummaryNamesTheNodesOfMissingAgents(t *testing.T) {
 	s := withoutAgents()
-	s.config.Scan = func() iter.Seq[hub.Agent] { return slices.Values([]hub.Agent{}) }
 	s.clusters["k"] = &oneNode{"x/agent"}
 	s.sidecars["pod 01"] = &expected{cluster: "k", node: "b", pod: "\x01", id: "spiffe://td/ns/x/sa/y"}
 	r, err := s.SurveyAgents(t.Context(), &adminv1.SurveyAgentsRequest{Summarize: true})

@@ -19,7 +19,7 @@ const (
 // unreached reports whether the replica may be cut off from all its agents. It expects only the sidecars that it has
 // seen since its start, so nothing else would show that.
 func (s *Service) unreached() bool {
-	return !s.reached.Load() && (s.hadAgents || (s.config.Recorded != nil && len(s.config.Recorded()) > 0))
+	return !s.reached.Load() && (s.hadAgents || (s.config.Records != nil && len(s.config.Records.RecordedAgents()) > 0))
 }
 
 // hadAgents reports whether an earlier run had agents. Their records end with their SVIDs, which an outage can outlast.
@@ -31,7 +31,7 @@ func (c *Config) hadAgents() bool {
 		}
 	}
 	known := func(a evidence.AbsentAgent) bool { return a != evidence.AbsentAgent{} }
-	return c.Recorded != nil && slices.ContainsFunc(c.Recorded(), known)
+	return c.Records != nil && slices.ContainsFunc(c.Records.RecordedAgents(), known)
 }
 
 // recordAgents reports whether it has written SeenFile.

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/kube/podwatch"
@@ -123,4 +126,20 @@ func TestARestartIsAdvisedOnlyIfItMayHelp(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAProxysRefusalIsTheCauseUntilItsNextCertificate(t *testing.T) {
+	inSite(t, func(s *site) {
+		s.call("linkerd", webID)
+		time.Sleep(2 * time.Hour)
+		s.refusal = &adminv1.RecentRefusal{Reason: "KEY_TYPE", Detail: "no RSA", Last: timestamppb.Now()}
+		if got := s.expect("refused", "INVALID"); !strings.HasSuffix(got, "KEY_TYPE: no RSA); restart ") {
+			t.Errorf("the example is %q", got)
+		}
+		s.call("linkerd", webID)
+		time.Sleep(2 * time.Hour)
+		if got := s.expect("silent", "INVALID"); !strings.HasSuffix(got, "Z; restart pod shop/web") {
+			t.Errorf("the example is %q", got)
+		}
+	})
 }

@@ -29,10 +29,17 @@ type WorkloadsConfig struct {
 	Document func() *document.Document
 	Domain   trust.Domain // names the CA in the document
 	Profile  *ca.Profile
+	Refusals Refusals
 	// Revoked reports whether a SPIFFE ID is revoked.
 	Revoked func(id string) bool
 	// ExpectsMachine reports whether an enrolled machine should always be connected.
 	ExpectsMachine func(name, uid string) bool
+}
+
+// Refusals is an *inspection.Refusals.
+type Refusals interface {
+	// Last returns this replica's last refusal for the pod NAMESPACE/NAME, or nil.
+	Last(cluster, pod string) *adminv1.RecentRefusal
 }
 
 // PodIndex is the part of a *podauth.Cluster that tells which pods run.

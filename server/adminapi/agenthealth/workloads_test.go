@@ -28,6 +28,7 @@ type site struct {
 	state            document.DomainState
 	logs             []document.LogState
 	unserved         podauth.Unserved // without its pod
+	refusal          *adminv1.RecentRefusal
 	accountDeleted   bool
 	unsynced         bool
 	revokedID        string
@@ -47,7 +48,8 @@ func (s *site) LivePodsOn(string) []*podwatch.Pod {
 	return []*podwatch.Pod{s.pod}
 }
 
-func (s *site) AccountDeleted(_, _ string) bool { return s.accountDeleted }
+func (s *site) Last(_, _ string) *adminv1.RecentRefusal { return s.refusal }
+func (s *site) AccountDeleted(_, _ string) bool         { return s.accountDeleted }
 func (s *site) UnservedPods() map[string][]podauth.Unserved {
 	s.unserved.Pod = s.pod
 	if s.pod == nil || (s.pod.Wait == nil && !s.pod.Frozen && !s.unserved.LacksProxy) {
@@ -66,7 +68,7 @@ func inSite(t *testing.T, test func(*site)) {
 		}
 		domain := pkitest.Must(trust.ParseDomain("example.org"))
 		s.Workloads = NewWorkloads(WorkloadsConfig{
-			Ledger: evidence.New(evidence.Config{}), Clusters: map[string]PodIndex{"k": s}, Domain: domain,
+			Ledger: evidence.New(evidence.Config{}), Clusters: map[string]PodIndex{"k": s}, Domain: domain, Refusals: s,
 			Profile: pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{})),
 			Document: func() *document.Document {
 				domains := map[string]*document.DomainState{"example.org": &s.state}

@@ -45,7 +45,7 @@ func (podList) InspectPod(context.Context, string, string) podauth.PodState {
 
 // newService watches the pods foo/web-N, whose UID is N. All but the first are on node n1.
 func newService(pods int) *Service {
-	s := New(Config{Agents: hub.New(hub.Config{}), Revocations: new(csrtest.Distributor)})
+	s := New(Config{Agents: hub.New(hub.Config{}), Revocations: new(csrtest.Distributor), Refusals: new(Refusals)})
 	var list podList
 	for i := range pods {
 		list = append(list, podauth.PodRef{

@@ -51,7 +51,8 @@ type recentRefusals struct {
 	bySource map[source]int
 }
 
-type refusalTable struct {
+// Refusals is the table of recent refusals. Its zero value is empty, and it is safe for concurrent use.
+type Refusals struct {
 	mu                       sync.Mutex
 	authenticated, anonymous recentRefusals
 }
@@ -85,7 +86,7 @@ func (r *recentRefusals) add(key refusalKey, detail, remote string, limit int) {
 	row.count++
 }
 
-func (t *refusalTable) add(key refusalKey, detail, remote string) {
+func (t *Refusals) add(key refusalKey, detail, remote string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if key.id == "" {
@@ -96,7 +97,7 @@ func (t *refusalTable) add(key refusalKey, detail, remote string) {
 }
 
 // list returns the rows that match, the most recent first.
-func (t *refusalTable) list(match func(*refusal) bool) []*adminv1.RecentRefusal {
+func (t *Refusals) list(match func(*refusal) bool) []*adminv1.RecentRefusal {
 	var rows []refusal
 	t.mu.Lock()
 	for _, r := range []*recentRefusals{&t.authenticated, &t.anonymous} {
@@ -118,6 +119,12 @@ func (t *refusalTable) list(match func(*refusal) bool) []*adminv1.RecentRefusal 
 	return out
 }
 
+// Last implements agenthealth.Refusals.
+func (t *Refusals) Last(cluster, pod string) *adminv1.RecentRefusal {
+	all := t.list(func(r *refusal) bool { return r.cluster == cluster && r.pod == pod })
+	return append(all, nil)[0]
+}
+
 // Refused implements csr.Observer. A denial's detail never quotes a token. The requested name is kept only if it is a
 // SPIFFE ID from an authenticated caller, because a misconfigured client could send anything there.
 func (s *Service) Refused(r csr.RefusedRequest) {
@@ -132,7 +139,7 @@ func (s *Service) Refused(r csr.RefusedRequest) {
 		}
 		key.pod = s.podOfRequest(r)
 	}
-	s.refusals.add(key, strings.Clone(text.Shorten(r.Denial.Detail, maxDetail)), r.Remote)
+	s.config.Refusals.add(key, strings.Clone(text.Shorten(r.Denial.Detail, maxDetail)), r.Remote)
 }
 
 // podOfRequest returns the pod that a request was for. A caller can name only a pod of its own node.
@@ -157,7 +164,7 @@ func (s *Service) ListRefusals(
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	all := s.refusals.list(func(*refusal) bool { return true })
+	all := s.config.Refusals.list(func(*refusal) bool { return true })
 	all = slices.DeleteFunc(all, func(r *adminv1.RecentRefusal) bool { return !search.MatchesRefusal(r) })
 	resp := &adminv1.ListRefusalsResponse{Replica: s.config.Replica, Since: timestamppb.New(s.started), Refusals: all}
 	limit := uint64(q.GetLimit())

@@ -53,9 +53,10 @@ type Config struct {
 	Agents      *hub.Hub
 	Clusters    map[string]csr.ClusterConfig
 	// Notices returns the policies that a pod's proxy does not enforce as written. Optional.
-	Notices func(cluster, namespace, pod string) []enforcement.Notice
-	PodIDs  PodIDs
-	Log     IssuanceLog // optional
+	Notices  func(cluster, namespace, pod string) []enforcement.Notice
+	PodIDs   PodIDs
+	Log      IssuanceLog // optional
+	Refusals *Refusals
 	// Workloads is the check of workloads. Optional.
 	Workloads *agenthealth.Workloads
 }
@@ -66,7 +67,6 @@ type Service struct {
 	config   Config
 	started  time.Time
 	clusters map[string]Cluster
-	refusals refusalTable
 	issued   issuedTable
 	earlier  earlierTable
 }

@@ -36,12 +36,3 @@ func Ticks(ctx context.Context, interval time.Duration) iter.Seq[time.Time] {
 		}
 	}
 }
-
-// Repeat calls f at once, even if ctx has ended, and then at each interval until ctx ends.
-func Repeat(ctx context.Context, interval time.Duration, f func()) {
-	tick := time.Tick(interval)
-	f()
-	for Await(ctx, tick) {
-		f()
-	}
-}

@@ -24,7 +24,6 @@ func TestWaitsEndWithTheirContext(t *testing.T) {
 				f()
 			}
 		}, []float64{10, 20, 30}},
-		"Repeat": {func(ctx context.Context, f func()) { Repeat(ctx, interval, f) }, []float64{0, 10, 20, 30}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/credentials/tls/certprovider"
 	"google.golang.org/grpc/credentials/tls/certprovider/pemfile"
 
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -111,7 +111,7 @@ func startPoller(t *testing.T, dir string) *poller {
 		p.crls.Store(&all)
 	}
 	readCRLs()
-	go clock.Repeat(t.Context(), pollInterval, readCRLs)
+	go task.Loop{Every: pollInterval}.Run(t.Context(), task.Do(readCRLs))
 	return p
 }
 

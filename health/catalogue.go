@@ -96,7 +96,13 @@ var Catalogue = slices.Concat([]Entry{
 		"The plugged-in issuer files are invalid. The server keeps the last good issuer (warning). Without a " +
 			"saved key, it does not start.",
 		"Fix the stated cause or restore the previous files (docs/move-in/existing-ca.md)."},
-}, fleetEntries, sharingEntries, presenceEntries, clientEntries, []Entry{
+}, fleetEntries, presenceEntries, []Entry{
+	{"recovery-key.differs", warns,
+		"Clients keep a recovery key that the state lacks, usually after the restore of an older backup. They would " +
+			"not follow a recovery with any other key.",
+		"Do not make a new key. At the CA that lacks it, run `chancery recovery-key create FILE` with the file of " +
+			"the key that they follow. If the state has another, add --replace with that one's file. If FILE is " +
+			"lost, or nobody made that key, see docs/security/stolen-server.md#the-bundle-key."},
 	{"cross.ending", warns,
 		"A program that has only the previous root rejects its peers once their SVIDs lack the cross-certificate.",
 		"Make the named programs load the current roots. Then run `chancery rotate cross-certificate stop`, and " +
@@ -387,7 +393,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"revocation.restart", warns,
 		"A client without an agent still uses a revoked certificate. Peers that check CRLs refuse it until it renews.",
 		"Delete the pods that the finding names. For ztunnel, restarting the workload is not enough. If their " +
-			"identity is revoked, they get no certificate before `chancery restore`."},
+			"identity is revoked, they get no certificate until it is restored."},
 	{"revocation.unenforced", warns,
 		"Some proxies check no CRLs, and accept revoked certificates until they expire.",
 		"Publish CRLs for Istio's proxies (docs/move-in/istio.md#revocation), or deny the revoked identity with a " +

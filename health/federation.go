@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Federated is a federated trust domain that has a bundle or is configured to get one.
@@ -56,7 +57,7 @@ func (s *State) judgeFederation() (all []Finding) {
 	for i := range s.Federation {
 		f := &s.Federation[i]
 		subject := "trust domain " + f.TrustDomain
-		switch since := s.Time.Sub(f.lastSuccess(s)); {
+		switch since := s.Time.Sub(*cmp.Or(f.LastSuccess, s.Started, &s.Time)); {
 		case f.Error == "" && f.Since == nil:
 			all = append(all, Found("federation.failing", Unknown, subject,
 				"has a bundle that has not been fetched yet"))
@@ -80,7 +81,7 @@ func (s *State) judgeFederation() (all []Finding) {
 	switch {
 	case e.NotAfter != nil && !s.Time.Before(*e.NotAfter):
 		all = append(all, Found("bundle-endpoint.failing", Critical, subject, "has a certificate that expired at %s%s",
-			stamp(*e.NotAfter), because(e.Error)))
+			text.Time(*e.NotAfter), because(e.Error)))
 	case e.Error != "" && e.NotAfter == nil:
 		all = append(all, Found("bundle-endpoint.failing", Critical, subject, "has no certificate: %s", e.Error))
 	case e.Error != "":
@@ -88,17 +89,9 @@ func (s *State) judgeFederation() (all []Finding) {
 			e.Error))
 	case e.NotAfter != nil && e.NotAfter.Sub(s.Time) < endpointExpiryWarning:
 		all = append(all, Found("bundle-endpoint.failing", Warning, subject,
-			"has a certificate that expires in %s, at %s", Span(e.NotAfter.Sub(s.Time)), stamp(*e.NotAfter)))
+			"has a certificate that expires in %s, at %s", Span(e.NotAfter.Sub(s.Time)), text.Time(*e.NotAfter)))
 	}
 	return all
-}
-
-// lastSuccess returns the time of the last successful fetch, or else the server's start.
-func (f *Federated) lastSuccess(s *State) time.Time {
-	if f.LastSuccess != nil {
-		return *f.LastSuccess
-	}
-	return s.startedOr(s.Time)
 }
 
 func (f *Federated) refreshInterval() time.Duration {

@@ -47,12 +47,7 @@ func Take(d *document.Document, td trust.Domain, chain, roots []*x509.Certificat
 			return nil, err
 		}
 	}
-	stateOf := func(c *x509.Certificate) string {
-		if s, ok := states[pki.ID(c)]; ok {
-			return s
-		}
-		return string(document.StateActive)
-	}
+	stateOf := func(c *x509.Certificate) string { return cmp.Or(states[pki.ID(c)], string(document.StateActive)) }
 	for _, r := range roots {
 		add(KindRoot, stateOf(r), len(chain) > 0 && isParent(r, chain[len(chain)-1]), r)
 	}

@@ -3,7 +3,6 @@ package health
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -66,20 +65,10 @@ func (s *State) judge() (all []Finding) {
 	for i := range s.Keys {
 		all = append(all, s.judgeKey(&s.Keys[i])...)
 	}
-	all = append(all, s.judgeStore()...)
-	all = append(all, s.judgeLogs()...)
-	all = append(all, JudgeCapacity(s.Capacity)...)
-	all = append(all, JudgeCapacity(s.AgentCapacity)...)
-	all = append(all, s.judgeCRLs()...)
-	all = append(all, s.judgeRotation()...)
-	all = append(all, s.judgeFederation()...)
-	all = append(all, s.judgeJWT()...)
-	all = append(all, s.judgeSPIRE()...)
-	all = append(all, s.judgeClusters()...)
-	all = append(all, s.judgeKubernetes()...)
-	all = append(all, s.judgePolicies()...)
-	all = append(all, s.judgeRequests()...)
-	return s.withReported(all)
+	return s.withReported(slices.Concat(all,
+		s.judgeStore(), s.judgeLogs(), JudgeCapacity(s.Capacity), JudgeCapacity(s.AgentCapacity), s.judgeCRLs(),
+		s.judgeRotation(), s.judgeFederation(), s.judgeJWT(), s.judgeSPIRE(), s.judgeClusters(), s.judgeKubernetes(),
+		s.judgePolicies(), s.judgeRequests()))
 }
 
 // Starting reports whether the server started too recently for its first checks, its agents and the other replicas to
@@ -99,9 +88,8 @@ func (s *State) judgeServer() (all []Finding) {
 		all = append(all, Found("server.not-ready", s.unlessStarting(Critical), "server of "+s.TrustDomain,
 			"cannot issue: %s", s.NotReady))
 	}
-	issuing := slices.ContainsFunc(s.Certs, func(c Certificate) bool { return c.Kind == KindIssuer && c.InUse })
-	if s.Document != nil && !issuing &&
-		!slices.ContainsFunc(s.Certs, func(c Certificate) bool { return c.Kind == KindRoot && c.InUse }) {
+	signs := func(c Certificate) bool { return c.InUse && (c.Kind == KindIssuer || c.Kind == KindRoot) }
+	if s.Document != nil && !slices.ContainsFunc(s.Certs, signs) {
 		all = append(all, Found("issuer.missing", Critical, "trust domain "+s.TrustDomain, "has no active issuer"))
 	}
 	return append(all, s.judgeBundleKey()...)
@@ -113,22 +101,22 @@ func (s *State) judgeCertificate(c *Certificate) []Finding {
 	switch {
 	case c.Kind == KindRoot && !c.InUse && left <= 0:
 		return []Finding{Found("root.ended", Warning, c.Name(), "is still trusted although it expired %s ago, at %s",
-			Span(-left), stamp(c.NotAfter))}
+			Span(-left), text.Time(c.NotAfter))}
 	case !c.InUse:
 		return nil // nothing new is signed under it, so it may expire
 	case now.Before(c.NotBefore):
 		return []Finding{Found("certificate.not-begun", Critical, c.Name(), "becomes valid in %s, at %s",
-			Span(-now.Sub(c.NotBefore)), stamp(c.NotBefore))}
+			Span(-now.Sub(c.NotBefore)), text.Time(c.NotBefore))}
 	case left <= 0 && !s.Running && c.Kind == KindIssuer && s.RenewedBy == RenewedByParent:
 		return []Finding{Found("certificate.ended", Warning, c.Name(),
 			"expired %s ago, at %s; the server requests a new one from its parent at start",
-			Span(-left), stamp(c.NotAfter))}
+			Span(-left), text.Time(c.NotAfter))}
 	case left <= 0 && !s.Running && c.Kind == KindIssuer && s.RenewedBy == RenewedByServer:
 		return []Finding{Found("certificate.ended", Warning, c.Name(),
-			"expired %s ago, at %s; the server creates a new one at start", Span(-left), stamp(c.NotAfter))}
+			"expired %s ago, at %s; the server creates a new one at start", Span(-left), text.Time(c.NotAfter))}
 	case left <= 0:
 		return []Finding{Found("certificate.ended", Critical, c.Name(), "expired %s ago, at %s",
-			Span(-left), stamp(c.NotAfter))}
+			Span(-left), text.Time(c.NotAfter))}
 	}
 	return s.judgeLifetime(c, left)
 }
@@ -142,7 +130,7 @@ func (s *State) judgeLifetime(c *Certificate, left time.Duration) []Finding {
 	}
 	share := left.Seconds() / usableLifetime(c.Kind, lifetime).Seconds()
 	problem := fmt.Sprintf("has %s left, %.0f %% of its lifetime; it expires at %s",
-		Span(left), 100*share, stamp(c.NotAfter))
+		Span(left), 100*share, text.Time(c.NotAfter))
 	if need := s.minRootLifetime(); c.Kind == KindRoot && self && left < need {
 		return []Finding{Found("root.too-short", Critical, c.Name(),
 			"%s, sooner than a new issuer and its certificates need (%s)", problem, Span(need))}
@@ -259,7 +247,7 @@ func (s *State) judgeCRLs() (all []Finding) {
 	if due := c.Due; due != nil && len(c.Off) == 0 && !s.Starting() {
 		if left := due.Sub(s.Time); left < shortCRL {
 			all = append(all, Found("crl.stale", CriticalIf(left < criticalCRL), subject,
-				"has an overdue CRL whose next update is in %s, at %s", Span(left), stamp(*due)))
+				"has an overdue CRL whose next update is in %s, at %s", Span(left), text.Time(*due)))
 		}
 	}
 	if n := c.Agents - min(c.Agents, c.Acknowledged); n > 0 && c.Published != nil &&
@@ -302,21 +290,16 @@ func (s *State) judgeRequests() (all []Finding) {
 	if s.Requests == nil {
 		return nil
 	}
-	for _, reason := range slices.Sorted(maps.Keys(s.Requests.Reasons)) {
-		n := s.Requests.Reasons[reason]
-		switch {
-		case reason == internal && n.Hour > 0:
-			all = append(all, Found("requests.internal", Warning, "requests",
-				"%d failed with an internal error in the last hour", n.Hour))
-		case reason == busy && n.Minute > 0:
-			all = append(all, Found("requests.busy", Warning, "requests",
-				"%s rejected in the last minute because of overload", text.Phrase(n.Minute, "was", "were")))
-		}
+	if n := s.Requests.Reasons[busy].Minute; n > 0 {
+		all = append(all, Found("requests.busy", Warning, "requests",
+			"%s rejected in the last minute because of overload", text.Phrase(n, "was", "were")))
+	}
+	if n := s.Requests.Reasons[internal].Hour; n > 0 {
+		all = append(all, Found("requests.internal", Warning, "requests",
+			"%d failed with an internal error in the last hour", n))
 	}
 	return all
 }
-
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // Span formats an age or a remaining time in at most two units.
 func Span(d time.Duration) string {

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Rotation is a root or issuer rotation, or a migration, that is in progress.
@@ -118,12 +119,12 @@ func (s *State) judgeRotation() (all []Finding) {
 	for _, o := range r.Overrides {
 		if skip, is := wait.SkipOf(o.Gate); is {
 			all = append(all, Found("rotation.overridden", Warning, subject, "skips %s, by %s at %s: %s",
-				skip, o.Actor, stamp(o.Time), o.Because))
+				skip, o.Actor, text.Time(o.Time), o.Because))
 			continue
 		}
 		all = append(all, Found("rotation.overridden", Warning, subject,
 			"passed gate %s of phase %s without its evidence, by %s at %s: %s", o.Gate, o.Phase, o.Actor,
-			stamp(o.Time), o.Because))
+			text.Time(o.Time), o.Because))
 	}
 	return all
 }

@@ -91,9 +91,9 @@ type Document struct {
 }
 
 // SetBundleKey records the bundle key that a server uses, which may be empty, and why it cannot sign.
-func (d *Document) SetBundleKey(key []byte, err error) {
+func (d *Document) SetBundleKey(key []byte, failure string) {
 	d.BundleKeyBytes = key
-	d.BundleKeyError = ErrorText(err)
+	d.BundleKeyError = failure
 	if len(key) > 0 {
 		d.BundleKey = trust.KeyFingerprint(key)
 	}
@@ -226,14 +226,18 @@ type Count struct {
 	Total  uint64 `json:"sinceStart"`
 }
 
+func (c Count) plus(o Count) Count {
+	return Count{c.Minute + o.Minute, c.Hour + o.Hour, c.Total + o.Total}
+}
+
 // Add counts an outcome: "ok" or the reason of a refusal.
 func (r *Requests) Add(outcome string, c Count) {
 	if outcome == "ok" {
-		r.Issued = c
+		r.Issued = r.Issued.plus(c)
 		return
 	}
-	r.Refused = Count{r.Refused.Minute + c.Minute, r.Refused.Hour + c.Hour, r.Refused.Total + c.Total}
-	r.Reasons[outcome] = c
+	r.Refused = r.Refused.plus(c)
+	r.Reasons[outcome] = r.Reasons[outcome].plus(c)
 }
 
 // AuditLog is the state of the audit log.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 func judgeStorage(s *retention.Status, now time.Time) (all []Finding) {
@@ -27,7 +28,7 @@ func judgeStorage(s *retention.Status, now time.Time) (all []Finding) {
 		if d.Pruned != nil && now.Sub(*d.Pruned) < 24*time.Hour {
 			all = append(all, Found("logs.pruned-early", Warning, "disk of "+d.Path,
 				"is too small for a retention of %s; entries were deleted early at %s", s.RetentionText(),
-				stamp(*d.Pruned)))
+				text.Time(*d.Pruned)))
 		}
 	}
 	return all

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Thresholds for the store.
@@ -33,10 +34,7 @@ func (s *State) judgeStore() (all []Finding) {
 // judgeConfirmation reports a store that has not confirmed the document recently. Revocations and issuer renewals fail
 // meanwhile, so it is critical after downStore, or once the issuer is due for renewal.
 func (s *State) judgeConfirmation(st *Store) []Finding {
-	since := s.Time.Sub(s.startedOr(s.Time))
-	if st.Confirmed != nil {
-		since = s.Time.Sub(*st.Confirmed)
-	}
+	since := s.Time.Sub(*cmp.Or(st.Confirmed, s.Started, &s.Time))
 	subject := "store " + st.Location
 	switch {
 	case since > Grace("store.down") || st.Error != "":
@@ -55,13 +53,6 @@ func (s *State) judgeConfirmation(st *Store) []Finding {
 	return nil
 }
 
-func (s *State) startedOr(t time.Time) time.Time {
-	if s.Started != nil {
-		return *s.Started
-	}
-	return t
-}
-
 // renewalDue reports whether the active issuer is past half of its lifetime.
 func (s *State) renewalDue() bool {
 	for i := range s.Certs {
@@ -77,10 +68,7 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	if r.Failure != "" {
 		all = append(all, Found("replica.refused", Warning, subject, "has an invalid status record: %s", r.Failure))
 	}
-	if r.DeclaredDead != nil {
-		return all
-	}
-	if s.Starting() { // the status records may not have been read yet
+	if r.DeclaredDead != nil || s.Starting() { // at the start, the status records may not have been read yet
 		return all
 	}
 	switch {
@@ -92,8 +80,8 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 		all = append(all, Found("replica.gone", severity, subject, "last reported %s ago", Span(s.Time.Sub(*r.Seen))))
 	case r.Seen.Sub(s.Time) > maxReplicaSkew:
 		all = append(all, Found("clock.behind", Warning, subject,
-			"last reported at %s, but it is %s here; its clock was ahead, or this one is behind", stamp(*r.Seen),
-			stamp(s.Time)))
+			"last reported at %s, but it is %s here; its clock was ahead, or this one is behind", text.Time(*r.Seen),
+			text.Time(s.Time)))
 	case s.missedLastChange(st, r):
 		all = append(all, Found("replica.behind", Warning, subject, "has version %d of the document; the newest is %d",
 			r.Acknowledged, s.Document.Version))

@@ -3,6 +3,7 @@ package health
 import (
 	"crypto/x509"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -33,7 +34,7 @@ func (s *State) judgeTaint(c *Certificate) []Finding {
 		effect = "and still signs"
 	}
 	return []Finding{Found("authority.tainted", Critical, c.Name(), "has been tainted since %s, %s%s",
-		stamp(*c.Tainted), effect, s.Rotation.exposure(s.Time))}
+		text.Time(*c.Tainted), effect, s.Rotation.exposure(s.Time))}
 }
 
 // judgeBundleKey reports an unusable bundle key.

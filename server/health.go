@@ -26,7 +26,8 @@ func (s *Server) AddHealth(state *health.State) {
 	if own := s.own(); own != nil {
 		state.Certs = append(state.Certs, health.NewCertificate(health.KindServer, "active", true, own.Leaf(), state.Time))
 	}
-	state.Document.SetBundleKey(s.distributor.BundleKey())
+	key, err := s.distributor.BundleKey()
+	state.Document.SetBundleKey(key, health.ErrorText(err))
 	state.Store = s.replicas.Status()
 	state.Storage = s.logs.Status()
 	state.CRLs = s.distributor.Status()

@@ -108,7 +108,6 @@ func (s *Server) healthState() (*health.State, error) {
 		return nil, err
 	}
 	followed, err := s.following.Status(time.Now())
-	state.JWT = status.JWTOf(jwtkeys.StatusOf(s.jwt))
-	state.SPIRE = status.SPIREOf(followed)
+	status.AddKeys(state, jwtkeys.StatusOf(s.jwt), followed)
 	return state, err
 }

@@ -169,10 +169,12 @@ func isNewer(x, than *adminv1.DownstreamCluster) bool {
 	return x.GetLastContact().AsTime().After(than.GetLastContact().AsTime())
 }
 
-// FetchClusters returns the downstream clusters that one replica knows.
-func FetchClusters(ctx context.Context, conn grpc.ClientConnInterface) ([]*adminv1.DownstreamCluster, error) {
+// FetchClusters adds the parent and the downstream clusters that a replica knows to its answer.
+func (a *Answer) FetchClusters(ctx context.Context, conn grpc.ClientConnInterface) {
 	resp, err := fetchHierarchy(ctx, conn)
-	return resp.GetClusters(), err
+	a.Clusters = resp.GetClusters()
+	a.Parent = resp.GetParent()
+	a.ClustersErr = err
 }
 
 // fetchHierarchy returns what one replica knows of the CAs below and above it.
@@ -228,11 +230,10 @@ func (in *Installation) AssessClusters(answers []*Answer) {
 		})
 	}
 	in.Clusters = MergeClusters(lists, len(lists) == len(in.Replicas), answers[0].State.Time)
-	expected := slices.DeleteFunc(slices.Clone(in.Clusters), func(c Cluster) bool { return !c.Reports() })
-	answering := slices.DeleteFunc(slices.Clone(expected), func(c Cluster) bool {
-		return c.State == ClusterUnknown || answers[0].State.Time.Sub(c.LastContact) > maxContactAge
+	answering := collect.Count(in.Clusters, func(c Cluster) bool {
+		return c.Reports() && c.State != ClusterUnknown && answers[0].State.Time.Sub(c.LastContact) <= maxContactAge
 	})
-	in.count(Clusters, len(answering), len(expected))
+	in.count(Clusters, answering, collect.Count(in.Clusters, Cluster.Reports))
 	if some := inState(in.Clusters, ClusterUnknown); len(some) > 0 {
 		in.unknown("the health of %s: no replica that answered is in contact", clusterNames(some))
 	}
@@ -242,7 +243,7 @@ func (in *Installation) AssessClusters(answers []*Answer) {
 }
 
 func inState(all []Cluster, state string) []Cluster {
-	return slices.DeleteFunc(slices.Clone(all), func(c Cluster) bool { return c.State != state })
+	return collect.Filter(all, func(c Cluster) bool { return c.State == state })
 }
 
 // CountClusters returns how many clusters are in each state, such as "2 silent, 98 healthy".
@@ -258,7 +259,6 @@ func CountClusters(all []Cluster) string {
 
 // clusterNames names the first of some clusters, and counts the others.
 func clusterNames(all []Cluster) string {
-	const maxNamed = 5
 	names := collect.Map(all[:min(len(all), maxNamed)], func(c Cluster) string { return c.Name })
 	switch last := len(names) - 1; {
 	case last == 0:

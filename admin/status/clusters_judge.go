@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -22,24 +23,19 @@ func (l Lag) Severity() health.Severity { return health.CriticalIf(l.Critical) }
 func JudgeClusters(all []Cluster, now time.Time) (findings []health.Finding) {
 	// judge returns the problem of a cluster, or "", and whether it is critical.
 	addProblem := func(id, many string, judge func(Cluster) (string, bool)) {
-		affected := map[bool][]Cluster{}
-		example := map[bool]string{}
-		for _, c := range all {
-			if problem, critical := judge(c); problem != "" && c.Reports() {
-				if affected[critical] = append(affected[critical], c); example[critical] == "" {
-					example[critical] = problem
-				}
+		for _, critical := range []bool{true, false} {
+			some := collect.Filter(all, func(c Cluster) bool {
+				problem, isCritical := judge(c)
+				return c.Reports() && problem != "" && isCritical == critical
+			})
+			if len(some) == 0 {
+				continue
 			}
-		}
-		for _, severity := range []health.Severity{health.Critical, health.Warning} {
-			some := affected[severity == health.Critical]
-			problem := example[severity == health.Critical]
+			problem, _ := judge(some[0])
 			if len(some) > 1 {
 				problem = fmt.Sprintf("%s; for example, %s %s", many, some[0].Name, problem)
 			}
-			if len(some) > 0 {
-				findings = append(findings, health.Found(id, severity, clusterNames(some), "%s", problem))
-			}
+			findings = append(findings, health.Found(id, health.CriticalIf(critical), clusterNames(some), "%s", problem))
 		}
 	}
 	addProblem("downstream.silent", "are silent", func(c Cluster) (string, bool) { return c.silence(now) })

@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"text/tabwriter"
 	"time"
-	"unicode/utf8"
 
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -35,20 +36,14 @@ func ClusterTable(all []Cluster, limit int, now time.Time) (lines []string) {
 			rows[i] = slices.Delete(rows[i], phase, phase+1)
 		}
 	}
-	widths := make([]int, len(rows[0]))
+	printable := func(cell string) string { return process.Printable(cmp.Or(strings.TrimSpace(cell), "-")) }
+	var table strings.Builder
+	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
-		for i := range row {
-			row[i] = process.Printable(cmp.Or(strings.TrimSpace(row[i]), "-"))
-			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]))
-		}
+		fmt.Fprintln(w, strings.Join(collect.Map(row, printable), "\t"))
 	}
-	for _, row := range rows {
-		var line strings.Builder
-		for i, cell := range row {
-			fmt.Fprintf(&line, "%-*s  ", widths[i], cell)
-		}
-		lines = append(lines, strings.TrimRight(line.String(), " "))
-	}
+	w.Flush()
+	lines = strings.Split(strings.TrimSuffix(table.String(), "\n"), "\n")
 	if rest := all[len(shown):]; len(rest) > 0 {
 		lines = append(lines, fmt.Sprintf("and %s; `chancery downstream list` shows all", CountClusters(rest)))
 	}

@@ -26,6 +26,9 @@ type Answer struct {
 	Clusters    []*adminv1.DownstreamCluster
 	Parent      *adminv1.ParentConnection // nil unless the CA follows one
 	ClustersErr error
+
+	Workloads *WorkloadsAnswer
+	Findings  []health.Finding // the replica's own
 }
 
 // Name returns the replica's name.
@@ -155,14 +158,9 @@ func (in *Installation) addRequests(r *health.Requests) {
 	if in.Requests == nil {
 		in.Requests = &health.Requests{Reasons: map[string]health.Count{}}
 	}
-	plus := func(a, b health.Count) health.Count {
-		return health.Count{Minute: a.Minute + b.Minute, Hour: a.Hour + b.Hour, Total: a.Total + b.Total}
-	}
-	sum := in.Requests
-	sum.Issued = plus(sum.Issued, r.Issued)
-	sum.Refused = plus(sum.Refused, r.Refused)
+	in.Requests.Add("ok", r.Issued)
 	for reason, n := range r.Reasons {
-		sum.Reasons[reason] = plus(sum.Reasons[reason], n)
+		in.Requests.Add(reason, n)
 	}
 }
 
@@ -234,41 +232,3 @@ func timeToJoin(answers []*Answer, failure error) time.Duration {
 
 // never is the age of a status record that does not exist.
 const never = time.Duration(math.MaxInt64)
-
-// MergeFindings lists each finding of the named replicas once, by its ID, severity, subject and remedy. If there are
-// several replicas, it says which of them report it, and keeps each wording of the problem.
-func MergeFindings(replicas []string, findings [][]health.Finding) (all []health.Finding) {
-	if len(replicas) == 1 {
-		return findings[0]
-	}
-	type key struct {
-		health.Finding     // without the problem
-		repeat         int // tells such findings of one replica apart
-	}
-	type wording struct {
-		key
-		problem string
-	}
-	var keys []key
-	problems := map[key][]string{}
-	reporters := map[wording][]string{}
-	for i, list := range findings {
-		repeats := map[health.Finding]int{}
-		for _, f := range list {
-			alike := health.Finding{ID: f.ID, Severity: f.Severity, Subject: f.Subject, Meaning: f.Meaning, Remedy: f.Remedy}
-			k := key{alike, repeats[alike]}
-			repeats[alike]++
-			keys = collect.AppendNew(keys, k)
-			problems[k] = collect.AppendNew(problems[k], f.Problem)
-			reporters[wording{k, f.Problem}] = append(reporters[wording{k, f.Problem}], replicas[i])
-		}
-	}
-	for _, k := range keys {
-		f := k.Finding
-		f.Problem = strings.Join(collect.Map(problems[k], func(problem string) string {
-			return problem + " (reported by " + strings.Join(reporters[wording{k, problem}], ", ") + ")"
-		}), "; ")
-		all = append(all, f)
-	}
-	return all
-}

@@ -157,12 +157,13 @@ func TestAssess(t *testing.T) {
 func TestMergeFindings(t *testing.T) {
 	late := func(problem string) health.Finding { return health.Finding{ID: "late", Problem: problem} }
 	var got []string
-	for _, f := range MergeFindings([]string{"a", "b"}, [][]health.Finding{
-		{late("at 10.0.0.1"), late("again"), {ID: "own", Problem: "fails"}}, {late("at 10.0.0.2"), late("again")},
-	}) {
+	answers := healthyPair()
+	answers[0].Findings = []health.Finding{late("at 10.0.0.1"), late("again"), {ID: "own", Problem: "fails"}}
+	answers[1].Findings = []health.Finding{late("at 10.0.0.2"), late("again")}
+	for _, f := range mergeFindings(answers) {
 		got = append(got, f.Problem)
 	}
-	const want = "at 10.0.0.1 (reported by a); at 10.0.0.2 (reported by b)|again (reported by a, b)|fails (reported by a)"
+	const want = "at 10.0.0.1 (reported by a); again (reported by a, b); at 10.0.0.2 (reported by b)|fails (reported by a)"
 	if strings.Join(got, "|") != want {
 		t.Errorf("got %q", got)
 	}

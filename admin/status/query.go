@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/health"
 )
@@ -23,8 +25,6 @@ var largeResponse = grpc.MaxCallRecvMsgSize(64 << 20)
 
 // Errors returned by Survey.
 var (
-	// ErrDown means that nothing is listening on the socket.
-	ErrDown = client.ErrDown
 	// ErrSilent means that the server is listening but did not respond in time.
 	ErrSilent = errors.New("the server did not respond")
 	// ErrScoped means that the caller may read only its scopes.
@@ -46,38 +46,48 @@ func probe(ctx context.Context, address string) error {
 	return nil
 }
 
-func fetchState(ctx context.Context, address string, conn *client.Conn) (*health.State, error) {
-	var resp *chanceryv1.GetStatusResponse
-	r, err := client.Identify(ctx, conn)
-	if err == nil {
-		if r.GetScoped() { // so that a team's status causes no refusal in the audit log
-			return nil, ErrScoped
-		}
-		resp, err = chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+// FetchAnswer returns a replica's state and findings, and its JWT keys.
+func FetchAnswer(ctx context.Context, conn *client.Conn) (*Answer, *adminv1.JWTKeyList, error) {
+	if r, err := client.Identify(ctx, conn); err != nil || r.GetScoped() {
+		return nil, nil, cmp.Or(err, ErrScoped) // so that a team's status causes no refusal in the audit log
 	}
-	switch {
-	case status.Code(err) == codes.DeadlineExceeded:
-		err = fmt.Errorf("%w within %s", ErrSilent, callTimeout)
-	case err != nil && client.IsRemote(address), status.Code(err) == codes.Unimplemented:
-		return nil, client.Explain(address, err)
-	}
+	resp, err := chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 	if err != nil {
-		return nil, queryError(address, err)
+		return nil, nil, err
 	}
 	s, err := StateOf(resp)
-	if err == nil {
-		s.JWT, err = FetchJWT(ctx, conn.ClientConn)
+	if err != nil {
+		return nil, nil, err
 	}
-	if err == nil {
-		s.SPIRE, err = FetchSPIRE(ctx, conn.ClientConn)
+	keys, err := adminv1.NewJWTKeysClient(conn).ListJWTKeys(ctx, new(adminv1.ListJWTKeysRequest))
+	if err != nil {
+		return nil, nil, fmt.Errorf("querying the server's JWT keys: %w", err)
 	}
-	return s, err
+	followed, err := adminv1.NewSPIREClient(conn).GetFollowed(ctx, new(adminv1.GetFollowedRequest))
+	if err != nil {
+		return nil, nil, fmt.Errorf("querying the server about SPIRE's bundle: %w", err)
+	}
+	AddKeys(s, keys, followed)
+	return &Answer{State: s, Findings: health.Judge(s)}, keys, nil
+}
+
+// explain makes an error of FetchAnswer readable.
+func explain(address string, err error) error {
+	switch code := status.Code(err); {
+	case errors.Is(err, ErrScoped):
+		return err
+	case code == codes.DeadlineExceeded:
+		return queryError(address, fmt.Errorf("%w within %s", ErrSilent, callTimeout))
+	case client.IsRemote(address) || code == codes.Unimplemented:
+		return client.Explain(address, err)
+	}
+	return queryError(address, err)
 }
 
 // FindingOf converts an error from Survey to a finding, if it describes the server's health.
 func FindingOf(err error, socket string) (health.Finding, bool) {
 	switch {
-	case errors.Is(err, ErrDown):
+	case errors.Is(err, client.ErrDown):
 		return health.Found("server.down", health.Critical, "server", "is not listening on %s%s",
 			socket, client.SocketHint(socket)), true
 	case errors.Is(err, client.ErrUnreachable):

@@ -2,9 +2,11 @@ package status
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Report is what status and doctor print as JSON. Its shape is stable: fields are added, never changed.
@@ -51,4 +53,47 @@ func NewReport(findings []health.Finding) *Report {
 func (r *Report) AddUnknown(what ...string) {
 	r.Unknown = append(r.Unknown, what...)
 	r.Complete = r.Complete && len(what) == 0
+}
+
+// Report adds the clusters, the workloads and the replicas' own findings to the result of Assess for the answers.
+func (in *Installation) Report(answers []*Answer) *Report {
+	in.AssessClusters(answers)
+	in.AssessWorkloads(collect.Map(answers, func(a *Answer) *WorkloadsAnswer {
+		a.Workloads.Replica = a.Name()
+		a.Findings = a.Workloads.WithoutCovered(a.Findings)
+		return a.Workloads
+	}))
+	r := NewReport(append(in.Findings, mergeFindings(answers)...))
+	r.CA = answers[0].State
+	r.Installation = in
+	r.AddUnknown(in.Unknown...)
+	return r
+}
+
+// mergeFindings lists each finding of the replicas once, by its ID, severity, subject and remedy. If there are several
+// replicas, it says which of them report it, and keeps each wording of the problem.
+func mergeFindings(answers []*Answer) []health.Finding {
+	if len(answers) == 1 {
+		return answers[0].Findings
+	}
+	var all []health.Finding // without their problems
+	problems := map[health.Finding][]string{}
+	reporters := map[health.Finding][]string{}
+	for _, a := range answers {
+		for _, f := range a.Findings {
+			f.Cause = ""
+			reporters[f] = collect.AppendNew(reporters[f], a.Name())
+			key := f
+			key.Problem = ""
+			all = collect.AppendNew(all, key)
+			problems[key] = collect.AppendNew(problems[key], f.Problem)
+		}
+	}
+	for i, f := range all {
+		all[i].Problem = strings.Join(collect.Map(problems[f], func(problem string) string {
+			f.Problem = problem
+			return problem + " (reported by " + strings.Join(reporters[f], ", ") + ")"
+		}), "; ")
+	}
+	return all
 }

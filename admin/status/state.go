@@ -5,11 +5,11 @@ import (
 	"crypto/x509"
 	"fmt"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/retention"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/rpc"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // StateOf converts a status response.
@@ -84,6 +84,23 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*health.State, error) {
 	return s, nil
 }
 
+// AddKeys adds the JWT keys and SPIRE's bundle to a state, if the server uses them. They have RPCs of their own.
+func AddKeys(s *health.State, jwt *adminv1.JWTKeyList, spire *adminv1.FollowedStatus) {
+	if jwt.GetEnabled() || len(jwt.GetKeys()) > 0 {
+		s.JWT = &health.JWT{Error: jwt.GetError(), Stalled: jwt.GetStalled()}
+	}
+	for _, k := range jwt.GetKeys() {
+		if k.GetState() == "active" {
+			s.JWT.ActiveKey = k.GetId()
+		}
+	}
+	if spire.GetFollowing() {
+		s.SPIRE = &health.SPIRE{
+			Roots: len(spire.GetRoots()), JWTKeys: len(spire.GetJwtKeys()), Problems: spire.GetProblems(),
+		}
+	}
+}
+
 func policiesOf(r *chanceryv1.GetStatusResponse) *health.Policies {
 	p := r.GetPolicies()
 	if p == nil {
@@ -144,12 +161,9 @@ func documentOf(r *chanceryv1.GetStatusResponse) *health.Document {
 	}
 	out := &health.Document{
 		Version: d.GetVersion(), Generation: d.GetGeneration(), Requested: rpc.OptionalTime(d.GetRequested()),
-		BundleKeyError: d.GetBundleKeyError(), RecoveryKey: d.GetRecoveryKey(), Logs: []health.Log{},
+		RecoveryKey: d.GetRecoveryKey(), Logs: []health.Log{},
 	}
-	if key := d.GetBundleKey(); len(key) > 0 {
-		out.BundleKey = trust.KeyFingerprint(key)
-		out.BundleKeyBytes = key
-	}
+	out.SetBundleKey(d.GetBundleKey(), d.GetBundleKeyError())
 	for _, l := range d.GetLogs() {
 		out.Logs = append(out.Logs, health.Log{ID: l.GetId(), Key: l.GetKey()})
 	}

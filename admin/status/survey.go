@@ -21,72 +21,46 @@ type Examiner func(context.Context, *client.Conn, *health.State) ([]health.Findi
 // answers. examine may be nil, and then health.Judge is used.
 func Survey(ctx context.Context, address string, examine Examiner) (*Report, error) {
 	conns, failures := dialAll(ctx, address)
-	type reply struct {
-		answer    Answer
-		findings  []health.Finding
-		workloads *WorkloadsAnswer
-		err       error
-	}
-	replies := make([]reply, len(conns))
-	var wg sync.WaitGroup
-	var injection error
+	injection := make(chan error, 1)
 	if len(conns) > 0 {
-		wg.Go(func() { injection = portforward.ProbeInjection(ctx, address) })
+		go func() { injection <- portforward.ProbeInjection(ctx, address) }()
 	}
-	for i, conn := range conns {
-		defer conn.Close()
-		wg.Go(func() {
-			r := &replies[i]
-			a := &replies[i].answer
-			limited, cancel := context.WithTimeout(ctx, callTimeout)
-			defer cancel()
-			a.State, r.err = fetchState(limited, address, conn)
-			if r.err != nil {
-				return
-			}
-			wg.Go(func() { r.workloads = FetchWorkloads(ctx, conn) })
-			a.Agents, a.AgentsErr = FetchAgents(limited, conn, new(adminv1.SurveyAgentsRequest), largeResponse)
-			hierarchy, err := fetchHierarchy(limited, conn)
-			a.Clusters = hierarchy.GetClusters()
-			a.Parent = hierarchy.GetParent()
-			a.ClustersErr = err
-			if examine == nil {
-				r.findings = health.Judge(a.State)
-			} else {
-				r.findings, r.err = examine(ctx, conn, a.State)
-			}
-		})
-	}
-	wg.Wait()
+	replies, errs := client.Each(conns, func(conn *client.Conn) (*Answer, error) {
+		return ask(ctx, address, conn, examine)
+	})
 	var answers []*Answer
-	var names []string
-	var findings [][]health.Finding
-	var workloads []*WorkloadsAnswer
-	var refusal error
-	for i := range replies {
-		if r := &replies[i]; r.err != nil {
-			refusal = cmp.Or(refusal, r.err)
-			failures = append(failures, fmt.Errorf("%s: %w", conns[i].Name, r.err))
-		} else if name := r.answer.Name(); !slices.Contains(names, name) { // two addresses may reach one replica
-			answers = append(answers, &r.answer)
-			names = append(names, name)
-			r.workloads.Replica = name
-			workloads = append(workloads, r.workloads)
-			findings = append(findings, r.workloads.WithoutCovered(r.findings))
+	for i, a := range replies {
+		defer conns[i].Close()
+		if errs[i] != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", conns[i].Name, errs[i]))
+		} else if !slices.ContainsFunc(answers, func(x *Answer) bool { return x.Name() == a.Name() }) {
+			answers = append(answers, a) // two addresses may reach one replica
 		}
 	}
 	if len(answers) == 0 {
-		return nil, cmp.Or(refusal, errors.Join(failures...))
+		return nil, cmp.Or(cmp.Or(errs...), errors.Join(failures...))
 	}
-	in := Assess(answers, failures)
-	in.AssessClusters(answers)
-	in.AssessWorkloads(workloads)
-	r := NewReport(append(in.Findings, MergeFindings(names, findings)...))
-	r.CA = answers[0].State
-	r.Installation = in
-	r.addInjection(injection)
-	r.AddUnknown(in.Unknown...)
+	r := Assess(answers, failures).Report(answers)
+	r.addInjection(<-injection)
 	return r, nil
+}
+
+func ask(ctx context.Context, address string, conn *client.Conn, examine Examiner) (*Answer, error) {
+	limited, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	a, _, err := FetchAnswer(limited, conn)
+	if err != nil {
+		return nil, explain(address, err)
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { a.Workloads = FetchWorkloads(ctx, conn) })
+	a.Agents, a.AgentsErr = FetchAgents(limited, conn, new(adminv1.SurveyAgentsRequest), largeResponse)
+	a.FetchClusters(limited, conn)
+	if examine != nil {
+		a.Findings, err = examine(ctx, conn, a.State)
+	}
+	return a, err
 }
 
 // dialAll connects to the servers of an address, and returns the distinct errors of the others.

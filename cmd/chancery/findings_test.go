@@ -40,7 +40,9 @@ func TestEveryViewShowsTheSameFindings(t *testing.T) {
 	want := []string{"agent.reported", "audit-log.moved", "policy.invalid"}
 	ofCommand := func(l laptop, command string) (all []string) {
 		var r struct{ Findings []health.Finding }
-		pkitest.Must(0, json.Unmarshal([]byte(l.run(command+" -o json").stdout), &r))
+		if o := l.run(command + " -o json"); json.Unmarshal([]byte(o.stdout), &r) != nil {
+			t.Fatalf("%s: %+v", command, o)
+		}
 		return collect.Distinct(collect.Map(r.Findings, func(f health.Finding) string { return f.ID }))
 	}
 	ui := s.start("ui", "-c", "server.yaml", "--no-browser")
@@ -56,7 +58,7 @@ func TestEveryViewShowsTheSameFindings(t *testing.T) {
 			return fmt.Errorf("status has %q, and the console %q", status, console)
 		}
 		// These also check the server's host.
-		doctor := ofCommand(local, "doctor -c server.yaml")
+		doctor := ofCommand(local, "doctor")
 		remote := ofCommand(admin, "doctor")
 		metric := matchesIn(browser, "http://"+s.metrics+"/metrics", `chancery_findings\{code="(.*?)".*\} [1-9]`)
 		lacks := slices.ContainsFunc(want, func(id string) bool { return !slices.Contains(doctor, id) })

@@ -117,38 +117,19 @@ func fetchReplica(ctx context.Context, c *client.Conn, byNode bool) (*replica, e
 	go agents()
 	workloads := sync.OnceValue(func() *status.WorkloadsAnswer { return status.FetchWorkloads(ctx, c) })
 	go workloads()
-	state, jwt, err := fetchState(ctx, c)
+	limited, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	answer, jwt, err := status.FetchAnswer(limited, c)
 	if err != nil {
 		return nil, err
 	}
-	answer := &status.Answer{State: state}
-	limited, cancel := context.WithTimeout(ctx, statusTimeout/2)
+	limited, cancel = context.WithTimeout(ctx, statusTimeout/2)
 	defer cancel()
-	answer.Clusters, answer.ClustersErr = status.FetchClusters(limited, c)
+	answer.FetchClusters(limited, c)
 	return &replica{
-		Name: answer.Name(), State: state, answer: answer, conn: c, jwt: jwt, agents: agents, workloads: workloads,
-		wholeKeys: sync.OnceValue(func() []string { return fetchWholeKeys(ctx, c) }),
+		Name: answer.Name(), State: answer.State, answer: answer, conn: c, jwt: jwt, agents: agents,
+		workloads: workloads, wholeKeys: sync.OnceValue(func() []string { return fetchWholeKeys(ctx, c) }),
 	}, nil
-}
-
-func fetchState(ctx context.Context, c *client.Conn) (*health.State, *adminv1.JWTKeyList, error) {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	resp, err := chanceryv1.NewAdminClient(c).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
-	if err != nil {
-		return nil, nil, err
-	}
-	state, err := status.StateOf(resp)
-	if err != nil {
-		return nil, nil, err
-	}
-	jwt, err := adminv1.NewJWTKeysClient(c).ListJWTKeys(ctx, new(adminv1.ListJWTKeysRequest))
-	if err != nil {
-		return nil, nil, fmt.Errorf("querying the server's JWT keys: %w", err)
-	}
-	state.JWT = status.JWTOf(jwt)
-	state.SPIRE, err = status.FetchSPIRE(ctx, c)
-	return state, jwt, err
 }
 
 func (f *fleet) add(r *replica) {
@@ -174,31 +155,22 @@ func (f *fleet) judge() {
 			Remedy:  "Check that the server is running, and that this machine and user may reach its admin address."}}
 		return
 	}
-	var names []string
-	var findings [][]health.Finding
 	var answers []*status.Answer
-	var workloads []*status.WorkloadsAnswer
 	for _, r := range f.Replicas {
 		r.answer.Agents, r.answer.AgentsErr = r.agents()
+		r.answer.Workloads = r.workloads()
 		answers = append(answers, r.answer)
-		w := r.workloads()
-		w.Replica = r.Name
-		workloads = append(workloads, w)
-		names = append(names, r.Name)
-		findings = append(findings, w.WithoutCovered(health.Judge(r.State)))
 	}
 	f.joinAgents()
 	in := f.assess(func(r *replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) {
 		return r.answer.Agents.Agents, r.answer.Agents.Expected
 	})
 	in.AssessMachines(answers) // assess leaves them out
-	in.AssessClusters(answers)
-	in.AssessWorkloads(workloads)
+	f.Problems = in.Report(answers).Findings
 	f.Workloads = in.Workloads
 	f.absent = len(in.AbsentMachines)
 	f.Unknown = in.Unknown
 	f.Clusters = in.Clusters
-	f.Problems = status.NewReport(append(in.Findings, status.MergeFindings(names, findings)...)).Findings
 }
 
 // State returns the status of the leader, or else of any replica. It is nil if none answered.

@@ -12,8 +12,9 @@ import (
 // addClusters adds the downstream clusters of a parent CA. The rotation is worth showing even if that fails.
 func (c *Caller) addClusters(ctx context.Context, s *statusJSON) {
 	err := c.server.CallConn(ctx, laggingTimeout, func(call context.Context, conn *grpc.ClientConn) error {
-		if some, err := status.FetchClusters(call, conn); err != nil || len(some) == 0 {
-			return err // only a parent is worth a connection to each replica
+		var own status.Answer
+		if own.FetchClusters(call, conn); len(own.Clusters) == 0 {
+			return own.ClustersErr // only a parent is worth a connection to each replica
 		}
 		address, err := c.server.Path(ctx)
 		if err == nil {

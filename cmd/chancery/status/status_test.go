@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
@@ -42,7 +43,7 @@ func shortDir(t *testing.T) string {
 // hangs, and one that has no admin service.
 func TestServersThatDoNotAnswer(t *testing.T) {
 	socket := filepath.Join(shortDir(t), "admin.sock")
-	if _, err := status.Survey(t.Context(), socket, nil); !errors.Is(err, status.ErrDown) {
+	if _, err := status.Survey(t.Context(), socket, nil); !errors.Is(err, client.ErrDown) {
 		t.Errorf("no socket: %v", err)
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket})
@@ -60,7 +61,7 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 		t.Errorf("found as %+v", f)
 	}
 	l.Close()
-	if _, err := status.Survey(t.Context(), socket, nil); !errors.Is(err, status.ErrDown) {
+	if _, err := status.Survey(t.Context(), socket, nil); !errors.Is(err, client.ErrDown) {
 		t.Errorf("a socket that a crash left: %v", err)
 	}
 	var out bytes.Buffer

@@ -117,7 +117,8 @@
 //   - A replica that is behind. Its grace counts from the first version that it lacks. A revocation or a taint is
 //     critical as soon as a heartbeat of 30 s later still lacks it.
 //   - The config file. `config.unapplied` has its grace, from the file's last change, only if the file is in a
-//     ConfigMap or the store is shared, and no reload has failed.
+//     ConfigMap or the store is shared, and no reload has failed. While the servers' releases differ, it is unknown at
+//     those that do not have the command's.
 //   - A program that lacks the new roots. In the phase `distribute`, its grace follows the rotation's wait for readers.
 //     No other failure of a program has a grace at the server.
 //   - Backups, once one was taken. Warning: none for 1.5 times the longest recent interval, and for 8 days; 26 hours

@@ -11,6 +11,8 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // maxReleases limits the releases that are counted by name, because agents can report any.
@@ -78,6 +80,18 @@ func (in *Installation) countReleases(agents []*adminv1.SurveyedAgent) {
 		connected[syncwire.UnknownRelease] += unlisted
 	}
 	in.Releases = Releases{Servers: servers, Agents: connected.bounded()}
+}
+
+// excuseUpgrade makes config.unapplied unknown at a replica that awaits its turn in an upgrade, and so already sees the
+// config of another release. The servers' releases then differ, or one is restarting.
+func (in *Installation) excuseUpgrade(answers []*Answer) {
+	unapplied := func(f health.Finding) bool { return f.ID == "config.unapplied" }
+	for _, a := range answers {
+		if len(in.Releases.Servers) > 1 && a.State.Release != process.Release() && slices.ContainsFunc(a.Findings, unapplied) {
+			a.Findings = slices.DeleteFunc(a.Findings, unapplied)
+			in.unknown("whether replica %s, which still runs %s, will apply its changed config", a.Name(), a.State.Release)
+		}
+	}
 }
 
 // ReplicaReleases returns the release of each replica that answers, by name.

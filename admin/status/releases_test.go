@@ -6,6 +6,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 func TestReleasesAreCounted(t *testing.T) {
@@ -34,5 +35,18 @@ func TestReleasesAreCounted(t *testing.T) {
 	got := Assess(pair[:1], nil).Releases.Agents
 	if len(got) != maxReleases+1 || got["0.8.0"] != 2 || got["other"] != 101-(maxReleases-1) {
 		t.Error(map[string]int(got))
+	}
+}
+
+func TestAChangedConfigIsExcusedOnlyWhileAReplicaAwaitsItsUpgrade(t *testing.T) {
+	own := process.Release()
+	for releases, want := range map[[2]string]int{{"0.8.0", own}: 0, {"0.8.0", "0.8.0"}: 1, {own, "0.8.0"}: 1} {
+		pair := healthyPair()
+		pair[0].State.Release = releases[0]
+		pair[1].State.Release = releases[1]
+		pair[0].Findings = health.Warn("config.unapplied", "the config file", "has changes", "mesh")
+		if Assess(pair, nil).excuseUpgrade(pair); len(pair[0].Findings) != want {
+			t.Errorf("with the releases %q, the findings are %v", releases, pair[0].Findings)
+		}
 	}
 }

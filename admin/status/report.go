@@ -58,6 +58,7 @@ func (r *Report) AddUnknown(what ...string) {
 // Report adds the clusters, the workloads and the replicas' own findings to the result of Assess for the answers.
 func (in *Installation) Report(answers []*Answer) *Report {
 	in.AssessClusters(answers)
+	in.excuseUpgrade(answers)
 	in.AssessWorkloads(collect.Map(answers, func(a *Answer) *WorkloadsAnswer {
 		a.Workloads.Replica = a.Name()
 		a.Findings = a.Workloads.WithoutCovered(a.Findings)

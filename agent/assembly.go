@@ -58,19 +58,20 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 	a.programs = newPrograms(a)
 	a.naming = client.OpenNaming(client.NamingConfig{File: s.Bundle + suffixNaming, Logger: logger})
 	destinations := newMeshTable(logger)
+	jwtKeys := jwtsvid.OpenBundles(s.Bundle+suffixJWT, pinned.Key, logger)
 	config := IdentityConfig{
 		Client: client.Config{
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
 			Roots: c.Roots, RootsAt: "serverRoots, " + s.ServerRoots, Token: c.Token,
 			Metrics: a.clientMetrics, PinnedTrust: pinned, Naming: a.naming, Mesh: destinations,
-			Closures: new(closures.Tracker),
+			Closures: new(closures.Tracker), JWT: jwtKeys,
 			Federation: client.OpenFederation(client.FederationConfig{
 				File: s.Bundle + suffixFederation, Anchor: pinned, Logger: logger,
 			}),
 		},
 		Logger: logger, Observe: CountRenewals(reg), Table: table, agent: a, programs: a.programs,
+		jwt: &jwtsvid.Config{Cache: jwtsvid.NewCache(reg), Bundles: jwtKeys},
 	}
-	config.EnableJWT(jwtsvid.NewCache(reg), s.Bundle+suffixJWT)
 	a.mode, err = s.newMode(config, reg)
 	if err != nil {
 		return nil, err

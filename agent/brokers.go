@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
-	"time"
 
-	"github.com/go-jose/go-jose/v4"
-	"github.com/go-jose/go-jose/v4/jwt"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/agent/broker"
+	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
@@ -118,7 +116,6 @@ func (n *node) ownPodUID() string {
 		return *uid
 	}
 	raw, _ := n.config.Client.Token(context.Background())
-	token, err := jwt.ParseSigned(raw, []jose.SignatureAlgorithm{jose.RS256, jose.ES256, jose.ES384, jose.ES512})
 	var claims struct {
 		Kubernetes struct {
 			Pod struct {
@@ -126,7 +123,7 @@ func (n *node) ownPodUID() string {
 			} `json:"pod"`
 		} `json:"kubernetes.io"`
 	}
-	if err == nil && token.UnsafeClaimsWithoutVerification(&claims) == nil {
+	if oidc.UnverifiedClaims(raw, &claims) == nil {
 		n.ownUID.Store(&claims.Kubernetes.Pod.UID)
 	}
 	return claims.Kubernetes.Pod.UID
@@ -145,37 +142,25 @@ func (h *nodeHost) Process(ctx context.Context, peer socket.Peer) (*broker.Workl
 }
 
 func (h *nodeHost) Pod(ctx context.Context, namespace, name, uid string) (*broker.Workload, error) {
-	n := h.node
-	for timeout := time.After(unknownPodWait); ; {
-		changed := n.changed.Next()
-		found, listErr := h.find(namespace, name, uid)
-		if found != nil {
-			if spec := found.spec.Load(); name == "" || (spec.Namespace == namespace && spec.Name == name) {
-				return found.brokered(), nil
-			}
-			return nil, &broker.Refusal{Reason: broker.ReasonNotFound, Message: "that UID has another name"}
-		}
-		select {
-		case <-changed:
-			continue
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-timeout:
-		}
-		if listErr != nil {
-			return nil, &broker.Refusal{Reason: broker.ReasonNotReady, Message: reasonNoPodList}
-		}
-		return nil, &broker.Refusal{Reason: broker.ReasonNotFound, Message: "this node runs no such pod"}
+	found, listErr := h.node.awaitPod(ctx, func() *pod { return h.find(namespace, name, uid) })
+	switch {
+	case found != nil && (name == "" || found.spec.Load().isNamed(namespace, name)):
+		return found.brokered(), nil
+	case found != nil:
+		return nil, &broker.Refusal{Reason: broker.ReasonNotFound, Message: "that UID has another name"}
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case listErr != nil:
+		return nil, &broker.Refusal{Reason: broker.ReasonNotReady, Message: reasonNoPodList}
 	}
+	return nil, &broker.Refusal{Reason: broker.ReasonNotFound, Message: "this node runs no such pod"}
 }
 
-// find returns the pod with a UID or, without one, a name. The error is why the node has no current list of pods.
-func (h *nodeHost) find(namespace, name, uid string) (_ *pod, listErr error) {
+// find returns the pod with a UID or, without one, a name. The node's mu is held.
+func (h *nodeHost) find(namespace, name, uid string) *pod {
 	n := h.node
-	n.mu.Lock()
-	defer n.mu.Unlock()
 	if uid != "" {
-		return n.pods[uid], n.mayLackPods()
+		return n.pods[uid]
 	}
 	if n.named == nil {
 		n.named = make(map[[2]string]*pod, len(n.pods))
@@ -184,7 +169,7 @@ func (h *nodeHost) find(namespace, name, uid string) (_ *pod, listErr error) {
 			n.named[[2]string{spec.Namespace, spec.Name}] = p
 		}
 	}
-	return n.named[[2]string{namespace, name}], n.mayLackPods()
+	return n.named[[2]string{namespace, name}]
 }
 
 // machineHost implements broker.Host for the processes of a machine.

@@ -14,8 +14,7 @@ func TestABrokerFindsAPodByItsCurrentName(t *testing.T) {
 	n.settings.Node = &NodeConfig{StateDir: t.TempDir()}
 	n.policies = &nodePolicies{node: n, budget: newPolicyBudget()}
 	find := func(namespace, name string) *pod {
-		p, _ := (&nodeHost{node: n}).find(namespace, name, "")
-		return p
+		return (&nodeHost{node: n}).find(namespace, name, "")
 	}
 	if find("shop", "cached") != web || find("bank", "cached") != nil {
 		t.Error("the pod is not found in its namespace alone")

@@ -60,11 +60,11 @@ type IdentityConfig struct {
 	Table   *consumers.Table // records the identity's consumers; optional
 
 	// The rest is optional.
-	jwt      *jwtsvid.Config // see EnableJWT
-	agent    *assembly       // has the socket, and answers the server's queries
-	programs *programs       // the agent's
-	labels   *task.Failure   // why the workload's labels cannot be read
-	cache    *svidCache      // receives the roots and CRLs
+	jwt      *jwtsvid.Config
+	agent    *assembly     // has the socket, and answers the server's queries
+	programs *programs     // the agent's
+	labels   *task.Failure // why the workload's labels cannot be read
+	cache    *svidCache    // receives the roots and CRLs
 	observer renewalObserver
 	stopped  <-chan struct{} // closed when the agent stops
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -194,28 +195,34 @@ func (n *node) podOf(ctx context.Context, peer socket.Peer) (*pod, error) {
 	if peer.PodError != nil {
 		return nil, peer.PodError
 	}
-	for deadline := time.Now().Add(unknownPodWait); ; {
-		changed := n.changed.Next()
-		n.mu.Lock()
-		p := n.pods[peer.PodUID]
-		listErr := n.mayLackPods()
-		n.mu.Unlock()
-		if p != nil {
-			return p, nil
-		}
-		select {
-		case <-changed:
-			continue
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(time.Until(deadline)):
-		}
-		if listErr == nil {
-			return nil, &sds.Refused{Reason: reasonUnknownPod,
-				Err: fmt.Errorf("the server lists no pod with UID %s", peer.PodUID)}
-		}
+	p, listErr := n.awaitPod(ctx, func() *pod { return n.pods[peer.PodUID] })
+	switch {
+	case p != nil:
+		return p, nil
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case listErr != nil:
 		notify.Wake(n.reconnect) // another server may have the list
 		return nil, &sds.Refused{Reason: reasonNoPodList, Err: listErr, Temporary: true}
+	}
+	unknown := fmt.Errorf("the server lists no pod with UID %s", peer.PodUID)
+	return nil, &sds.Refused{Reason: reasonUnknownPod, Err: unknown}
+}
+
+// awaitPod waits briefly for find, which is called with mu held, to return a pod. If it does not, the error is why the
+// pod may be on the node nevertheless, or nil.
+func (n *node) awaitPod(ctx context.Context, find func() *pod) (_ *pod, listErr error) {
+	ctx, cancel := context.WithTimeout(ctx, unknownPodWait)
+	defer cancel()
+	for {
+		changed := n.changed.Next()
+		n.mu.Lock()
+		p := find()
+		listErr = n.mayLackPods()
+		n.mu.Unlock()
+		if p != nil || !clock.Await(ctx, changed) {
+			return p, listErr
+		}
 	}
 }
 

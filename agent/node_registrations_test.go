@@ -26,6 +26,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sync/client"
@@ -312,8 +313,8 @@ func (s *nodeSite) checkRegistered(caller, pod *corev1.Pod, path, reason string)
 	_, _, err := client.New(client.Config{
 		Servers: []string{s.listen}, Domain: id.Domain(), Roots: client.RootsFile(s.dir + "/roots.pem"),
 		Token: func(ctx context.Context) (string, error) { return s.api.PodToken(ctx, caller) },
-	}).IssuePod(s.Context(), client.PodRequest{
-		ID: id, UID: string(pod.UID), Key: pkitest.NewKey(), Registered: true,
+	}).IssueMember(s.Context(), client.MemberRequest{
+		ID: id, PodUID: string(pod.UID), Key: pkitest.NewKey(), Registration: syncwire.PodRegistration,
 	})
 	if r, ok := errors.AsType[*client.Refused](err); !ok || r.Reason != reason {
 		s.Errorf("%s for %s of %s: got %v, want %s", caller.Name, path, pod.Name, err, reason)

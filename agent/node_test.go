@@ -300,7 +300,7 @@ func (s *nodeSite) checkAuthorization(agent, web, db, remote *corev1.Pod) {
 		{agent, web, db, csr.ReasonNotOnNode},
 		{db, web, web, csr.ReasonNotNodeAgent},
 	} {
-		_, _, err := as(c.caller).IssuePod(s.Context(), client.PodRequest{ID: idOfPod(c.identity), UID: string(c.pod.UID), Key: key})
+		_, _, err := as(c.caller).IssueMember(s.Context(), client.MemberRequest{ID: idOfPod(c.identity), PodUID: string(c.pod.UID), Key: key})
 		if r, ok := errors.AsType[*client.Refused](err); !ok || r.Reason != c.reason {
 			s.Errorf("%s for %s: got %v, want %s", c.caller.Name, c.pod.Name, err, c.reason)
 		}

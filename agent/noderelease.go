@@ -14,7 +14,8 @@ import (
 func (n *node) releaseTerminated(ctx context.Context) error {
 	attestor := NewAttestor(n.settings.Node.CgroupRoot)
 	return task.Loop{Every: 2 * time.Second, Delayed: true, Failure: &task.Failure{
-		Logger: n.config.Logger, Message: "cannot list processes; rotations wait until the SVIDs of deleted pods expire",
+		Logger:  n.config.Logger,
+		Message: "cannot list processes; rotations wait until the SVIDs of deleted pods expire",
 	}}.Run(ctx, func(context.Context) error {
 		uids := n.config.Table.DisconnectedPods()
 		n.mu.Lock()

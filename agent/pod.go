@@ -30,6 +30,10 @@ type podSpec struct {
 	Registrations []podRegistrationSpec `json:"registrations,omitempty"`
 }
 
+func (s *podSpec) isNamed(namespace, name string) bool {
+	return s.Namespace == namespace && s.Name == name
+}
+
 func (s *podSpec) workload() policy.Workload {
 	return policy.Workload{
 		Namespace: s.Namespace, Name: s.Name, ServiceAccount: s.ServiceAccount, Labels: s.Labels,

@@ -5,7 +5,6 @@ import (
 	"crypto"
 	"crypto/x509"
 	"sync/atomic"
-	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/rotate"
@@ -34,21 +33,12 @@ type requester struct {
 func (r *requester) issue(
 	ctx context.Context, key crypto.Signer, current *trust.Identity,
 ) (got rotate.Issued, err error) {
-	var expiry time.Time
-	if current != nil {
-		expiry = current.NotAfter()
-	}
-	switch r.kind {
-	case kindPod:
-		got.Chain, got.Bundle, err = r.client.IssuePod(ctx, client.PodRequest{
-			ID: r.id, UID: r.podUID, Key: key, Replaces: expiry, Current: current, Registered: r.registration != "",
-		})
-	case kindRegistration:
-		got.Chain, got.Bundle, err = r.client.IssueRegistration(ctx, client.RegistrationRequest{
-			ID: r.id, Registration: r.registration, Key: key, Replaces: expiry, Current: current,
-		})
-	default:
+	if r.kind == "" {
 		got.Chain, got.Bundle, err = r.client.Issue(ctx, key)
+	} else {
+		got.Chain, got.Bundle, err = r.client.IssueMember(ctx, client.MemberRequest{
+			ID: r.id, PodUID: r.podUID, Registration: r.registration, Key: key, Current: current,
+		})
 	}
 	if err == nil && r.lastKeyType != nil {
 		// An RSA key costs far more than the request that it may save.

@@ -100,11 +100,12 @@ func TestAFullBatchOfTheLongestMLDSAChainsReachesTheAgent(t *testing.T) {
 	if r, ok := errors.AsType[*client.Refused](err); !ok || r.KeyType() != "mldsa87" {
 		t.Fatalf("a P-256 key: %v", err)
 	}
+	expiring := &trust.Identity{Chain: []*x509.Certificate{{NotAfter: time.Now()}}}
 	c.ExpectRenewals(n)
 	var wg sync.WaitGroup
 	for range n {
 		wg.Go(func() {
-			chain, _, err := c.IssuePod(t.Context(), client.PodRequest{ID: id, Key: key, Replaces: time.Now()})
+			chain, _, err := c.IssueMember(t.Context(), client.MemberRequest{ID: id, Key: key, Current: expiring})
 			if err != nil || len(chain) != 7 {
 				t.Errorf("%d certificates, %v", len(chain), err)
 			}

@@ -31,8 +31,8 @@ import (
 
 // Rotation is what both sides ask a server's rotation controller.
 type Rotation interface {
-	// CheckSignsIssuers returns an error unless this CA can sign the issuers of a further cluster. With ask, it may send
-	// a request to its parent CA.
+	// CheckSignsIssuers returns an error unless this CA can sign the issuers of a further cluster. With ask, it may
+	// send a request to its parent CA.
 	CheckSignsIssuers(ctx context.Context, ask bool) error
 	// ReportForParent returns the part of a report that follows from the document and the gates.
 	ReportForParent() document.Report

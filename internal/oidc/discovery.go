@@ -36,7 +36,8 @@ func NewClient(roots *x509.CertPool, check func(*url.URL) error) Client {
 		}
 		return check(next.URL)
 	}
-	return Client{HTTP: &http.Client{Timeout: timeout, Transport: transport, CheckRedirect: checkRedirect}, Check: check}
+	client := &http.Client{Timeout: timeout, Transport: transport, CheckRedirect: checkRedirect}
+	return Client{HTTP: client, Check: check}
 }
 
 // KeySet fetches an issuer's key set by discovery. Only an issuer with plain HTTP may serve its keys that way.

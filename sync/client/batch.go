@@ -13,9 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -30,16 +28,17 @@ const (
 	gatherTime = 250 * time.Millisecond
 )
 
-// PodRequest is a node agent's request for the certificate of a pod on its node.
-type PodRequest struct {
-	ID       trust.ID
-	UID      string
-	Key      crypto.Signer
-	Replaces time.Time // expiry of the pod's current SVID; zero if it has none
-	// Current is the pod's SVID. It authenticates the renewal as a last resort if the agent's token cannot. Optional.
+// MemberRequest is a node or machine agent's request for the certificate of one of its identities.
+type MemberRequest struct {
+	ID     trust.ID
+	PodUID string // empty on a machine
+	// Registration is the ID of a machine's registration, or syncwire.PodRegistration for a pod's. It is empty for a
+	// pod's own identity.
+	Registration string
+	Key          crypto.Signer
+	// Current is the SVID that is renewed, or nil. A pod's own authenticates the renewal as a last resort, if the
+	// agent's token cannot.
 	Current *trust.Identity
-	// Registered is set if ID is that of one of the pod's registrations.
-	Registered bool
 }
 
 // batchQueue holds the requests of a node or machine agent that have not been sent yet.
@@ -64,19 +63,17 @@ type queued struct {
 	err    error
 }
 
-// IssuePod is like Issue, for a pod of the agent's node. Concurrent calls are batched; a single call is not delayed.
-func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificate, *trust.Bundle, error) {
-	req, err := c.request(r.ID, r.Key)
+// IssueMember is like Issue, for an identity of the agent's node or machine. Concurrent calls are batched; a single
+// call is not delayed.
+func (c *Client) IssueMember(ctx context.Context, r MemberRequest) ([]*x509.Certificate, *trust.Bundle, error) {
+	req, err := c.request(r.ID, r.Key, r.Current)
 	if err != nil {
 		return nil, nil, err
 	}
-	req.PodUid = r.UID
-	req.ReplacesIssuer = issuerOf(r.Current)
-	if r.Registered {
-		req.Registration = syncwire.PodRegistration
-	}
-	chain, bundle, err := c.issueBatched(ctx, req, r.Replaces)
-	if r.Registered || !mayRenewByCertificate(r.Current, err) {
+	req.PodUid = r.PodUID
+	req.Registration = r.Registration
+	chain, bundle, err := c.issueBatched(ctx, req)
+	if r.Registration != "" || !mayRenewByCertificate(r.Current, err) {
 		return chain, bundle, err
 	}
 	chain, bundle, second := c.renewByCertificate(ctx, r)
@@ -90,13 +87,12 @@ func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificat
 
 // issueBatched queues a request and waits for its result.
 func (c *Client) issueBatched(
-	ctx context.Context, req *chanceryv1.CertificateRequest, replaces time.Time,
+	ctx context.Context, req *chanceryv1.CertificateRequest,
 ) ([]*x509.Certificate, *trust.Bundle, error) {
-	req.ReplacesUntil = rpc.Timestamp(replaces)
 	item := &queued{ctx: ctx, req: req, done: make(chan struct{})}
 	q := &c.batches
 	q.mu.Lock()
-	if q.expected > 0 && !replaces.IsZero() {
+	if q.expected > 0 && req.GetReplacesUntil() != nil {
 		q.gathered = append(q.gathered, item)
 		q.expected--
 		if q.expected == 0 {
@@ -194,9 +190,7 @@ func (c *Client) sendBatch(pending []*queued) {
 	defer cancel()
 	ctx, who, err := c.withCredentials(ctx)
 	final := err != nil
-	s := c.active.Current()
-	streamUsable := func() bool { return s != nil && (s.Only || !c.servers.Avoids(s.To)) }
-	if !final && streamUsable() {
+	if s := c.active.Current(); !final && c.usable(s) {
 		final, err = c.callOverStream(ctx, s, do)
 	}
 	if !final {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/rpc"
 )
 
 func TestExpectedRenewalsAreOneCallAndDelayNoNewPod(t *testing.T) {
@@ -23,7 +24,7 @@ func TestExpectedRenewalsAreOneCallAndDelayNoNewPod(t *testing.T) {
 			noToken := errors.New("no token")
 			c := New(Config{Token: func(context.Context) (string, error) { calls.Add(1); return "", noToken }})
 			issue := func(replaces time.Time) {
-				_, _, err := c.issueBatched(t.Context(), new(chanceryv1.CertificateRequest), replaces)
+				_, _, err := c.issueBatched(t.Context(), &chanceryv1.CertificateRequest{ReplacesUntil: rpc.Timestamp(replaces)})
 				if !errors.Is(err, noToken) {
 					t.Errorf("got %v", err)
 				}

@@ -141,20 +141,16 @@ func (r *Refused) Transient() bool {
 
 // Issue requests a certificate for the key. It returns the chain, leaf first and not yet verified, and the bundle.
 func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certificate, *trust.Bundle, error) {
-	req, err := c.request(c.config.ID, key)
+	ctx, who, err := c.withCredentials(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	req, err := c.request(c.config.ID, key, who.own)
 	if err != nil {
 		return nil, nil, err
 	}
 	var chain []*x509.Certificate
 	var bundle *trust.Bundle
-	ctx, who, err := c.withCredentials(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	if who.own != nil {
-		req.ReplacesUntil = timestamppb.New(who.own.NotAfter())
-	}
-	req.ReplacesIssuer = issuerOf(c.valid())
 	do := func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		resp, err := c.call(ctx, conn, t, req)
 		if err != nil {
@@ -174,14 +170,6 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 		return nil, nil, err
 	}
 	return chain, bundle, nil
-}
-
-// issuerOf returns the key identifier of an SVID's issuer, or nil if there is no SVID.
-func issuerOf(id *trust.Identity) []byte {
-	if id == nil {
-		return nil
-	}
-	return id.Leaf().AuthorityKeyId
 }
 
 // valid returns the current SVID, unless it has expired or is not yet valid.
@@ -216,7 +204,10 @@ func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 	return token, nil
 }
 
-func (c *Client) request(id trust.ID, key crypto.Signer) (*chanceryv1.CertificateRequest, error) {
+// request builds a request. replaces is the SVID that it renews, or nil.
+func (c *Client) request(
+	id trust.ID, key crypto.Signer, replaces *trust.Identity,
+) (*chanceryv1.CertificateRequest, error) {
 	der, err := pkcs10.Create(key, id.String())
 	if err != nil {
 		return nil, fmt.Errorf("creating CSR: %w", err)
@@ -224,6 +215,10 @@ func (c *Client) request(id trust.ID, key crypto.Signer) (*chanceryv1.Certificat
 	req := &chanceryv1.CertificateRequest{Csr: der, SpiffeId: id.String(), KeyTypes: c.config.KeyTypes}
 	if c.config.TTL > 0 {
 		req.Lifetime = durationpb.New(c.config.TTL)
+	}
+	if replaces != nil {
+		req.ReplacesUntil = timestamppb.New(replaces.NotAfter())
+		req.ReplacesIssuer = replaces.Leaf().AuthorityKeyId
 	}
 	return req, nil
 }

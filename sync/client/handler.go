@@ -31,7 +31,8 @@ type Handler interface {
 	Served() ([]*trust.Identity, <-chan struct{})
 	// Consumers returns the state of the agent's consumers, and a channel that is closed when it changes.
 	Consumers() (*chanceryv1.ConsumersState, <-chan struct{})
-	// Notices describes the consumers that ignore CRLs, and the agent's fallbacks. At most 20 lines of 200 bytes are sent.
+	// Notices describes the consumers that ignore CRLs, and the agent's fallbacks. At most 20 lines of 200 bytes
+	// are sent.
 	Notices() []string
 	// Names returns the federated trust domains whose roots are missing, and the requested names in trust domains that
 	// the CA has left or is leaving.
@@ -43,8 +44,8 @@ type Handler interface {
 // PoolHandler is an agent with many identities.
 type PoolHandler interface {
 	Handler
-	// SetTrustError receives the error when a server's certificate or its roots and CRLs fail verification, and nil when
-	// an update passes it.
+	// SetTrustError receives the error when a server's certificate or its roots and CRLs fail verification, and nil
+	// when an update passes it.
 	SetTrustError(error)
 }
 

@@ -82,7 +82,7 @@ func jwtRefusal(err error) error {
 // jwtConnection returns an open connection, or nil.
 func (c *Client) jwtConnection() *Connection {
 	for _, s := range []*Connection{c.jwt.spare.Load(), c.active.Current()} {
-		if s != nil && (s.Only || !c.servers.Avoids(s.To)) {
+		if c.usable(s) {
 			return s
 		}
 	}

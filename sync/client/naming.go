@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/internal/task"
@@ -22,7 +23,6 @@ import (
 const (
 	namingFormat  = 1
 	maxServices   = 2000 // the server's limits
-	maxService    = 320
 	maxIdentities = 1000
 	maxNamingFile = 16 << 20
 	// subscribeDelay batches subscriptions, because a starting proxy requests hundreds of services at once.
@@ -119,7 +119,7 @@ func (t *NamingTable) parse(data []byte) error {
 
 // parseIdentities validates a service's name and identities.
 func parseIdentities(name string, identities []string) ([]trust.ID, error) {
-	if !ValidService(name) {
+	if !syncwire.ValidService(name) {
 		return nil, fmt.Errorf("invalid service name %.80q; expected NAMESPACE/NAME", name)
 	}
 	if n := len(identities); n > maxIdentities {
@@ -136,16 +136,9 @@ func parseIdentities(name string, identities []string) ([]trust.ID, error) {
 	return ids, nil
 }
 
-// ValidService reports whether name has the form NAMESPACE/NAME.
-func ValidService(name string) bool {
-	ns, rest, ok := strings.Cut(name, "/")
-	return ok && len(name) <= maxService && ns != "" && rest != "" &&
-		strings.IndexFunc(ns+rest, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
-}
-
 // Subscribe subscribes to a service until the matching Unsubscribe.
 func (t *NamingTable) Subscribe(name string) error {
-	if !ValidService(name) {
+	if !syncwire.ValidService(name) {
 		return fmt.Errorf("invalid service name %.80q; expected NAMESPACE/NAME", name)
 	}
 	t.mu.Lock()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/durable/durabletest"
 )
 
@@ -193,7 +194,7 @@ func TestThereIsRoomForSoMany(t *testing.T) {
 		if asked := n.askedFor(); strings.Contains(asked, "foo/0007") || !strings.Contains(asked, "foo/0003") || !strings.Contains(asked, "foo/more") {
 			t.Error("the wrong one has given way")
 		}
-		for _, bad := range []string{"", "foo", "/a", "a/", "a/b/c", "a/b c", "a/\x00", "a/" + strings.Repeat("x", maxService)} {
+		for _, bad := range []string{"", "foo", "/a", "a/", "a/b/c", "a/b c", "a/\x00", "a/" + strings.Repeat("x", syncwire.MaxServiceName)} {
 			if n.Subscribe(bad) == nil {
 				t.Errorf("%.30q is asked for", bad)
 			}
@@ -278,7 +279,7 @@ func FuzzNamingParse(f *testing.F) {
 		}
 		known, _ := n.Known()
 		for name, ids := range known {
-			if !ValidService(name) || ids == nil || len(ids) > maxIdentities {
+			if !syncwire.ValidService(name) || ids == nil || len(ids) > maxIdentities {
 				t.Errorf("%q: %v", name, ids)
 			}
 		}

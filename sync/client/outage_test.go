@@ -137,8 +137,8 @@ func TestRenewalByCertificateWhileTheTokenIsUnusable(t *testing.T) {
 			for svid, want := range map[*trust.Identity]bool{
 				expiring: denial.Reason != csr.ReasonPodGone, fresh: false, nil: false,
 			} {
-				request := client.PodRequest{ID: web, UID: "uid", Key: newKey(), Current: svid}
-				if _, _, err := client.New(cfg).IssuePod(t.Context(), request); (err == nil) != want {
+				request := client.MemberRequest{ID: web, PodUID: "uid", Key: newKey(), Current: svid}
+				if _, _, err := client.New(cfg).IssueMember(t.Context(), request); (err == nil) != want {
 					t.Errorf("node agent: got %v, want success: %t", err, want)
 				}
 			}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/trust"
@@ -29,14 +28,12 @@ func mayRenewByCertificate(current *trust.Identity, err error) bool {
 
 // renewByCertificate renews a pod's SVID with that SVID as the only credential, as the pod's own sidecar would.
 func (c *Client) renewByCertificate(
-	ctx context.Context, r PodRequest,
+	ctx context.Context, r MemberRequest,
 ) (chain []*x509.Certificate, bundle *trust.Bundle, err error) {
-	req, err := c.request(r.ID, r.Key)
+	req, err := c.request(r.ID, r.Key, r.Current)
 	if err != nil {
 		return nil, nil, err
 	}
-	req.ReplacesUntil = timestamppb.New(r.Current.NotAfter())
-	req.ReplacesIssuer = issuerOf(r.Current)
 	err = c.askAll(c.withCluster(ctx), r.Current, func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		resp, err := c.send(ctx, conn, t, &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{req}})
 		if err == nil {

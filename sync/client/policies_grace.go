@@ -6,6 +6,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 )
 
 const (
@@ -69,25 +70,17 @@ func (g *gracePeriod) over(now time.Time) bool { return g.running() && !now.Befo
 
 // acceptAfterGrace accepts the held set when its grace period is over. It runs until ctx is canceled.
 func (t *PolicyTable) acceptAfterGrace(ctx context.Context) {
-	for {
-		var due <-chan time.Time
+	task.Loop{Wake: t.grace.changed}.RunTimed(ctx, func(context.Context) (time.Duration, error) {
 		t.mu.Lock()
-		if t.grace.running() {
-			due = time.After(time.Until(t.grace.end()))
+		defer t.mu.Unlock()
+		if t.grace.over(time.Now()) {
+			t.take(t.grace.set)
 		}
-		t.mu.Unlock()
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.grace.changed:
-		case <-due:
-			t.mu.Lock()
-			if t.grace.over(time.Now()) { // the set may have been dropped meanwhile
-				t.take(t.grace.set)
-			}
-			t.mu.Unlock()
+		if !t.grace.running() {
+			return task.Never, nil
 		}
-	}
+		return time.Until(t.grace.end()), nil
+	})
 }
 
 // Older reports whether the current server's set was rejected as older than another server's.

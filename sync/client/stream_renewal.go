@@ -22,12 +22,14 @@ func (c *Client) streamConnection(who callCredentials) *Connection {
 	if who.own == nil || who.token == "" {
 		return nil
 	}
-	s := c.active.For(who.own.Leaf())
-	if s == nil || (!s.Only && c.servers.Avoids(s.To)) {
-		return nil
+	if s := c.active.For(who.own.Leaf()); c.usable(s) {
+		return s
 	}
-	return s
+	return nil
 }
+
+// usable reports whether there is a connection, and no reason to prefer another server.
+func (c *Client) usable(s *Connection) bool { return s != nil && (s.Only || !c.servers.Avoids(s.To)) }
 
 // callOverStream runs a call on the stream's connection. The result is final if another connection would not change
 // it. Otherwise the caller proceeds as usual, and a server that failed is tried last.

@@ -178,7 +178,8 @@ func (w *syncStream) servesMany() bool {
 func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) (began bool, err error) {
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, syncwire.FullCRLsHeader, "1"))
 	defer cancel()
-	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(ctx, grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
+	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(ctx,
+		grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
 	if err != nil {
 		return false, refusedBy(err)
 	}

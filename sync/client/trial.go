@@ -18,18 +18,14 @@ const reasonNoTrial = "NO_TRIAL"
 func (c *Client) IssueTrial(
 	ctx context.Context, id trust.ID, podUID, registration string, key crypto.Signer,
 ) (chain []*x509.Certificate, generation uint64, _ error) {
-	req, err := c.request(id, key)
+	req, err := c.request(id, key, nil)
 	if err != nil {
 		return nil, 0, err
 	}
 	req.Trial = true
 	req.PodUid = podUID
 	req.Registration = registration
-	ctx, who, err := c.withCredentials(ctx)
-	if err != nil {
-		return nil, 0, err
-	}
-	err = c.askAll(ctx, who.own, func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
+	err = c.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		resp, err := c.call(ctx, conn, t, req)
 		if err != nil {
 			return err

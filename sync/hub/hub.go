@@ -42,8 +42,8 @@ type History interface {
 	Checkpoints() []string
 	// HighWaterMark returns the high-water mark of the server's document, or nil.
 	HighWaterMark() *chanceryv1.DocumentMark
-	// CheckHighWaterMark is called when an agent presents a higher mark: the server is behind, its store was rolled back,
-	// or the mark is forged. It may block, which delays only that stream. ctx is canceled when the stream closes.
+	// CheckHighWaterMark is called when an agent presents a higher mark: the server is behind, its store was rolled
+	// back, or the mark is forged. It may block, which delays only that stream. ctx is canceled when the stream closes.
 	CheckHighWaterMark(context.Context, *chanceryv1.DocumentMark)
 }
 
@@ -81,7 +81,7 @@ type Hub struct {
 	rejected  prometheus.Counter
 	closing   chan struct{} // closed by Close
 	closeOnce sync.Once     // closes ending
-	naming    naming
+	naming    *serviceRegistry
 	jwt       jwtType
 	mesh      meshType
 	policies  *PolicyRegistry
@@ -186,11 +186,8 @@ func New(c Config) *Hub {
 		config: c, start: time.Now(), closing: make(chan struct{}),
 		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{},
 		slots: quota.NewKeyed(maxAgents, maxKeyAgents), reportBytes: quota.NewKeyed(maxReportBytes, maxKeyReportBytes),
+		naming:   newServiceRegistry(c),
 		policies: NewPolicyRegistry(PolicyConfig{Subscribe: c.Policies.Subscribe, At: c.Policies.At, Logger: c.Logger}),
-	}
-	h.naming = naming{
-		newServiceRegistry((*chanceryv1.SyncRequest).GetServices, h.naming.encodeService, c.Logger),
-		c.Naming,
 	}
 	if c.Mesh != nil {
 		h.mesh = meshType{all: c.Mesh, tableOf: c.ClusterMesh, server: meshtable.Server{Done: h.closing}}

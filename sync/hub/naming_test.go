@@ -206,7 +206,7 @@ func TestNamingHasBounds(t *testing.T) {
 		`invalid service name "/a"`:           {Services: []string{"/a"}},
 		`invalid service name "a/b/c"`:        {Services: []string{"a/b/c"}},
 		`invalid service name "a/b c"`:        {Services: []string{"a/b c"}},
-		"of at most 320 bytes":                {Services: []string{"a/" + strings.Repeat("x", maxServiceName)}},
+		"of at most 320 bytes":                {Services: []string{"a/" + strings.Repeat("x", syncwire.MaxServiceName)}},
 		"21 trust domains":                    {UnknownAuthorities: many(maxUnknown+1, "td%d")},
 		`trust domain "TD" has the character`: {UnknownAuthorities: []string{"TD"}},
 		"21 names of former trust domains":    {FormerNames: many(maxFormer+1, "spiffe://td/%d")},

@@ -21,9 +21,8 @@ const resourceInterval = 50 * time.Millisecond
 // agent keeps what an update does not mention. A type whose source is missing or not synced must therefore send
 // nothing, because another server may have sent good data.
 //
-// To add a type, implement this interface and list it in Hub.resourceTypes. If its resources are named after services,
-// embed a serviceRegistry, as naming does. An agent that does not know it must be able to ignore it; see package
-// syncwire.
+// To add a type, implement this interface and list it in Hub.resourceTypes. An agent that does not know it must be
+// able to ignore it; see package syncwire.
 type resourceType interface {
 	// check validates the type's fields of a request. An error closes the stream.
 	check(*chanceryv1.SyncRequest) error
@@ -46,7 +45,7 @@ type subscriber interface {
 // resourceTypes lists the types in the order in which they appear in an update.
 func (h *Hub) resourceTypes() []resourceType {
 	return []resourceType{
-		podsType{}, &h.naming, h.policies, &h.mesh, registrationsType{h}, &h.jwt, podNamesType{}, queriesType{},
+		podsType{}, h.naming, h.policies, &h.mesh, registrationsType{h}, &h.jwt, podNamesType{}, queriesType{},
 	}
 }
 

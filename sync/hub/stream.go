@@ -124,8 +124,8 @@ func (h *Hub) encode(s *stream, n message) (*encoded, error) {
 	m := new(encoded)
 	if n.update != nil {
 		own, err := proto.Marshal(&chanceryv1.SyncUpdate{
-			Version: n.update.version, Checkpoints: h.config.History.Checkpoints(), DocumentMark: h.config.History.HighWaterMark(),
-			Reissue: n.reissue, Journals: true, // see syncwire.Reads
+			Version: n.update.version, Checkpoints: h.config.History.Checkpoints(),
+			DocumentMark: h.config.History.HighWaterMark(), Reissue: n.reissue, Journals: true, // see syncwire.Reads
 		})
 		if err != nil {
 			return nil, fmt.Errorf("encoding an update: %w", err)

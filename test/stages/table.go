@@ -566,10 +566,11 @@ var benchStages = []stage{
 		"scale -pods 150000 -limit 0 -topics=false -failover=false -idle 1m -steady 1m -baseline "+newestRelease,
 		// With less churn, the peak depends on whether the heap happens to reach its goal before the end.
 		"scale -pods 150000 -limit 0 -topics=false -failover=false -churn 5000 -template"),
-	bench("bench-mesh", "proxies, policies, secure naming and the console", []string{"envoy", "envoy-oldest", newestRelease},
+	bench("bench-mesh", "proxies, policies, secure naming, commands and the console",
+		[]string{"envoy", "envoy-oldest", newestRelease},
 		"scale -proxies 110 -dials 10 -services 1000 -endpoints 14 -pods 1500 -agents 0 -churn 0",
 		"scale -proxies 110 -dials 10 -services 10000 -endpoints 14 -pods 15000 -agents 0 -churn 0",
-		"naming", "policy", "policy/clients", "ads", "console"),
+		"naming", "policy", "policy/clients", "ads", "commands"),
 	{
 		Name: "bench-cluster", Suite: "bench", Tools: with(nodeTools, newestRelease), Root: true, Binary: true,
 		covers: "a pod's start and an idle installation's API requests on a real node, beside the newest release",

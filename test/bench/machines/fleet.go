@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/test/bench/internal/inventory"
 )
 
 // fleet is the Sync streams of machines, each on its own connection.
@@ -38,7 +39,7 @@ func connect(ctx context.Context, dir, address string, key ed25519.PrivateKey) (
 		var conn *grpc.ClientConn
 		if conn, err = grpc.NewClient(address, grpc.WithTransportCredentials(creds)); err == nil {
 			f.conns = append(f.conns, conn)
-			err = f.open(ctx, conn, machineName(i), key)
+			err = f.open(ctx, conn, inventory.MachineName(i), key)
 		}
 	}
 	return f, err

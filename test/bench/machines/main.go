@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/test/bench/internal/inventory"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -80,7 +81,9 @@ func measure(ctx context.Context, binary, dir, state string, n int) error {
 	if err := os.WriteFile(config, fmt.Appendf(nil, serverConfig, state), 0o600); err != nil {
 		return err
 	}
-	key, err := seed(ctx, binary, config, n)
+	key, err := inventory.Fleet{
+		Machines: n, Connected: *agents, GroupRegistrations: groupLimit - spare,
+	}.Seed(ctx, binary, config)
 	if err != nil {
 		return err
 	}
@@ -143,7 +146,7 @@ func measureCalls(ctx context.Context, binary, config string, server *parts.Proc
 	tokens := make([]string, *calls)
 	createToken := func(i int) error {
 		resp, err := machines.CreateJoinToken(ctx, &adminv1.CreateJoinTokenRequest{
-			Ttl: durationpb.New(time.Hour), Group: group,
+			Ttl: durationpb.New(time.Hour), Group: inventory.Group,
 		})
 		tokens[i] = resp.GetToken()
 		return err
@@ -167,8 +170,10 @@ func measureCalls(ctx context.Context, binary, config string, server *parts.Proc
 			_, err := join.Join(ctx, join.Options{StateDir: filepath.Join(dir, fmt.Sprint("vm", i)), Token: tokens[i]})
 			return err
 		}},
-		{"registration", *calls, func(i int) error { return register(i, machineName(i%*agents), "", 1) }},
-		{"registration-for-all", spare, func(i int) error { return register(i, "", group, *agents) }},
+		{"registration", *calls, func(i int) error {
+			return register(i, inventory.MachineName(i%*agents), "", 1)
+		}},
+		{"registration-for-all", spare, func(i int) error { return register(i, "", inventory.Group, *agents) }},
 		{"machine-list", listCalls, func(int) error { return command("machine", "list") }},
 		{"registration-list", listCalls, func(int) error { return command("registration", "list") }},
 		{"export", 1, func(int) error { return command("state", "export", "-o", filepath.Join(dir, "export.json")) }},

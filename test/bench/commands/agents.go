@@ -2,7 +2,10 @@ package main
 
 import (
 	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -28,13 +31,15 @@ func connectAgents(ctx context.Context, dir, address string, tokens *parts.Token
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(parts.Must(os.ReadFile(filepath.Join(dir, "roots.pem"))))
 	creds := credentials.NewTLS(&tls.Config{RootCAs: roots, ServerName: "localhost", MinVersion: tls.VersionTLS13})
+	key := parts.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	csr := parts.Must(x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest), key))
 	conns := make([]*grpc.ClientConn, identities)
 	var g errgroup.Group
 	g.SetLimit(connecting)
 	for i := range conns {
 		conns[i] = parts.Must(grpc.NewClient(address, grpc.WithTransportCredentials(creds),
 			grpc.WithReadBufferSize(4<<10), grpc.WithWriteBufferSize(4<<10)))
-		g.Go(func() error { return runAgent(ctx, conns[i], tokens, i) })
+		g.Go(func() error { return runAgent(ctx, conns[i], tokens, csr, i) })
 	}
 	parts.Check(g.Wait())
 	return func() {
@@ -46,7 +51,7 @@ func connectAgents(ctx context.Context, dir, address string, tokens *parts.Token
 
 // runAgent returns once the server has the agent's report. The agent acknowledges only its first bundle, so that a
 // rotation waits for it. Every tenth has a request refused.
-func runAgent(ctx context.Context, conn *grpc.ClientConn, tokens *parts.Tokens, i int) error {
+func runAgent(ctx context.Context, conn *grpc.ClientConn, tokens *parts.Tokens, csr []byte, i int) error {
 	w, err := tokens.Workload(i, 100)
 	if err != nil {
 		return err
@@ -59,13 +64,18 @@ func runAgent(ctx context.Context, conn *grpc.ClientConn, tokens *parts.Tokens, 
 			return fmt.Errorf("agent %d: a request without a CSR was not refused", i)
 		}
 	}
+	agent := random(16)
+	svid, err := issue(ctx, client, agent, csr)
+	if err != nil {
+		return fmt.Errorf("agent %d: %w", i, err)
+	}
 	stream, err := client.Sync(ctx, grpc.WaitForReady(true))
 	var u *chanceryv1.SyncUpdate
 	if err == nil {
 		u, err = stream.Recv()
 	}
 	if err == nil {
-		err = stream.Send(report(u, w.ID, i))
+		err = stream.Send(report(u, agent, svid, i))
 	}
 	for err == nil && len(u.GetPolicies()) == 0 {
 		u, err = stream.Recv()
@@ -83,17 +93,33 @@ func runAgent(ctx context.Context, conn *grpc.ClientConn, tokens *parts.Tokens, 
 	return nil
 }
 
+// issue gets an SVID, so that the logs and the ledger have one for each agent.
+func issue(ctx context.Context, client chanceryv1.IssuanceClient, agent, csr []byte) (*x509.Certificate, error) {
+	request := &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{{Csr: csr}}, Agent: agent}
+	resp, err := client.Issue(ctx, request, grpc.WaitForReady(true))
+	if err != nil {
+		return nil, err
+	}
+	result := resp.GetResults()[0]
+	if result.GetCertificate() == nil {
+		return nil, fmt.Errorf("no SVID: %v", result.GetRefusal())
+	}
+	return x509.ParseCertificate(result.GetCertificate().GetChain()[0])
+}
+
 // report acknowledges an update, and describes the SVID and the workload of the i-th agent.
-func report(u *chanceryv1.SyncUpdate, id string, i int) *chanceryv1.SyncRequest {
-	expiry := timestamppb.New(time.Now().Add(12*time.Hour + time.Duration(i*7919%43200)*time.Second))
+func report(u *chanceryv1.SyncUpdate, agent []byte, svid *x509.Certificate, i int) *chanceryv1.SyncRequest {
+	expiry := timestamppb.New(svid.NotAfter)
+	hash := sha256.Sum256(svid.Raw)
 	account := fmt.Sprint("app-", i)
 	return &chanceryv1.SyncRequest{
 		Release: "devel", Acknowledged: u.GetVersion(),
 		Consumers: &chanceryv1.ConsumersState{
-			Agent: random(16), Generation: u.GetBundle().GetGeneration(), Until: expiry, Consumers: 1,
+			Agent: agent, Generation: u.GetBundle().GetGeneration(), Until: expiry, Consumers: 1,
 		},
 		Served: []*chanceryv1.ServedSvid{{
-			SpiffeId: id, Serial: random(20), CertificateHash: random(32), Issuer: random(20), NotAfter: expiry,
+			SpiffeId: svid.URIs[0].String(), Serial: svid.SerialNumber.Bytes(), CertificateHash: hash[:],
+			Issuer: svid.AuthorityKeyId, NotAfter: expiry,
 		}},
 		Workloads: []*chanceryv1.PolicyWorkload{{
 			Key: account, Namespace: fmt.Sprint("bench-", i%namespaces), ServiceAccount: account,

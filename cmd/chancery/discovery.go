@@ -115,22 +115,27 @@ func findServer(cmd *cobra.Command, args []string) error {
 	if !takesBoth || address.Value.String() != "" || commandName(cmd) == "doctor" { // doctor's subject is the file
 		return nil
 	}
-	if file := config.Value.String(); cli.IsRegular(file) && isAgentConfig(file) {
+	file := config.Value.String()
+	if !cli.IsRegular(file) {
+		return nil
+	}
+	settings, mistake := server.Load(file)
+	if mistake == nil {
+		adminflags.RememberSocket(cmd, file, settings.AdminSocket())
+		return nil
+	}
+	if isAgentConfig(file) {
 		return fmt.Errorf("%s is an agent's config, and this command needs a server's", file)
 	}
-	if socket := socketDespiteMistake(cmd, config.Value.String()); socket != "" {
+	if socket := socketDespiteMistake(cmd, file, mistake); socket != "" {
 		return errors.Join(config.Value.Set(""), address.Value.Set(socket))
 	}
 	return nil
 }
 
-// socketDespiteMistake returns the admin socket if a config file is invalid and its server is running, or else "".
-func socketDespiteMistake(cmd *cobra.Command, config string) string {
+// socketDespiteMistake returns the admin socket of an invalid config file if its server is running, or else "".
+func socketDespiteMistake(cmd *cobra.Command, config string, mistake error) string {
 	if !cli.IsRegular(config) {
-		return ""
-	}
-	_, mistake := server.Load(config)
-	if mistake == nil {
 		return ""
 	}
 	dir := server.StateDirOf(config)
@@ -185,14 +190,14 @@ func selectDefault(cmd *cobra.Command) error {
 	// Setting the Value leaves the flag marked as not given, so suggested commands do not repeat it.
 	switch {
 	case flags.Changed("log"): // excludes -c
-		if socket := socketDespiteMistake(cmd, config); socket != "" {
+		settings, mistake := server.Load(config)
+		if mistake == nil {
+			return flags.Lookup("admin").Value.Set(settings.AdminSocket())
+		}
+		if socket := socketDespiteMistake(cmd, config, mistake); socket != "" {
 			return flags.Lookup("admin").Value.Set(socket)
 		}
-		settings, err := server.Load(config)
-		if err != nil {
-			return err
-		}
-		return flags.Lookup("admin").Value.Set(settings.AdminSocket())
+		return mistake
 	case socket != "" && flags.Lookup("admin") != nil && flags.Lookup("log") == nil && name != "doctor":
 		return flags.Lookup("admin").Value.Set(socket)
 	}

@@ -3,6 +3,7 @@ package evidence_test
 import (
 	"bytes"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -141,6 +142,13 @@ func TestEveryLaggingConsumerIsNamed(t *testing.T) {
 			if len(all) != 111 || omitted != 0 || all[0].Pod != "demo/live" || all[0].Node != "east/n2" ||
 				!strings.Contains(all[0].Why, why) {
 				t.Errorf("%d listed and %d omitted, starting with %+v", len(all), omitted, all[0])
+			}
+			for _, pod := range []string{"demo/live", all[110].Pod, "demo/absent"} {
+				inPod := func(l evidence.Laggard) bool { return l.Pod == pod }
+				want := slices.DeleteFunc(slices.Clone(all), func(l evidence.Laggard) bool { return !inPod(l) })
+				if got := r.LaggardsAt(time.Now(), inPod); !reflect.DeepEqual(got, want) && len(got)+len(want) > 0 {
+					t.Errorf("pod %s has %+v", pod, got)
+				}
 			}
 		}
 		check("old issuer")

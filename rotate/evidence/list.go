@@ -2,6 +2,7 @@ package evidence
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -59,6 +60,40 @@ func (l Laggard) String() string {
 // Laggards returns up to limit consumers that are behind the current goal, and counts the others. As in the gate, one
 // that another replica has settled does not count, unless it is connected here.
 func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int) {
+	return l.listLaggards(now, limit, func(*entry) bool { return true })
+}
+
+// LaggardsAt is Laggards for one pod or machine. match must judge only by the location, because the ledger does not
+// describe the consumers elsewhere.
+func (l *Ledger) LaggardsAt(now time.Time, match func(Laggard) bool) []Laggard {
+	all, _ := l.listLaggards(now, math.MaxInt, func(e *entry) bool { return e.isAt(match) })
+	return slices.DeleteFunc(all, func(one Laggard) bool { return !match(one) })
+}
+
+// isAt reports whether the location of an entry matches, or that of any pod that its reports name.
+func (e *entry) isAt(match func(Laggard) bool) bool {
+	at := e.locate(Laggard{})
+	found := match(at)
+	try := func(pod string) {
+		at.Pod = pod
+		found = found || (pod != "" && match(at))
+	}
+	for i := range e.reports {
+		x := &e.reports[i]
+		for _, d := range x.details {
+			try(d.Pod)
+		}
+		for _, p := range x.watched {
+			try(p.pod)
+		}
+		for _, pod := range x.pods {
+			try(pod)
+		}
+	}
+	return found
+}
+
+func (l *Ledger) listLaggards(now time.Time, limit int, keep func(*entry) bool) (all []Laggard, omitted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.goal.IsZero() {
@@ -67,7 +102,7 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 	a := l.targetOf(l.goal, now)
 	l.eachClassified(a, func(consumer uint64, e *entry, v verdict) {
 		switch {
-		case !v.reason.Waits():
+		case !v.reason.Waits() || !keep(e):
 		case v.here && e.standIn: // the agent's own entry names the same consumers
 		case !v.here && l.settledElsewhere(consumer):
 		case len(all) >= limit:

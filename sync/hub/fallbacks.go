@@ -1,7 +1,7 @@
 package hub
 
 import (
-	"fmt"
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -34,7 +34,9 @@ func (h *Hub) Fallbacks() (withheld []string, others []Fallback) {
 	h.mu.Unlock()
 	others = append(others, h.jwt.outdated()...)
 	slices.Sort(withheld)
-	slices.SortFunc(others, func(a, b Fallback) int { return strings.Compare(a.String(), b.String()) })
+	slices.SortFunc(others, func(a, b Fallback) int {
+		return cmp.Or(strings.Compare(a.Agent, b.Agent), strings.Compare(a.Notice, b.Notice))
+	})
 	return withheld, others
 }
 
@@ -42,7 +44,7 @@ func withholdsCRLs(notice string) bool {
 	return strings.HasPrefix(notice, syncwire.NoticeWithheld) || strings.HasPrefix(notice, syncwire.NoticeNotServed)
 }
 
-func (s *stream) name() string { return fmt.Sprintf("agent %s at %s", s.id, s.remote) }
+func (s *stream) name() string { return "agent " + s.id + " at " + s.remote }
 
 // outdated describes the agents that keep previous JWT keys, which may include a tainted one.
 func (t *jwtType) outdated() (all []Fallback) {

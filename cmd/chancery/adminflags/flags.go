@@ -49,6 +49,16 @@ func (f *Flags) AddSocket(cmd *cobra.Command) {
 	cmd.Flags().String(serverIDFlag, "", "for tls://, the server's SPIFFE ID, if it is in another trust domain")
 }
 
+// socketKey is the context key of a config file's admin socket.
+type socketKey struct{ config string }
+
+// RememberSocket keeps a command from parsing a config file again for each connection.
+func RememberSocket(cmd *cobra.Command, config, socket string) {
+	if ctx := cmd.Context(); ctx != nil {
+		cmd.SetContext(context.WithValue(ctx, socketKey{config}, socket))
+	}
+}
+
 // ClientOptions returns the options for tls:// addresses that a command's flags set. Warnings go to its standard error.
 func ClientOptions(cmd *cobra.Command) client.Options {
 	credentials, _ := cmd.Flags().GetString(credentialsFlag)
@@ -102,6 +112,9 @@ func (f *Flags) Path(ctx context.Context) (string, error) {
 	case f.Socket != "":
 		return f.Socket, nil
 	case f.Config != "":
+		if socket, known := ctx.Value(socketKey{f.Config}).(string); known {
+			return socket, nil
+		}
 		s, err := server.Load(f.Config)
 		if err != nil {
 			return "", err

@@ -45,9 +45,8 @@ func (s *Service) describePrograms(w *subject, resp *adminv1.InspectWorkloadResp
 	if state == nil || state.Rotation == nil || state.Goal().Shown {
 		return
 	}
-	lagging, _ := ledger.Laggards(time.Now(), maxLaggards)
-	for _, l := range lagging {
-		if w.owns(l) && len(resp.Holds) < maxWorkloadPrograms {
+	for _, l := range ledger.LaggardsAt(time.Now(), w.owns) {
+		if len(resp.Holds) < maxWorkloadPrograms {
 			r := state.Rotation
 			resp.Rotation = fmt.Sprintf("rotation %s of the %s, in phase %s", r.ID, r.Kind, r.Phase)
 			resp.Holds = append(resp.Holds, cmp.Or(l.Process, l.Name)+": "+l.Why)
@@ -70,8 +69,11 @@ func (w *subject) owns(l evidence.Laggard) bool {
 	if w.isMachine() {
 		return l.Machine == w.node
 	}
-	inCluster := l.Node == "" || strings.HasPrefix(l.Node, w.cluster+"/")
-	return (inCluster && l.Pod == w.pod()) || (l.PodKey != 0 && l.PodKey == evidence.PodKey([]byte(w.hash)))
+	if l.PodKey != 0 && l.PodKey == evidence.PodKey([]byte(w.hash)) {
+		return true
+	}
+	namespace, name, _ := strings.Cut(l.Pod, "/")
+	return name == w.name && namespace == w.namespace && (l.Node == "" || strings.HasPrefix(l.Node, w.cluster+"/"))
 }
 
 // groupNames has the word for people of each assurance.

@@ -24,26 +24,31 @@ const (
 
 // writeInputs writes the server's config, and the files that it and the commands read.
 func writeInputs(dir string, n int) {
-	config := fmt.Sprintf(parts.ServerConfig, "sqlite: state.db", filepath.Join(dir, "jwks.json")) + "issuanceLog: log\njwt: {}\n"
+	config := fmt.Sprintf(parts.ServerConfig, "sqlite: state.db", filepath.Join(dir, "jwks.json")) +
+		"issuanceLog: log\njwt: {}\n"
 	parts.Check(os.Mkdir(filepath.Join(dir, "restored"), 0o700))
 	for name, text := range map[string]string{
 		"server.yaml": config + "policy: {files: [policies.yaml]}\n" +
 			"mesh: {files: [services.yaml], kuma: {mode: report}}\nnaming:\n  rules:\n" +
-			repeat(n/10, "  - {service: bench-%[2]d/app-%[1]d, identities: [spiffe://cluster.local/ns/bench-%[2]d/sa/app-%[1]d]}\n"),
+			repeat(n/10, "  - {service: bench-%[2]d/app-%[1]d, "+
+				"identities: [spiffe://cluster.local/ns/bench-%[2]d/sa/app-%[1]d]}\n"),
 		"restored/server.yaml": strings.Replace(config, "state.db", "state.db, sealingKey: ../state.key", 1),
 		"policies.yaml":        policies(n, "/api/*"),
 		"changed.yaml":         policies(n, "/api/v2/*"),
 		"workloads.yaml": repeat(n/10, "---\n{apiVersion: chancery.dev/v1, kind: Workload, serviceAccount: app-%[1]d, "+
 			"metadata: {name: app-%[1]d, namespace: bench-%[2]d, labels: {app: app-%[1]d}}, ports: [{port: 8080}]}\n"),
-		"services.yaml": repeat(n/10, "---\n{apiVersion: v1, kind: Service, metadata: {name: app-%[1]d, namespace: bench-%[2]d}, "+
+		"services.yaml": repeat(n/10, "---\n{apiVersion: v1, kind: Service, "+
+			"metadata: {name: app-%[1]d, namespace: bench-%[2]d}, "+
 			"spec: {selector: {app: app-%[1]d}, ports: [{name: http, port: 8080}]}}\n"+
-			"---\n{apiVersion: networking.istio.io/v1, kind: ServiceEntry, metadata: {name: out-%[1]d, namespace: bench-%[2]d}, "+
+			"---\n{apiVersion: networking.istio.io/v1, kind: ServiceEntry, "+
+			"metadata: {name: out-%[1]d, namespace: bench-%[2]d}, "+
 			"spec: {hosts: [h%[1]d.example.org], resolution: DNS, ports: [{name: tls, number: 443, protocol: TLS}]}}\n"),
 		"tests.yaml": "apiVersion: chancery.dev/v1\nkind: PolicyTest\nmetadata: {name: all}\n" +
 			"files: [policies.yaml, workloads.yaml]\nassertions:\n" +
 			repeat(n/10, "- {to: 'bench-%[2]d/app-%[1]d:8080', from: bench-0/app-0, paths: /api/1, want: allow}\n"),
-		"access.log": repeat(n/10, `{"workload": "app-%[1]d", "namespace": "bench-%[2]d", "method": "GET", "path": "/api/1", `+
-			`"authority": "a", "response_code": 200, "response_code_details": "via_upstream", "upstream_host": "127.0.0.1:8080", `+
+		"access.log": repeat(n/10, `{"workload": "app-%[1]d", "namespace": "bench-%[2]d", "method": "GET", `+
+			`"path": "/api/1", "authority": "a", `+
+			`"response_code": 200, "response_code_details": "via_upstream", "upstream_host": "127.0.0.1:8080", `+
 			`"downstream_peer_uri_san": "spiffe://cluster.local/ns/bench-0/sa/app-0"}`+"\n"),
 		"registrations.yaml": "registrations:\n" +
 			repeat(n, "- {spiffeId: /applied/%[1]d, machine: vm-%06[1]d, selectors: [uid:%[2]d]}\n"),

@@ -6,8 +6,8 @@
 // for all agents.
 //
 // A figure is the least of several rounds. It adds the server's CPU time to that of the command or the console, and
-// omits the start of a command, which is the time of `chancery version`. A page also has the elapsed time of its slowest
-// request.
+// omits the start of a command, which is the time of `chancery version`. A page also has the elapsed time of its
+// slowest request.
 package main
 
 import (

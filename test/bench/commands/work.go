@@ -1,7 +1,7 @@
 package main
 
-// work is a command line or the path of a page, with a text that shows that the answer has its data. In both, {n} is the
-// size, {i} is the round, and {serial} and {registration} are those of an existing SVID and registration.
+// work is a command line or the path of a page, with a text that shows that the answer has its data. In both, {n} is
+// the size, {i} is the round, and {serial} and {registration} are those of an existing SVID and registration.
 type work struct{ name, request, want string }
 
 // command returns the work of a command line, which is also its name.

@@ -57,8 +57,8 @@ func (f Fleet) Seed(ctx context.Context, binary, config string) (ed25519.Private
 	}
 	for i := range f.Machines {
 		m := &document.Machine{
-			UID: "connected", Key: public, Path: "/machine/" + MachineName(i), Group: Group, Method: rows.MethodJoinToken,
-			Subject: rand.Text()[:12], Enrolled: time.Now().UTC().Truncate(time.Second),
+			UID: "connected", Key: public, Path: "/machine/" + MachineName(i), Group: Group,
+			Method: rows.MethodJoinToken, Subject: rand.Text()[:12], Enrolled: time.Now().UTC().Truncate(time.Second),
 		}
 		if i >= f.Connected {
 			m.UID = rand.Text()[:16]

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/ca/retention/usage"
 )
 
 func TestCapacityFindings(t *testing.T) {
@@ -30,7 +30,7 @@ func TestCapacityFindings(t *testing.T) {
 
 func TestLogsThatDoNotFit(t *testing.T) {
 	s := caWith(t, RenewedByServer)
-	s.Storage = &retention.Status{Disks: []retention.DiskStatus{
+	s.Storage = &usage.Status{Disks: []usage.Disk{
 		{Pruned: new(s.Time.Add(-25 * time.Hour))}, {Pruned: new(s.Time.Add(-time.Hour))}, {Exhausted: true},
 	}}
 	got := judged(t, s)

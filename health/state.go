@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -14,31 +14,31 @@ import (
 // State is a snapshot of a CA. Its JSON is part of `chancery status -o json`, which doc.go
 // documents.
 type State struct {
-	Time        time.Time         `json:"time"`
-	Running     bool              `json:"running"` // false if the state was read from files
-	Started     *time.Time        `json:"started,omitempty"`
-	Release     string            `json:"release,omitempty"` // of a running server
-	TrustDomain string            `json:"trustDomain"`
-	NotReady    string            `json:"notReady,omitempty"` // why nothing can be issued
-	WasReady    bool              `json:"wasReady"`           // at any time since startup
-	Document    *Document         `json:"document,omitempty"`
-	Store       *Store            `json:"store,omitempty"`
-	RenewedBy   string            `json:"issuerRenewedBy"`            // one of the RenewedBy constants
-	IssuerFiles string            `json:"issuerFilesError,omitempty"` // why the plugged-in files were rejected
-	MaxTTL      float64           `json:"leafMaxSeconds"`
-	Certs       []Certificate     `json:"certificates"`
-	Keys        []Key             `json:"keys"`
-	Requests    *Requests         `json:"requests,omitempty"`
-	AuditLog    *AuditLog         `json:"auditLog,omitempty"`
-	IssuanceLog *IssuanceLog      `json:"issuanceLog,omitempty"`
-	Storage     *retention.Status `json:"storage,omitempty"`
-	CRLs        *CRLs             `json:"crls,omitempty"`
-	Rotation    *Rotation         `json:"rotation,omitempty"` // nil if none is in progress
-	Clusters    []Cluster         `json:"clusters"`
-	JWT         *JWT              `json:"jwt,omitempty"`   // nil if JWT-SVIDs are not in use
-	SPIRE       *SPIRE            `json:"spire,omitempty"` // nil if its bundle is not followed
-	Kubernetes  Kubernetes        `json:"kubernetes,omitzero"`
-	Policies    *Policies         `json:"policies,omitempty"`
+	Time        time.Time     `json:"time"`
+	Running     bool          `json:"running"` // false if the state was read from files
+	Started     *time.Time    `json:"started,omitempty"`
+	Release     string        `json:"release,omitempty"` // of a running server
+	TrustDomain string        `json:"trustDomain"`
+	NotReady    string        `json:"notReady,omitempty"` // why nothing can be issued
+	WasReady    bool          `json:"wasReady"`           // at any time since startup
+	Document    *Document     `json:"document,omitempty"`
+	Store       *Store        `json:"store,omitempty"`
+	RenewedBy   string        `json:"issuerRenewedBy"`            // one of the RenewedBy constants
+	IssuerFiles string        `json:"issuerFilesError,omitempty"` // why the plugged-in files were rejected
+	MaxTTL      float64       `json:"leafMaxSeconds"`
+	Certs       []Certificate `json:"certificates"`
+	Keys        []Key         `json:"keys"`
+	Requests    *Requests     `json:"requests,omitempty"`
+	AuditLog    *AuditLog     `json:"auditLog,omitempty"`
+	IssuanceLog *IssuanceLog  `json:"issuanceLog,omitempty"`
+	Storage     *usage.Status `json:"storage,omitempty"`
+	CRLs        *CRLs         `json:"crls,omitempty"`
+	Rotation    *Rotation     `json:"rotation,omitempty"` // nil if none is in progress
+	Clusters    []Cluster     `json:"clusters"`
+	JWT         *JWT          `json:"jwt,omitempty"`   // nil if JWT-SVIDs are not in use
+	SPIRE       *SPIRE        `json:"spire,omitempty"` // nil if its bundle is not followed
+	Kubernetes  Kubernetes    `json:"kubernetes,omitzero"`
+	Policies    *Policies     `json:"policies,omitempty"`
 	// Federation lists the federated trust domains, and BundleEndpoint serves this CA's bundle to them.
 	Federation     []Federated     `json:"federation,omitempty"`
 	BundleEndpoint *BundleEndpoint `json:"bundleEndpoint,omitempty"`

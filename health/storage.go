@@ -3,11 +3,11 @@ package health
 import (
 	"time"
 
-	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-func judgeStorage(s *retention.Status, now time.Time) (all []Finding) {
+func judgeStorage(s *usage.Status, now time.Time) (all []Finding) {
 	if s == nil {
 		return nil
 	}

@@ -15,7 +15,9 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // This file revokes at one replica, and finds out from all of them how far the revocations have come.
@@ -273,4 +275,25 @@ func (d *Delivery) count(answers []revocationAnswer) {
 
 func agentsOf(replicas []string) []string {
 	return collect.Map(replicas, func(r string) string { return "the agents of " + r })
+}
+
+// maxReasonCode is the highest CRLReason of RFC 5280 section 5.3.1.
+const maxReasonCode = 10
+
+// RevocationOf returns the fields of an entry of ListRevocations that decide what it covers.
+func RevocationOf(r *chanceryv1.Revocation) document.Revocation {
+	p := r.GetPredicate()
+	out := document.Revocation{
+		ID: r.GetId(), Time: rpc.Time(r.GetTime()), Restored: rpc.OptionalTime(r.GetRestored()),
+		Predicate: document.Predicate{
+			Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId(), IssuedBefore: rpc.OptionalTime(p.GetIssuedBefore()),
+		},
+	}
+	for code := range maxReasonCode + 1 {
+		if trust.ReasonName(code) == r.GetReason() {
+			out.Reason = code
+		}
+	}
+	out.Cluster, out.Node, _ = strings.Cut(p.GetNode(), "/")
+	return out
 }

@@ -235,7 +235,10 @@ type PodError struct {
 	Created time.Time
 }
 
+// Error returns the text of Err.
 func (e *PodError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
 func (e *PodError) Unwrap() error { return e.Err }
 
 type unreachableError struct{ error }

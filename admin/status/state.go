@@ -7,7 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/rpc"
 )
@@ -207,11 +207,11 @@ func CapacityOf(limits []*chanceryv1.Capacity) (all []health.Capacity) {
 	return all
 }
 
-func storageOf(r *chanceryv1.GetStatusResponse) *retention.Status {
-	s := &retention.Status{Retention: r.GetLogRetention(), Error: r.GetLogMaintenanceError(),
-		Disks: []retention.DiskStatus{}}
+func storageOf(r *chanceryv1.GetStatusResponse) *usage.Status {
+	s := &usage.Status{Retention: r.GetLogRetention(), Error: r.GetLogMaintenanceError(),
+		Disks: []usage.Disk{}}
 	for _, d := range r.GetDisks() {
-		s.Disks = append(s.Disks, retention.DiskStatus{
+		s.Disks = append(s.Disks, usage.Disk{
 			Path: d.GetPath(), FreeBytes: d.GetFree(), Full: d.GetFull(),
 			DaysLeft: d.DaysLeft, ObservedSeconds: d.GetObserved().GetSeconds(),
 			Pruned: rpc.OptionalTime(d.GetPruned()), Exhausted: d.GetExhausted(),

@@ -293,20 +293,6 @@ func (d Distributor) ListRevocations(
 	return resp, nil
 }
 
-// RevocationOf returns the fields of an entry of ListRevocations that decide what it covers.
-func RevocationOf(r *chanceryv1.Revocation) document.Revocation {
-	p := r.GetPredicate()
-	out := document.Revocation{
-		ID: r.GetId(), Reason: ReasonCode(r.GetReason()), Time: rpc.Time(r.GetTime()),
-		Restored: rpc.OptionalTime(r.GetRestored()),
-		Predicate: document.Predicate{
-			Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId(), IssuedBefore: rpc.OptionalTime(p.GetIssuedBefore()),
-		},
-	}
-	out.Cluster, out.Node, _ = strings.Cut(p.GetNode(), "/")
-	return out
-}
-
 // ListServed implements chancery.v1.Admin.
 func (d Distributor) ListServed(
 	ctx context.Context, _ *chanceryv1.ListServedRequest,

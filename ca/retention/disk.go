@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
@@ -64,7 +65,7 @@ func disksOf(state, audit, issuance string) (disks []*disk) {
 }
 
 // measure returns nil if the file system does not report its size.
-func (d *disk) measure(now time.Time) *DiskStatus {
+func (d *disk) measure(now time.Time) *usage.Disk {
 	space, err := sys.DiskOf(d.dir)
 	if err != nil || space.Size == 0 {
 		return nil
@@ -75,7 +76,7 @@ func (d *disk) measure(now time.Time) *DiskStatus {
 	return status
 }
 
-func (d *disk) observe(now time.Time, free uint64) *DiskStatus {
+func (d *disk) observe(now time.Time, free uint64) *usage.Disk {
 	limit := d.reserve
 	if d.full {
 		limit *= 3 // so that freeing the reserve does not count as recovery
@@ -84,7 +85,7 @@ func (d *disk) observe(now time.Time, free uint64) *DiskStatus {
 		d.full = full
 		d.adjusted = false
 	}
-	s := &DiskStatus{Path: d.dir, FreeBytes: free, Full: d.full}
+	s := &usage.Disk{Path: d.dir, FreeBytes: free, Full: d.full}
 	if v := d.survey.Load(); v != nil {
 		s.Exhausted = v.exhausted
 		if !v.pruned.IsZero() {

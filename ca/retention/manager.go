@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/task"
@@ -43,7 +44,7 @@ type Manager struct {
 	percent   int // how full a disk may get; 0 if the logs are not pruned by size
 	disks     []*disk
 
-	status  atomic.Pointer[[]DiskStatus]
+	status  atomic.Pointer[[]usage.Disk]
 	failure *task.Failure // of the last maintenance
 }
 
@@ -135,7 +136,7 @@ func (m *Manager) maintain(ctx context.Context, now time.Time) {
 
 // checkDisks stops issuance before it frees a reserve, so that only admin actions, CRLs and CA certificates use it.
 func (m *Manager) checkDisks(now time.Time) {
-	status := []DiskStatus{}
+	status := []usage.Disk{}
 	for _, d := range m.disks {
 		if s := d.measure(now); s != nil {
 			status = append(status, *s)
@@ -166,4 +167,16 @@ func (m *Manager) Err() error {
 		}
 	}
 	return nil
+}
+
+// Status returns the state of the disks and of the retention.
+func (m *Manager) Status() *usage.Status {
+	s := &usage.Status{Retention: "forever", Disks: *m.status.Load()}
+	if m.enabled && m.retention.Entries > 0 {
+		s.Retention = m.retention.Entries.String()
+	}
+	if err := m.failure.Err(); err != nil {
+		s.Error = err.Error()
+	}
+	return s
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog/issuelogtest"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
+	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/durable/durabletest"
 	"github.com/chancery-project/chancery/internal/limits"
@@ -21,7 +22,7 @@ const smallDisk, perStep = 2 << 20, 32
 
 // step logs certificates for n times ten minutes after the start, and maintains the logs. It returns the disk's status
 // and its usage in percent.
-func (m *Manager) step(t *testing.T, n int, lifetime time.Duration) (DiskStatus, uint64) {
+func (m *Manager) step(t *testing.T, n int, lifetime time.Duration) (usage.Disk, uint64) {
 	t.Helper()
 	now := issuelogtest.Start.Add(time.Duration(n) * 10 * time.Minute)
 	records := issuelogtest.Pairs(n*perStep, perStep)

@@ -13,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
@@ -79,7 +78,7 @@ func lookUp(ctx context.Context, f *fleet, s subject, revocations []*chanceryv1.
 	} else if s.ID != "" {
 		ids = []string{s.ID}
 	}
-	predicates := revocation.NewPredicates(lineage, collect.Map(revocations, distribute.RevocationOf))
+	predicates := revocation.NewPredicates(lineage, collect.Map(revocations, client.RevocationOf))
 	found, err := gather(f, func(c *client.Conn) ([]*logged, error) { return l.search(ctx, c, ids) })
 	l.Certificates = slices.Concat(found...)
 	l.Complete = len(found) == len(f.Replicas) && len(f.Unasked) == 0

@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/health"
@@ -80,7 +80,7 @@ func partsWithStore(t *testing.T) (ReportConfig, store.Store) {
 				health.Warn("naming.failing", "naming", "fails", "pods cannot be read"),
 				[]health.Finding{{ID: health.NamingUnread, Severity: health.Unknown}})...)
 			s.Store = &health.Store{Replica: "a", Confirmed: &s.Time}
-			s.Storage = new(retention.Status)
+			s.Storage = new(usage.Status)
 		}),
 		Recent: csr.NewTally(), Log: log, Reads: access.NewReadLog(log), AuditLog: file, Issuance: issued, IssuanceLog: logDir,
 	}, st

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/admin/status"
-	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/health"
 )
 
@@ -29,7 +29,7 @@ func largeReport() *Report {
 		Store:    &health.Store{Replica: "ca-0", Replicas: []health.Replica{{Name: "ca-0"}, {Name: "ca-1"}}},
 		Clusters: []health.Cluster{{Name: "east"}, {Name: "west"}}, Policies: &health.Policies{Objects: 1},
 		Federation: []health.Federated{{TrustDomain: "b.example", Since: &now, Roots: 1}},
-		Storage:    &retention.Status{Retention: "168h0m0s", Disks: []retention.DiskStatus{{Path: "/d", FreeBytes: 73498 << 20}}},
+		Storage:    &usage.Status{Retention: "168h0m0s", Disks: []usage.Disk{{Path: "/d", FreeBytes: 73498 << 20}}},
 	}
 	r.Installation = &status.Installation{
 		Replicas: []status.ReplicaSummary{{Name: "ca-0", Answered: true}, {Name: "ca-1", Answered: true}},

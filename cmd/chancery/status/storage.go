@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-func (w summary) storage(s *retention.Status) {
+func (w summary) storage(s *usage.Status) {
 	w.row("log retention", "%s", s.RetentionText())
 	for _, d := range s.Disks {
 		trend := "growth not measured yet"

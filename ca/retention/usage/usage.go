@@ -1,4 +1,5 @@
-package retention
+// Package usage describes the disks and the log retention of a server, for the server and its clients.
+package usage
 
 import (
 	"time"
@@ -8,13 +9,13 @@ import (
 
 // Status is the state of a server's disks and log retention. Its JSON is part of `chancery status`.
 type Status struct {
-	Retention string       `json:"retention"`       // a duration, or "forever"
-	Error     string       `json:"error,omitempty"` // of the last log maintenance
-	Disks     []DiskStatus `json:"disks"`
+	Retention string `json:"retention"`       // a duration, or "forever"
+	Error     string `json:"error,omitempty"` // of the last log maintenance
+	Disks     []Disk `json:"disks"`
 }
 
-// DiskStatus is a file system that a server writes to.
-type DiskStatus struct {
+// Disk is a file system that a server writes to.
+type Disk struct {
 	Path      string `json:"path"`
 	FreeBytes uint64 `json:"freeBytes"`
 	Full      bool   `json:"full,omitempty"`
@@ -33,16 +34,4 @@ func (s *Status) RetentionText() string {
 		return text.Duration(d)
 	}
 	return s.Retention
-}
-
-// Status returns the state of the disks and of the retention.
-func (m *Manager) Status() *Status {
-	s := &Status{Retention: "forever", Disks: *m.status.Load()}
-	if m.enabled && m.retention.Entries > 0 {
-		s.Retention = m.retention.Entries.String()
-	}
-	if err := m.failure.Err(); err != nil {
-		s.Error = err.Error()
-	}
-	return s
 }

@@ -160,6 +160,7 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		var text strings.Builder
+		text.WriteString("\n") // a key may start like a byte order mark
 		for k, v := range labels {
 			fmt.Fprintf(&text, "%s=%q\n", k, v)
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"reflect"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -41,6 +42,36 @@ func TestEventsAreDecodedInPlace(t *testing.T) {
 	clear(frame) // as the next event overwrites it
 	if !reflect.DeepEqual(got, want) || event.Object.Raw[0] != 0 {
 		t.Errorf("got %v, error %v; or the object was copied", got, err)
+	}
+}
+
+// BenchmarkEvent decodes the event of a pod of 5 KB, with these serializers and with client-go's.
+func BenchmarkEvent(b *testing.B) {
+	pod := &corev1.Pod{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
+		ObjectMeta: metav1.ObjectMeta{Name: "a", Annotations: map[string]string{"a": strings.Repeat("a", 5000)}},
+	}
+	for name, codecs := range map[string]runtime.NegotiatedSerializer{
+		"in-place": newCodecs(scheme.Scheme), "client-go": scheme.Codecs.WithoutConversion(),
+	} {
+		b.Run(name, func(b *testing.B) {
+			info, _ := runtime.SerializerInfoForMediaType(codecs.SupportedMediaTypes(), runtime.ContentTypeProtobuf)
+			object, err := runtime.Encode(info.Serializer, pod)
+			if err != nil {
+				b.Fatal(err)
+			}
+			frame, _ := (&metav1.WatchEvent{Type: "ADDED", Object: runtime.RawExtension{Raw: object}}).Marshal()
+			b.ReportAllocs()
+			for b.Loop() {
+				var event metav1.WatchEvent
+				if _, _, err := info.StreamSerializer.Decode(frame, nil, &event); err != nil {
+					b.Fatal(err)
+				}
+				if _, _, err := info.Serializer.Decode(event.Object.Raw, nil, nil); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
 	}
 }
 

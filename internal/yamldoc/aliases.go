@@ -2,6 +2,7 @@ package yamldoc
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -35,7 +36,7 @@ func Expansion(data []byte) int {
 }
 
 func mayHaveAliases(text []byte) bool {
-	return bytes.IndexByte(text, '&') >= 0 && bytes.IndexByte(text, '*') >= 0
+	return bytes.IndexByte(text, '&') >= 0 && bytes.IndexByte(text, '*') >= 0 && !jsontext.Value(text).IsValid()
 }
 
 // extent is the size of YAML nodes with their aliases expanded.

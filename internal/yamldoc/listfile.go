@@ -52,7 +52,8 @@ func (f ListFile) cut(document part) ([]part, error) {
 	l := cmp.Or(cutBlock(document, f.Key, f.MaxItems), cutBlock(document, "", f.MaxItems))
 	switch {
 	case l == nil:
-		return nil, fmt.Errorf("%w; start each item on a line of its own with a dash", tooDense(document, MaxObjectEntries))
+		return nil, fmt.Errorf("%w; start each item on a line of its own with a dash",
+			tooDense(document, MaxObjectEntries))
 	case len(l.items) > f.MaxItems:
 		return nil, tooMany(document.line, f.MaxItems)
 	}

@@ -189,11 +189,21 @@ func split(data []byte, limit int) []part {
 	return parts
 }
 
+// asConverted formats JSON as the conversion from YAML does.
+var asConverted = json.JoinOptions(jsontext.ReorderRawObjects(true), jsontext.CanonicalizeRawFloats(true),
+	jsontext.PreserveRawStrings(false), jsontext.EscapeForHTML(true), jsontext.EscapeForJS(true))
+
 // toJSON converts a part of at most limit entries to JSON. The conversion silently stops at the end of the first
 // document, and what follows could be a DENY policy, so trailing content is an error.
 func (p part) toJSON(aliases *expansion, limit int) ([]byte, error) {
 	if err := aliases.add(p, limit); err != nil {
 		return nil, err
+	}
+	// The YAML parser lacks some of JSON's escapes, such as surrogate pairs.
+	if value := jsontext.Value(p.text); value.IsValid() {
+		value = value.Clone()
+		err := value.Format(asConverted)
+		return value, err
 	}
 	text, err := yaml.YAMLToJSONStrict(p.text)
 	if err != nil {

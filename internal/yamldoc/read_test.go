@@ -41,6 +41,21 @@ items:
 	}
 }
 
+func TestJSONIsReadLikeTheSameYAML(t *testing.T) {
+	want, err := One([]byte("z: [1.0, 2.5, 9007199254740993]\nb: {d: '<&*/é👩', c: null}\n"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const text = "{\n\t" + `"z": [1.0, 25e-1, 9007199254740993],` +
+		`"b": {"d": "<&*\/\u00e9\ud83d\udc69", "c": null}}` + "\n"
+	if got, err := One([]byte(text)); err != nil || string(got) != string(want) {
+		t.Errorf("got %s, %v; want %s", got, err, want)
+	}
+	if _, err := One([]byte(`{"a": 1, "a": 2}`)); err == nil || !strings.Contains(err.Error(), "occurs twice") {
+		t.Errorf("a repeated key: %v", err)
+	}
+}
+
 // TestNothingIsPassedOver checks that a file is either read completely or rejected, whatever its encoding and line
 // endings. The YAML parser silently stops after the first document, and the rest could hold a DENY policy.
 func TestNothingIsPassedOver(t *testing.T) {

@@ -517,8 +517,8 @@ var Catalogue = slices.Concat([]Entry{
 		"Fix the stated cause. The server keeps retrying."},
 	{"config.unapplied", warns,
 		"The server runs with other settings than its config file has.",
-		"Reload or restart the server, as the finding says. `chancery config reload`, or on a host `systemctl " +
-			"reload chancery-server`, reloads it. On Kubernetes, `kubectl rollout restart statefulset/chancery` in its " +
+		"Reload or restart the server, as the finding says. `systemctl reload chancery-server` or " +
+			"`chancery config reload` reloads it. On Kubernetes, `kubectl rollout restart statefulset/chancery` in its " +
 			"namespace restarts all."},
 	{"config.differs", warns,
 		"The replicas have different rules, so the answer to a request depends on which one gets it. " +

@@ -63,6 +63,8 @@
 //   - A node's agent, if the cluster's `nodeAgents` lists a service account other than ztunnel's.
 //   - A sidecar agent, if a replica has seen the agent since that replica started.
 //
+// An agent that a restarted replica has served gets 30 seconds from that start to reconnect.
+//
 // If no agent at all has connected since the start, although one did in the week before, `status` reports that as
 // unknown.
 //

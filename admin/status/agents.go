@@ -173,9 +173,13 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 	expected := map[string]*adminv1.ExpectedAgent{}
 	absence := map[string]time.Duration{}
 	informed := map[string]bool{}
+	returning := map[string]bool{} // the others cannot know how long these were at the replica that has restarted
 	unsynced := map[string]int{}
 	surveys := 0
 	for _, a := range answers {
+		for _, x := range a.Agents.GetReturning() {
+			returning[x.GetKey()] = true
+		}
 		if a.Agents != nil {
 			surveys++
 		}
@@ -206,7 +210,11 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 			in.Agents.Nodes++
 			grace = health.Grace("node.no-agent")
 		}
-		switch settled := absence[key] >= grace; {
+		recorded := key
+		if !e.GetNode() {
+			recorded = key[:min(len(key), shortPodKey)]
+		}
+		switch settled := absence[key] >= grace && !returning[recorded]; {
 		case connected[key] != nil && e.GetNode():
 			in.Agents.NodesConnected++
 		case connected[key] != nil:

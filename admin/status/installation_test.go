@@ -66,6 +66,11 @@ func TestAssess(t *testing.T) {
 		{"agent gone", leave, 0, "critical node.no-agent", ""},
 		{"agent gone while a replica restarts", func(w *world) { justLeft(w); w.b.State.Started = &w.b.State.Time },
 			0, "critical node.no-agent", "replica b started only 0 s ago"},
+		{"agent returning to a restarted replica", func(w *world) {
+			justLeft(w)
+			w.b.State.Started = &w.b.State.Time
+			w.b.Agents.Returning = []*adminv1.SurveyedAgent{{Key: "n"}}
+		}, 0, "", "may be starting: node n"},
 		{"no agent pod", func(w *world) { leave(w); each(w, func(e *adminv1.ExpectedAgent) { e.AgentPod = "" }) },
 			0, "warning node.no-agent", ""},
 		{"sidecar gone", func(w *world) {

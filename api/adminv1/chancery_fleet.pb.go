@@ -165,7 +165,9 @@ type SurveyAgentsResponse struct {
 	// No agent has connected since this replica started, although it had agents before, or has lost track of them.
 	Unreached bool `protobuf:"varint,7,opt,name=unreached,proto3" json:"unreached,omitempty"`
 	// Unset if no machine is enrolled.
-	Machines      *MachineSurvey `protobuf:"bytes,8,opt,name=machines,proto3" json:"machines,omitempty"`
+	Machines *MachineSurvey `protobuf:"bytes,8,opt,name=machines,proto3" json:"machines,omitempty"`
+	// Right after a start: the agents that this replica served before, and that may be reconnecting. As in absent.
+	Returning     []*SurveyedAgent `protobuf:"bytes,9,rep,name=returning,proto3" json:"returning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -252,6 +254,13 @@ func (x *SurveyAgentsResponse) GetUnreached() bool {
 func (x *SurveyAgentsResponse) GetMachines() *MachineSurvey {
 	if x != nil {
 		return x.Machines
+	}
+	return nil
+}
+
+func (x *SurveyAgentsResponse) GetReturning() []*SurveyedAgent {
+	if x != nil {
+		return x.Returning
 	}
 	return nil
 }
@@ -1275,7 +1284,7 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\x14chancery_fleet.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"L\n" +
 	"\x13SurveyAgentsRequest\x12\x1c\n" +
 	"\tsummarize\x18\x01 \x01(\bR\tsummarize\x12\x17\n" +
-	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xaa\x03\n" +
+	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xe4\x03\n" +
 	"\x14SurveyAgentsResponse\x122\n" +
 	"\x06agents\x18\x01 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06agents\x126\n" +
 	"\bexpected\x18\x02 \x03(\v2\x1a.chancery.v1.ExpectedAgentR\bexpected\x12:\n" +
@@ -1284,7 +1293,8 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\asummary\x18\x05 \x01(\v2\x19.chancery.v1.AgentSummaryR\asummary\x122\n" +
 	"\x06absent\x18\x06 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06absent\x12\x1c\n" +
 	"\tunreached\x18\a \x01(\bR\tunreached\x126\n" +
-	"\bmachines\x18\b \x01(\v2\x1a.chancery.v1.MachineSurveyR\bmachines\"\xe4\x01\n" +
+	"\bmachines\x18\b \x01(\v2\x1a.chancery.v1.MachineSurveyR\bmachines\x128\n" +
+	"\treturning\x18\t \x03(\v2\x1a.chancery.v1.SurveyedAgentR\treturning\"\xe4\x01\n" +
 	"\rMachineSurvey\x12\x1a\n" +
 	"\benrolled\x18\x01 \x01(\x04R\benrolled\x12A\n" +
 	"\vunconnected\x18\x02 \x03(\v2\x1f.chancery.v1.UnconnectedMachineR\vunconnected\x12/\n" +
@@ -1424,30 +1434,31 @@ var file_chancery_fleet_proto_depIdxs = []int32{
 	5,  // 3: chancery.v1.SurveyAgentsResponse.summary:type_name -> chancery.v1.AgentSummary
 	7,  // 4: chancery.v1.SurveyAgentsResponse.absent:type_name -> chancery.v1.SurveyedAgent
 	3,  // 5: chancery.v1.SurveyAgentsResponse.machines:type_name -> chancery.v1.MachineSurvey
-	4,  // 6: chancery.v1.MachineSurvey.unconnected:type_name -> chancery.v1.UnconnectedMachine
-	17, // 7: chancery.v1.MachineSurvey.grace:type_name -> google.protobuf.Duration
-	17, // 8: chancery.v1.MachineSurvey.lag:type_name -> google.protobuf.Duration
-	6,  // 9: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
-	16, // 10: chancery.v1.SurveyedNode.releases:type_name -> chancery.v1.SurveyedNode.ReleasesEntry
-	17, // 11: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
-	8,  // 12: chancery.v1.SurveyedAgent.claims:type_name -> chancery.v1.AgentClaim
-	18, // 13: chancery.v1.AgentClaim.hurts:type_name -> google.protobuf.Timestamp
-	17, // 14: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
-	17, // 15: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
-	13, // 16: chancery.v1.WorkloadSurvey.holders:type_name -> chancery.v1.Holder
-	17, // 17: chancery.v1.WorkloadSurvey.unrecorded_before:type_name -> google.protobuf.Duration
-	14, // 18: chancery.v1.Holder.others:type_name -> chancery.v1.WorkloadGroup
-	0,  // 19: chancery.v1.WorkloadGroup.state:type_name -> chancery.v1.WorkloadState
-	15, // 20: chancery.v1.WorkloadGroup.examples:type_name -> chancery.v1.WorkloadExample
-	1,  // 21: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
-	11, // 22: chancery.v1.Fleet.SurveyWorkloads:input_type -> chancery.v1.SurveyWorkloadsRequest
-	2,  // 23: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
-	12, // 24: chancery.v1.Fleet.SurveyWorkloads:output_type -> chancery.v1.WorkloadSurvey
-	23, // [23:25] is the sub-list for method output_type
-	21, // [21:23] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	7,  // 6: chancery.v1.SurveyAgentsResponse.returning:type_name -> chancery.v1.SurveyedAgent
+	4,  // 7: chancery.v1.MachineSurvey.unconnected:type_name -> chancery.v1.UnconnectedMachine
+	17, // 8: chancery.v1.MachineSurvey.grace:type_name -> google.protobuf.Duration
+	17, // 9: chancery.v1.MachineSurvey.lag:type_name -> google.protobuf.Duration
+	6,  // 10: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
+	16, // 11: chancery.v1.SurveyedNode.releases:type_name -> chancery.v1.SurveyedNode.ReleasesEntry
+	17, // 12: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
+	8,  // 13: chancery.v1.SurveyedAgent.claims:type_name -> chancery.v1.AgentClaim
+	18, // 14: chancery.v1.AgentClaim.hurts:type_name -> google.protobuf.Timestamp
+	17, // 15: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
+	17, // 16: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
+	13, // 17: chancery.v1.WorkloadSurvey.holders:type_name -> chancery.v1.Holder
+	17, // 18: chancery.v1.WorkloadSurvey.unrecorded_before:type_name -> google.protobuf.Duration
+	14, // 19: chancery.v1.Holder.others:type_name -> chancery.v1.WorkloadGroup
+	0,  // 20: chancery.v1.WorkloadGroup.state:type_name -> chancery.v1.WorkloadState
+	15, // 21: chancery.v1.WorkloadGroup.examples:type_name -> chancery.v1.WorkloadExample
+	1,  // 22: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
+	11, // 23: chancery.v1.Fleet.SurveyWorkloads:input_type -> chancery.v1.SurveyWorkloadsRequest
+	2,  // 24: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
+	12, // 25: chancery.v1.Fleet.SurveyWorkloads:output_type -> chancery.v1.WorkloadSurvey
+	24, // [24:26] is the sub-list for method output_type
+	22, // [22:24] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_chancery_fleet_proto_init() }

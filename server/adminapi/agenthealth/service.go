@@ -70,6 +70,7 @@ type Config struct {
 type Service struct {
 	adminv1.UnimplementedFleetServer
 	config     Config
+	started    time.Time
 	clusters   map[string]Cluster
 	handshakes handshakeTable
 	lastSize   atomic.Int64 // the number of agents in the last summary, to allocate the next at once
@@ -94,7 +95,7 @@ type expected struct {
 
 // New returns a service that has observed nothing yet.
 func New(c Config) *Service {
-	s := &Service{config: c, clusters: map[string]Cluster{}, sidecars: map[string]*expected{}}
+	s := &Service{config: c, started: time.Now(), clusters: map[string]Cluster{}, sidecars: map[string]*expected{}}
 	for name, one := range c.Clusters {
 		if cluster, ok := one.Cluster.(Cluster); ok {
 			s.clusters[name] = cluster
@@ -128,7 +129,13 @@ func (s *Service) SurveyAgents(
 	} else {
 		connected = s.config.Agents.Agents()
 	}
-	out.Absent = s.absent()
+	if records := s.config.Records; records != nil {
+		state := s.config.Authority.Document().Of(s.config.Domain)
+		out.Absent = s.describeAbsent(records.AbsentAgents(state, s.config.Profile.MaxTTL()))
+		if time.Since(s.started) < restartTime {
+			out.Returning = s.describeAbsent(records.RecordedAgents())
+		}
+	}
 	out.UnsyncedClusters = s.sample(connected)
 	out.Unreached = s.unreached()
 	listed := make(map[string]bool, len(connected))
@@ -169,13 +176,9 @@ func (s *Service) SurveyAgents(
 	return out, nil
 }
 
-// absent returns the absent agents that another replica's survey could identify.
-func (s *Service) absent() (all []*adminv1.SurveyedAgent) {
-	if s.config.Records == nil {
-		return nil
-	}
-	state := s.config.Authority.Document().Of(s.config.Domain)
-	for _, a := range s.config.Records.AbsentAgents(state, s.config.Profile.MaxTTL()) {
+// describeAbsent returns the absent agents that another replica's survey could identify.
+func (s *Service) describeAbsent(agents []evidence.AbsentAgent) (all []*adminv1.SurveyedAgent) {
+	for _, a := range agents {
 		one := new(adminv1.SurveyedAgent)
 		switch o := a.Origin; {
 		case a == evidence.AbsentAgent{}:

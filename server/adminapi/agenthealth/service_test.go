@@ -3,14 +3,20 @@ package agenthealth
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 type oneNode struct{ agentPod string }
@@ -87,6 +93,33 @@ func TestARestartedServerExpectsAgentsForAWeek(t *testing.T) {
 		time.Sleep(time.Minute)
 		if unreached() {
 			t.Error("a server whose agents left a week ago is still in doubt")
+		}
+	})
+}
+
+// oneRecord is a ledger that has served the agent of one node.
+type oneRecord struct{ Authority }
+
+func (oneRecord) Document() *document.Document { return new(document.Document) }
+func (oneRecord) AbsentAgents(*document.DomainState, time.Duration) []evidence.AbsentAgent {
+	return nil
+}
+func (oneRecord) RecordedAgents() []evidence.AbsentAgent {
+	return []evidence.AbsentAgent{{Origin: onNode}}
+}
+
+func TestARestartedReplicaBrieflyExpectsItsAgentsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := withoutAgents()
+		s.config.Records = oneRecord{}
+		s.config.Authority = oneRecord{}
+		s.config.Profile = pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{}))
+		for _, want := range [][]string{{"node k n1"}, nil} {
+			survey := pkitest.Must(s.SurveyAgents(t.Context(), new(adminv1.SurveyAgentsRequest)))
+			if got := collect.Map(survey.GetReturning(), (*adminv1.SurveyedAgent).GetKey); !slices.Equal(got, want) {
+				t.Errorf("got %q, want %q", got, want)
+			}
+			time.Sleep(restartTime)
 		}
 	})
 }

@@ -19,7 +19,7 @@ var presenceEntries = []Entry{
 			"or `chancery why MACHINE` has the details."},
 	{"pod.waiting", warns,
 		"Scheduled pods have not got their volumes or a ready proxy from Chancery, whatever the cause.",
-		"Fix the stated cause. `kubectl describe pod` shows the kubelet's errors, and `chancery why NAMESPACE/POD` " +
+		"`kubectl describe pod` shows the kubelet's errors, and `chancery why NAMESPACE/POD` " +
 			"checks the agent. The CSIDriver csi.chancery.dev must exist."},
 	{"proxy.not-injected", warns,
 		"Running pods ask for a proxy by their own or their Namespace's label, and have none. Anyone can call them.",

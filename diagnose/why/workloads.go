@@ -1,6 +1,7 @@
 package why
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 
@@ -9,6 +10,11 @@ import (
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 )
+
+var deliveryFixes = map[string]string{
+	"pod.waiting":        "fix any problem above, and read the kubelet's errors with `kubectl describe pod`",
+	"proxy.not-injected": "check that the webhook chancery-inject exists, and replace the pod",
+}
 
 // checkWorkloads applies the check of `chancery status` to the subject's workloads alone.
 func (d *diagnosis) checkWorkloads() {
@@ -22,10 +28,7 @@ func (d *diagnosis) checkWorkloads() {
 	}
 	r := status.CheckWorkloads(answers, !d.partial())
 	for _, f := range r.Findings {
-		fix := "fix the stated cause, or restart what is named"
-		if f.ID == "pod.waiting" || f.ID == "proxy.not-injected" {
-			fix = f.Remedy
-		}
+		fix := cmp.Or(deliveryFixes[f.ID], "fix the stated cause, or restart what is named")
 		d.behind("delivery", fix, "%s %s", f.Subject, f.Problem)
 	}
 	switch {

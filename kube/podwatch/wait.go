@@ -34,7 +34,10 @@ func waitOf(o *corev1.Pod) *Wait {
 	if w.Volumes == 0 {
 		return nil
 	}
-	mounted := false // the kubelet touches no container before it has mounted all volumes
+	// The kubelet creates no sandbox, and touches no container, before it has mounted all volumes.
+	mounted := slices.ContainsFunc(o.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue
+	})
 	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
 		mounted = mounted || !isUntouched(c)
 		switch {

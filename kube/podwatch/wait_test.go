@@ -75,6 +75,11 @@ func TestWhatAPendingPodWaitsFor(t *testing.T) {
 		if got := recorded(t, o).Wait; !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
+		sandbox := corev1.PodCondition{Type: corev1.PodReadyToStartContainers, Status: corev1.ConditionTrue}
+		o.Status.Conditions = append(o.Status.Conditions, sandbox)
+		if got := recorded(t, o).Wait; got != nil && got.Proxy == "" {
+			t.Errorf("%s: a pod with a sandbox waits for its volumes", name)
+		}
 		o.Spec.NodeName = ""
 		if got := recorded(t, o).Wait; got != nil {
 			t.Errorf("%s, unscheduled: got %+v", name, got)

@@ -54,7 +54,7 @@ sections:
     remedy: Set the caller's cluster to a `name` in the server's `clusters`.
   - code: SERVICE_ACCOUNT_GONE
     cause: The token's service account was deleted, or was created again with a new UID.
-    remedy: Create the service account if it is missing, and replace the pod.
+    remedy: Create the service account if it is missing. Replace a pod that presents its own token.
   - code: POD_GONE
     cause: The caller's pod has terminated, was deleted, or was replaced by another pod of the same name.
     remedy: Nothing, if the pod is shutting down. Otherwise find out who still uses its token.

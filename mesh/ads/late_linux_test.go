@@ -161,8 +161,9 @@ func TestALateFirstRequestIsAnswered(t *testing.T) {
 	})
 }
 
-// enforceAlone restarts the agent of web, gives its proxy a policy, and then stops the agent.
-func (w *world) enforceAlone(edit func(*policy.Set)) {
+// enforceAlone restarts the agent of web, gives its proxy a policy, and then stops the agent. Listeners follow a
+// policy a moment after its filters, so it also waits for the chains whose names have these suffixes.
+func (w *world) enforceAlone(edit func(*policy.Set), chains ...string) {
 	p := w.web
 	p.stop()
 	p.start(w.table)
@@ -171,6 +172,11 @@ func (w *world) enforceAlone(edit func(*policy.Set)) {
 		return fmt.Sprint(len(p.Proxies()) == 1 && strings.Contains(gauges, ": 1") && !strings.Contains(gauges, ": 0"))
 	})
 	p.enforce(policy.PeerModes{Mode: policy.Permissive}, edit)
+	for _, suffix := range chains {
+		p.expect("a chain "+suffix, "true", func() string {
+			return fmt.Sprint(strings.Contains(p.admin("/config_dump?resource=dynamic_listeners"), suffix+`"`))
+		})
+	}
 	p.expect("the proxy's acknowledgment", "true", func() string {
 		all := p.Proxies()
 		state, _ := p.policies.State()

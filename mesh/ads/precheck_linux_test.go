@@ -86,7 +86,7 @@ func TestADeniedCallerGetsNoByte(t *testing.T) {
 		if i > 2 && !process.Full() {
 			break
 		}
-		w.enforceAlone(x.policy)
+		w.enforceAlone(x.policy, "-prechecked")
 		var wg sync.WaitGroup
 		for caller, dial := range callers {
 			for _, port := range []int{feedPort, undeclaredFeedPort} {
@@ -131,7 +131,8 @@ func TestAnAllowedCallerPassesThePrecheck(t *testing.T) {
 
 		onPort := policy.Clause{{Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: feedPort}}}}
 		onPort[0].Values = append(onPort[0].Values, policy.Value{Type: policy.Port, Number: 1})
-		w.enforceAlone(authorize("readers", policy.Allow, policy.Rule{From: fromClientPod.From, To: []policy.Clause{onPort}}))
+		w.enforceAlone(authorize("readers", policy.Allow, policy.Rule{From: fromClientPod.From, To: []policy.Clause{onPort}}),
+			map[string]string{"envoy": "-prechecked"}[tool])
 		conn := dial("7090")
 		defer conn.Close()
 		conn.SetDeadline(time.Now().Add(process.Timeout))

@@ -43,7 +43,7 @@ lint_api() {
 # packages need. deadcode takes most exported methods for reachable, so test/house checks those.
 lint_dead_code() {
 	local unreachable aids='ca/keys (New)?Memory|internal/durable Inject|ca/replica Change|ca/revocation NewSet'
-	aids+='|internal/network Simulate'
+	aids+='|internal/network Simulate|ca/authority SinglePair'
 	unreachable=$(go tool deadcode -tags $no_plugins -filter "^$module/" \
 		-f '{{range .Funcs}}{{println $.Path .Name}}{{end}}' ./cmd/chancery)
 	if grep -Ev "^$module/(($(IFS='|' && echo "${public[*]}")) |($aids)\b)|^$" <<<"$unreachable"; then

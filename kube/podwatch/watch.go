@@ -119,11 +119,10 @@ func (w *Watch) View() *kube.View { return w.config.Client.view }
 
 // View is like Open, for a reader that needs no pods.
 func (s Shared) View(cluster, kubeconfig string) (*kube.View, error) {
-	w, err := s.Open(cluster, kubeconfig, slog.Default())
-	if err != nil {
-		return nil, err
+	if s != nil && s(cluster) != nil {
+		return s(cluster).View(), nil
 	}
-	return w.View(), nil
+	return kube.Connect(kubeconfig)
 }
 
 // Need adds to what records hold. Call it before Run.

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+
+	"github.com/chancery-project/chancery/policy"
 )
 
 func TestStrayFieldsAreIgnored(t *testing.T) {
@@ -63,8 +65,12 @@ func TestFinalizersOfAnInvalidObjectCanBeRemoved(t *testing.T) {
 	}
 }
 
+type faultyParser struct{ Sink }
+
+func (faultyParser) Parse([]byte, string) (policy.Object, bool) { panic("a bug") }
+
 func TestAPanicClosesOnlyItsObject(t *testing.T) {
-	r := &Reader{config: Config{Sink: new(bench)}} // whose parser panics at a bomb
+	r := &Reader{config: Config{Sink: faultyParser{}}}
 	f := &feed{r: r, kind: Kind{Group: "policy.linkerd.io", Kind: "Server", Versions: []string{"v1"}}, log: slog.New(slog.DiscardHandler)}
 	o := &object{spec: json.RawMessage(`{"bomb": 1}`)}
 	o.Namespace = "tenant"

@@ -67,7 +67,12 @@ func TestFinalizersOfAnInvalidObjectCanBeRemoved(t *testing.T) {
 
 type faultyParser struct{ Sink }
 
-func (faultyParser) Parse([]byte, string) (policy.Object, bool) { panic("a bug") }
+func (faultyParser) Parse(data []byte, _ string) (policy.Object, bool) {
+	if strings.Contains(string(data), "bomb") {
+		panic("a bug")
+	}
+	return policy.Object{}, true
+}
 
 func TestAPanicClosesOnlyItsObject(t *testing.T) {
 	r := &Reader{config: Config{Sink: faultyParser{}}}

@@ -717,9 +717,6 @@ func (b *bench) Advance(kind, version string, all bool, tell func()) {
 
 func (b *bench) Changed(string) {}
 
-func (b *bench) Parse(data []byte, _ string) (policy.Object, bool) {
-	if bytes.Contains(data, []byte("bomb")) {
-		panic("a bug")
-	}
+func (b *bench) Parse([]byte, string) (policy.Object, bool) {
 	return policy.Object{}, true
 }

@@ -53,7 +53,8 @@ func TestIngressGuide(t *testing.T) {
 			Expiry: jwt.NewNumericDate(time.Now().Add(lifetime)),
 		}).Serialize())
 	}
-	blocks := guideBlocks(t, "yaml")
+	scraping := manual.Blocks(t, "traffic/injection.md", "Scrape an application with Prometheus", "yaml")
+	blocks := append(guideBlocks(t, "yaml"), scraping...)
 	var deployment struct {
 		Spec struct{ Template corev1.PodTemplateSpec }
 	}

@@ -130,8 +130,8 @@ func dataOf(source *corev1.Secret) []byte {
 // restoredAt returns when the backup that a Secret now holds was restored, or "". `kubectl apply` can put another
 // backup into a Secret and leave its annotations.
 func restoredAt(source *corev1.Secret) string {
-	if hash := source.Annotations[usedData]; hash != "" && dataOf(source) != nil &&
-		hash != document.Hash(dataOf(source)) {
+	data := dataOf(source)
+	if hash := source.Annotations[usedData]; hash != "" && data != nil && hash != document.Hash(data) {
 		return ""
 	}
 	return source.Annotations[usedAt]

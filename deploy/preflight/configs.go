@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // configs predicts whether the chart's hook would refuse the values, because a server or an agent could not start.
@@ -17,10 +19,9 @@ func (c *check) configs(ctx context.Context) error {
 
 // agentConfig repeats the template chancery.agentConfig, with stand-ins for addresses and paths.
 func (v *Values) agentConfig() fields {
-	var ids []any
-	for _, account := range v.Agent.Brokers {
-		ids = append(ids, "spiffe://"+v.TrustDomain+"/ns/"+strings.Replace(account, "/", "/sa/", 1))
-	}
+	ids := collect.Map(v.Agent.Brokers, func(account string) any {
+		return "spiffe://" + v.TrustDomain + "/ns/" + strings.Replace(account, "/", "/sa/", 1)
+	})
 	return over(fields{
 		"servers": []any{"chancery:8443"}, "serverRoots": "/roots", "tokenFile": "/token", "node": fields{},
 		"trustDomain": v.TrustDomain, "broker": only[any](ids != nil, fields{"ids": ids}),
@@ -79,10 +80,7 @@ func (v *Values) serverConfig() fields {
 
 // clusters returns the entries of `clusters`, and those by which other groups refer to them.
 func (v *Values) clusters() (clusters, names []any) {
-	var agents []any
-	for _, account := range v.Cluster.NodeAgents {
-		agents = append(agents, account)
-	}
+	agents := collect.Map(v.Cluster.NodeAgents, func(account string) any { return account })
 	if v.Agent.Enabled {
 		agents = append(agents, v.Agent.Namespace+"/chancery-agent")
 	}

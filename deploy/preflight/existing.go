@@ -115,8 +115,8 @@ func (c *check) crds(ctx context.Context) error {
 			if crd == nil || c.owns(crd) || usedAsItIs {
 				continue
 			}
-			if _, labeled := crd.Labels["chancery.dev/keep"]; !kept(crd) ||
-				(!labeled && crd.Annotations[ownerNamespace] != c.Namespace) {
+			_, labeled := crd.Labels["chancery.dev/keep"]
+			if leftByChart := kept(crd) && (labeled || crd.Annotations[ownerNamespace] == c.Namespace); !leftByChart {
 				unowned = append(unowned, name)
 			}
 		}

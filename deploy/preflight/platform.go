@@ -141,10 +141,9 @@ func (c *check) platform(ctx context.Context) error {
 		"spec":     fields{"selector": fields{"matchLabels": probeLabels}, "template": pod},
 	})
 	switch {
+	case err == nil:
 	case !denied(err):
-		if err != nil {
-			return err
-		}
+		return err
 	case strings.Contains(strings.ToLower(err.Error()), "autogke"): // the prefix of Autopilot's constraints
 		c.report(Failed, "GKE Autopilot refuses the node agents",
 			"-f values-autopilot.yaml, from the chart's directory")

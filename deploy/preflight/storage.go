@@ -169,8 +169,8 @@ func (c *check) freeVolumes(ctx context.Context, class string, size resource.Qua
 	volumes, err := list[corev1.PersistentVolume](ctx, c.Cluster, "/api/v1/persistentvolumes", nil)
 	for _, v := range volumes {
 		block := v.Spec.VolumeMode != nil && *v.Spec.VolumeMode == corev1.PersistentVolumeBlock
-		if v.Spec.ClaimRef == nil && !block && v.Spec.StorageClassName == class &&
-			v.Spec.Capacity.Storage().Cmp(size) >= 0 && slices.Contains(v.Spec.AccessModes, corev1.ReadWriteOnce) {
+		fits := v.Spec.Capacity.Storage().Cmp(size) >= 0 && slices.Contains(v.Spec.AccessModes, corev1.ReadWriteOnce)
+		if v.Spec.ClaimRef == nil && !block && fits && v.Spec.StorageClassName == class {
 			free++
 		}
 	}

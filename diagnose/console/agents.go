@@ -91,7 +91,8 @@ func (f *fleet) assess(
 func (f *fleet) connectedAgents() (n int) {
 	var lists [][]uint64
 	for _, r := range f.Replicas {
-		if lists = append(lists, r.keys); r.answer.Agents == nil && r.State.CRLs != nil {
+		lists = append(lists, r.keys)
+		if r.answer.Agents == nil && r.State.CRLs != nil {
 			n += int(r.State.CRLs.Agents)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // maxDepth is the deepest indentation in the style sheet.
@@ -40,9 +41,7 @@ func chainOf(s *health.State) []certificate {
 	for _, c := range s.Certs {
 		row := certificate{Certificate: c}
 		row.parsed, _ = x509.ParseCertificate(c.DER) // status.StateOf has parsed it
-		if i := slices.IndexFunc(s.Keys, func(k health.Key) bool { return k.Name == c.Name() }); i >= 0 {
-			row.KeyStore = s.Keys[i].Store
-		}
+		row.KeyStore = collect.Find(s.Keys, func(k health.Key) bool { return k.Name == c.Name() }).Store
 		all = append(all, row)
 	}
 	kinds := []string{health.KindRoot, health.KindIntermediate, health.KindIssuer, health.KindServer}
@@ -85,7 +84,7 @@ func chainOf(s *health.State) []certificate {
 func (c certificate) isSignedBy(parent certificate) bool {
 	own := c.parsed
 	other := parent.parsed
-	return c.Kind != health.KindRoot && own != other && bytes.Equal(own.RawIssuer, other.RawSubject) &&
-		(len(own.AuthorityKeyId) == 0 || len(other.SubjectKeyId) == 0 ||
-			bytes.Equal(own.AuthorityKeyId, other.SubjectKeyId))
+	lacksKeyID := len(own.AuthorityKeyId) == 0 || len(other.SubjectKeyId) == 0
+	keyFits := lacksKeyID || bytes.Equal(own.AuthorityKeyId, other.SubjectKeyId)
+	return c.Kind != health.KindRoot && own != other && keyFits && bytes.Equal(own.RawIssuer, other.RawSubject)
 }

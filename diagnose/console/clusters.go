@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 type clusters struct {
@@ -38,14 +39,11 @@ func loadClusters(_ context.Context, f *fleet, query url.Values) (any, error) {
 	for _, c := range f.State().Certs {
 		v.own[c.ID] = v.own[c.ID] || c.Kind == health.KindRoot
 	}
-	var rows []status.Cluster
-	for _, c := range f.Clusters {
+	rows := collect.Filter(f.Clusters, func(c status.Cluster) bool {
 		roots := strings.Join(c.Roots, " ")
 		details := strings.Join(c.Details(), " ")
-		if f.search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details) {
-			rows = append(rows, c)
-		}
-	}
+		return f.search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details)
+	})
 	v.listing = paginate(rows, "clusters", query)
 	return v, nil
 }

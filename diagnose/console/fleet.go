@@ -67,12 +67,12 @@ type fleet struct {
 // using the agents or the problems.
 func (s *servers) survey(ctx context.Context, byNode bool) *fleet {
 	f, fresh := s.ask(ctx, byNode)
-	switch {
-	case fresh:
-	case len(f.Replicas) == 0: // the connections may have outlived their server
-		s.reset(0)
-		f, _ = s.ask(ctx, byNode)
-	case len(f.failures)+len(f.Unasked) > 0 && s.reset(redialInterval):
+	if fresh {
+		return f
+	}
+	noneAnswered := len(f.Replicas) == 0 // the connections may have outlived their server
+	incomplete := len(f.failures)+len(f.Unasked) > 0
+	if (noneAnswered && s.reset(0)) || (incomplete && s.reset(redialInterval)) {
 		f, _ = s.ask(ctx, byNode)
 	}
 	return f

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/trust"
@@ -187,9 +188,7 @@ func (g *graph) layOut() {
 	sum := map[source]float64{}
 	count := map[source]float64{}
 	for i, c := range g.Rows {
-		drawn := slices.DeleteFunc(slices.Clone(c.Callers), func(p permit) bool {
-			return !slices.Contains(g.Sources, p.source)
-		})
+		drawn := collect.Filter(c.Callers, func(p permit) bool { return slices.Contains(g.Sources, p.source) })
 		if len(drawn) < len(c.Callers)+c.More {
 			g.Cut = true
 			drawn = append(drawn, permit{notDrawn, reachSome})

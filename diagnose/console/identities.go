@@ -44,9 +44,16 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 		q.Backward = true
 	}
 	if s := subjectOf(v.Search); s != (subject{}) {
-		if err := v.lookUp(ctx, f, s, query); err != nil {
+		// The logs are searched too, because the replicas list only the newest certificate of each connected holder.
+		revoked, err := fetchRevocations(ctx, f)
+		if err != nil {
 			return nil, err
 		}
+		v.Lookup, err = lookUp(ctx, f, s, revoked.Revocations)
+		if err != nil {
+			return nil, err
+		}
+		v.Logged = paginate(v.Lookup.Certificates, "identities", query)
 		q.Search = cmp.Or(s.Serial, v.Lookup.Path, s.ID)
 	}
 	if v.Range != nil {
@@ -82,20 +89,6 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 	return v, nil
 }
 
-// lookUp adds the certificates in the logs, because the replicas list only the newest one of each connected holder.
-func (v *identities) lookUp(ctx context.Context, f *fleet, s subject, query url.Values) error {
-	revoked, err := fetchRevocations(ctx, f)
-	if err != nil {
-		return err
-	}
-	v.Lookup, err = lookUp(ctx, f, s, revoked.Revocations)
-	if err != nil {
-		return err
-	}
-	v.Logged = paginate(v.Lookup.Certificates, "identities", query)
-	return nil
-}
-
 // cursorOf encodes a row for a link. Unlike a page number, it tells each replica where its part of the page starts.
 func cursorOf(x *adminv1.IdentityInUse) string {
 	data, _ := proto.Marshal(x) // it was decoded from protobuf
@@ -113,22 +106,14 @@ func parseCursor(s string) *adminv1.IdentityInUse {
 
 // identitySource is one replica's answer to a query.
 type identitySource struct {
-	conn    *client.Conn
-	rows    []*adminv1.IdentityInUse
-	counts  *adminv1.IdentityCounts
-	omitted uint64
+	conn *client.Conn
+	*adminv1.ListIdentitiesResponse
 }
 
-func (s *identitySource) ask(ctx context.Context, q *adminv1.IdentityQuery) error {
-	resp, err := adminv1.NewInspectionClient(s.conn).ListIdentities(ctx,
+func (s *identitySource) ask(ctx context.Context, q *adminv1.IdentityQuery) (err error) {
+	s.ListIdentitiesResponse, err = adminv1.NewInspectionClient(s.conn).ListIdentities(ctx,
 		&adminv1.ListIdentitiesRequest{Query: q}, largeResponse)
-	if err != nil {
-		return err
-	}
-	s.rows = resp.GetIdentities()
-	s.counts = resp.GetCounts()
-	s.omitted = resp.GetOmitted()
-	return nil
+	return err
 }
 
 // fetchIdentities returns a page of the certificates of all replicas. It counts each holder once, although two replicas
@@ -151,14 +136,14 @@ func fetchIdentities(
 	var omitted uint64
 	sum := &adminv1.IdentityCounts{ByExpiry: make([]uint64, len(q.ExpiryBounds)+1)}
 	for _, s := range sources {
-		rows = append(rows, s.rows...)
-		omitted += s.omitted
-		sum.InUse += s.counts.InUse
-		sum.Matching += s.counts.Matching
-		sum.BeforeCursor += s.counts.BeforeCursor
-		sum.LastExpiry = max(sum.LastExpiry, s.counts.LastExpiry)
-		for i := range min(len(s.counts.ByExpiry), len(sum.ByExpiry)) {
-			sum.ByExpiry[i] += s.counts.ByExpiry[i]
+		rows = append(rows, s.Identities...)
+		omitted += s.Omitted
+		sum.InUse += s.Counts.InUse
+		sum.Matching += s.Counts.Matching
+		sum.BeforeCursor += s.Counts.BeforeCursor
+		sum.LastExpiry = max(sum.LastExpiry, s.Counts.LastExpiry)
+		for i := range min(len(s.Counts.ByExpiry), len(sum.ByExpiry)) {
+			sum.ByExpiry[i] += s.Counts.ByExpiry[i]
 		}
 	}
 	if omitted > 0 {
@@ -171,8 +156,7 @@ func fetchIdentities(
 
 // removeSuperseded repeats the query at the replicas that list a holder whose latest certificate is at another.
 func removeSuperseded(ctx context.Context, sources []*identitySource, q *adminv1.IdentityQuery) error {
-	counts := collect.Map(sources, func(s *identitySource) *adminv1.IdentityCounts { return s.counts })
-	superseded := paging.Superseded(counts)
+	superseded := paging.Superseded(collect.Map(sources, (*identitySource).GetCounts))
 	_, errs := client.Each(sources, func(s *identitySource) (struct{}, error) {
 		again := proto.CloneOf(q)
 		again.WantHolders = false

@@ -82,7 +82,8 @@ type export struct {
 }
 
 func fetchExport(ctx context.Context, c *client.Conn, q *chanceryv1.WorkloadQuery) (*export, error) {
-	resp, err := chanceryv1.NewAdminClient(c).ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{Query: q}, largeResponse)
+	resp, err := chanceryv1.NewAdminClient(c).ExportPolicies(ctx,
+		&chanceryv1.ExportPoliciesRequest{Query: q}, largeResponse)
 	if err != nil {
 		return nil, err
 	}
@@ -156,15 +157,10 @@ func (p *exportParser) parseObjects(parser parse.Parser, e *export) (objects []p
 	return objects, collect.Distinct(volatile)
 }
 
-func (m *mesh) attacher() *attach.Attacher {
-	a := attach.NewResolving(m.parser.Resolver(), m.settings)
-	a.Replace("", m.objects)
-	return a
-}
-
 // sets returns the policies that apply to each workload.
 func (m *mesh) sets(of ...*workloads.Workload) []*policy.Set {
-	a := m.attacher()
+	a := attach.NewResolving(m.parser.Resolver(), m.settings)
+	a.Replace("", m.objects)
 	return collect.Map(of, func(w *workloads.Workload) *policy.Set { return a.Preview(w.Workload) })
 }
 

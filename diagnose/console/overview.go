@@ -109,8 +109,8 @@ func fetchRefusedPods(ctx context.Context, f *fleet) (pods []*adminv1.RecentRefu
 		f.addGap("The refusals could not be listed: " + err.Error())
 	}
 	for _, r := range recent {
-		if r.Pod != "" && len(pods) < overviewPods && f.Now().Sub(timeOf(r.Last)) <= stillRetrying &&
-			!slices.ContainsFunc(pods, func(p *adminv1.RecentRefusal) bool { return p.Pod == r.Pod }) {
+		listed := slices.ContainsFunc(pods, func(p *adminv1.RecentRefusal) bool { return p.Pod == r.Pod })
+		if r.Pod != "" && !listed && len(pods) < overviewPods && f.Now().Sub(timeOf(r.Last)) <= stillRetrying {
 			pods = append(pods, r.RecentRefusal)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/diagnose/why"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // pod is the page with the report of `chancery why`.
@@ -33,9 +35,7 @@ func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		return v, nil
 	}
 	if clusters := f.State().Clusters; len(clusters) > 1 && q.GetPod() != "" {
-		for _, c := range clusters {
-			v.Clusters = append(v.Clusters, c.Name)
-		}
+		v.Clusters = collect.Map(clusters, func(c health.Cluster) string { return c.Name })
 		if v.Cluster == "" {
 			v.Invalid = "choose the pod's cluster"
 			return v, nil

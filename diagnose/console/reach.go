@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -94,11 +95,7 @@ func portProbes(set *policy.Set, most int) (all []witness.Probe) {
 				if route.Ref == policy.Default(policy.DefaultProbe) || len(all) >= most {
 					break
 				}
-				matches := rule.Matches
-				if len(matches) == 0 {
-					matches = []policy.RouteMatch{{}}
-				}
-				for _, m := range matches {
+				for _, m := range collect.OrZero(rule.Matches) {
 					add(requestFor(route, m), slices.Concat(route.Grants, port.Grants))
 				}
 			}
@@ -193,7 +190,8 @@ func reachOf(
 	named = make([]bool, len(accounts))
 	callers := 1 // the one without mutual TLS
 	for i, a := range accounts {
-		if named[i] = filter.selects(a.name); named[i] {
+		named[i] = filter.selects(a.name)
+		if named[i] {
 			callers++
 		}
 		if i == 0 || a.namespace != accounts[i-1].namespace {
@@ -207,7 +205,8 @@ func reachOf(
 		if !named[i] && stands >= 0 && accounts[stands].namespace == a.namespace {
 			all[i] = all[stands]
 		} else if id, err := trust.WorkloadID(own, a.namespace, a.name); err == nil {
-			if all[i] = t.reach(id); !named[i] {
+			all[i] = t.reach(id)
+			if !named[i] {
 				stands = i
 			}
 		}

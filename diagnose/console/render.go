@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/rpc"
 )
 
 //go:embed templates/*.html assets/*.css assets/*.js assets/*.svg
@@ -76,9 +77,7 @@ func timeOf(v any) time.Time {
 			return *t
 		}
 	case *timestamppb.Timestamp:
-		if t != nil {
-			return t.AsTime()
-		}
+		return rpc.Time(t)
 	}
 	return time.Time{}
 }

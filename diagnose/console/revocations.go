@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
@@ -82,7 +83,7 @@ func fetchOwners(ctx context.Context, f *fleet, all []*chanceryv1.Revocation) ma
 	for _, r := range all {
 		if serial := r.GetPredicate().GetSerial(); serial != "" {
 			q.Serials = append(q.Serials, serial)
-			first = slices.MinFunc([]time.Time{first, timeOf(r.Time)}, time.Time.Compare)
+			first = clock.Earlier(first, timeOf(r.Time))
 		}
 	}
 	if q.Serials == nil {

@@ -70,12 +70,8 @@ func authorizationRules(a *policy.Authorization) (all []rule) {
 		row := base
 		row.Index = i
 		row.When = clauseText(r.When)
-		for _, c := range r.From {
-			row.From = append(row.From, cmp.Or(clauseText(c), "any caller"))
-		}
-		for _, c := range r.To {
-			row.To = append(row.To, cmp.Or(clauseText(c), "any request"))
-		}
+		row.From = collect.Map(r.From, func(c policy.Clause) string { return cmp.Or(clauseText(c), "any caller") })
+		row.To = collect.Map(r.To, func(c policy.Clause) string { return cmp.Or(clauseText(c), "any request") })
 		all = append(all, row)
 	}
 	return all
@@ -96,8 +92,7 @@ func clauseText(c policy.Clause) string {
 }
 
 func patterns(values []policy.Value, separator string) string {
-	texts := collect.Map(values, policy.Value.Pattern)
-	return strings.Join(texts, separator)
+	return strings.Join(collect.Map(values, policy.Value.Pattern), separator)
 }
 
 func grantRule(g *policy.Grant, to string) rule {

@@ -74,9 +74,8 @@ func newAgentExam(s *agent.Settings, offline bool) *agentExam {
 	e := &agentExam{exam: exam{offline: offline, now: time.Now()}, agent: s,
 		facts: agentFacts{Identity: s.Identity, SVIDs: []svidFacts{}}}
 	var err error
-	// unexpected: the config is valid
 	e.id, err = trust.ParseID(s.Identity)
-	if err != nil && s.Node == nil && s.Machine == nil {
+	if err != nil && s.Node == nil && s.Machine == nil { // unexpected, because the config is valid
 		e.unchecked("identity", err)
 	}
 	return e
@@ -301,7 +300,7 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 func judgeSVID(id string, notBefore, notAfter, now time.Time) []health.Finding {
 	left := notAfter.Sub(now)
 	lifetime := ca.LeafLifetime(notBefore, notAfter)
-	severity := health.OK
+	var severity health.Severity
 	switch {
 	case left <= 0:
 		return []health.Finding{health.Found("svid.ending", health.Critical, "SVID of "+id, "expired %s ago",
@@ -329,16 +328,21 @@ func (e *agentExam) checkAgentFiles(context.Context) {
 	}
 }
 
+// get requests a page of the agent's metrics listener. It uses no proxy and follows no redirect.
+func get(ctx context.Context, url string) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	return (&http.Transport{DisableKeepAlives: true, DialContext: network.Dial}).RoundTrip(req)
+}
+
 // checkReady reports an agent that is not ready. It returns why the agent could not be asked.
 func (e *agentExam) checkReady(ctx context.Context, subject string) error {
 	if strings.HasSuffix(e.agent.Metrics, ":0") {
 		return errors.New("its readiness is served on a random port; set metrics to a fixed one")
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+e.agent.Metrics+"/readyz", nil)
-	if err != nil {
-		return err
-	}
-	resp, err := (&http.Transport{DisableKeepAlives: true, DialContext: network.Dial}).RoundTrip(req)
+	resp, err := get(ctx, "http://"+e.agent.Metrics+"/readyz")
 	if err != nil {
 		return err
 	}

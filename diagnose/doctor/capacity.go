@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/network"
 )
 
 const maxMetrics = 16 << 20
@@ -41,17 +40,13 @@ func (e *agentExam) checkCapacity(ctx context.Context) {
 
 // scrapeAgent returns the matches of agentSample, by the last word of the metric and by label.
 func scrapeAgent(ctx context.Context, address string) (map[string]map[string]float64, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics", nil)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := (&http.Transport{DisableKeepAlives: true, DialContext: network.Dial}).RoundTrip(req)
+	resp, err := get(ctx, "http://"+address+"/metrics")
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: %s", req.URL, resp.Status)
+		return nil, fmt.Errorf("%s: %s", resp.Request.URL, resp.Status)
 	}
 	values := map[string]map[string]float64{"failing": {}, "used": {}, "limit": {}}
 	lines := bufio.NewScanner(io.LimitReader(resp.Body, maxMetrics))
@@ -59,7 +54,7 @@ func scrapeAgent(ctx context.Context, address string) (map[string]map[string]flo
 		if m := agentSample.FindStringSubmatch(lines.Text()); m != nil {
 			value, err := strconv.ParseFloat(m[3], 64)
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", req.URL, err)
+				return nil, fmt.Errorf("%s: %w", resp.Request.URL, err)
 			}
 			values[m[1]][m[2]] = value
 		}

@@ -13,12 +13,6 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// freeSpace is the free space of a file system.
-type freeSpace struct {
-	free, total        uint64 // bytes; free excludes the space reserved for root
-	freeInodes, inodes uint64
-}
-
 // checkDisks checks the free space of each file system that the server writes to.
 func (e *exam) checkDisks(context.Context) {
 	c := e.settings.Config
@@ -42,12 +36,10 @@ func (e *exam) checkDisks(context.Context) {
 			e.unchecked("disk of "+p.path, err)
 			continue
 		}
-		if seen[disk.Device] {
-			continue
+		if !seen[disk.Device] {
+			seen[disk.Device] = true
+			e.findings = append(e.findings, judgeFreeSpace("disk of "+p.what+" "+p.path, disk)...)
 		}
-		seen[disk.Device] = true
-		e.findings = append(e.findings, judgeFreeSpace("disk of "+p.what+" "+p.path,
-			freeSpace{free: disk.Available, total: disk.Size, freeInodes: disk.FreeInodes, inodes: disk.Inodes})...)
 	}
 }
 
@@ -57,21 +49,21 @@ const (
 	criticalBytes, criticalFraction = 100 << 20, 50
 )
 
-func judgeFreeSpace(subject string, r freeSpace) []health.Finding {
-	problem := fmt.Sprintf("has %s left of %s", text.Bytes(r.free), text.Bytes(r.total))
+func judgeFreeSpace(subject string, d sys.Disk) []health.Finding {
+	problem := fmt.Sprintf("has %s left of %s", text.Bytes(d.Available), text.Bytes(d.Size))
 	severity := health.OK
 	switch {
-	case r.free < min(criticalBytes, r.total/criticalFraction):
+	case d.Available < min(criticalBytes, d.Size/criticalFraction):
 		severity = health.Critical
-	case r.free < min(lowBytes, r.total/lowFraction):
+	case d.Available < min(lowBytes, d.Size/lowFraction):
 		severity = health.Warning
 	}
-	if r.inodes > 0 && severity == health.OK { // some file systems do not count them
-		problem = fmt.Sprintf("has %s left of %d", text.Count(r.freeInodes, "inode"), r.inodes)
+	if d.Inodes > 0 && severity == health.OK { // some file systems do not count them
+		problem = fmt.Sprintf("has %s left of %d", text.Count(d.FreeInodes, "inode"), d.Inodes)
 		switch {
-		case r.freeInodes < r.inodes/100:
+		case d.FreeInodes < d.Inodes/100:
 			severity = health.Critical
-		case r.freeInodes < r.inodes/20:
+		case d.FreeInodes < d.Inodes/20:
 			severity = health.Warning
 		}
 	}

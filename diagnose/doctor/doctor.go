@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"time"
 
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/agent"
@@ -33,7 +34,7 @@ func Examine(ctx context.Context, file string, offline bool) (*status.Report, er
 	if err := config.Absolute(".", &file); err != nil {
 		return nil, err
 	}
-	return withConfig(examineServer(ctx, s, file, offline), server.Check(ctx, data, file)), nil
+	return withConfig(examineServer(ctx, s, file, offline, time.Now()), server.Check(ctx, data, file)), nil
 }
 
 // withConfig reports a config that cannot start, unless a finding with a more specific remedy may have the same cause.

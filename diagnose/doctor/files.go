@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -186,11 +185,6 @@ func (e *exam) checkFile(f file, user int64) {
 	if uid := ownerOf(info); f.own && user > 0 && int64(uid) != user { // a server that runs as root can open any file
 		e.wrongOwner(subject, uid, user)
 	}
-}
-
-// serverOwnedFile returns a file that the server's user created: the SQLite state, or else the audit log.
-func (e *exam) serverOwnedFile() string {
-	return cmp.Or(e.settings.State.SQLite, e.settings.AuditLog)
 }
 
 // isOtherUser reports whether this process runs as neither root nor the server's apparent user. Its permission errors

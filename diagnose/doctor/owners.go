@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"io/fs"
 	"os"
@@ -18,7 +19,8 @@ const maxWrongOwners = 20
 // was left by a command, so the directory decides then.
 func (e *exam) serverUser() int64 {
 	user := int64(-1)
-	if info, err := os.Stat(e.serverOwnedFile()); err == nil {
+	created := cmp.Or(e.settings.State.SQLite, e.settings.AuditLog) // by the server's user
+	if info, err := os.Stat(created); err == nil {
 		user = int64(ownerOf(info))
 	}
 	if id, ok := sys.DirectoryOwner(e.settings.State.Dir); ok && user <= 0 {

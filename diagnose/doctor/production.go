@@ -3,12 +3,12 @@ package doctor
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/admin/portforward"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/server"
 )
 
@@ -86,7 +86,6 @@ func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
 			"Prometheus selects monitoring.labels, and runs in networkPolicy.metricsNamespace")
 	advise(!all.AuditStdout, "Not every server exports its audit log",
 		"Set `auditStdout: true`, unless a collector reads the file", "Set logging.audit=true")
-	slices.Sort(all.Advice)
-	r.Advice = append(r.Advice, slices.Compact(all.Advice)...)
+	r.Advice = append(r.Advice, collect.Distinct(all.Advice)...)
 	r.Checked = append(r.Checked, checkedProduction)
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server"
 )
@@ -76,8 +76,7 @@ func ExamineRemote(ctx context.Context, address string, notes io.Writer) (*statu
 	r.Checked = append(d.checked, checkedInstallation)
 	r.Advice = append(advice(r.CA, r.Findings), r.Advice...)
 	d.addProductionAdvice(ctx, r)
-	slices.Sort(d.places)
-	for _, place := range slices.Compact(d.places) {
+	for _, place := range collect.Distinct(d.places) {
 		fmt.Fprintln(notes, process.Printable(place))
 	}
 	var others []string

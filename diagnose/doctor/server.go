@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"bytes"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/server"
@@ -44,12 +46,7 @@ type exam struct {
 }
 
 // examineServer runs all checks. A failed check does not stop the others.
-func examineServer(ctx context.Context, s *server.Settings, config string, offline bool) *status.Report {
-	return examineServerAt(ctx, s, config, offline, time.Now())
-}
-
-func examineServerAt(ctx context.Context, s *server.Settings, config string, offline bool,
-	now time.Time) *status.Report {
+func examineServer(ctx context.Context, s *server.Settings, config string, offline bool, now time.Time) *status.Report {
 	return (&exam{settings: s, config: config, offline: offline, now: now}).run(ctx)
 }
 
@@ -178,16 +175,16 @@ func (e *exam) checkRoots(context.Context) {
 		e.found("roots-file.differs", health.Warning, path, "does not contain certificates: %v", err)
 		return
 	}
-	trusted := func(c health.Certificate) bool { return c.Kind == health.KindRoot && c.State != "tainted" }
-	for _, c := range e.state.Certs {
-		if trusted(c) && !slices.ContainsFunc(certs,
-			func(x *x509.Certificate) bool { return string(x.Raw) == string(c.DER) }) {
+	trusted := collect.Filter(e.state.Certs, func(c health.Certificate) bool {
+		return c.Kind == health.KindRoot && c.State != "tainted"
+	})
+	for _, c := range trusted {
+		if !slices.ContainsFunc(certs, func(x *x509.Certificate) bool { return bytes.Equal(x.Raw, c.DER) }) {
 			e.found("roots-file.differs", health.Warning, path, "lacks root %s, which is trusted", c.ID)
 		}
 	}
 	for _, x := range certs {
-		if !slices.ContainsFunc(e.state.Certs,
-			func(c health.Certificate) bool { return trusted(c) && string(x.Raw) == string(c.DER) }) {
+		if !slices.ContainsFunc(trusted, func(c health.Certificate) bool { return bytes.Equal(x.Raw, c.DER) }) {
 			e.found("roots-file.differs", health.Warning, path, "contains root %x, which is not trusted here",
 				pki.KeyID(x))
 		}
@@ -231,7 +228,7 @@ func (e *exam) checkIssuanceLog(context.Context) {
 	if err == nil {
 		c, err = issuelog.ParseCheckpoint(data, public)
 	}
-	switch {
+	switch _, known := e.listedLog(""); {
 	case errors.Is(err, fs.ErrPermission):
 		e.unchecked(subject, err)
 		return
@@ -239,7 +236,7 @@ func (e *exam) checkIssuanceLog(context.Context) {
 		e.unchecked(subject,
 			errors.New("it does not exist, and it is not known whether the authority document lists it"))
 		return
-	case errors.Is(err, fs.ErrNotExist) && !e.listed(): // a new server creates it at its first start
+	case errors.Is(err, fs.ErrNotExist) && !known: // a new server creates it at its first start
 		return
 	case err != nil:
 		e.found("issuance-log.unusable", health.Critical, subject, "cannot be opened: %v", err)
@@ -260,12 +257,6 @@ func (e *exam) checkIssuanceLog(context.Context) {
 	}
 	e.state.IssuanceLog = &health.IssuanceLog{Dir: dir, Size: c.Size, Covered: c.Size,
 		Checkpoint: modTime(filepath.Join(dir, issuelog.CheckpointFile))}
-}
-
-// listed reports whether the document lists this server, with any log.
-func (e *exam) listed() bool {
-	_, registered := e.listedLog("")
-	return registered
 }
 
 // listedLog returns the log key that the document lists for this server, and whether it lists the server. public is the

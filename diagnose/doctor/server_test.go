@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/server"
 )
@@ -97,7 +98,7 @@ func (p serverDir) examine(offline bool, now time.Time) (*status.Report, []strin
 	p.Helper()
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
-	r := examineServerAt(p.Context(), s, p.path("server.yaml"), offline, now)
+	r := examineServer(p.Context(), s, p.path("server.yaml"), offline, now)
 	got := []string{}
 	for _, f := range r.Findings {
 		if f.ID != "place.volatile" && f.ID != "disk.low" {
@@ -475,7 +476,7 @@ func TestCanceledChecksAreReported(t *testing.T) {
 	p.must(err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	r := examineServerAt(ctx, s, p.path("server.yaml"), false, time.Now())
+	r := examineServer(ctx, s, p.path("server.yaml"), false, time.Now())
 	if r.Severity == health.OK || !slices.ContainsFunc(r.Findings, func(f health.Finding) bool { return f.ID == "unchecked" }) {
 		t.Errorf("%+v", r.Findings)
 	}
@@ -484,22 +485,22 @@ func TestCanceledChecksAreReported(t *testing.T) {
 func TestFreeSpace(t *testing.T) {
 	const gib = 1 << 30
 	for _, c := range []struct {
-		freeSpace freeSpace
-		want      health.Severity
+		disk sys.Disk
+		want health.Severity
 	}{
-		{freeSpace{free: 50 * gib, total: 100 * gib, freeInodes: 900, inodes: 1000}, health.OK},
-		{freeSpace{free: 2 * gib, total: 10000 * gib}, health.OK}, // a large disk: 2 GiB are days
-		{freeSpace{free: gib - 1, total: 10000 * gib}, health.Warning},
-		{freeSpace{free: gib / 5, total: gib}, health.OK}, // a small volume
-		{freeSpace{free: gib / 11, total: gib}, health.Warning},
-		{freeSpace{free: gib / 51, total: gib}, health.Critical},
-		{freeSpace{free: 99 << 20, total: 100 * gib}, health.Critical},
-		{freeSpace{free: 0, total: 100 * gib, freeInodes: 900, inodes: 1000}, health.Critical},
-		{freeSpace{free: 50 * gib, total: 100 * gib, freeInodes: 49, inodes: 1000}, health.Warning},
-		{freeSpace{free: 50 * gib, total: 100 * gib, freeInodes: 9, inodes: 1000}, health.Critical},
+		{sys.Disk{Available: 50 * gib, Size: 100 * gib, FreeInodes: 900, Inodes: 1000}, health.OK},
+		{sys.Disk{Available: 2 * gib, Size: 10000 * gib}, health.OK}, // a large disk: 2 GiB are days
+		{sys.Disk{Available: gib - 1, Size: 10000 * gib}, health.Warning},
+		{sys.Disk{Available: gib / 5, Size: gib}, health.OK}, // a small volume
+		{sys.Disk{Available: gib / 11, Size: gib}, health.Warning},
+		{sys.Disk{Available: gib / 51, Size: gib}, health.Critical},
+		{sys.Disk{Available: 99 << 20, Size: 100 * gib}, health.Critical},
+		{sys.Disk{Available: 0, Size: 100 * gib, FreeInodes: 900, Inodes: 1000}, health.Critical},
+		{sys.Disk{Available: 50 * gib, Size: 100 * gib, FreeInodes: 49, Inodes: 1000}, health.Warning},
+		{sys.Disk{Available: 50 * gib, Size: 100 * gib, FreeInodes: 9, Inodes: 1000}, health.Critical},
 	} {
-		if got := health.Worst(judgeFreeSpace("disk", c.freeSpace)); got != c.want {
-			t.Errorf("%+v is %s, want %s", c.freeSpace, got, c.want)
+		if got := health.Worst(judgeFreeSpace("disk", c.disk)); got != c.want {
+			t.Errorf("%+v is %s, want %s", c.disk, got, c.want)
 		}
 	}
 }

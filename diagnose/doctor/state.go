@@ -121,7 +121,7 @@ func (e *exam) chain(doc *document.Document, td trust.Domain) (chain, roots []*x
 	if len(chain) == 0 {
 		return nil, roots
 	}
-	for _, c := range append(roots[:len(roots):len(roots)], chain...) {
+	for _, c := range slices.Concat(roots, chain) {
 		if e.now.After(c.NotAfter) || e.now.Before(c.NotBefore) {
 			return chain, roots // the validity period has its own finding, and would make verification fail
 		}
@@ -266,8 +266,8 @@ func (e *exam) keys(ctx context.Context, doc *document.Document, td trust.Domain
 		}
 		name := string(kind) + " " + a.ID
 		k := health.Key{Name: name, Store: stores[name]}
-		if took, err := tryKey(ctx, a, td, sealer, keyStore, storeErr); errors.Is(err, fs.ErrPermission) ||
-			errors.Is(err, errToken) {
+		took, err := tryKey(ctx, a, td, sealer, keyStore, storeErr)
+		if errors.Is(err, fs.ErrPermission) || errors.Is(err, errToken) {
 			k.Unknown = err.Error()
 		} else {
 			k.Checked = new(time.Now())
@@ -299,11 +299,7 @@ func tryKey(ctx context.Context, a *document.Authority, td trust.Domain, sealer 
 	if a.KeyRef != "" && storeErr != nil {
 		return 0, storeErr
 	}
-	var from keys.Store
-	if keyStore != nil { // avoid a non-nil interface that holds nil
-		from = keyStore
-	}
-	signer, err := a.OpenKey(ctx, td, sealer, from)
+	signer, err := a.OpenKey(ctx, td, sealer, keyStore)
 	if err != nil {
 		return 0, err
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 const fixAgentLog = "read the agent's log"
@@ -21,7 +22,7 @@ func (d *diagnosis) checkAgent(from *answer, a *adminv1.InspectedAgent) {
 			c.GetId(), c.GetText(), status.Deadline(c.GetHurts()))
 	}
 	if a.GetRevoked() && a.GetSpiffeId() != d.report.SPIFFEID {
-		d.add("agent", Problem, "if that is no longer intended, run `chancery restore "+a.GetSpiffeId()+"`",
+		d.add("agent", Problem, fixRevoked(a.GetSpiffeId()),
 			"the agent's own identity %s is revoked, so it gets no certificates", a.GetSpiffeId())
 	}
 	r := a.GetReport()
@@ -91,32 +92,30 @@ func (d *diagnosis) checkHeld(kind string, held *certificate, registered bool) {
 		return
 	}
 	if expected := d.report.SPIFFEID; !registered && expected != "" && held.GetSpiffeId() != expected {
-		status := Problem
-		fix := "restart the agent without its cache"
-		if pathOf(held.GetSpiffeId()) == pathOf(expected) {
-			// a migration takes effect with the next renewal
-			status = Note
-			fix = ""
+		const format = "the agent's SVID is for %s; the next is for %s"
+		if pathOf(held.GetSpiffeId()) == pathOf(expected) { // a migration takes effect with the next renewal
+			d.add("svid", Note, "", format, held.GetSpiffeId(), expected)
+		} else {
+			d.add("svid", Problem, "restart the agent without its cache", format, held.GetSpiffeId(), expected)
 		}
-		d.add("svid", status, fix, "the agent's SVID is for %s; the next is for %s", held.GetSpiffeId(), expected)
 	}
-	i := slices.IndexFunc(d.issued, func(c *certificate) bool {
+	last := collect.Find(d.issued, func(c *certificate) bool {
 		return c.GetVia() == kind && pathOf(c.GetSpiffeId()) == pathOf(held.GetSpiffeId())
 	})
-	isLast := func(c *certificate) bool { return bytes.Equal(d.issued[i].GetSerial(), c.GetSerial()) }
+	isLast := func(c *certificate) bool { return last != nil && bytes.Equal(last.GetSerial(), c.GetSerial()) }
 	isLogged := func(c *certificate) bool { return c.GetVia() == "log" && bytes.Equal(c.GetSerial(), held.GetSerial()) }
 	others := d.sharingIdentity(held)
 	switch {
-	case i >= 0 && isLast(held):
+	case isLast(held):
 		d.add("svid", OK, "", "%s %s, the last that the server issued", who, d.describe(held))
-	case i >= 0 && kind == kindNode && slices.ContainsFunc(others, isLast):
+	case kind == kindNode && slices.ContainsFunc(others, isLast):
 		d.add("svid", OK, "", "%s %s, and also the last that the server issued for this ID", who, d.describe(held))
-	case i >= 0 && kind == kindMachine && len(others) > 0:
+	case last != nil && kind == kindMachine && len(others) > 0:
 		d.add("svid", Unknown, "", "%s %s; several registrations have this identity, and the server remembers only "+
 			"the last certificate", who, d.describe(held))
-	case i >= 0 && !d.issued[i].GetNotAfter().AsTime().Before(held.GetNotAfter().AsTime()):
+	case last != nil && !last.GetNotAfter().AsTime().Before(held.GetNotAfter().AsTime()):
 		d.behind("svid", fixAgentLog+" for why it did not accept the newer one", "%s %s, but the server last issued %s",
-			who, d.describe(held), d.describe(d.issued[i]))
+			who, d.describe(held), d.describe(last))
 	case slices.ContainsFunc(d.issued, isLogged):
 		d.add("svid", OK, "", "%s %s, which is in the issuance log", who, d.describe(held))
 	default:

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/admin/client"
@@ -61,7 +60,6 @@ func Run(
 type reply struct {
 	answer   *answer
 	replicas *chanceryv1.ListReplicasResponse
-	err      error
 }
 
 func ask(
@@ -70,40 +68,32 @@ func ask(
 ) (Facts, error) {
 	limited, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	replies := make([]reply, len(conns))
-	var wg sync.WaitGroup
-	for i, conn := range conns {
-		wg.Go(func() {
-			r := &replies[i]
-			r.replicas, r.err = chanceryv1.NewAdminClient(conn).ListReplicas(limited, &chanceryv1.ListReplicasRequest{})
-			if r.err == nil {
-				r.answer, r.err = adminv1.NewInspectionClient(conn).InspectWorkload(limited, q)
-			}
-			r.err = client.Explain(address, r.err)
-		})
-	}
-	wg.Wait()
+	replies, errs := client.Each(conns, func(conn *client.Conn) (r reply, err error) {
+		r.replicas, err = chanceryv1.NewAdminClient(conn).ListReplicas(limited, &chanceryv1.ListReplicasRequest{})
+		if err == nil {
+			r.answer, err = adminv1.NewInspectionClient(conn).InspectWorkload(limited, q)
+		}
+		return r, client.Explain(address, err)
+	})
 	f := Facts{Request: q}
-	failure := error(nil)
 	answered := map[string]bool{}
 	if dialErr != nil {
 		f.Errors = append(f.Errors, dialErr.Error())
 	}
 	for i, r := range replies {
-		if r.err != nil {
-			failure = cmp.Or(failure, r.err)
-			f.Errors = append(f.Errors, conns[i].Name+": "+r.err.Error())
+		if errs[i] != nil {
+			f.Errors = append(f.Errors, conns[i].Name+": "+errs[i].Error())
 		} else if name := r.answer.GetReplica(); !answered[name] { // two addresses may reach one replica
 			answered[name] = true
 			f.Answers = append(f.Answers, r.answer)
 		}
 	}
 	if len(f.Answers) == 0 {
-		return f, cmp.Or(ctx.Err(), failure, dialErr, errors.New("no server to ask"))
+		return f, cmp.Or(ctx.Err(), cmp.Or(errs...), dialErr, errors.New("no server to ask"))
 	}
-	for _, r := range replies {
+	for i, r := range replies {
 		for _, x := range r.replicas.GetReplicas() {
-			if x.GetDeclaredDead() == nil && !answered[x.GetName()] && !(x.GetOwn() && r.err == nil) {
+			if x.GetDeclaredDead() == nil && !answered[x.GetName()] && !(x.GetOwn() && errs[i] == nil) {
 				f.Unasked = append(f.Unasked, x.GetName())
 			}
 		}

@@ -16,6 +16,8 @@ import (
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
+const fixExplain = "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`"
+
 // Call is a request or connection from a pod to a service.
 type Call struct {
 	Ends *adminv1.DescribeCallRequest
@@ -73,18 +75,9 @@ func DiagnoseCall(c Call, f *callpath.Facts, pods ...Report) CallReport {
 	if f.Scoped {
 		d.markViewersCommands()
 	}
-	r := &d.report
-	summary := "is allowed, and the mesh has a path for it"
-	r.Verdict = Healthy
-	if problem := d.first(Problem); problem != nil {
-		r.Verdict = Unhealthy
-		summary = "has a problem: " + problem.Text
-	} else if unknown := d.first(Unknown); unknown != nil {
-		r.Verdict = Incomplete
-		summary = "meets no known obstacle, but " + unknown.Text
-	}
-	r.Summary = plain("The " + r.Subject + " " + strings.TrimSuffix(summary, ".") + ".")
-	return CallReport{Report: *r, Decisions: d.decisions, Unchecked: d.unchecked()}
+	d.concludeWith("The "+d.report.Subject, "is allowed, and the mesh has a path for it",
+		"meets no known obstacle, but ")
+	return CallReport{Report: d.report, Decisions: d.decisions, Unchecked: d.unchecked()}
 }
 
 // markViewersCommands amends the advice that names a command which the server refuses to a scoped admin.
@@ -140,8 +133,7 @@ func (d *callDiagnosis) idOf(w callpath.Workload) string {
 func (d *callDiagnosis) checkClient() bool {
 	switch client := d.f.Client; {
 	case client.Proxy == callpath.None && client.Enforcer() != dataplane.None:
-		d.add("client", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
-			"the client has a proxy whose configuration the server does not know")
+		d.add("client", Unknown, fixExplain, "the client has a proxy whose configuration the server does not know")
 		return false
 	case client.Enforcer() == dataplane.Istio:
 		d.report.SPIFFEID = d.idOf(client)
@@ -267,10 +259,10 @@ func (d *callDiagnosis) checkEndpoints() bool {
 
 // checkWaypoints follows the call through each waypoint, and then as the waypoint's own call to the backends.
 func (d *callDiagnosis) checkWaypoints() {
-	const explain = "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT` for the waypoint"
 	client := d.f.Client
 	if len(d.f.Waypoints) == 0 {
-		d.add("policy", Unknown, explain, "the call passes a waypoint, whose policies were not evaluated")
+		d.add("policy", Unknown, fixExplain+" for the waypoint",
+			"the call passes a waypoint, whose policies were not evaluated")
 	}
 	for _, w := range d.f.Waypoints {
 		name := path.Join(w.Cluster, w.Namespace, w.Name)

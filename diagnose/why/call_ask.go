@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
-	"sync"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -103,18 +102,15 @@ func RunCall(
 	for _, b := range f.Backends {
 		add(b.Workload)
 	}
-	pods := make([]Report, len(subjects))
-	var wg sync.WaitGroup
-	for i, subject := range subjects {
-		wg.Go(func() {
-			var err error
-			if pods[i], err = Run(ctx, address, conns, dialErr, subject); err != nil {
-				name := "pod " + subject.GetNamespace() + "/" + subject.GetPod()
-				pods[i] = Report{Subject: name, Verdict: Incomplete, Summary: name + " was not checked: " + err.Error()}
-			}
-		})
+	pods, errs := client.Each(subjects, func(q *adminv1.InspectWorkloadRequest) (Report, error) {
+		return Run(ctx, address, conns, dialErr, q)
+	})
+	for i, err := range errs {
+		if err != nil {
+			name := "pod " + subjects[i].GetNamespace() + "/" + subjects[i].GetPod()
+			pods[i] = Report{Subject: name, Verdict: Incomplete, Summary: name + " was not checked: " + err.Error()}
+		}
 	}
-	wg.Wait()
 	return DiagnoseCall(c, f, pods...), ctx.Err()
 }
 

@@ -34,18 +34,17 @@ func describeBackends(b *callpath.Backends) string {
 // checkBackends follows the call to one kind of endpoint.
 func (d *callDiagnosis) checkBackends(b *callpath.Backends) {
 	at := describeBackends(b)
-	e := (*policy.Effective)(nil)
-	err := error(nil)
+	var e *policy.Effective
+	var err error
 	if b.Policies != nil {
 		e, err = policy.NewEffective(b.Policies)
 	}
 	defer d.addNotices(b) // last, so that the summary names an obstacle if there is one
-	if b.Delegated && slices.ContainsFunc(b.Notices, func(n enforcement.Notice) bool { return n.Open() }) {
+	if b.Delegated && slices.ContainsFunc(b.Notices, enforcement.Notice.Open) {
 		return // its proxy has other policies than b.Policies
 	}
 	if b.Proxy == callpath.None && b.Enforcer() == dataplane.OwnEnvoy {
-		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
-			"%s has its own Envoy, whose listeners the server does not know", at)
+		d.add("policy", Unknown, fixExplain, "%s has its own Envoy, whose listeners the server does not know", at)
 		return
 	}
 	mtls := d.usesMTLS(b)
@@ -56,8 +55,7 @@ func (d *callDiagnosis) checkBackends(b *callpath.Backends) {
 	case b.Proxy == callpath.None:
 		d.add("policy", Note, "", "%s: the port has no proxy, so no policy is enforced", at)
 	case b.Proxy == callpath.Linkerd:
-		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
-			"the policies of Linkerd's proxy at %s were not evaluated", at)
+		d.add("policy", Unknown, fixExplain, "the policies of Linkerd's proxy at %s were not evaluated", at)
 	case err != nil:
 		d.add("policy", Unknown, "use the server's version of this command", "the policies of %s cannot be read: %v",
 			at, err)
@@ -94,7 +92,7 @@ func (d *callDiagnosis) checkTransport(b *callpath.Backends, e *policy.Effective
 	client := d.f.Client.Proxy
 	rule := d.f.Port.TLS.Mode
 	mode := policy.Permissive
-	from := (*policy.Ref)(nil)
+	var from *policy.Ref
 	if e != nil && b.Proxy != callpath.Linkerd {
 		mode, from = e.Mode(b.Port)
 	}
@@ -126,28 +124,38 @@ func (d *callDiagnosis) checkTransport(b *callpath.Backends, e *policy.Effective
 	case mtls && terminatesTLS(b) && !d.declaresHTTP():
 		d.add("mtls", Problem, "give the port the mode DISABLE in a PeerAuthentication",
 			"%s: the gateway's proxy terminates TLS, but not inside mesh mTLS, so an HTTPS request fails", at)
-	case !mtls && terminatesTLS(b) && d.declaresHTTP() && rule != mesh.Simple && rule != mesh.Mutual:
+	case !mtls && terminatesTLS(b) && d.declaresHTTP() && !d.originatesTLS():
 		d.add("mtls", Problem, "use HTTPS, and name the Service's port https",
 			"%s: the call is plain HTTP and the gateway's port takes HTTPS, so %s", at, effect)
-	case !mtls && terminatesTLS(b):
-		d.add("mtls", Note, "", "%s: HTTPS, which the gateway's proxy terminates; its certificate was not checked", at)
-		return true
-	case mtls:
-		d.add("mtls", OK, "", "%s: mesh mTLS", at)
-		return true
-	case client == callpath.Envoy && (rule == mesh.Simple || rule == mesh.Mutual):
-		d.add("mtls", Unknown, "", "a DestinationRule sets the mode %s for %s, and its certificates were not checked",
-			rule, at)
-		return true
-	case client != callpath.None && b.Proxy != callpath.None && client != b.Proxy:
-		d.add("mtls", Note, "give both the same kind of proxy",
-			"%s: plaintext, which it accepts; %s cannot use mTLS with %s", at, client, b.Proxy)
-		return true
 	default:
-		d.add("mtls", Note, "", "%s: plaintext, which it accepts", at)
+		d.describeTransport(b, mtls)
 		return true
 	}
 	return false
+}
+
+// describeTransport reports a transport that the server accepts.
+func (d *callDiagnosis) describeTransport(b *callpath.Backends, mtls bool) {
+	at := describeBackends(b)
+	switch client := d.f.Client.Proxy; {
+	case mtls:
+		d.add("mtls", OK, "", "%s: mesh mTLS", at)
+	case terminatesTLS(b):
+		d.add("mtls", Note, "", "%s: HTTPS, which the gateway's proxy terminates; its certificate was not checked", at)
+	case client == callpath.Envoy && d.originatesTLS():
+		d.add("mtls", Unknown, "", "a DestinationRule sets the mode %s for %s, and its certificates were not checked",
+			d.f.Port.TLS.Mode, at)
+	case client != callpath.None && b.Proxy != callpath.None && client != b.Proxy:
+		d.add("mtls", Note, "give both the same kind of proxy",
+			"%s: plaintext, which it accepts; %s cannot use mTLS with %s", at, client, b.Proxy)
+	default:
+		d.add("mtls", Note, "", "%s: plaintext, which it accepts", at)
+	}
+}
+
+// originatesTLS reports whether a DestinationRule makes an Envoy start TLS that is not the mesh's.
+func (d *callDiagnosis) originatesTLS() bool {
+	return d.f.Port.TLS.Mode == mesh.Simple || d.f.Port.TLS.Mode == mesh.Mutual
 }
 
 // checkNaming checks that the client accepts the server's identity, and reports whether the call goes on.
@@ -181,8 +189,7 @@ func (d *callDiagnosis) checkNaming(b *callpath.Backends, e *policy.Effective) b
 		d.add("naming", Problem, fix, "%s: it has the identity %s, and %s accepts only %s, so %s", at, id, source,
 			strings.Join(accepted, ", "), effect)
 	case isRevoked(e, id):
-		d.add("naming", Problem, "if that is no longer intended, run `chancery restore "+id+"`",
-			"%s: its identity %s is revoked, so %s", at, id, effect)
+		d.add("naming", Problem, fixRevoked(id), "%s: its identity %s is revoked, so %s", at, id, effect)
 	default:
 		d.add("naming", OK, "", "%s: the client accepts %s", at, id)
 		return true
@@ -207,7 +214,6 @@ func (d *callDiagnosis) query(b *callpath.Backends, mtls bool) policy.Query {
 	if i := slices.IndexFunc(d.f.Client.Addresses, func(a netip.Addr) bool { return a.Is4() == ip.Is4() }); i >= 0 {
 		q.Peer.Source = d.f.Client.Addresses[i]
 	}
-	mode := d.f.Port.TLS.Mode
 	protocol := b.Policies.Port(b.Port).Protocol
 	request := d.Call.Request
 	request.Host = cmp.Or(request.Host, d.f.Host)
@@ -217,7 +223,7 @@ func (d *callDiagnosis) query(b *callpath.Backends, mtls bool) policy.Query {
 	case terminatesTLS(b):
 		q.Capability = policy.HTTP
 		q.Request = &request
-	case d.f.Client.Proxy == callpath.Envoy && (mode == mesh.Simple || mode == mesh.Mutual):
+	case d.f.Client.Proxy == callpath.Envoy && d.originatesTLS():
 	case protocol == policy.ProtocolOpaque || protocol == policy.ProtocolTLS:
 	case d.http() || protocol != policy.ProtocolDetect:
 		q.Capability = policy.HTTP
@@ -251,7 +257,7 @@ func (d *callDiagnosis) checkPolicies(b *callpath.Backends, e *policy.Effective,
 	switch t.Decision.Outcome {
 	case policy.Denied:
 		if by := t.Decision.Policy; by != nil && by.Name == enforcement.RevokedPolicy {
-			d.add("policy", Problem, "if that is no longer intended, run `chancery restore "+q.Peer.ID.String()+"`",
+			d.add("policy", Problem, fixRevoked(q.Peer.ID.String()),
 				"%s: the client's identity %s is revoked, so the server's proxy refuses it", at, q.Peer.ID)
 			return
 		}

@@ -28,7 +28,7 @@ func (d *callDiagnosis) checkRemote(usable int) {
 	case len(f.Remote) > 0 && usable > 0:
 		d.add("remote", OK, "", "if those fail, the client uses mesh mTLS to %s", d.remoteEndpoints())
 	case len(f.Remote) > 0:
-		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT` in that cluster",
+		d.add("policy", Unknown, fixExplain+" in that cluster",
 			"the policies of the endpoints in other clusters were not evaluated")
 	case offered == "" && f.Global:
 		d.add("remote", Note, "", "the service is global, but no other cluster exports a ready endpoint with a proxy")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -88,9 +89,7 @@ func Diagnose(f Facts) Report {
 		d.report.Subject = "machine " + m
 	}
 	for _, a := range f.Answers {
-		if t := a.GetTime().AsTime(); t.After(d.now) {
-			d.now = t
-		}
+		d.now = clock.Later(d.now, a.GetTime().AsTime())
 		d.issued = append(d.issued, a.GetIssued()...)
 	}
 	slices.SortStableFunc(d.issued, func(a, b *certificate) int { // the newest first
@@ -123,8 +122,11 @@ func (d *diagnosis) behind(name, fix, format string, args ...any) {
 }
 
 // plain keeps text from agents and proxies on one line, and from controlling a terminal.
-func plain(s string) string {
-	return text.ReplaceUnprintable(s, ' ')
+func plain(s string) string { return text.ReplaceUnprintable(s, ' ') }
+
+// fixRevoked is the remedy for a revoked identity.
+func fixRevoked(id string) string {
+	return "if that is no longer intended, run `chancery restore " + id + "`"
 }
 
 func (d *diagnosis) first(status Status) *Check {
@@ -146,34 +148,45 @@ func (d *diagnosis) conclude() {
 	}
 	has := "has the identity " + r.SPIFFEID
 	usable := d.usable && !d.revoked
-	var summary string
-	switch {
+	switch subject := strings.ToUpper(r.Subject[:1]) + r.Subject[1:]; {
 	case problem != nil && usable:
-		r.Verdict = Unhealthy
-		summary = has + ", but there is a problem: " + problem.Text
+		r.judge(Unhealthy, subject, has+", but there is a problem: "+problem.Text)
 	case problem != nil && d.unsure && !d.revoked:
-		r.Verdict = Unhealthy
-		summary = "has a problem: " + problem.Text
+		r.judge(Unhealthy, subject, "has a problem: "+problem.Text)
 	case problem != nil:
-		r.Verdict = Unhealthy
-		summary = "has no usable identity: " + problem.Text
+		r.judge(Unhealthy, subject, "has no usable identity: "+problem.Text)
 	case unknown != nil && usable:
-		r.Verdict = Incomplete
-		summary = has + ", but not everything could be checked: " + unknown.Text
+		r.judge(Incomplete, subject, has+", but not everything could be checked: "+unknown.Text)
 	case unknown != nil:
-		r.Verdict = Incomplete
-		summary = "cannot be checked: " + unknown.Text
+		r.judge(Incomplete, subject, "cannot be checked: "+unknown.Text)
 	case !usable:
-		r.Verdict = Incomplete
-		summary = "cannot be checked: no holder reported a certificate"
+		r.judge(Incomplete, subject, "cannot be checked: no holder reported a certificate")
 	case d.connected == 0:
-		r.Verdict = Healthy
-		summary = has + ". Server and agent agree; no proxy or workload is using it now"
+		r.judge(Healthy, subject, has+". Server and agent agree; no proxy or workload is using it now")
 	default:
-		r.Verdict = Healthy
-		summary = has + ". Server, agent and proxy agree"
+		r.judge(Healthy, subject, has+". Server, agent and proxy agree")
 	}
-	r.Summary = plain(strings.ToUpper(r.Subject[:1]) + r.Subject[1:] + " " + strings.TrimSuffix(summary, ".") + ".")
+}
+
+// partlyChecked continues the subject of an incomplete report on several holders.
+const partlyChecked = "cannot be checked completely: "
+
+// concludeWith sets the verdict on a call or on several holders. The subject is continued by healthy if all is well,
+// and by incomplete before a check whose result is unknown.
+func (d *diagnosis) concludeWith(subject, healthy, incomplete string) {
+	if problem := d.first(Problem); problem != nil {
+		d.report.judge(Unhealthy, subject, "has a problem: "+problem.Text)
+	} else if unknown := d.first(Unknown); unknown != nil {
+		d.report.judge(Incomplete, subject, incomplete+unknown.Text)
+	} else {
+		d.report.judge(Healthy, subject, healthy)
+	}
+}
+
+// judge sets the verdict, and the sentence that sums it up.
+func (r *Report) judge(v Verdict, subject, predicate string) {
+	r.Verdict = v
+	r.Summary = plain(subject + " " + strings.TrimSuffix(predicate, ".") + ".")
 }
 
 func (d *diagnosis) checkReplicas() {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -56,10 +57,7 @@ func (s Subject) Diagnose(ctx context.Context, address string, conns []*client.C
 		}
 		return report, err
 	}
-	var pods []holder
-	for _, m := range members {
-		pods = append(pods, holder{cluster: m.GetCluster(), name: m.GetPod()})
-	}
+	pods := collect.Map(members, func(m *adminv1.Member) holder { return holder{cluster: m.Cluster, name: m.Pod} })
 	reports, err := diagnoseEach(ctx, pods, func(h holder) Report { return h.diagnoseAt(ctx, address, conns, dialErr) })
 	return diagnoseGroup(group, len(pods), reports), err
 }
@@ -103,6 +101,6 @@ func diagnoseGroup(group string, pods int, reports []Report) Report {
 	if n := pods - len(reports); n > 0 {
 		d.add("pods", Unknown, "ask about one by its name", "%s not checked", text.Phrase(n, "pod was", "pods were"))
 	}
-	d.concludeWith(group, "has "+text.Count(pods, "pod")+", and no problem was found")
+	d.concludeWith(group, "has "+text.Count(pods, "pod")+", and no problem was found", partlyChecked)
 	return d.report
 }

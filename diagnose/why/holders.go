@@ -2,7 +2,6 @@ package why
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -55,9 +54,9 @@ func (d *diagnosis) checkHolders() {
 		return
 	}
 	for _, kind := range []string{kindSidecar, kindMachine, kindNode} {
-		i := slices.IndexFunc(d.issued, func(c *certificate) bool { return c.GetVia() == kind })
-		if i >= 0 && !covered[kind] {
-			d.disconnected(d.issued[i], kind == kindNode && len(covered) > 0)
+		last := collect.Find(d.issued, func(c *certificate) bool { return c.GetVia() == kind })
+		if last != nil && !covered[kind] {
+			d.disconnected(last, kind == kindNode && len(covered) > 0)
 			covered[kind] = true
 		}
 	}

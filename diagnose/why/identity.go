@@ -1,7 +1,6 @@
 package why
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -12,7 +11,7 @@ import (
 func diagnoseIdentity(f *identityFacts) Report {
 	d := &diagnosis{report: Report{Subject: "identity " + f.id, SPIFFEID: f.id}}
 	if f.revoked {
-		d.add("revocation", Problem, "if that is no longer intended, run `chancery restore "+f.id+"`", "it is revoked")
+		d.add("revocation", Problem, fixRevoked(f.id), "it is revoked")
 	} else {
 		d.add("revocation", OK, "", "the identity is not revoked")
 	}
@@ -38,7 +37,7 @@ func diagnoseIdentity(f *identityFacts) Report {
 	for _, replica := range f.silent {
 		d.add("replicas", Unknown, "", "the agents and clients of %s", replica)
 	}
-	d.concludeWith("Identity "+f.id, "is in use, and no problem was found")
+	d.concludeWith("Identity "+f.id, "is in use, and no problem was found", partlyChecked)
 	return d.report
 }
 
@@ -71,31 +70,15 @@ func (d *diagnosis) checkHolder(h *holder) {
 		d.add("holder", Unknown, "ask about the pod that it serves", "%s requested it for another pod", r.Subject)
 		return
 	}
-	status := OK
-	text := " has a certificate for it"
-	if !h.holds {
-		status = Note
-		text = " has no certificate for it that the server knows of"
+	if h.holds {
+		d.add("holder", OK, "", "%s has a certificate for it", r.Subject)
+	} else {
+		d.add("holder", Note, "", "%s has no certificate for it that the server knows of", r.Subject)
 	}
-	d.add("holder", status, "", "%s", r.Subject+text)
 	for _, c := range r.Checks {
 		refusedHere := c.Name == "attestation" && !h.holds
 		if c.Status == Problem || c.Status == Unknown || refusedHere {
 			d.add(c.Name, c.Status, c.Fix, "%s: %s", r.Subject, c.Text)
 		}
 	}
-}
-
-// concludeWith sets the verdict on several holders. summary continues the subject if all is well.
-func (d *diagnosis) concludeWith(subject, summary string) {
-	r := &d.report
-	r.Verdict = Healthy
-	if c := cmp.Or(d.first(Problem), d.first(Unknown)); c != nil && c.Status == Problem {
-		r.Verdict = Unhealthy
-		summary = "has a problem: " + c.Text
-	} else if c != nil {
-		r.Verdict = Incomplete
-		summary = "cannot be checked completely: " + c.Text
-	}
-	r.Summary = plain(subject + " " + strings.TrimSuffix(summary, ".") + ".")
 }

@@ -123,8 +123,7 @@ func (d *diagnosis) checkIdentity() {
 		d.add("identity", OK, "", "%s", what)
 	}
 	if d.revoked {
-		d.add("revocation", Problem, "if that is no longer intended, run `chancery restore "+id+"`",
-			"%s is revoked", id)
+		d.add("revocation", Problem, fixRevoked(id), "%s is revoked", id)
 	} else if id != "" {
 		d.add("revocation", OK, "", "the identity is not revoked")
 	}
@@ -139,8 +138,7 @@ func (d *diagnosis) checkPodIDs() {
 			d.add("identity", Problem, "correct the object or the pod; see docs/move-in/spire.md#move-pods",
 				"ClusterSPIFFEID %s cannot give it %s: %s", x.GetObject(), id, x.GetError())
 		case x.GetRevoked():
-			d.add("revocation", Problem, "if that is no longer intended, run `chancery restore "+id+"`",
-				"%s of ClusterSPIFFEID %s is revoked", id, x.GetObject())
+			d.add("revocation", Problem, fixRevoked(id), "%s of ClusterSPIFFEID %s is revoked", id, x.GetObject())
 		default:
 			d.add("identity", OK, "", "ClusterSPIFFEID %s gives it %s", x.GetObject(), id)
 		}

@@ -34,7 +34,6 @@ var direct = map[string]string{
 	"server/adminapi/remote/relay.go":    "other replicas, at addresses that no config names for NO_PROXY",
 	"trust/tlsprobe/probe.go":            ownHost,
 	"diagnose/doctor/agent.go":           ownHost,
-	"diagnose/doctor/capacity.go":        ownHost,
 	"spire/spireapi/spireapi.go":         localSocket,
 	"kube/config.go":                     clientGo,
 	"machine/proof/imds.go":              metadata,

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -46,7 +47,7 @@ func NewEffective(s *Set) (*Effective, error) {
 		return nil, err
 	}
 	e := &Effective{set: s, aliases: aliases, expanded: make([]*Authorization, len(s.Authorizations))}
-	e.edge = gateway.Of(s.Workload.Labels, s.Workload.IsIngress())
+	e.edge = s.Workload.Edge()
 	e.services.limited = s.Services()
 	e.ports = make([]portView, len(s.Ports))
 	for i := range s.Ports {
@@ -158,16 +159,10 @@ func (e *Effective) expand(a *Authorization, left *int) (*Authorization, error) 
 		}
 		return out
 	}
-	clauses := func(cs []Clause) []Clause {
-		out := make([]Clause, len(cs))
-		for i, c := range cs {
-			out[i] = clause(c)
-		}
-		return out
-	}
 	rules := make([]Rule, len(a.Rules))
 	for i, r := range a.Rules {
-		if rules[i] = (Rule{From: clauses(r.From), To: clauses(r.To), When: clause(r.When)}); *left < 0 {
+		rules[i] = Rule{From: collect.Map(r.From, clause), To: collect.Map(r.To, clause), When: clause(r.When)}
+		if *left < 0 {
 			return nil, fmt.Errorf(
 				"%s: the policies of one workload have more than %d values, including trust domain aliases",
 				a.Ref, maxValues)
@@ -205,21 +200,21 @@ func expandValues(values []Value, of func(string) []string, left *int) ([]Value,
 	var seen map[Value]bool
 	for i, v := range values {
 		pattern := v.Pattern()
-		stand := of(pattern)
-		if *left -= len(stand); *left < 0 {
+		expanded := of(pattern)
+		if *left -= len(expanded); *left < 0 {
 			return nil, false
 		}
-		if out == nil && len(stand) == 1 && stand[0] == pattern {
+		if out == nil && len(expanded) == 1 && expanded[0] == pattern {
 			continue
 		}
 		if out == nil {
-			out = append(make([]Value, 0, len(values)*len(stand)), values[:i]...)
+			out = append(make([]Value, 0, len(values)*len(expanded)), values[:i]...)
 			seen = make(map[Value]bool, cap(out))
 			for _, x := range out {
 				seen[x] = true
 			}
 		}
-		for _, s := range stand {
+		for _, s := range expanded {
 			if x := StringValue(s); !seen[x] {
 				seen[x] = true
 				out = append(out, x)

@@ -43,6 +43,9 @@ func (w *Workload) IsIngress() bool {
 	return g != nil && !g.Waypoint
 }
 
+// Edge returns how the workload's proxy treats its clients.
+func (w *Workload) Edge() gateway.Edge { return gateway.Of(w.Labels, w.IsIngress()) }
+
 // Reaches reports whether the reference of an object in a namespace names a workload's gateway or one of its Services.
 // root says that this is the root namespace.
 func (r TargetRef) Reaches(w *Workload, namespace string, root bool) bool {
@@ -57,7 +60,7 @@ func (r TargetRef) Reaches(w *Workload, namespace string, root bool) bool {
 	case r.Kind == "GatewayClass":
 		return root && r.Name == g.Class
 	case r.isService():
-		return g.Waypoint && w.Serves(r.service(namespace)) // builds the name only if it can match
+		return g.Waypoint && w.Serves(r.Service(namespace)) // builds the name only if it can match
 	}
 	// Only an invalid object has another kind or no name. Its target is unknown, so it applies to everything that it
 	// could mean.
@@ -66,9 +69,7 @@ func (r TargetRef) Reaches(w *Workload, namespace string, root bool) bool {
 }
 
 // Paths returns how the workload's proxy normalizes paths.
-func (s *Set) Paths() PathNormalization {
-	return s.pathsAt(gateway.Of(s.Workload.Labels, s.Workload.IsIngress()))
-}
+func (s *Set) Paths() PathNormalization { return s.pathsAt(s.Workload.Edge()) }
 
 func (s *Set) pathsAt(edge gateway.Edge) PathNormalization {
 	switch {

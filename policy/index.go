@@ -94,13 +94,13 @@ func (l *RuleLayer) Build() {
 
 // seal records the prefix lengths to look up, once all rules are indexed.
 func (x *index) seal() {
-	for _, t := range append(slices.Collect(maps.Values(x.headers)), &x.principals, &x.namespaces, &x.paths, &x.hosts, &x.names) {
+	all := append(slices.Collect(maps.Values(x.headers)), &x.principals, &x.namespaces, &x.paths, &x.hosts, &x.names)
+	for _, c := range x.claims {
+		all = append(all, &c.texts)
+	}
+	for _, t := range all {
 		t.prefixes = lengths(t.prefix)
 		t.suffixes = lengths(t.suffix)
-	}
-	for _, c := range x.claims {
-		c.prefixes = lengths(c.prefix)
-		c.suffixes = lengths(c.suffix)
 	}
 	for _, n := range []*networks{&x.sources, &x.remotes, &x.destinations} {
 		for p := range n.by {
@@ -323,9 +323,7 @@ type search struct {
 }
 
 func (s *search) run(x *index, f *Facts) {
-	// An odd ID can be in several namespaces and accounts.
-	if x == nil ||
-		(f.odd && len(x.accounts)+len(x.namespaces.exact)+len(x.namespaces.prefix)+len(x.namespaces.suffix) > 0) {
+	if x == nil || (f.odd && x.hasOwners()) { // an odd ID can be in several namespaces and accounts
 		for i := 0; i < s.best; i++ {
 			s.try(i, f)
 		}
@@ -363,6 +361,11 @@ func (s *search) run(x *index, f *Facts) {
 	if len(x.ports) > 0 {
 		s.among(x.ports[f.query.Destination.Port()], f)
 	}
+}
+
+// hasOwners reports whether a rule is indexed by namespace or by service account.
+func (x *index) hasOwners() bool {
+	return len(x.accounts)+len(x.namespaces.exact)+len(x.namespaces.prefix)+len(x.namespaces.suffix) > 0
 }
 
 func (s *search) try(i int, f *Facts) {
@@ -415,7 +418,7 @@ func (s *search) header(t *texts, name string, f *Facts) {
 
 func (s *search) claims(by map[string]*claimTexts, claims map[string]any, f *Facts) {
 	for _, c := range by {
-		switch v := claimAt(claims, c.path).(type) {
+		switch v := ClaimAt(claims, c.path).(type) {
 		case string:
 			s.text(&c.texts, v, f)
 		case []string:

@@ -263,7 +263,7 @@ func (c *condition) fitsRequest(s *valueSet, f *Facts) bool {
 	case FieldPresenter:
 		return s.claim(r.Claims["azp"])
 	case FieldClaim:
-		return s.claim(claimAt(r.Claims, m.Key))
+		return s.claim(ClaimAt(r.Claims, m.Key))
 	}
 	return false
 }
@@ -373,17 +373,8 @@ func (f *Facts) hasHeader(name string, s *valueSet) bool {
 	if len(values) == 0 {
 		return false
 	}
-	for i := range s.list {
-		if s.list[i].Type == Present {
-			return true
-		}
-	}
-	for _, v := range values {
-		if s.text(v) {
-			return true
-		}
-	}
-	return false
+	anyValue := slices.ContainsFunc(s.list, func(v Value) bool { return v.Type == Present })
+	return anyValue || slices.ContainsFunc(values, s.text)
 }
 
 // header returns the values of a header.
@@ -454,8 +445,8 @@ func (s *valueSet) claim(v any) bool {
 	return false
 }
 
-// claimAt returns the claim at a path of names.
-func claimAt(claims map[string]any, path []string) any {
+// ClaimAt returns the claim at a path of names.
+func ClaimAt(claims map[string]any, path []string) any {
 	var v any = claims
 	for _, name := range path {
 		m, _ := v.(map[string]any)

@@ -1,6 +1,8 @@
 package policy
 
 import (
+	"bytes"
+	"encoding/hex"
 	"slices"
 	"strings"
 )
@@ -220,16 +222,12 @@ func segmentEnd(s string) (bool, int) {
 	return false, 0
 }
 
-// parent drops the last segment of a path that ends with a slash.
+// parent drops the last segment of a path that starts and ends with a slash.
 func parent(out []byte) []byte {
 	if len(out) == 1 {
 		return out
 	}
-	i := len(out) - 2
-	for out[i] != '/' && i > 0 {
-		i--
-	}
-	return out[:i+1]
+	return out[:bytes.LastIndexByte(out[:len(out)-1], '/')+1]
 }
 
 // unhex decodes the escape at the start of s.
@@ -237,21 +235,9 @@ func unhex(s string) (byte, bool) {
 	if len(s) < 3 || s[0] != '%' {
 		return 0, false
 	}
-	hi := hexDigit(s[1])
-	lo := hexDigit(s[2])
-	return hi<<4 | lo, hi < 16 && lo < 16
-}
-
-func hexDigit(c byte) byte {
-	switch {
-	case c >= '0' && c <= '9':
-		return c - '0'
-	case c >= 'a' && c <= 'f':
-		return c - 'a' + 10
-	case c >= 'A' && c <= 'F':
-		return c - 'A' + 10
-	}
-	return 16
+	var c [1]byte
+	_, err := hex.Decode(c[:], []byte(s[1:3]))
+	return c[0], err == nil
 }
 
 // Operators of templates.
@@ -279,7 +265,7 @@ func FitsTemplate(template, path string) bool {
 		for n < len(path) && pathChar(path[n]) {
 			n++
 		}
-		if i := strings.IndexByte(head, '/'); i < 0 && !several { // the last one, of which head is what the segment ends with
+		if !several && !strings.Contains(head, "/") { // the last segment, which must end with head
 			return n == len(path) && n > len(head) && strings.HasSuffix(path, head)
 		}
 		if n == 0 {
@@ -290,7 +276,8 @@ func FitsTemplate(template, path string) bool {
 	if !several {
 		return path == ""
 	}
-	if path, several = strings.CutSuffix(path, tail); !several {
+	path, ends := strings.CutSuffix(path, tail)
+	if !ends {
 		return false
 	}
 	for i := 0; i < len(path); i++ {

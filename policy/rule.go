@@ -66,6 +66,16 @@ const (
 	FieldClaim            Field = "claim"            // Key is the path to it, at least one name; a string, or a list with such a string
 )
 
+// OfIdentity reports whether the field is a part of the peer's SPIFFE ID.
+func (f Field) OfIdentity() bool {
+	return f == FieldPrincipal || f == FieldNamespace || f == FieldServiceAccount || f == FieldTrustDomain
+}
+
+// OfToken reports whether the field comes from the verified token.
+func (f Field) OfToken() bool {
+	return f == FieldRequestPrincipal || f == FieldAudience || f == FieldPresenter || f == FieldClaim
+}
+
 // Match tests one field. It matches if one of Values matches (or there are none) and none of Not does. An absent
 // attribute matches no value, so Not alone also matches a peer without an identity or a request without a token.
 type Match struct {

@@ -36,35 +36,22 @@ func (c Clause) check() error {
 	return nil
 }
 
-// Value types that fields accept.
-var (
-	texts4    = []string{Exact, Prefix, Suffix, Present}
-	pathKinds = []string{Exact, Prefix, Suffix, Present, Template}
-	accounts  = []string{Exact}
-	subnets   = []string{Network}
-	numbers   = []string{Port}
-	fieldKeys = map[Field]int{FieldMetadata: 2, FieldHeader: 1}
-)
+var stringTypes = []string{Exact, Prefix, Suffix, Present}
 
-func (f Field) kinds() []string {
-	switch f {
-	case FieldPrincipal, FieldNamespace, FieldTrustDomain, FieldSNI, FieldMetadata, FieldHost, FieldMethod, FieldHeader, FieldRequestPrincipal, FieldAudience,
-		FieldPresenter, FieldClaim:
-		return texts4
-	case FieldPath:
-		return pathKinds
-	case FieldServiceAccount:
-		return accounts
-	case FieldSourceIP, FieldRemoteIP, FieldDestinationIP:
-		return subnets
-	case FieldPort:
-		return numbers
-	}
-	return nil
+// valueTypes has the types of values that each field accepts.
+var valueTypes = map[Field][]string{
+	FieldPrincipal: stringTypes, FieldNamespace: stringTypes, FieldTrustDomain: stringTypes, FieldSNI: stringTypes,
+	FieldMetadata: stringTypes, FieldHost: stringTypes, FieldMethod: stringTypes, FieldHeader: stringTypes,
+	FieldRequestPrincipal: stringTypes, FieldAudience: stringTypes, FieldPresenter: stringTypes,
+	FieldClaim: stringTypes, FieldPath: {Exact, Prefix, Suffix, Present, Template}, FieldServiceAccount: {Exact},
+	FieldSourceIP: {Network}, FieldRemoteIP: {Network}, FieldDestinationIP: {Network}, FieldPort: {Port},
 }
 
+// fieldKeys has the length of Match.Key, where that is fixed.
+var fieldKeys = map[Field]int{FieldMetadata: 2, FieldHeader: 1}
+
 func (m *Match) check() error {
-	kinds := m.Field.kinds()
+	kinds := valueTypes[m.Field]
 	if kinds == nil {
 		return fmt.Errorf("field is %.80q, which this version does not support", string(m.Field))
 	}

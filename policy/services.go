@@ -25,8 +25,8 @@ func (r TargetRef) isService() bool {
 	return r.Name != "" && (r.Kind == "Service" || r.Kind == "ServiceEntry")
 }
 
-// service returns the name of a Service or ServiceEntry, whose namespace defaults to the given one.
-func (r TargetRef) service(namespace string) string {
+// Service returns the name of a Service or ServiceEntry, whose namespace defaults to the given one.
+func (r TargetRef) Service(namespace string) string {
 	name := cmp.Or(r.Namespace, namespace) + "/" + r.Name
 	if r.Kind == "ServiceEntry" {
 		return serviceEntry + name
@@ -59,7 +59,7 @@ func (w *Workload) Serves(service string) bool {
 			strings.HasPrefix(strings.TrimPrefix(service, serviceEntry), w.Namespace+"/")
 	}
 	return slices.ContainsFunc(g.Services, func(s TargetRef) bool {
-		return s.isService() && s.service(w.Namespace) == service
+		return s.isService() && s.Service(w.Namespace) == service
 	})
 }
 
@@ -86,7 +86,7 @@ func (s *Set) limitedTo(ref Ref, t *Target) (services []string) {
 		switch {
 		case !r.Reaches(w, ref.Namespace, ref.Namespace == s.Mesh.RootNamespace):
 		case r.isService():
-			services = append(services, r.service(ref.Namespace))
+			services = append(services, r.Service(ref.Namespace))
 		default:
 			return nil
 		}
@@ -95,7 +95,7 @@ func (s *Set) limitedTo(ref Ref, t *Target) (services []string) {
 		return nil
 	}
 	listed := w.EffectiveGateway().Services
-	omitted := func(r TargetRef) bool { return !slices.Contains(services, r.service(w.Namespace)) }
+	omitted := func(r TargetRef) bool { return !slices.Contains(services, r.Service(w.Namespace)) }
 	if len(listed) > 0 && !slices.ContainsFunc(listed, omitted) {
 		return nil
 	}

@@ -64,19 +64,20 @@ func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Probl
 			e.Rules = append(e.Rules, EnforcedRule{i, left})
 		}
 	}
-	if c == Ztunnel && (a.Action == Custom || a.Action == Audit) {
-		p := Problem{Field: "spec.action", Message: "ztunnel cannot call a provider: connections that match the policy are denied there"}
+	var why string
+	switch {
+	case c == Ztunnel && a.Action == Custom:
 		e.Action = Deny
 		e.Instead = a.Ref.String() + " asks a provider, which ztunnel cannot"
-		if a.Action == Audit {
-			e.Action = Audit
-			e.Instead = ""
-			e.Rules = nil
-			p.Message = "ztunnel does not support AUDIT: the policy has no effect there"
-		}
-		d.problems = append([]Problem{p}, d.problems...)
+		why = "ztunnel cannot call a provider: connections that match the policy are denied there"
+	case c == Ztunnel && a.Action == Audit:
+		e.Instead = ""
+		e.Rules = nil
+		why = "ztunnel does not support AUDIT: the policy has no effect there"
+	default:
+		return e, d.problems
 	}
-	return e, d.problems
+	return e, append([]Problem{{Field: "spec.action", Message: why}}, d.problems...)
 }
 
 // CompatIstio is the Mesh.Compat value that adopts Istio's behavior where it fails open.
@@ -93,12 +94,12 @@ type dropper struct {
 
 // rule returns what is left of a rule, or false if it can never match.
 func (d *dropper) rule(r Rule, index int) (Rule, bool) {
-	blind := d.invisible(r)
-	if len(blind) == 0 {
+	invisible := collect.Filter(r.AllMatches(), func(m Match) bool { return !d.capability.Sees(m.Field) })
+	if len(invisible) == 0 {
 		return r, true
 	}
 	at := fmt.Sprintf("spec.rules[%d]", index)
-	for _, m := range blind {
+	for _, m := range invisible {
 		d.problem(m, at)
 	}
 	if d.action == Allow {
@@ -119,11 +120,6 @@ func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 		return Rule{}, false
 	}
 	return out, true
-}
-
-// invisible returns the rule's matches that the enforcer cannot see.
-func (d *dropper) invisible(r Rule) []Match {
-	return collect.Filter(r.AllMatches(), func(m Match) bool { return !d.capability.Sees(m.Field) })
 }
 
 func (d *dropper) clauses(cs []Clause) ([]Clause, bool) {
@@ -275,7 +271,8 @@ func (r *ready) add(i int) {
 	p := r.policies[i]
 	compiled := make([]CompiledRules, len(p.Rules))
 	for j, x := range p.Rules {
-		if compiled[j] = CompileRules(i, x.Index, x.Rule); p.Broken != "" {
+		compiled[j] = CompileRules(i, x.Index, x.Rule)
+		if p.Broken != "" {
 			compiled[j].Index = -1
 		}
 	}

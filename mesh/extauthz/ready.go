@@ -10,7 +10,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/policy/jwt"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -140,7 +139,7 @@ func (r *ready) decider(q *checkQuery) (*policy.Effective, error) {
 		b |= missingHeaders
 	}
 	b &= r.uses
-	if w := &r.set.Workload; b&missingRemote != 0 && gateway.TrustsNone(w.Labels, w.IsIngress()) {
+	if b&missingRemote != 0 && r.set.Workload.Edge().Direct() {
 		b &^= missingRemote
 	}
 	r.mu.Lock()

@@ -1,7 +1,6 @@
 package compare
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/collect"
@@ -21,13 +20,8 @@ func (p *Pair) services() []string {
 		if !w.IsWaypoint() {
 			continue
 		}
-		listed := w.EffectiveGateway().Services
-		for _, r := range listed {
-			name := cmp.Or(r.Namespace, w.Namespace) + "/" + r.Name
-			if r.Kind == "ServiceEntry" {
-				name = "serviceentry:" + name
-			}
-			all = append(all, name)
+		for _, r := range w.EffectiveGateway().Services {
+			all = append(all, r.Service(w.Namespace))
 		}
 		if other := w.Namespace + "/chancery-probe"; w.Serves(other) { // it stands for the unknown ones
 			all = append(all, other)

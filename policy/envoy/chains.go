@@ -1,7 +1,6 @@
 package envoy
 
 import (
-	"cmp"
 	"fmt"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -9,6 +8,7 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -27,8 +27,8 @@ var (
 	meshALPN     = []string{"istio", "istio-peer-exchange", "istio-http/1.0", "istio-http/1.1", "istio-h2"}
 	meshHTTPALPN = []string{"istio-http/1.0", "istio-http/1.1", "istio-h2"}
 	meshTCPALPN  = []string{"istio-peer-exchange", "istio"}
-	// plainHTTP is what Envoy's HTTP inspector finds.
-	plainHTTP = []string{"http/1.0", "http/1.1", "h2c"}
+	// plainALPN is what Envoy's HTTP inspector finds.
+	plainALPN = []string{"http/1.0", "http/1.1", "h2c"}
 )
 
 // Ciphers are the TLS 1.2 cipher suites, in order of preference. TLS 1.3 has its own.
@@ -46,10 +46,8 @@ var MLDSASignatureAlgorithms = []string{
 
 // InboundTLS says how the chains with mTLS get their certificates.
 type InboundTLS struct {
-	// Source serves the secrets. Nil: ADS.
+	// Source serves the secrets "default" and "ROOTCA". Nil: ADS.
 	Source *corev3.ConfigSource
-	// Certificate and Trust name them. Default: "default" and "ROOTCA".
-	Certificate, Trust string
 	// Ciphers of TLS 1.2. None: the list Ciphers. Min13 leaves TLS 1.2 out.
 	Ciphers []string
 	Min13   bool
@@ -69,80 +67,76 @@ type ChainOptions struct {
 
 // chain is one filter chain of a port.
 type chain struct {
-	name      string
+	chainKind
 	transport string   // to match; empty: any
 	alpn      []string // to match; none: any
-	mtls      bool
-	http      bool
 }
 
-// chainsOf returns the chains for a mode and protocol. If several match, Envoy picks the most specific by transport,
-// then by ALPN.
-func chainsOf(mode policy.Mode, p Protocol) ([]chain, error) {
-	const tls, raw = "tls", "raw_buffer"
-	switch mode {
-	case policy.Strict:
-		switch p {
-		case ProtocolHTTP:
-			return []chain{{"mtls-http", tls, nil, true, true}}, nil
-		case ProtocolTCP:
-			return []chain{{"mtls-tcp", tls, nil, true, false}}, nil
-		case ProtocolAuto:
-			return []chain{{"mtls-http", tls, meshHTTPALPN, true, true}, {"mtls-tcp", tls, nil, true, false}}, nil
-		}
-	case policy.Permissive:
-		switch p {
-		case ProtocolHTTP:
-			return []chain{{"mtls-http", tls, meshALPN, true, true}, {"plain-http", raw, nil, false, true}}, nil
-		case ProtocolTCP:
-			return []chain{{"mtls-tcp", tls, meshALPN, true, false}, {"tls-tcp", tls, nil, false, false}, {"plain-tcp", raw, nil, false, false}}, nil
-		case ProtocolAuto:
-			return []chain{
-				{"mtls-http", tls, meshHTTPALPN, true, true}, {"plain-http", raw, plainHTTP, false, true}, {"mtls-tcp", tls, meshTCPALPN, true, false},
-				{"plain-tcp", raw, nil, false, false}, {"tls-tcp", tls, nil, false, false},
-			}, nil
-		}
-	case policy.Disable:
-		switch p {
-		case ProtocolHTTP:
-			return []chain{{"plain-http", "", nil, false, true}}, nil
-		case ProtocolTCP:
-			return []chain{{"plain-tcp", "", nil, false, false}}, nil
-		case ProtocolAuto:
-			return []chain{{"plain-http", raw, plainHTTP, false, true}, {"plain-tcp", "", nil, false, false}}, nil
-		}
-	default:
-		return nil, fmt.Errorf("mode %q; it should be STRICT, PERMISSIVE or DISABLE", mode)
-	}
-	return nil, fmt.Errorf("protocol %q; it should be http, tcp or auto", p)
+// chainKind is how a chain treats its connections.
+type chainKind struct {
+	name       string
+	mtls, http bool
+}
+
+var (
+	mtlsHTTP  = chainKind{name: "mtls-http", mtls: true, http: true}
+	mtlsTCP   = chainKind{name: "mtls-tcp", mtls: true}
+	tlsTCP    = chainKind{name: "tls-tcp"}
+	plainHTTP = chainKind{name: "plain-http", http: true}
+	plainTCP  = chainKind{name: "plain-tcp"}
+)
+
+// Transports, as Envoy's TLS inspector names them.
+const overTLS, raw = "tls", "raw_buffer"
+
+// chainsByMode has the chains for each mode and protocol. If several match, Envoy picks the most specific by
+// transport, then by ALPN.
+var chainsByMode = map[policy.Mode]map[Protocol][]chain{
+	policy.Strict: {
+		ProtocolHTTP: {{mtlsHTTP, overTLS, nil}},
+		ProtocolTCP:  {{mtlsTCP, overTLS, nil}},
+		ProtocolAuto: {{mtlsHTTP, overTLS, meshHTTPALPN}, {mtlsTCP, overTLS, nil}},
+	},
+	policy.Permissive: {
+		ProtocolHTTP: {{mtlsHTTP, overTLS, meshALPN}, {plainHTTP, raw, nil}},
+		ProtocolTCP:  {{mtlsTCP, overTLS, meshALPN}, {tlsTCP, overTLS, nil}, {plainTCP, raw, nil}},
+		ProtocolAuto: {
+			{mtlsHTTP, overTLS, meshHTTPALPN}, {plainHTTP, raw, plainALPN}, {mtlsTCP, overTLS, meshTCPALPN},
+			{plainTCP, raw, nil}, {tlsTCP, overTLS, nil},
+		},
+	},
+	policy.Disable: {
+		ProtocolHTTP: {{plainHTTP, "", nil}},
+		ProtocolTCP:  {{plainTCP, "", nil}},
+		ProtocolAuto: {{plainHTTP, raw, plainALPN}, {plainTCP, "", nil}},
+	},
 }
 
 // Chains returns a port's filter chains for its mTLS mode and protocol. The listener also needs the filters from
 // Inspectors. Envoy closes a connection that matches no chain: plaintext to a STRICT port, or non-mesh TLS to a
 // permissive HTTP port.
 func Chains(o ChainOptions) ([]*listenerv3.FilterChain, error) {
-	of, err := chainsOf(o.Mode, o.Protocol)
-	if err != nil {
-		return nil, err
+	chains := chainsByMode[o.Mode][o.Protocol]
+	if chainsByMode[o.Mode] == nil {
+		return nil, fmt.Errorf("mode %q; it should be STRICT, PERMISSIVE or DISABLE", o.Mode)
+	} else if chains == nil {
+		return nil, fmt.Errorf("protocol %q; it should be http, tcp or auto", o.Protocol)
 	}
-	out := make([]*listenerv3.FilterChain, len(of))
-	for i, c := range of {
-		f := &listenerv3.FilterChain{Name: c.name, Filters: o.TCP}
-		if c.transport != "" || len(c.alpn) > 0 {
-			f.FilterChainMatch = &listenerv3.FilterChainMatch{TransportProtocol: c.transport, ApplicationProtocols: c.alpn}
-		}
-		if c.http {
-			f.Filters = o.HTTP
-		}
-		if c.mtls {
-			f.TransportSocket, err = o.TLS.socket(c.http)
-			if err != nil {
-				return nil, err
-			}
-		}
-		out[i] = f
+	return collect.TryMap(chains, o.build)
+}
+
+func (o ChainOptions) build(c chain) (f *listenerv3.FilterChain, err error) {
+	f = &listenerv3.FilterChain{Name: c.name, Filters: o.TCP}
+	if c.transport != "" {
+		f.FilterChainMatch = &listenerv3.FilterChainMatch{TransportProtocol: c.transport, ApplicationProtocols: c.alpn}
 	}
-	return out, nil
+	if c.http {
+		f.Filters = o.HTTP
+	}
+	if c.mtls {
+		f.TransportSocket, err = o.TLS.socket(c.http)
+	}
+	return f, err
 }
 
 // socket accepts only clients whose certificate verifies against the bundle.
@@ -153,10 +147,6 @@ func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 			ResourceApiVersion:    corev3.ApiVersion_V3,
 			ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
 		}
-	}
-	secret := func(name, otherwise string) *tlsv3.SdsSecretConfig {
-		name = cmp.Or(name, otherwise)
-		return &tlsv3.SdsSecretConfig{Name: name, SdsConfig: source}
 	}
 	ciphers := t.Ciphers
 	if len(ciphers) == 0 {
@@ -181,9 +171,9 @@ func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 		CommonTlsContext: &tlsv3.CommonTlsContext{
 			TlsParams:                      params,
 			AlpnProtocols:                  alpn,
-			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{secret(t.Certificate, "default")},
+			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{{Name: "default", SdsConfig: source}},
 			ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
-				ValidationContextSdsSecretConfig: secret(t.Trust, "ROOTCA"),
+				ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "ROOTCA", SdsConfig: source},
 			},
 		},
 	}

@@ -20,7 +20,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // ListenerOptions configures Listener.
@@ -139,8 +138,7 @@ func httpFilters(e *policy.Effective, c *Config, o ListenerOptions) ([]*listener
 		ForwardClientCertDetails:    hcmv3.HttpConnectionManager_SANITIZE_SET,
 		SetCurrentClientCertDetails: &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true},
 	}
-	w := &e.Set().Workload
-	AdaptToGateway(m, gateway.Of(w.Labels, w.IsIngress()))
+	AdaptToGateway(m, e.Set().Workload.Edge())
 	PathNormalization(e.Set().Paths(), m)
 	f, err := filter{kind: "http_connection_manager", message: m}.network()
 	return []*listenerv3.Filter{f}, err

@@ -9,23 +9,15 @@ import (
 
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
-// RBACNames is the prefix and suffix around policy names in Envoy's logs and metadata.
-type RBACNames struct{ Prefix, Suffix string }
-
-// RBACOptions configures the generated RBAC policies.
-type RBACOptions struct {
-	Names RBACNames
-	// Port is the workload's port, if the enforcer listens on a different one. Zero means the connection's destination
-	// port.
-	Port uint16
-
-	direct bool
-}
-
+// writer generates RBAC policies.
 type writer struct {
+	// prefix and suffix surround the policies' names in Envoy's logs and metadata.
+	prefix, suffix string
+	// port is the workload's, if the enforcer listens on a different one. Zero means the connection's destination port.
 	port uint16
 	// direct matches the direct peer in place of the client, however the proxy's listener treats X-Forwarded-For.
 	direct bool
@@ -41,20 +33,19 @@ func RuleName(ref policy.Ref, rule int) string {
 	return "ns[" + ref.Namespace + "]-" + kind + "[" + ref.Name + "]-rule[" + strconv.Itoa(rule) + "]"
 }
 
-// AddRules adds one RBAC policy per rule, each with a tree of permissions (the operation) and a tree of principals (the
+// addRules adds one RBAC policy per rule, each with a tree of permissions (the operation) and a tree of principals (the
 // caller). A rule that Envoy cannot match exactly is an error. A policy with no rules left gets one that never matches,
 // because Envoy treats an ALLOW without policies as absent and allows everything.
-func AddRules(into map[string]*rbacv3.Policy, e *policy.Enforced, o RBACOptions) error {
-	w := writer{port: o.Port, direct: o.direct}
+func (w writer) addRules(into map[string]*rbacv3.Policy, e *policy.Enforced) error {
 	for _, r := range e.Rules {
 		p, err := w.rule(r.Rule)
 		if err != nil {
 			return fmt.Errorf("%s: spec.rules[%d]: %w", e.Ref, r.Index, err)
 		}
-		into[o.Names.Prefix+RuleName(e.Ref, r.Index)+o.Names.Suffix] = p
+		into[w.prefix+RuleName(e.Ref, r.Index)+w.suffix] = p
 	}
 	if len(e.Rules) == 0 {
-		into[o.Names.Prefix+RuleName(e.Ref, 0)+o.Names.Suffix] = RBACNever()
+		into[w.prefix+RuleName(e.Ref, 0)+w.suffix] = RBACNever()
 	}
 	return nil
 }
@@ -80,14 +71,14 @@ func (w writer) rule(r policy.Rule) (*rbacv3.Policy, error) {
 			whenPrincipals = append(whenPrincipals, m)
 		}
 	}
-	for _, c := range orNothing(r.To) {
+	for _, c := range collect.OrZero(r.To) {
 		and, err := w.permissions(append(ordered(c), whenPermissions...))
 		if err != nil {
 			return nil, err
 		}
 		p.Permissions = append(p.Permissions, and)
 	}
-	for _, c := range orNothing(r.From) {
+	for _, c := range collect.OrZero(r.From) {
 		and, err := w.principals(append(ordered(c), whenPrincipals...))
 		if err != nil {
 			return nil, err
@@ -95,13 +86,6 @@ func (w writer) rule(r policy.Rule) (*rbacv3.Policy, error) {
 		p.Principals = append(p.Principals, and)
 	}
 	return p, nil
-}
-
-func orNothing(c []policy.Clause) []policy.Clause {
-	if len(c) == 0 {
-		return []policy.Clause{nil}
-	}
-	return c
 }
 
 // order is the field order of Istio's generated configuration, which operators are used to.
@@ -123,19 +107,9 @@ func (w writer) permissions(c policy.Clause) (*rbacv3.Permission, error) {
 		if !isPermission(m.Field) {
 			return nil, fmt.Errorf("%s: field %s describes the peer and cannot be in To", m.At, m.Field)
 		}
-		if len(m.Values) > 0 {
-			p, err := w.permission(m, m.Values)
-			if err != nil {
-				return nil, at(m, err)
-			}
-			and = append(and, p)
-		}
-		if len(m.Not) > 0 {
-			p, err := w.permission(m, m.Not)
-			if err != nil {
-				return nil, at(m, err)
-			}
-			and = append(and, notRule(p))
+		var err error
+		if and, err = appendTests(and, m, w.permission, notRule); err != nil {
+			return nil, err
 		}
 	}
 	if len(and) == 0 {
@@ -150,19 +124,9 @@ func (w writer) principals(c policy.Clause) (*rbacv3.Principal, error) {
 		if isPermission(m.Field) {
 			return nil, fmt.Errorf("%s: field %s describes the operation and cannot be in From", m.At, m.Field)
 		}
-		if len(m.Values) > 0 {
-			p, err := w.principal(m, m.Values)
-			if err != nil {
-				return nil, at(m, err)
-			}
-			and = append(and, p)
-		}
-		if len(m.Not) > 0 {
-			p, err := w.principal(m, m.Not)
-			if err != nil {
-				return nil, at(m, err)
-			}
-			and = append(and, notID(p))
+		var err error
+		if and, err = appendTests(and, m, w.principal, notID); err != nil {
+			return nil, err
 		}
 	}
 	if len(and) == 0 {
@@ -171,8 +135,24 @@ func (w writer) principals(c policy.Clause) (*rbacv3.Principal, error) {
 	return andIDs(and), nil
 }
 
-func at(m policy.Match, err error) error {
-	return fmt.Errorf("%s: %w", cmp.Or(m.At, string(m.Field)), err)
+// appendTests appends a permission or principal for the values of a match, and a negated one for those it excludes.
+func appendTests[T any](
+	and []T, m policy.Match, anyOf func(policy.Match, []policy.Value) (T, error), not func(T) T,
+) ([]T, error) {
+	for i, values := range [][]policy.Value{m.Values, m.Not} {
+		if len(values) == 0 {
+			continue
+		}
+		test, err := anyOf(m, values)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", cmp.Or(m.At, string(m.Field)), err)
+		}
+		if excluded := i == 1; excluded {
+			test = not(test)
+		}
+		and = append(and, test)
+	}
+	return and, nil
 }
 
 func andIDs(ids []*rbacv3.Principal) *rbacv3.Principal {

@@ -1,6 +1,7 @@
 package envoy
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
@@ -147,18 +148,12 @@ func (w writer) principalValue(m policy.Match, v policy.Value) (*rbacv3.Principa
 // requestPrincipal matches issuer and subject separately, because Envoy has them as two claims.
 func requestPrincipal(v policy.Value) (*rbacv3.Principal, error) {
 	iss, sub := v.RequestPrincipal()
-	and := make([]*rbacv3.Principal, 0, 2)
-	for _, c := range []struct {
-		claim string
-		value policy.Value
-	}{{"iss", iss}, {"sub", sub}} {
-		s, err := text(c.value, "", anythingLines)
-		if err != nil {
-			return nil, err
-		}
-		and = append(and, claimOf(stringValue(s), c.claim))
+	issuer, issErr := text(iss, "", anythingLines)
+	subject, subErr := text(sub, "", anythingLines)
+	if err := cmp.Or(issErr, subErr); err != nil {
+		return nil, err
 	}
-	return andIDs(and), nil
+	return andIDs([]*rbacv3.Principal{claimOf(stringValue(issuer), "iss"), claimOf(stringValue(subject), "sub")}), nil
 }
 
 // claim matches a string, or a list that contains it.

@@ -96,7 +96,7 @@ func TestD26Names(t *testing.T) {
 	into := map[string]*rbacv3.Policy{}
 	for _, kind := range []string{"AuthorizationPolicy", "PeerAuthentication", "RequestAuthentication"} {
 		a := &policy.Authorization{Ref: policy.Ref{Kind: kind, Namespace: "foo", Name: "x"}, Action: policy.Deny, Rules: []policy.Rule{{}}}
-		if err := AddRules(into, &policy.Enforced{Authorization: a, Action: policy.Deny, Rules: []policy.EnforcedRule{{}}}, RBACOptions{}); err != nil {
+		if err := (writer{}).addRules(into, &policy.Enforced{Authorization: a, Action: policy.Deny, Rules: []policy.EnforcedRule{{}}}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // badCustom is the name suffix of rules that deny because their provider is unusable.
@@ -58,10 +57,14 @@ func newStack(agent AgentProvider) stack {
 // compile sorts the policies of a workload into a stack.
 func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (stack, error) {
 	policies, _ := e.For(as)
-	s := newStack(AgentProvider{Cluster: o.AgentCluster, Port: o.Port, Service: o.Service, Filters: metadata(policies)})
+	s := newStack(AgentProvider{Cluster: o.AgentCluster, Port: o.Port, Service: o.Service})
 	for _, m := range matches(policies) {
 		s.decodes = s.decodes || m.PathForm() != ""
+		if m.Field == policy.FieldMetadata && len(m.Key) > 0 {
+			s.agent.Filters = append(s.agent.Filters, m.Key[0])
+		}
 	}
+	s.agent.Filters = collect.Distinct(s.agent.Filters)
 	customs := map[string]*custom{}
 	for _, p := range policies {
 		if err := s.add(p, e, o, as, customs, c); err != nil {
@@ -97,17 +100,6 @@ func (s *stack) behindZtunnel() {
 	}
 }
 
-// metadata returns the filters whose metadata the policies match on.
-func metadata(policies []*policy.Enforced) []string {
-	filters := map[string]bool{}
-	for _, m := range matches(policies) {
-		if m.Field == policy.FieldMetadata && len(m.Key) > 0 {
-			filters[m.Key[0]] = true
-		}
-	}
-	return slices.Sorted(maps.Keys(filters))
-}
-
 // matches returns every match of the policies.
 func matches(policies []*policy.Enforced) (all []policy.Match) {
 	for _, p := range policies {
@@ -119,8 +111,7 @@ func matches(policies []*policy.Enforced) (all []policy.Match) {
 }
 
 func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as policy.Capability, customs map[string]*custom, c *Config) error {
-	w := &e.Set().Workload
-	options := RBACOptions{Port: o.Port, direct: gateway.TrustsNone(w.Labels, w.IsIngress())}
+	w := writer{port: o.Port, direct: e.Set().Workload.Edge().Direct()}
 	dry := p.DryRun && p.Broken == ""
 	if p.Broken == "" && p.Authorization.Action == policy.Custom {
 		if dry {
@@ -134,31 +125,32 @@ func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as polic
 				asked: map[string]*rbacv3.Policy{}, denied: map[string]*rbacv3.Policy{}}
 			customs[p.Provider] = cu
 		}
-		options.Names.Prefix = PolicyPrefix(p.Provider)
+		w.prefix = PolicyPrefix(p.Provider)
 		if p.Action == policy.Custom {
 			err := ExtAuthzCheck(cu.provider, o.AgentCluster, as == policy.HTTP)
 			if err == nil {
-				return AddRules(cu.asked, p, options)
+				return w.addRules(cu.asked, p)
 			}
 			c.problem(p, "spec.provider.name", fmt.Sprintf("%v: requests that match the policy are denied", err))
 		}
-		options.Names.Suffix = badCustom
-		return AddRules(cu.denied, p, options)
+		w.suffix = badCustom
+		return w.addRules(cu.denied, p)
 	}
 	into := &s.deny
 	switch p.Action {
 	case policy.Allow:
 		into = &s.allow
 	case policy.Audit:
-		if into = &s.audit; dry {
+		into = &s.audit
+		if dry {
 			c.problem(p, "metadata.annotations", "an AUDIT dry run has no effect, because AUDIT decides nothing")
 			return nil
 		}
 	}
 	if dry {
-		return AddRules(into.shadow, p, options)
+		return w.addRules(into.shadow, p)
 	}
-	return AddRules(into.active, p, options)
+	return w.addRules(into.active, p)
 }
 
 func (c *Config) problem(p *policy.Enforced, field, message string) {
@@ -176,28 +168,27 @@ func strict(modes policy.PeerModes, only uint16) map[string]*rbacv3.Policy {
 		name := fmt.Sprintf("ns[%s]-peerauthentication[%s]-strict%s", ref.Namespace, ref.Name, what)
 		out[name] = rbacPolicy(on, notID(identity()))
 	}
-	anyPort := anyPermission(true)
+	otherPorts := anyPermission(true)
 	if only != 0 {
 		if mode, ref := modes.At(only); mode == policy.Strict {
-			add(ref, "", anyPort)
+			add(ref, "", otherPorts)
 		}
 		return out
 	}
 	var others []*rbacv3.Permission
 	for _, port := range slices.Sorted(maps.Keys(modes.Ports)) {
 		on := &rbacv3.Permission{Rule: &rbacv3.Permission_DestinationPort{DestinationPort: uint32(port)}}
-		if others = append(others, on); modes.Ports[port] == policy.Strict {
+		others = append(others, on)
+		if modes.Ports[port] == policy.Strict {
 			add(modes.PortsFrom, fmt.Sprintf("-port[%d]", port), on)
 		}
 	}
-	if modes.Mode != policy.Strict {
-		return out
+	if len(others) > 0 {
+		otherPorts = notRule(anyRule(others))
 	}
-	if len(others) == 0 {
-		add(modes.From, "", anyPort)
-		return out
+	if modes.Mode == policy.Strict {
+		add(modes.From, "", otherPorts)
 	}
-	add(modes.From, "", notRule(anyRule(others)))
 	return out
 }
 

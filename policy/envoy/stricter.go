@@ -2,8 +2,6 @@ package envoy
 
 import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
-	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
-	tcprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protopath"
@@ -20,11 +18,8 @@ func Stricter(filter *anypb.Any) (*anypb.Any, error) {
 		return nil, err
 	}
 	var all []*rbacv3.RBAC
-	switch m := m.(type) {
-	case *httprbacv3.RBAC:
-		all = []*rbacv3.RBAC{m.GetRules(), m.GetShadowRules()}
-	case *tcprbacv3.RBAC:
-		all = []*rbacv3.RBAC{m.GetRules(), m.GetShadowRules()}
+	if f, ok := m.(rbacFilter); ok {
+		all = []*rbacv3.RBAC{f.GetRules(), f.GetShadowRules()}
 	}
 	for _, rules := range all {
 		match := rules.GetAction() != rbacv3.RBAC_ALLOW

@@ -28,14 +28,15 @@ func DenyBoth(before, after *anypb.Any) (*anypb.Any, error) {
 	if err != nil {
 		return nil, err
 	}
-	more := []map[string]*rbacv3.Policy{}
+	var more []map[string]*rbacv3.Policy
 	for _, m := range []proto.Message{old, m} {
-		rules, shadow, prefix, err := parts(m)
+		f, err := asDenyFilter(m)
 		if err != nil {
 			return nil, err
 		}
-		if more = append(more, (*rules).GetPolicies()); prefix == ShadowPrefix {
-			more = append(more, (*shadow).GetPolicies())
+		more = append(more, f.GetRules().GetPolicies())
+		if f.GetShadowRulesStatPrefix() == ShadowPrefix {
+			more = append(more, f.GetShadowRules().GetPolicies())
 		}
 	}
 	for _, policies := range more {
@@ -65,34 +66,38 @@ func denials(filter *anypb.Any) (proto.Message, map[string]*rbacv3.Policy, error
 	if err != nil {
 		return nil, nil, err
 	}
-	rules, _, _, err := parts(m)
+	f, err := asDenyFilter(m)
 	if err != nil {
 		return nil, nil, err
 	}
-	if len((*rules).GetPolicies()) == 0 {
-		*rules = &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
+	if len(f.GetRules().GetPolicies()) == 0 {
+		rules := &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
+		switch f := f.(type) {
+		case *httprbacv3.RBAC:
+			f.Rules = rules
+		case *tcprbacv3.RBAC:
+			f.Rules = rules
+		}
 	}
-	return m, (*rules).GetPolicies(), nil
+	return m, f.GetRules().GetPolicies(), nil
 }
 
-// parts returns a deny filter's rules, and its shadow rules with their prefix.
-func parts(m proto.Message) (rules, shadow **rbacv3.RBAC, prefix string, err error) {
-	switch m := m.(type) {
-	case *httprbacv3.RBAC:
-		rules = &m.Rules
-		shadow = &m.ShadowRules
-		prefix = m.GetShadowRulesStatPrefix()
-	case *tcprbacv3.RBAC:
-		rules = &m.Rules
-		shadow = &m.ShadowRules
-		prefix = m.GetShadowRulesStatPrefix()
-	default:
-		return nil, nil, "", fmt.Errorf("the filter is a %s; want RBAC", m.ProtoReflect().Descriptor().FullName())
+// rbacFilter is the configuration of Envoy's RBAC filter for HTTP or for TCP.
+type rbacFilter interface {
+	GetRules() *rbacv3.RBAC
+	GetShadowRules() *rbacv3.RBAC
+	GetShadowRulesStatPrefix() string
+}
+
+func asDenyFilter(m proto.Message) (rbacFilter, error) {
+	f, ok := m.(rbacFilter)
+	if !ok {
+		return nil, fmt.Errorf("the filter is a %s; want RBAC", m.ProtoReflect().Descriptor().FullName())
 	}
-	if *rules != nil && (*rules).GetAction() != rbacv3.RBAC_DENY {
-		return nil, nil, "", fmt.Errorf("the filter's action is %s; want DENY", (*rules).GetAction())
+	if rules := f.GetRules(); rules != nil && rules.GetAction() != rbacv3.RBAC_DENY {
+		return nil, fmt.Errorf("the filter's action is %s; want DENY", rules.GetAction())
 	}
-	return rules, shadow, prefix, nil
+	return f, nil
 }
 
 // ReadsTokens reports whether an encoded filter's rules read jwt_authn's results.

@@ -102,9 +102,6 @@ func AdmitsWaypoint(policy, waypoint string) bool {
 	return strings.HasPrefix(policy, "from-"+waypoint+"-")
 }
 
-// TrustsNone reports whether a workload, as for Of, takes its direct peer for the client.
-func TrustsNone(labels map[string]string, ingress bool) bool { return Of(labels, ingress).Direct() }
-
 // Direct reports whether the workload takes its direct peer for the client.
 func (e Edge) Direct() bool { return e.Proxies == 0 && len(e.ProxyProtocol) == 0 }
 

@@ -178,9 +178,7 @@ func source(n node, h head) policy.Clause {
 // after the provider is called, and peer identity fields.
 func onlyConnection(r *reader, c policy.Clause) {
 	for _, m := range c {
-		switch m.Field {
-		case policy.FieldPrincipal, policy.FieldNamespace, policy.FieldServiceAccount, policy.FieldTrustDomain,
-			policy.FieldRequestPrincipal, policy.FieldAudience, policy.FieldPresenter, policy.FieldClaim:
+		if m.Field.OfIdentity() || m.Field.OfToken() {
 			r.fail(m.At, "is not supported with action CUSTOM; put this condition in a separate DENY or ALLOW policy")
 		}
 	}

@@ -1,6 +1,8 @@
 package jwt
 
 import (
+	"bytes"
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -217,50 +219,35 @@ func (f fields) rsa(algorithm string) (*rsa.PublicKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	k := &rsa.PublicKey{N: new(big.Int).SetBytes(n)}
-	switch exponent := new(big.Int).SetBytes(e); {
-	case exponent.Cmp(big.NewInt(3)) == 0:
-		k.E = 3
-	case exponent.Cmp(big.NewInt(65537)) == 0:
-		k.E = 65537
-	default:
+	exponent := new(big.Int).SetBytes(e)
+	if !exponent.IsInt64() || (exponent.Int64() != 3 && exponent.Int64() != 65537) {
 		return nil, errors.New(`"e" is neither 3 nor 65537`)
 	}
+	k := &rsa.PublicKey{N: new(big.Int).SetBytes(n), E: int(exponent.Int64())}
 	if bits := k.N.BitLen(); bits < 1024 || bits > maxModulus || k.N.Bit(0) == 0 {
 		return nil, fmt.Errorf("the modulus has %d bits; it must be odd and have 1024 to %d bits", bits, maxModulus)
 	}
 	return k, nil
 }
 
-// curves by algorithm.
+// The curves by algorithm, and by name.
 var curves = map[string]elliptic.Curve{"ES256": elliptic.P256(), "ES384": elliptic.P384(), "ES512": elliptic.P521()}
+var byName = map[string]elliptic.Curve{"P-256": curves["ES256"], "P-384": curves["ES384"], "P-521": curves["ES512"]}
 
 func (f fields) ec(algorithm string) (*ecdsa.PublicKey, error) {
 	if algorithm != "" && curves[algorithm] == nil {
 		return nil, fmt.Errorf("alg %.40q is invalid for EC keys", algorithm)
 	}
-	name := ""
-	if _, there := f["crv"]; there {
-		var err error
-		if name, err = f.text("crv"); err != nil {
-			return nil, err
-		}
+	name, err := f.text("crv")
+	if _, given := f["crv"]; given && err != nil {
+		return nil, err
 	}
-	curve := curves[algorithm]
-	for _, c := range curves {
-		if name != "" && c.Params().Name == name {
-			if curve != nil && curve != c {
-				return nil, fmt.Errorf("alg %q is invalid for curve %q", algorithm, name)
-			}
-			curve = c
-		}
-	}
-	switch {
-	case curve != nil && (name == "" || curve.Params().Name == name):
-	case name == "":
-		curve = elliptic.P256()
-	default:
+	curve := cmp.Or(curves[algorithm], byName[name], elliptic.P256())
+	if name != "" && byName[name] == nil {
 		return nil, fmt.Errorf("crv %.40q is not P-256, P-384 or P-521", name)
+	}
+	if name != "" && byName[name] != curve {
+		return nil, fmt.Errorf("alg %q is invalid for curve %q", algorithm, name)
 	}
 	x, err := f.bytes("x")
 	if err != nil {
@@ -271,27 +258,17 @@ func (f fields) ec(algorithm string) (*ecdsa.PublicKey, error) {
 		return nil, err
 	}
 	size := (curve.Params().BitSize + 7) / 8
-	x, okX := sized(x, size)
-	y, okY := sized(y, size)
-	if !okX || !okY {
-		return nil, errors.New("\"x\" and \"y\" are not a point on the curve")
-	}
-	k, err := ecdsa.ParseUncompressedPublicKey(curve, slices.Concat([]byte{4}, x, y))
+	k, err := ecdsa.ParseUncompressedPublicKey(curve, slices.Concat([]byte{4}, padded(x, size), padded(y, size)))
 	if err != nil {
 		return nil, errors.New("\"x\" and \"y\" are not a point on the curve")
 	}
 	return k, nil
 }
 
-// sized returns a number with that many bytes; some issuers leave out zeros at its start.
-func sized(n []byte, size int) ([]byte, bool) {
-	for len(n) > size && n[0] == 0 {
-		n = n[1:]
-	}
-	if len(n) > size {
-		return nil, false
-	}
-	return append(make([]byte, size-len(n)), n...), true
+// padded returns a number with that many bytes, or more if it is too large. Some issuers leave out zeros at its start.
+func padded(n []byte, size int) []byte {
+	n = bytes.TrimLeft(n, "\x00")
+	return append(make([]byte, max(size-len(n), 0)), n...)
 }
 
 func (f fields) ed25519(algorithm string) (ed25519.PublicKey, error) {

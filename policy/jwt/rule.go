@@ -1,6 +1,7 @@
 package jwt
 
 import (
+	"encoding/hex"
 	"maps"
 	"net/http"
 	"slices"
@@ -212,27 +213,17 @@ func unescape(s string) string {
 	}
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
-		switch c := s[i]; {
-		case c == '%' && i+2 < len(s) && hex(s[i+1]) >= 0 && hex(s[i+2]) >= 0:
-			b.WriteByte(byte(hex(s[i+1])<<4 | hex(s[i+2])))
-			i += 2
-		default:
-			b.WriteByte(c)
+		c := s[i]
+		if c == '%' && i+2 < len(s) {
+			var decoded [1]byte
+			if _, err := hex.Decode(decoded[:], []byte(s[i+1:i+3])); err == nil {
+				c = decoded[0]
+				i += 2
+			}
 		}
+		b.WriteByte(c)
 	}
 	return b.String()
-}
-
-func hex(c byte) int {
-	switch {
-	case '0' <= c && c <= '9':
-		return int(c - '0')
-	case 'a' <= c && c <= 'f':
-		return int(c-'a') + 10
-	case 'A' <= c && c <= 'F':
-		return int(c-'A') + 10
-	}
-	return -1
 }
 
 // cookies returns the first cookie of each name.

@@ -2,6 +2,7 @@ package jwt
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/chancery-project/chancery/policy"
 )
 
 // maxToken is how long a token may be. Proxies take headers of 60 KiB in all.
@@ -75,27 +78,19 @@ func parse(text string) (*token, *bad) {
 }
 
 // standard reads the registered claims.
-func (t *token) standard() (err error) {
-	t.issuer, err = stringOf(t.claims, "iss")
-	if err != nil {
+func (t *token) standard() error {
+	issuer, issErr := stringOf(t.claims, "iss")
+	_, subErr := stringOf(t.claims, "sub")
+	_, jtiErr := stringOf(t.claims, "jti")
+	_, iatErr := seconds(t.claims, "iat")
+	notBefore, nbfErr := seconds(t.claims, "nbf")
+	expires, expErr := seconds(t.claims, "exp")
+	if err := cmp.Or(issErr, subErr, jtiErr, iatErr, nbfErr, expErr); err != nil {
 		return err
 	}
-	for _, name := range []string{"sub", "jti"} {
-		if _, err := stringOf(t.claims, name); err != nil {
-			return err
-		}
-	}
-	if _, err := seconds(t.claims, "iat"); err != nil {
-		return err
-	}
-	t.notBefore, err = seconds(t.claims, "nbf")
-	if err != nil {
-		return err
-	}
-	t.expires, err = seconds(t.claims, "exp")
-	if err != nil {
-		return err
-	}
+	t.issuer = issuer
+	t.notBefore = notBefore
+	t.expires = expires
 	switch aud := t.claims["aud"].(type) {
 	case string:
 		t.audiences = []string{aud}
@@ -185,17 +180,7 @@ func decode(s string) ([]byte, error) {
 
 // claimText returns the claim at a dotted path as a header value, or "" if there is none.
 func claimText(claims map[string]any, name string) string {
-	var v any = claims
-	for _, step := range strings.Split(name, ".") {
-		object, ok := v.(map[string]any)
-		if !ok {
-			return ""
-		}
-		if v, ok = object[step]; !ok {
-			return ""
-		}
-	}
-	switch v := v.(type) {
+	switch v := policy.ClaimAt(claims, strings.Split(name, ".")).(type) {
 	case string:
 		return v
 	case bool:

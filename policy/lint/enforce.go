@@ -105,7 +105,7 @@ func (l *linter) onlyGateways(a *policy.Authorization) (gateways, strict bool) {
 	gateways = len(l.on[a.Ref]) > 0
 	strict = gateways
 	for _, i := range l.on[a.Ref] {
-		edge := gateway.Of(l.Workloads[i].Labels, l.Workloads[i].IsIngress())
+		edge := l.Workloads[i].Edge()
 		gateways = gateways && edge.Gateway
 		strict = strict && edge.StrictPaths
 	}
@@ -162,20 +162,15 @@ func (l *linter) provider(a *policy.Authorization) {
 	}
 }
 
-// aboutToken reports whether a field is of a token.
-func aboutToken(f policy.Field) bool {
-	return f == policy.FieldRequestPrincipal || f == policy.FieldAudience || f == policy.FieldPresenter || f == policy.FieldClaim
-}
-
-// uses reports whether a policy tests a field of some kind.
-func uses(a *policy.Authorization, kind func(policy.Field) bool) (found bool) {
-	eachMatch(a, func(m *policy.Match) { found = found || kind(m.Field) })
+// testsToken reports whether a policy tests a field of a token.
+func testsToken(a *policy.Authorization) (found bool) {
+	eachMatch(a, func(m *policy.Match) { found = found || m.Field.OfToken() })
 	return found
 }
 
 // tokens looks for rules about tokens where none is verified.
 func (l *linter) tokens(a *policy.Authorization) {
-	if !uses(a, aboutToken) {
+	if !testsToken(a) {
 		return
 	}
 	gaps := map[int][]policy.Problem{} // by workload
@@ -197,7 +192,7 @@ func (l *linter) tokens(a *policy.Authorization) {
 // Each message follows the workload's name.
 func unverified(a *policy.Authorization, requests []*policy.RequestAuthentication) (all []policy.Problem) {
 	eachMatch(a, func(m *policy.Match) {
-		if aboutToken(m.Field) && len(requests) == 0 {
+		if m.Field.OfToken() && len(requests) == 0 {
 			all = append(all, policy.Problem{Field: m.At,
 				Message: "verifies no tokens: no RequestAuthentication applies to it, so no request has a verified token"})
 			return
@@ -231,7 +226,7 @@ func (l *linter) requests() {
 	requires := map[*policy.Authorization]bool{}
 	aboutTokens := func(a *policy.Authorization) bool {
 		if _, known := requires[a]; !known {
-			requires[a] = uses(a, aboutToken)
+			requires[a] = testsToken(a)
 		}
 		return requires[a]
 	}

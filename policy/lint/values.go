@@ -18,20 +18,15 @@ func (l *linter) values(a *policy.Authorization) {
 				l.add(NeverMatches, a.Ref, m.At, fmt.Sprintf("nothing has the name %q: %s", name, why))
 			}
 		}
-		for _, list := range []struct {
-			values []policy.Value
-			not    bool
-		}{{m.Values, false}, {m.Not, true}} {
-			for _, v := range list.values {
+		report := func(values []policy.Value, effect string) {
+			for _, v := range values {
 				if why := l.never(a.Ref, m, v); why != "" {
-					what := "nothing matches"
-					if list.not {
-						what = "nothing is excluded by"
-					}
-					l.add(NeverMatches, a.Ref, m.At, fmt.Sprintf("%s %q: %s", what, v.Pattern(), why))
+					l.add(NeverMatches, a.Ref, m.At, fmt.Sprintf("%s %q: %s", effect, v.Pattern(), why))
 				}
 			}
 		}
+		report(m.Values, "nothing matches")
+		report(m.Not, "nothing is excluded by")
 	})
 }
 
@@ -100,7 +95,7 @@ func (l *linter) never(ref policy.Ref, m *policy.Match, v policy.Value) string {
 	case field == policy.FieldPrincipal:
 		return l.neverPrincipal(v)
 	case field == policy.FieldTrustDomain && exact:
-		return l.strange(v.Text)
+		return l.unknownDomain(v.Text)
 	case field == policy.FieldMethod && exact && (v.Text == "ALL" || v.Text == "ANY"):
 		return "it is not a method; * matches every method"
 	case field == policy.FieldHost:
@@ -113,7 +108,7 @@ func (l *linter) never(ref policy.Ref, m *policy.Match, v policy.Value) string {
 		return "the claim is split at spaces; make each word a list item"
 	case field == policy.FieldRequestPrincipal:
 		return neverRequestPrincipal(v)
-	case aboutToken(field):
+	case field.OfToken():
 		return neverInToken(v)
 	}
 	return ""
@@ -154,11 +149,11 @@ func (l *linter) neverPrincipal(v policy.Value) string {
 		return "cluster.local stands for the local trust domain only in identities like " +
 			"cluster.local/ns/NAMESPACE/sa/ACCOUNT; write " + l.Mesh.TrustDomains[0]
 	}
-	return l.strange(domain)
+	return l.unknownDomain(domain)
 }
 
-// strange reports a trust domain that is known to be neither local nor federated.
-func (l *linter) strange(domain string) string {
+// unknownDomain reports a trust domain that is known to be neither local nor federated.
+func (l *linter) unknownDomain(domain string) string {
 	if l.ours(domain) || slices.Contains(l.Mesh.Federated, domain) || len(l.Mesh.TrustDomains) == 0 {
 		return ""
 	}
@@ -168,11 +163,6 @@ func (l *linter) strange(domain string) string {
 
 func (l *linter) ours(domain string) bool {
 	return domain == "cluster.local" || slices.Contains(l.Mesh.TrustDomains, domain)
-}
-
-// identity reports whether a field is of the peer's identity.
-func identity(f policy.Field) bool {
-	return f == policy.FieldPrincipal || f == policy.FieldNamespace || f == policy.FieldServiceAccount || f == policy.FieldTrustDomain
 }
 
 // plaintext finds identity rules that overlook peers without an identity.
@@ -186,11 +176,10 @@ func (l *linter) plaintext(a *policy.Authorization) {
 	}
 	for _, r := range a.Rules {
 		for _, way := range combos(policy.Rule{From: r.From, When: r.When}) { // to has no identity
-			excludes := (*policy.Match)(nil)
-			needs := (*policy.Match)(nil)
+			var needs, excludes *policy.Match
 			for i := range way {
 				switch m := &way[i]; {
-				case !identity(m.Field):
+				case !m.Field.OfIdentity():
 				case len(m.Values) > 0:
 					needs = m
 				case len(m.Not) > 0:

@@ -118,13 +118,9 @@ func (o *Outcome) requests(own, all *policy.Set) []*policy.RequestAuthentication
 	return own.Requests
 }
 
-// tokenFields are those that a RequestAuthentication supplies.
-var tokenFields = []policy.Field{
-	policy.FieldRequestPrincipal, policy.FieldAudience, policy.FieldPresenter, policy.FieldClaim, policy.FieldMetadata,
-}
-
 func readsTokens(a *policy.Authorization) bool {
-	isOfToken := func(m policy.Match) bool { return slices.Contains(tokenFields, m.Field) }
+	// A RequestAuthentication supplies metadata too.
+	isOfToken := func(m policy.Match) bool { return m.Field.OfToken() || m.Field == policy.FieldMetadata }
 	return slices.ContainsFunc(a.Rules, func(r policy.Rule) bool { return slices.ContainsFunc(r.AllMatches(), isOfToken) })
 }
 

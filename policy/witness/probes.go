@@ -53,47 +53,44 @@ func (p *Probe) target() string {
 // String says what is special about the probe, for people.
 func (p *Probe) String() string {
 	s := p.Method + " " + p.target()
-	add := func(what, v string) {
-		if v != "" {
-			s += " " + what + "=" + v
-		}
-	}
 	if p.Host != defaultHost {
-		add("host", p.Host)
+		s += attribute("host", p.Host)
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Headers)) {
-		add(name, strings.Join(p.Headers[name], ","))
+		s += attribute(name, strings.Join(p.Headers[name], ","))
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Claims)) {
-		add("claim "+name, fmt.Sprint(p.Claims[name]))
+		s += attribute("claim "+name, fmt.Sprint(p.Claims[name]))
 	}
 	return s + p.Connection()
 }
 
 // Connection says what is special about the connection alone.
 func (p *Probe) Connection() string {
-	s := ""
-	add := func(what, v string) {
-		if v != "" {
-			s += " " + what + "=" + v
-		}
-	}
-	add("sni", p.ServerName)
+	s := attribute("sni", p.ServerName)
 	if p.Source != defaultSource {
-		add("source", p.Source.String())
+		s += attribute("source", p.Source.String())
 	}
 	if p.Remote.IsValid() {
-		add("remote", p.Remote.String())
+		s += attribute("remote", p.Remote.String())
 	}
 	if p.Destination.IsValid() {
-		add("destination", p.Destination.String())
+		s += attribute("destination", p.Destination.String())
 	}
 	for _, filter := range slices.Sorted(maps.Keys(p.Metadata)) {
 		for _, key := range slices.Sorted(maps.Keys(p.Metadata[filter])) {
-			add(filter+"/"+key, p.Metadata[filter][key])
+			s += attribute(filter+"/"+key, p.Metadata[filter][key])
 		}
 	}
 	return s
+}
+
+// attribute returns " NAME=VALUE", or nothing for an empty value.
+func attribute(name, value string) string {
+	if value == "" {
+		return ""
+	}
+	return " " + name + "=" + value
 }
 
 // Defaults for a probe: a method, path, host and address that policies rarely name.
@@ -112,10 +109,10 @@ func plain() Probe {
 	return Probe{Source: defaultSource, Method: defaultMethod, Path: defaultPath, Host: defaultHost}
 }
 
-// Probes returns requests that distinguish the sets' rules: a default one first, then for each rule one that matches
+// Probes returns requests that distinguish a set's rules: a default one first, then for each rule one that matches
 // all its fields, one for each further value of each field, and one for each excluded value. more reports that the
 // limit was reached.
-func Probes(sets ...*policy.Set) (all []Probe, more bool) {
+func Probes(set *policy.Set) (all []Probe, more bool) {
 	seen := map[string]bool{}
 	add := func(p Probe) {
 		key := p.String()
@@ -130,17 +127,15 @@ func Probes(sets ...*policy.Set) (all []Probe, more bool) {
 		all = append(all, p)
 	}
 	add(plain())
-	for _, set := range sets {
-		for _, r := range set.Requests {
-			for _, rule := range r.Rules {
-				add(withToken(rule))
-			}
+	for _, r := range set.Requests {
+		for _, rule := range r.Rules {
+			add(withToken(rule))
 		}
-		for _, a := range set.Authorizations {
-			for _, rule := range a.Rules {
-				for _, p := range probesOf(rule, set) {
-					add(p)
-				}
+	}
+	for _, a := range set.Authorizations {
+		for _, rule := range a.Rules {
+			for _, p := range probesOf(rule, set) {
+				add(p)
 			}
 		}
 	}
@@ -198,7 +193,7 @@ func (p *Probe) put(m *policy.Match, v policy.Value, set *policy.Set) {
 		p.Source = v.Net.Addr()
 	case policy.FieldRemoteIP:
 		p.Remote = v.Net.Addr()
-		if gateway.TrustsNone(set.Workload.Labels, set.Workload.IsIngress()) {
+		if set.Workload.Edge().Direct() {
 			p.Source = p.Remote
 		}
 	case policy.FieldDestinationIP:
@@ -270,8 +265,8 @@ func (p *Probe) audience(set *policy.Set) {
 	}
 }
 
-// unfit takes away what a match is about.
-func (p *Probe) unfit(m *policy.Match) {
+// unset removes the field of a match, or gives it a value that policies rarely name.
+func (p *Probe) unset(m *policy.Match) {
 	d := plain()
 	switch fieldOf(m) {
 	case policy.FieldSourceIP:

@@ -61,7 +61,7 @@ func Unsaid(set *policy.Set, q *policy.Query) []string {
 func ignoresForwarded(set *policy.Set, q *policy.Query) bool {
 	behind := q.Peer.Remote.IsValid() && q.Peer.Remote != q.Peer.Source
 	forwarded := q.Request != nil && len(q.Request.Headers["x-forwarded-for"]) > 0
-	direct := q.Peer.Source.IsValid() && gateway.TrustsNone(set.Workload.Labels, set.Workload.IsIngress())
+	direct := q.Peer.Source.IsValid() && set.Workload.Edge().Direct()
 	return direct && (behind || forwarded)
 }
 

@@ -16,7 +16,7 @@ func Variants(clause policy.Clause, set *policy.Set) iter.Seq[Probe] {
 		base := plain()
 		for i := range clause {
 			if len(clause[i].Values) == 0 {
-				base.unfit(&clause[i])
+				base.unset(&clause[i])
 			}
 		}
 		for i := range clause {
@@ -81,7 +81,7 @@ func (p *Probe) Joined(m *policy.Match, v policy.Value, set *policy.Set) Probe {
 // Without returns a copy of the probe in which the field of m is absent, or has a value that policies rarely name.
 func (p *Probe) Without(m *policy.Match) Probe {
 	c := p.clone()
-	c.unfit(m)
+	c.unset(m)
 	return c
 }
 
@@ -142,12 +142,7 @@ func (p *Probe) address(f policy.Field) netip.Addr {
 // text returns the probe's value in the field of m; empty if it has none or it is not a string.
 func (p *Probe) text(m *policy.Match) string {
 	claim := func(path ...string) string {
-		var v any = p.Claims
-		for _, name := range path {
-			inner, _ := v.(map[string]any)
-			v = inner[name]
-		}
-		s, _ := v.(string)
+		s, _ := policy.ClaimAt(p.Claims, path).(string)
 		return s
 	}
 	switch f := fieldOf(m); {

@@ -24,27 +24,21 @@ func peer(modes policy.PeerModes, root string) *istiosecurity.Authorization {
 			other = append(other, uint32(p))
 		}
 	}
-	a := &istiosecurity.Authorization{Name: staticStrict, Namespace: root, Scope: istiosecurity.Scope_WORKLOAD_SELECTOR, Action: istiosecurity.Action_DENY}
+	if !strict && len(other) == 0 {
+		return nil
+	}
+	a := &istiosecurity.Authorization{Name: staticStrict, Namespace: root,
+		Scope: istiosecurity.Scope_WORKLOAD_SELECTOR, Action: istiosecurity.Action_DENY}
 	if from := modes.PortsFrom; from != nil && len(other) > 0 {
 		a.Name = convertedPrefix + from.Name
 		a.Namespace = from.Namespace
 	}
-	nobody := func() *istiosecurity.Match {
-		return &istiosecurity.Match{NotPrincipals: []*istiosecurity.StringMatch{presence()}}
-	}
-	var rules []*istiosecurity.Rules
-	switch {
-	case !strict && len(other) == 0:
-		return nil
-	case !strict:
-		m := nobody()
-		m.DestinationPorts = other
-		rules = append(rules, &istiosecurity.Rules{Matches: []*istiosecurity.Match{m}})
-	default:
-		rules = append(rules, &istiosecurity.Rules{Matches: []*istiosecurity.Match{nobody()}})
-		if len(other) > 0 {
-			rules = append(rules, &istiosecurity.Rules{Matches: []*istiosecurity.Match{{NotDestinationPorts: other}}})
-		}
+	plaintext := &istiosecurity.Match{NotPrincipals: []*istiosecurity.StringMatch{presence()}}
+	rules := []*istiosecurity.Rules{{Matches: []*istiosecurity.Match{plaintext}}}
+	if !strict {
+		plaintext.DestinationPorts = other
+	} else if len(other) > 0 {
+		rules = append(rules, &istiosecurity.Rules{Matches: []*istiosecurity.Match{{NotDestinationPorts: other}}})
 	}
 	a.Groups = []*istiosecurity.Group{{Rules: rules}}
 	return a

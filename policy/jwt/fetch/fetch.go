@@ -290,10 +290,7 @@ func (f *Fetcher) Status() []Status {
 }
 
 func compareSources(a, b source) int {
-	if c := strings.Compare(a.issuer, b.issuer); c != 0 {
-		return c
-	}
-	return strings.Compare(a.uri, b.uri)
+	return cmp.Or(strings.Compare(a.issuer, b.issuer), strings.Compare(a.uri, b.uri))
 }
 
 // Run fetches until ctx is canceled.

@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/bundle/jwtkeys"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server/adminapi"
@@ -108,6 +107,6 @@ func (s *Server) healthState() (*health.State, error) {
 		return nil, err
 	}
 	followed, err := s.following.Status(time.Now())
-	status.AddKeys(state, jwtkeys.StatusOf(s.jwt), followed)
+	status.AddKeys(state, s.jwt.Status(), followed)
 	return state, err
 }

@@ -18,6 +18,6 @@ func (s *core) openPublishing(d *distribute.Distributor, all []*clusters.Cluster
 		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace, PodWatch: clusters.PodWatches(all),
 		MaxTTL: s.settings.profile.MaxTTL(),
 	})
-	d.Agents().SetIstioCRLs(p.IstioCRLs())
+	d.Agents().SetIstioCRLs(p.IstioCRLs)
 	return p, err
 }

@@ -1,7 +1,6 @@
 package distribute
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -41,12 +40,9 @@ type delivery struct {
 // recordIssuers starts to wait for the agents if a selection has a new issuer, and notes when it withdraws the CRLs.
 // before is nil at the start.
 func (v *delivery) recordIssuers(before, after *siblings.Selection, now time.Time) {
-	isNew := func(der []byte) bool {
-		return !slices.ContainsFunc(before.All.Issuers, func(have []byte) bool { return bytes.Equal(have, der) })
-	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if before == nil || slices.ContainsFunc(after.All.Issuers, isNew) {
+	if before == nil || hasNewIssuer(before.All.Issuers, after.All.Issuers) {
 		v.since = now
 	}
 	if before != nil && len(before.CRLs) > 0 && len(after.CRLs) == 0 {
@@ -67,12 +63,12 @@ func (v *delivery) hasAbsent(l *evidence.Ledger, since, now time.Time) bool {
 }
 
 // enforcesSharedCRLs reports whether proxies have CRLs, and issuers may come from outside.
-func (d Distributor) enforcesSharedCRLs() bool {
+func (d *Distributor) enforcesSharedCRLs() bool {
 	return len(d.selection().CRLs) > 0 && d.state().MayShareRoot(time.Now())
 }
 
 // awaitDelivery gives the connected agents a moment to acknowledge a new issuer's CRL, and records the outcome.
-func (d Distributor) awaitDelivery(ctx context.Context) {
+func (d *Distributor) awaitDelivery(ctx context.Context) {
 	d.delivery.mu.Lock()
 	since := d.delivery.since
 	d.delivery.mu.Unlock()
@@ -85,10 +81,10 @@ func (d Distributor) awaitDelivery(ctx context.Context) {
 }
 
 // recordDelivery updates the status record, and reports whether an agent of this replica lacks a CRL that it needs.
-func (d Distributor) recordDelivery() (lacking bool) {
+func (d *Distributor) recordDelivery() (lacking bool) {
 	d.sent.mu.Lock() // so the selection has been sent
 	defer d.sent.mu.Unlock()
-	v := d.delivery
+	v := &d.delivery
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now := time.Now()
@@ -119,7 +115,7 @@ func (d Distributor) recordDelivery() (lacking bool) {
 }
 
 // agentLacksCRL reports whether an agent of any live replica lacks the CRL of an issuer, while its proxies have CRLs.
-func (d Distributor) agentLacksCRL() bool {
+func (d *Distributor) agentLacksCRL() bool {
 	if !d.state().MayShareRoot(time.Now()) {
 		return false
 	}
@@ -128,8 +124,7 @@ func (d Distributor) agentLacksCRL() bool {
 		return strings.HasPrefix(n.Evidence.SiblingCRLs, absentMark) &&
 			slices.ContainsFunc(live, func(l document.LogState) bool { return l.Replica == n.Replica })
 	}
-	return d.recordDelivery() || (d.config.StatusRecords != nil &&
-		slices.ContainsFunc(d.config.StatusRecords.Others(), marked))
+	return d.recordDelivery() || slices.ContainsFunc(d.config.StatusRecords.Others(), marked)
 }
 
 // distributesRoot reports whether the gates of a root rotation wait for the agents. An admin can override those.
@@ -147,10 +142,7 @@ func mayLeaveAgentsBehind(s *document.DomainState) bool {
 // could miss something: a revocation, or a change of keys within maxTTL. After that, their SVIDs have expired.
 func (d *Distributor) AbsentAgents(state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent {
 	now := time.Now()
-	revoking := d.selection().Revoking
-	for _, n := range d.manager.State().Counts {
-		revoking = revoking || n > 0
-	}
+	revoking := d.selection().Revoking || anyFound(d.manager.State().Counts)
 	newJWTKey := slices.ContainsFunc(state.JWTKeys, func(k document.JWTKey) bool {
 		replaced := k.State == document.JWTTainted || k.State == document.JWTRetiring
 		return replaced && now.Sub(k.Since) < maxTTL

@@ -25,7 +25,7 @@ import (
 const MaxWait = 30 * time.Second
 
 // Revoke implements chancery.v1.Admin.
-func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
+func (d *Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -69,12 +69,9 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		resp.Warnings = append(resp.Warnings, ServerNodeWarning(r.Node))
 	}
 	for _, c := range result.Certificates {
-		node := c.Node
-		if node != "" {
-			node = c.Cluster + "/" + node
-		}
 		resp.Certificates = append(resp.Certificates, &chanceryv1.RevokedCertificate{
-			Serial: c.Serial, SpiffeId: c.SPIFFEID, Node: node, NotAfter: timestamppb.New(c.NotAfter),
+			Serial: c.Serial, SpiffeId: c.SPIFFEID, Node: qualifiedNode(c.Cluster, c.Node),
+			NotAfter: timestamppb.New(c.NotAfter),
 		})
 	}
 	if !q.GetDryRun() {
@@ -104,8 +101,16 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	return resp, nil
 }
 
+// qualifiedNode returns CLUSTER/NODE, or "" if there is no node.
+func qualifiedNode(cluster, node string) string {
+	if node == "" {
+		return ""
+	}
+	return cluster + "/" + node
+}
+
 // await waits for other replicas and for agents to apply a stored revocation, and reports what is outstanding.
-func (d Distributor) await(ctx context.Context, wait time.Duration, delayed error, resp *chanceryv1.RevokeResponse) {
+func (d *Distributor) await(ctx context.Context, wait time.Duration, delayed error, resp *chanceryv1.RevokeResponse) {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	// First, because what they find changes the CRLs that others acknowledge. They may have confirmed a moment ago.
@@ -130,13 +135,13 @@ func (d Distributor) await(ctx context.Context, wait time.Duration, delayed erro
 }
 
 // countAgents is Hub.Counts with the refused agents, which keep serving and never get a revocation.
-func (d Distributor) countAgents() (all, acknowledged int) {
+func (d *Distributor) countAgents() (all, acknowledged int) {
 	all, acknowledged = d.hub.Counts()
 	return all + len(d.hub.Unsupported()), acknowledged
 }
 
 // notEnforcing lists the proxies that do not enforce CRLs, and why.
-func (d Distributor) notEnforcing() []string {
+func (d *Distributor) notEnforcing() []string {
 	s := d.manager.State()
 	crls := d.selection()
 	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale, d.shortReaders(),
@@ -144,7 +149,7 @@ func (d Distributor) notEnforcing() []string {
 }
 
 // Status reports on revocations and agents without blocking. It is nil until CRLs have first been computed.
-func (d Distributor) Status() *health.CRLs {
+func (d *Distributor) Status() *health.CRLs {
 	if d.Ready() != nil {
 		return nil
 	}
@@ -172,7 +177,7 @@ func (d Distributor) Status() *health.CRLs {
 }
 
 // predicate converts and validates a revocation predicate.
-func (d Distributor) predicate(p *chanceryv1.Predicate) (out document.Predicate, err error) {
+func (d *Distributor) predicate(p *chanceryv1.Predicate) (out document.Predicate, err error) {
 	out = document.Predicate{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId()}
 	if t := p.GetIssuedBefore(); t != nil {
 		if err := t.CheckValid(); err != nil {
@@ -228,7 +233,7 @@ func reasonName(n int) string {
 }
 
 // Restore implements chancery.v1.Admin.
-func (d Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
+func (d *Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -247,7 +252,7 @@ func (d Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) 
 }
 
 // ListRevocations implements chancery.v1.Admin.
-func (d Distributor) ListRevocations(
+func (d *Distributor) ListRevocations(
 	ctx context.Context, q *chanceryv1.ListRevocationsRequest,
 ) (*chanceryv1.ListRevocationsResponse, error) {
 	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "revoke list"); err != nil {
@@ -279,22 +284,20 @@ func (d Distributor) ListRevocations(
 	}
 	resp.Delayed = cmp.Or(resp.Delayed, d.parentGap(), d.heldBack())
 	for i, r := range s.Revocations {
-		one := &chanceryv1.Revocation{
+		p := &chanceryv1.Predicate{
+			Serial: r.Serial, SpiffeId: r.SPIFFEID, Node: qualifiedNode(r.Cluster, r.Node),
+			IssuedBefore: rpc.OptionalTimestamp(r.IssuedBefore),
+		}
+		resp.Revocations = append(resp.Revocations, &chanceryv1.Revocation{
 			Id: r.ID, Reason: reasonName(r.Reason), Time: timestamppb.New(r.Time), Actor: r.Actor, Count: s.Counts[i],
-			Predicate: &chanceryv1.Predicate{Serial: r.Serial, SpiffeId: r.SPIFFEID},
-		}
-		one.Predicate.IssuedBefore = rpc.OptionalTimestamp(r.IssuedBefore)
-		if r.Node != "" {
-			one.Predicate.Node = r.Cluster + "/" + r.Node
-		}
-		one.Restored = rpc.OptionalTimestamp(r.Restored)
-		resp.Revocations = append(resp.Revocations, one)
+			Predicate: p, Restored: rpc.OptionalTimestamp(r.Restored),
+		})
 	}
 	return resp, nil
 }
 
 // ListServed implements chancery.v1.Admin.
-func (d Distributor) ListServed(
+func (d *Distributor) ListServed(
 	ctx context.Context, _ *chanceryv1.ListServedRequest,
 ) (*chanceryv1.ListServedResponse, error) {
 	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "log audit --against agents"); err != nil {

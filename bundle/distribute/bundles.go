@@ -52,8 +52,8 @@ func NewBundleSource(c BundlesConfig) *BundleSource { return &BundleSource{confi
 
 var errNoBundleKey = errors.New("the authority document has no bundle key; restore the state from a backup")
 
-// of returns the snapshot of the current document, computing it if needed.
-func (s *BundleSource) of() *snapshot {
+// current returns the snapshot of the current document, computing it if needed.
+func (s *BundleSource) current() *snapshot {
 	doc := s.config.Authority.Document()
 	was := s.snapshot.Load()
 	if was != nil && was.doc == doc {
@@ -112,7 +112,7 @@ func (s *BundleSource) open(b *document.BundleKey) (*trust.BundleSigner, error) 
 
 // reopen tries again to open a key whose store has failed.
 func (s *BundleSource) reopen() {
-	was := s.of()
+	was := s.current()
 	if state := was.doc.Of(s.config.Domain); was.noKey != nil && was.public != nil && state.BundleKey.KeyRef != "" {
 		k := *was
 		k.signer, k.noKey = s.open(state.BundleKey)
@@ -122,7 +122,7 @@ func (s *BundleSource) reopen() {
 
 // Bundle returns the current document's roots, even if nothing can be issued.
 func (s *BundleSource) Bundle() (*trust.Bundle, error) {
-	k := s.of()
+	k := s.current()
 	return k.bundle, k.noRoots
 }
 
@@ -132,28 +132,28 @@ func (s *BundleSource) Signer() (*trust.BundleSigner, error) {
 	if err := s.config.Authority.MaySign(); err != nil {
 		return nil, err
 	}
-	k := s.of()
+	k := s.current()
 	return k.signer, k.noKey
 }
 
 // Key returns the public key, and why it cannot sign.
 func (s *BundleSource) Key() (public []byte, err error) {
-	k := s.of()
+	k := s.current()
 	return k.public, k.noKey
 }
 
 // KeyHistory returns the statements that lead to the signer's key.
-func (s *BundleSource) KeyHistory() []byte { return s.of().history }
+func (s *BundleSource) KeyHistory() []byte { return s.current().history }
 
 // Tainted reports whether a certificate's key is that of an authority that is tainted.
 func (s *BundleSource) Tainted(cert *x509.Certificate) bool {
-	return s.of().tainted[string(cert.RawSubjectPublicKeyInfo)]
+	return s.current().tainted[string(cert.RawSubjectPublicKeyInfo)]
 }
 
 // Reconcile opens the key again after its store has failed, and logs why bundles are unsigned. Call it periodically.
 func (s *BundleSource) Reconcile() {
 	s.reopen()
-	err := s.of().noKey
+	err := s.current().noKey
 	if err == nil {
 		s.logged = ""
 		return

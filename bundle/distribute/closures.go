@@ -17,7 +17,7 @@ import (
 )
 
 // closures returns what tells agents which connections to close, or nil; see package ca/closures.
-func (d Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
+func (d *Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
 	m := new(chanceryv1.Closures)
 	for _, r := range l.Revocations {
 		path := document.IdentityPath(r.SPIFFEID)
@@ -36,7 +36,7 @@ func (d Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
 		serial, _ := hex.DecodeString(text) // it was validated or encoded here
 		m.Serials = append(m.Serials, serial)
 	}
-	stolen := d.config.Authority.Document().Of(d.config.Domain).StolenRoots()
+	stolen := d.state().StolenRoots()
 	for _, id := range slices.Sorted(maps.Keys(stolen)) {
 		root := new(chanceryv1.Closures_StolenRoot)
 		root.KeyId, _ = hex.DecodeString(id) // the document has validated it

@@ -20,7 +20,7 @@ import (
 const safeReissueRate = 600
 
 // Consumers returns the ledger of the holders of this server's certificates.
-func (d Distributor) Consumers() *evidence.Ledger { return d.ledger }
+func (d *Distributor) Consumers() *evidence.Ledger { return d.ledger }
 
 // consumers returns the ledger's config.
 func (d *Distributor) consumers() evidence.Config {
@@ -91,7 +91,7 @@ func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 }
 
 // hurriedPortion returns the identities that must move at once in the phase issue, or nil.
-func (d Distributor) hurriedPortion() *document.Portion {
+func (d *Distributor) hurriedPortion() *document.Portion {
 	state := d.state()
 	if state == nil || state.Rotation == nil || state.Rotation.Phase != document.PhaseIssue || len(state.Hurried()) == 0 {
 		return nil

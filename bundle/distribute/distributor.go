@@ -99,14 +99,14 @@ type Distributor struct {
 	manager    *revocation.Manager
 	hub        *hub.Hub
 	ledger     *evidence.Ledger
-	badMarkLog *rate.Sometimes // limits warnings about invalid high-water marks
+	badMarkLog rate.Sometimes // limits warnings about invalid high-water marks
 	source     *BundleSource
 	bundles    *csr.Bundles
-	sent       *sent
-	delivery   *delivery
-	phase      *acknowledgedPhase
+	sent       sent
+	delivery   delivery
+	phase      acknowledgedPhase
 	siblings   *siblings.Set
-	service    *siblings.Service
+	service    siblings.Service
 }
 
 // sent is the last update sent to agents.
@@ -135,13 +135,10 @@ const (
 
 // Open creates a Distributor. The document's revocations are enforced from this point.
 func Open(c Config) *Distributor {
-	d := &Distributor{config: c, badMarkLog: &rate.Sometimes{Interval: time.Minute}, sent: new(sent)}
-	d.phase = new(acknowledgedPhase)
-	d.delivery = new(delivery)
+	d := &Distributor{config: c, badMarkLog: rate.Sometimes{Interval: time.Minute}}
 	d.source = NewBundleSource(BundlesConfig{
 		Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Keys: c.Keys, Logger: c.Logger,
 	})
-	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, CA: d.source, Logger: c.Logger})
 	d.bundles = csr.NewBundles(d.source)
 	d.ledger = evidence.New(d.consumers())
@@ -158,8 +155,12 @@ func Open(c Config) *Distributor {
 	return d
 }
 
+func (d *Distributor) state() *document.DomainState {
+	return d.config.Authority.Document().Of(d.config.Domain)
+}
+
 // Revoked returns what is revoked now.
-func (d Distributor) Revoked() *revocation.Set {
+func (d *Distributor) Revoked() *revocation.Set {
 	if len(d.config.Siblings) == 0 {
 		return d.manager.Set()
 	}
@@ -167,7 +168,7 @@ func (d Distributor) Revoked() *revocation.Set {
 }
 
 // Ready returns an error until the first search for revoked certificates has ended. Agents get no update before that.
-func (d Distributor) Ready() error {
+func (d *Distributor) Ready() error {
 	select {
 	case <-d.manager.Refreshed():
 		return nil
@@ -177,32 +178,30 @@ func (d Distributor) Ready() error {
 }
 
 // Bundles returns the roots, signed by the bundle key.
-func (d Distributor) Bundles() *csr.Bundles { return d.bundles }
+func (d *Distributor) Bundles() *csr.Bundles { return d.bundles }
 
 // BundleKey returns the public key that agents pin, and why it cannot sign.
-func (d Distributor) BundleKey() ([]byte, error) { return d.source.Key() }
+func (d *Distributor) BundleKey() ([]byte, error) { return d.source.Key() }
 
 // BundleSigner returns the signer of the bundle key, or why it cannot sign.
-func (d Distributor) BundleSigner() (*trust.BundleSigner, error) { return d.source.Signer() }
+func (d *Distributor) BundleSigner() (*trust.BundleSigner, error) { return d.source.Signer() }
 
 // Tainted reports whether a certificate's key is that of an authority that is tainted.
-func (d Distributor) Tainted(cert *x509.Certificate) bool { return d.source.Tainted(cert) }
+func (d *Distributor) Tainted(cert *x509.Certificate) bool { return d.source.Tainted(cert) }
 
 // Agents returns the hub that serves Sync streams.
-func (d Distributor) Agents() *hub.Hub { return d.hub }
+func (d *Distributor) Agents() *hub.Hub { return d.hub }
 
 // Checkpoints returns the latest checkpoint of each known issuance log, this server's first. It returns nil if this
 // server has no log.
-func (d Distributor) Checkpoints() []string {
+func (d *Distributor) Checkpoints() []string {
 	if d.config.Issuance == nil {
 		return nil
 	}
 	all := []string{d.config.Issuance.Checkpoint()}
-	if d.config.StatusRecords != nil {
-		for _, n := range d.config.StatusRecords.Others() {
-			if n.Checkpoint != "" && len(all) < maxLogs {
-				all = append(all, n.Checkpoint)
-			}
+	for _, n := range d.config.StatusRecords.Others() {
+		if n.Checkpoint != "" && len(all) < maxLogs {
+			all = append(all, n.Checkpoint)
 		}
 	}
 	return all
@@ -224,7 +223,7 @@ func (d *Distributor) CheckHighWaterMark(_ context.Context, m *chanceryv1.Docume
 }
 
 // Run keeps CRLs and agents up to date until ctx is canceled.
-func (d Distributor) Run(ctx context.Context) error {
+func (d *Distributor) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.siblings.Run(ctx) })
 	if len(d.config.Siblings) > 0 {
@@ -252,9 +251,7 @@ func (d Distributor) Run(ctx context.Context) error {
 func (d *Distributor) publish(l *revocation.Lists) {
 	d.sent.mu.Lock()
 	defer d.sent.mu.Unlock()
-	if last := d.sent.lists; last != nil && slices.ContainsFunc(l.Issuers, func(der []byte) bool {
-		return !slices.ContainsFunc(last.Issuers, func(have []byte) bool { return bytes.Equal(have, der) })
-	}) {
+	if last := d.sent.lists; last != nil && hasNewIssuer(last.Issuers, l.Issuers) {
 		d.sent.newIssuer = time.Now()
 	}
 	d.sent.lists = l
@@ -265,8 +262,16 @@ func (d *Distributor) publish(l *revocation.Lists) {
 	d.send(signed)
 }
 
+func hasNewIssuer(before, after [][]byte) bool {
+	return slices.ContainsFunc(after, func(der []byte) bool { return !containsDER(before, der) })
+}
+
+func containsDER(all [][]byte, der []byte) bool {
+	return slices.ContainsFunc(all, func(have []byte) bool { return bytes.Equal(have, der) })
+}
+
 // resend sends an update if the bundle's signature, the federated bundles or the siblings' CRLs have changed.
-func (d Distributor) resend() {
+func (d *Distributor) resend() {
 	d.sent.mu.Lock()
 	defer d.sent.mu.Unlock()
 	if d.sent.lists == nil {
@@ -282,7 +287,7 @@ func (d Distributor) resend() {
 }
 
 // send sends the lists to the agents. The caller holds sent.mu.
-func (d Distributor) send(signed *chanceryv1.SignedBundle) {
+func (d *Distributor) send(signed *chanceryv1.SignedBundle) {
 	l := d.sent.lists
 	crls := d.selection()
 	d.sent.bundle = signed

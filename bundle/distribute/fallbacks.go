@@ -9,7 +9,7 @@ import (
 )
 
 // fallbackProblems returns the findings about agents that check less than they should.
-func (d Distributor) fallbackProblems() []health.Finding {
+func (d *Distributor) fallbackProblems() []health.Finding {
 	withheld, all := d.hub.Fallbacks()
 	var certificates, unsupported, shortened, others []string
 	for _, f := range all {
@@ -35,7 +35,7 @@ func (d Distributor) fallbackProblems() []health.Finding {
 		health.Warn("agent.fallback", "some workloads", "may check their peers against outdated data", others...))
 }
 
-func (d Distributor) federationError() string {
+func (d *Distributor) federationError() string {
 	d.sent.mu.Lock()
 	defer d.sent.mu.Unlock()
 	return d.sent.federation.lastError

@@ -24,7 +24,7 @@ type federation struct {
 
 // federation returns the signed federated bundles, or nil until they can be signed. On failure it returns the previous
 // ones. The caller holds sent.mu.
-func (d Distributor) federation() *chanceryv1.SignedFederation {
+func (d *Distributor) federation() *chanceryv1.SignedFederation {
 	f := &d.sent.federation
 	m, err := d.signFederation(f)
 	if err == nil {
@@ -40,7 +40,7 @@ func (d Distributor) federation() *chanceryv1.SignedFederation {
 	return f.last
 }
 
-func (d Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation, error) {
+func (d *Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation, error) {
 	by, err := d.source.Signer()
 	if err != nil {
 		return f.last, nil // the source logs the error

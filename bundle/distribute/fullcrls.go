@@ -15,7 +15,7 @@ import (
 )
 
 // fullCRLs returns the full CRLs for agents, which are none while proxies get no CRLs. The caller holds sent.mu.
-func (d Distributor) fullCRLs() [][]byte {
+func (d *Distributor) fullCRLs() [][]byte {
 	if len(d.selection().CRLs) == 0 {
 		return nil
 	}
@@ -56,17 +56,15 @@ func forConfigMap(all siblings.Lists, own *revocation.Lists) siblings.Lists {
 }
 
 // sizeWarnings says what the CRLs cost with a revocation of count certificates, and if it would not fit on them.
-func (d Distributor) sizeWarnings(count uint64, dryRun bool) []string {
+func (d *Distributor) sizeWarnings(count uint64, dryRun bool) []string {
 	s := d.manager.State()
 	entries := uint64(s.Entries)
 	limit := uint64(s.Limit)
-	if !dryRun {
-		return append(massWarnings(min(entries, limit)), d.volumeWarnings(entries)...)
+	if dryRun { // assuming that the other replicas have issued as many
+		entries += count * uint64(max(1, len(d.config.Authority.Document().Live())))
 	}
-	// assuming that the other replicas have issued as many
-	entries += count * uint64(max(1, len(d.config.Authority.Document().Live())))
 	out := append(massWarnings(min(entries, limit)), d.volumeWarnings(entries)...)
-	if entries > limit {
+	if dryRun && entries > limit {
 		out = append(out, fmt.Sprintf("about %d certificates would be revoked in all, and the CRLs hold %d. The "+
 			"largest revocations would be stored and block renewal, but be listed only in part", entries, limit))
 	}
@@ -86,7 +84,7 @@ func massWarnings(entries uint64) []string {
 }
 
 // volumeWarnings says from how many volumes on a node they get shorter CRLs, if a node can have that many pods.
-func (d Distributor) volumeWarnings(entries uint64) []string {
+func (d *Distributor) volumeWarnings(entries uint64) []string {
 	const bytesPerEntry, maxPods = 53, 250 // with a reason
 	size := int64(min(entries, revocation.MaxEntries) * bytesPerEntry)
 	if len(d.config.Clusters) == 0 || size <= volumes.CRLLimit(volumes.DefaultMemory, maxPods, maxPods) {
@@ -99,7 +97,7 @@ func (d Distributor) volumeWarnings(entries uint64) []string {
 }
 
 // shortReaders describes who gets only a part of the entries.
-func (d Distributor) shortReaders() (out []string) {
+func (d *Distributor) shortReaders() (out []string) {
 	const effect = ", so the largest revocations are incomplete for them"
 	if d.manager.State().Entries > revocation.MaxEntries {
 		out = append(out, fmt.Sprintf("Workload API clients and sibling CAs get only %d "+

@@ -76,7 +76,7 @@ func withheldByParent(s *document.DomainState, own siblings.Lists) []string {
 }
 
 // whyHeld says why proxies would not get the CRLs of a new revocation, and how to release them, or "".
-func (d Distributor) whyHeld() string {
+func (d *Distributor) whyHeld() string {
 	s := d.selection()
 	if !s.Holds() {
 		return ""
@@ -91,7 +91,7 @@ func (d Distributor) whyHeld() string {
 }
 
 // reportHeld makes a response incomplete if its revocation is held back. It warns if nothing is on the CRLs for it yet.
-func (d Distributor) reportHeld(r *document.Revocation, dryRun bool, resp *chanceryv1.RevokeResponse) {
+func (d *Distributor) reportHeld(r *document.Revocation, dryRun bool, resp *chanceryv1.RevokeResponse) {
 	mayMatch := resp.GetCount() > 0 || r.Serial != "" || (r.Node == "" && len(d.state().Downstream) > 0)
 	if why := d.whyHeld(); why != "" && mayMatch && !dryRun {
 		resp.Delayed = cmp.Or(resp.Delayed, why)
@@ -101,13 +101,13 @@ func (d Distributor) reportHeld(r *document.Revocation, dryRun bool, resp *chanc
 }
 
 // heldBack is whyHeld while a held revocation may have a valid certificate. A CRL lists expired ones for a while.
-func (d Distributor) heldBack() string {
+func (d *Distributor) heldBack() string {
 	if !d.selection().Revoking {
 		return ""
 	}
 	now := time.Now()
 	s := d.state()
-	found := slices.ContainsFunc(d.manager.State().Counts, func(n uint64) bool { return n > 0 })
+	found := anyFound(d.manager.State().Counts)
 	bySerial := slices.ContainsFunc(s.Revocations, func(r document.Revocation) bool {
 		return r.Serial != "" && now.Before(*cmp.Or(r.Until, &now))
 	})

@@ -130,11 +130,11 @@ func (s Shared) Gaps() []string {
 
 // selectCRLs returns what proxies get. The CRLs of the hierarchy count like this CA's own: one that is missing or has
 // expired is left out, and affects only its issuer's leaves. So no cluster can lift the revocations of the others.
-func (d Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Selection {
+func (d *Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Selection {
 	own := siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers}
 	t := d.topology(now)
 	t.Orphaned = l.Orphaned
-	s := d.config.Authority.Document().Of(d.config.Domain)
+	s := d.state()
 	// In a hierarchy, proxies get CRLs only while something is revoked, so a cluster can join without them.
 	t.Hierarchy = s.Parent != nil || len(s.Downstream) > 0
 	t.Follows = s.Parent != nil
@@ -164,11 +164,8 @@ func withHierarchy(own siblings.Lists, s *document.DomainState, b *trust.Bundle,
 	if len(own.CRLs) == 0 {
 		return own
 	}
-	roots := map[string]bool{}
+	roots := collect.Set(b.All(), pki.ID)
 	newest := map[string]document.IssuerCRL{}
-	for _, root := range b.All() {
-		roots[pki.ID(root)] = true
-	}
 	var order []string
 	for _, c := range s.HierarchyCRLs() {
 		have, known := newest[c.Issuer]
@@ -182,13 +179,14 @@ func withHierarchy(own siblings.Lists, s *document.DomainState, b *trust.Bundle,
 	out := siblings.Lists{CRLs: slices.Clone(own.CRLs), Issuers: slices.Clone(own.Issuers)}
 	for _, id := range order {
 		c := newest[id]
-		if s.Get(document.KindIssuer, id) != nil || !roots[c.Root] || !now.Before(c.Next) || now.After(c.Until) ||
-			len(out.Issuers)+len(c.Chain) > trust.MaxIssuerCRLs {
+		isOwn := s.Get(document.KindIssuer, id) != nil
+		valid := roots[c.Root] && now.Before(c.Next) && !now.After(c.Until)
+		if isOwn || !valid || len(out.Issuers)+len(c.Chain) > trust.MaxIssuerCRLs {
 			continue
 		}
 		out.CRLs = append(out.CRLs, c.CRL)
 		for _, der := range c.Chain {
-			if !slices.ContainsFunc(out.Issuers, func(have []byte) bool { return bytes.Equal(have, der) }) {
+			if !containsDER(out.Issuers, der) {
 				out.Issuers = append(out.Issuers, der)
 			}
 		}
@@ -197,8 +195,8 @@ func withHierarchy(own siblings.Lists, s *document.DomainState, b *trust.Bundle,
 }
 
 // downstream returns the servers that follow this one and may have valid leaves.
-func (d Distributor) downstream(now time.Time) (_ *document.DomainState, all []*document.DownstreamServer) {
-	s := d.config.Authority.Document().Of(d.config.Domain)
+func (d *Distributor) downstream(now time.Time) (_ *document.DomainState, all []*document.DownstreamServer) {
+	s := d.state()
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.Counts(now) {
 			all = append(all, x)
@@ -209,24 +207,23 @@ func (d Distributor) downstream(now time.Time) (_ *document.DomainState, all []*
 
 // awaitDownstream waits until every downstream server that is not silent has applied the revocations, and has the CRLs
 // that they cause in the other clusters. A server whose CRL was discarded may send a better one within seconds.
-func (d Distributor) awaitDownstream(ctx context.Context) {
+func (d *Distributor) awaitDownstream(ctx context.Context) {
 	for {
 		next := d.config.Authority.NextDocument()
 		now := time.Now()
 		s, all := d.downstream(now)
-		if revision := s.Revision(); !slices.ContainsFunc(all, func(x *document.DownstreamServer) bool {
+		revision := s.Revision()
+		awaited := func(x *document.DownstreamServer) bool {
 			return (x.Applied() < revision || x.Refused != "") && now.Sub(x.Contact) <= document.SilentAfter
-		}) {
-			return
 		}
-		if !clock.Await(ctx, next) {
+		if !slices.ContainsFunc(all, awaited) || !clock.Await(ctx, next) {
 			return
 		}
 	}
 }
 
 // downstreamGaps says in which downstream servers the revocations may be incomplete.
-func (d Distributor) downstreamGaps() (out []string) {
+func (d *Distributor) downstreamGaps() (out []string) {
 	s, all := d.downstream(time.Now())
 	if len(s.Revocations) == 0 {
 		return nil
@@ -252,7 +249,7 @@ func (d Distributor) downstreamGaps() (out []string) {
 
 // abandonedGaps names the clusters whose SVIDs may still verify after a rollback, although they cannot be revoked.
 // A cluster that knows the abandoned root's cross-certificate keeps its issuers under it, as this CA does.
-func (d Distributor) abandonedGaps() (out []string) {
+func (d *Distributor) abandonedGaps() (out []string) {
 	const warning = "cluster %s cannot revoke any SVIDs that it issued under the abandoned root %s; " +
 		"its CA did not keep the cross-certificate"
 	s, clusters := d.downstream(time.Now())
@@ -278,8 +275,8 @@ func (d Distributor) abandonedGaps() (out []string) {
 }
 
 // checkRestorable refuses to restore an identity that the parent has revoked.
-func (d Distributor) checkRestorable(id trust.ID) error {
-	s := d.config.Authority.Document().Of(d.config.Domain)
+func (d *Distributor) checkRestorable(id trust.ID) error {
+	s := d.state()
 	if s.Parent != nil && slices.ContainsFunc(s.Revocations, func(r document.Revocation) bool {
 		return r.Names(id) && r.Restored == nil && slices.Contains(s.Parent.Revoked, r.ID)
 	}) {

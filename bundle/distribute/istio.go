@@ -76,12 +76,12 @@ func (i Istio) CRLs() IstioCRLs {
 func (i Istio) WaitFor(s Sidecars) { i.d.sent.sidecars.Store(&s) }
 
 // SidecarsLoading is Sidecars.Loading, or false if there are none.
-func (d Distributor) SidecarsLoading() bool {
+func (d *Distributor) SidecarsLoading() bool {
 	s := d.sent.sidecars.Load()
 	return s != nil && (*s).Loading()
 }
 
-func (d Distributor) sidecarsUnenforced() string {
+func (d *Distributor) sidecarsUnenforced() string {
 	if s := d.sent.sidecars.Load(); s != nil {
 		return (*s).Unenforced()
 	}

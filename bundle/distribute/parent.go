@@ -17,13 +17,10 @@ import (
 // confirms what the others get.
 
 // awaitParent waits until the parent has all revoked certificates of this CA, or ctx is canceled.
-func (d Distributor) awaitParent(ctx context.Context) {
+func (d *Distributor) awaitParent(ctx context.Context) {
 	for {
 		next := d.config.Authority.NextDocument()
-		if d.parentGap() == "" {
-			return
-		}
-		if !clock.Await(ctx, next) {
+		if d.parentGap() == "" || !clock.Await(ctx, next) {
 			return
 		}
 	}
@@ -31,9 +28,9 @@ func (d Distributor) awaitParent(ctx context.Context) {
 
 // parentGap says how many of this CA's revoked certificates the parent's CRLs lack, or "". It compares entries, because
 // a CRL is signed again without a change, and each replica signs its own.
-func (d Distributor) parentGap() string {
-	s := d.config.Authority.Document().Of(d.config.Domain)
-	own := Hierarchy{&d}.Shared().lists
+func (d *Distributor) parentGap() string {
+	s := d.state()
+	own := d.lists()
 	if s.Parent == nil || own == nil {
 		return ""
 	}

@@ -14,7 +14,7 @@ import (
 // Problems returns a finding for each replica that has not confirmed a revocation in time, and for each identity that
 // is not revoked and has more certificates than the CRLs of some clients hold. It adds those about clients
 // without an agent, and about siblings.
-func (d Distributor) Problems() (out []health.Finding) {
+func (d *Distributor) Problems() (out []health.Finding) {
 	now := time.Now()
 	for _, l := range d.lagging() {
 		if now.Sub(l.since.Time).Abs() >= health.Grace("revocation.unconfirmed") {
@@ -37,7 +37,7 @@ func (d Distributor) Problems() (out []health.Finding) {
 
 // ProgramProblems checks that agents deliver, and that programs use their SVIDs and roots. A renewal that fails is
 // already a finding of its agent. rootsOverdue is for how long programs should have had the newest roots.
-func (d Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Finding {
+func (d *Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Finding {
 	var cases, loading, disks, sockets, undelivered, unserved []string
 	expired := false
 	for _, f := range d.ledger.Failures() {

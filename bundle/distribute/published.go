@@ -14,16 +14,21 @@ import (
 // publishedPoll is how often awaitPublished looks for new CRLs.
 const publishedPoll = 50 * time.Millisecond
 
+// anyFound reports whether a certificate was found for any revocation, given their counts.
+func anyFound(counts []uint64) bool {
+	return slices.ContainsFunc(counts, func(n uint64) bool { return n > 0 })
+}
+
 // crlGaps says why revoked certificates are on no CRL that this replica's proxies get, although they were found.
-func (d Distributor) crlGaps() []string {
+func (d *Distributor) crlGaps() []string {
 	s := d.manager.State()
-	if !slices.ContainsFunc(s.Counts, func(n uint64) bool { return n > 0 }) {
+	if !anyFound(s.Counts) {
 		return nil
 	}
 	return slices.Concat(s.Off, s.Stale)
 }
 
-func (d Distributor) lists() *revocation.Lists {
+func (d *Distributor) lists() *revocation.Lists {
 	d.sent.mu.Lock()
 	defer d.sent.mu.Unlock()
 	return d.sent.lists
@@ -45,12 +50,12 @@ func numberOf(l *revocation.Lists) (number uint64) {
 }
 
 // published describes the CRLs that were sent to agents. Call it before counting the agents that have them.
-func (d Distributor) published() *chanceryv1.PublishedCRLs {
+func (d *Distributor) published() *chanceryv1.PublishedCRLs {
 	return &chanceryv1.PublishedCRLs{Number: numberOf(d.lists()), Gaps: d.crlGaps()}
 }
 
 // awaitPublished waits until this replica has published a CRL number or a later one, and its agents have answered.
-func (d Distributor) awaitPublished(ctx context.Context, number uint64, wait time.Duration) {
+func (d *Distributor) awaitPublished(ctx context.Context, number uint64, wait time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, min(wait, MaxWait))
 	defer cancel()
 	var parsed *revocation.Lists

@@ -28,7 +28,7 @@ func enforcerOf(c *evidence.Client) dataplane.Enforcer {
 }
 
 // restarts names the pods whose certificates pass a test, in one line for each kind of client.
-func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []string) {
+func (d *Distributor) restarts(revoked func(evidence.Holding) bool) (lines []string) {
 	pods := map[dataplane.Enforcer]map[string]bool{}
 	for _, h := range d.ledger.LiveHoldings(time.Now()) {
 		if !revoked(h) {
@@ -59,7 +59,7 @@ func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []stri
 }
 
 // restartWarnings says what must be restarted because of a revocation. Call it before that is stored.
-func (d Distributor) restartWarnings(p document.Predicate) []string {
+func (d *Distributor) restartWarnings(p document.Predicate) []string {
 	lines := d.restarts(func(h evidence.Holding) bool {
 		switch {
 		case p.Serial != "":
@@ -82,8 +82,8 @@ func (d Distributor) restartWarnings(p document.Predicate) []string {
 }
 
 // revocationProblems returns the findings about clients that hold a revoked certificate, and that accept one.
-func (d Distributor) revocationProblems() (out []health.Finding) {
-	if !d.selection().Revoking && !slices.ContainsFunc(d.manager.State().Counts, func(n uint64) bool { return n > 0 }) {
+func (d *Distributor) revocationProblems() (out []health.Finding) {
+	if !d.selection().Revoking && !anyFound(d.manager.State().Counts) {
 		return nil
 	}
 	set := d.manager.Set()

@@ -24,10 +24,10 @@ type selected struct {
 }
 
 // SiblingService returns the gRPC service from which sibling CAs fetch this CA's CRLs.
-func (d Distributor) SiblingService() *grpc.ServiceDesc { return d.service.Desc() }
+func (d *Distributor) SiblingService() *grpc.ServiceDesc { return d.service.Desc() }
 
 // topology reads from the document which other CAs there are or may be.
-func (d Distributor) topology(now time.Time) (t siblings.Topology) {
+func (d *Distributor) topology(now time.Time) (t siblings.Topology) {
 	state := d.config.Authority.Document().Domains[d.config.Domain.String()]
 	t.SPIRE = state.Followed != nil
 	for i := range state.Authorities {
@@ -44,7 +44,7 @@ func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 
 // reselect updates the selection if it may be outdated, and reports whether the CRLs for agents changed. The caller
 // holds sent.mu.
-func (d Distributor) reselect() bool {
+func (d *Distributor) reselect() bool {
 	now := time.Now()
 	last := d.sent.selected
 	next := selected{d.siblings.Revision(), d.config.Authority.Document().Version, now}
@@ -69,7 +69,7 @@ const undeclared = "the root's key is external and no siblings are declared. Env
 	"one, such as istiod, declare it under siblings in the server's config"
 
 // selection never returns nil.
-func (d Distributor) selection() *siblings.Selection {
+func (d *Distributor) selection() *siblings.Selection {
 	if s := d.sent.selection.Load(); s != nil {
 		return s
 	}
@@ -83,7 +83,7 @@ func withheld(reasons ...[]string) []string {
 }
 
 // warnings says what a revocation may do to other CAs' workloads.
-func (d Distributor) warnings() (out []string) {
+func (d *Distributor) warnings() (out []string) {
 	s := d.selection()
 	if len(s.Disabled) > 0 || len(d.manager.State().Off) > 0 {
 		return nil
@@ -101,7 +101,7 @@ func (d Distributor) warnings() (out []string) {
 }
 
 // awaitSiblings returns once siblings that send no report have had time to fetch the CRL of this CA's newest issuer.
-func (d Distributor) awaitSiblings(ctx context.Context) {
+func (d *Distributor) awaitSiblings(ctx context.Context) {
 	d.sent.mu.Lock()
 	wait := time.Until(d.sent.newIssuer.Add(siblings.Lead))
 	d.sent.mu.Unlock()

@@ -40,13 +40,9 @@ func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) 
 	}
 }
 
-func (d Distributor) state() *document.DomainState {
-	return d.config.Authority.Document().Of(d.config.Domain)
-}
-
 // recordSiblingCRLs keeps in the status record which siblings' CRLs this replica's agents have. As for the CRL of an
 // own issuer, agents get announceTime to acknowledge them, and Istio's sidecars the time that kubelets need.
-func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
+func (d *Distributor) recordSiblingCRLs(ctx context.Context) error {
 	recorded := ""
 	return task.Loop{Every: time.Second}.Run(ctx, task.Do(func() {
 		d.sent.mu.Lock() // so the selection has been sent
@@ -107,7 +103,7 @@ func (d *Distributor) awaitSiblingReports(ctx context.Context) {
 }
 
 // siblingProblems returns the findings about siblings.
-func (d Distributor) siblingProblems() (out []health.Finding) {
+func (d *Distributor) siblingProblems() (out []health.Finding) {
 	addProblem := func(id, subject, text string) {
 		out = append(out, health.Found(id, health.Warning, subject, "%s", text))
 	}
@@ -120,13 +116,11 @@ func (d Distributor) siblingProblems() (out []health.Finding) {
 	now := time.Now()
 	s := d.selection()
 	for _, l := range s.Lost {
-		subject := "sibling " + l.Name
-		text := "has no usable CRLs: " + l.Why
+		id := "sibling.lost"
 		if len(s.CRLs) > 0 && !l.Expired {
-			addProblem("sibling.rejected", subject, text)
-		} else {
-			addProblem("sibling.lost", subject, text)
+			id = "sibling.rejected"
 		}
+		addProblem(id, "sibling "+l.Name, "has no usable CRLs: "+l.Why)
 	}
 	out = append(out, health.List("crl.file", health.CriticalIf(s.FileUnenforced()), "ca-crl.pem",
 		"is not fully in effect", s.FileProblems()...)...)

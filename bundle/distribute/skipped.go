@@ -33,7 +33,7 @@ type acknowledgedPhase struct {
 // auditSkipped names the consumers that a rotation has just proceeded without, by an override or its deadline. Only
 // this replica knows all of its own. It must be called before the ledger gets the goal of state.
 func (d *Distributor) auditSkipped(state *document.DomainState) {
-	was := d.phase
+	was := &d.phase
 	now := state.Rotation
 	was.mu.Lock()
 	defer was.mu.Unlock()

@@ -16,10 +16,7 @@ type lag struct {
 }
 
 // lagging returns the other live replicas whose status records do not show that they have applied every revocation.
-func (d Distributor) lagging() (out []lag) {
-	if d.config.StatusRecords == nil {
-		return nil
-	}
+func (d *Distributor) lagging() (out []lag) {
 	doc := d.config.Authority.Document()
 	records := d.config.StatusRecords.Others()
 	all := doc.Revocations(d.config.Domain)
@@ -39,18 +36,15 @@ func (d Distributor) lagging() (out []lag) {
 }
 
 // unconfirmed names the replicas that may still issue what is revoked.
-func (d Distributor) unconfirmed() []string {
+func (d *Distributor) unconfirmed() []string {
 	return collect.Map(d.lagging(), func(l lag) string { return l.replica })
 }
 
 // awaitReplicas waits until every live replica has confirmed the revocations, or ctx is canceled.
-func (d Distributor) awaitReplicas(ctx context.Context) {
-	for d.config.StatusRecords != nil {
+func (d *Distributor) awaitReplicas(ctx context.Context) {
+	for {
 		changed := d.config.StatusRecords.Changed()
-		if len(d.lagging()) == 0 {
-			return
-		}
-		if !clock.Await(ctx, changed) {
+		if len(d.lagging()) == 0 || !clock.Await(ctx, changed) {
 			return
 		}
 	}

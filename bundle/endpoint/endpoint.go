@@ -37,7 +37,7 @@ type Config struct {
 // Handler serves the bundle of the present trust domain at /, and that of each domain of the authority at /DOMAIN.
 type Handler struct {
 	config Config
-	pages  atomic.Pointer[pages] // of the bundle that was asked for last
+	pages  atomic.Pointer[pages] // of the latest bundles
 }
 
 // pages are what is served of a bundle, by path.
@@ -96,11 +96,6 @@ func (h *Handler) current() (*pages, error) {
 	if have := h.pages.Load(); have != nil && slices.Equal(have.from, all) {
 		return have, nil
 	}
-	return h.render(all)
-}
-
-// render encodes and caches the pages.
-func (h *Handler) render(all []*spiffebundle.Bundle) (*pages, error) {
 	next := &pages{from: all, byPath: map[string]page{}}
 	for i, one := range all {
 		// A former domain is served with no roots, so that its federation peers stop trusting it.
@@ -119,7 +114,7 @@ func (h *Handler) render(all []*spiffebundle.Bundle) (*pages, error) {
 	return next, nil
 }
 
-// matches reports whether one of the tags in If-None-Match is ours (RFC 9110 section 13.1.2); a weak one counts as it is.
+// matches reports whether If-None-Match has the tag, by weak comparison (RFC 9110 section 13.1.2).
 func matches(fields []string, tag string) bool {
 	for _, f := range fields {
 		for one := range strings.SplitSeq(f, ",") {
@@ -140,10 +135,12 @@ const (
 	idleTimeout    = 30 * time.Second
 )
 
-// suites of TLS 1.2 are those of Mozilla's "intermediate", which the standard names; crypto/tls has some with CBC besides.
+// suites are the TLS 1.2 cipher suites of Mozilla's "intermediate", as SPIFFE Federation requires. The default of
+// crypto/tls also has some with CBC.
 var suites = []uint16{
-	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
-	tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+	tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+	tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 }
 
 // Serve serves a handler over TLS until ctx is canceled. A connection above the limit replaces an old one.
@@ -163,7 +160,7 @@ func run(ctx context.Context, l net.Listener, config *tls.Config, h http.Handler
 	s := &http.Server{
 		Handler: h, TLSConfig: config, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader,
-		ErrorLog:       slog.NewLogLogger(logger.Handler(), slog.LevelDebug), // each failed handshake of anybody
+		ErrorLog:       slog.NewLogLogger(logger.Handler(), slog.LevelDebug), // any client can cause entries
 	}
 	s.Protocols = new(http.Protocols)
 	s.Protocols.SetHTTP1(true) // an answer or two for each connection

@@ -164,8 +164,8 @@ func (d *Controller) forgetFor(
 	return &chanceryv1.ImportTrustResponse{Changed: true}, nil
 }
 
-func domainOf(name string, maybe bool) (trust.Domain, error) {
-	if name == "" && maybe {
+func domainOf(name string, optional bool) (trust.Domain, error) {
+	if name == "" && optional {
 		return trust.Domain{}, nil
 	}
 	td, err := trust.ParseDomain(name)

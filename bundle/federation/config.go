@@ -3,6 +3,7 @@ package federation
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -104,13 +105,9 @@ func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliase
 		if r.Domain == own {
 			return nil, fmt.Errorf("%s.trustDomain: %s is the local trust domain; name another one", field, own)
 		}
-		for k, a := range aliases {
-			if r.Domain == a {
-				return nil, fmt.Errorf(
-					"%s.trustDomain: %s is also trustDomainAliases[%d]; an alias shares the local roots and "+
-						"a federated "+
-						"trust domain has its own, so list it in only one of the two", field, a, k)
-			}
+		if k := slices.Index(aliases, r.Domain); k >= 0 {
+			return nil, fmt.Errorf("%s.trustDomain: %s is also trustDomainAliases[%d]; an alias shares the local "+
+				"roots and a federated trust domain has its own, so list it in only one of the two", field, r.Domain, k)
 		}
 		p.relations = append(p.relations, r)
 	}

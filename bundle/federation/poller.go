@@ -12,7 +12,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/random"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
@@ -61,7 +63,7 @@ type Poller struct {
 	config  PollerConfig
 	order   []*polledRelationship
 	wake    chan struct{} // has room for one
-	running chan struct{} // has room for as many as fetch at a time
+	running chan struct{} // a semaphore for concurrent fetches
 
 	mu     sync.Mutex // guards all but client and lock of each relation, and polled
 	polled bool       // this replica was the leader in the last pass
@@ -69,10 +71,10 @@ type Poller struct {
 
 type polledRelationship struct {
 	client *Client
-	lock   chan struct{} // has room for the one that fetches
+	lock   chan struct{} // held during a fetch
 
-	begun  time.Time // when the last fetch was, or the one under way
-	due    time.Time // when it is polled next, by who polls
+	begun  time.Time // when the latest fetch began
+	due    time.Time // when the leader polls it next
 	soon   time.Time // when it is fetched because of an unknown authority; zero: no need
 	misses int       // such fetches that brought nothing new, since the last change
 	status Status
@@ -139,17 +141,17 @@ func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
 			}
 			continue
 		}
-		if !take(p.running) { // the end of any fetch wakes us
+		if !tryAcquire(p.running) { // the end of any fetch wakes us
 			break
 		}
-		if !take(r.lock) { // that of this one does
+		if !tryAcquire(r.lock) { // the end of its current fetch wakes us
 			<-p.running
 			continue
 		}
 		r.begun = now
 		r.soon = time.Time{}
 		all.Go(func() {
-			defer p.signal()
+			defer notify.Wake(p.wake)
 			defer func() { <-p.running; <-r.lock }()
 			p.poll(ctx, r, polls, asked) // what is wrong is in the status and the log
 		})
@@ -157,7 +159,7 @@ func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
 	return wait
 }
 
-func take(c chan struct{}) bool {
+func tryAcquire(c chan struct{}) bool {
 	select {
 	case c <- struct{}{}:
 		return true
@@ -165,8 +167,6 @@ func take(c chan struct{}) bool {
 		return false
 	}
 }
-
-func (p *Poller) signal() { take(p.wake) }
 
 // first returns the delay before the first poll: none if there is no bundle yet.
 func (p *Poller) first(r *polledRelationship) time.Duration {
@@ -240,16 +240,13 @@ func (p *Poller) Unknown(td trust.Domain) {
 	}
 	now := time.Now()
 	p.mu.Lock()
-	at := now
 	spacing := backoff.Backoff{Initial: unknownEvery, Max: unknownMost}
-	if next := r.begun.Add(spacing.Delay(r.misses)); next.After(now) {
-		at = next
-	}
+	at := clock.Later(now, r.begun.Add(spacing.Delay(r.misses)))
 	if r.soon.IsZero() || at.Before(r.soon) {
 		r.soon = at
 	}
 	p.mu.Unlock()
-	p.signal()
+	notify.Wake(p.wake)
 }
 
 // Refresh fetches a trust domain's bundle now, on any replica. The zero Domain means all. The error names those that
@@ -282,7 +279,7 @@ func (p *Poller) refresh(ctx context.Context, r *polledRelationship) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer p.signal()
+	defer notify.Wake(p.wake)
 	defer func() { <-r.lock }()
 	p.mu.Lock()
 	r.begun = time.Now()

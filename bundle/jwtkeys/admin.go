@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/text"
@@ -47,7 +48,7 @@ func (s service) ListJWTKeys(ctx context.Context, q *adminv1.ListJWTKeysRequest)
 	if id := q.GetAwaitTaint(); id != "" {
 		return s.awaitTaint(ctx, id, s.env.Authority.Document().Version), nil
 	}
-	list := s.list()
+	list := s.Status()
 	if q.GetDiscovery() {
 		documents, err := s.documents()
 		if err != nil {
@@ -90,7 +91,7 @@ func (s service) RotateJWTKey(ctx context.Context, _ *adminv1.RotateJWTKeyReques
 	}); err != nil {
 		return nil, access.ChangeError(err, listCommand)
 	}
-	list := s.list()
+	list := s.Status()
 	list.Next = id
 	return list, nil
 }
@@ -130,7 +131,7 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 	defer cancel()
 	for {
 		sent := c.published.Load().version >= version
-		list := c.list()
+		list := c.Status()
 		records := c.env.Replicas.Others()
 		for _, l := range c.env.Authority.Document().Live() {
 			has := sent
@@ -152,15 +153,14 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 	}
 }
 
-// list describes the keys and their problems.
-func (c *Controller) list() *adminv1.JWTKeyList {
+// Status describes the keys and their problems, as ListJWTKeys does, but without an audit record.
+func (c *Controller) Status() *adminv1.JWTKeyList {
 	doc := c.env.Authority.Document()
-	var failure string
-	if err := c.failure.Err(); err != nil {
-		failure = err.Error()
-	}
+	s := c.stateOf(doc)
+	now := time.Now()
+	failure := health.ErrorText(c.failure.Err())
 	list := &adminv1.JWTKeyList{Enabled: c.settings != nil, AgentsBehind: uint32(c.agentsBehind()), Stalled: failure}
-	for _, k := range c.stateOf(doc).JWTKeys {
+	for _, k := range s.JWTKeys {
 		info := &adminv1.JWTKeyInfo{
 			Id: k.ID, State: string(k.State), Algorithm: string(algorithmOf(&k)), Created: timestamppb.New(k.Created),
 			Since: timestamppb.New(k.Since), WaitingFor: unconfirmed(doc, &k),
@@ -173,7 +173,7 @@ func (c *Controller) list() *adminv1.JWTKeyList {
 			list.Stalled = cmp.Or(list.Stalled, fmt.Sprintf("%s key %s waits for replica %s",
 				k.State, k.ID, strings.Join(info.WaitingFor, ", ")))
 		}
-		if awaitsSPIRE(c.stateOf(doc), &k, time.Now()) {
+		if awaitsSPIRE(s, &k, now) {
 			info.Until = nil
 			if time.Since(k.Since) >= stalledAfter {
 				list.Stalled = cmp.Or(list.Stalled,
@@ -181,8 +181,6 @@ func (c *Controller) list() *adminv1.JWTKeyList {
 						"--spire-socket PATH`", k.ID))
 			}
 		}
-		s := c.stateOf(doc)
-		now := time.Now()
 		if c.awaitsFleet(s, &k, now) {
 			info.Until = nil
 			info.WaitingForFleet = lacking(s, &k, now)
@@ -193,7 +191,7 @@ func (c *Controller) list() *adminv1.JWTKeyList {
 		}
 		list.Keys = append(list.Keys, info)
 	}
-	for _, k := range c.stateOf(doc).FleetJWTKeys() {
+	for _, k := range s.FleetJWTKeys() {
 		list.FleetKeys = append(list.FleetKeys,
 			&adminv1.FleetJWTKey{Id: k.ID, Cluster: k.Cluster, Added: timestamppb.New(k.Added)})
 	}

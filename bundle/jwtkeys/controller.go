@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/http"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/endpoint"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -126,7 +128,8 @@ func (c *Controller) stateOf(doc *document.Document) *document.DomainState {
 func (c *Controller) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if c.listener != nil {
-		g.Go(func() error { return c.serveDiscovery(ctx) })
+		h := c.WithDiscovery(http.NotFoundHandler())
+		g.Go(func() error { return endpoint.ServePlain(ctx, c.listener, h, c.env.Logger) })
 	}
 	loop := task.Loop{
 		Changed: task.Signals{c.env.Authority.NextDocument}, Failure: c.failure,

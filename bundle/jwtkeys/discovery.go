@@ -2,7 +2,6 @@ package jwtkeys
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/bundle/endpoint"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -47,10 +45,6 @@ func (c *Controller) Close() {
 	if c != nil && c.listener != nil {
 		c.listener.Close()
 	}
-}
-
-func (c *Controller) serveDiscovery(ctx context.Context) error {
-	return endpoint.ServePlain(ctx, c.listener, c.WithDiscovery(http.NotFoundHandler()), c.env.Logger)
 }
 
 // WithDiscovery returns a handler that serves OIDC discovery for the configured issuer, and passes other paths to next.

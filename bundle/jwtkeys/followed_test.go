@@ -28,8 +28,8 @@ func TestAKeyWaitsUntilSPIREHasIt(t *testing.T) {
 		next := a.rotate(t)
 		f.after(0)
 		f.after(time.Hour)
-		if a.signsWith() != first || !strings.Contains(a.c.list().GetStalled(), "spire share") {
-			t.Fatalf("SPIRE lacks the next key: %v", a.c.list())
+		if a.signsWith() != first || !strings.Contains(a.c.Status().GetStalled(), "spire share") {
+			t.Fatalf("SPIRE lacks the next key: %v", a.c.Status())
 		}
 		if keys := sentKeys(t, a)[td.String()]; len(keys) != 3 {
 			t.Errorf("agents have the keys %q", keys)
@@ -39,7 +39,7 @@ func TestAKeyWaitsUntilSPIREHasIt(t *testing.T) {
 			t.Error("the key signs before SPIRE's agents can have it")
 		}
 		if f.after(time.Minute); a.signsWith() != next {
-			t.Errorf("SPIRE has the next key: %v", a.c.list())
+			t.Errorf("SPIRE has the next key: %v", a.c.Status())
 		}
 	})
 }

@@ -49,7 +49,6 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 	active := s.JWTKeyIn(document.JWTActive)
 	prepared := s.JWTKeyIn(document.JWTPrepared)
 	published := s.PublishedJWTKeys()
-	due := func(k *document.JWTKey) bool { return len(unconfirmed(doc, k)) == 0 && !now.Before(k.Until) }
 	disabled := c.settings == nil && now.Sub(c.leading) >= disableAfter
 	if i := slices.IndexFunc(published, func(k document.JWTKey) bool { return clock.Future(k.Since, now) }); i >= 0 {
 		return step{redate, published[i].ID}
@@ -65,14 +64,11 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 		return step{retire, active.ID}
 	case disabled && unused && s.JWTChanges > 0 && s.Rotation == nil:
 		return step{action: clearAll}
-	case prepared == nil:
-	case active != nil && due(prepared) && !awaitsSPIRE(s, prepared, now) && !c.awaitsFleet(s, prepared, now),
-		active == nil && len(unconfirmed(doc, prepared)) == 0 && !c.mayArrive(s, prepared, now),
-		active == nil && now.Sub(prepared.Since) >= urgentWait:
+	case prepared != nil && c.mayActivate(doc, prepared, now):
 		return step{activate, prepared.ID}
 	}
 	for _, k := range published {
-		if k.State == document.JWTRetiring && due(&k) && !c.env.Clock.Earliest(now).Before(k.Until) {
+		if k.State == document.JWTRetiring && isDue(doc, &k, now) && !c.env.Clock.Earliest(now).Before(k.Until) {
 			return step{remove, k.ID}
 		}
 	}
@@ -80,6 +76,21 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 		return step{action: create}
 	}
 	return step{}
+}
+
+// isDue reports whether every live replica has confirmed a key, and its wait is over.
+func isDue(doc *document.Document, k *document.JWTKey, now time.Time) bool {
+	return len(unconfirmed(doc, k)) == 0 && !now.Before(k.Until)
+}
+
+// mayActivate reports whether a prepared key may start to sign. While no key signs, it waits at most urgentWait.
+func (c *Controller) mayActivate(doc *document.Document, k *document.JWTKey, now time.Time) bool {
+	s := c.stateOf(doc)
+	if s.JWTKeyIn(document.JWTActive) != nil {
+		return isDue(doc, k, now) && !awaitsSPIRE(s, k, now) && !c.awaitsFleet(s, k, now)
+	}
+	delivered := len(unconfirmed(doc, k)) == 0 && !c.mayArrive(s, k, now)
+	return delivered || now.Sub(k.Since) >= urgentWait
 }
 
 // needsNewKey reports whether the config calls for a first key, or for a successor of the active one, which may be nil.

@@ -33,7 +33,7 @@ func TestKeysAreStoredOnlyWhenEnabled(t *testing.T) {
 		f.restart(a, &Config{})
 		f.after(0)
 		f.expect("with the group", "active")
-		if list := a.c.list(); list.GetError()+list.GetStalled() != "" {
+		if list := a.c.Status(); list.GetError()+list.GetStalled() != "" {
 			t.Errorf("status %v", list)
 		}
 	})
@@ -53,7 +53,7 @@ func TestAKeyIsPublishedBeforeItSigns(t *testing.T) {
 		}
 		f.after(time.Hour)
 		f.expect("while a replica is down", "active prepared")
-		if s := a.c.list().GetStalled(); !strings.HasSuffix(s, "waits for replica b") {
+		if s := a.c.Status().GetStalled(); !strings.HasSuffix(s, "waits for replica b") {
 			t.Errorf("the status says %q", s)
 		}
 		b.down = false

@@ -132,7 +132,7 @@ func TestOnlyItsOwnRecordTaintsAClustersKey(t *testing.T) {
 				d.State(td).Parent = &document.Parent{JWTKeys: []document.SharedJWTKey{{ID: key, Cluster: cluster}}}
 			})
 			if f.after(0); (a.signsWith() == key) != (cluster == "west") {
-				t.Errorf("after a taint in the record of %s: %v", cluster, a.c.list())
+				t.Errorf("after a taint in the record of %s: %v", cluster, a.c.Status())
 			}
 		}
 	})

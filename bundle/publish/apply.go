@@ -59,15 +59,16 @@ func (p *Writer) apply(
 	if err != nil {
 		return err
 	}
-	err = client.Patch(types.ApplyPatchType).NamespaceIfScoped(o.Metadata.Namespace, o.Metadata.Namespace != "").Resource(resource).Name(o.Metadata.Name).
+	err = client.Patch(types.ApplyPatchType).NamespaceIfScoped(o.Metadata.Namespace, o.Metadata.Namespace != "").
+		Resource(resource).Name(o.Metadata.Name).
 		Param("fieldManager", manager).Param("force", strconv.FormatBool(force)).Body(body).Do(ctx).Error()
 	switch {
 	case apierrors.IsConflict(err):
-		p.metrics.writes.WithLabelValues(resource, "conflict").Inc()
+		p.writes.WithLabelValues(resource, "conflict").Inc()
 	case err != nil:
-		p.metrics.writes.WithLabelValues(resource, "failed").Inc()
+		p.writes.WithLabelValues(resource, "failed").Inc()
 	default:
-		p.metrics.writes.WithLabelValues(resource, "ok").Inc()
+		p.writes.WithLabelValues(resource, "ok").Inc()
 	}
 	return err
 }

@@ -39,7 +39,7 @@ type objectKey struct{ namespace, name string }
 
 func (p objectKey) String() string { return p.namespace + "/" + p.name }
 
-// object is what is kept of a ConfigMap that is there, or should be.
+// object is the state of a ConfigMap that exists, or should.
 type object struct {
 	data map[string]string // the current values of the published keys; nil if it does not exist
 	ownership
@@ -58,7 +58,7 @@ type configMaps struct {
 	p       *Writer
 	mesh    *mesh // nil unless istiod's CA is replaced
 	watches []*kube.Watch
-	news    chan struct{}
+	wake    chan struct{}
 
 	mu         sync.Mutex      // guards the rest
 	namespaces map[string]bool // those that exist, and whether each is selected
@@ -72,7 +72,7 @@ type configMaps struct {
 
 func newMaps(p *Writer) *configMaps {
 	m := &configMaps{
-		p: p, news: make(chan struct{}, workers), namespaces: map[string]bool{}, objects: map[objectKey]*object{},
+		p: p, wake: make(chan struct{}, workers), namespaces: map[string]bool{}, objects: map[objectKey]*object{},
 	}
 	m.writable = map[string]bool{}
 	m.watches = append(m.watches, p.config.View.Watch(kube.Namespaces, &kube.Watch{
@@ -147,7 +147,7 @@ func (m *configMaps) take(o runtime.Object) {
 	m.namespaces[strings.Clone(ns.Name)] = selected
 	for name := range m.p.config.ConfigMaps {
 		if at := (objectKey{ns.Name, name}); m.selects(at) {
-			m.push(at, m.at(at))
+			m.push(at, m.track(at))
 		}
 	}
 }
@@ -197,8 +197,8 @@ func (m *configMaps) allNamespaces(all []runtime.Object) {
 	}
 }
 
-// at returns what is kept of a ConfigMap; nil if there is no room. Caller holds mu.
-func (m *configMaps) at(at objectKey) *object {
+// track returns the state of a ConfigMap, which it adds if needed, or nil if there is no room. Caller holds mu.
+func (m *configMaps) track(at objectKey) *object {
 	o := m.objects[at]
 	if o == nil {
 		if len(m.objects) >= maxObjects {
@@ -218,7 +218,7 @@ func (m *configMaps) read(x runtime.Object) {
 		return
 	}
 	at := objectKey{c.Namespace, c.Name}
-	o := m.at(at)
+	o := m.track(at)
 	if o == nil {
 		return
 	}
@@ -240,7 +240,7 @@ func (m *configMaps) read(x runtime.Object) {
 	m.push(at, o)
 }
 
-// share keeps one copy of what all of them should have. Caller holds mu.
+// share makes a ConfigMap's current values share their memory with the wanted ones. Caller holds mu.
 func (m *configMaps) share(at objectKey, o *object) {
 	want := m.p.want.Load()
 	if want == nil {
@@ -314,7 +314,7 @@ func (m *configMaps) push(at objectKey, o *object) {
 	} else {
 		m.queue = append(m.queue, at)
 	}
-	notify.Wake(m.news)
+	notify.Wake(m.wake)
 }
 
 // pop returns the next ConfigMap to write, or nil. Caller holds mu.
@@ -335,7 +335,7 @@ func (m *configMaps) pop() (objectKey, *object) {
 func (m *configMaps) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		// Before the sync, an existing ConfigMap would look missing and its owner would be overlooked.
-		if m.unknown() != nil {
+		if m.watchErr() != nil {
 			clock.Sleep(ctx, 200*time.Millisecond)
 			continue
 		}
@@ -343,7 +343,7 @@ func (m *configMaps) work(ctx context.Context) {
 		at, o := m.pop()
 		if o == nil {
 			m.mu.Unlock()
-			clock.Await(ctx, m.news)
+			clock.Await(ctx, m.wake)
 			continue
 		}
 		o.queued = false
@@ -360,8 +360,8 @@ func (m *configMaps) work(ctx context.Context) {
 	}
 }
 
-// unknown returns why the watches have not synced.
-func (m *configMaps) unknown() error {
+// watchErr returns why the watches have not synced.
+func (m *configMaps) watchErr() error {
 	for _, w := range m.watches {
 		if err := w.Err(); err != nil {
 			return err
@@ -485,8 +485,9 @@ func (m *configMaps) wanted(c Contents, at objectKey) map[string]string {
 	return data
 }
 
-// counts returns how many are as they should be, wait, fail, and are left to others. Caller holds mu.
-func (m *configMaps) counts(want Contents, each func(at objectKey, o *object, state string)) {
+// eachState calls each with the state of every wanted ConfigMap: current, waiting, failing, or left to another manager.
+// Caller holds mu.
+func (m *configMaps) eachState(want Contents, each func(at objectKey, o *object, state string)) {
 	for at, o := range m.objects {
 		switch {
 		case !m.selects(at) && m.cutsOff(at, o, want):
@@ -507,14 +508,14 @@ func (m *configMaps) counts(want Contents, each func(at objectKey, o *object, st
 }
 
 func (m *configMaps) unpublished(want Contents) []string {
-	if err := m.unknown(); err != nil {
+	if err := m.watchErr(); err != nil {
 		return []string{"ConfigMaps: " + err.Error()}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var late []string
 	var advice string
-	m.counts(want, func(at objectKey, o *object, state string) {
+	m.eachState(want, func(at objectKey, o *object, state string) {
 		if holds, _ := m.effect(at, o, state, want); holds {
 			late = append(late, at.String())
 			if state != "waiting" {
@@ -535,7 +536,7 @@ func some(all []string) string {
 }
 
 func (m *configMaps) failure() error {
-	if err := m.unknown(); err != nil {
+	if err := m.watchErr(); err != nil {
 		return err
 	}
 	want := m.p.want.Load()
@@ -548,7 +549,7 @@ func (m *configMaps) failure() error {
 	words := map[string]string{"failing": "not published", "left": "left to another manager"}
 	members := map[group][]string{}
 	first := map[group]error{}
-	m.counts(*want, func(at objectKey, o *object, state string) {
+	m.eachState(*want, func(at objectKey, o *object, state string) {
 		if _, effect := m.effect(at, o, state, *want); words[state] != "" {
 			g := group{words[state], effect}
 			members[g] = append(members[g], at.String())

@@ -117,8 +117,9 @@ func (s *CRLSource) update() {
 	s.checked = now
 	next := s.compute(in, now)
 	first := was.IstioCRLs == nil
-	if (first && s.chosen(in) && next.revoking && len(in.Gaps) > 0 && next.Sidecars == "") ||
-		(!first && was.Sidecars != "" && next.unenforced != "") {
+	startsIncomplete := first && s.chosen(in) && next.revoking && len(in.Gaps) > 0 && next.Sidecars == ""
+	hadCRLs := !first && was.Sidecars != ""
+	if startsIncomplete || (hadCRLs && next.unenforced != "") {
 		if s.gap.IsZero() {
 			s.gap = now
 		}
@@ -133,8 +134,8 @@ func (s *CRLSource) update() {
 	}
 	// Sidecars with an empty file accept every issuer, and the next set that they get has all that are known now.
 	lacked := func(issuer string) bool { return !slices.Contains(was.issuers, issuer) }
-	if (first && next.Sidecars != "") ||
-		(!first && was.Sidecars != "" && (next.Sidecars == "" || slices.ContainsFunc(next.issuers, lacked))) {
+	outdated := hadCRLs && (next.Sidecars == "" || slices.ContainsFunc(next.issuers, lacked))
+	if outdated || (first && next.Sidecars != "") {
 		next.Epoch++
 		s.changed = now
 	}

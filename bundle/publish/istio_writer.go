@@ -312,13 +312,13 @@ func (x *mesh) report(m *configMaps, now time.Time) {
 
 // staleForIstio names Istio's outdated ConfigMaps, regardless of who manages them.
 func (m *configMaps) staleForIstio(want Contents) string {
-	if err := m.unknown(); err != nil {
+	if err := m.watchErr(); err != nil {
 		return err.Error()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var stale []string
-	m.counts(want, func(at objectKey, o *object, state string) {
+	m.eachState(want, func(at objectKey, o *object, state string) {
 		if !m.mesh.manages(at.name) || state == "current" {
 			return
 		}

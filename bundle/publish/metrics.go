@@ -6,18 +6,14 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
-// metrics report the leader's publishing progress.
-type metrics struct {
-	writes *prometheus.CounterVec
-}
-
-func newMetrics(reg prometheus.Registerer, p *Writer) *metrics {
-	m := &metrics{writes: prometheus.NewCounterVec(prometheus.CounterOpts{
+// register adds the metrics of the leader's publishing progress.
+func (p *Writer) register(reg prometheus.Registerer) {
+	p.writes = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_publish_writes_total",
 		Help: "Writes of published roots, by resource and outcome: ok, conflict with another manager, or failed. " +
 			"Failed writes are retried.",
-	}, []string{"resource", "outcome"})}
-	reg.MustRegister(m.writes, progress{p})
+	}, []string{"resource", "outcome"})
+	reg.MustRegister(p.writes, progress{p})
 	limits.DeclareCapacity(reg, "published_configmaps", func() (used, limit int64) {
 		_, maps := p.parts()
 		if maps == nil {
@@ -27,7 +23,6 @@ func newMetrics(reg prometheus.Registerer, p *Writer) *metrics {
 		defer maps.mu.Unlock()
 		return int64(len(maps.objects)), maxObjects
 	})
-	return m
 }
 
 var (
@@ -62,7 +57,7 @@ func (c progress) Collect(out chan<- prometheus.Metric) {
 	}
 	states := map[string]int{"current": 0, "waiting": 0, "failing": 0, "left": 0}
 	m.mu.Lock()
-	m.counts(*want, func(_ objectKey, _ *object, state string) { states[state]++ })
+	m.eachState(*want, func(_ objectKey, _ *object, state string) { states[state]++ })
 	m.mu.Unlock()
 	for state, n := range states {
 		out <- prometheus.MustNewConstMetric(objectsDesc, prometheus.GaugeValue, float64(n), "configmaps", state)

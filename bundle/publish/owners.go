@@ -8,10 +8,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// SetFormer sets the function that reports whether another field manager is a former name of this publisher, given the
-// contents of the object. Such objects are taken over. Call it before Run.
-func (p *Writer) SetFormer(is func(manager string, data map[string]string) bool) { p.isFormer = is }
-
 // ownership says who manages the published fields of an object.
 type ownership struct {
 	ours   bool     // we have applied some field, under the current name or a former one

@@ -29,7 +29,7 @@ func (w *world) renamed(manager string, lead time.Duration, roots ...*x509.Certi
 		next.signer = w.signer
 		next.names = w.names
 		next.prepare = func(p *Writer) {
-			p.SetFormer(func(name string, _ map[string]string) bool { return strings.HasPrefix(name, "chancery-") })
+			p.isFormer = func(name string, _ map[string]string) bool { return strings.HasPrefix(name, "chancery-") }
 		}
 	})
 }

@@ -66,7 +66,7 @@ func (p *Settings) Open(e Env) (*Publisher, error) {
 			{Name: endorsement.PinFile("roots.pem"), Of: func(c Contents) string { return c.Pin }},
 			{Name: "bundle.json", Of: func(c Contents) string { return c.Bundle }}}
 		if p.maps.Istio {
-			c.ConfigMaps[IstioName] = []Key{{Name: "root-cert.pem", Of: roots}}
+			c.ConfigMaps[IstioName] = []Key{{Name: istioRootsKey, Of: roots}}
 		}
 	}
 	var crls *CRLSource
@@ -101,7 +101,7 @@ func (p *Settings) open(e Env, c WriterConfig, cluster clusters.Config) (_ *Writ
 	if err != nil {
 		return nil, err
 	}
-	k.SetFormer(p.isFormer)
+	k.isFormer = p.isFormer
 	if p.maps != nil {
 		for _, namespace := range p.ownNamespaces(cluster) {
 			k.SetEssential(namespace, p.maps.Name)
@@ -147,6 +147,15 @@ func (p *Publisher) Unpublished() []string {
 		}
 	}
 	return all
+}
+
+// IstioCRLs reports which of a cluster's Istio proxies get CRLs. p may be nil.
+func (p *Publisher) IstioCRLs(cluster string) (ztunnel, sidecars bool) {
+	if p == nil || p.crls == nil || p.cluster != cluster {
+		return false, false
+	}
+	crls := p.crls.Current()
+	return crls != nil && crls.Ztunnel != "", crls != nil && (crls.Sidecars != "" || crls.SidecarsOnRevocation)
 }
 
 // Problems is the health check of publishing. p may be nil.

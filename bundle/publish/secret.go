@@ -9,7 +9,6 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/hex"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"maps"
@@ -139,7 +138,7 @@ func (s *secret) run(ctx context.Context) {
 }
 
 func (s *secret) reconcile(ctx context.Context) error {
-	if err := errors.Join(s.watch.Err(), s.maps.unknown()); err != nil {
+	if err := errors.Join(s.watch.Err(), s.maps.watchErr()); err != nil {
 		return err
 	}
 	want := s.p.want.Load()
@@ -266,7 +265,7 @@ func (s *secret) issue(ctx context.Context, roots string) (map[string][]byte, er
 	if err != nil {
 		return nil, err
 	}
-	der, err := x509.MarshalPKCS8PrivateKey(key)
+	keyPEM, err := trust.EncodeKey(key)
 	if err != nil {
 		return nil, err
 	}
@@ -276,7 +275,7 @@ func (s *secret) issue(ctx context.Context, roots string) (map[string][]byte, er
 	}
 	return map[string][]byte{
 		corev1.TLSCertKey:       trust.EncodeCertificates(chain...),
-		corev1.TLSPrivateKeyKey: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}),
+		corev1.TLSPrivateKeyKey: keyPEM,
 		secretRootsKey:          []byte(roots),
 	}, nil
 }

@@ -132,9 +132,11 @@ func (b *bundles) watch(version string) *kube.Watch {
 	w := &kube.Watch{
 		Client: b.client, Scheme: b.p.scheme, Resource: trustBundles,
 		Fields: "metadata.name=" + BundleName(b.p.config.Signer, version), Logger: b.p.config.Logger,
-		Object: &certificatesv1.ClusterTrustBundle{}, List: func() runtime.Object { return &certificatesv1.ClusterTrustBundleList{} },
-		Put: func(o runtime.Object) { set(b.read(o)) }, Drop: func(runtime.Object) { set(nil) },
-		Replace: func(all []runtime.Object) { // in one step: one that is missing is made at once, before the canary's time is over
+		Object: &certificatesv1.ClusterTrustBundle{},
+		List:   func() runtime.Object { return &certificatesv1.ClusterTrustBundleList{} },
+		Put:    func(o runtime.Object) { set(b.read(o)) }, Drop: func(runtime.Object) { set(nil) },
+		// In one step, because a bundle that looks missing is created at once, without the canary's lead.
+		Replace: func(all []runtime.Object) {
 			var f *found
 			for _, o := range all {
 				f = b.read(o)

@@ -27,8 +27,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// troubling is how long the initial sync may take before it is reported.
-const troubling = time.Minute
+// syncGrace is how long the initial sync may take before it is reported.
+const syncGrace = time.Minute
 
 // callTime bounds each call to the API server.
 const callTime = 10 * time.Second
@@ -87,9 +87,11 @@ type Writer struct {
 	scheme  *runtime.Scheme
 	want    atomic.Pointer[Contents]
 	failing task.Failure // of the bundle
-	metrics *metrics
+	writes  *prometheus.CounterVec
 
-	isFormer  func(manager string, data map[string]string) bool // may be nil
+	// isFormer reports whether another field manager is a former name of this publisher, given the contents of the
+	// object. Such objects are taken over. It may be nil.
+	isFormer  func(manager string, data map[string]string) bool
 	essential map[objectKey]bool
 
 	mu    sync.Mutex // guards the rest
@@ -126,7 +128,7 @@ func NewWriter(c WriterConfig) (*Writer, error) {
 	p.failing = task.Failure{
 		Logger: c.Logger, Message: "publishing roots failed", Recovered: "the roots can be published again", Severe: true,
 	}
-	p.metrics = newMetrics(c.Metrics, p)
+	p.register(c.Metrics)
 	return p, nil
 }
 
@@ -259,7 +261,7 @@ func (p *Writer) Err() error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Since(p.began) < troubling {
+	if time.Since(p.began) < syncGrace {
 		errs = slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, kube.ErrNotListed) })
 	}
 	return errors.Join(errs...)

@@ -64,13 +64,14 @@ func (o other) itself() bool {
 
 // onlyAbove reports whether the CRLs are only those of roots and of this CA's own chain, as Istio's sidecars need them.
 func (s *state) onlyAbove(own *document.DomainState) bool {
-	return s.good != nil && !slices.ContainsFunc(s.signers, func(c *x509.Certificate) bool {
-		return !bytes.Equal(c.RawSubject, c.RawIssuer) &&
-			!slices.ContainsFunc(own.Authorities, func(a document.Authority) bool {
-				chain, err := a.Certificates()
-				return err == nil && slices.ContainsFunc(chain, func(x *x509.Certificate) bool { return pki.SameCA(x, c) })
-			})
-	})
+	isOther := func(c *x509.Certificate) bool {
+		inChain := func(a document.Authority) bool {
+			chain, err := a.Certificates()
+			return err == nil && slices.ContainsFunc(chain, func(x *x509.Certificate) bool { return pki.SameCA(x, c) })
+		}
+		return !bytes.Equal(c.RawSubject, c.RawIssuer) && !slices.ContainsFunc(own.Authorities, inChain)
+	}
+	return s.good != nil && !slices.ContainsFunc(s.signers, isOther)
 }
 
 func (o other) reports() bool { return o.fresh && o.last != nil }

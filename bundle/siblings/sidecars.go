@@ -85,6 +85,7 @@ func (o other) gap(own *document.DomainState, lost []Lost, have []string, now ti
 	unknown := func(issuers []string) bool {
 		return !slices.ContainsFunc(issuers, func(id string) bool { return slices.Contains(have, id) })
 	}
+	lasts := func(c *x509.Certificate) bool { return !MustRenew(c, now) }
 	switch {
 	case slices.ContainsFunc(lost, func(l Lost) bool { return l.Name == o.Name }):
 		return "has no usable CRLs"
@@ -94,9 +95,7 @@ func (o other) gap(own *document.DomainState, lost []Lost, have []string, now ti
 		return "has not declared this CA, so its new issuers may sign before their CRLs have arrived"
 	case o.last.Shared.Incomplete || slices.ContainsFunc(o.last.Shared.CAs, unknown):
 		return "knows a CA whose CRLs are missing here; give all siblings the same list"
-	case o.known.err != nil && !slices.ContainsFunc(o.known.signers, func(c *x509.Certificate) bool {
-		return !MustRenew(c, now)
-	}):
+	case o.known.err != nil && !slices.ContainsFunc(o.known.signers, lasts):
 		return "cannot be reached, and may have replaced its issuer"
 	}
 	return ""

@@ -128,12 +128,9 @@ func (s *Settings) newMode(c IdentityConfig, reg prometheus.Registerer) (mode, e
 
 // open loads the state that persists across restarts.
 func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.PinnedTrust, error) {
-	kept, err := client.OpenPinnedTrust(client.PinnedTrustConfig{
+	kept := client.OpenPinnedTrust(client.PinnedTrustConfig{
 		File: s.Bundle, Domain: s.domain, Logger: logger, RootsFile: s.ServerRoots,
 	})
-	if err != nil {
-		return nil, nil, s.configError(fmt.Errorf("bundle: %w", err))
-	}
 	table, err := consumers.Open(consumers.Config{File: s.Consumers, Logger: logger})
 	if err != nil {
 		return nil, nil, s.configError(fmt.Errorf("consumers: %w", err))

@@ -44,7 +44,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	other := rootOf(t, log, "other.test")
 	_, key, err := ed25519.GenerateKey(nil)
 	must(key, err)
-	kept := must(client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: domainOf("own.test")}))
+	kept := client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: domainOf("own.test")})
 	signed := trust.SignBundle(key, must(proto.Marshal(&chanceryv1.Bundle{TrustDomain: "own.test", Generation: 1, Roots: [][]byte{own.Raw}})))
 	must(kept.Take(nil, &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}))
 	var said bytes.Buffer

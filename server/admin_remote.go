@@ -6,6 +6,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/server/adminapi/remote"
 	"github.com/chancery-project/chancery/server/adminapi/scope"
 	"github.com/chancery-project/chancery/trust/endorsement"
@@ -91,12 +92,10 @@ func (a *adminAccess) listen(s *remote.Settings) error {
 
 // serveRemoteAdmins serves the admin API over TLS once it has a listener, until ctx is canceled.
 func (s *Server) serveRemoteAdmins(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
+	if !clock.Await(ctx, s.access.listens) {
 		return nil
-	case <-s.access.listens:
-		return s.access.listener.Load().Serve(ctx, s.adminAPI, s.access.guard, s.onDemand.ForAdmin)
 	}
+	return s.access.listener.Load().Serve(ctx, s.adminAPI, s.access.guard, s.onDemand.ForAdmin)
 }
 
 // AddrLine implements listener.

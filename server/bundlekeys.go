@@ -71,7 +71,7 @@ func (s *core) afterRecovery(r *document.Recovered) (*keys.Sealer, error) {
 // ExternalSecrets names the settings with secrets that a server holds, and that a recovery cannot replace.
 func (s *Settings) ExternalSecrets() []string { return backup.ExternalSecrets(&s.Config) }
 
-// ExternalSecrets is Settings.ForeignSecrets for the groups that s has. s may be nil.
+// ExternalSecrets is Settings.ExternalSecrets for the groups that s has. s may be nil.
 func (s *Sources) ExternalSecrets() []string {
 	if s == nil {
 		return nil

@@ -162,7 +162,7 @@ func (k *stateCheck) checkLog() error {
 			return config.CanMakeDir(k.IssuanceLog)
 		}
 		if err == nil {
-			k.log, err = state(key)
+			k.log, err = logStateOf(key)
 		}
 		if err := cmp.Or(err, config.CanMakeDir(k.IssuanceLog)); err != nil {
 			return err
@@ -196,9 +196,7 @@ func (k *stateCheck) mayHaveChanged(ctx context.Context) bool {
 }
 
 func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) error {
-	c := authority.IssuersConfig{
-		Domain: k.domain, Sealer: k.sealer, Profiles: k.Profiles(),
-	}
+	c := authority.IssuersConfig{Domain: k.domain, Sealer: k.sealer, Profiles: k.Profiles()}
 	isService := func(c sources.KeysConfig) bool { return c.PKCS11 != "" || c.KMS != "" || c.Secrets != nil }
 	if isService(k.Keys) || isService(k.Previous.Keys) {
 		return config.Inconclusive(errors.New("the check does not open a key store, because a wrong PIN could lock it"))

@@ -33,10 +33,10 @@ func CreateIssuanceLog(dir string, td trust.Domain, id uint32) (document.LogStat
 	if err != nil {
 		return document.LogState{}, err
 	}
-	return state(key)
+	return logStateOf(key)
 }
 
-func state(key string) (document.LogState, error) {
+func logStateOf(key string) (document.LogState, error) {
 	id, err := issuelog.IDOf(key)
 	return document.LogState{ID: id, Key: key}, err
 }
@@ -66,7 +66,7 @@ func openIssuanceLog(
 	}
 	log.Mirror(l.Write)
 	log.UseSerialKey(l.SerialKey())
-	s, err := state(l.PublicKey())
+	s, err := logStateOf(l.PublicKey())
 	return l, s, err
 }
 

@@ -41,10 +41,11 @@ func outsideAddress(addr *net.TCPAddr, names []string) string {
 		return addr.String()
 	}
 	host, _ := os.Hostname()
-	if i := slices.IndexFunc(names, func(name string) bool {
+	isOutside := func(name string) bool {
 		ip, _ := netip.ParseAddr(name)
 		return name != "localhost" && !ip.IsLoopback()
-	}); i >= 0 {
+	}
+	if i := slices.IndexFunc(names, isOutside); i >= 0 {
 		host = names[i]
 	}
 	return net.JoinHostPort(host, strconv.Itoa(addr.Port))

@@ -89,7 +89,7 @@ func (s *core) connectAgents(src feeds, hub *hub.Hub) {
 
 // CheckMigration returns an error if the config rules out a migration to a trust domain.
 func (s *Server) CheckMigration(to trust.Domain) error {
-	return adminapi.RefusesMigration(s.settings.aliases, s.federated())(to)
+	return adminapi.CheckMigration(to, s.settings.aliases, s.federated())
 }
 
 // FormerUses returns what still refers to the trust domain that a migration leaves.

@@ -27,14 +27,12 @@ func (s *Server) ready() error {
 	if err != nil {
 		return err
 	}
-	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.SecondIssuerErr(),
-		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.statusRecords.Err()} {
-		if err != nil {
-			return err
-		}
+	err = cmp.Or(s.health.Err(s.authority.KeyName()), s.authority.SecondIssuerErr(),
+		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.statusRecords.Err())
+	if err != nil {
+		return err
 	}
-	needed := func(cluster string) error { return s.policies.Needed(cluster) }
-	if err := clusters.Blocking(s.clusters, needed); err != nil {
+	if err := clusters.Blocking(s.clusters, s.policies.Needed); err != nil {
 		return err
 	}
 	if s.issuance != nil && s.issuance.Err() != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
@@ -138,8 +139,7 @@ func changedValues(before, after []byte, paths []string) string {
 
 func differences(prefix string, before, after map[string]any) (paths []string) {
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(after))
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
+	for _, key := range collect.Distinct(keys) {
 		was, wasGroup := before[key].(map[string]any)
 		is, isGroup := after[key].(map[string]any)
 		if wasGroup && isGroup {

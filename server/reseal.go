@@ -2,15 +2,86 @@ package server
 
 import (
 	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
 
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/server/sources"
 )
 
-// reseal seals the state again with the first key of the sealing key file.
+// reseal seals the state again with the first key of the sealing key file. It returns the references of the keys
+// that still need another line of that file: keys in Kubernetes Secrets are immutable, and only a rotation replaces
+// them.
 func (s *core) reseal(ctx context.Context) (remaining []string, err error) {
-	c := s.settings
-	return resealState(ctx, resealEnv{
-		KeyFile: c.State.SealingKey, Sealer: s.sealer, Authority: s.authority, StatusRecords: s.statusRecords,
-		KeyStores: []*sources.KeySettings{c.keys, c.previousKeys}, Logger: s.logger,
-	})
+	file := s.settings.State.SealingKey
+	onDisk, err := keys.LoadSealer(file)
+	if err != nil {
+		return nil, err
+	}
+	if !onDisk.Primary().CheckMAC(nil, s.sealer.MAC(nil)) {
+		return nil, fmt.Errorf("the first key in %s has changed since this server started; restart it first", file)
+	}
+	live := collect.Map(s.authority.Document().Live(), func(l document.LogState) string { return l.Replica })
+	if err := s.statusRecords.Reseal(ctx, live); err != nil {
+		return nil, err
+	}
+	if err := s.authority.Change(ctx, func(d *document.Document) error { return d.Reseal(s.sealer) }); err != nil {
+		return nil, err
+	}
+	if err := s.awaitResealed(ctx, live); err != nil {
+		return nil, err
+	}
+	stale, err := s.staleKeys(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("the state is resealed, but keep the old key: checking the key store: %w", err)
+	}
+	return stale, nil
+}
+
+// awaitResealed waits until the named replicas have adopted the current document, which rewrites their state.mark.
+func (s *core) awaitResealed(ctx context.Context, names []string) error {
+	version := s.authority.Document().Version
+	for tick := time.Tick(100 * time.Millisecond); len(names) > 0; {
+		if !clock.Await(ctx, tick) {
+			return fmt.Errorf("replicas %v have not adopted the resealed state; keep the old key and try again", names)
+		}
+		for _, n := range s.statusRecords.All() {
+			names = slices.DeleteFunc(names, func(name string) bool {
+				return name == n.Replica && n.Acknowledged >= version
+			})
+		}
+	}
+	return nil
+}
+
+// staleKeys returns the keys in Kubernetes Secrets that do not open with the first sealing key alone.
+func (s *core) staleKeys(ctx context.Context) (refs []string, err error) {
+	var stores []sources.KeyStore
+	for _, settings := range []*sources.KeySettings{s.settings.keys, s.settings.previousKeys} {
+		if !settings.InSecrets() {
+			continue
+		}
+		store, err := settings.Open(ctx, s.sealer.Primary(), s.logger)
+		if err != nil {
+			return nil, err
+		}
+		defer store.Close()
+		stores = append(stores, store)
+	}
+	for _, ref := range slices.Sorted(maps.Keys(s.authority.Document().KeyRefs())) {
+		opens := func(store sources.KeyStore) bool {
+			_, err := store.Open(ctx, ref)
+			return err == nil
+		}
+		if len(stores) > 0 && strings.HasPrefix(ref, "secret:") && !slices.ContainsFunc(stores, opens) {
+			refs = append(refs, ref)
+		}
+	}
+	return refs, nil
 }

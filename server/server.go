@@ -155,7 +155,8 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	})
 	s.rotations = adminapi.OpenRotations(adminapi.RotationsConfig{
 		Manager: rotation, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Elsewhere: s.otherCANotes,
-	}, adminapi.ReplicaState{StatusRecords: s.statusRecords, ExternalRoot: s.hasExternalRoot})
+		StatusRecords: s.statusRecords, ExternalRoot: s.hasExternalRoot,
+	})
 	jwt := s.openJWT(d)
 	followed := s.openFollowing(d)
 	s.feeds = src

@@ -293,10 +293,8 @@ func (c *IssuerConfig) check() error {
 // checkFiles rejects a path that is used for two purposes.
 func (s *Settings) checkFiles() error {
 	written := []config.File{
-		{Field: "state.sqlite", Path: s.State.SQLite}, {
-			Field: "state.sealingKey", Path: s.State.SealingKey,
-		}, {Field: "auditLog", Path: s.AuditLog},
-		{Field: "the high-water mark file", Path: s.stateStore.MarkFile()},
+		{Field: "state.sqlite", Path: s.State.SQLite}, {Field: "state.sealingKey", Path: s.State.SealingKey},
+		{Field: "auditLog", Path: s.AuditLog}, {Field: "the high-water mark file", Path: s.stateStore.MarkFile()},
 		{Field: "issuanceLog", Path: s.IssuanceLog}, {Field: "addrFile", Path: s.AddrFile},
 		{Field: "keys.dir", Path: s.Keys.Dir}, {Field: "the record of server names", Path: s.serverNamesFile()},
 		{Field: "the roots file for agents", Path: s.RootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()},

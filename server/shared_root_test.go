@@ -120,7 +120,7 @@ type agentOf struct {
 	log   *strings.Builder
 }
 
-func (a *agentOf) restart() { a.PinnedTrust = must(client.OpenPinnedTrust(a.files)) }
+func (a *agentOf) restart() { a.PinnedTrust = client.OpenPinnedTrust(a.files) }
 
 // agent returns a new agent, with or without the pin file.
 func (s *sharedRoot) agent(withPin bool) *agentOf {

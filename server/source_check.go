@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -69,10 +68,7 @@ func (parsed *Sources) CheckKeys(doc *document.Document, td trust.Domain, now ti
 		case lacks(x.KeyRef):
 			return fmt.Errorf("issuer %s signs with the key %q, and no store in the new values has it; keep that "+
 				"store as server.config.previous.keys until a rotation has replaced root %s", x.ID, x.KeyRef, x.RootID())
-		case !x.HasKey() && !s.replacesCompromised() &&
-			!slices.ContainsFunc([]*IssuerConfig{s.Issuer, s.Previous.Issuer}, func(c *IssuerConfig) bool {
-				return c.mayHold(x)
-			}):
+		case !x.HasKey() && !s.replacesCompromised() && !s.Issuer.mayHold(x) && !s.Previous.Issuer.mayHold(x):
 			return fmt.Errorf("issuer %s signs with plugged-in files, and no Secret in the new values has its key; "+
 				"keep its Secret as server.cacertsSecret, or as server.previousCacertsSecret beside a new one, until "+
 				"it is replaced. If the Secret is lost, set server.config.rotation.replace to "+

@@ -190,7 +190,7 @@ func (e *agentExam) checkServer(ctx context.Context) {
 	cache := client.PinnedTrustConfig{
 		File: e.agent.Bundle, Domain: e.agent.Domain(), RootsFile: e.agent.ServerRoots, ReadOnly: true,
 	}
-	pinned, _ := client.OpenPinnedTrust(cache) // it ignores a file that it cannot load
+	pinned := client.OpenPinnedTrust(cache) // it ignores a file that it cannot load
 	e.cached = pinned.Bundle()
 	unreachable := map[string]string{} // by address, why
 	all := e.agent.Addresses()

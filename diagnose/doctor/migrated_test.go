@@ -81,8 +81,7 @@ socket: socket/agent.sock
 	signed := trust.SignBundle(key, data)
 	domain, err := trust.ParseDomain("cluster.local")
 	p.must(err)
-	kept, err := client.OpenPinnedTrust(client.PinnedTrustConfig{File: p.path("socket/agent.sock.bundle"), Domain: domain})
-	p.must(err)
+	kept := client.OpenPinnedTrust(client.PinnedTrustConfig{File: p.path("socket/agent.sock.bundle"), Domain: domain})
 	if _, err := kept.Take(nil, &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}); err != nil {
 		t.Fatal(err)
 	}

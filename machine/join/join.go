@@ -298,13 +298,11 @@ func (e *enrollment) pin(file string) error {
 	if err := remove(file); err != nil {
 		return err
 	}
-	pinnedState, err := client.OpenPinnedTrust(client.PinnedTrustConfig{File: file, Domain: e.bundle.Domain()})
-	if err == nil {
-		_, err = pinnedState.Take(nil, e.signed)
+	pinnedState := client.OpenPinnedTrust(client.PinnedTrustConfig{File: file, Domain: e.bundle.Domain()})
+	if _, err := pinnedState.Take(nil, e.signed); err != nil {
+		return err
 	}
-	if err == nil {
-		_, err = os.Stat(file) // a PinnedTrust only logs a failed write
-	}
+	_, err := os.Stat(file) // a PinnedTrust only logs a failed write
 	return err
 }
 

@@ -106,7 +106,7 @@ func Older(reports []hub.PolicyReport) (n uint32, some []string) {
 		k := r.Newer[0]
 		text := fmt.Sprintf("it keeps another server's %s from cluster %s at revision %d",
 			k.GetKind(), k.GetCluster(), k.GetRevision())
-		switch read, ok := hub.SubscribedWorkload(r.Read, k); {
+		switch read, ok := hub.FindVersion(r.Read, k); {
 		case !ok:
 		case read.Failing:
 			text += fmt.Sprintf(", and rejects this server's revision %d; this server cannot read them now",

@@ -119,9 +119,8 @@ func DescribeDocument(a *document.Authority) (*chanceryv1.Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := &chanceryv1.Authority{
+	return &chanceryv1.Authority{
 		Id: a.ID, Kind: string(a.Kind), State: string(a.State), Generation: a.Generation, Certificate: cert.Raw,
-	}
-	out.Tainted = rpc.OptionalTimestamp(a.Tainted)
-	return out, nil
+		Tainted: rpc.OptionalTimestamp(a.Tainted),
+	}, nil
 }

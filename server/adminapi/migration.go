@@ -69,21 +69,17 @@ func partial(q *chanceryv1.StartRotationRequest) (*document.Portion, error) {
 	}
 }
 
-// RefusesMigration returns a check that rejects a migration to an alias or to a federated trust domain.
-func RefusesMigration(aliases, federated []trust.Domain) func(trust.Domain) error {
-	return func(to trust.Domain) error {
-		switch {
-		case slices.Contains(aliases, to):
-			return fmt.Errorf(
-				"trust domain %s is in trustDomainAliases, and aliases are never issued; remove it there on every "+
-					"server first", to)
-		case slices.Contains(federated, to):
-			return fmt.Errorf(
-				"trust domain %s is federated (`federation` in the config), and a trust domain cannot be both local "+
-					"and federated; remove it there on every server first, or choose another name", to)
-		}
-		return nil
+// CheckMigration rejects a migration to an alias or to a federated trust domain.
+func CheckMigration(to trust.Domain, aliases, federated []trust.Domain) error {
+	switch {
+	case slices.Contains(aliases, to):
+		return fmt.Errorf("trust domain %s is in trustDomainAliases, and aliases are never issued; remove it there on "+
+			"every server first", to)
+	case slices.Contains(federated, to):
+		return fmt.Errorf("trust domain %s is federated (`federation` in the config), and a trust domain cannot be "+
+			"both local and federated; remove it there on every server first, or choose another name", to)
 	}
+	return nil
 }
 
 // maxNamed limits the resource names reported for one agent.

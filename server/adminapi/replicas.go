@@ -105,8 +105,8 @@ func (d *Replicas) Problems() []health.Finding {
 	}
 }
 
-// List handles the ListReplicas RPC.
-func (d *Replicas) List(
+// ListReplicas implements chancery.v1.Admin.
+func (d *Replicas) ListReplicas(
 	ctx context.Context, _ *chanceryv1.ListReplicasRequest,
 ) (*chanceryv1.ListReplicasResponse, error) {
 	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "replica list"); err != nil {
@@ -126,8 +126,8 @@ func (d *Replicas) records() []statusrecord.Record {
 	return append(slices.Clip(records.Others()), records.Mine()) // Others returns a shared slice
 }
 
-// Forget handles the ForgetReplica RPC. The authority audits the call.
-func (d *Replicas) Forget(
+// ForgetReplica implements chancery.v1.Admin. The authority audits the call.
+func (d *Replicas) ForgetReplica(
 	ctx context.Context, q *chanceryv1.ForgetReplicaRequest,
 ) (*chanceryv1.ForgetReplicaResponse, error) {
 	actor, err := d.config.ActorOf(ctx)

@@ -41,10 +41,6 @@ type RotationsConfig struct {
 	RecordRead access.RecordReadFunc
 	// Elsewhere says what a rotation of the root needs from other CAs. May be nil.
 	Elsewhere func(compromised bool) []string
-}
-
-// ReplicaState is what Rotations needs of its replica. It is apart from RotationsConfig, whose fields are public API.
-type ReplicaState struct {
 	// StatusRecords has the status records, from which a plan estimates its waits. May be nil.
 	StatusRecords *statusrecord.Store
 	// ExternalRoot reports whether the active root's key is held elsewhere. May be nil.
@@ -52,13 +48,10 @@ type ReplicaState struct {
 }
 
 // Rotations handles the RPCs that plan, start, show and change a rotation.
-type Rotations struct {
-	config  RotationsConfig
-	replica ReplicaState
-}
+type Rotations struct{ config RotationsConfig }
 
 // OpenRotations creates a Rotations.
-func OpenRotations(c RotationsConfig, r ReplicaState) *Rotations { return &Rotations{c, r} }
+func OpenRotations(c RotationsConfig) *Rotations { return &Rotations{c} }
 
 // PlanRotation implements chancery.v1.Admin. It changes nothing.
 func (d *Rotations) PlanRotation(
@@ -82,10 +75,10 @@ func (d *Rotations) PlanRotation(
 	if err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
-	resp := &chanceryv1.PlanRotationResponse{FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, Notes: plan.Notes}
-	resp.Breaks = plan.Breaks
-	resp.NewRoot = plan.NewRoot
-	resp.Notes = append(resp.Notes, d.elsewhere(what.Kind, what.Reason)...)
+	resp := &chanceryv1.PlanRotationResponse{
+		FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, NewRoot: plan.NewRoot, Breaks: plan.Breaks,
+		Notes: append(plan.Notes, d.elsewhere(what.Kind, what.Reason)...),
+	}
 	m, foresees := d.config.Manager.(*controller.Manager)
 	resp.Busy = foresees && m.Status().Rotation != nil && what.Reason != document.ReasonCompromised
 	if !hasOwnRecord {
@@ -106,7 +99,7 @@ func (d *Rotations) PlanRotation(
 // awaitOwnRecord waits briefly for this replica's first status record, and returns false if it is still missing. Only
 // that record says which consumers the replica has lost track of, as after a restore.
 func (d *Rotations) awaitOwnRecord(ctx context.Context) bool {
-	b := d.replica.StatusRecords
+	b := d.config.StatusRecords
 	if b == nil {
 		return true
 	}
@@ -134,7 +127,7 @@ func (d *Rotations) StartRotation(
 		return nil, err
 	}
 	stolenRoot := what.Kind == document.KindRoot && what.Reason == document.ReasonCompromised
-	barsExternalRoot := stolenRoot && d.replica.ExternalRoot != nil && d.replica.ExternalRoot()
+	barsExternalRoot := stolenRoot && d.config.ExternalRoot != nil && d.config.ExternalRoot()
 	var harm []string
 	var prospect wait.Prospect
 	if m, ok := d.config.Manager.(*controller.Manager); ok {
@@ -205,12 +198,11 @@ func (d *Rotations) ChangeRotation(
 	c := controller.Change{
 		What: q.GetChange(), Gate: q.GetGate(), Because: q.GetBecause(), Rotation: q.GetRotation(),
 		Namespaces: q.GetNamespaces(), Deadline: q.GetDeadline().AsDuration(), IgnoreFailures: q.GetIgnoreFailures(),
+		Root: q.GetRoot(), Force: q.GetConfirmed(),
 	}
 	if q.Share != nil {
 		c.Share = new(int(min(q.GetShare(), phases.All+1))) // rejected later if too large
 	}
-	c.Root = q.GetRoot()
-	c.Force = q.GetConfirmed()
 	if der := q.GetStolenIssuer(); len(der) > 0 {
 		c.Stolen, err = x509.ParseCertificate(der)
 		if err != nil {

@@ -96,11 +96,10 @@ func (d *Rotations) current(s *planner.Status, now time.Time) *chanceryv1.Rotati
 		out.Prospect = describeProspect(m.Remaining(s))
 	}
 	for _, g := range s.Gates {
-		one := &chanceryv1.Gate{
+		out.Gates = append(out.Gates, &chanceryv1.Gate{
 			Name: g.Name, Passed: g.Passed, Overridden: g.Overridden, Have: g.Have, Want: g.Want, Waiting: g.Waiting,
 			Waits: collect.Map(g.Waits(), describeWait), Until: rpc.OptionalTimestamp(health.TimeOrNil(g.Until)),
-		}
-		out.Gates = append(out.Gates, one)
+		})
 	}
 	if s.Phases != nil {
 		e := estimate{s.Phases, s, now}

@@ -76,10 +76,11 @@ func (emptyPlans) Plan(planner.Request) (planner.Plan, error) { return planner.P
 func TestPlanSaysThatTheStatusRecordIsMissing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := OpenRotations(RotationsConfig{
-			Manager:    emptyPlans{},
-			ActorOf:    func(context.Context) (string, error) { return "admin", nil },
-			RecordRead: func(string, string) {},
-		}, ReplicaState{StatusRecords: statusrecord.Open(statusrecord.Config{Replica: "a"})})
+			Manager:       emptyPlans{},
+			ActorOf:       func(context.Context) (string, error) { return "admin", nil },
+			RecordRead:    func(string, string) {},
+			StatusRecords: statusrecord.Open(statusrecord.Config{Replica: "a"}),
+		})
 		plan, err := d.PlanRotation(t.Context(), &chanceryv1.StartRotationRequest{Kind: "root"})
 		if err != nil || !strings.Contains(strings.Join(plan.GetNotes(), "\n"), "may wait longer than shown") {
 			t.Errorf("the plan is %v, with the error %v", plan, err)
@@ -185,7 +186,7 @@ func TestD24ConfigsThatRefuse(t *testing.T) {
 		}
 		all = append(all, d)
 	}
-	refuses := RefusesMigration(all[:1], all[1:2])
+	refuses := func(to trust.Domain) error { return CheckMigration(to, all[:1], all[1:2]) }
 	for i, want := range []string{"trustDomainAliases", "is federated", ""} {
 		if err := refuses(all[i]); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v; want %q", all[i], err, want)

@@ -21,8 +21,9 @@ import (
 type Service struct {
 	chanceryv1.UnimplementedSealingServer
 	*distribute.Distributor // for Revoke, Restore, ListRevocations and ListServed
+	*Rotations              // for PlanRotation, StartRotation, GetRotation and ChangeRotation
+	*Replicas               // for ListReplicas and ForgetReplica
 
-	Rotations  *Rotations
 	Naming     *namingserver.Controller // nil if not configured
 	Policies   *policyserver.Controller // nil if not configured
 	Mesh       *control.Controller      // nil if not configured
@@ -30,7 +31,6 @@ type Service struct {
 	Authority  *authority.Manager
 	Log        *audit.Log
 	Report     *Reporter
-	Replicas   *Replicas
 	Export     func(context.Context) ([]byte, error) // see Exporter
 	Reseal     func(context.Context) (remaining []string, err error)
 
@@ -52,48 +52,6 @@ var (
 	_ chanceryv1.AdminServer   = Service{}
 	_ chanceryv1.SealingServer = Service{}
 )
-
-// ListReplicas returns the servers on the store.
-func (s Service) ListReplicas(
-	ctx context.Context, q *chanceryv1.ListReplicasRequest,
-) (*chanceryv1.ListReplicasResponse, error) {
-	return s.Replicas.List(ctx, q)
-}
-
-// ForgetReplica declares a replica dead.
-func (s Service) ForgetReplica(
-	ctx context.Context, q *chanceryv1.ForgetReplicaRequest,
-) (*chanceryv1.ForgetReplicaResponse, error) {
-	return s.Replicas.Forget(ctx, q)
-}
-
-// PlanRotation returns what a rotation would do.
-func (s Service) PlanRotation(
-	ctx context.Context, q *chanceryv1.StartRotationRequest,
-) (*chanceryv1.PlanRotationResponse, error) {
-	return s.Rotations.PlanRotation(ctx, q)
-}
-
-// StartRotation starts a rotation or migration.
-func (s Service) StartRotation(
-	ctx context.Context, q *chanceryv1.StartRotationRequest,
-) (*chanceryv1.RotationStatus, error) {
-	return s.Rotations.StartRotation(ctx, q)
-}
-
-// GetRotation returns the current and past rotations.
-func (s Service) GetRotation(
-	ctx context.Context, q *chanceryv1.GetRotationRequest,
-) (*chanceryv1.RotationStatus, error) {
-	return s.Rotations.GetRotation(ctx, q)
-}
-
-// ChangeRotation applies one of RotationChanges to the current rotation.
-func (s Service) ChangeRotation(
-	ctx context.Context, q *chanceryv1.ChangeRotationRequest,
-) (*chanceryv1.RotationStatus, error) {
-	return s.Rotations.ChangeRotation(ctx, q)
-}
 
 // ShowNaming returns the identities that may serve a service.
 func (s Service) ShowNaming(

@@ -84,10 +84,10 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 		}
 		return files.New(cfg), nil
 	case "chancery":
-		pinnedState, err := client.OpenPinnedTrust(client.PinnedTrustConfig{
+		pinnedState := client.OpenPinnedTrust(client.PinnedTrustConfig{
 			Domain: e.Domain, Logger: e.Logger, RootsFile: c.Chancery.ServerRoots,
 		})
-		return client.NewParent(p.chanceryClient(e.Domain, pinnedState)), err
+		return client.NewParent(p.chanceryClient(e.Domain, pinnedState)), nil
 	case "certManager":
 		api, err := kube.Config(c.CertManager.Kubeconfig)
 		if err != nil {

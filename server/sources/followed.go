@@ -82,7 +82,7 @@ func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 func (p *ParentSettings) openFollowed(e ParentEnv) *client.Parent {
 	// Not the document's trust domain, which the thief of an earlier bundle key may have migrated.
 	td := cmp.Or(p.domain, e.Authority.CurrentDomain())
-	pinnedState, _ := client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: td, Pin: p.pin}) // cannot fail without a file
+	pinnedState := client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: td, Pin: p.pin})
 	c := p.chanceryClient(td, pinnedState)
 	keys := func() endorsement.Trust { // the leader stores what it has learned, for restarts and the other replicas
 		if parent := e.Authority.Document().Of(e.Domain).Parent; parent != nil {

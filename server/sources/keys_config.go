@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys/kms"
 	"github.com/chancery-project/chancery/ca/keys/pkcs11"
 	"github.com/chancery-project/chancery/ca/keys/secrets"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/network"
 )
 
@@ -60,13 +61,9 @@ func (c *KeysConfig) Paths() []*string {
 }
 
 // backends counts the key stores that are set.
-func (c *KeysConfig) backends() (n int) {
-	for _, set := range []bool{c.Dir != "", c.Secrets != nil, c.PKCS11 != "", c.KMS != ""} {
-		if set {
-			n++
-		}
-	}
-	return n
+func (c *KeysConfig) backends() int {
+	stores := []bool{c.Dir != "", c.Secrets != nil, c.PKCS11 != "", c.KMS != ""}
+	return collect.Count(stores, func(set bool) bool { return set })
 }
 
 // KeySettings is a validated KeysConfig.

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/controller"
@@ -112,12 +113,11 @@ func (c *Checker) offeredRoot() *x509.Certificate {
 	if c.Parent == nil || c.Parent.followed != nil {
 		return nil
 	}
-	roots := c.Parent.Roots()
-	i := slices.IndexFunc(roots, c.Authority.IsNewRoot)
-	if i < 0 || c.Rotation.RootToFollow() != nil {
+	root := collect.Find(c.Parent.Roots(), c.Authority.IsNewRoot)
+	if root == nil || c.Rotation.RootToFollow() != nil {
 		return nil
 	}
-	return roots[i]
+	return root
 }
 
 // OfferedRootGauge is the metric of the finding root.offered, for a parent that no longer renews the issuer.

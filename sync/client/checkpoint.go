@@ -42,8 +42,7 @@ func ParseCheckpoint(text string) (*Checkpoint, error) {
 	}
 	c := &Checkpoint{Origin: lines[0], Text: text, root: lines[2]}
 	c.Size, err = strconv.ParseInt(lines[1], 10, 64)
-	if err != nil || c.Size < 0 ||
-		strconv.FormatInt(c.Size, 10) != lines[1] {
+	if err != nil || c.Size < 0 || strconv.FormatInt(c.Size, 10) != lines[1] {
 		return nil, fmt.Errorf("invalid checkpoint size %.40q", lines[1])
 	}
 	if root, err := base64.StdEncoding.Strict().DecodeString(lines[2]); err != nil || len(root) != 32 {

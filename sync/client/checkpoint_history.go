@@ -18,10 +18,8 @@ type logs map[string]*Checkpoint
 func (c *Client) seen() logs {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	known := maps.Clone(c.checkpoints)
-	if known == nil {
-		known = make(logs)
-	}
+	known := make(logs, len(c.checkpoints))
+	maps.Copy(known, c.checkpoints)
 	return known
 }
 
@@ -47,10 +45,11 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 			c.alarm("malformed", "the server has too many issuance logs to track", "log", next.Origin, "kept", maxLogs)
 			continue
 		}
-		if c.isContradicted(next, known[next.Origin], last, i == 0) {
+		before := known[next.Origin]
+		if c.isContradicted(next, before, i == 0) || c.isContradicted(next, last, false) {
 			continue
 		}
-		if k := known[next.Origin]; k == nil || next.Size >= k.Size {
+		if before == nil || next.Size >= before.Size {
 			known[next.Origin] = next
 		}
 		if last != nil && next.Size < last.Size { // arrived out of order
@@ -60,25 +59,18 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 	}
 }
 
-// isContradicted reports, with an alarm, whether a checkpoint contradicts one seen before or during the call. Only the
-// server's own log must not be smaller than before.
-func (c *Client) isContradicted(next, before, meanwhile *Checkpoint, own bool) bool {
-	for _, o := range []struct {
-		*Checkpoint
-		before bool
-	}{{before, own}, {meanwhile, false}} {
-		if o.Checkpoint == nil {
-			continue
-		}
-		if kind, why := o.Contradicts(next, o.before); kind != "" {
-			c.alarm(kind,
-				"issuance log checkpoint contradicts an earlier one; verify the log with the earlier checkpoint",
-				"log", next.Origin,
-				"reason", why, "earlier", o.Text, "later", next.Text)
-			return true
-		}
+// isContradicted reports, with an alarm, whether a checkpoint contradicts another, which may be nil. With later, it
+// must also not be smaller.
+func (c *Client) isContradicted(next, seen *Checkpoint, later bool) bool {
+	if seen == nil {
+		return false
 	}
-	return false
+	kind, why := seen.Contradicts(next, later)
+	if kind != "" {
+		c.alarm(kind, "issuance log checkpoint contradicts an earlier one; verify the log with the earlier checkpoint",
+			"log", next.Origin, "reason", why, "earlier", seen.Text, "later", next.Text)
+	}
+	return kind != ""
 }
 
 func (c *Client) alarm(kind, message string, args ...any) {

@@ -105,7 +105,7 @@ func New(c Config) *Client {
 		c.Metrics = NewMetrics(nil)
 	}
 	if c.PinnedTrust == nil {
-		c.PinnedTrust, _ = OpenPinnedTrust(PinnedTrustConfig{Domain: c.Domain, Logger: c.Logger}) // cannot fail without a file
+		c.PinnedTrust = OpenPinnedTrust(PinnedTrustConfig{Domain: c.Domain, Logger: c.Logger})
 	}
 	return &Client{
 		config: c, last: c.PinnedTrust.Bundle(), era: c.PinnedTrust.currentEra(),

@@ -138,10 +138,9 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	if soon {
 		return false
 	}
-	news := false
-	err := error(nil)
 	if !pinned {
-		if err = c.introduce(ctx, a); err != nil {
+		err := c.introduce(ctx, a)
+		if err != nil {
 			c.config.Logger.Warn(
 				"no bundle key is pinned yet, and the server is neither in the configured trust domain nor able to "+
 					"prove a migration from it",
@@ -149,9 +148,10 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 		}
 		return err == nil
 	}
+	newer := false
 	signed, err := c.fetchBundle(ctx, a, nil) // verified by its signature
 	if err == nil {
-		news, err = c.config.PinnedTrust.Offer(signed)
+		newer, err = c.config.PinnedTrust.Offer(signed)
 	}
 	if err != nil && notEndorsed { // the caller reports the cause
 		return false
@@ -162,11 +162,11 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 			"server", a.String(), "reason", err.Error())
 		return false
 	}
-	if news {
+	if newer {
 		c.config.Logger.Info("accepted roots signed by the pinned bundle key from a previously unverifiable server",
 			"server", a.String(), "generation", c.config.PinnedTrust.Bundle().Generation())
 	}
-	return news
+	return newer
 }
 
 // fetchBundle calls GetBundle without credentials.

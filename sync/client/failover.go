@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,10 +43,13 @@ type streamClosed struct{ error }
 // Unwrap returns the stream's error.
 func (o *streamClosed) Unwrap() error { return o.error }
 
+// callFunc makes a call on the connection to one server.
+type callFunc = func(context.Context, *grpc.ClientConn, attempt) error
+
 // ask runs a call on one server, and fails over if that is unreachable, times out, is not ready or is stopping. Any
 // other denial is final, because all servers would give it. A call that timed out may still have been signed; there are
 // then two logged certificates for one key, and the first is never used.
-func (c *Client) ask(ctx context.Context, do func(context.Context, *grpc.ClientConn, attempt) error) error {
+func (c *Client) ask(ctx context.Context, do callFunc) error {
 	ctx, who, err := c.withCredentials(ctx)
 	if err != nil {
 		return err
@@ -76,9 +80,7 @@ func (c *Client) withCluster(ctx context.Context) context.Context {
 
 // askAll is ask with credentials that were already read. Replicas that are behind, or cut off from the API server, go
 // to the end of the queue, and serve the call if no other does.
-func (c *Client) askAll(
-	ctx context.Context, own *trust.Identity, do func(context.Context, *grpc.ClientConn, attempt) error,
-) error {
+func (c *Client) askAll(ctx context.Context, own *trust.Identity, do callFunc) error {
 	all, failed := c.servers.Find(ctx)
 	if len(all) == 0 {
 		return failed
@@ -96,7 +98,7 @@ func (c *Client) askAll(
 		}
 		t := attempt{to: a, last: i == len(all)-1, left: len(all) - i, all: servers}
 		synced := prefer && i < preferring
-		err := c.try(withPreference(ctx, synced), a, own, t, do)
+		err := c.try(withPreference(ctx, synced), own, t, do)
 		c.servers.Record(a, avoids(err))
 		if err == nil || !shouldFailOver(err) {
 			return explainExpiry(ctx, err)
@@ -138,22 +140,16 @@ func (t attempt) answer(ctx context.Context) (context.Context, context.CancelFun
 }
 
 // try runs a call on one server. If the server's root is unknown, it fetches the signed bundle and tries again.
-func (c *Client) try(
-	ctx context.Context, a Address, own *trust.Identity, t attempt,
-	do func(context.Context, *grpc.ClientConn, attempt) error,
-) error {
-	err := c.tryOnce(ctx, a, own, t, do)
-	if u, is := errors.AsType[*Untrusted](err); is && c.recover(ctx, a, u.Cause) {
-		err = c.tryOnce(ctx, a, own, t, do)
+func (c *Client) try(ctx context.Context, own *trust.Identity, t attempt, do callFunc) error {
+	err := c.tryOnce(ctx, own, t, do)
+	if u, is := errors.AsType[*Untrusted](err); is && c.recover(ctx, t.to, u.Cause) {
+		err = c.tryOnce(ctx, own, t, do)
 	}
 	return err
 }
 
 // tryOnce runs a call on one connection. It ends the call if the bundle key is overruled meanwhile.
-func (c *Client) tryOnce(
-	ctx context.Context, a Address, own *trust.Identity, t attempt,
-	do func(context.Context, *grpc.ClientConn, attempt) error,
-) (failure error) {
+func (c *Client) tryOnce(ctx context.Context, own *trust.Identity, t attempt, do callFunc) (failure error) {
 	era := c.config.PinnedTrust.currentEra()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -164,10 +160,10 @@ func (c *Client) tryOnce(
 		}
 	}()
 	var untrusted atomic.Pointer[Untrusted]
-	conn := c.takeIdle(a, own)
+	conn := c.takeIdle(t.to, own)
 	if conn == nil {
 		var err error
-		if conn, err = c.dial(a, own, &untrusted); err != nil {
+		if conn, err = c.dial(t.to, own, &untrusted); err != nil {
 			return err
 		}
 		if err := connect(ctx, conn, t); err != nil {
@@ -181,7 +177,7 @@ func (c *Client) tryOnce(
 		return &Untrusted{Err: err, Cause: u.Cause, File: u.File}
 	}
 	if r, ok := errors.AsType[*Refused](err); ok && r.Code == codes.ResourceExhausted && t.last && t.left == t.all {
-		c.keepIdle(idleConnection{a, own, conn, era})
+		c.keepIdle(idleConnection{t.to, own, conn, era})
 		return err
 	}
 	conn.Close()
@@ -198,26 +194,20 @@ func connect(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 	defer cancel()
 	conn.Connect()
 	for {
-		switch state := conn.GetState(); state {
-		case connectivity.Ready, connectivity.TransientFailure:
+		state := conn.GetState()
+		if state == connectivity.Ready || state == connectivity.TransientFailure {
 			return nil
-		default:
-			if !conn.WaitForStateChange(within, state) {
-				if ctx.Err() != nil {
-					return ctx.Err()
-				}
-				return fmt.Errorf("%w within %s", errUnconnected, limit.Round(time.Millisecond))
-			}
+		}
+		if !conn.WaitForStateChange(within, state) {
+			return cmp.Or(ctx.Err(), fmt.Errorf("%w within %s", errUnconnected, limit.Round(time.Millisecond)))
 		}
 	}
 }
 
 // shouldFailOver reports whether to try another server at once.
 func shouldFailOver(err error) bool {
-	if _, ok := errors.AsType[*streamClosed](err); ok {
-		return false
-	}
-	return retryable(err)
+	_, hadUpdate := errors.AsType[*streamClosed](err)
+	return !hadUpdate && retryable(err)
 }
 
 // retryable reports whether another server may succeed.

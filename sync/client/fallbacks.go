@@ -45,11 +45,8 @@ func (t *NamingTable) firstRefusal() string {
 	return name + ": " + t.refused[name]
 }
 
-// unsaved says which file lacks the newest bundle, or returns "". a may be nil.
+// unsaved says which file lacks the newest bundle, or returns "".
 func (a *PinnedTrust) unsaved() string {
-	if a == nil {
-		return ""
-	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.dirty && (durable.Prefixes{a.config.File}).Retry() == nil { // the disk works again

@@ -94,30 +94,34 @@ func (d *Federation) read(s trust.SignedFederation) (*federationState, error) {
 	if err := s.Verify(d.config.Anchor.Key()); err != nil {
 		return nil, err
 	}
-	var m chanceryv1.Federation
-	if err := proto.Unmarshal(s.Federation, &m); err != nil {
-		return nil, fmt.Errorf("reading signed federation: %w", err)
-	}
-	own, err := trust.ParseDomain(m.GetTrustDomain())
-	if err != nil {
-		return nil, fmt.Errorf("reading signed federation: %w", err)
-	}
-	if d.config.Anchor.Bundle().Of(own) == nil {
-		return nil, fmt.Errorf(
-			"reading signed federation: it is for agents of %s, which is not one of this agent's trust domains", own)
-	}
-	w := &federationState{version: m.GetVersion()}
-	w.bundles, err = parseFederatedBundles(&m)
-	if err != nil {
-		return nil, fmt.Errorf("reading signed federation: %w", err)
-	}
-	m.Version = 0
-	m.TrustDomain = "" // a migration changes the name
-	w.content, err = proto.MarshalOptions{Deterministic: true}.Marshal(&m)
+	w, err := d.decode(s.Federation)
 	if err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
 	}
 	return w, nil
+}
+
+func (d *Federation) decode(data []byte) (*federationState, error) {
+	var m chanceryv1.Federation
+	if err := proto.Unmarshal(data, &m); err != nil {
+		return nil, err
+	}
+	own, err := trust.ParseDomain(m.GetTrustDomain())
+	if err != nil {
+		return nil, err
+	}
+	if d.config.Anchor.Bundle().Of(own) == nil {
+		return nil, fmt.Errorf("it is for agents of %s, which is not one of this agent's trust domains", own)
+	}
+	w := &federationState{version: m.GetVersion()}
+	w.bundles, err = parseFederatedBundles(&m)
+	if err != nil {
+		return nil, err
+	}
+	m.Version = 0
+	m.TrustDomain = "" // a migration changes the name
+	w.content, err = proto.MarshalOptions{Deterministic: true}.Marshal(&m)
+	return w, err
 }
 
 func parseFederatedBundles(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
@@ -134,10 +138,7 @@ func parseFederatedBundles(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
 			return nil, fmt.Errorf("%s follows %s; trust domains must be sorted and unique", td, out[i-1].Domain())
 		}
 		roots, err := ParseCertificates(b.GetRoots())
-		if len(b.GetRoots()) == 0 {
-			err = nil // nothing of the domain is trusted
-		}
-		if err != nil {
+		if err != nil && len(b.GetRoots()) > 0 { // without roots, nothing of the domain is trusted
 			return nil, fmt.Errorf("roots of %s: %w", td, err)
 		}
 		next, err := trust.NewBundle(td, b.GetSequence(), roots)

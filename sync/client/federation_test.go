@@ -20,7 +20,7 @@ import (
 
 // pinned returns a PinnedTrust that has pinned key, for a CA that has migrated from old.test to new.test.
 func pinned(key ed25519.PrivateKey) *PinnedTrust {
-	a := must(OpenPinnedTrust(PinnedTrustConfig{Domain: must(trust.ParseDomain("old.test"))}))
+	a := OpenPinnedTrust(PinnedTrustConfig{Domain: must(trust.ParseDomain("old.test"))})
 	b := &chanceryv1.Bundle{TrustDomain: "new.test", Generation: 1, Roots: [][]byte{newRoot("own").Raw}, Kin: []*chanceryv1.DomainRoots{{TrustDomain: "old.test"}}}
 	s := trust.SignBundle(key, must(proto.Marshal(b)))
 	must(a.Take(nil, &chanceryv1.SignedBundle{Bundle: s.Bundle, Signature: s.Signature, Key: s.Key}))
@@ -132,7 +132,7 @@ func TestD6UpdatesOfFederatedDomains(t *testing.T) {
 	if d = OpenFederation(c); d.current != nil || !strings.Contains(log.String(), "cannot load the cached") {
 		t.Errorf("what another key has signed counts; the log has %s", &log)
 	}
-	c.Anchor = must(OpenPinnedTrust(PinnedTrustConfig{Domain: must(trust.ParseDomain("old.test"))}))
+	c.Anchor = OpenPinnedTrust(PinnedTrustConfig{Domain: must(trust.ParseDomain("old.test"))})
 	if err := OpenFederation(FederationConfig{Anchor: c.Anchor}).Take(signFederation(key, "new.test", 8)); err == nil || !strings.Contains(err.Error(), "no pinned bundle key") {
 		t.Errorf("without a pinned key: %v", err)
 	}

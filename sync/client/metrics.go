@@ -14,7 +14,7 @@ import (
 
 // Metrics holds the metrics of the Sync stream.
 type Metrics struct {
-	connected       *streamCount
+	connected       atomic.Int32 // open streams
 	lastUpdate      prometheus.Gauge
 	updates         *prometheus.CounterVec // by result
 	inconsistencies *prometheus.CounterVec // by kind
@@ -28,7 +28,7 @@ type Metrics struct {
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	f := promauto.With(reg)
 	m := &Metrics{
-		registry: reg, connected: new(streamCount),
+		registry: reg,
 		lastUpdate: f.NewGauge(prometheus.GaugeOpts{
 			Name: "chancery_agent_sync_last_update_timestamp_seconds",
 			Help: "Unix time at which roots and CRLs were last applied.",
@@ -57,12 +57,6 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	}
 	return m
 }
-
-// streamCount is a gauge that can be read.
-type streamCount struct{ atomic.Int32 }
-
-func (n *streamCount) Inc() { n.Add(1) }
-func (n *streamCount) Dec() { n.Add(-1) }
 
 // Connected reports whether a Sync stream is open.
 func (m *Metrics) Connected() bool { return m.connected.Load() > 0 }

@@ -31,7 +31,7 @@ func migrated(generation uint64, next *x509.Certificate, old ...*x509.Certificat
 func lineAgent(t *testing.T, w *world, key ed25519.PrivateKey, s *signing) client.Config {
 	c := w.config()
 	c.Servers = []string{s.addr}
-	c.PinnedTrust = must(client.OpenPinnedTrust(client.PinnedTrustConfig{File: pinned(t, w, key), Domain: td}))
+	c.PinnedTrust = client.OpenPinnedTrust(client.PinnedTrustConfig{File: pinned(t, w, key), Domain: td})
 	return c
 }
 
@@ -125,7 +125,7 @@ func TestD15AFirstContactDuringAMigration(t *testing.T) {
 			config.Roots = func() ([]*x509.Certificate, error) {
 				return []*x509.Certificate{before.made.Root, after.made.Root}, nil
 			}
-			config.PinnedTrust = must(client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: td}))
+			config.PinnedTrust = client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: td})
 			if c.want == "" {
 				a := before.startSync(config)
 				st := s.next(t)

@@ -49,8 +49,8 @@ type NamingTable struct {
 	all               map[string]*subscription
 	leaving           int            // how many of them are gone
 	subscribed        []string       // sorted names; nil if out of date
-	subscribedChanged notify.Guarded // asked has changed
-	waiting           bool           // a notification of asks is scheduled
+	subscribedChanged notify.Guarded // subscribed has changed
+	waiting           bool           // a notification of subscribedChanged is scheduled
 	known             map[string][]trust.ID
 	changed           notify.Guarded // known has changed
 	refused           map[string]string
@@ -153,7 +153,7 @@ func (t *NamingTable) Subscribe(name string) error {
 	case e == nil:
 		e = new(subscription)
 		t.all[strings.Clone(name)] = e
-		t.ask()
+		t.scheduleRequest()
 	case e.gone:
 		e.gone = false
 		t.leaving--
@@ -204,7 +204,7 @@ func (t *NamingTable) forget(names ...string) {
 		delete(known, name)
 		delete(t.refused, name)
 	}
-	t.ask()
+	t.scheduleRequest()
 	t.set(known)
 }
 
@@ -218,8 +218,8 @@ func (t *NamingTable) set(known map[string][]trust.ID) {
 	t.changed.Notify()
 }
 
-// ask schedules a request with the changed subscriptions. The caller holds mu.
-func (t *NamingTable) ask() {
+// scheduleRequest schedules a request with the changed subscriptions. The caller holds mu.
+func (t *NamingTable) scheduleRequest() {
 	t.subscribed = nil
 	if t.waiting {
 		return

@@ -85,7 +85,7 @@ type pinnedFile struct {
 
 // OpenPinnedTrust loads the pinned trust state. An unreadable or invalid file is logged and ignored; the key is then
 // pinned again from the next verified server.
-func OpenPinnedTrust(c PinnedTrustConfig) (*PinnedTrust, error) {
+func OpenPinnedTrust(c PinnedTrustConfig) *PinnedTrust {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	a := &PinnedTrust{config: c}
 	a.era, a.endEra = context.WithCancel(context.Background())
@@ -97,7 +97,7 @@ func OpenPinnedTrust(c PinnedTrustConfig) (*PinnedTrust, error) {
 			"file", c.File, "reason", err.Error())
 	}
 	a.configure(c.Pin)
-	return a, nil
+	return a
 }
 
 func (a *PinnedTrust) load() error {
@@ -151,7 +151,7 @@ func (a *PinnedTrust) parse(data []byte) error {
 	return nil
 }
 
-// read parses a signed bundle that was already verified, and reports whether it requires endorsed servers.
+// read parses a signed bundle without verifying it, and reports whether it requires endorsed servers.
 func (a *PinnedTrust) read(s trust.SignedBundle) (_ *trust.Bundle, endorsed bool, _ error) {
 	var b chanceryv1.Bundle
 	if err := proto.Unmarshal(s.Bundle, &b); err != nil {
@@ -400,14 +400,15 @@ func (a *PinnedTrust) saveBundle() error {
 	for _, l := range a.removed {
 		c.Left = append(c.Left, l[:])
 	}
-	data, err := json.Marshal(&c)
+	return writeJSON(a.config.File, &c)
+}
+
+func writeJSON(path string, content any) error {
+	data, err := json.Marshal(content)
 	if err != nil {
 		return err
 	}
-	return durable.Bounded(a.config.File, func() error {
-		return durable.Replace(a.config.File, append(data, '\n'),
-			0o600)
-	})
+	return durable.Bounded(path, func() error { return durable.Replace(path, append(data, '\n'), 0o600) })
 }
 
 // pinRemedy says what to do if a server has another key. Removing the file would also let a thief in.

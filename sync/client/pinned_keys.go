@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -67,11 +66,7 @@ func (a *PinnedTrust) saveKeys() error {
 			return sys.IgnoreMissing(durable.RemoveFile(a.keysPath()))
 		})
 	}
-	data, err := json.Marshal(keysFile{keysFormat, pin, a.keys})
-	if err != nil {
-		return err
-	}
-	return durable.Bounded(a.keysPath(), func() error { return durable.Replace(a.keysPath(), append(data, '\n'), 0o600) })
+	return writeJSON(a.keysPath(), keysFile{keysFormat, pin, a.keys})
 }
 
 // setKeys changes the accepted keys. If the earlier ones are overruled, it ends all calls. The caller holds mu.

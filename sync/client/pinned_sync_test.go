@@ -137,7 +137,7 @@ func TestD6RotationSleptThrough(t *testing.T) {
 		c.Servers = []string{s.addr}
 		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		c.RootsAt = "serverRoots, roots.pem"
-		c.PinnedTrust = must(client.OpenPinnedTrust(client.PinnedTrustConfig{File: file, Domain: td, Logger: c.Logger}))
+		c.PinnedTrust = client.OpenPinnedTrust(client.PinnedTrustConfig{File: file, Domain: td, Logger: c.Logger})
 		if len(roots) > 0 {
 			c.Roots = func() ([]*x509.Certificate, error) { return roots, nil }
 		}
@@ -197,7 +197,7 @@ func pinned(t *testing.T, w *world, key ed25519.PrivateKey) string {
 	file := filepath.Join(t.TempDir(), "bundle")
 	c := w.config()
 	c.Servers = []string{w.newSigning(key, 1, w.made.Root).addr}
-	c.PinnedTrust = must(client.OpenPinnedTrust(client.PinnedTrustConfig{File: file, Domain: td}))
+	c.PinnedTrust = client.OpenPinnedTrust(client.PinnedTrustConfig{File: file, Domain: td})
 	wantIssued(t, client.New(c))
 	return file
 }
@@ -337,7 +337,7 @@ func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 	ahead := w.newSigning(key, 2, w.made.Root, next.Root)
 	behind := w.newSigning(key, 1, w.made.Root)
 	other := w.newSigning(key, 1, w.made.Root)
-	kept := must(client.OpenPinnedTrust(client.PinnedTrustConfig{File: filepath.Join(t.TempDir(), "bundle"), Domain: td}))
+	kept := client.OpenPinnedTrust(client.PinnedTrustConfig{File: filepath.Join(t.TempDir(), "bundle"), Domain: td})
 	agent := func(all ...*signing) *client.Client {
 		c := w.config()
 		c.PinnedTrust = kept
@@ -380,7 +380,7 @@ func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
 	b := w.newSigning(key, 1, w.made.Root)
 	c := w.config()
 	c.Servers = []string{a.addr, b.addr}
-	c.PinnedTrust = must(client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: td}))
+	c.PinnedTrust = client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: td})
 	agent := w.startSync(client.Behind(c, 200*time.Millisecond))
 	push := func(st *syncStream, s *signing, version uint64, number int64) *chanceryv1.SyncRequest {
 		u := w.update(version, number)

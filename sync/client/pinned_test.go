@@ -56,7 +56,7 @@ func sign(key ed25519.PrivateKey, b *chanceryv1.Bundle) *chanceryv1.SignedBundle
 func open(t *testing.T, dir string) (*PinnedTrust, *strings.Builder) {
 	t.Helper()
 	log := new(strings.Builder)
-	return must(OpenPinnedTrust(PinnedTrustConfig{File: filepath.Join(dir, "bundle"), Domain: td, Logger: slog.New(slog.NewTextHandler(log, nil))})), log
+	return OpenPinnedTrust(PinnedTrustConfig{File: filepath.Join(dir, "bundle"), Domain: td, Logger: slog.New(slog.NewTextHandler(log, nil))}), log
 }
 
 // After the first signed bundle, only its key can change the roots, also after a restart.
@@ -227,7 +227,7 @@ func TestD10TheLineage(t *testing.T) {
 		return b
 	}
 	file := filepath.Join(t.TempDir(), "bundle")
-	open := func() *PinnedTrust { return must(OpenPinnedTrust(PinnedTrustConfig{File: file, Domain: old})) }
+	open := func() *PinnedTrust { return OpenPinnedTrust(PinnedTrustConfig{File: file, Domain: old}) }
 	a := open()
 	first := bundle(1, r1)
 	first.TrustDomain = "old"
@@ -274,7 +274,7 @@ func TestD10TheLineage(t *testing.T) {
 // Any file content gives an error, or a bundle that the file's pinned key has signed.
 func FuzzParse(f *testing.F) {
 	dir := f.TempDir()
-	a := must(OpenPinnedTrust(PinnedTrustConfig{File: filepath.Join(dir, "bundle"), Domain: td}))
+	a := OpenPinnedTrust(PinnedTrustConfig{File: filepath.Join(dir, "bundle"), Domain: td})
 	must(a.Take(nil, sign(newKey(), bundle(1, newRoot("one")))))
 	f.Add(must(os.ReadFile(filepath.Join(dir, "bundle"))))
 	f.Add([]byte(`{"format":1}`))

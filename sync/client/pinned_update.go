@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -151,16 +149,12 @@ func restoredSince(b *trust.Bundle, crls, held *trust.CRLs) bool {
 
 // Introduce pins the key of a signed bundle that includes the configured trust domain, if the sender verifies against
 // that bundle.
-func (a *PinnedTrust) Introduce(signed *chanceryv1.SignedBundle, vouches func(*trust.Bundle) error) error {
-	var plain chanceryv1.Bundle
-	if err := proto.Unmarshal(signed.GetBundle(), &plain); err != nil {
-		return fmt.Errorf("reading signed bundle: %w", err)
-	}
-	bundle, err := ParseBundle(a.config.Domain, &plain)
+func (a *PinnedTrust) Introduce(signed *chanceryv1.SignedBundle, verify func(*trust.Bundle) error) error {
+	bundle, _, err := a.read(signedOf(signed))
 	if err != nil {
 		return err
 	}
-	if err := vouches(bundle); err != nil {
+	if err := verify(bundle); err != nil {
 		return fmt.Errorf("verifying against the update's own bundle: %w", err)
 	}
 	_, err = a.Take(nil, signed)

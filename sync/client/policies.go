@@ -161,10 +161,7 @@ func keyOf(w policy.Workload) string {
 	if len(w.Labels) == 0 {
 		w.Labels = nil
 	}
-	data, err := json.Marshal(&w)
-	if err != nil {
-		data = []byte(fmt.Sprint(w)) // unreachable: strings and maps of strings always marshal
-	}
+	data, _ := json.Marshal(&w) // strings and maps of strings always marshal
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:16])
 }
@@ -210,10 +207,8 @@ func (t *PolicyTable) Subscriptions() ([]*chanceryv1.PolicyWorkload, <-chan stru
 		Acknowledged: t.updateAcknowledged(&state), Consumers: uint32(max(state.Consumers, 0)),
 	}
 	if g := t.workload.Gateway; g != nil {
-		data, err := json.Marshal(g)
-		if err == nil {
-			w.Gateway = string(data)
-		}
+		data, _ := json.Marshal(g) // it has only strings and a bool
+		w.Gateway = string(data)
 	}
 	if t.grace.set != nil {
 		w.Newer = t.grace.why.lower
@@ -297,7 +292,7 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	known := t.known.with(sent, overruled != nil)
 	if differs || !maps.Equal(known, t.known) {
 		t.file.dirty.Store(true)
-		t.requestSave()
+		notify.Wake(t.wake)
 	}
 	t.set = set
 	t.number = number
@@ -379,13 +374,8 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 // save writes unsaved changes, and schedules a retry if that fails.
 func (t *PolicyTable) save() {
 	if !t.file.flush(t.snapshot) {
-		t.requestSave()
+		notify.Wake(t.wake)
 	}
-}
-
-// requestSave wakes Run.
-func (t *PolicyTable) requestSave() {
-	notify.Wake(t.wake)
 }
 
 // snapshot returns the contents of the cache file.

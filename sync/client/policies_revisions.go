@@ -87,10 +87,8 @@ func (r resourceVersions) list() (all []storedVersion) {
 // with returns the readings after a set with the readings sent was accepted. It keeps the higher value of each, unless
 // the set was accepted although it is older.
 func (r resourceVersions) with(sent resourceVersions, acceptedOlder bool) resourceVersions {
-	next := maps.Clone(r)
-	if next == nil {
-		next = resourceVersions{}
-	}
+	next := resourceVersions{}
+	maps.Copy(next, r)
 	for at, n := range sent {
 		if acceptedOlder || n > next[at] {
 			next[at] = n

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // resourceType is the agent's side of one kind of resource, on one Sync stream. To add a type, implement this interface
@@ -69,10 +70,8 @@ func subscribe(types []resourceType, m *chanceryv1.SyncRequest) (changed <-chan 
 			continue
 		}
 		go func() {
-			select {
-			case <-one:
+			if clock.Await(ctx, one) {
 				cancel()
-			case <-ctx.Done():
 			}
 		}()
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/trust"
@@ -33,9 +32,7 @@ func (c *Client) usable(s *Connection) bool { return s != nil && (s.Only || !c.s
 
 // callOverStream runs a call on the stream's connection. The result is final if another connection would not change
 // it. Otherwise the caller proceeds as usual, and a server that failed is tried last.
-func (c *Client) callOverStream(
-	ctx context.Context, s *Connection, do func(context.Context, *grpc.ClientConn, attempt) error,
-) (final bool, err error) {
+func (c *Client) callOverStream(ctx context.Context, s *Connection, do callFunc) (final bool, err error) {
 	// With several servers, one that hangs delays the call no longer than one that is unreachable.
 	most := connectTime
 	if s.Only {

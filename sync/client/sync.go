@@ -215,8 +215,8 @@ func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) 
 			if !began {
 				began = true
 				silence.Stop()
-				w.config.Metrics.connected.Inc()
-				defer w.config.Metrics.connected.Dec()
+				w.config.Metrics.connected.Add(1)
+				defer w.config.Metrics.connected.Add(-1)
 				conn.WaitForStateChange(ctx, connectivity.Connecting) // gRPC lets calls through before it reports Ready
 				w.leave = w.active.Join(&Connection{To: t.to, Only: t.all == 1, Conn: conn})
 				defer w.leave()

@@ -45,8 +45,7 @@ func (w *syncStream) applyFederation(m *chanceryv1.SignedFederation) {
 	w.federationError = err.Error()
 	_, w.federationOlder = errors.AsType[*trust.Older](err)
 	if w.federationOlder {
-		w.config.Logger.Info("this server has older federated bundles than a previous one",
-			"reason", err.Error())
+		w.config.Logger.Info("this server has older federated bundles than a previous one", "reason", err.Error())
 		return
 	}
 	w.config.Logger.Error("rejected federated bundles from the server; keeping the previous ones",

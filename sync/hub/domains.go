@@ -36,7 +36,7 @@ func (h *Hub) Former(d trust.Domain) (some []Former, all int) {
 			return name == d.URI() || strings.HasPrefix(name, d.URI()+"/")
 		})
 		if len(names) > 0 {
-			some = append(some, Former{"agent " + s.id + " at " + s.remote, names})
+			some = append(some, Former{s.name(), names})
 		}
 	}
 	h.mu.Unlock()
@@ -49,20 +49,14 @@ func (h *Hub) keepFormer(s *stream, names []string) {
 	if slices.Equal(s.former, names) {
 		return
 	}
-	size := 0
-	for _, name := range s.former {
-		size -= len(name)
-	}
-	h.former += size
-	size = 0
+	h.former -= collect.Sum(s.former, func(name string) int { return len(name) })
 	for i, name := range names {
-		if h.former+size+len(name) > maxAllFormer {
+		if h.former+len(name) > maxAllFormer {
 			names = names[:i]
 			break
 		}
-		size += len(name)
+		h.former += len(name)
 	}
-	h.former += size
 	s.former = slices.Clone(names)
 }
 

@@ -80,7 +80,7 @@ type Hub struct {
 	start     time.Time
 	rejected  prometheus.Counter
 	closing   chan struct{} // closed by Close
-	closeOnce sync.Once     // closes ending
+	closeOnce sync.Once
 	naming    *serviceRegistry
 	jwt       jwtType
 	mesh      meshType
@@ -184,10 +184,10 @@ func New(c Config) *Hub {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	h := &Hub{
 		config: c, start: time.Now(), closing: make(chan struct{}),
-		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{},
+		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{}, volume: volume{},
 		slots: quota.NewKeyed(maxAgents, maxKeyAgents), reportBytes: quota.NewKeyed(maxReportBytes, maxKeyReportBytes),
 		naming:   newServiceRegistry(c),
-		policies: NewPolicyRegistry(PolicyConfig{Subscribe: c.Policies.Subscribe, At: c.Policies.At, Logger: c.Logger}),
+		policies: NewPolicyRegistry(c.Policies, c.Logger),
 	}
 	if c.Mesh != nil {
 		h.mesh = meshType{all: c.Mesh, tableOf: c.ClusterMesh, server: meshtable.Server{Done: h.closing}}
@@ -228,8 +228,7 @@ func (h *Hub) Published() time.Time {
 func (h *Hub) SVIDs() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	agents, _ := h.counts()
-	return max(agents, h.kept)
+	return max(len(h.streams), h.kept)
 }
 
 // Ledger returns the ledger that receives the agents' reports about their consumers.
@@ -246,10 +245,6 @@ func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.problemReports
 func (h *Hub) Counts() (agents, acknowledged int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.counts()
-}
-
-func (h *Hub) counts() (agents, acknowledged int) {
 	for s := range h.streams {
 		if h.current != nil && s.acknowledged >= h.current.content {
 			acknowledged++
@@ -304,9 +299,6 @@ func (h *Hub) Served() (all []*chanceryv1.ServedByAgent, omitted uint64) {
 func (h *Hub) Issued(api, id string, notAfter time.Time) {
 	h.issuedMu.Lock()
 	defer h.issuedMu.Unlock()
-	if h.volume == nil {
-		h.volume = volume{}
-	}
 	h.volume.add(id, notAfter)
 	_, path, _ := strings.Cut(strings.TrimPrefix(id, "spiffe://"), "/")
 	key := holder{api, cmp.Or(path, id)}

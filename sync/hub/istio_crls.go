@@ -23,23 +23,24 @@ func (h *Hub) IstioCRLs(cluster string) (ztunnel, sidecars bool) {
 
 // istioNotEnforcing describes those of the Istio API's identities whose proxies may not enforce CRLs.
 func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
+	if len(ids) == 0 {
+		return nil
+	}
 	type holders struct{ any, ignoresCRLs, sidecar bool }
 	byID := map[string]holders{}
 	setups := map[string]enforcement.Setup{}
-	if len(ids) > 0 && h.Ledger() != nil {
-		for _, holding := range h.Ledger().Holdings(now) {
-			c := holding.Client
-			if c.API != Istio {
-				continue
-			}
-			if _, known := setups[c.Cluster]; !known {
-				setups[c.Cluster] = enforcement.CRLs(h.IstioCRLs(c.Cluster))
-			}
-			e := dataplane.OfClient(c.API, c.Caller, c.Identity)
-			was := byID[c.Identity]
-			blind := enforcement.Revocation.On(e, setups[c.Cluster]).Outcome != enforcement.Enforced
-			byID[c.Identity] = holders{true, was.ignoresCRLs || blind, was.sidecar || e == dataplane.Istio}
+	for _, holding := range h.Ledger().Holdings(now) {
+		c := holding.Client
+		if c.API != Istio {
+			continue
 		}
+		if _, known := setups[c.Cluster]; !known {
+			setups[c.Cluster] = enforcement.CRLs(h.IstioCRLs(c.Cluster))
+		}
+		e := dataplane.OfClient(c.API, c.Caller, c.Identity)
+		was := byID[c.Identity]
+		blind := enforcement.Revocation.On(e, setups[c.Cluster]).Outcome != enforcement.Enforced
+		byID[c.Identity] = holders{true, was.ignoresCRLs || blind, was.sidecar || e == dataplane.Istio}
 	}
 	var blind, sidecars []string
 	for _, id := range ids {

@@ -30,22 +30,15 @@ type PolicySubscription interface {
 	Close()
 }
 
-// PolicyConfig configures a PolicyRegistry.
-type PolicyConfig struct {
+// PolicySource supplies the policies of workloads.
+type PolicySource struct {
 	// Subscribe subscribes to a workload's policies, and must not block. It may be called twice for equal workloads. If it
 	// is nil, agents are sent nothing and keep what another server sent. A subscription costs a goroutine unless it has
 	// the method OnChange, like attach.Subscription.
 	Subscribe func(policy.Workload) PolicySubscription
 	// At calls look while the inputs of the sets cannot change, and returns the resource versions observed at that
 	// moment, or nil if they are unknown. Optional.
-	At     func(look func()) []ResourceVersion
-	Logger *slog.Logger // nil: nothing is logged
-}
-
-// PolicySource is the part of PolicyConfig that supplies policies.
-type PolicySource struct {
-	Subscribe func(policy.Workload) PolicySubscription
-	At        func(look func()) []ResourceVersion
+	At func(look func()) []ResourceVersion
 }
 
 // PolicyReport is the state of one workload of one connected agent.
@@ -73,7 +66,8 @@ type PolicyReport struct {
 // of its own identity, node or machine.
 // Nothing is sent until the source is synced, so that agents keep the policies they have.
 type PolicyRegistry struct {
-	config   PolicyConfig
+	source   PolicySource
+	logger   *slog.Logger
 	warnings rate.Sometimes // limits how often warnings are logged
 
 	mu      sync.Mutex // guards the fields below, and those of streams, items and entries
@@ -154,12 +148,11 @@ func (p policyProblem) size() int {
 	return size
 }
 
-// NewPolicyRegistry returns an empty registry.
-func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
-	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+// NewPolicyRegistry returns an empty registry. The logger may be nil.
+func NewPolicyRegistry(source PolicySource, logger *slog.Logger) *PolicyRegistry {
 	return &PolicyRegistry{
-		problems: map[*policyItem]struct{}{},
-		config:   c, warnings: rate.Sometimes{Interval: time.Minute},
+		source: source, logger: cmp.Or(logger, slog.New(slog.DiscardHandler)),
+		problems: map[*policyItem]struct{}{}, warnings: rate.Sometimes{Interval: time.Minute},
 		bytes:   quota.NewKeyed(maxPolicyBytes, maxKeyPolicyBytes),
 		entries: map[workloadKey]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
 		cache: map[uint64]weak.Pointer[encodedSet]{}, namespaces: namespaceQuota{Limit: subscriptionLimit},
@@ -204,7 +197,7 @@ func (s *PolicyStream) Close() {
 // Subscribe replaces the stream's subscriptions and reports. They must have passed CheckWorkloads.
 func (s *PolicyStream) Subscribe(workloads []*chanceryv1.PolicyWorkload) {
 	d := s.registry
-	if d.config.Subscribe == nil {
+	if d.source.Subscribe == nil {
 		return
 	}
 	var registrations *chanceryv1.MachineRegistrations
@@ -242,7 +235,7 @@ func (s *PolicyStream) Subscribe(workloads []*chanceryv1.PolicyWorkload) {
 		it, err := d.add(s, w)
 		if err != nil {
 			d.warnings.Do(func() {
-				d.config.Logger.Warn("refusing an agent's policy subscription",
+				d.logger.Warn("refusing an agent's policy subscription",
 					"agent", s.agent, "workload", w.GetNamespace()+"/"+w.GetName(), "reason", err.Error())
 			})
 			continue
@@ -350,7 +343,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			p.failure = err.Error()
 			d.setProblem(it, p)
 			d.warnings.Do(func() {
-				d.config.Logger.Warn("cannot send a workload's policies to an agent",
+				d.logger.Warn("cannot send a workload's policies to an agent",
 					"agent", s.agent, "workload", new(it.workload()).String(), "reason", err.Error())
 			})
 			continue

@@ -92,9 +92,8 @@ func check(w *chanceryv1.PolicyWorkload) error {
 }
 
 func isName(s string) bool {
-	return s != "" && len(s) <= maxName && strings.IndexFunc(s, func(r rune) bool {
-		return r <= ' ' || r >= 0x7f || r == '/'
-	}) < 0
+	invalid := func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }
+	return s != "" && len(s) <= maxName && !strings.ContainsFunc(s, invalid)
 }
 
 // read converts a requested workload to the policy model.

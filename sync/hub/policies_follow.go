@@ -13,7 +13,7 @@ func (d *PolicyRegistry) follow(it *policyItem) {
 	if it.stream.machine != nil {
 		it.subscription = d.followMachine(it)
 	} else {
-		it.subscription = d.config.Subscribe(it.workload())
+		it.subscription = d.source.Subscribe(it.workload())
 	}
 	if n, ok := it.subscription.(changeNotifier); ok {
 		n.OnChange(it.announce)

@@ -108,7 +108,7 @@ type machineState struct {
 // followMachine returns a subscription that starts with OnChange. The caller holds mu.
 func (d *PolicyRegistry) followMachine(it *policyItem) *machineSubscription {
 	m := &machineSubscription{
-		machine: it.stream.machine, entries: d.machineEntries, follow: d.config.Subscribe, workload: it.workload(),
+		machine: it.stream.machine, entries: d.machineEntries, follow: d.source.Subscribe, workload: it.workload(),
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.state.Store(new(machineState))

@@ -29,11 +29,10 @@ type ResourceVersion struct {
 	Failing       bool // the watch is failing
 }
 
-// SubscribedWorkload returns the reading with the same cluster and kind as n.
-func SubscribedWorkload(all []ResourceVersion, n *chanceryv1.PolicyReading) (ResourceVersion, bool) {
+// FindVersion returns the resource version with the same cluster and kind as n.
+func FindVersion(all []ResourceVersion, n *chanceryv1.PolicyReading) (ResourceVersion, bool) {
 	i := slices.IndexFunc(all, func(r ResourceVersion) bool {
-		return r.Cluster == n.GetCluster() &&
-			r.Kind == n.GetKind()
+		return r.Cluster == n.GetCluster() && r.Kind == n.GetKind()
 	})
 	if i < 0 {
 		return ResourceVersion{}, false
@@ -100,10 +99,10 @@ func (d *PolicyRegistry) current(items []*policyItem) (sets []*policy.Set, read 
 			sets = append(sets, it.current())
 		}
 	}
-	if d.config.At == nil || len(items) == 0 {
+	if d.source.At == nil || len(items) == 0 {
 		look()
 	} else {
-		read = d.config.At(look)
+		read = d.source.At(look)
 	}
 	return sets, read
 }
@@ -111,7 +110,7 @@ func (d *PolicyRegistry) current(items []*policyItem) (sets []*policy.Set, read 
 // resendWhenCaughtUp arranges to resend a set that the agent rejected as older, once the server has caught up. The
 // caller holds mu.
 func (d *PolicyRegistry) resendWhenCaughtUp(it *policyItem) {
-	if len(it.failure().newer) > 0 && d.config.At != nil && !d.waiting {
+	if len(it.failure().newer) > 0 && d.source.At != nil && !d.waiting {
 		d.waiting = true
 		go d.pollRevisions()
 	}
@@ -130,7 +129,7 @@ func (d *PolicyRegistry) resendIfAdvanced() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.waiting = false
-	read := d.config.At(func() {})
+	read := d.source.At(func() {})
 	for it := range d.problems {
 		newer := it.problem.newer
 		if len(newer) == 0 {
@@ -138,10 +137,10 @@ func (d *PolicyRegistry) resendIfAdvanced() bool {
 		}
 		d.waiting = true
 		read := ofCluster(read, it.stream.cluster)
-		if !it.resend && it.sent != nil && !slices.Equal(it.read, read) &&
-			slices.ContainsFunc(newer, func(n *chanceryv1.PolicyReading) bool {
-				return compareRevision(it.read, n) != compareRevision(read, n)
-			}) {
+		advanced := func(n *chanceryv1.PolicyReading) bool {
+			return compareRevision(it.read, n) != compareRevision(read, n)
+		}
+		if !it.resend && it.sent != nil && !slices.Equal(it.read, read) && slices.ContainsFunc(newer, advanced) {
 			it.resend = true
 			it.stream.wake()
 		}
@@ -153,7 +152,7 @@ func (d *PolicyRegistry) resendIfAdvanced() bool {
 type revisionState struct{ known, reaches, failing bool }
 
 func compareRevision(read []ResourceVersion, n *chanceryv1.PolicyReading) revisionState {
-	r, ok := SubscribedWorkload(read, n)
+	r, ok := FindVersion(read, n)
 	if !ok {
 		return revisionState{}
 	}

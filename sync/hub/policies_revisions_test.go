@@ -63,7 +63,7 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &revisionSource{}
 		attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
-		registry := NewPolicyRegistry(PolicyConfig{Subscribe: func(w policy.Workload) PolicySubscription { return attacher.Subscribe(w) }, At: b.at})
+		registry := NewPolicyRegistry(PolicySource{Subscribe: func(w policy.Workload) PolicySubscription { return attacher.Subscribe(w) }, At: b.at}, nil)
 		attacher.Replace("cluster east", nil)
 		open := func() *agent {
 			a := &agent{t: t}
@@ -135,7 +135,7 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 func TestSetAndResourceVersionsAreOfOneMoment(t *testing.T) {
 	b := &revisionSource{}
 	attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
-	registry := NewPolicyRegistry(PolicyConfig{Subscribe: func(w policy.Workload) PolicySubscription { return attacher.Subscribe(w) }, At: b.at})
+	registry := NewPolicyRegistry(PolicySource{Subscribe: func(w policy.Workload) PolicySubscription { return attacher.Subscribe(w) }, At: b.at}, nil)
 	attacher.Replace("cluster east", nil)
 	b.read(0, false, func() {})
 	woken := make(chan struct{}, 1)

@@ -18,7 +18,7 @@ import (
 func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 	h, connect := start(t)
 	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")
-	h.policies = NewPolicyRegistry(PolicyConfig{Subscribe: func(w policy.Workload) PolicySubscription { return a.Subscribe(w) }})
+	h.policies = NewPolicyRegistry(PolicySource{Subscribe: func(w policy.Workload) PolicySubscription { return a.Subscribe(w) }}, nil)
 	a.Ready("files")
 	publish(t, h, crl("1"))
 	one := connect("spiffe://td/ns/foo/sa/web")
@@ -66,10 +66,10 @@ func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 func TestPoliciesAreFollowedInTheAgentsCluster(t *testing.T) {
 	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
 	followed := "nothing"
-	registry := NewPolicyRegistry(PolicyConfig{Subscribe: func(w policy.Workload) PolicySubscription {
+	registry := NewPolicyRegistry(PolicySource{Subscribe: func(w policy.Workload) PolicySubscription {
 		followed = w.Cluster + " " + w.Name
 		return a.Subscribe(w)
-	}})
+	}}, nil)
 	s := &stream{id: "spiffe://td/ns/foo/sa/db", origin: evidence.Origin{Cluster: "west"}}
 	registry.open(s, func() {})
 	defer s.policies.Close()

@@ -31,7 +31,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, attacher: attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")}
-	w.registry = NewPolicyRegistry(PolicyConfig{Subscribe: func(x policy.Workload) PolicySubscription { return w.attacher.Share(x) }, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
+	w.registry = NewPolicyRegistry(PolicySource{Subscribe: func(x policy.Workload) PolicySubscription { return w.attacher.Share(x) }}, slog.New(slog.NewTextHandler(&w.log, nil)))
 	return w
 }
 
@@ -218,7 +218,7 @@ func TestReports(t *testing.T) {
 		a.Subscribe(nil)
 		eq(t, "problems without subscriptions", len(w.registry.problemReports()), 0)
 		// A server without policies sends nothing and tracks no workloads.
-		mute := NewPolicyRegistry(PolicyConfig{}).Open("a", "", "a", func() { t.Error("there is news") })
+		mute := NewPolicyRegistry(PolicySource{}, nil).Open("a", "", "a", func() { t.Error("there is news") })
 		mute.Subscribe([]*chanceryv1.PolicyWorkload{say})
 		eq(t, "parts", len(mute.Parts()), 0)
 		mute.Close()

@@ -89,12 +89,11 @@ func (h *Hub) Serve(c *Caller, g grpc.ServerStream) error {
 
 // newStream returns a caller's stream, and the timer of its end.
 func newStream(c *Caller) (s *stream, over *time.Timer) {
-	s = &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, quotaKey: c.ID + " " + c.Location}
-	s.origin = c.Origin
-	s.pod = c.Pod
-	s.access = c.Access
-	s.podNames = c.PodNames
-	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
+	s = &stream{
+		id: c.ID, remote: c.Remote, quotaKey: c.ID + " " + c.Location, origin: c.Origin, pod: c.Pod,
+		node: c.Node, machine: c.Machine, podNames: c.PodNames, access: c.Access,
+		timer: time.NewTimer(time.Hour), // reset whenever something is due
+	}
 	return s, time.NewTimer(c.lifetime(time.Now()))
 }
 

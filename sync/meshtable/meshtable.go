@@ -22,6 +22,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
@@ -71,11 +72,8 @@ func (s *Server) indexOf(table *Table) *index {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.indexes == nil {
-		s.indexes = map[*Table]*index{}
-	}
 	if s.indexes[table] == nil {
-		s.indexes[table] = newIndex(table, s.Done)
+		s.indexes = collect.Put(s.indexes, table, newIndex(table, s.Done))
 	}
 	return s.indexes[table]
 }

@@ -64,11 +64,7 @@ func newVersion(key string, value []byte) *version {
 		v.topics = []topicID{everyAgent}
 		return v
 	}
-	topics := r.Destination.Topics()
-	v.topics = make([]topicID, len(topics))
-	for i, t := range topics {
-		v.topics[i] = idOf(t)
-	}
+	v.topics = collect.Map(r.Destination.Topics(), idOf)
 	slices.Sort(v.topics)
 	v.ranges = mesh.RangesOf(r.Destination)
 	return v

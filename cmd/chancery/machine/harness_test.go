@@ -185,7 +185,7 @@ func (s *testServer) client(m *machinejoin.Machine, edits ...func(*client.Config
 	c := client.Config{
 		Servers: []string{s.addr}, Domain: m.Domain, ID: m.ID, Cluster: m.Cluster, Token: m.Token,
 		Roots:       client.RootsFile(m.RootsFile()),
-		PinnedTrust: pkitest.Must(client.OpenPinnedTrust(client.PinnedTrustConfig{File: m.BundleFile(), Domain: m.Domain})),
+		PinnedTrust: client.OpenPinnedTrust(client.PinnedTrustConfig{File: m.BundleFile(), Domain: m.Domain}),
 	}
 	for _, edit := range edits {
 		edit(&c)

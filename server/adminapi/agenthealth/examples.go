@@ -55,16 +55,16 @@ func (t tally) causeOf(x delivered.Lease, p *podwatch.Pod) (cause string, restar
 // endsWithRestart reports whether a refusal concerns the token, which a new pod gets anew.
 func endsWithRestart(reason string) bool { return strings.HasPrefix(reason, "TOKEN_") }
 
-// ofCluster ends the name of a pod or a node.
-func (t tally) ofCluster() string {
-	if len(t.config.Clusters) > 1 {
-		return " of cluster " + t.holder.Cluster
-	}
-	return ""
+func (t tally) podName(p *podwatch.Pod) string {
+	return "pod " + p.Namespace + "/" + p.Name + ofCluster(t.holder.Cluster, len(t.config.Clusters))
 }
 
-func (t tally) podName(p *podwatch.Pod) string {
-	return "pod " + p.Namespace + "/" + p.Name + t.ofCluster()
+// ofCluster ends the name of a pod or a node, if there are several clusters.
+func ofCluster(name string, clusters int) string {
+	if clusters < 2 {
+		return ""
+	}
+	return " of cluster " + name
 }
 
 // names returns the name of a workload, and that of the process which renews its SVID. p may be nil.
@@ -72,7 +72,7 @@ func (t tally) names(x delivered.Lease, p *podwatch.Pod) (name, restart string) 
 	h := t.holder
 	f := cmp.Or(x.Fault, new(delivered.Fault))
 	o := cmp.Or(h.Agent, new(delivered.Agent))
-	where := t.ofCluster()
+	where := ofCluster(t.holder.Cluster, len(t.config.Clusters))
 	pod := "pod " + cmp.Or(o.PodName, "of unknown name") + where
 	node := "node " + o.Node + where
 	if p != nil {

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
@@ -42,13 +43,10 @@ func (t *handshakeTable) add(host string) {
 			return
 		}
 	}
-	if t.hosts == nil {
-		t.hosts = map[string]rejections{}
-	}
 	if time.Since(r.last) > rejectionMemory {
 		r.count = 0
 	}
-	t.hosts[host] = rejections{r.count + 1, time.Now()}
+	t.hosts = collect.Put(t.hosts, host, rejections{r.count + 1, time.Now()})
 }
 
 // sweep drops the hosts that have stopped. mu is held.

@@ -292,9 +292,4 @@ func appendNodeKey(to []byte, cluster, node string) []byte {
 
 func (s *Service) nodeName(cluster, node string) string { return "node " + node + s.ofCluster(cluster) }
 
-func (s *Service) ofCluster(name string) string {
-	if len(s.config.Clusters) < 2 {
-		return ""
-	}
-	return " of cluster " + name
-}
+func (s *Service) ofCluster(name string) string { return ofCluster(name, len(s.config.Clusters)) }

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/rotate/evidence"
@@ -79,12 +80,7 @@ func (t tally) addWaiting(p *podwatch.Pod) {
 
 // leaseOf returns the worst lease of a pod, or the zero value.
 func (t tally) leaseOf(p *podwatch.Pod) delivered.Lease {
-	for _, x := range t.holder.Leases {
-		if x.Pod == p.Hash {
-			return x
-		}
-	}
-	return delivered.Lease{}
+	return collect.Find(t.holder.Leases, func(x delivered.Lease) bool { return x.Pod == p.Hash })
 }
 
 // lacksVolumes reports whether the CSI driver is known not to have mounted all volumes of a pod.

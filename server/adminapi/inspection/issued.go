@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -43,9 +44,6 @@ type issuedTable struct {
 func (t *issuedTable) add(h holder, c issuedCertificate) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.all == nil {
-		t.all = map[holder][]issuedCertificate{}
-	}
 	if c.issued.Sub(t.swept) > sweepInterval {
 		t.swept = c.issued
 		maps.DeleteFunc(t.all, func(_ holder, all []issuedCertificate) bool {
@@ -60,7 +58,7 @@ func (t *issuedTable) add(h holder, c issuedCertificate) {
 	if i := slices.IndexFunc(all, func(o issuedCertificate) bool { return o.id.Path() == c.id.Path() }); i >= 0 {
 		all[i] = c
 	} else if t.count < maxIssued {
-		t.all[h] = append(all, c)
+		t.all = collect.Put(t.all, h, append(all, c))
 		t.count++
 	}
 }

@@ -29,9 +29,7 @@ const (
 	maxWorkloadIssued   = 200
 )
 
-var (
-	validPodName = text.NewPattern(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
-)
+var validPodName = text.NewPattern(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 
 // subject is the pod or machine of a request. Apart from cluster, any field may be unknown.
 type subject struct {

@@ -231,8 +231,10 @@ func (s *recordSearch) matches(line []byte) bool {
 	t, event, ok := headOf(line)
 	events := s.query.GetEvents()
 	actor := s.query.GetActor()
-	if !ok || t.Before(s.since) || (len(events) > 0 && !slices.Contains(events, string(event))) ||
-		(actor != "" && !bytes.Contains(line, []byte(`"actor":`)) && !bytes.Contains(line, []byte(`"user":`))) {
+	if !ok || t.Before(s.since) || (len(events) > 0 && !slices.Contains(events, string(event))) {
+		return false
+	}
+	if actor != "" && !bytes.Contains(line, []byte(`"actor":`)) && !bytes.Contains(line, []byte(`"user":`)) {
 		return false
 	}
 	var r audit.Record

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
@@ -104,9 +105,7 @@ func (r *reader) send(write func() error) error {
 		}
 		freed := s.freed.Next()
 		s.mu.Unlock()
-		select {
-		case <-freed:
-		case <-r.ctx.Done():
+		if !clock.Await(r.ctx, freed) {
 			return status.FromContextError(r.ctx.Err()).Err()
 		}
 	}

@@ -202,7 +202,8 @@ func (s *Service) RefreshAdminCertificate(
 	case outdated && s.config.SVIDs.Tainted(issuer.Certificate()): // only the roots are worth having
 		out.Chain = rawOf(chain)
 	case outdated:
-		if !s.mayRefresh(id) {
+		// By person, so that a viewer can neither fill the logs during a rotation nor use up the admins' refreshes.
+		if _, ok := s.refreshes.Allow(id.Path()); !ok {
 			return nil, status.Error(codes.ResourceExhausted,
 				"too many certificates of this identity are being replaced; retry in a minute")
 		}
@@ -229,13 +230,6 @@ func (s *Service) RefreshAdminCertificate(
 		}
 	}
 	return out, nil
-}
-
-// mayRefresh limits the certificates that one person causes, so that a viewer can neither fill the logs during a
-// rotation nor use up the admins' refreshes.
-func (s *Service) mayRefresh(id trust.ID) bool {
-	_, ok := s.refreshes.Allow(id.Path())
-	return ok
 }
 
 // presented returns the caller's admin certificate. It verifies it again, because another Authenticator may have

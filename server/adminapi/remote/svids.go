@@ -73,6 +73,9 @@ func (s *SVIDs) scopesOf(id trust.ID) (names []string) {
 	return collect.Distinct(names)
 }
 
+// Listed reports whether the config gives an identity any access to the admin API.
+func (s *SVIDs) Listed(id trust.ID) bool { return s.roleOf(id) != 0 || len(s.scopesOf(id)) > 0 }
+
 // listings returns the IDs under which the config may list an identity.
 func (s *SVIDs) listings(id trust.ID) []trust.ID {
 	names := s.Document().Names(s.Domain)

@@ -151,7 +151,7 @@ func (f *fleet) startCluster(ctx context.Context, dir, name string) (*cluster, e
 	logger := slog.New(slog.DiscardHandler)
 	table := parts.Must(consumers.Open(consumers.Config{File: filepath.Join(dir, "agent.consumers"), Logger: logger}))
 	config := c.clientConfig(f.workload("bench", c.name))
-	config.PinnedTrust = parts.Must(client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: config.Domain, Logger: logger}))
+	config.PinnedTrust = client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: config.Domain, Logger: logger})
 	c.agent = agent.NewIdentityManager(agent.IdentityConfig{Client: config, Logger: logger, Table: table})
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup

@@ -240,10 +240,7 @@ func (p *player) agent(ctx context.Context, i int) error {
 		return err
 	}
 	defer table.Close()
-	kept, err := client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: p.domain, Logger: logger})
-	if err != nil {
-		return err
-	}
+	kept := client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: p.domain, Logger: logger})
 	k := agent.NewIdentityManager(agent.IdentityConfig{
 		Client: client.Config{
 			Servers: []string{p.share.Server}, Domain: p.domain, ID: id, Cluster: parts.ClusterName, PinnedTrust: kept,

@@ -1,8 +1,6 @@
 package ads
 
 import (
-	"maps"
-
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
@@ -87,13 +85,11 @@ const (
 
 // accessLog returns a log of JSON lines on standard output.
 func accessLog(filter *logFilter, fields ...map[string]string) *accesslogv3.AccessLog {
-	all := map[string]string{"start_time": "%START_TIME%"}
-	for _, f := range fields {
-		maps.Copy(all, f)
-	}
-	format := &structpb.Struct{Fields: map[string]*structpb.Value{}}
-	for name, value := range all {
-		format.Fields[name] = structpb.NewStringValue(value)
+	format := textStruct("start_time", "%START_TIME%")
+	for _, some := range fields {
+		for name, value := range some {
+			format.Fields[name] = structpb.NewStringValue(value)
+		}
 	}
 	return newLog("stdout", filter, &streamv3.StdoutAccessLog{AccessLogFormat: &streamv3.StdoutAccessLog_LogFormat{
 		LogFormat: &corev3.SubstitutionFormatString{

@@ -23,9 +23,7 @@ import (
 // Node returns the node that identifies the proxy to the agent.
 func (p *Proxy) Node() (*corev3.Node, error) {
 	text, err := json.Marshal(p)
-	return &corev3.Node{Id: xds.MeshProxy, Cluster: xds.MeshProxy, Metadata: &structpb.Struct{
-		Fields: map[string]*structpb.Value{metadataKey: structpb.NewStringValue(string(text))},
-	}}, err
+	return &corev3.Node{Id: xds.MeshProxy, Cluster: xds.MeshProxy, Metadata: textStruct(metadataKey, string(text))}, err
 }
 
 // Bootstrap returns the JSON bootstrap of an Envoy that gets its configuration from the agent on a socket. With a zero
@@ -48,7 +46,6 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 	agent.TypedExtensionProtocolOptions = httpOptions(explicitHTTP2())
 	source := fromADS()
 	api := agentAPI(corev3.ApiConfigSource_DELTA_GRPC)
-	source.InitialFetchTimeout = noTimeout
 	api.SetNodeOnFirstMessageOnly = true
 	b := &bootstrapv3.Bootstrap{
 		Node:             node,
@@ -59,7 +56,7 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 		StatsConfig:         smallHistograms,
 		LayeredRuntime:      runtimeFlags,
 		BootstrapExtensions: []*corev3.TypedExtensionConfig{
-			{Name: "envoy.bootstrap.internal_listener", TypedConfig: pack(&internalv3.InternalListener{})},
+			extension("envoy.bootstrap.internal_listener", &internalv3.InternalListener{}),
 		},
 		// By default, Envoy keeps all memory that it has freed.
 		MemoryAllocatorManager: &bootstrapv3.MemoryAllocatorManager{BytesToRelease: 1 << 20},
@@ -102,9 +99,11 @@ func explicitHTTP2() *upstreamv3.HttpProtocolOptions {
 	}}
 }
 
+// fromADS returns the source of resources on the ADS stream. Envoy waits for those, because a cluster would otherwise
+// replace its previous version without any endpoint.
 func fromADS() *corev3.ConfigSource {
 	return &corev3.ConfigSource{
-		ResourceApiVersion:    corev3.ApiVersion_V3,
+		ResourceApiVersion: corev3.ApiVersion_V3, InitialFetchTimeout: noTimeout,
 		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
 	}
 }

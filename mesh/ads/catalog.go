@@ -50,14 +50,7 @@ func (e *entry) resourcesFor(c mesh.Client, s *style) *resources {
 	return r
 }
 
-func (s *style) equal(o *style) bool {
-	return s.explicit == o.explicit && slices.Equal(s.trust.Local, o.trust.Local) &&
-		slices.Equal(s.trust.Former, o.trust.Former) && slices.Equal(s.trust.Federated, o.trust.Federated) &&
-		s.trust.mldsa == o.trust.mldsa && s.trust.settled.Equal(o.trust.settled) &&
-		slices.Equal(s.trust.revoked, o.trust.revoked) &&
-		s.trust.OwnRoot == o.trust.OwnRoot && s.trust.onlyTLS13 == o.trust.onlyTLS13 &&
-		slices.Equal(s.trust.cipherSuites, o.trust.cipherSuites) && s.trust.family == o.trust.family
-}
+func (s *style) equal(o *style) bool { return s.explicit == o.explicit && s.trust.equal(&o.trust) }
 
 // catalog follows the mesh table for all proxies of an agent.
 type catalog struct {
@@ -74,12 +67,13 @@ type catalog struct {
 	ranges       ranges
 	coverage     coverage
 	// delayed holds the destinations whose change of transport is being delayed; see clientDelay.
-	delayed     map[string]delay
-	delayedPods map[mesh.PodAddress]podDelay
+	delayed     map[string]delay[mesh.Destination]
+	delayedPods map[mesh.PodAddress]delay[mesh.Pod]
 }
 
-type delay struct {
-	latest *mesh.Destination
+// delay is the latest version of a destination or pod, and when it takes effect.
+type delay[T any] struct {
+	latest *T
 	until  time.Time
 }
 
@@ -87,7 +81,8 @@ func (c *catalog) run(ctx context.Context, table *mesh.Table) {
 	var version uint64
 	for {
 		u, changed := table.Since(version)
-		if version = u.Version; version != 0 {
+		version = u.Version
+		if version != 0 {
 			c.apply(u)
 		}
 		var due <-chan time.Time
@@ -110,9 +105,9 @@ func (c *catalog) apply(u notify.Update[*mesh.Resource]) {
 	if c.destinations == nil {
 		c.destinations = map[string]*mesh.Destination{}
 		c.claims = newClaims()
-		c.delayed = map[string]delay{}
+		c.delayed = map[string]delay[mesh.Destination]{}
 		c.pods = map[mesh.PodAddress]*mesh.Pod{}
-		c.delayedPods = map[mesh.PodAddress]podDelay{}
+		c.delayedPods = map[mesh.PodAddress]delay[mesh.Pod]{}
 		c.blocked = map[netip.Addr]int{}
 		c.coverage = coverage{}
 		c.ranges = ranges{}
@@ -128,20 +123,17 @@ func (c *catalog) apply(u notify.Update[*mesh.Resource]) {
 	}
 	c.locate(u, dirty)
 	for _, name := range u.Removed {
-		if a, ok := mesh.ParsePodKey(name); ok {
+		switch a, isPod := mesh.ParsePodKey(name); {
+		case isPod:
 			c.setPod(a, nil, now)
-			continue
-		}
-		if mesh.IsMark(name) {
+		case mesh.IsMark(name):
 			c.setMark(name, false)
-			continue
-		}
-		if name == mesh.SettingsKey {
+		case name == mesh.SettingsKey:
 			put[name] = &entry{settings: new(mesh.Settings)}
-			continue
+		default:
+			delete(c.delayed, name)
+			c.set(name, nil, dirty)
 		}
-		delete(c.delayed, name)
-		c.set(name, nil, dirty)
 	}
 	for name, r := range u.Put {
 		if r.Settings != nil {
@@ -274,7 +266,7 @@ func (c *catalog) delay(name string, d *mesh.Destination, now time.Time) *mesh.D
 	if running, ok := c.delayed[name]; ok {
 		until = running.until
 	}
-	c.delayed[name] = delay{d, until}
+	c.delayed[name] = delay[mesh.Destination]{d, until}
 	return kept
 }
 

@@ -92,7 +92,8 @@ func changeClaimant[K comparable](lists map[K][]claimant, key K, c claimant, add
 	for _, other := range list[:min(len(list), 2)] {
 		dirty[other.name] = true
 	}
-	if lists[key] = list; len(list) == 0 {
+	lists[key] = list
+	if len(list) == 0 {
 		delete(lists, key)
 	}
 }
@@ -135,7 +136,8 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 			p = yieldedAddress
 		}
 		// Envoy would take an unspecified address for all addresses, and the proxy's own listeners are on loopback.
-		if ip.IsValid() && !ip.IsUnspecified() && !(ip.IsLoopback() && port == OutboundPort) && !seen[a] {
+		isProxy := ip.IsLoopback() && port == OutboundPort
+		if ip.IsValid() && !ip.IsUnspecified() && !isProxy && !seen[a] {
 			seen[a] = true
 			at := dialed{address: a, port: of, direct: p.direct()}
 			out = append(out, claim{at, claimant{p, d.Name, of}})

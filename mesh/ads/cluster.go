@@ -33,11 +33,7 @@ var (
 			Name: "plaintext", Match: plaintextMark, TransportSocket: rawSocket(),
 		}}
 	})
-	rawSocket = sync.OnceValue(func() *corev3.TransportSocket {
-		return &corev3.TransportSocket{
-			Name: "raw", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(&rawv3.RawBuffer{})},
-		}
-	})
+	rawSocket = sync.OnceValue(func() *corev3.TransportSocket { return transportSocket("raw", &rawv3.RawBuffer{}) })
 )
 
 func httpOptions(o *upstreamv3.HttpProtocolOptions) map[string]*anypb.Any {
@@ -53,17 +49,14 @@ func remoteCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3
 
 // clusterOf returns a remote cluster for endpoints that it will contain.
 func clusterOf(name string, endpoints []mesh.Endpoint, t Trust) *clusterv3.Cluster {
-	kind := clusterv3.Cluster_STATIC
-	if needsDNS(endpoints) {
-		kind = clusterv3.Cluster_STRICT_DNS
-	}
-	c := remoteCluster(name, kind)
-	if kind == clusterv3.Cluster_STRICT_DNS {
+	c := remoteCluster(name, clusterv3.Cluster_STATIC)
+	byDNS := needsDNS(endpoints)
+	if byDNS {
 		family := familyv3.DnsLookupFamily(familyv3.DnsLookupFamily_value[t.family.String()])
 		setClusterType(c, "envoy.cluster.dns", &dnsv3.DnsCluster{DnsLookupFamily: family, RespectDnsTtl: true})
 		c.WaitForWarmOnInit = wrapperspb.Bool(false) // a slow resolver must not delay the proxy's start
 	}
-	if kind == clusterv3.Cluster_STRICT_DNS || len(endpoints) > 1 {
+	if byDNS || len(endpoints) > 1 {
 		c.OutlierDetection = ejectUnreachable
 	}
 	return c

@@ -42,7 +42,7 @@ func Complain(ctx context.Context, agent grpc.ClientConnInterface, problem strin
 	return err
 }
 
-func (s *Server) hearComplaint(conn deltaConn, w *Workload) error {
+func (s *Server) receiveComplaint(conn deltaConn, w *Workload) error {
 	r, err := conn.Recv()
 	if err != nil {
 		return err

@@ -121,9 +121,7 @@ func (s *stream) request(ctx context.Context, a netip.AddrPort, inner bool) erro
 	for d := s.demand; d != nil; {
 		s.mu.Lock()
 		refreshed := d.refreshed.Next()
-		full := d.targets[keyOf(a.String())] == nil &&
-			(len(d.unbuilt) >= maxUnbuiltTargets || d.unknown > 2*maxUnknownTargets || d.bytes > d.maxBytes()*5/4 ||
-				(d.pending >= maxPendingTargets && s.server.catalog.find("", a).pending))
+		full := d.targets[keyOf(a.String())] == nil && !s.hasRoomFor(a)
 		if !full && d.touch(a, inner) {
 			notify.Wake(s.wake)
 		}
@@ -140,6 +138,16 @@ func (s *stream) request(ctx context.Context, a netip.AddrPort, inner bool) erro
 		}
 	}
 	return nil
+}
+
+// hasRoomFor reports whether the stream can take a new address now.
+func (s *stream) hasRoomFor(a netip.AddrPort) bool {
+	d := s.demand
+	farOverLimit := d.unknown > 2*maxUnknownTargets || d.bytes > d.maxBytes()*5/4
+	if farOverLimit || len(d.unbuilt) >= maxUnbuiltTargets {
+		return false
+	}
+	return d.pending < maxPendingTargets || !s.server.catalog.find("", a).pending
 }
 
 // restoreTargets adds a target for each on-demand cluster that the proxy already had when it connected.
@@ -196,9 +204,10 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 		if t == nil || t.rejection != "" || t.from.style == nil {
 			continue
 		}
-		if slices.ContainsFunc(t.resources.clusters, func(r *resource) bool {
+		leadsElsewhere := slices.ContainsFunc(t.resources.clusters, func(r *resource) bool {
 			return r.Name == name && !sameDestination(r.Version, s.clusters.held[name])
-		}) && s.sourceOf(a) == t.from {
+		})
+		if leadsElsewhere && s.sourceOf(a) == t.from {
 			rebuild(t, t.from, message)
 		}
 	}

@@ -128,10 +128,7 @@ func ifAddress(address proto.Message, ranges []netip.Prefix, then, otherwise *on
 // agent knows which addresses are in use. After version 1.36, an Envoy process requests each cluster name only once. So
 // the report of a new connection also makes the agent send a cluster again that it has dropped.
 func (o *own) onDemandChain() *listenerv3.FilterChain {
-	p := tcpProxy("outbound", blockedCluster, onlyIf(o.proxy.logLevel().outbound(), allFilters(
-		onlyTypes(datav3.AccessLogType_TcpConnectionEnd),
-		// An internal listener has its own log.
-		satisfies(`!has(upstream.address) || !upstream.address.startsWith("envoy://")`))))
+	p := tcpProxy("outbound", blockedCluster, onlyIf(o.proxy.logLevel().outbound(), endedConnections()))
 	each := datav3.AccessLogType_TcpConnectionEnd
 	p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
 		AccessLogFlushInterval: durationpb.New(o.usageInterval),
@@ -144,10 +141,18 @@ func (o *own) onDemandChain() *listenerv3.FilterChain {
 	return &listenerv3.FilterChain{Name: onDemandChain, Filters: hopFilters(dialedAddress, waitForCluster(p))}
 }
 
+// endedConnections selects the end of each TCP connection, unless it leads to an internal listener. That has its own
+// logs and counters.
+func endedConnections() *logFilter {
+	return allFilters(onlyTypes(datav3.AccessLogType_TcpConnectionEnd),
+		satisfies(`!has(upstream.address) || !upstream.address.startsWith("envoy://")`))
+}
+
 // onlyIf returns copies of logs that omit the entries which a filter rejects.
 func onlyIf(logs []*accesslogv3.AccessLog, filter *logFilter) (out []*accesslogv3.AccessLog) {
 	for _, log := range logs {
-		if log = proto.CloneOf(log); log.Filter == nil {
+		log = proto.CloneOf(log)
+		if log.Filter == nil {
 			log.Filter = filter
 		} else {
 			log.Filter = allFilters(filter, log.Filter)
@@ -205,6 +210,6 @@ func filterState(key, format string) *statev3.FilterStateValue {
 
 func textFormat(format string) *corev3.SubstitutionFormatString {
 	return &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
-		TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}},
+		TextFormatSource: inlineText(format),
 	}}
 }

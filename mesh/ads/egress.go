@@ -13,7 +13,6 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -27,28 +26,21 @@ const egressPrefix = "egress|"
 
 // needsExternal reports whether the proxy's own resources depend on a destination outside the mesh.
 func (o *own) needsExternal(d *mesh.Destination) bool {
-	if d.External != nil && len(d.External.ServedBy(o.client)) > 0 {
-		return true
-	}
-	return o.proxy.captured() && d.Preloaded() && d.ExistsFor(o.client)
+	return o.isEgressOf(d) || (o.proxy.captured() && d.Preloaded() && d.ExistsFor(o.client))
+}
+
+func (o *own) isEgressOf(d *mesh.Destination) bool {
+	return d.External != nil && len(d.External.ServedBy(o.client)) > 0
 }
 
 // egressPort returns the port on which the proxy serves as the egress, or 0.
 func (o *own) egressPort() uint16 {
 	for _, d := range o.related {
-		if d.External != nil && len(d.External.ServedBy(o.client)) > 0 {
+		if o.isEgressOf(d) {
 			return d.External.Egress.Port
 		}
 	}
 	return 0
-}
-
-// addExternal adds the proxy's own resources for external destinations.
-func (o *own) addExternal(r *resources) {
-	o.addForwarding(r)
-	if port := o.egressPort(); port != 0 {
-		o.addEgress(r, port)
-	}
 }
 
 // addEgress adds a cluster for each backend, and a listener that selects one by the server name.
@@ -112,9 +104,7 @@ func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listene
 	m := httpProxy(stats, cluster, logs, httpFilter("rbac", nobody))
 	trustClients(m, localWindow)
 	setEarly(m, "cluster", clusterHeader, cluster)
-	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
-		Rds: &hcmv3.Rds{RouteConfigName: egressPrefix, ConfigSource: fromAgent},
-	}
+	m.RouteSpecifier = routesFromAgent(egressPrefix)
 	name := b.Name + "|-2" // another name would drain the chain
 	if b.CloseDenied {
 		return chain(name, closeDenied, networkFilter("http", m))

@@ -81,7 +81,7 @@ func backendSocket(b *mesh.Backend) *corev3.TransportSocket {
 	}
 	validation := validationOf(c)
 	if b.CA != "" {
-		validation.TrustedCa = &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: b.CA}}
+		validation.TrustedCa = inlineText(b.CA)
 	}
 	if len(b.TLS.SANs) == 0 {
 		validation.MatchTypedSubjectAltNames = nil

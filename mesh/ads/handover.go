@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -74,6 +75,6 @@ func keepTransports(previous, next *mesh.Destination) *mesh.Destination {
 		return nil
 	}
 	// An endpoint that is still reached by mTLS must still be covered by the names.
-	out.Identities = slices.Compact(slices.Sorted(slices.Values(slices.Concat(previous.Identities, next.Identities))))
+	out.Identities = collect.Distinct(slices.Concat(previous.Identities, next.Identities))
 	return &out
 }

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/wasm/httpguard"
 )
@@ -135,9 +136,7 @@ func toApplication(c *clusterv3.Cluster) *clusterv3.Cluster {
 var keepCase = sync.OnceValue(func() *corev3.Http1ProtocolOptions_HeaderKeyFormat {
 	return &corev3.Http1ProtocolOptions_HeaderKeyFormat{
 		HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
-			StatefulFormatter: &corev3.TypedExtensionConfig{
-				Name: "case", TypedConfig: pack(&casev3.PreserveCaseFormatterConfig{ForwardReasonPhrase: true}),
-			},
+			StatefulFormatter: extension("case", &casev3.PreserveCaseFormatterConfig{ForwardReasonPhrase: true}),
 		},
 	}
 })
@@ -146,8 +145,10 @@ var keepCase = sync.OnceValue(func() *corev3.Http1ProtocolOptions_HeaderKeyForma
 // that on connections that they reuse, but cannot know that the proxy reused one.
 var retrySafe = &routev3.RetryPolicy{
 	RetryOn: "reset", NumRetries: wrapperspb.UInt32(1),
-	RetryBackOff:            &routev3.RetryPolicy_RetryBackOff{BaseInterval: durationpb.New(time.Millisecond)},
-	RetriableRequestHeaders: safeMethods(),
+	RetryBackOff: &routev3.RetryPolicy_RetryBackOff{BaseInterval: durationpb.New(time.Millisecond)},
+	RetriableRequestHeaders: []*routev3.HeaderMatcher{
+		headerIs(":method", "GET"), headerIs(":method", "HEAD"), headerIs(":method", "OPTIONS"),
+	},
 }
 
 // retryRefused repeats a gRPC call that the application has refused unread, because it allows fewer than pooledStreams.
@@ -164,36 +165,20 @@ func noRetries() *clusterv3.CircuitBreakers {
 	return limits
 }
 
-// safeMethods returns a matcher for each method without side effects.
-func safeMethods() (all []*routev3.HeaderMatcher) {
-	for _, method := range []string{"GET", "HEAD", "OPTIONS"} {
-		all = append(all, headerIs(":method", method))
-	}
-	return all
-}
-
 // upgradesToHTTP are removed from a request, which the application then answers as usual. Policies could not check the
 // requests that follow them.
-var upgradesToHTTP = func() (all []*matcherv3.StringMatcher) {
-	for _, prefix := range []string{"TLS", "h2", "HTTP/"} {
-		all = append(all, &matcherv3.StringMatcher{
-			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: prefix}, IgnoreCase: true,
-		})
-	}
-	return all
-}()
+var upgradesToHTTP = collect.Map([]string{"TLS", "h2", "HTTP/"}, func(prefix string) *matcherv3.StringMatcher {
+	return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: prefix}, IgnoreCase: true}
+})
 
 var (
 	renameUpgrade = sync.OnceValue(func() []*corev3.TypedExtensionConfig {
-		return []*corev3.TypedExtensionConfig{{Name: "upgrade", TypedConfig: pack(&earlyv3.HeaderMutation{
-			Mutations: []*rulesv3.HeaderMutation{
-				removeHeader(upgradeHeader),
-				setHeader(upgradeHeader, "%REQ(upgrade)%", corev3.HeaderValueOption_ADD_IF_ABSENT),
-				// Envoy would drop a chunked body, so such an upgrade gets a name that it refuses.
-				setHeader("upgrade", anyUpgrade+"%REQ(transfer-encoding)%",
-					corev3.HeaderValueOption_OVERWRITE_IF_EXISTS),
-			},
-		})}}
+		return []*corev3.TypedExtensionConfig{earlyMutation("upgrade",
+			removeHeader(upgradeHeader),
+			setHeader(upgradeHeader, "%REQ(upgrade)%", corev3.HeaderValueOption_ADD_IF_ABSENT),
+			// Envoy would drop a chunked body, so such an upgrade gets a name that it refuses.
+			setHeader("upgrade", anyUpgrade+"%REQ(transfer-encoding)%", corev3.HeaderValueOption_OVERWRITE_IF_EXISTS),
+		)}
 	})
 	restoreUpgrade = sync.OnceValue(func() *hcmv3.HttpFilter {
 		return httpFilter("upgrade", &mutationv3.HeaderMutation{Mutations: &mutationv3.Mutations{
@@ -204,6 +189,11 @@ var (
 		}})
 	})
 )
+
+// earlyMutation changes the headers of a request before any filter sees them.
+func earlyMutation(name string, mutations ...*rulesv3.HeaderMutation) *corev3.TypedExtensionConfig {
+	return extension(name, &earlyv3.HeaderMutation{Mutations: mutations})
+}
 
 func setHeader(name, value string, action corev3.HeaderValueOption_HeaderAppendAction) *rulesv3.HeaderMutation {
 	return &rulesv3.HeaderMutation{Action: &rulesv3.HeaderMutation_Append{Append: &corev3.HeaderValueOption{

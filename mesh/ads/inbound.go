@@ -229,9 +229,9 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 	}
 	addTCP := func(name string, socket *corev3.TransportSocket) {
 		add := func(name string, filters []*listenerv3.Filter) {
-			l.FilterChains = append(l.FilterChains,
-				&listenerv3.FilterChain{Name: name, Filters: filters, TransportSocket: socket},
-				reportingOthers(&listenerv3.FilterChain{Name: name + guarded, Filters: withGuard(filters), TransportSocket: socket}))
+			chain := &listenerv3.FilterChain{Name: name, Filters: filters, TransportSocket: socket}
+			twin := &listenerv3.FilterChain{Name: name + guarded, Filters: withGuard(filters), TransportSocket: socket}
+			l.FilterChains = append(l.FilterChains, chain, reportingOthers(twin))
 		}
 		add(name, o.inboundTCP(name, cluster, scope))
 		if o.precheck.used {

@@ -5,14 +5,12 @@ import (
 	"slices"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	ondemandv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/on_demand/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
-	earlyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/early_header_mutation/header_mutation/v3"
 	internalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/internal_upstream/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -111,9 +109,7 @@ func (o *own) byAddress(filters []*listenerv3.Filter) (out []*listenerv3.Filter)
 // setEarly makes a connection manager overwrite a header before any filter sees it.
 func setEarly(m *hcmv3.HttpConnectionManager, name, header, format string) {
 	set := setHeader(header, format, corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD)
-	m.EarlyHeaderMutationExtensions = append(slices.Clip(m.EarlyHeaderMutationExtensions), &corev3.TypedExtensionConfig{
-		Name: name, TypedConfig: pack(&earlyv3.HeaderMutation{Mutations: []*mutationv3.HeaderMutation{set}}),
-	})
+	m.EarlyHeaderMutationExtensions = append(slices.Clip(m.EarlyHeaderMutationExtensions), earlyMutation(name, set))
 }
 
 // routeToCluster makes a connection manager use the cluster that a format string gives.
@@ -132,9 +128,8 @@ func routeToCluster(m *hcmv3.HttpConnectionManager, format string) {
 
 // hopSocket passes the shared filter state, and some metadata, on to an internal listener.
 func hopSocket(metadata ...*internalv3.InternalUpstreamTransport_MetadataValueSource) *corev3.TransportSocket {
-	return &corev3.TransportSocket{Name: "internal", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: pack(&internalv3.InternalUpstreamTransport{TransportSocket: rawSocket(), PassthroughMetadata: metadata}),
-	}}
+	return transportSocket("internal",
+		&internalv3.InternalUpstreamTransport{TransportSocket: rawSocket(), PassthroughMetadata: metadata})
 }
 
 // hopCluster returns a cluster that leads to an internal listener.

@@ -108,23 +108,17 @@ func podView(pod *mesh.Pod, a netip.AddrPort) (*mesh.Destination, *mesh.Port) {
 	return d, &d.Ports[0]
 }
 
-// podDelay is a pod whose change of transport is being delayed; see clientDelay.
-type podDelay struct {
-	latest *mesh.Pod
-	until  time.Time
-}
-
 // setPod replaces or, with nil, removes a pod.
 func (c *catalog) setPod(a mesh.PodAddress, next *mesh.Pod, now time.Time) {
 	was := c.pods[a]
-	if was != nil && next != nil && slices.Equal(was.Identities, next.Identities) &&
-		(was.Plaintext != next.Plaintext || !slices.Equal(was.Except, next.Except)) {
+	samePod := was != nil && next != nil && slices.Equal(was.Identities, next.Identities)
+	if samePod && (was.Plaintext != next.Plaintext || !slices.Equal(was.Except, next.Except)) {
 		d, running := c.delayedPods[a]
 		if !running {
 			d.until = now.Add(clientDelay)
 		}
 		if now.Before(d.until) {
-			c.delayedPods[a] = podDelay{next, d.until}
+			c.delayedPods[a] = delay[mesh.Pod]{next, d.until}
 			return
 		}
 	}

@@ -75,7 +75,10 @@ func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *core
 	to.forwardTo = fmt.Sprint(e.Address, ":", e.Port)
 	socket = socketOf(d, p, o.trust)
 	if socket == rawSocket() && d.Outside != nil { // each cluster has a copy of every host in the cache
-		to.cluster = map[bool]string{false: "hosts", true: "wildcards"}[to.guarded]
+		to.cluster = "hosts"
+		if to.guarded {
+			to.cluster = "wildcards"
+		}
 	}
 	to.cluster = forwardPrefix + to.cluster
 	return to, socket
@@ -125,9 +128,7 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 	const others = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"
 	m := httpProxy("outbound", "", logs, httpFilter(hostFilter, &httpstatev3.Config{}))
 	routeToCluster(m, stateText(othersKey))
-	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
-		Rds: &hcmv3.Rds{RouteConfigName: fmt.Sprint(p.number), ConfigSource: fromAgent},
-	}
+	m.RouteSpecifier = routesFromAgent(fmt.Sprint(p.number))
 	m.LocalReplyConfig = explainRefusals()
 	const httpChain = "http-explained"
 	chain(httpChain, selectCluster(others, textState(othersKey, others)), networkFilter("http", m))
@@ -228,6 +229,11 @@ func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfigurati
 
 func setState(values ...*statev3.FilterStateValue) map[string]*anypb.Any {
 	return map[string]*anypb.Any{hostFilter: pack(&httpstatev3.Config{OnRequestHeaders: values})}
+}
+
+// routesFromAgent makes a connection manager get its routes from routeRequests.
+func routesFromAgent(name string) *hcmv3.HttpConnectionManager_Rds {
+	return &hcmv3.HttpConnectionManager_Rds{Rds: &hcmv3.Rds{RouteConfigName: name, ConfigSource: fromAgent}}
 }
 
 // routeRequests is the RDS service. Each set of routes has a stream of its own.

@@ -64,16 +64,15 @@ func outbound(d *mesh.Destination, s style) *resources {
 // addPort adds a port's cluster and endpoints.
 func (r *resources) addPort(d *mesh.Destination, p *mesh.Port, t Trust) {
 	name := clusterName(d.Name, p.Number)
-	ready := readyEndpoints(p)
-	if d.External != nil {
-		r.clusters = append(r.clusters, newResource(name, externalCluster(name, d, p, t)))
-		return
+	var c *clusterv3.Cluster
+	switch ready := readyEndpoints(p); {
+	case d.External != nil:
+		c = externalCluster(name, d, p, t)
+	case needsDNS(ready):
+		c = inlineCluster(name, d, p, ready, t)
+	default:
+		c = r.addEDS(name, name+"#", d, p, ready, t)
 	}
-	if needsDNS(ready) {
-		r.clusters = append(r.clusters, newResource(name, inlineCluster(name, d, p, ready, t)))
-		return
-	}
-	c := r.addEDS(name, name+"#", d, p, ready, t)
 	r.clusters = append(r.clusters, newResource(name, c))
 }
 
@@ -90,7 +89,6 @@ func (r *resources) addEDS(
 	secure(c, d, p, t)
 	eds := prefix + digest(pack(c))
 	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{ServiceName: eds, EdsConfig: fromADS()}
-	c.EdsClusterConfig.EdsConfig.InitialFetchTimeout = noTimeout // or it would replace the previous cluster, empty
 	r.endpoints = append(r.endpoints, newResource(eds, rankedAssignment(eds, endpoints)))
 	return c
 }
@@ -111,14 +109,6 @@ func detected(p *mesh.Port) bool {
 	return p.Protocol == mesh.Unknown && (p.TLS.Mode == mesh.Auto || p.TLS.Mode == mesh.MeshMutual)
 }
 
-// detectOutbound adds inspectors to the listener for a port that clients dial.
-func detectOutbound(l *listenerv3.Listener, port uint16, inspectors ...*listenerv3.ListenerFilter) {
-	detect(l, inspectors...)
-	if slices.Contains(webPorts, port) {
-		l.ListenerFiltersTimeout = noTimeout
-	}
-}
-
 // outboundListener returns a listener that leads to a cluster. It does not depend on endpoints or identities, so their
 // changes drain no connection.
 func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, log logLevel) *listenerv3.Listener {
@@ -137,17 +127,19 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, log 
 	switch {
 	case p.Protocol == mesh.HTTP || p.Protocol == mesh.HTTP2:
 		l.FilterChains = append(l.FilterChains, http())
-		return l
 	case detected(p):
-		detectOutbound(l, p.Number, httpInspector())
+		detect(l, httpInspector())
+		if slices.Contains(webPorts, p.Number) {
+			l.ListenerFiltersTimeout = noTimeout
+		}
 		chain := http(announceHTTP())
 		chain.FilterChainMatch = &listenerv3.FilterChainMatch{ApplicationProtocols: plainHTTP}
 		other := tcpChain(cluster, logs)
 		other.Filters = slices.Insert(other.Filters, 0, announceLate())
 		l.FilterChains = append(l.FilterChains, chain, other)
-		return l
+	default:
+		l.FilterChains = append(l.FilterChains, tcpChain(cluster, logs))
 	}
-	l.FilterChains = append(l.FilterChains, tcpChain(cluster, logs))
 	return l
 }
 

@@ -120,11 +120,13 @@ func (o *own) declaredProtocols() map[uint16]mesh.Protocol {
 			if p.Protocol == mesh.HTTP2 {
 				p.Protocol = mesh.HTTP
 			}
-			if other, seen := declared[p.Number]; p.Protocol != mesh.Unknown {
-				if declared[p.Number] = p.Protocol; seen && other != p.Protocol {
-					declared[p.Number] = mesh.Unknown
-				}
+			if p.Protocol == mesh.Unknown {
+				continue
 			}
+			if other, seen := declared[p.Number]; seen && other != p.Protocol {
+				p.Protocol = mesh.Unknown
+			}
+			declared[p.Number] = p.Protocol
 		}
 	}
 	return declared
@@ -161,7 +163,10 @@ func (o *own) resources() *resources {
 		cluster := clusterName(out.Destination, out.Port)
 		r.addReachable(outboundListener(out.Listen, cluster, p, o.proxy.logLevel()))
 	}
-	o.addExternal(r)
+	o.addForwarding(r)
+	if port := o.egressPort(); port != 0 {
+		o.addEgress(r, port)
+	}
 	if o.proxy.Waypoint {
 		cluster(remoteCluster(podsCluster, clusterv3.Cluster_ORIGINAL_DST))
 		r.addReachable(o.waypointListener())

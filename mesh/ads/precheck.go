@@ -164,11 +164,9 @@ func (o *own) addPrecheck(r *resources) {
 	o.precheck.chains = nil
 	c := hopCluster(precheckName, precheckName)
 	c.PerConnectionBufferLimitBytes = l.PerConnectionBufferLimitBytes
-	c.TransportSocket = &corev3.TransportSocket{Name: "line", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: pack(&headerv3.ProxyProtocolUpstreamTransport{
-			Config: new(corev3.ProxyProtocolConfig), TransportSocket: c.TransportSocket,
-		}),
-	}}
+	c.TransportSocket = transportSocket("line", &headerv3.ProxyProtocolUpstreamTransport{
+		Config: new(corev3.ProxyProtocolConfig), TransportSocket: c.TransportSocket,
+	})
 	r.listeners = slices.Insert(r.listeners, 0, newResource(precheckName, l))
 	r.clusters = append(r.clusters, newResource(precheckName, c))
 }

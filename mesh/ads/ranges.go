@@ -113,7 +113,8 @@ func (r ranges) of(namespace string) []netip.Prefix {
 func merge(shared, own []netip.Prefix) []netip.Prefix {
 	both := slices.Concat(shared, own)
 	slices.SortFunc(both, netip.Prefix.Compare)
-	if both = slices.Compact(both); len(both) > maxRanges {
+	both = slices.Compact(both)
+	if len(both) > maxRanges {
 		return allRanges
 	}
 	return both

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Envoy resolves the hosts outside the mesh, because only it has the pod's view of DNS.
@@ -111,10 +112,10 @@ func (p *outsidePort) resolvedCluster(name string, m match, t Trust) (c *cluster
 			allowed = append(allowed, netip.AddrPortFrom(dialed, e.Port).String())
 		}
 	}
-	allowed = slices.Compact(slices.Sorted(slices.Values(allowed)))
+	allowed = collect.Distinct(allowed)
 	if onlyTaker := taker != nil && len(p.resolved) == 1; len(all) > 1 && !onlyTaker {
 		// Envoy uses the cluster as soon as one name has resolved. An endpoint that refuses connections makes it try again.
-		refusing := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0)
+		refusing := netip.AddrPortFrom(loopback, 0)
 		if dialed.Is6() {
 			refusing = netip.AddrPortFrom(netip.IPv6Loopback(), 0)
 		}
@@ -138,6 +139,6 @@ func awaitDNS(p *tcpproxyv3.TcpProxy) {
 
 func balancer(name string, config proto.Message) *clusterv3.LoadBalancingPolicy {
 	return &clusterv3.LoadBalancingPolicy{Policies: []*clusterv3.LoadBalancingPolicy_Policy{{
-		TypedExtensionConfig: &corev3.TypedExtensionConfig{Name: "envoy.load_balancing_policies." + name, TypedConfig: pack(config)},
+		TypedExtensionConfig: extension("envoy.load_balancing_policies."+name, config),
 	}}}
 }

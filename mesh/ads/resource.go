@@ -9,6 +9,8 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/proto"
@@ -95,6 +97,18 @@ func textStruct(pairs ...string) *structpb.Struct {
 	return s
 }
 
+func extension(name string, m proto.Message) *corev3.TypedExtensionConfig {
+	return &corev3.TypedExtensionConfig{Name: name, TypedConfig: pack(m)}
+}
+
+func transportSocket(name string, m proto.Message) *corev3.TransportSocket {
+	return &corev3.TransportSocket{Name: name, ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(m)}}
+}
+
+func inlineText(s string) *corev3.DataSource {
+	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: s}}
+}
+
 func metadataOf(namespace string, s *structpb.Struct) *corev3.Metadata {
 	return &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{namespace: s}}
 }
@@ -122,5 +136,31 @@ func exactly(s string) *matcherv3.StringMatcher {
 func headerIs(name, value string) *routev3.HeaderMatcher {
 	return &routev3.HeaderMatcher{
 		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: exactly(value)},
+	}
+}
+
+// editProxies changes each TCP proxy and HTTP connection manager of a listener.
+func editProxies(
+	l *listenerv3.Listener, editTCP func(*tcpproxyv3.TcpProxy), editHTTP func(*hcmv3.HttpConnectionManager),
+) {
+	for _, chain := range l.FilterChains {
+		editChain(chain, editTCP, editHTTP)
+	}
+}
+
+func editChain(
+	chain *listenerv3.FilterChain, editTCP func(*tcpproxyv3.TcpProxy), editHTTP func(*hcmv3.HttpConnectionManager),
+) {
+	for i, f := range chain.Filters {
+		tcp := new(tcpproxyv3.TcpProxy)
+		requests := new(hcmv3.HttpConnectionManager)
+		switch {
+		case f.GetTypedConfig().UnmarshalTo(tcp) == nil:
+			editTCP(tcp)
+			chain.Filters[i] = networkFilter(f.Name, tcp)
+		case f.GetTypedConfig().UnmarshalTo(requests) == nil:
+			editHTTP(requests)
+			chain.Filters[i] = networkFilter(f.Name, requests)
+		}
 	}
 }

@@ -3,11 +3,7 @@ package ads
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -101,10 +97,11 @@ func New(cfg Config) *Server {
 		cfg.Topics = noTopics{}
 	}
 	cfg.KeepUnused = cmp.Or(cfg.KeepUnused, defaultKeepUnused)
-	s := &Server{cfg: cfg, needed: make(chan struct{}), streams: map[*stream]bool{}, byProxy: map[proxyID]*stream{}}
-	s.callers = map[string]*atomic.Int32{}
-	s.starting = make(chan struct{}, concurrentStarts)
-	s.guards = limits.NewRate[string](time.Second, guardBurst)
+	s := &Server{
+		cfg: cfg, needed: make(chan struct{}), starting: make(chan struct{}, concurrentStarts),
+		guards:  limits.NewRate[string](time.Second, guardBurst),
+		streams: map[*stream]bool{}, byProxy: map[proxyID]*stream{}, callers: map[string]*atomic.Int32{},
+	}
 	s.catalog.cluster.Store(cfg.Cluster)
 	f := promauto.With(cfg.Metrics)
 	counter := func(name, help string) *prometheus.CounterVec {
@@ -147,10 +144,9 @@ func (s *Server) Register(g grpc.ServiceRegistrar) {
 
 // Run follows the table, from when the first proxy connects until ctx is canceled.
 func (s *Server) Run(ctx context.Context) {
-	if !clock.Await(ctx, s.needed) {
-		return
+	if clock.Await(ctx, s.needed) {
+		s.catalog.run(ctx, s.cfg.Table())
 	}
-	s.catalog.run(ctx, s.cfg.Table())
 }
 
 // StreamAggregatedResources refuses the state-of-the-world protocol, in which one change resends every cluster.
@@ -183,7 +179,7 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 		return err
 	}
 	if len(metadata.ValueFromIncomingContext(conn.Context(), complaintHeader)) > 0 {
-		return s.hearComplaint(conn, w)
+		return s.receiveComplaint(conn, w)
 	}
 	s.need.Do(func() { close(s.needed) })
 	st := newStream(conn.Context(), s, w)
@@ -242,56 +238,4 @@ func (s *Server) takeTurn(ctx context.Context) (end func()) {
 	case <-ctx.Done():
 	}
 	return func() {}
-}
-
-// Status describes a connected proxy.
-type Status struct {
-	Workload string // NAMESPACE/NAME
-	// WaitsFor names the data without which nothing is sent.
-	WaitsFor string
-	// Synced is set if the proxy has answered every response.
-	Synced bool
-	// Rejections are Envoy's messages about resources that have not changed since.
-	Rejections []string
-	// Unsupported says which part of the mesh's configuration the proxy cannot apply, or is empty.
-	Unsupported string
-	// Outdated is set if the proxy's Envoy is older than 1.40.
-	Outdated bool
-	// ClosesAt is when the proxy closes the connections of listeners that changed when it connected, or zero.
-	ClosesAt time.Time
-}
-
-// Proxies returns the connected proxies, sorted by workload.
-func (s *Server) Proxies() (all []Status) {
-	s.mu.Lock()
-	streams := slices.Collect(maps.Keys(s.streams))
-	s.mu.Unlock()
-	all = collect.Map(streams, (*stream).status)
-	slices.SortFunc(all, func(a, b Status) int { return cmp.Compare(a.Workload, b.Workload) })
-	return all
-}
-
-// String returns the /proxies page.
-func (s *Server) String() string {
-	var lines []string
-	for _, p := range s.Proxies() {
-		state := "updating"
-		switch {
-		case p.WaitsFor != "":
-			state = "waiting for " + p.WaitsFor + " from a server"
-		case len(p.Rejections) > 0:
-			state = "rejected an update, and keeps the previous version"
-		case p.Synced:
-			state = "synced"
-		}
-		lines = append(lines, fmt.Sprintf("%s: %s", p.Workload, state))
-		if !p.ClosesAt.IsZero() {
-			lines = append(lines, "  its listeners have changed; older connections may close at "+
-				p.ClosesAt.UTC().Format(time.RFC3339))
-		}
-		for _, r := range p.Rejections {
-			lines = append(lines, "  "+r)
-		}
-	}
-	return cmp.Or(strings.Join(lines, "\n"), "No proxy is connected over ADS.")
 }

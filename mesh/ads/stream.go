@@ -7,7 +7,6 @@ import (
 	"hash/maphash"
 	"io"
 	"log/slog"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/ca/closures"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
@@ -172,22 +172,7 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 	defer s.account()
 	due := !sub.requested || !s.own.ready
 	if !sub.requested && sub != &s.endpoints { // endpoints are sent again: a warming cluster may wait for them
-		sub.restore(r.GetInitialResourceVersions())
-		if sub == &s.clusters && s.demand != nil {
-			s.restoreTargets(sub.initial)
-		}
-		if sub == &s.listeners {
-			s.restoreListeners(sub.initial)
-		}
-		s.restoreAnswered(sub.initial)
-		if _, had := sub.initial[precheckName]; had {
-			s.own.precheck.used = true
-			s.ownStale = true
-		}
-		if _, was := sub.initial[readyListener]; was {
-			s.own.ready = true
-			s.ownStale = true
-		}
+		s.restore(sub, r.GetInitialResourceVersions())
 	}
 	sub.requested = true
 	if nack := sub.answer(r); nack != "" {
@@ -198,33 +183,60 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 	}
 	due = due || (s.demand != nil && s.demand.overLimit())
 	if sub == &s.endpoints {
-		if names := r.GetResourceNamesUnsubscribe(); len(names) > 0 {
-			gone := map[key]bool{}
-			for _, name := range names {
-				if _, found := slices.BinarySearch(s.subscribed, keyOf(name)); found {
-					gone[keyOf(name)] = true
-				}
-				delete(sub.rejected, name)
-			}
-			s.subscribed = slices.DeleteFunc(s.subscribed, func(k key) bool { return gone[k] })
+		if err := s.subscribeEndpoints(r); err != nil {
+			return err
 		}
-		if names := r.GetResourceNamesSubscribe(); len(names) > maxEndpointSubscriptions {
-			return errTooManyNames
-		} else if len(names) > 0 {
-			for _, name := range names {
-				s.subscribed = append(s.subscribed, keyOf(name))
-				s.asked = append(s.asked, edsNameOf(name))
-			}
-			slices.Sort(s.subscribed)
-			s.subscribed = slices.Compact(s.subscribed)
-			due = true
-		}
-		if max(len(s.subscribed), len(s.asked)) > maxEndpointSubscriptions {
-			return errTooManyNames
-		}
+		due = due || len(r.GetResourceNamesSubscribe()) > 0
 	}
 	if due {
 		notify.Wake(s.wake)
+	}
+	return nil
+}
+
+// restore recovers the stream's state from the clusters or listeners that the proxy had when it connected.
+func (s *stream) restore(sub *subscription, versions map[string]string) {
+	sub.restore(versions)
+	if sub == &s.clusters && s.demand != nil {
+		s.restoreTargets(versions)
+	}
+	if sub == &s.listeners {
+		s.restoreListeners(versions)
+	}
+	s.restoreAnswered(versions)
+	if _, had := versions[precheckName]; had {
+		s.own.precheck.used = true
+		s.ownStale = true
+	}
+	if _, had := versions[readyListener]; had {
+		s.own.ready = true
+		s.ownStale = true
+	}
+}
+
+// subscribeEndpoints applies the EDS names that a request removes and adds.
+func (s *stream) subscribeEndpoints(r *discoveryv3.DeltaDiscoveryRequest) error {
+	if names := r.GetResourceNamesUnsubscribe(); len(names) > 0 {
+		gone := map[key]bool{}
+		for _, name := range names {
+			if _, found := slices.BinarySearch(s.subscribed, keyOf(name)); found {
+				gone[keyOf(name)] = true
+			}
+			delete(s.endpoints.rejected, name)
+		}
+		s.subscribed = slices.DeleteFunc(s.subscribed, func(k key) bool { return gone[k] })
+	}
+	if names := r.GetResourceNamesSubscribe(); len(names) > maxEndpointSubscriptions {
+		return errTooManyNames
+	} else if len(names) > 0 {
+		for _, name := range names {
+			s.subscribed = append(s.subscribed, keyOf(name))
+			s.asked = append(s.asked, edsNameOf(name))
+		}
+		s.subscribed = collect.Distinct(s.subscribed)
+	}
+	if max(len(s.subscribed), len(s.asked)) > maxEndpointSubscriptions {
+		return errTooManyNames
 	}
 	return nil
 }
@@ -284,7 +296,8 @@ func (s *stream) update() (out []*response, changed inputs) {
 	out = s.endpoints.send(out, s.wanted(endpoints.put))
 	out = s.listeners.send(out, listeners.put)
 	out = s.listeners.remove(out, listeners.removed)
-	if own := s.ownSent.listeners; s.clusters.started && s.listeners.started && len(own) > 0 && own[0].Resource != nil {
+	hasContents := len(s.ownSent.listeners) > 0 && s.ownSent.listeners[0].Resource != nil
+	if hasContents && s.clusters.started && s.listeners.started {
 		s.ownSent = s.ownSent.versions() // only first responses need the contents, which take 250 kB
 	}
 	return s.clusters.remove(out, clusters.removed), changed
@@ -382,8 +395,7 @@ func (s *stream) read() (u notify.Update[*entry], changed inputs) {
 		next.trust.onlyTLS13 = e.settings.OnlyTLS13
 		next.trust.cipherSuites = e.settings.CipherSuites
 	}
-	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
-		(o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers)) {
+	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) || !o.sameProviders(policies) {
 		s.style = next
 		s.version = 0
 		o.client = client
@@ -394,15 +406,20 @@ func (s *stream) read() (u notify.Update[*entry], changed inputs) {
 		s.ownStale = true
 		o.modes.set(&policies.Set().Peer)
 	}
-	u, changed.catalog = s.server.catalog.entries.Since(s.version)
-	if cluster := s.server.catalog.clusterName(); cluster != o.client.Cluster {
+	u, changed.catalog = c.entries.Since(s.version)
+	if cluster := c.clusterName(); cluster != o.client.Cluster {
 		o.client.Cluster = cluster
 		if !u.Full {
-			u, changed.catalog = s.server.catalog.entries.Since(0)
+			u, changed.catalog = c.entries.Since(0)
 		}
 	}
 	s.version = u.Version
 	return u, changed
+}
+
+// sameProviders reports whether some policies have the ext_authz providers of the current ones.
+func (o *own) sameProviders(next *policy.Effective) bool {
+	return o.policies == next || reflect.DeepEqual(o.policies.Set().Mesh.Providers, next.Set().Mesh.Providers)
 }
 
 // follow applies changes of the catalog, and calls differ for each destination whose resources may have changed.
@@ -489,12 +506,13 @@ func (s *stream) wanted(changed []*resource) (out []*resource) {
 			if target := s.targets()[asked.destination]; target != nil {
 				of = target.resources
 			}
-			if of != nil {
-				i := slices.IndexFunc(of.endpoints, func(r *resource) bool { return keyOf(r.Name) == asked.name })
-				if i >= 0 && !seen[of.endpoints[i]] {
-					seen[of.endpoints[i]] = true
-					changed = append(changed, of.endpoints[i])
-				}
+			if of == nil {
+				continue
+			}
+			r := collect.Find(of.endpoints, func(r *resource) bool { return keyOf(r.Name) == asked.name })
+			if r != nil && !seen[r] {
+				seen[r] = true
+				changed = append(changed, r)
 			}
 		}
 		s.asked = nil
@@ -513,27 +531,3 @@ func (s *stream) accepted() bool {
 }
 
 func (s *stream) name() string { return s.own.client.Namespace + "/" + s.own.name }
-
-func (s *stream) status() Status {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
-	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded, s.own.precheck.missing)
-	st.Outdated = s.style != nil && !s.own.proxy.recent
-	if time.Now().Before(s.closesAt) {
-		st.ClosesAt = s.closesAt
-	}
-	for _, sub := range []*subscription{&s.clusters, &s.endpoints, &s.listeners} {
-		st.Synced = st.Synced && len(sub.unanswered) == 0
-		st.Rejections = slices.AppendSeq(st.Rejections, maps.Values(sub.rejected))
-	}
-	for _, target := range s.targets() {
-		if target.rejection != "" {
-			st.Rejections = append(st.Rejections, target.rejection)
-		}
-	}
-	slices.Sort(st.Rejections)
-	st.Rejections = slices.Compact(st.Rejections)
-	st.Rejections = st.Rejections[:min(len(st.Rejections), maxRejections)]
-	return st
-}

@@ -108,7 +108,8 @@ func (s *subscription) send(out []*response, put []*resource) []*response {
 	for s.requested && (len(put) > 0 || !s.started) {
 		n := 0
 		for size := 0; n < len(put); n++ {
-			if size += proto.Size(put[n]) + 4; size > responseBytes && n > 0 {
+			size += proto.Size(put[n]) + 4
+			if size > responseBytes && n > 0 {
 				break
 			}
 			delete(s.rejected, put[n].Name)

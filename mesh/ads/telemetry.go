@@ -12,7 +12,6 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
@@ -70,9 +69,7 @@ func (p *Proxy) metricsRoutes() []*routev3.Route {
 	}}
 	if !p.recent {
 		r.Action = &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{
-			Status: http.StatusNotImplemented, Body: &corev3.DataSource{
-				Specifier: &corev3.DataSource_InlineString{InlineString: "metrics need Envoy 1.40 or later\n"},
-			},
+			Status: http.StatusNotImplemented, Body: inlineText("metrics need Envoy 1.40 or later\n"),
 		}}
 	}
 	return []*routev3.Route{r}
@@ -100,32 +97,6 @@ func (c counters) addTo(l *listenerv3.Listener) {
 	l.AccessLog = append(l.AccessLog, c.listener...)
 	editProxies(l, func(p *tcpproxyv3.TcpProxy) { p.AccessLog = append(p.AccessLog, c.tcp...) },
 		func(m *hcmv3.HttpConnectionManager) { m.AccessLog = append(m.AccessLog, c.http...) })
-}
-
-// editProxies changes each TCP proxy and HTTP connection manager of a listener.
-func editProxies(
-	l *listenerv3.Listener, editTCP func(*tcpproxyv3.TcpProxy), editHTTP func(*hcmv3.HttpConnectionManager),
-) {
-	for _, chain := range l.FilterChains {
-		editChain(chain, editTCP, editHTTP)
-	}
-}
-
-func editChain(
-	chain *listenerv3.FilterChain, editTCP func(*tcpproxyv3.TcpProxy), editHTTP func(*hcmv3.HttpConnectionManager),
-) {
-	for i, f := range chain.Filters {
-		tcp := new(tcpproxyv3.TcpProxy)
-		requests := new(hcmv3.HttpConnectionManager)
-		switch {
-		case f.GetTypedConfig().UnmarshalTo(tcp) == nil:
-			editTCP(tcp)
-			chain.Filters[i] = networkFilter(f.Name, tcp)
-		case f.GetTypedConfig().UnmarshalTo(requests) == nil:
-			editHTTP(requests)
-			chain.Filters[i] = networkFilter(f.Name, requests)
-		}
-	}
 }
 
 // inboundCounters count a connection when it ends, because Envoy connects to the application before it has verified
@@ -162,14 +133,11 @@ func inboundCounters() counters {
 
 func outboundCounters() counters {
 	const peer = "%CEL(upstream.uri_san_peer_certificate):512%" // a server outside the mesh may choose it
-	// An internal listener has its own counters.
-	leaves := allFilters(onlyTypes(datav3.AccessLogType_TcpConnectionEnd),
-		satisfies(`!has(upstream.address) || !upstream.address.startsWith("envoy://")`))
 	return counters{
 		http: []*accesslogv3.AccessLog{
 			counter("outbound_requests_total", 1, nil, "peer", peer, "code", "%RESPONSE_CODE%"),
 		},
-		tcp: []*accesslogv3.AccessLog{counter("outbound_connections_total", 1, leaves, "peer", peer)},
+		tcp: []*accesslogv3.AccessLog{counter("outbound_connections_total", 1, endedConnections(), "peer", peer)},
 	}
 }
 

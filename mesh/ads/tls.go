@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/sds/xds"
 	"github.com/chancery-project/chancery/trust/hostname"
@@ -48,11 +49,21 @@ type Trust struct {
 	cipherSuites []string
 }
 
+func (t *Trust) equal(o *Trust) bool {
+	sameDomains := slices.Equal(t.Local, o.Local) && slices.Equal(t.Former, o.Former) &&
+		slices.Equal(t.Federated, o.Federated)
+	sameRevocations := t.settled.Equal(o.settled) && slices.Equal(t.revoked, o.revoked)
+	sameParameters := t.mldsa == o.mldsa && t.onlyTLS13 == o.onlyTLS13 && slices.Equal(t.cipherSuites, o.cipherSuites)
+	return sameDomains && sameRevocations && sameParameters && t.OwnRoot == o.OwnRoot && t.family == o.family
+}
+
 // parameters returns those of mesh mTLS, for clients and servers.
 func (t Trust) parameters() *tlsv3.TlsParameters {
-	p := &tlsv3.TlsParameters{
-		TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2, CipherSuites: envoy.Ciphers,
-		SignatureAlgorithms: t.signatureAlgorithms(),
+	p := &tlsv3.TlsParameters{TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2, CipherSuites: envoy.Ciphers}
+	// The algorithms do not depend on the roots in use: Envoy then has them before any rotation, which would otherwise
+	// drain its connections by changing them.
+	if t.mldsa {
+		p.SignatureAlgorithms = envoy.MLDSASignatureAlgorithms
 	}
 	if t.onlyTLS13 {
 		p.TlsMinimumProtocolVersion = tlsv3.TlsParameters_TLSv1_3
@@ -60,15 +71,6 @@ func (t Trust) parameters() *tlsv3.TlsParameters {
 		p.CipherSuites = t.cipherSuites
 	}
 	return p
-}
-
-// signatureAlgorithms returns those of mesh mTLS, or nil for Envoy's default. They do not depend on the roots in use:
-// Envoy then has them before any rotation, which would otherwise drain its connections by changing them.
-func (t Trust) signatureAlgorithms() []string {
-	if t.mldsa {
-		return envoy.MLDSASignatureAlgorithms
-	}
-	return nil
 }
 
 // accepted returns the names to accept for a destination, and the secret with their roots. The rules are those of the
@@ -98,8 +100,7 @@ func (t Trust) accepted(names []string) (sans []string, roots string) {
 	if !local && len(federated) > 0 {
 		return federated, allRoots
 	}
-	slices.Sort(sans)
-	return slices.Compact(sans), localRoots
+	return collect.Distinct(sans), localRoots
 }
 
 func sanMatchers(names []string) (out []*tlsv3.SubjectAltNameMatcher) {
@@ -122,11 +123,7 @@ func secret(name string) *tlsv3.SdsSecretConfig {
 	return &tlsv3.SdsSecretConfig{Name: name, SdsConfig: fromAgent}
 }
 
-func tlsSocket(context proto.Message) *corev3.TransportSocket {
-	return &corev3.TransportSocket{
-		Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(context)},
-	}
-}
+func tlsSocket(context proto.Message) *corev3.TransportSocket { return transportSocket("tls", context) }
 
 // asClient enables TLS 1.3, which Envoy as a client does not by default.
 func asClient(p *tlsv3.TlsParameters) *tlsv3.TlsParameters {

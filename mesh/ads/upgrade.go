@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Envoy drains the connections of a filter chain that changes in any byte, even in its name. If a listener changes in
@@ -37,6 +38,6 @@ func (s *stream) announceDrain(listeners []*resource) {
 		s.closesAt = time.Now().Add(drainTime)
 		s.logger.Warn("a running proxy gets changed listeners, as after an upgrade; the connections that use a "+
 			"changed part close when its drain time ends", "workload", s.name(), "listener", changed[0].Name,
-			"closesAt", s.closesAt.UTC().Format(time.RFC3339))
+			"closesAt", text.Time(s.closesAt))
 	}
 }

@@ -58,9 +58,11 @@ func shareAddressSpace(x, y *registry.Object) bool {
 func compareOwners(x, y *registry.Object) int {
 	const service, readyPod, unreadyPod = 0, 1, 2
 	rank := func(o *registry.Object) int {
-		if pod, ok := o.Value.(*registry.Pod); !ok {
+		pod, isPod := o.Value.(*registry.Pod)
+		switch {
+		case !isPod:
 			return service
-		} else if pod.Ready {
+		case pod.Ready:
 			return readyPod
 		}
 		return unreadyPod
@@ -94,9 +96,9 @@ func (b *addressOwners) lookUp(service *registry.Object, a netip.Addr) (owner *r
 	return owner, onHostNetwork
 }
 
-// writtenByAdmins reports whether an instance comes from a file or from the root namespace.
-func (c *Controller) writtenByAdmins(i registry.Instance) bool {
-	return i.Cluster == registry.Files || i.Namespace == c.settings.config.RootNamespace
+// writtenByAdmins reports whether an object comes from a file or from the root namespace, and so from no tenant.
+func (c *Controller) writtenByAdmins(o *registry.Object) bool {
+	return o.Cluster == registry.Files || o.Namespace == c.settings.config.RootNamespace
 }
 
 // checkEndpoints drops the endpoints of a headless Service whose address another namespace owns. It also returns the
@@ -106,7 +108,7 @@ func (c *Controller) checkEndpoints(
 	in *input, i registry.Instance,
 ) (kept []registry.Endpoint, unowned map[netip.Addr]bool) {
 	entry, _ := i.Value.(*registry.Entry)
-	mayDeclare := c.writtenByAdmins(i) && (entry == nil || !entry.Private)
+	mayDeclare := c.writtenByAdmins(i.Object) && (entry == nil || !entry.Private)
 	unowned = map[netip.Addr]bool{}
 	var finding, warning string // each about the first such endpoint
 	for _, e := range i.Endpoints {

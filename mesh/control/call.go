@@ -93,22 +93,21 @@ func (t Traffic) DescribeCall(
 // findClient looks for a pod in the registry, then for a WorkloadEntry, and then among connected agents' workloads.
 func (c *Controller) findClient(cluster string, pod registry.Name) (party, error) {
 	var found []party
+	wanted := func(o *registry.Object) bool {
+		return cluster == "" || o.Cluster == cluster || o.Cluster == registry.Files
+	}
 	for _, in := range c.registry.Clusters() {
-		o := c.registry.Get(registry.Key{Cluster: in, Kind: registry.Pods, Name: pod})
-		if o != nil && (cluster == "" || in == cluster || in == registry.Files) {
+		if o := c.registry.Get(registry.Key{Cluster: in, Kind: registry.Pods, Name: pod}); o != nil && wanted(o) {
 			found = append(found, partyOf(o))
 		}
 	}
 	if s := c.entries.space(pod.Namespace); s != nil && len(found) == 0 {
-		for _, o := range s.named[pod.Name] {
-			if cluster == "" || o.Cluster == cluster || o.Cluster == registry.Files {
-				found = append(found, partyOfEntry(o))
-			}
-		}
+		found = collect.Map(collect.Filter(s.named[pod.Name], wanted), partyOfEntry)
 	}
 	if len(found) == 0 {
 		found = c.subscribed(func(w policy.Workload) bool {
-			return w.Namespace == pod.Namespace && w.Name == pod.Name && (cluster == "" || cmp.Or(w.Cluster, cluster) == cluster)
+			inCluster := cluster == "" || w.Cluster == "" || w.Cluster == cluster
+			return inCluster && w.Namespace == pod.Namespace && w.Name == pod.Name
 		})
 	}
 	switch {
@@ -278,7 +277,7 @@ func (t Traffic) describeBackends(
 ) {
 	c := t.Controller
 	parties := map[string]party{}
-	ready := []mesh.Endpoint(nil)
+	var ready []mesh.Endpoint
 	instances, _ := c.instancesOf(service)
 	for _, in := range instances {
 		i := slices.IndexFunc(in.Ports, func(p registry.ServicePort) bool { return p.Number == f.Port.Number })
@@ -287,41 +286,25 @@ func (t Traffic) describeBackends(
 		}
 		podless := c.podless(service.Namespace, f.Identities)
 		for _, e := range in.Endpoints {
-			p := podless
+			if e.Entry() != nil && client.Proxy != callpath.Envoy { // only Envoy gets WorkloadEntries
+				continue
+			}
 			if e.Owner == nil && e.Listed != nil && proxyOf(e.Listed) != callpath.None {
 				e.Owner = e.Listed
 			}
-			pod := e.Owner
-			if pod == nil && proxyOf(e.Slice) == callpath.None { // it gets plaintext, which its pod may refuse
-				pod = c.proxiedPodAt(in.Cluster, e.Address)
-			}
-			if e.Entry() != nil && client.Proxy != callpath.Envoy { // only Envoy gets WorkloadEntries
-				continue
-			} else if e.Entry() != nil {
-				p = partyOfEntry(e.Slice)
-			} else if pod != nil {
-				if p = partyOf(pod); p.Proxy == callpath.Envoy &&
-					!pod.Value.(*registry.Pod).Capture.Has(e.Port(in.Ports[i])) {
-					p.Proxy = callpath.None
-					p.Marked = dataplane.None
-				}
-			} else {
-				p.Proxy = proxyOf(e.Slice)
-				if p.labels == nil {
-					p.labels = e.Slice.Labels
-				}
-			}
+			port := e.Port(in.Ports[i])
+			p := c.partyAt(in.Cluster, e, port, podless)
 			parties[e.Address.String()] = p
 			f.Endpoints++
-			if !e.Ready || e.Port(in.Ports[i]) == 0 {
+			if !e.Ready || port == 0 {
 				continue
 			}
 			f.Ready++
-			ready = append(ready, mesh.Endpoint{Address: e.Address.String(), Port: e.Port(in.Ports[i])})
+			ready = append(ready, mesh.Endpoint{Address: e.Address.String(), Port: port})
+			needsIdentity := (e.Owner != nil || e.Entry() != nil) && p.Proxy == callpath.Envoy
 			named := func(id string) bool { return strings.HasSuffix(id, "/ns/"+p.Namespace+"/sa/"+p.Account) }
-			if (e.Owner != nil || e.Entry() != nil) && p.Proxy == callpath.Envoy &&
-				!slices.ContainsFunc(f.Identities, named) && !slices.Contains(f.Unnamed, p.Account) {
-				f.Unnamed = append(f.Unnamed, p.Account)
+			if needsIdentity && !slices.ContainsFunc(f.Identities, named) {
+				f.Unnamed = collect.AppendNew(f.Unnamed, p.Account)
 			}
 		}
 	}
@@ -329,6 +312,30 @@ func (t Traffic) describeBackends(
 		usable = ready
 	}
 	t.group(ctx, f, usable, parties)
+}
+
+// partyAt describes the workload behind a port of an endpoint. podless stands for one that has no pod or entry.
+func (c *Controller) partyAt(cluster string, e registry.Endpoint, port uint16, podless party) party {
+	if e.Entry() != nil {
+		return partyOfEntry(e.Slice)
+	}
+	pod := e.Owner
+	if pod == nil && proxyOf(e.Slice) == callpath.None { // it gets plaintext, which its pod may refuse
+		pod = c.proxiedPodAt(cluster, e.Address)
+	}
+	if pod == nil {
+		podless.Proxy = proxyOf(e.Slice)
+		if podless.labels == nil {
+			podless.labels = e.Slice.Labels
+		}
+		return podless
+	}
+	p := partyOf(pod)
+	if p.Proxy == callpath.Envoy && !pod.Value.(*registry.Pod).Capture.Has(port) {
+		p.Proxy = callpath.None
+		p.Marked = dataplane.None
+	}
+	return p
 }
 
 // proxiedPodAt returns the pod with a proxy that has an address, or nil.
@@ -371,15 +378,16 @@ func (t Traffic) group(ctx context.Context, f *callpath.Facts, usable []mesh.End
 		} else if len(f.Backends) == maxBackendKinds {
 			f.Omitted++
 		} else {
-			index[key] = len(f.Backends)
-			f.Backends = append(f.Backends, callpath.Backends{
+			ztunnelOfIstio := p.Marked == dataplane.Ztunnel && t.Controller.settings.config.Ztunnel == nil
+			b := callpath.Backends{
 				Workload: p.Workload, Address: e.Address, Count: 1, Port: e.Port, MTLS: e.MTLS,
-				Policies: t.policiesOf(ctx, p), Delegated: p.Marked == dataplane.Istio ||
-					(p.Marked == dataplane.Ztunnel && t.Controller.settings.config.Ztunnel == nil),
-			})
-			if t.Notices != nil {
-				f.Backends[index[key]].Notices = t.Notices(p.Cluster, p.Namespace, p.Name)
+				Policies: t.policiesOf(ctx, p), Delegated: p.Marked == dataplane.Istio || ztunnelOfIstio,
 			}
+			if t.Notices != nil {
+				b.Notices = t.Notices(p.Cluster, p.Namespace, p.Name)
+			}
+			index[key] = len(f.Backends)
+			f.Backends = append(f.Backends, b)
 		}
 	}
 }

@@ -33,8 +33,7 @@ func (t Traffic) describeHost(
 	port := q.GetPort()
 	as := mesh.Client{Cluster: client.Cluster, Namespace: client.Namespace, Labels: client.labels}
 	if d := c.meshDestination(as, host); d != nil {
-		namespace, name, _ := strings.Cut(d.Name, "/")
-		return t.describeService(ctx, f, client, registry.Name{Namespace: namespace, Name: name}, d, port)
+		return t.describeService(ctx, f, client, nameOf(d.Name), d, port)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		for _, o := range c.registry.Holders(ip) {
@@ -80,8 +79,7 @@ func (t Traffic) describeHost(
 }
 
 func (c *Controller) isNamespace(client party, name string) bool {
-	key := registry.Key{Cluster: client.Cluster, Kind: registry.Namespaces, Name: registry.Name{Name: name}}
-	return name == client.Namespace || c.registry.Get(key) != nil
+	return name == client.Namespace || c.registry.Get(namespaceKey(client.Cluster, name)) != nil
 }
 
 // meshDestination returns the service or external service that a client reaches at a host or an address, or nil.

@@ -63,9 +63,9 @@ type Controller struct {
 
 	injection *webhook.Server // may be nil
 
-	files      *policyserver.Watcher         // may be nil
-	fileKinds  map[string][]*registry.Object // by path; owned by followFiles
-	duplicates atomic.Pointer[[]string]
+	files       *policyserver.Watcher         // may be nil
+	fileObjects map[string][]*registry.Object // by path; owned by followFiles
+	duplicates  atomic.Pointer[[]string]
 
 	// With several clusters, each has a view: a Controller with only its objects and those of the files, of which the
 	// remaining fields are used. The whole serves the agents of no watched cluster.
@@ -93,7 +93,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	if s == nil {
 		return nil, nil
 	}
-	c := &Controller{env: env, settings: s, fileKinds: map[string][]*registry.Object{}}
+	c := &Controller{env: env, settings: s, fileObjects: map[string][]*registry.Object{}}
 	kinds := []*registry.Kind{destinationrule.Kind}
 	if s.config.Ztunnel != nil {
 		kinds = append(kinds, wds.Gateways)
@@ -108,7 +108,6 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	c.derived.addresses = newAddressOwners(c.registry)
 	c.openViews()
 	c.openGlobal()
-	c.registerGlobalMetrics()
 	for i, one := range s.config.Clusters {
 		cluster, err := registry.NewCluster(c.registry, one.Name, s.kubeconfigs[i], env.PodWatch, env.Logger)
 		if err != nil {
@@ -119,7 +118,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	}
 	if len(s.config.Files) > 0 {
 		c.files = policyserver.NewWatcher(policyserver.FilesConfig{
-			Paths: s.config.Files, Take: c.takeFile, Gone: func(path string) { delete(c.fileKinds, path) },
+			Paths: s.config.Files, Take: c.takeFile, Gone: func(path string) { delete(c.fileObjects, path) },
 			Logger: env.Logger,
 		})
 	}
@@ -132,15 +131,24 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	for _, v := range c.deriving() {
 		v.derived.usage.declare(env.Metrics)
 	}
-	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_mesh_invalid_objects",
-		Help: "Objects of the service registry that are invalid, over a limit or in conflict.",
-	}, func() float64 { return float64(len(c.faulty())) }))
-	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_mesh_failing",
-		Help: "Failures of the service registry's sources and of the injection webhook, as in `chancery mesh status`.",
-	}, func() float64 { return float64(len(c.failures(0))) }))
+	c.registerGauges()
 	return c, nil
+}
+
+func (c *Controller) registerGauges() {
+	gauge := func(name, help string, count func() int) {
+		opts := prometheus.GaugeOpts{Name: name, Help: help}
+		c.env.Metrics.MustRegister(prometheus.NewGaugeFunc(opts, func() float64 { return float64(count()) }))
+	}
+	gauge("chancery_mesh_invalid_objects",
+		"Objects of the service registry that are invalid, over a limit or in conflict.",
+		func() int { return len(c.faulty()) })
+	gauge("chancery_mesh_failing",
+		"Failures of the service registry's sources and of the injection webhook, as in `chancery mesh status`.",
+		func() int { return len(c.failures(0)) })
+	gauge("chancery_mesh_peers_unreachable",
+		"Clusters of other CAs in `mesh.global` whose changes do not reach this replica.",
+		func() int { return len(c.unreachablePeers(0)) })
 }
 
 // Resources returns what agents follow, or nil if the mesh is not configured.
@@ -205,15 +213,15 @@ func (c *Controller) Run(ctx context.Context) error {
 func (c *Controller) takeFile(path string, data []byte) error {
 	all, err := c.readFile(path, data)
 	if err == nil {
-		c.fileKinds[path] = all
+		c.fileObjects[path] = all
 	}
 	return err
 }
 
 func (c *Controller) filesChanged() {
 	var all []*registry.Object
-	for _, path := range slices.Sorted(maps.Keys(c.fileKinds)) {
-		all = append(all, c.fileKinds[path]...)
+	for _, path := range slices.Sorted(maps.Keys(c.fileObjects)) {
+		all = append(all, c.fileObjects[path]...)
 	}
 	c.duplicates.Store(new(c.registry.ReplaceFiles(all)))
 }

@@ -52,7 +52,7 @@ func (c *Controller) OptedIn(cluster, namespace string) bool {
 	if c == nil {
 		return false
 	}
-	o := c.registry.Get(registry.Key{Cluster: cluster, Kind: registry.Namespaces, Name: registry.Name{Name: namespace}})
+	o := c.registry.Get(namespaceKey(cluster, namespace))
 	return o != nil && dataplane.OptedIn(o.Labels)
 }
 
@@ -66,15 +66,15 @@ type client struct {
 
 // clients returns the workloads that have a proxy, and the pods of the mesh that lack one unintentionally.
 func (c *Controller) clients() (all []client) {
-	meshed := map[[2]string]bool{}
+	meshed := map[scope]bool{}
 	for o, replicas := range c.registry.AllReplicas() {
 		pod := o.Value.(*registry.Pod)
 		e := dataplane.OfPod(o.Labels, o.Annotations)
-		switch space := [2]string{o.Cluster, o.Namespace}; {
+		switch {
 		case e == dataplane.Waypoint:
 			continue // it dials only its backends
 		case e != dataplane.None:
-			meshed[space] = true
+			meshed[scope{o.Cluster, o.Namespace}] = true
 		case o.Cluster == registry.Files || dataplane.OptedOut(dataplane.Pod{
 			Namespace: o.Namespace, OwnerKind: pod.OwnerKind, Labels: o.Labels, HostNetwork: pod.HostNetwork,
 		}):
@@ -83,7 +83,7 @@ func (c *Controller) clients() (all []client) {
 		all = append(all, client{o.Key, replicas, o.Labels, e})
 	}
 	all = slices.DeleteFunc(all, func(w client) bool {
-		space := [2]string{w.Cluster, w.Namespace}
+		space := scope{w.Cluster, w.Namespace}
 		if _, known := meshed[space]; !known {
 			meshed[space] = c.OptedIn(w.Cluster, w.Namespace)
 		}
@@ -106,7 +106,7 @@ type coverage struct {
 	// plaintext describes the pairs of proxies in one cluster that cannot use mTLS with each other.
 	plaintext []string
 	// withoutAgents is the result of that function.
-	withoutAgents map[[2]string]bool
+	withoutAgents map[scope]bool
 }
 
 func (c *Controller) covered() *coverage {
@@ -155,7 +155,8 @@ func (c *Controller) survey() *coverage {
 	} else if c.settings.config.EnforcesRegistryOnly() {
 		out.registryOnly = judge(enforcement.RegistryOnly, "", func(w *client) bool {
 			x := c.viewOf(w.Cluster).outside.Load()
-			return x != nil && x.whyNoPassthrough(c, mesh.Client{Cluster: w.Cluster, Namespace: w.Namespace, Labels: w.labels}) != ""
+			as := mesh.Client{Cluster: w.Cluster, Namespace: w.Namespace, Labels: w.labels}
+			return x != nil && x.whyNoPassthrough(c, as) != ""
 		})
 	}
 	if c.settings.config.Kuma.Mode == kuma.Enforce {

@@ -206,7 +206,8 @@ func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, ne
 	}
 	for name, in := range inputs {
 		d.addresses.forget(name)
-		if next[name.String()] = nil; len(in.instances) > 0 {
+		next[name.String()] = nil
+		if len(in.instances) > 0 {
 			next[name.String()] = &mesh.Resource{Destination: c.destination(in, b.services[name.Name])}
 		}
 		if len(in.found) > 0 {
@@ -362,32 +363,34 @@ func (c *Controller) addEndpoints(
 			e.Owner = e.Listed
 		}
 		source := cmp.Or(e.Owner, e.Slice)
-		w := policy.Workload{Namespace: source.Namespace, Labels: source.Labels}
+		w := policy.Workload{Cluster: cmp.Or(c.cluster, in.Cluster), Namespace: source.Namespace, Labels: source.Labels}
 		entry := e.Entry()
-		w.Cluster = cmp.Or(c.cluster, in.Cluster)
 		mtls := w.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue
 		if entry != nil {
 			w.Labels = entry.Labels
 			mtls = entry.Workload.Proxied
 		}
-		if mtls = mtls && !c.disabled(w, port); mtls && entry != nil && !named(w.Namespace, entry.Workload.Account) {
+		mtls = mtls && !c.disabled(w, port)
+		if mtls && entry != nil && !named(w.Namespace, entry.Workload.Account) {
 			continue // names come before endpoints
 		}
 		if mtls && e.Owner != nil {
 			pod := e.Owner.Value.(*registry.Pod)
-			if mtls = pod.Capture.Has(port); mtls && !named(w.Namespace, pod.Account) {
+			mtls = pod.Capture.Has(port)
+			if mtls && !named(w.Namespace, pod.Account) {
 				continue // names come before endpoints
 			}
 		}
-		all = append(all, mesh.Endpoint{
+		endpoint := mesh.Endpoint{
 			Address: e.Address.String(), Port: port, Cluster: c.scopeOf(in.Cluster), NotReady: !e.Ready, MTLS: mtls,
 			Local: local[e.Address], Draining: e.Draining && local == nil, Node: nodeOf(in, e),
-		})
-		if last := &all[len(all)-1]; e.Ready && !in.NodeLocal && local == nil { // kube-proxy ignores the others' hints
-			hints := e.Topology()
-			last.ForNodes = hints.ForNodes
-			last.ForZones = hints.ForZones
 		}
+		if e.Ready && !in.NodeLocal && local == nil { // kube-proxy ignores the others' hints
+			hints := e.Topology()
+			endpoint.ForNodes = hints.ForNodes
+			endpoint.ForZones = hints.ForZones
+		}
+		all = append(all, endpoint)
 	}
 	return all
 }

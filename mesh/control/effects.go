@@ -25,7 +25,7 @@ func (c *Controller) ineffective() []string {
 		more = append(more, v.withoutPassthrough()...)
 	}
 	all := slices.DeleteFunc(c.findings(more...), func(f finding) bool {
-		return !f.harmful || (!f.ambient && c.covered().withoutAgents[[2]string{f.Cluster, f.Namespace}])
+		return !f.harmful || (!f.ambient && c.covered().withoutAgents[scope{f.Cluster, f.Namespace}])
 	})
 	return collect.Map(all, func(f finding) string {
 		return fmt.Sprintf("%s %s: %s; %s", f.Kind.Kind, f.Name, f.cause, f.effect)
@@ -83,10 +83,10 @@ func (b *outsideBuilder) reportKumaHosts() {
 
 // withoutAgents returns the clusters and namespaces that have proxies, of which an agent configures none. The root
 // namespace stands for its whole cluster.
-func withoutAgents(clients []client, root string) map[[2]string]bool {
-	none := map[[2]string]bool{}
+func withoutAgents(clients []client, root string) map[scope]bool {
+	none := map[scope]bool{}
 	for _, w := range clients {
-		for _, at := range [][2]string{{w.Cluster, w.Namespace}, {w.Cluster, root}} {
+		for _, at := range []scope{{w.Cluster, w.Namespace}, {w.Cluster, root}} {
 			if soFar, seen := none[at]; w.enforcer != dataplane.None && (soFar || !seen) {
 				none[at] = !w.enforcer.HasAgent()
 			}

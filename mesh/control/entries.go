@@ -47,16 +47,13 @@ type selection struct {
 
 // update applies changes, and marks the services whose selections may differ.
 func (x *entryIndex) update(r *registry.Registry, changes registry.Changes) {
-	if x.objects == nil {
-		x.objects = map[string]map[registry.Key]*registry.Object{}
-	}
 	next := map[string]*entrySpace{}
 	for key := range changes.Objects {
 		if k := key.Kind; k != registry.WorkloadEntries && k != registry.ServiceEntries && k != registry.Services {
 			continue
 		}
 		if o := r.Get(key); o != nil && (key.Kind == registry.WorkloadEntries || o.Selector() != "") {
-			x.objects[key.Namespace] = collect.Put(x.objects[key.Namespace], key, o)
+			x.objects = collect.Put(x.objects, key.Namespace, collect.Put(x.objects[key.Namespace], key, o))
 		} else {
 			collect.DeleteFrom(x.objects, key.Namespace, key)
 		}
@@ -127,10 +124,12 @@ func newEntrySpace(objects map[registry.Key]*registry.Object) *entrySpace {
 		key := [2]string{e.Workload.Machine, e.Workload.Account}
 		s.machines[key] = append(s.machines[key], o)
 		s.named[o.Name.Name] = append(s.named[o.Name.Name], o)
+		if e.Unreadable || !e.Workload.Endpoint.Address.IsValid() {
+			continue
+		}
 		for k, v := range e.Labels {
-			if label := [2]string{o.Cluster, k + "=" + v}; !e.Unreadable && e.Workload.Endpoint.Address.IsValid() {
-				byLabel[label] = append(byLabel[label], o)
-			}
+			label := [2]string{o.Cluster, k + "=" + v}
+			byLabel[label] = append(byLabel[label], o)
 		}
 	}
 	work := quota.Quota[string]{Limit: quota.Cost{Count: maxSelections}}
@@ -235,7 +234,7 @@ func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registr
 	private := i.Value.(*registry.Entry).Private
 	switch {
 	case len(free) == 0:
-	case c.writtenByAdmins(i) && !private:
+	case c.writtenByAdmins(i.Object) && !private:
 		d.Addresses[cluster] = append(d.Addresses[cluster], free...)
 	default:
 		d.LocalAddresses = collect.Put(d.LocalAddresses, cluster, append(d.LocalAddresses[cluster], free...))
@@ -273,16 +272,15 @@ func (x *entryIndex) ofMachine(machine, namespace, account string) (*hub.Machine
 	// With only some of its labels, a workload could escape the policies that select it.
 	labels := all[0].Value.(*registry.Entry).Labels
 	for _, o := range all {
-		var problem string
-		if e := o.Value.(*registry.Entry); e.Unreadable {
-			problem = fmt.Sprintf("WorkloadEntry %s is invalid; see `chancery mesh status`", o.Name)
-		} else if !maps.Equal(e.Labels, labels) {
-			problem = fmt.Sprintf("WorkloadEntries %s and %s describe the same workload with different labels; "+
+		switch e := o.Value.(*registry.Entry); {
+		case e.Unreadable:
+			problem := fmt.Sprintf("WorkloadEntry %s is invalid; see `chancery mesh status`", o.Name)
+			return &hub.MachineEntry{Problem: problem}, changed
+		case !maps.Equal(e.Labels, labels):
+			problem := fmt.Sprintf("WorkloadEntries %s and %s describe the same workload with different labels; "+
 				"make them equal, or delete one", all[0].Name, o.Name)
-		} else {
-			continue
+			return &hub.MachineEntry{Problem: problem}, changed
 		}
-		return &hub.MachineEntry{Problem: problem}, changed
 	}
 	entry := &hub.MachineEntry{Labels: labels}
 	// The oldest decides, so that no cluster takes a machine from another by repeating its entry.

@@ -35,8 +35,9 @@ func (c *Controller) readFile(path string, data []byte) ([]*registry.Object, err
 	all, err := c.registry.ReadDocuments(path, c.settings.fileNamespace(), docs)
 	for _, d := range docs { // a typo in the kind of a restriction must not remove it
 		d = registry.Typed(d)
-		if kind := unenforced.Misspelled(c.registry.Kinds(), d); kind != nil && kind.Close != nil && d.Name != "" &&
-			registry.KindOf(c.registry.Kinds(), d) == nil {
+		kind := unenforced.Misspelled(c.registry.Kinds(), d)
+		restricts := kind != nil && kind.Close != nil
+		if restricts && d.Name != "" && registry.KindOf(c.registry.Kinds(), d) == nil {
 			o := registry.DecodeDocument(registry.Files, kind, d, c.settings.fileNamespace())
 			o.Source = d.At(path)
 			all = append(all, o)
@@ -57,7 +58,7 @@ func (c *Controller) Ignored() []string {
 	}
 	all := c.files.Ignored()
 	for _, o := range c.registry.List(registry.Sidecars) {
-		if c.covered().withoutAgents[[2]string{o.Cluster, o.Namespace}] { // istiod enforces all of it
+		if c.covered().withoutAgents[scope{o.Cluster, o.Namespace}] { // istiod enforces all of it
 			continue
 		}
 		for _, p := range o.Warnings {

@@ -71,7 +71,7 @@ func (c *Controller) globalService(name registry.Name) *registry.Object {
 		if o == nil {
 			continue
 		}
-		namespace := c.registry.Get(namespaceKey(o))
+		namespace := c.registry.Get(namespaceKey(o.Cluster, o.Namespace))
 		if namespace == nil && cluster == registry.Files { // files need not declare it
 			namespace = new(registry.Object)
 		}

@@ -175,7 +175,7 @@ func (c *Controller) addRemote(p globalPart) {
 				len(x.Endpoints), s.Name), "proxies do not use the others")
 		}
 		if room > 0 {
-			p.Identities = slices.Compact(slices.Sorted(slices.Values(slices.Concat(p.Identities, ids))))
+			p.Identities = collect.Distinct(slices.Concat(p.Identities, ids))
 			c.addRemoteEndpoints(p, s.Name, evenSample(x.Endpoints, room))
 		}
 	}

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
@@ -57,13 +55,6 @@ func (c *Controller) unreachablePeers(long time.Duration) (all []string) {
 		}
 	}
 	return all
-}
-
-func (c *Controller) registerGlobalMetrics() {
-	c.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_mesh_peers_unreachable",
-		Help: "Clusters of other CAs in `mesh.global` whose changes do not reach this replica.",
-	}, func() float64 { return float64(len(c.unreachablePeers(0))) }))
 }
 
 // addGlobal adds the clusters, their problems and the remote endpoints to a status.

@@ -70,12 +70,12 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 		in.Isolated = c.env.Isolated
 		changes = c.kumaWatch.Take()
 	}
-	unsynced := len(c.whole.registry.Unsynced())
 	all := c.whole.registry
-	if before != nil && slices.Equal(in.TrustDomains, c.kuma.domains) && unsynced == c.kuma.unsynced &&
-		!changes.Has(c.settings.kumaKinds()...) &&
-		!(before.UsesWorkloads && changes.Has(registry.Pods)) &&
-		(config.Egress == "" || !changes.Services[config.EgressName()]) {
+	unsynced := len(all.Unsynced())
+	sameSettings := before != nil && slices.Equal(in.TrustDomains, c.kuma.domains) && unsynced == c.kuma.unsynced
+	podsChanged := before != nil && before.UsesWorkloads && changes.Has(registry.Pods)
+	egressChanged := config.Egress != "" && changes.Services[config.EgressName()]
+	if sameSettings && !podsChanged && !egressChanged && !changes.Has(c.settings.kumaKinds()...) {
 		return
 	}
 	for _, kind := range kuma.Kinds {

@@ -127,7 +127,7 @@ func (c *Controller) publishOutside(changes registry.Changes, all bool, next map
 func (c *Controller) deriveOutside(
 	list func(*registry.Kind) []*registry.Object, compiled *kuma.Mesh, next map[string]*mesh.Resource,
 ) *outside {
-	b := outsideBuilder{c: c, next: next, outside: &outside{
+	b := outsideBuilder{c: c, next: next, byHost: map[string][]entryHost{}, outside: &outside{
 		opened: map[opening]*mesh.Destination{}, rules: map[registry.Key]bool{}, kuma: compiled,
 		addresses: map[netip.Addr]bool{}, services: map[registry.Name]bool{}, takers: map[opening]*mesh.Destination{},
 		refused: map[opening]*mesh.Destination{}, externalNames: map[registry.Name]*registry.Service{},
@@ -136,10 +136,9 @@ func (c *Controller) deriveOutside(
 	if compiled != nil {
 		b.kumaHosts = compiled.Hosts()
 	}
-	b.byHost = map[string][]entryHost{}
 	b.demands = c.derived.rules.Load().Demands(func(registry.Name) bool { return false })
 	all := list(registry.ServiceEntries)
-	entries := slices.DeleteFunc(slices.Clone(all), func(o *registry.Object) bool { return outsideOf(o) == nil })
+	entries := collect.Filter(all, func(o *registry.Object) bool { return outsideOf(o) != nil })
 	slices.SortStableFunc(entries, func(x, y *registry.Object) int {
 		return cmp.Or(c.outsideRank(x)-c.outsideRank(y), x.Created.Compare(y.Created))
 	})
@@ -220,11 +219,6 @@ func (b *outsideBuilder) begin(o *registry.Object) {
 	b.narrowed = false
 }
 
-// byAdmin reports whether no tenant can have written the current entry.
-func (b *outsideBuilder) byAdmin() bool {
-	return b.entry.Cluster == registry.Files || b.entry.Namespace == b.c.settings.config.RootNamespace
-}
-
 // rangeSize returns the number of a range's destinations, and dialedIn their addresses or its subnet.
 func rangeSize(p netip.Prefix) int {
 	if bits := p.Addr().BitLen() - p.Bits(); bits <= maxRangeBits {
@@ -246,7 +240,7 @@ func dialedIn(p netip.Prefix) (all []string) {
 func (b *outsideBuilder) addEntry(o *registry.Object) {
 	b.begin(o)
 	x := *outsideOf(o)
-	if x.Loopback && !b.byAdmin() {
+	if x.Loopback && !b.c.writtenByAdmins(b.entry) {
 		b.reportEffect("it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
 			"address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
 		return
@@ -271,9 +265,7 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 		dialed = append(dialed, dialedIn(p)...)
 	}
 	listed := len(x.Endpoints)
-	x.Endpoints = slices.DeleteFunc(slices.Clone(x.Endpoints), func(e registry.OutsideEndpoint) bool {
-		return b.taken(e.Address)
-	})
+	x.Endpoints = collect.Filter(x.Endpoints, func(e registry.OutsideEndpoint) bool { return !b.taken(e.Address) })
 	if listed > 0 && len(x.Endpoints) == 0 {
 		return
 	}
@@ -329,8 +321,9 @@ func (b *outsideBuilder) namespaces() []string {
 }
 
 // charge adds a cost to the budget of some clients if it fits, and otherwise reports the entry.
-func (b *outsideBuilder) charge(s scope, cost quota.Cost) (fits bool) {
-	if fits = b.budget.Take(s, cost); !fits {
+func (b *outsideBuilder) charge(s scope, cost quota.Cost) bool {
+	fits := b.budget.Take(s, cost)
+	if !fits {
 		b.report(false, "it opens nothing there",
 			"with it, the entries for %s exceed %d endpoints, or %d bytes of DestinationRules",
 			cmp.Or(s.namespace, "all namespaces"), maxOutsideEndpoints, maxOutsideRuleBytes)
@@ -340,16 +333,16 @@ func (b *outsideBuilder) charge(s scope, cost quota.Cost) (fits bool) {
 
 // taken reports a host or an address that belongs to a Service, a pod or an ExternalService.
 func (b *outsideBuilder) taken(host string) bool {
-	owner := ""
-	if b.kumaHosts[host] {
-		owner = "an ExternalService, whose permissions decide"
-	} else if b.inCluster(host) {
-		owner = "a Service or pod"
+	const effect = "the entry does not open such hosts and addresses"
+	switch {
+	case b.kumaHosts[host]:
+		b.report(false, effect, "%s belongs to an ExternalService, whose permissions decide", host)
+	case b.inCluster(host):
+		b.report(false, effect, "%s belongs to a Service or pod", host)
+	default:
+		return false
 	}
-	if owner != "" {
-		b.report(false, "the entry does not open such hosts and addresses", "%s belongs to %s", host, owner)
-	}
-	return owner != ""
+	return true
 }
 
 // inCluster reports whether a Service or pod has a host or an address, and records the dependency. The address of a pod
@@ -436,14 +429,14 @@ func (b *outsideBuilder) publish(at opening, d *mesh.Destination) {
 // noteBreadth lists what an entry opens beyond exact names and addresses, and warns of what passthrough prevents.
 func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
 	o := d.Outside
-	port := d.Ports[0].Number
+	opens := fmt.Sprintf("it opens port %d of %s", d.Ports[0].Number, host)
 	switch {
 	case o.Wildcard != "" || o.Subnet.IsValid():
-		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "the cluster's own addresses stay closed")
+		b.note(opens, "the cluster's own addresses stay closed")
 	case o.TakesPort:
-		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "it also gets that port's refused connections")
+		b.note(opens, "it also gets that port's refused connections")
 	case o.Resolved != "":
-		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "TCP clients can dial its resolved addresses")
+		b.note(opens, "TCP clients can dial its resolved addresses")
 	case !d.DialedByName() && o.Provider != "":
 		b.note("it leads "+host+" to the client's own pod", "only a CUSTOM provider of that name uses it, and in a "+
 			"cluster the entry must be in "+b.c.settings.config.RootNamespace)
@@ -509,7 +502,7 @@ func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry
 	default:
 		d.LocalAddresses = map[string][]netip.Addr{at.cluster: {ip}}
 	}
-	if named && b.byAdmin() {
+	if named && b.c.writtenByAdmins(b.entry) {
 		o.Provider = at.host
 	}
 	to := at.host
@@ -517,10 +510,9 @@ func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry
 		to = x.Host
 	}
 	o.AsDialed = to == at.host && len(x.Endpoints) == 0 && p.Target == p.Number
-	var endpoints []mesh.Endpoint
-	for _, e := range x.Endpoints {
-		endpoints = append(endpoints, mesh.Endpoint{Address: e.Address, Port: cmp.Or(e.Ports[p.Name], p.Target)})
-	}
+	endpoints := collect.Map(x.Endpoints, func(e registry.OutsideEndpoint) mesh.Endpoint {
+		return mesh.Endpoint{Address: e.Address, Port: cmp.Or(e.Ports[p.Name], p.Target)}
+	})
 	if endpoints == nil {
 		endpoints = []mesh.Endpoint{{Address: to, Port: p.Target}}
 	}
@@ -535,11 +527,7 @@ func (b *outsideBuilder) rulesFor(host string, s scope, copies int) []mesh.Rule 
 	for _, o := range used {
 		b.rules[o.Key] = true
 	}
-	for _, f := range ruleFindings(problems) {
-		if f.closed {
-			b.found = append(b.found, f)
-		}
-	}
+	b.found = append(b.found, collect.Filter(ruleFindings(problems), func(f finding) bool { return f.closed })...)
 	return rules
 }
 

@@ -192,7 +192,9 @@ func (r *refuser) isOpen(t target, port uint16) bool {
 	if len(t.addresses) == 0 {
 		return !closed(t.host)
 	}
-	return !slices.ContainsFunc(t.addresses, func(p netip.Prefix) bool { return closed(p.Addr().String()) && closed(p.String()) })
+	return !slices.ContainsFunc(t.addresses, func(p netip.Prefix) bool {
+		return closed(p.Addr().String()) && closed(p.String())
+	})
 }
 
 // add publishes one refusal, and reports whether it fits.

@@ -123,8 +123,9 @@ func (c *Controller) reserve(ip netip.Addr) bool {
 func (p podPass) holder(at mesh.PodAddress) *registry.Object {
 	var best *registry.Object
 	for _, o := range p.registry.Holders(at.IP) {
-		if pod, _ := o.Value.(*registry.Pod); p.scopeOf(o.Cluster) == at.Cluster && (pod == nil || !pod.HostNetwork) &&
-			(best == nil || compareOwners(o, best) < 0) {
+		pod, _ := o.Value.(*registry.Pod)
+		owns := p.scopeOf(o.Cluster) == at.Cluster && (pod == nil || !pod.HostNetwork)
+		if owns && (best == nil || compareOwners(o, best) < 0) {
 			best = o
 		}
 	}

@@ -46,7 +46,8 @@ func review(s *Settings, r *registry.Registry, list func(*registry.Kind) []*regi
 // Admit returns the warnings for a valid entry or rule that is about to be stored, including those that it causes for
 // the other objects of its namespace. c may be nil.
 func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
-	if c == nil || !slices.Contains([]*registry.Kind{registry.ServiceEntries, registry.Sidecars, destinationrule.Kind}, o.Kind) {
+	reviewed := []*registry.Kind{registry.ServiceEntries, registry.Sidecars, destinationrule.Kind}
+	if c == nil || !slices.Contains(reviewed, o.Kind) {
 		return nil
 	}
 	r := c.viewOf(o.Cluster).registry
@@ -55,13 +56,14 @@ func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
 			return x.Key == o.Key || (x.Namespace != o.Namespace && x.Namespace != c.settings.config.RootNamespace)
 		})
 	}
-	known := collect.Set(review(c.settings, r, others), func(remark Remark) Remark { return remark })
-	for _, remark := range review(c.settings, r, func(kind *registry.Kind) []*registry.Object {
+	withObject := func(kind *registry.Kind) []*registry.Object {
 		if kind == o.Kind {
 			return append(others(kind), o)
 		}
 		return others(kind)
-	}) {
+	}
+	known := collect.Set(review(c.settings, r, others), func(remark Remark) Remark { return remark })
+	for _, remark := range review(c.settings, r, withObject) {
 		p := policy.Problem{Message: remark.Message}
 		if remark.Key != o.Key {
 			p.Field = remark.Kind.Kind + " " + remark.Name.String()

@@ -26,7 +26,7 @@ func (c *Controller) addWaypoints(d *mesh.Destination, service *registry.Object)
 	if c.settings.config.Ztunnel == nil || service.Kind != registry.Services || d.Headless {
 		return
 	}
-	namespace := c.registry.Get(namespaceKey(service))
+	namespace := c.registry.Get(namespaceKey(service.Cluster, service.Namespace))
 	d.Waypoints = wds.WaypointsOf(service, namespace)
 	if len(d.Waypoints) == 0 || !c.whole.scopes.Global(namespace, service) {
 		return
@@ -39,8 +39,8 @@ func (c *Controller) addWaypoints(d *mesh.Destination, service *registry.Object)
 	}
 }
 
-func namespaceKey(o *registry.Object) registry.Key {
-	return registry.Key{Cluster: o.Cluster, Kind: registry.Namespaces, Name: registry.Name{Name: o.Namespace}}
+func namespaceKey(cluster, name string) registry.Key {
+	return registry.Key{Cluster: cluster, Kind: registry.Namespaces, Name: registry.Name{Name: name}}
 }
 
 // followWaypoints passes the changes of Namespaces, and of other clusters' Services, on to addWaypoints.
@@ -61,7 +61,7 @@ func (c *Controller) markByNamespace(changes registry.Changes) {
 		return
 	}
 	for _, o := range c.registry.List(registry.Services) {
-		if changes.Objects[namespaceKey(o)] {
+		if changes.Objects[namespaceKey(o.Cluster, o.Namespace)] {
 			changes.Services[o.Name] = true
 		}
 	}
@@ -89,7 +89,7 @@ func (c *Controller) BackendsOf(cluster string, service registry.Name) (all []re
 	}
 	for _, o := range services {
 		elsewhere := o == nil || o.Cluster != cluster || o.Namespace != service.Namespace
-		if elsewhere || wds.UsesOtherNamespace(o, c.registry.Get(namespaceKey(o))) {
+		if elsewhere || wds.UsesOtherNamespace(o, c.registry.Get(namespaceKey(o.Cluster, o.Namespace))) {
 			continue
 		}
 		for _, i := range c.registry.Service(o.Name) {

@@ -38,19 +38,20 @@ func (d *Controller) ListPolicies(
 	if err := d.admit(ctx, "policy status"); err != nil {
 		return nil, err
 	}
-	said := d.reports()
-	_, older := Older(said)
+	reports := d.reports()
+	_, older := Older(reports)
 	resp := &chanceryv1.ListPoliciesResponse{
 		Trouble: append(d.failures(0), older...), Generation: d.views.Generation(), Warnings: d.files.Warnings(),
 	}
-	reached := d.rollouts(said)
+	reached := d.rollouts(reports)
 	cohorts := newCohortList()
 	if q.GetWantCohorts() {
 		resp.Cohorts = cohorts.WorkloadCohorts
 	}
 	for _, s := range d.cover(d.statuses()) {
-		if (q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace()) || (q.GetName() != "" &&
-			s.Ref.Name != q.GetName()) {
+		otherNamespace := q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace()
+		otherName := q.GetName() != "" && s.Ref.Name != q.GetName()
+		if otherNamespace || otherName {
 			continue
 		}
 		if len(resp.Policies) == maxListed {
@@ -96,11 +97,11 @@ func (d *Controller) Status() *health.Policies {
 		out.InvalidNames = append(out.InvalidNames,
 			text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxMessage))
 	}
-	said := d.problems()
-	rejected, rejections := Rejected(said)
+	reports := d.problems()
+	rejected, rejections := Rejected(reports)
 	out.Rejected = int(rejected)
 	out.Rejections = rejections
-	older, olderNames := Older(said)
+	older, olderNames := Older(reports)
 	out.Older = int(older)
 	out.OlderNames = olderNames
 	out.Unresolved, out.UnresolvedNames = d.unresolved()
@@ -147,32 +148,31 @@ func (d *Controller) unresolved() (n int, some []string) {
 
 func (d *Controller) register() {
 	d.intake.declareLimits(d.env.Metrics)
-	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
-		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help,
-			ConstLabels: labels}, value))
+	gauge := func(name, help string, value func() float64) {
+		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
 	}
-	gauge("chancery_policy_objects", "Policy objects read from all sources.", nil, func() float64 {
+	gauge("chancery_policy_objects", "Policy objects read from all sources.", func() float64 {
 		n, _ := d.intake.Counted()
 		return float64(n)
 	})
 	gauge("chancery_policy_invalid", "Invalid policy objects. Their last valid version applies; without one they deny.",
-		nil, func() float64 {
+		func() float64 {
 			_, invalid := d.intake.Counted()
 			return float64(len(invalid))
 		})
 	gauge("chancery_policy_unread", "1 until every policy source has synced, else 0. Agents get no policies meanwhile.",
-		nil, func() float64 { return process.Truth(d.unread()) })
+		func() float64 { return process.Truth(d.unread()) })
 	gauge("chancery_policy_failing",
 		"Policy files and resource kinds that cannot be read. Cached data is used for them.",
-		nil, func() float64 { return float64(len(d.failures(0))) })
+		func() float64 { return float64(len(d.failures(0))) })
 	gauge("chancery_policy_workloads", "Workloads for which agents subscribe to policies.",
-		nil, func() float64 { return float64(d.views.Subscribed()) })
-	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", nil, func() float64 {
+		func() float64 { return float64(d.views.Subscribed()) })
+	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", func() float64 {
 		n, _ := Rejected(d.problems())
 		return float64(n)
 	})
 	gauge("chancery_policy_older", "Workloads whose agents reject this server's policies because they have newer ones.",
-		nil, func() float64 {
+		func() float64 {
 			n, _ := Older(d.problems())
 			return float64(n)
 		})

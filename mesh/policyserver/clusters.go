@@ -98,7 +98,7 @@ func (r *reader) Parse(data []byte, source string) (policy.Object, bool) {
 }
 
 // Put implements watch.Sink.
-func (r *reader) Put(o watch.Read) { r.controller.intake.Put(r.source, ReadObjects(o)) }
+func (r *reader) Put(o watch.Read) { r.controller.intake.Put(r.source, ReadObject(o)) }
 
 // Drop implements watch.Sink.
 func (r *reader) Drop(ref policy.Ref) { r.controller.intake.Drop(r.source, ref) }
@@ -110,7 +110,7 @@ func (r *reader) Advance(kind, version string, listed bool, apply func()) {
 
 // Replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
 func (r *reader) Replace(kind string, all []watch.Read) {
-	objects := collect.Map(all, func(o watch.Read) ReadObjects { return ReadObjects(o) })
+	objects := collect.Map(all, func(o watch.Read) ReadObject { return ReadObject(o) })
 	r.controller.intake.Replace(r.source, kind, objects)
 	r.mu.Lock()
 	r.read[kind] = true

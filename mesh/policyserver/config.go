@@ -282,9 +282,9 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 	if err != nil {
 		return out, err
 	}
-	http := c.PathPrefix != "" || len(c.IncludeRequestHeaders)+len(c.IncludeAdditionalHeaders)+
-		len(c.HeadersToUpstreamOnAllow)+len(c.HeadersToDownstreamOnAllow)+
-		len(c.HeadersToDownstreamOnDeny) > 0
+	requestHeaders := len(c.IncludeRequestHeaders) + len(c.IncludeAdditionalHeaders)
+	allowHeaders := len(c.HeadersToUpstreamOnAllow) + len(c.HeadersToDownstreamOnAllow)
+	hasHTTPKeys := c.PathPrefix != "" || requestHeaders+allowHeaders+len(c.HeadersToDownstreamOnDeny) > 0
 	ns, host, named := strings.Cut(c.Service, "/")
 	if !named {
 		ns = "x"
@@ -299,7 +299,7 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 		return out, fmt.Errorf("service: %.80q must be HOST or NAMESPACE/HOST", c.Service)
 	case c.Type != "agent" && (c.Port < 1 || c.Port > 65535):
 		return out, fmt.Errorf("port: %d must be between 1 and 65535", c.Port)
-	case c.Type != "http" && http:
+	case c.Type != "http" && hasHTTPKeys:
 		return out, fmt.Errorf("pathPrefix and headers apply only to type http; remove them for %s", c.Type)
 	case c.PathPrefix != "" && !strings.HasPrefix(c.PathPrefix, "/"):
 		return out, fmt.Errorf("pathPrefix: %.80q must start with /", c.PathPrefix)

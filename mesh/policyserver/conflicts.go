@@ -118,9 +118,7 @@ func (d *Controller) rollouts(reports []hub.PolicyReport) func(source string) ma
 	required := d.intake.required()
 	bySource := map[string]map[policy.Ref]*Rollout{}
 	return func(source string) map[policy.Ref]*Rollout {
-		if !strings.HasPrefix(source, sourceOf("")) {
-			source = sourceFiles
-		}
+		source = intakeSource(source)
 		if bySource[source] == nil {
 			bySource[source] = rolloutOf(slices.DeleteFunc(slices.Clone(reports), func(r hub.PolicyReport) bool {
 				return !d.views.Owns(r.Workload.Cluster, source)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -67,32 +68,32 @@ type Env struct {
 
 // Controller keeps policies up to date and reports their status. It is nil if policies are not configured.
 type Controller struct {
-	denied     []policy.Value // see denyRevoked
-	env        Env
-	settings   *Settings
-	views      *percluster.Views
-	fetcher    *fetch.Fetcher
-	rootsErr   error // see RootsError
-	intake     *Intake
-	files      *Watcher // may be nil
-	meshFile   *Watcher // may be nil
-	parse      parse.Parser
-	pods       *pods.Index // nil without the group `linkerd`, or without clusters
-	podSources []*pods.Source
-	namespaces []*namespaceWatch
-	ignored    []*ignoredKind
-	services   *kube.Watch              // nil unless Linkerd proxies are served
-	texts      map[string][]ReadObjects // by path; owned by followFiles
-	readers    []*reader
-	revisions  ResourceVersions
-	reports    func() []hub.PolicyReport
-	problems   func() []hub.PolicyReport // only the reports of a problem
-	hook       *webhook.Server           // may be nil
-	mesh       meshes
-	duplicates atomic.Pointer[[]string] // objects that files define twice
-	stored     string                   // contents of the JWKS cache file
-	good       *LastGood
-	namesakes  namesakes
+	denied      []policy.Value // see denyRevoked
+	env         Env
+	settings    *Settings
+	views       *percluster.Views
+	fetcher     *fetch.Fetcher
+	rootsErr    error // see RootsError
+	intake      *Intake
+	files       *Watcher // may be nil
+	meshFile    *Watcher // may be nil
+	parse       parse.Parser
+	pods        *pods.Index // nil without the group `linkerd`, or without clusters
+	podSources  []*pods.Source
+	namespaces  []*namespaceWatch
+	ignored     []*ignoredKind
+	services    *kube.Watch             // nil unless Linkerd proxies are served
+	fileObjects map[string][]ReadObject // by path; owned by followFiles
+	readers     []*reader
+	revisions   ResourceVersions
+	reports     func() []hub.PolicyReport
+	problems    func() []hub.PolicyReport // only the reports of a problem
+	hook        *webhook.Server           // may be nil
+	mesh        meshes
+	duplicates  atomic.Pointer[[]string] // objects that files define twice
+	stored      string                   // contents of the JWKS cache file
+	good        *LastGood
+	namesakes   namesakes
 
 	installation *installation // nil unless Linkerd proxies are served
 }
@@ -102,14 +103,22 @@ const sourceFiles = "files"
 
 func sourceOf(cluster string) string { return "cluster " + cluster }
 
+// intakeSource returns the source of an object, given the Source of its status, which may be a place in a file.
+func intakeSource(source string) string {
+	if strings.HasPrefix(source, sourceOf("")) {
+		return source
+	}
+	return sourceFiles
+}
+
 // Open creates a Controller. It contacts no API server before Run.
 func (p *Settings) Open(env Env) (*Controller, error) {
 	if p == nil {
 		return nil, nil
 	}
 	d := &Controller{
-		env: env, settings: p, texts: map[string][]ReadObjects{}, reports: func() []hub.PolicyReport { return nil },
-		problems: func() []hub.PolicyReport { return nil },
+		env: env, settings: p, fileObjects: map[string][]ReadObject{},
+		reports: func() []hub.PolicyReport { return nil }, problems: func() []hub.PolicyReport { return nil },
 	}
 	if err := d.openMesh(); err != nil {
 		return nil, err

@@ -64,11 +64,11 @@ type coverage struct {
 	inMesh  bool   // some pod of the cluster has a proxy
 	held    int    // the workloads whose proxies are known to have it
 	field   string // the first that ztunnel cannot see
-	parts   []ruling
+	parts   []cohortVerdict
 }
 
-// ruling is the verdict on an object for one cohort.
-type ruling struct {
+// cohortVerdict is the verdict on an object for one cohort.
+type cohortVerdict struct {
 	enforcement.Verdict
 	outside bool // see coverage
 	of      *members
@@ -217,21 +217,20 @@ func (s *survey) setOf(cluster string, p *podwatch.Pod) *policy.Set {
 
 func (s *survey) count(m *members, set *policy.Set) {
 	c := m.cohort
-	g := m.Group
 	if c.enforcer != dataplane.None {
 		s.proxied[c.cluster] = true
 	}
 	for u := range s.judge(c, set) {
 		o := s.coverageOf(c.cluster, u.Ref)
 		o.field = cmp.Or(o.field, u.field)
-		o.parts = append(o.parts, ruling{u.Verdict, u.outside, m})
+		o.parts = append(o.parts, cohortVerdict{u.Verdict, u.outside, m})
 		if c.seen && u.Holds() {
-			o.held += g.Workloads
+			o.held += m.Workloads
 		}
 		if u.outside {
-			o.outside.Add(u.Verdict, g)
+			o.outside.Add(u.Verdict, m.Group)
 		} else {
-			o.shares.Add(u.Verdict, g)
+			o.shares.Add(u.Verdict, m.Group)
 		}
 	}
 }
@@ -366,7 +365,8 @@ func usesOf(set *policy.Set, ztunnel bool, required map[policy.Ref][]policy.Ref)
 			row = enforcement.LinkerdRoutes
 		}
 		for _, route := range p.Routes {
-			if grants = append(grants, route.Grants...); route.Ref.Kind != policy.KindDefault {
+			grants = append(grants, route.Grants...)
+			if route.Ref.Kind != policy.KindDefault {
 				add(use{Ref: route.Ref, row: row, harmless: row == enforcement.LinkerdPorts})
 			}
 		}
@@ -470,8 +470,8 @@ func (s *survey) notices(c cohort, set *policy.Set) (all []enforcement.Notice) {
 		if u.outside {
 			u.Expected = s.proxied[c.cluster]
 		}
-		if !u.harmless && !u.row.Advisory && u.Outcome != enforcement.Enforced &&
-			u.Outcome != enforcement.Unconfirmed && len(all) < maxNamed {
+		asWritten := u.Outcome == enforcement.Enforced || u.Outcome == enforcement.Unconfirmed
+		if !asWritten && !u.harmless && !u.row.Advisory && len(all) < maxNamed {
 			all = append(all, enforcement.Notice{Policy: describeRef(u.Ref), Verdict: u.Verdict})
 		}
 	}

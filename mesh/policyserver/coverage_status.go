@@ -29,11 +29,8 @@ func (d *Controller) cover(statuses []policy.Status) []coveredStatus {
 	all := make([]coveredStatus, len(statuses))
 	for i, status := range statuses {
 		c := &all[i]
-		source := status.Source
+		source := intakeSource(status.Source)
 		field := ""
-		if !strings.HasPrefix(source, sourceOf("")) {
-			source = sourceFiles
-		}
 		for _, at := range byRef[status.Ref] {
 			if o := s.objects[at]; d.views.Owns(at.cluster, source) {
 				field = max(field, o.field)

@@ -120,7 +120,8 @@ func (d *Controller) withWatched(cluster string, subscribed iter.Seq[policy.Work
 			if !selected(&w) {
 				continue
 			}
-			if seen[w.String()] = true; !yield(w) {
+			seen[w.String()] = true
+			if !yield(w) {
 				return
 			}
 		}

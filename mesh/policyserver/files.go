@@ -239,21 +239,19 @@ func fingerprintOf(name string) fingerprint {
 func (w *Watcher) record(path string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	was := w.failures[path]
-	switch {
+	switch was := w.failures[path]; {
 	case err == nil && was != nil:
 		delete(w.failures, path)
 		w.config.Logger.Info("policy file is readable again", "file", path)
-	case err != nil && was == nil:
-		w.failures[path] = &loadFailure{err.Error(), time.Now()}
-	case err != nil && was.why != err.Error():
-		was.why = err.Error()
-	default:
 		return
+	case err == nil || (was != nil && was.why == err.Error()):
+		return
+	case was == nil:
+		w.failures[path] = &loadFailure{err.Error(), time.Now()}
+	default:
+		was.why = err.Error()
 	}
-	if err != nil {
-		w.config.Logger.Warn(w.failureMessage(path), "file", path, "reason", err.Error())
-	}
+	w.config.Logger.Warn(w.failureMessage(path), "file", path, "reason", err.Error())
 }
 
 // failureMessage describes the effect of a path that fails to load. The caller holds the lock.

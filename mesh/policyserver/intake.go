@@ -15,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/policy/percluster"
 )
 
-// ReadObjects is the current version of one object in a source.
-type ReadObjects struct {
+// ReadObject is the current version of one object in a source.
+type ReadObject struct {
 	policy.Object
 	JSON []byte
 }
@@ -38,7 +38,7 @@ type Intake struct {
 
 // tracked is one object of a source. While its latest version is invalid, its last valid one stays in effect.
 type tracked struct {
-	latest   ReadObjects
+	latest   ReadObject
 	inEffect objectVersion
 	cost     int // that its quota is charged: for latest and, if that is another version, for inEffect
 	jwt      jwtState
@@ -59,7 +59,7 @@ func newIntake(v *percluster.Views, f *fetch.Fetcher) *Intake {
 }
 
 // Put adds or updates an object.
-func (in *Intake) Put(source string, r ReadObjects) {
+func (in *Intake) Put(source string, r ReadObject) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	was := in.source(source)[r.Ref]
@@ -78,7 +78,7 @@ func (in *Intake) Put(source string, r ReadObjects) {
 
 // admit stores an object's new version. If its quota refuses that, it removes the object and returns nil. The caller
 // holds mu.
-func (in *Intake) admit(source string, r ReadObjects) *tracked {
+func (in *Intake) admit(source string, r ReadObject) *tracked {
 	k := in.track(source, r)
 	in.remove(source, r.Ref)
 	if !in.quotas.admit(source, k) {
@@ -108,10 +108,10 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 }
 
 // Replace replaces all objects of a source, or only those of kind, as Ref.GroupKind names it, if that is not empty.
-func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
+func (in *Intake) Replace(source string, kind string, all []ReadObject) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	listed := collect.Set(all, func(r ReadObjects) policy.Ref { return r.Ref })
+	listed := collect.Set(all, func(r ReadObject) policy.Ref { return r.Ref })
 	var gone []policy.Ref
 	for ref := range in.source(source) {
 		if !listed[ref] && (kind == "" || ref.GroupKind() == kind) {
@@ -138,7 +138,7 @@ func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 	in.quotas.reopen()
 }
 
-func (r *ReadObjects) same(o *ReadObjects) bool {
+func (r *ReadObject) same(o *ReadObject) bool {
 	return r.Resource == o.Resource && r.Source == o.Source && bytes.Equal(r.JSON, o.JSON)
 }
 
@@ -150,7 +150,7 @@ func (in *Intake) source(name string) map[policy.Ref]*tracked {
 }
 
 // track returns the state of an object with a new version. It stores nothing. The caller holds mu.
-func (in *Intake) track(source string, r ReadObjects) *tracked {
+func (in *Intake) track(source string, r ReadObject) *tracked {
 	valid := len(r.Errors) == 0
 	k := &tracked{latest: r, jwt: jwtState{lastValid: r.Request}}
 	if in.quotas.counts(source, r.Ref) {
@@ -211,7 +211,7 @@ func (in *Intake) required() map[policy.Ref][]policy.Ref {
 }
 
 // Counted returns the number of objects, and the invalid ones sorted by name.
-func (in *Intake) Counted() (n int, invalid []ReadObjects) {
+func (in *Intake) Counted() (n int, invalid []ReadObject) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, objects := range in.objects {
@@ -222,7 +222,7 @@ func (in *Intake) Counted() (n int, invalid []ReadObjects) {
 			}
 		}
 	}
-	slices.SortFunc(invalid, func(a, b ReadObjects) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
+	slices.SortFunc(invalid, func(a, b ReadObject) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
 	return n, invalid
 }
 

@@ -63,7 +63,7 @@ func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) po
 		if !slices.Contains(sources, o.From) {
 			return
 		}
-		if read := (ReadObjects{Object: parse(o.Object, o.Source), JSON: o.Object}); len(read.Errors) == 0 {
+		if read := (ReadObject{Object: parse(o.Object, o.Source), JSON: o.Object}); len(read.Errors) == 0 {
 			in.Put(o.From, read)
 		}
 	})

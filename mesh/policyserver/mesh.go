@@ -44,7 +44,7 @@ func (d *Controller) openMesh() error {
 	d.mesh.root = d.settings.mesh.RootNamespace
 	if file := d.settings.config.MeshConfig; file != "" {
 		// Without the last valid version, mesh-wide policies in another root namespace would stop applying.
-		if err := d.readMesh(file); err != nil && d.readMesh(d.goodMeshFile()) != nil {
+		if err := d.readMesh(file); err != nil && d.readMesh(goodMeshFile(d.env.GoodFile)) != nil {
 			return fmt.Errorf("policy.meshConfig: %w", err)
 		}
 		config.SetDefault(&d.mesh.root, d.mesh.file.RootNamespace)
@@ -56,19 +56,19 @@ func (d *Controller) openMesh() error {
 	return nil
 }
 
-// goodMeshFile returns the path of the last valid mesh config, or "" if none is kept.
-func (d *Controller) goodMeshFile() string {
-	if d.env.GoodFile == "" {
+// goodMeshFile returns the path of the last valid mesh config, or "" if none is kept. goodFile is Env.GoodFile.
+func goodMeshFile(goodFile string) string {
+	if goodFile == "" {
 		return ""
 	}
-	return filepath.Join(filepath.Dir(d.env.GoodFile), "policy-mesh.yaml")
+	return filepath.Join(filepath.Dir(goodFile), "policy-mesh.yaml")
 }
 
 // CheckMeshConfig predicts whether Open finds a valid mesh config. goodFile is Env.GoodFile.
 func (p *Settings) CheckMeshConfig(goodFile string) error {
 	trial := &Controller{settings: p, env: Env{Logger: slog.New(slog.DiscardHandler)}} // it keeps no copy
 	err := trial.readMesh(p.config.MeshConfig)
-	if trial.readMesh((&Controller{env: Env{GoodFile: goodFile}}).goodMeshFile()) == nil {
+	if trial.readMesh(goodMeshFile(goodFile)) == nil {
 		return config.Inconclusive(err)
 	}
 	return err
@@ -100,7 +100,7 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 		return fmt.Errorf("%s: rootNamespace is now %q but was %q at startup: restart the server",
 			file, next.RootNamespace, d.mesh.root)
 	}
-	if good := d.goodMeshFile(); good != "" && good != file {
+	if good := goodMeshFile(d.env.GoodFile); good != "" && good != file {
 		if err := durable.Replace(good, data, 0o600); err != nil {
 			d.env.Logger.Warn("cannot keep a copy of the mesh config; a restart needs a valid one", "reason", err.Error())
 		}
@@ -124,10 +124,8 @@ func (d *Controller) meshNow() policy.Mesh {
 	next := d.settings.mesh
 	next.RootNamespace = m.root
 	next.Providers = map[string]policy.Provider{}
-	// the config takes precedence
-	for _, from := range []map[string]policy.Provider{m.file.Providers, d.settings.mesh.Providers} {
-		maps.Copy(next.Providers, from)
-	}
+	maps.Copy(next.Providers, m.file.Providers)
+	maps.Copy(next.Providers, d.settings.mesh.Providers) // the config takes precedence
 	next.Paths = cmp.Or(next.Paths, m.file.Paths, policy.PathBase)
 	config.SetDefault(&next.TLS.MinProtocolVersion, m.file.TLS.MinProtocolVersion)
 	if len(next.TLS.CipherSuites) == 0 {
@@ -167,12 +165,8 @@ func LocalDomains(doc *document.Document, configured trust.Domain, aliases []tru
 // federated returns the configured and imported federated trust domains, sorted.
 func (d *Controller) federated() (all []string) {
 	all = slices.Collect(maps.Keys(d.env.Authority.Document().Federated))
-	var configured []trust.Domain
 	if d.env.Federated != nil {
-		configured = d.env.Federated()
-	}
-	for _, f := range configured {
-		all = append(all, f.String())
+		all = append(all, collect.Map(d.env.Federated(), trust.Domain.String)...)
 	}
 	return collect.Distinct(all)
 }

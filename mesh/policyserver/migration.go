@@ -72,14 +72,11 @@ func named(a *policy.Authorization, domain string) string {
 
 func namedIn(m *policy.Match, domain string) string {
 	for _, v := range slices.Concat(m.Values, m.Not) {
-		is := false
-		switch name, _, whole := strings.Cut(v.Text, "/"); m.Field {
-		case policy.FieldPrincipal:
-			is = name == domain && (v.Type == policy.Exact || (v.Type == policy.Prefix && whole))
-		case policy.FieldTrustDomain:
-			is = v.Type == policy.Exact && v.Text == domain
-		}
-		if is {
+		name, _, hasPath := strings.Cut(v.Text, "/")
+		wholeName := v.Type == policy.Exact || (v.Type == policy.Prefix && hasPath)
+		asPrincipal := m.Field == policy.FieldPrincipal && name == domain && wholeName
+		asDomain := m.Field == policy.FieldTrustDomain && v.Type == policy.Exact && v.Text == domain
+		if asPrincipal || asDomain {
 			return m.At + ": " + v.Text
 		}
 	}

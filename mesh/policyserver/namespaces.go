@@ -42,7 +42,7 @@ func (d *Controller) openNamespaces() error {
 }
 
 // read parses a Namespace. Its JSON is nil if it sets no defaults.
-func (w *namespaceWatch) read(o runtime.Object) (name string, r ReadObjects) {
+func (w *namespaceWatch) read(o runtime.Object) (name string, r ReadObject) {
 	ns := o.(*corev1.Namespace)
 	r.JSON = linkerd.NamespaceJSON(ns.Name, ns.Annotations)
 	if r.JSON != nil {
@@ -69,7 +69,7 @@ func (w *namespaceWatch) drop(name string) {
 
 func (w *namespaceWatch) replace(list []runtime.Object) {
 	w.known = map[string]string{}
-	var all []ReadObjects
+	var all []ReadObject
 	for _, o := range list {
 		if name, r := w.read(o); r.JSON != nil {
 			w.known[name] = string(r.JSON)

@@ -77,7 +77,7 @@ func (in *Intake) declareLimits(reg prometheus.Registerer) {
 
 // cost estimates the memory of an object: its JSON, its parsed form, in which each value takes far more than its text,
 // and its compiled form.
-func cost(r *ReadObjects) int {
+func cost(r *ReadObject) int {
 	const object, value = 1 << 10, 80
 	n := object + 2*len(r.JSON) + value*bytes.Count(r.JSON, []byte(",")) + attach.Weight(&r.Object)
 	for _, p := range slices.Concat(r.Errors, r.Warnings) {

@@ -47,11 +47,11 @@ func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 		set, _, _ := a.Subscribe(policy.Workload{Namespace: namespace}).Set()
 		return isClosed(set)
 	}
-	read := func(namespace string, i, values int) ReadObjects {
+	read := func(namespace string, i, values int) ReadObject {
 		data := idle(namespace, fmt.Sprint("p", i), values)
-		return ReadObjects{Object: parse.Parser{}.ParseJSON(data, "c"), JSON: data}
+		return ReadObject{Object: parse.Parser{}.ParseJSON(data, "c"), JSON: data}
 	}
-	var all []ReadObjects
+	var all []ReadObject
 	for i := range maxNamespaceObjects + 200 {
 		all = append(all, read("tenant", i, 0))
 	}
@@ -73,7 +73,7 @@ func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 	if in.Replace("c", kind, all[200:]); closed("tenant") || in.needsList("c") {
 		t.Fatal("the namespace stays closed")
 	}
-	for _, r := range []ReadObjects{all[0], read("tenant", 300, 500_000)} { // one more, and an update that is too large
+	for _, r := range []ReadObject{all[0], read("tenant", 300, 500_000)} { // one more, and an update that is too large
 		if in.Put("c", r); !closed("tenant") {
 			t.Error("the namespace stays open")
 		}
@@ -103,10 +103,10 @@ func TestClosureDoesNotDependOnOrder(t *testing.T) {
 		tenant := a.Subscribe(policy.Workload{Namespace: "tenant"})
 		bank := a.Subscribe(policy.Workload{Namespace: "bank"})
 		untouched, _, _ := bank.Set()
-		live := map[policy.Ref]ReadObjects{}
+		live := map[policy.Ref]ReadObject{}
 		for step := range 60 {
 			data := idle("tenant", fmt.Sprint("p", random.IntN(9)), random.IntN(100))
-			r := ReadObjects{Object: parse.Parser{}.ParseJSON(data, "c"), JSON: data}
+			r := ReadObject{Object: parse.Parser{}.ParseJSON(data, "c"), JSON: data}
 			if random.IntN(5) < 2 {
 				delete(live, r.Ref)
 				in.Drop("c", r.Ref)

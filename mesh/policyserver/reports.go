@@ -38,11 +38,8 @@ func rolloutOf(reports []hub.PolicyReport, required map[policy.Ref][]policy.Ref)
 			if r.Acknowledged >= r.Set.Generation {
 				one.Acknowledged++
 			}
-			for _, j := range rejections(&r) {
-				if len(one.Rejections) < maxRejections {
-					one.Rejections = append(one.Rejections, j)
-				}
-			}
+			more := rejections(&r)
+			one.Rejections = append(one.Rejections, more[:min(len(more), maxRejections-len(one.Rejections))]...)
 		}
 	}
 	return all
@@ -118,22 +115,22 @@ func Older(reports []hub.PolicyReport) (n uint32, some []string) {
 	})
 }
 
-// summarize counts the workloads for which say is not empty, and returns the first few messages.
-func summarize(reports []hub.PolicyReport, say func(*hub.PolicyReport) string) (n uint32, some []string) {
-	words := map[string]string{}
+// summarize counts the workloads for which describe returns a message, and returns the first few messages.
+func summarize(reports []hub.PolicyReport, describe func(*hub.PolicyReport) string) (n uint32, some []string) {
+	messages := map[string]string{}
 	for i := range reports {
 		r := &reports[i]
-		what := say(r)
-		if what == "" {
+		message := describe(r)
+		if message == "" {
 			continue
 		}
 		n++
 		who := r.Workload.String() + " of " + r.Agent
-		words[who] = text.Shorten(who+": "+what, maxMessage)
+		messages[who] = text.Shorten(who+": "+message, maxMessage)
 	}
-	for _, who := range slices.Sorted(maps.Keys(words)) {
+	for _, who := range slices.Sorted(maps.Keys(messages)) {
 		if len(some) < maxNamed {
-			some = append(some, words[who])
+			some = append(some, messages[who])
 		}
 	}
 	return n, some

@@ -48,20 +48,14 @@ func (b *ResourceVersions) Advance(cluster, kind, version string, listed bool, a
 }
 
 // record stores a version. Only a full list may lower it, as after restoring an API server. The caller holds mu.
-func (b *ResourceVersions) record(cluster, kind, version string, all bool) {
+func (b *ResourceVersions) record(cluster, kind, version string, listed bool) {
 	n, err := strconv.ParseUint(version, 10, 64)
-	switch {
-	case err != nil || n == 0:
-		if all { // the old version no longer applies
-			delete(b.of[cluster], kind)
-		}
-		return
-	case !all && n <= b.of[cluster][kind]:
-		return
-	case b.of == nil:
-		b.of = map[string]map[string]uint64{}
+	switch numeric := err == nil && n != 0; {
+	case !numeric && listed: // the old version no longer applies
+		delete(b.of[cluster], kind)
+	case numeric && (listed || n > b.of[cluster][kind]):
+		b.of = collect.Put(b.of, cluster, collect.Put(b.of[cluster], kind, n))
 	}
-	b.of[cluster] = collect.Put(b.of[cluster], kind, n)
 }
 
 // At calls read while changes are blocked, and returns the sorted versions at that point. The result is read-only.

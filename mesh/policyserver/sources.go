@@ -84,12 +84,13 @@ func (d *Controller) takeFile(path string, data []byte) error {
 		}
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	var all []ReadObjects
+	var all []ReadObject
 	for _, doc := range docs {
-		if (doc.Kind != "" || (doc.APIVersion == "" && registry.Typed(doc).Kind != "")) && !parse.Known(doc) {
+		hasKind := doc.Kind != "" || (doc.APIVersion == "" && registry.Typed(doc).Kind != "")
+		if hasKind && !parse.Known(doc) {
 			continue // such as a Deployment in the same file
 		}
-		r := ReadObjects{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
+		r := ReadObject{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
 		if r.Ref.Kind == "" || r.Ref.Name == "" {
 			why := policy.Problem{Message: "kind or name is missing"}
 			if len(r.Errors) > 0 {
@@ -99,19 +100,19 @@ func (d *Controller) takeFile(path string, data []byte) error {
 		}
 		all = append(all, r)
 	}
-	d.texts[path] = all
+	d.fileObjects[path] = all
 	d.review(path, docs)
 	return nil
 }
 
-func (d *Controller) fileGone(path string) { delete(d.texts, path) }
+func (d *Controller) fileGone(path string) { delete(d.fileObjects, path) }
 
 // joined returns the objects of all files, and records and drops duplicates.
-func (d *Controller) joined() (all []ReadObjects) {
+func (d *Controller) joined() (all []ReadObject) {
 	first := map[policy.Ref]string{}
 	var duplicates []string
-	for _, path := range slices.Sorted(maps.Keys(d.texts)) {
-		for _, r := range d.texts[path] {
+	for _, path := range slices.Sorted(maps.Keys(d.fileObjects)) {
+		for _, r := range d.fileObjects[path] {
 			if at, is := first[r.Ref]; is {
 				duplicates = append(duplicates,
 					fmt.Sprintf("%s: %s is also defined at %s, which takes precedence; remove one",

@@ -32,8 +32,8 @@ var serverKind = policy.Ref{Group: linkerd.Group, Kind: linkerd.KindServer}
 // Changed records a change in the cluster. A route waits for its status, so that is written at once.
 func (r *reader) Changed(kind string) {
 	r.changes.Add(1)
-	if name, _, _ := strings.Cut(kind, "."); slices.Contains(
-		[]string{linkerd.KindServer, linkerd.KindHTTPRoute, linkerd.KindGRPCRoute}, name) {
+	switch name, _, _ := strings.Cut(kind, "."); name {
+	case linkerd.KindServer, linkerd.KindHTTPRoute, linkerd.KindGRPCRoute:
 		notify.Wake(r.routesChanged)
 	}
 }
@@ -83,16 +83,16 @@ func (r *reader) unwritten(long time.Duration) string {
 // state returns a value that changes when any status would.
 func (r *reader) state() string {
 	d := r.controller
-	took := uint64(0)
+	acknowledged := uint64(0)
 	rejected := 0
 	all := d.reports()
 	for _, r := range all {
 		if r.Set != nil && r.Acknowledged >= r.Set.Generation {
-			took++
+			acknowledged++
 		}
 		rejected += len(r.Rejections)
 	}
-	return fmt.Sprint(r.changes.Load(), d.intake.Version(), d.views.Generation(), len(all), took, rejected,
+	return fmt.Sprint(r.changes.Load(), d.intake.Version(), d.views.Generation(), len(all), acknowledged, rejected,
 		d.surveyed().digest())
 }
 
@@ -101,7 +101,9 @@ func (r *reader) outcomes() (all []watch.Outcome) {
 	d := r.controller
 	reached := d.rollouts(d.reports())(r.source)
 	for _, s := range d.cover(append(d.views.StatusesOf(r.name, d.knownPods()), d.intake.refusedStatuses()...)) {
-		if istio := s.Ref.Group == ""; s.Source != r.source || (istio && !r.status) || (!istio && !r.linkerdStatus) {
+		isIstio := s.Ref.Group == ""
+		writable := (isIstio && r.status) || (!isIstio && r.linkerdStatus)
+		if s.Source != r.source || !writable {
 			continue
 		}
 		o := watch.Outcome{
@@ -114,8 +116,8 @@ func (r *reader) outcomes() (all []watch.Outcome) {
 			continue // its parents are unknown, and it must still be attached when its namespace reopens
 		}
 		if r := reached[s.Ref]; r != nil {
-			o.Took = int(r.Acknowledged)
-			o.Of = int(r.Agents)
+			o.Acknowledged = int(r.Acknowledged)
+			o.Agents = int(r.Agents)
 			for _, j := range r.Rejections {
 				o.Rejections = append(o.Rejections, text.Shorten(j.GetResource()+": "+j.GetWhy(), maxMessage))
 			}

@@ -36,15 +36,17 @@ func (s *survey) judgeAtWaypoint(c cohort, u *use, set *policy.Set) (concerns bo
 			continue
 		}
 		concerns = true
-		if name := s.bypassed(c, service); name != "" && !u.row.Advisory {
+		switch name := s.bypassed(c, service); {
+		case u.row.Advisory:
+		case name != "":
 			u.Outcome = enforcement.NotEnforced
 			u.Reason = "clients can avoid the waypoint by dialing the pods of the Service " + name +
 				"; apply the DENY policy that `chancery proxy waypoint` prints"
-		} else if r.Kind != "Service" && !u.row.Advisory && s.bypassed(c, podsOf(c)) != "" {
+		case r.Kind != "Service" && s.bypassed(c, podsOf(c)) != "":
 			u.Outcome = enforcement.NotEnforced
 			u.Reason = "pods that use the waypoint admit other clients too; apply the DENY policy that " +
 				"`chancery proxy waypoint` prints"
-		} else if r.Kind == "Service" && !u.row.Advisory && !u.harmless && s.relaysPast(c, service, u, set) {
+		case r.Kind == "Service" && !u.harmless && s.relaysPast(c, service, u, set):
 			u.Outcome = enforcement.NotEnforced
 			u.Reason = "clients can avoid it by dialing the pods of the Service " + r.Name +
 				" through the waypoint, where only the Gateway's policies apply; attach it to the Gateway"

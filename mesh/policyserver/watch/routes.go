@@ -70,10 +70,8 @@ func (k *Kind) routeStatus(e *entry, o Outcome, now time.Time) (next status, c c
 		}
 		p := parentStatus{ParentRef: e.parents[parent.Index], Controller: k.Controller}
 		var was []condition
-		if i := slices.IndexFunc(ours, func(x parentStatus) bool {
-			return sameJSON(x.ParentRef,
-				p.ParentRef)
-		}); i >= 0 {
+		sameParent := func(x parentStatus) bool { return sameJSON(x.ParentRef, p.ParentRef) }
+		if i := slices.IndexFunc(ours, sameParent); i >= 0 {
 			was = ours[i].Conditions
 			ours = slices.Delete(ours, i, i+1)
 		}
@@ -102,16 +100,16 @@ func parentConditions(o Outcome, parent Parent, was []condition) []condition {
 		all[0] = before
 		all = append(all, condition{
 			Type: partiallyInvalid, Status: "True", Reason: "UnsupportedValue",
-			Message: words("Fall Back: the last valid version remains in effect: ", o.Errors),
+			Message: listing("Fall Back: the last valid version remains in effect: ", o.Errors),
 		})
 	case !o.Accepted:
 	case parent.Unmatched != "":
 		return []condition{
-			{Type: Accepted, Status: "False", Reason: "NoMatchingParent", Message: clip(parent.Unmatched)},
+			{Type: Accepted, Status: "False", Reason: "NoMatchingParent", Message: clip(parent.Unmatched, maxMessage)},
 		}
 	default:
 		all[0].Reason = "Accepted"
-		all[0].Message = strings.TrimSuffix(words("accepted; ", o.Warnings), "; ")
+		all[0].Message = strings.TrimSuffix(listing("accepted; ", o.Warnings), "; ")
 	}
 	return all
 }

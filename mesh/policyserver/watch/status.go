@@ -32,8 +32,8 @@ const (
 // Outcome is an object's status, with its rollout to agents.
 type Outcome struct {
 	policy.Status
-	// Took is how many agents applied the object, and Of how many need it.
-	Took, Of int
+	// Acknowledged is how many agents applied the object, and Agents how many need it.
+	Acknowledged, Agents int
 	// Rejections are a few of the errors from proxies and agents that rejected it.
 	Rejections []string
 	// Enforced counts the workloads whose proxies are known to have it, and Unenforced those that it should protect and
@@ -125,10 +125,10 @@ func stamp(next, previous []condition, generation int64, now time.Time) (c chang
 		if there && was.Status == want.Status {
 			want.LastTransitionTime = was.LastTransitionTime
 		}
+		sameVerdict := was.Status == want.Status && was.Reason == want.Reason && was.ObservedGeneration == generation
 		switch {
 		case *want == was:
-		case was.Status == want.Status && was.Reason == want.Reason && was.ObservedGeneration == generation &&
-			(want.Type == Attached || want.Type == Programmed):
+		case sameVerdict && (want.Type == Attached || want.Type == Programmed):
 			c = max(c, counts)
 		default:
 			c = more
@@ -138,8 +138,11 @@ func stamp(next, previous []condition, generation int64, now time.Time) (c chang
 }
 
 func sameJSON(a, b json.RawMessage) bool {
+	if bytes.Equal(a, b) {
+		return true
+	}
 	var x, y any
-	return bytes.Equal(a, b) || (json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && fmt.Sprint(x) == fmt.Sprint(y))
+	return json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && fmt.Sprint(x) == fmt.Sprint(y)
 }
 
 func conditions(o Outcome) []condition {
@@ -164,7 +167,7 @@ func conditions(o Outcome) []condition {
 
 func accepted(o Outcome) condition {
 	invalid := func(reason, effect string) condition {
-		return condition{Type: Accepted, Status: "False", Reason: reason, Message: words(effect, o.Errors)}
+		return condition{Type: Accepted, Status: "False", Reason: reason, Message: listing(effect, o.Errors)}
 	}
 	switch {
 	case !o.Accepted && o.LastGood:
@@ -177,13 +180,13 @@ func accepted(o Outcome) condition {
 		return invalid("Invalid",
 			"invalid, with no earlier valid version: all traffic to its target is denied until it is fixed: ")
 	case len(o.Warnings) > 0:
-		return condition{Type: Accepted, Status: "True", Reason: "ValidWithWarnings", Message: words("", o.Warnings)}
+		return condition{Type: Accepted, Status: "True", Reason: "ValidWithWarnings", Message: listing("", o.Warnings)}
 	}
 	return condition{Type: Accepted, Status: "True", Reason: "Valid"}
 }
 
 func programmed(o Outcome) condition {
-	applied := fmt.Sprintf("applied by %d of %s", o.Took, text.Count(o.Of, "connected workload"))
+	applied := fmt.Sprintf("applied by %d of %s", o.Acknowledged, text.Count(o.Agents, "connected workload"))
 	c := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: applied}
 	switch {
 	case len(o.Rejections) > 0:
@@ -194,42 +197,42 @@ func programmed(o Outcome) condition {
 		c.Status = "False"
 		c.Reason = "NotEnforced"
 		c.Message = ""
-	case o.Of == 0 && o.Enforced > 0:
+	case o.Agents == 0 && o.Enforced > 0:
 		c.Message = ""
-	case o.Of == 0:
+	case o.Agents == 0:
 		c.Status = "Unknown"
 		c.Reason = "NoAgent"
 		c.Message = "the leader cannot confirm that a proxy has it"
-	case o.Took < o.Of:
+	case o.Acknowledged < o.Agents:
 		c.Status = "False"
 		c.Reason = "Pending"
 		c.Message = applied + " so far"
 	}
-	c.Message = clip(strings.Trim(c.Message+"; "+o.Proxies, "; "))
+	c.Message = clip(strings.Trim(c.Message+"; "+o.Proxies, "; "), maxMessage)
 	return c
 }
 
 func resolved(o Outcome) condition {
 	switch {
 	case len(o.Unresolved) > 0:
-		return condition{Type: ResolvedRefs, Status: "False", Reason: "Unresolved", Message: words("", o.Unresolved)}
+		return condition{Type: ResolvedRefs, Status: "False", Reason: "Unresolved", Message: listing("", o.Unresolved)}
 	case !o.Accepted && !o.LastGood:
 		return condition{Type: ResolvedRefs, Status: "Unknown", Reason: "Invalid", Message: "the object is invalid"}
 	}
 	return condition{Type: ResolvedRefs, Status: "True", Reason: ResolvedRefs, Message: "all references are resolved"}
 }
 
-func words(head string, problems []policy.Problem) string {
-	all := collect.Map(problems, policy.Problem.String)
-	return clip(head + strings.Join(all, "; "))
+// listing returns a condition's message that lists problems.
+func listing(intro string, problems []policy.Problem) string {
+	return clip(intro+strings.Join(collect.Map(problems, policy.Problem.String), "; "), maxMessage)
 }
 
-// clip limits a condition message to maxMessage bytes, including the ellipsis.
-func clip(s string) string {
-	if len(s) <= maxMessage {
+// clip limits a message to some bytes, including the ellipsis.
+func clip(s string, limit int) string {
+	if len(s) <= limit {
 		return s
 	}
-	return text.Shorten(s, maxMessage-len("..."))
+	return text.Shorten(s, limit-len("..."))
 }
 
 // messages returns validation messages with ours among them: one for errors, and one for warnings, if there are any.

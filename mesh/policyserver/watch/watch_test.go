@@ -366,7 +366,7 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	ref := policy.Ref{Kind: istio.KindAuthorization, Namespace: "shop", Name: "a"}
 	made := policyAgain(t, b, "a").GetResourceVersion()
 	b.wait("it is read", func() bool { return b.seen(ref) == made })
-	outcome := Outcome{Status: policy.Status{Ref: ref, Accepted: true, Attached: 2, Examples: []string{"shop/web"}}, Took: 1, Of: 1}
+	outcome := Outcome{Status: policy.Status{Ref: ref, Accepted: true, Attached: 2, Examples: []string{"shop/web"}}, Acknowledged: 1, Agents: 1}
 	asked := 0
 	write := func() {
 		t.Helper()
@@ -399,7 +399,7 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	outcome.Accepted = false
 	outcome.LastGood = true
 	outcome.Rejections = []string{"node-1: no"}
-	outcome.Of = 2
+	outcome.Agents = 2
 	outcome.Errors = []policy.Problem{{Field: "spec.rules[0]", Message: "is wrong"}}
 	outcome.Warnings = []policy.Problem{{Message: "look"}}
 	write()

@@ -115,14 +115,15 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest, logger *slog.Logger) *
 	}
 	logger.Info("admission webhook rejected a policy",
 		"policy", name, "user", q.UserInfo.Username, "reason", errors[0].String(), "errors", len(errors))
-	status := &metav1.Status{Status: metav1.StatusFailure, Code: http.StatusUnprocessableEntity, Reason: metav1.StatusReasonInvalid, Details: &metav1.StatusDetails{
-		Name: q.Name, Group: q.Kind.Group, Kind: q.Kind.Kind,
-	}}
+	causes := collect.Map(errors[:min(len(errors), maxCauses)], func(p policy.Problem) metav1.StatusCause {
+		return metav1.StatusCause{Type: metav1.CauseTypeFieldValueInvalid, Field: p.Field, Message: p.Message}
+	})
 	all := text.First(collect.Map(errors, policy.Problem.String), maxCauses)
-	for _, p := range errors[:min(len(errors), maxCauses)] {
-		status.Details.Causes = append(status.Details.Causes, metav1.StatusCause{Type: metav1.CauseTypeFieldValueInvalid, Field: p.Field, Message: p.Message})
+	status := &metav1.Status{
+		Status: metav1.StatusFailure, Code: http.StatusUnprocessableEntity, Reason: metav1.StatusReasonInvalid,
+		Message: fmt.Sprintf("%s is invalid: %s", name, strings.Join(all, "; ")),
+		Details: &metav1.StatusDetails{Name: q.Name, Group: q.Kind.Group, Kind: q.Kind.Kind, Causes: causes},
 	}
-	status.Message = fmt.Sprintf("%s is invalid: %s", name, strings.Join(all, "; "))
 	return &admissionv1.AdmissionResponse{Result: status, Warnings: lines(object.Ref, warnings)}
 }
 
@@ -158,16 +159,7 @@ func deleted(raw []byte) bool {
 }
 
 // lines formats problems within the length that API servers pass on.
-func lines(ref policy.Ref, problems []policy.Problem) (all []string) {
-	for i, p := range problems {
-		if i == maxWarnings {
-			return append(all, fmt.Sprintf("and %d more", len(problems)-i))
-		}
-		s := ref.Name + ": " + p.String()
-		if len(s) > maxWarning {
-			s = strings.ToValidUTF8(s[:maxWarning-3], "") + "..."
-		}
-		all = append(all, s)
-	}
-	return all
+func lines(ref policy.Ref, problems []policy.Problem) []string {
+	all := collect.Map(problems, func(p policy.Problem) string { return clip(ref.Name+": "+p.String(), maxWarning) })
+	return text.First(all, maxWarnings)
 }

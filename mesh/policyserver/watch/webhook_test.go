@@ -103,14 +103,14 @@ func TestConditions(t *testing.T) {
 		name, accepted, attached, programmed string
 		o                                    Outcome
 	}{
-		{"good", "True Valid", "True Attached", "True Programmed", Outcome{Status: policy.Status{Accepted: true, Attached: 1}, Took: 2, Of: 2}},
+		{"good", "True Valid", "True Attached", "True Programmed", Outcome{Status: policy.Status{Accepted: true, Attached: 1}, Acknowledged: 2, Agents: 2}},
 		{"ztunnel", "True Valid", "True Attached", "True Programmed",
 			Outcome{Status: policy.Status{Accepted: true, Attached: 1}, Enforced: 1}},
 		{"no proxy", "True Valid", "True Attached", "False NotEnforced",
-			Outcome{Status: policy.Status{Accepted: true, Attached: 2}, Took: 1, Of: 1, Enforced: 1, Unenforced: 1}},
+			Outcome{Status: policy.Status{Accepted: true, Attached: 2}, Acknowledged: 1, Agents: 1, Enforced: 1, Unenforced: 1}},
 		{"warned", "True ValidWithWarnings", "False NoWorkload", "Unknown NoAgent", Outcome{Status: policy.Status{Accepted: true, Warnings: wrong}}},
-		{"never good", "False Invalid", "True Attached", "False Pending", Outcome{Status: policy.Status{Errors: wrong, Attached: 1}, Of: 1}},
-		{"last good", "False LastGoodCounts", "True Attached", "False Rejected", Outcome{Status: policy.Status{Errors: wrong, LastGood: true, Attached: 1}, Took: 1, Of: 1, Rejections: []string{"no"}}},
+		{"never good", "False Invalid", "True Attached", "False Pending", Outcome{Status: policy.Status{Errors: wrong, Attached: 1}, Agents: 1}},
+		{"last good", "False LastGoodCounts", "True Attached", "False Rejected", Outcome{Status: policy.Status{Errors: wrong, LastGood: true, Attached: 1}, Acknowledged: 1, Agents: 1, Rejections: []string{"no"}}},
 	} {
 		first, changed := status{}.with(c.o, 3, now)
 		again, none := first.with(c.o, 3, now.Add(time.Hour))

@@ -167,7 +167,8 @@ func (k *KindWatch) fail(err error) (first bool, _ error) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if first = k.failed == nil; first {
+	first = k.failed == nil
+	if first {
 		k.since = time.Now()
 	}
 	k.failed = err

@@ -95,7 +95,8 @@ func each[T any](ctx context.Context, c cluster, resource, selector string, visi
 		for i := range page.Items {
 			visit(&page.Items[i])
 		}
-		if next = page.Metadata.Continue; next == "" {
+		next = page.Metadata.Continue
+		if next == "" {
 			return nil
 		}
 	}

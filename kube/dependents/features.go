@@ -192,14 +192,16 @@ func (p *pod) isInjected(string) bool {
 // isMeshed also covers an Envoy of the user's own, which has the label for automatic mTLS. Istio's sidecars have that
 // label too, but istiod configures them.
 func (p *pod) isMeshed(string) bool {
-	return p.isInjected("") || (p.Labels["security.istio.io/tlsMode"] == "istio" && p.hasAgent() &&
-		dataplane.OfPod(p.Labels, p.Annotations) != dataplane.Istio)
+	labeled := p.Labels["security.istio.io/tlsMode"] == "istio"
+	ownEnvoy := labeled && p.hasAgent() && dataplane.OfPod(p.Labels, p.Annotations) != dataplane.Istio
+	return ownEnvoy || p.isInjected("")
 }
 
 func (p *pod) usesAgent(string) bool {
+	hostDirs := []string{"/run/chancery", "/run/chancery-broker"}
 	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
-		return (v.CSI != nil && v.CSI.Driver == csiDriver) || (v.HostPath != nil &&
-			slices.Contains([]string{"/run/chancery", "/run/chancery-broker"}, path.Clean(v.HostPath.Path)))
+		byDriver := v.CSI != nil && v.CSI.Driver == csiDriver
+		return byDriver || (v.HostPath != nil && slices.Contains(hostDirs, path.Clean(v.HostPath.Path)))
 	})
 }
 
@@ -219,11 +221,9 @@ func (p *pod) runsAs(account string) bool {
 }
 
 func (p *pod) mountsConfigMap(name string) bool {
-	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
-		return v.ConfigMap != nil && v.ConfigMap.Name == name
-	}) || projects(func(s *corev1.VolumeProjection) bool {
-		return s.ConfigMap != nil && s.ConfigMap.Name == name
-	})(p, "")
+	mounted := func(v corev1.Volume) bool { return v.ConfigMap != nil && v.ConfigMap.Name == name }
+	projected := func(s *corev1.VolumeProjection) bool { return s.ConfigMap != nil && s.ConfigMap.Name == name }
+	return slices.ContainsFunc(p.Spec.Volumes, mounted) || projects(projected)(p, "")
 }
 
 // dials selects the pods in which one of these variables names a Service of the release.
@@ -235,8 +235,8 @@ func dials(variables ...string) func(*pod, string) bool {
 					continue
 				}
 				host, _, _ := strings.Cut(strings.TrimPrefix(e.Value, "https://"), ":")
-				if name := strings.Split(host, "."); len(name) > 1 && strings.HasPrefix(name[0], "chancery") &&
-					name[1] == p.release {
+				name := strings.Split(host, ".")
+				if len(name) > 1 && strings.HasPrefix(name[0], "chancery") && name[1] == p.release {
 					return true
 				}
 			}

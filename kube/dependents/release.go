@@ -5,6 +5,7 @@
 package dependents
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -101,19 +102,20 @@ func (r *Release) has(path string) bool {
 
 // runsOn reports whether the DaemonSet would start a pod on a node.
 func (a *Agent) runsOn(node *corev1.Node) bool {
+	const ownTaints = "node.kubernetes.io/" // Kubernetes adds tolerations for these to a DaemonSet's pods
 	for _, taint := range node.Spec.Taints {
-		// Kubernetes adds tolerations for its own taints to a DaemonSet's pods.
-		if taint.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(taint.Key, "node.kubernetes.io/") &&
-			!slices.ContainsFunc(a.Tolerations, func(t corev1.Toleration) bool { return tolerates(t, taint) }) {
+		ignored := taint.Effect == corev1.TaintEffectPreferNoSchedule || strings.HasPrefix(taint.Key, ownTaints)
+		tolerated := slices.ContainsFunc(a.Tolerations, func(t corev1.Toleration) bool { return tolerates(t, taint) })
+		if !ignored && !tolerated {
 			return false
 		}
 	}
-	if a.NodeAffinity != nil && a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil &&
-		!slices.ContainsFunc(a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms,
-			func(t corev1.NodeSelectorTerm) bool {
-				return len(t.MatchExpressions)+len(t.MatchFields) > 0 && meets(node.Labels, t.MatchExpressions) &&
-					meets(labels.Set{"metadata.name": node.Name}, t.MatchFields)
-			}) {
+	selects := func(t corev1.NodeSelectorTerm) bool {
+		return len(t.MatchExpressions)+len(t.MatchFields) > 0 && meets(node.Labels, t.MatchExpressions) &&
+			meets(labels.Set{"metadata.name": node.Name}, t.MatchFields)
+	}
+	required := cmp.Or(a.NodeAffinity, new(corev1.NodeAffinity)).RequiredDuringSchedulingIgnoredDuringExecution
+	if required != nil && !slices.ContainsFunc(required.NodeSelectorTerms, selects) {
 		return false
 	}
 	return labels.SelectorFromValidatedSet(a.NodeSelector).Matches(labels.Set(node.Labels))

@@ -78,10 +78,9 @@ func (f *Follower) Run(ctx context.Context) {
 	f.locked(func() { w.followers[f] = true; f.restart() })
 	defer f.locked(func() { delete(w.followers, f) })
 	for clock.Await(ctx, f.wake) {
-		if f.deliver() {
-			continue
+		if !f.deliver() {
+			clock.Sleep(ctx, faultPause)
 		}
-		clock.Sleep(ctx, faultPause)
 	}
 }
 
@@ -93,16 +92,15 @@ func (f *Follower) locked(do func()) {
 
 // deliver passes on what is due, and returns false after a fault.
 func (f *Follower) deliver() (ok bool) {
-	var (
-		changes []Change
-		pods    []*Pod
-		replace bool
-	)
+	var changes []Change
+	var pods []*Pod
+	var replace bool
 	f.locked(func() {
 		changes = f.queue
 		f.queue = nil
 		f.busy = time.Now()
-		if replace = f.all && f.watch.listed; replace {
+		replace = f.all && f.watch.listed
+		if replace {
 			f.all = false
 			for _, names := range f.watch.pods {
 				pods = slices.AppendSeq(pods, names.All())
@@ -127,13 +125,14 @@ func (f *Follower) deliver() (ok bool) {
 func (f *Follower) finish(replaced bool, panicked any) {
 	first := false
 	f.locked(func() {
-		f.busy = (time.Time{})
+		f.busy = time.Time{}
 		if panicked == nil {
 			f.synced = f.synced || replaced
 			f.fault = nil
 			return
 		}
-		if first = f.fault == nil; first {
+		first = f.fault == nil
+		if first {
 			f.since = time.Now()
 		}
 		f.fault = fmt.Errorf("internal error while passing pods to %s: %v", f.name, panicked)

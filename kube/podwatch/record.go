@@ -111,9 +111,9 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 	}
 	sameState := old.Running == p.Running && old.Ready == p.Ready && old.Pending == p.Pending &&
 		reflect.DeepEqual(old.Wait, p.Wait)
-	if old.Template == p.Template && old.Node == p.Node && sameState &&
-		old.created == p.created && old.deletion == p.deletion && slices.Equal(old.Addresses, p.Addresses) &&
-		old.optional.equal(p.optional) {
+	sameTimes := old.created == p.created && old.deletion == p.deletion
+	samePlace := old.Node == p.Node && slices.Equal(old.Addresses, p.Addresses)
+	if old.Template == p.Template && sameState && sameTimes && samePlace && old.optional.equal(p.optional) {
 		return old // most updates change only other parts of the status
 	}
 	p.Name = old.Name

@@ -178,7 +178,8 @@ func (t *Template) sum() [sha256.Size]byte {
 	for _, set := range [...]bool{
 		t.HostNetwork, t.LabelsDropped, t.Injected, t.Injectable, t.OptedIn, t.Frozen, t.Sidecar, t.Ambient, t.OnDemand,
 	} {
-		if data = append(data, 0); set {
+		data = append(data, 0)
+		if set {
 			data[len(data)-1] = 1
 		}
 	}

@@ -53,8 +53,8 @@ func serve(
 	s.Protocols = new(http.Protocols)
 	s.Protocols.SetHTTP1(true)
 	defer context.AfterFunc(ctx, func() { s.Close() })()
-	if err := s.ServeTLS(limits.Listener(l, maxConnections), "", ""); err != nil &&
-		!errors.Is(err, http.ErrServerClosed) {
+	err := s.ServeTLS(limits.Listener(l, maxConnections), "", "")
+	if err != nil && !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serving the webhook on %s: %w", l.Addr(), err)
 	}
 	return nil

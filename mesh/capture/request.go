@@ -54,8 +54,8 @@ func Request(ctx context.Context, socket string, e Exclusions, waiting func(erro
 		if err == nil || errors.As(err, new(Refusal)) {
 			return err
 		}
-		if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" &&
-			sharedIntoSandbox(filepath.Dir(socket)) {
+		dial, ok := errors.AsType[*net.OpError](err)
+		if ok && dial.Op == "dial" && sharedIntoSandbox(filepath.Dir(socket)) {
 			return fmt.Errorf("cannot ask the node's agent from this pod, which gets its volumes through a sandbox's "+
 				"file server: %w. %s", err, sandboxAdvice)
 		}
@@ -128,9 +128,9 @@ func readRequest(r io.Reader) (e request, _ error) {
 		return e, fmt.Errorf("reading the capture request: %.200s", err)
 	}
 	invalid := func(p netip.Prefix) bool { return !p.IsValid() || p.Addr().Is4In6() }
-	if max(len(e.InboundPorts), len(e.OutboundPorts), len(e.OutboundNetworks)) > maxExclusions ||
-		slices.Contains(e.InboundPorts, 0) || slices.Contains(e.OutboundPorts, 0) ||
-		slices.ContainsFunc(e.OutboundNetworks, invalid) {
+	tooMany := max(len(e.InboundPorts), len(e.OutboundPorts), len(e.OutboundNetworks)) > maxExclusions
+	zeroPort := slices.Contains(e.InboundPorts, 0) || slices.Contains(e.OutboundPorts, 0)
+	if tooMany || zeroPort || slices.ContainsFunc(e.OutboundNetworks, invalid) {
 		return e, Refuse("the capture request has invalid or too many exclusions")
 	}
 	return e, nil

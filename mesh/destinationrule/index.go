@@ -145,10 +145,10 @@ func (x *Index) merge(all []rule) (out []rule) {
 			out = slices.Insert(out, 0, r)
 		}
 	}
-	first := func(a, b bool) int { return map[bool]int{true: 1}[b] - map[bool]int{true: 1}[a] }
+	first := map[bool]int{true: -1}
 	slices.SortStableFunc(out, func(a, b rule) int {
-		return cmp.Or(first(isClosed(a), isClosed(b)), first(a.HasPolicy, b.HasPolicy),
-			first(len(a.Rule.Labels) > 0, len(b.Rule.Labels) > 0))
+		return cmp.Or(first[isClosed(a)]-first[isClosed(b)], first[a.HasPolicy]-first[b.HasPolicy],
+			first[len(a.Rule.Labels) > 0]-first[len(b.Rule.Labels) > 0])
 	})
 	return out
 }

@@ -169,7 +169,8 @@ func (x *Index) shares(host, owner string, ports int) map[string]*share {
 	})
 	total := 0
 	for _, s := range clients {
-		if total += s.size; total > maxClientsBytes {
+		total += s.size
+		if total > maxClientsBytes {
 			s.exceeded = exceed("the rules of all namespaces for one service", maxClientsBytes)
 		}
 	}

@@ -138,7 +138,8 @@ func (h history) after(before history, u *update) history {
 		if seen[c.key] != nil {
 			continue
 		}
-		if size += c.size; size > maxRemovedBytes {
+		size += c.size
+		if size > maxRemovedBytes {
 			rest := everything
 			rest.update = c.update
 			h.removed = append(h.removed, rest)

@@ -73,23 +73,23 @@ func (p *policies) get(filter string, in scope) (*resource, error) {
 func (p *policies) chain(in scope) (map[string]*resource, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all := p.scopes[in]
-	if all == nil {
-		err := p.checkRoom(in)
-		if err != nil {
-			return nil, err
-		}
-		if all, err = p.compile(in); err != nil {
-			return nil, err
-		}
-		p.scopes = collect.Put(p.scopes, in, all)
-		delete(p.kept, in)
-		for _, r := range all {
-			p.size += len(r.Packed.GetValue())
-		}
-		if p.budget != nil {
-			_ = p.budget(p.size) // an error concerns the next scope
-		}
+	if all := p.scopes[in]; all != nil {
+		return all, nil
+	}
+	if err := p.checkRoom(in); err != nil {
+		return nil, err
+	}
+	all, err := p.compile(in)
+	if err != nil {
+		return nil, err
+	}
+	p.scopes = collect.Put(p.scopes, in, all)
+	delete(p.kept, in)
+	for _, r := range all {
+		p.size += len(r.Packed.GetValue())
+	}
+	if p.budget != nil {
+		_ = p.budget(p.size) // an error concerns the next scope
 	}
 	return all, nil
 }

@@ -99,11 +99,8 @@ func (p *policies) decide(v view, q policy.Query) policy.Decision {
 	p.mu.Lock()
 	e, built := p.views[v]
 	if !built {
-		if p.views == nil {
-			p.views = map[view]*policy.Effective{}
-		}
 		e, _ = policy.NewEffective(p.setOf(v)) // fails only at the limits of a set
-		p.views[v] = e
+		p.views = collect.Put(p.views, v, e)
 	}
 	p.mu.Unlock()
 	if e == nil {

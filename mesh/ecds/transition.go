@@ -246,7 +246,8 @@ func (w *Workload) await(p *process) (pending bool) {
 				continue
 			}
 			unsent := e.Sent == nil || r.Version != e.Sent.Version
-			if pending = pending || unsent; unsent || (!e.has(r.Version) && e.rejected == "") {
+			pending = pending || unsent
+			if unsent || (!e.has(r.Version) && e.rejected == "") {
 				e.awaited = r.Version
 				p.waiting++
 			}
@@ -412,19 +413,16 @@ func appears(from, to *resource, in scope) step {
 func between(
 	filter string, in scope, from, to *resource, f func(before, after *anypb.Any) (*anypb.Any, error),
 ) *resource {
-	r, err := func() (*resource, error) {
-		before := new(corev3.TypedExtensionConfig)
-		after := new(corev3.TypedExtensionConfig)
-		if err := errors.Join(proto.Unmarshal(from.Packed.GetValue(), before),
-			proto.Unmarshal(to.Packed.GetValue(), after)); err != nil {
-			return nil, err
-		}
-		config, err := f(before.GetTypedConfig(), after.GetTypedConfig())
-		if err != nil {
-			return nil, err
-		}
-		return pack(filter, in, &corev3.TypedExtensionConfig{TypedConfig: config})
-	}()
+	var before, after corev3.TypedExtensionConfig
+	var merged *anypb.Any
+	var r *resource
+	err := errors.Join(proto.Unmarshal(from.Packed.GetValue(), &before), proto.Unmarshal(to.Packed.GetValue(), &after))
+	if err == nil {
+		merged, err = f(before.GetTypedConfig(), after.GetTypedConfig())
+	}
+	if err == nil {
+		r, err = pack(filter, in, &corev3.TypedExtensionConfig{TypedConfig: merged})
+	}
 	if err != nil {
 		r, _ = deny(filter, in)
 	}

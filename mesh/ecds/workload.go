@@ -54,10 +54,7 @@ type Rejection struct{ Resource, Consumer, Why string }
 
 // NewWorkload returns a workload without policies.
 func NewWorkload(logger *slog.Logger) *Workload {
-	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
-	w := &Workload{
-		logger: logger, processes: map[consumers.Process]*process{},
-	}
+	w := &Workload{logger: cmp.Or(logger, slog.New(slog.DiscardHandler)), processes: map[consumers.Process]*process{}}
 	w.waiting = time.AfterFunc(firstPoliciesTimeout, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -131,9 +128,7 @@ func (w *Workload) set(next *policies) {
 }
 
 // wake makes all streams check for updates. mu is held.
-func (w *Workload) wake() {
-	w.changed.Notify()
-}
+func (w *Workload) wake() { w.changed.Notify() }
 
 // asked returns the scopes that are being served. mu is held.
 func (w *Workload) asked() map[scope]bool {
@@ -206,7 +201,8 @@ func (w *Workload) updateState() {
 				if e.unknown {
 					continue
 				}
-				if enforces = true; first || e.taken < s.Taken {
+				enforces = true
+				if first || e.taken < s.Taken {
 					s.Taken = e.taken
 					first = false
 				}

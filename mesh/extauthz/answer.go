@@ -46,7 +46,8 @@ func (s *Server) deny(v verdict, isHTTP bool) *authv3.CheckResponse {
 	}
 	body := "access denied"
 	if s.cfg.Explain && v.result != resultRefused {
-		if body += ": " + v.why; v.policy != nil {
+		body += ": " + v.why
+		if v.policy != nil {
 			body += " (" + v.policy.String() + ")"
 		}
 	}

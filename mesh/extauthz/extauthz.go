@@ -81,7 +81,7 @@ const (
 type verdict struct {
 	result string
 	status int    // HTTP status code
-	why    string // for the log, and for the body if Config.WrapCallback is set
+	why    string // for the log, and for the body if Config.Explain is set
 	policy *policy.Ref
 	tokens jwt.Outcome
 }
@@ -146,7 +146,8 @@ func (s *Server) judge(ctx context.Context, q checkQuery) verdict {
 	var tokens jwt.Outcome
 	if q.Request != nil {
 		// After calling a CUSTOM provider the proxy verifies tokens itself, so they must stay in the request.
-		if tokens = r.tokens.Verify(q.Request, time.Now()); q.provider {
+		tokens = r.tokens.Verify(q.Request, time.Now())
+		if q.provider {
 			tokens.RemoveHeaders = nil
 			tokens.AddHeaders = nil
 			tokens.RemoveParams = nil
@@ -160,21 +161,18 @@ func (s *Server) judge(ctx context.Context, q checkQuery) verdict {
 		return refused(resultUnknown, err.Error())
 	}
 	decision := decider.Decide(q.Query)
-	v := verdict{result: resultAllow, tokens: tokens, why: decision.Why, policy: decision.Policy}
+	v := verdict{
+		result: resultDeny, status: http.StatusForbidden, tokens: tokens, why: decision.Why, policy: decision.Policy,
+	}
 	switch {
 	case decision.Outcome == policy.Allowed:
+		return verdict{result: resultAllow, tokens: tokens, why: decision.Why, policy: decision.Policy}
 	case tokens.Status != 0:
 		v.result = resultToken
 		v.status = tokens.Status
 		v.why = "token rejected: " + q.Request.BadToken
 	case decision.Outcome == policy.NeedsExternal:
-		v.result = resultDeny
-		v.status = http.StatusForbidden
-		v.why = "provider " + decision.Provider +
-			" must be consulted, but the agent cannot call external providers"
-	default:
-		v.result = resultDeny
-		v.status = http.StatusForbidden
+		v.why = "provider " + decision.Provider + " must be consulted, but the agent cannot call external providers"
 	}
 	return v
 }

@@ -25,7 +25,7 @@ type checkQuery struct {
 	provider bool                // the agent is called as a CUSTOM provider
 	service  string              // the waypoint's Service, from the proxy's configuration and never from the request
 	joined   bool                // repeated headers were joined with commas
-	came     map[string][]string // the headers as received
+	received map[string][]string // the headers as received
 	missing  missing
 }
 
@@ -67,7 +67,7 @@ func query(ctx context.Context, req *authv3.CheckRequest) (checkQuery, error) {
 	if h := httpOf(req); h != nil {
 		q.Capability = policy.HTTP
 		q.Request = request(h)
-		q.came = q.Request.Headers
+		q.received = q.Request.Headers
 		q.joined = len(h.GetHeaderMap().GetHeaders()) == 0
 		if !q.Peer.Remote.IsValid() {
 			q.missing |= missingRemote // behind other proxies, only the proxy can determine the client's address
@@ -149,11 +149,9 @@ func peerOf(a *authv3.AttributeContext) (policy.Peer, error) {
 	for filter, fields := range a.GetMetadataContext().GetFilterMetadata() {
 		p.Metadata = collect.Put(p.Metadata, filter, map[string]string{})
 		for key, v := range fields.GetFields() {
-			text, ok := v.GetKind().(*structpb.Value_StringValue)
-			if !ok {
-				continue // policies match strings
+			if text, ok := v.GetKind().(*structpb.Value_StringValue); ok { // policies match strings
+				p.Metadata[filter][key] = text.StringValue
 			}
-			p.Metadata[filter][key] = text.StringValue
 		}
 	}
 	return p, nil

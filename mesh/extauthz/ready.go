@@ -55,11 +55,8 @@ func (c *cache) entry(key process, d *policy.Effective, now time.Time) *prepared
 	p := c.all[key]
 	if p == nil || p.of != d {
 		maps.DeleteFunc(c.all, func(_ process, p *prepared) bool { return now.Sub(p.used) > forgetAfter })
-		if c.all == nil {
-			c.all = map[process]*prepared{}
-		}
 		p = &prepared{of: d}
-		c.all[key] = p
+		c.all = collect.Put(c.all, key, p)
 	}
 	p.used = now
 	return p
@@ -133,9 +130,10 @@ func (r *ready) decider(q *checkQuery) (*policy.Effective, error) {
 		b |= missingMetadata
 	}
 	// Rules match each occurrence of a header, and a value with a comma may have been two.
-	if q.joined && slices.ContainsFunc(r.names, func(name string) bool {
-		return slices.ContainsFunc(q.came[name], func(v string) bool { return strings.Contains(v, ",") })
-	}) {
+	hasComma := func(name string) bool {
+		return slices.ContainsFunc(q.received[name], func(v string) bool { return strings.Contains(v, ",") })
+	}
+	if q.joined && slices.ContainsFunc(r.names, hasComma) {
 		b |= missingHeaders
 	}
 	b &= r.uses
@@ -162,24 +160,17 @@ func (r *ready) decider(q *checkQuery) (*policy.Effective, error) {
 
 func without(a *policy.Authorization, b missing) *policy.Authorization {
 	hidden := func(m policy.Match) bool { return missingFields[m.Field]&b != 0 }
+	visible := func(c policy.Clause) policy.Clause { return slices.DeleteFunc(slices.Clone(c), hidden) }
 	c := *a
 	c.Rules = nil
 	for _, rule := range a.Rules {
 		if !slices.ContainsFunc(rule.AllMatches(), hidden) {
 			c.Rules = append(c.Rules, rule)
-			continue
+		} else if a.Action != policy.Allow {
+			c.Rules = append(c.Rules, policy.Rule{
+				From: collect.Map(rule.From, visible), To: collect.Map(rule.To, visible), When: visible(rule.When),
+			})
 		}
-		if a.Action == policy.Allow {
-			continue
-		}
-		c.Rules = append(c.Rules, policy.Rule{
-			From: visible(rule.From, hidden), To: visible(rule.To, hidden),
-			When: visible([]policy.Clause{rule.When}, hidden)[0],
-		})
 	}
 	return &c
-}
-
-func visible(clauses []policy.Clause, hidden func(policy.Match) bool) []policy.Clause {
-	return collect.Map(clauses, func(c policy.Clause) policy.Clause { return slices.DeleteFunc(slices.Clone(c), hidden) })
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/quota"
 )
@@ -77,9 +78,6 @@ func (s *Source) admit(next Exports) (put Exports, removed []string, excess erro
 			added = append(added, service)
 		}
 	}
-	if s.ignored == nil {
-		s.ignored = map[string]string{}
-	}
 	put = Exports{}
 	s.waiting = Exports{}
 	for _, service := range slices.Concat(known, added) {
@@ -95,7 +93,7 @@ func (s *Source) admit(next Exports) (put Exports, removed []string, excess erro
 		}
 		delete(s.ignored, service)
 		if why != "" {
-			s.ignored[service] = why
+			s.ignored = collect.Put(s.ignored, service, why)
 		}
 		switch before, had := s.Accepted.Get(service); {
 		case x == nil && had:

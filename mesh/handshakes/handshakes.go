@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -155,20 +156,15 @@ func (l *Log) Moved(workload string) {
 
 // add makes room by forgetting the peer that was seen least recently.
 func (l *Log) add(workload string, key peerKey) *peer {
-	if l.workloads == nil {
-		l.workloads = map[string]map[peerKey]*peer{}
-	}
-	if l.workloads[workload] == nil {
-		l.workloads[workload] = map[peerKey]*peer{}
-	}
 	peers := l.workloads[workload]
 	if len(peers) >= maxPeers {
 		delete(peers, slices.MinFunc(slices.Collect(maps.Keys(peers)), func(a, b peerKey) int {
 			return peers[a].seen.Compare(peers[b].seen)
 		}))
 	}
-	peers[key] = new(peer)
-	return peers[key]
+	p := new(peer)
+	l.workloads = collect.Put(l.workloads, workload, collect.Put(peers, key, p))
+	return p
 }
 
 // aboutCertificate reports whether one side has rejected the other's chain. A revocation is meant to have that effect,

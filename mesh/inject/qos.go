@@ -125,10 +125,11 @@ func raisePodResources(pod *corev1.Pod, containers []corev1.Container) (ops []op
 		moreLimit := max(moreRequest, newLimits-oldLimits)
 		if limit, ok := limits[name]; ok {
 			// The API server may yet default the request: to the limit, but only if no container has a request.
-			if !slices.ContainsFunc(ownContainers(pod), func(c corev1.Container) bool {
+			hasRequest := func(c corev1.Container) bool {
 				_, ok := c.Resources.Requests[name]
 				return ok
-			}) {
+			}
+			if !slices.ContainsFunc(ownContainers(pod), hasRequest) {
 				setMissing(&requests, corev1.ResourceList{name: limit})
 			}
 			if milli(requests[name]) == milli(limit) {

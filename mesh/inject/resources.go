@@ -1,11 +1,14 @@
 package inject
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Annotations of a pod that set the proxy's resources.
@@ -34,15 +37,17 @@ var annotatedResources = []struct {
 func parseResourceAnnotations(annotations map[string]string) (corev1.ResourceRequirements, error) {
 	r := corev1.ResourceRequirements{Requests: corev1.ResourceList{}, Limits: corev1.ResourceList{}}
 	for _, a := range annotatedResources {
-		for i, key := range []string{a.request, a.limit} {
+		parse := func(key string, into corev1.ResourceList) error {
 			value, ok := annotations[key]
-			if !ok {
-				continue
+			if ok && !a.syntax.MatchString(value) {
+				return fmt.Errorf("annotation %s: %.40q is not a quantity such as %s", key, value, a.example)
+			} else if ok {
+				into[a.name] = resource.MustParse(value)
 			}
-			if !a.syntax.MatchString(value) {
-				return r, fmt.Errorf("annotation %s: %.40q is not a quantity such as %s", key, value, a.example)
-			}
-			[]corev1.ResourceList{r.Requests, r.Limits}[i][a.name] = resource.MustParse(value)
+			return nil
+		}
+		if err := cmp.Or(parse(a.request, r.Requests), parse(a.limit, r.Limits)); err != nil {
+			return r, err
 		}
 		limit, ok := r.Limits[a.name]
 		if ok && less(limit, a.leastLimit) {
@@ -72,10 +77,7 @@ func override(c *corev1.Container, annotated corev1.ResourceRequirements) {
 func less(a, b resource.Quantity) bool { return a.AsApproximateFloat64() < b.AsApproximateFloat64() }
 
 func set(list *corev1.ResourceList, name corev1.ResourceName, q resource.Quantity) {
-	if *list == nil {
-		*list = corev1.ResourceList{}
-	}
-	(*list)[name] = q
+	*list = collect.Put(*list, name, q)
 }
 
 // lower and raise change only a value that is set.

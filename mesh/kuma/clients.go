@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // inbound is one set of tags that some clients have. A source must match one set as a whole.
@@ -100,14 +101,15 @@ func (m *Mesh) clients(source Tags, denies bool) (all []mesh.Selector) {
 	}
 	for _, d := range candidates {
 		for _, s := range d.clients(source, denies) {
-			if !covers || len(general.Labels) > 0 || general.Cluster != "" ||
-				!general.Matches(mesh.Client{Namespace: s.Namespace, ServiceAccount: s.ServiceAccount}) {
+			identity := mesh.Client{Namespace: s.Namespace, ServiceAccount: s.ServiceAccount}
+			redundant := covers && len(general.Labels) == 0 && general.Cluster == "" && general.Matches(identity)
+			if !redundant {
 				all = append(all, s)
 			}
 		}
 	}
-	if !known && !slices.Contains(m.Unknown, service) {
-		m.Unknown = append(m.Unknown, service)
+	if !known {
+		m.Unknown = collect.AppendNew(m.Unknown, service)
 	}
 	return slices.CompactFunc(all, func(x, y mesh.Selector) bool { return reflect.DeepEqual(x, y) })
 }

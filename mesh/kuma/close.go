@@ -114,22 +114,26 @@ func closeMeshPermission(o *registry.Object, data []byte) any {
 	p.checkTarget("", out.Target)
 	if !ok || p.problems != nil {
 		out.Target = targetRef{Kind: "Mesh"}
-		if ref := members(spec["targetRef"]); strings.HasPrefix(ref.text("kind"), "MeshService") &&
-			validValue.MatchString(ref.text("name")) {
+		ref := members(spec["targetRef"])
+		if strings.HasPrefix(ref.text("kind"), "MeshService") && validValue.MatchString(ref.text("name")) {
 			out.Target = targetRef{Kind: "MeshService", Name: ref.text("name")}
 		}
 	}
 	var whole meshPermissionSpec
 	if scratch := *o; spec != nil && decode(&scratch, data, false, &whole).problems == nil {
-		out.DeniesAll = len(whole.Rules)+len(whole.From) == 0 ||
-			slices.ContainsFunc(whole.Rules, func(r ruleSpec) bool {
-				return len(r.Default.Deny) > 0 || len(r.Default.Allow)+len(r.Default.Shadow) == 0
-			}) ||
-			slices.ContainsFunc(whole.From, func(f fromSpec) bool {
-				return f.Default.Action != allow && f.Default.Action != shadow
-			})
+		out.DeniesAll = whole.mayDeny()
 	}
 	return out
+}
+
+// mayDeny is false only if the spec has entries, and each of them clearly allows.
+func (s *meshPermissionSpec) mayDeny() bool {
+	ruleMayDeny := func(r ruleSpec) bool {
+		return len(r.Default.Deny) > 0 || len(r.Default.Allow)+len(r.Default.Shadow) == 0
+	}
+	fromMayDeny := func(f fromSpec) bool { return f.Default.Action != allow && f.Default.Action != shadow }
+	empty := len(s.Rules)+len(s.From) == 0
+	return empty || slices.ContainsFunc(s.Rules, ruleMayDeny) || slices.ContainsFunc(s.From, fromMayDeny)
 }
 
 // closeExternal returns an ExternalService that has no backend, but keeps the names and the address that can be read.

@@ -1,6 +1,7 @@
 package kuma
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -58,7 +59,8 @@ func (in *Input) sift(own, inherited []*registry.Object) (services, permissions 
 	named := map[string]*registry.Object{}
 	taken := map[string]*registry.Object{}
 	for _, o := range own {
-		if named[o.Kind.Kind+" "+o.Name.String()] = o; o.Kind == ExternalServices {
+		named[o.Kind.Kind+" "+o.Name.String()] = o
+		if o.Kind == ExternalServices {
 			for _, name := range o.Value.(*externalService).destinations() {
 				taken[name] = o
 			}
@@ -73,9 +75,7 @@ func (in *Input) sift(own, inherited []*registry.Object) (services, permissions 
 			permissions = append(permissions, o)
 		} else {
 			for _, name := range s.destinations() {
-				if rival == nil {
-					rival = taken[name]
-				}
+				rival = cmp.Or(rival, taken[name])
 			}
 			if rival == nil {
 				services = append(services, o)

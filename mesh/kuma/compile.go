@@ -182,8 +182,9 @@ func restrictionsOf(value, earlier any) any {
 			return &out
 		}
 	case *meshPermission:
-		if e := earlier.(*meshPermission); v.DeniesAll ||
-			!reflect.DeepEqual([]any{v.Target, v.Matches, v.From}, []any{e.Target, e.Matches, e.From}) {
+		e := earlier.(*meshPermission)
+		same := reflect.DeepEqual([]any{v.Target, v.Matches, v.From}, []any{e.Target, e.Matches, e.From})
+		if v.DeniesAll || !same {
 			return v.withoutAllows()
 		}
 	}

@@ -90,11 +90,13 @@ func choose(all []*permission, tags Tags) (best *permission, matching []*permiss
 		if own.tags == 0 {
 			continue
 		}
-		if matching = append(matching, p); p.Outranks {
+		matching = append(matching, p)
+		if p.Outranks {
 			own.tags = maxValues
 		}
-		if best == nil || cmp.Or(own.compare(top), p.Created.Compare(best.Created),
-			cmp.Compare(best.Name, p.Name)) > 0 {
+		outranksBest := best == nil ||
+			cmp.Or(own.compare(top), p.Created.Compare(best.Created), cmp.Compare(best.Name, p.Name)) > 0
+		if outranksBest {
 			best = p
 			top = own
 		}

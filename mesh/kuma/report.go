@@ -3,7 +3,6 @@ package kuma
 import (
 	"cmp"
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -16,13 +15,11 @@ import (
 )
 
 // backends yields each external service with the destination of its kuma.io/service.
-func (m *Mesh) backends() iter.Seq2[*mesh.Destination, *mesh.Backend] {
-	return func(yield func(*mesh.Destination, *mesh.Backend) bool) {
-		for _, d := range m.Destinations {
-			for i := range d.External.Backends {
-				if !d.External.ByAddress && !yield(d, &d.External.Backends[i]) {
-					return
-				}
+func (m *Mesh) backends(yield func(*mesh.Destination, *mesh.Backend) bool) {
+	for _, d := range m.Destinations {
+		for i := range d.External.Backends {
+			if !d.External.ByAddress && !yield(d, &d.External.Backends[i]) {
+				return
 			}
 		}
 	}
@@ -116,7 +113,7 @@ func (m *Mesh) evaluate(workloads []Workload) []ServiceStatus {
 	out := []ServiceStatus{}
 	workloads = slices.DeleteFunc(slices.Clone(workloads), func(w Workload) bool { return w.Unlabeled })
 	workloads = slices.Concat(workloads, m.Dataplanes(workloads))
-	for d, b := range m.backends() {
+	for d, b := range m.backends {
 		all := map[string]bool{}
 		denied := map[string]bool{}
 		shadowed := map[string]bool{}
@@ -206,7 +203,7 @@ func Diff(was, is *Mesh, olds, news []Workload) []Change {
 	}
 	services := map[string][2]side{}
 	for i, m := range []*Mesh{was, is} {
-		for d, b := range m.backends() {
+		for d, b := range m.backends {
 			pair := services[b.Name]
 			pair[i] = side{d.External, b}
 			services[b.Name] = pair

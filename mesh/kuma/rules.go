@@ -169,10 +169,11 @@ func (m *Mesh) MigrationBreaks(to string) (all []string) {
 				}
 			}
 		}
-		if i := slices.IndexFunc(p.Matches, func(one match) bool {
+		becomesLocal := func(one match) bool {
 			relative, ok := one.within(to)
 			return ok && !local[relative]
-		}); i >= 0 {
+		}
+		if i := slices.IndexFunc(p.Matches, becomesLocal); i >= 0 {
 			all = append(all, fmt.Sprintf("%s: %s would match local identities; remove it, or write it in %s",
 				p, p.Matches[i].ID, m.in.TrustDomains[0]))
 		}

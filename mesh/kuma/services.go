@@ -82,15 +82,6 @@ func (x *serviceIndex) add(o *registry.Object) {
 	}
 }
 
-// cutPort splits a value of kuma.io/service into NAME_NAMESPACE_svc and the port.
-func cutPort(service string) (name, port string, ok bool) {
-	i := strings.LastIndex(service, "_svc_")
-	if i < 0 {
-		return "", "", false
-	}
-	return service[:i+len("_svc")], service[i+len("_svc_"):], true
-}
-
 // selectPods adds the pods that match a source through a Service. It reports whether a Service has the source's name
 // and port.
 func (x *serviceIndex) selectPods(to *selection, source Tags) (found bool) {
@@ -98,11 +89,13 @@ func (x *serviceIndex) selectPods(to *selection, source Tags) (found bool) {
 	port := cmp.Or(source[portTag], "*")
 	namespace := cmp.Or(source[namespaceTag], "*")
 	if service := cmp.Or(source[serviceTag], "*"); service != "*" {
-		var ok bool
-		if key, port, ok = cutPort(service); !ok {
+		name, number, ok := strings.CutLast(service, "_svc_") // NAME_NAMESPACE_svc_PORT
+		if !ok {
 			return false
 		}
-		_, namespace, _ = strings.Cut(strings.TrimSuffix(key, "_svc"), "_")
+		key = name + "_svc"
+		port = number
+		_, namespace, _ = strings.Cut(name, "_")
 	}
 	for _, o := range x.byName[key] {
 		s := o.Value.(*selecting)
@@ -112,7 +105,8 @@ func (x *serviceIndex) selectPods(to *selection, source Tags) (found bool) {
 		if !ok || len(s.Selector) == 0 || ignored || otherNamespace {
 			continue
 		}
-		if found = true; len(s.Selector) > maxSelectorLabels {
+		found = true
+		if len(s.Selector) > maxSelectorLabels {
 			to.exceed(o.Namespace)
 			continue
 		}

@@ -62,9 +62,9 @@ func (d *Controller) ShowNaming(
 func explain(w naming.Explanation) *chanceryv1.NamedService {
 	out := &chanceryv1.NamedService{Service: w.Service, Unknown: w.Standing != trust.NamingKnown, Problems: w.Problems}
 	for _, r := range w.Identities {
-		one := &chanceryv1.NamedIdentity{SpiffeId: r.ID.String(), Because: r.Because, More: uint64(r.More)}
-		one.Until = rpc.Timestamp(r.Until)
-		out.Identities = append(out.Identities, one)
+		out.Identities = append(out.Identities, &chanceryv1.NamedIdentity{
+			SpiffeId: r.ID.String(), Because: r.Because, More: uint64(r.More), Until: rpc.Timestamp(r.Until),
+		})
 	}
 	return out
 }

@@ -3,13 +3,13 @@
 package namingserver
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/csr/clusters"
-	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -87,9 +87,9 @@ func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Settings, err
 	if len(c.Clusters)+len(c.Rules) == 0 {
 		return nil, errors.New("naming: clusters and rules are both empty; set one, or remove naming")
 	}
-	p := &Settings{root: c.RootNamespace, clusterDomain: c.ClusterDomain}
-	config.SetDefault(&p.root, "istio-system")
-	config.SetDefault(&p.clusterDomain, "cluster.local")
+	p := &Settings{
+		root: cmp.Or(c.RootNamespace, "istio-system"), clusterDomain: cmp.Or(c.ClusterDomain, "cluster.local"),
+	}
 	if err := naming.CheckName(p.root + "/x"); err != nil {
 		return nil, fmt.Errorf("naming.rootNamespace: %.80q is not a valid namespace name", p.root)
 	}
@@ -101,10 +101,8 @@ func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Settings, err
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d].%w", i, err)
 		}
-		for _, other := range p.clusters {
-			if other.name == parsed.name {
-				return nil, fmt.Errorf("naming.clusters[%d].name: %q is listed twice", i, one.Name)
-			}
+		if slices.ContainsFunc(p.clusters, func(o cluster) bool { return o.name == parsed.name }) {
+			return nil, fmt.Errorf("naming.clusters[%d].name: %q is listed twice", i, one.Name)
 		}
 		p.clusters = append(p.clusters, parsed)
 	}
@@ -120,19 +118,16 @@ func parseCluster(c ClusterConfig, own trust.Domain, known []clusters.Config) (o
 			return out, fmt.Errorf("trustDomain: %w", err)
 		}
 	}
-	for _, k := range known {
-		if k.Name != c.Name {
-			continue
-		}
-		if k.Kubeconfig == "" && !k.InCluster {
-			return out, fmt.Errorf(
-				"name: cluster %q in `clusters` has neither kubeconfig nor inCluster, so its objects cannot be read",
-				c.Name)
-		}
-		out.kubeconfig = k.Kubeconfig
-		return out, nil
+	i := slices.IndexFunc(known, func(k clusters.Config) bool { return k.Name == c.Name })
+	switch {
+	case i < 0:
+		return out, fmt.Errorf("name: %.80q is not in the server's `clusters`", c.Name)
+	case known[i].Kubeconfig == "" && !known[i].InCluster:
+		return out, fmt.Errorf("name: cluster %q in `clusters` has neither kubeconfig nor inCluster, so its objects "+
+			"cannot be read", c.Name)
 	}
-	return out, fmt.Errorf("name: %.80q is not in the server's `clusters`", c.Name)
+	out.kubeconfig = known[i].Kubeconfig
+	return out, nil
 }
 
 func (p *Settings) parseRules(rules []RuleConfig) error {
@@ -145,9 +140,8 @@ func (p *Settings) parseRules(rules []RuleConfig) error {
 			return fmt.Errorf("naming.rules[%d].service: %w", i, err)
 		}
 		if first, twice := seen[r.Service]; twice {
-			return fmt.Errorf("naming.rules[%d].service: %q is already in rules[%d]; put all its identities "+
-				"in one list",
-				i, r.Service, first)
+			return fmt.Errorf("naming.rules[%d].service: %q is already in rules[%d]; put all its identities in "+
+				"one list", i, r.Service, first)
 		}
 		seen[r.Service] = i
 		if len(r.Identities) > naming.MaxNamed {

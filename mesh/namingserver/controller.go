@@ -356,34 +356,30 @@ func (d *Controller) failures(long time.Duration) (all []string) {
 }
 
 func (d *Controller) register() {
-	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
-		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help,
-			ConstLabels: labels}, value))
+	gauge := func(name, help string, labels prometheus.Labels, count func() int) {
+		opts := prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}
+		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(opts, func() float64 { return float64(count()) }))
 	}
 	d.env.Metrics.MustRegister(d.counted)
 	limits.DeclareCapacity(d.env.Metrics, "naming_namespace_pairs", d.engine.PairsUsage)
-	gauge("chancery_naming_services", "Services with secure naming data.", nil, func() float64 {
+	gauge("chancery_naming_services", "Services with secure naming data.", nil, func() int {
 		n, _ := d.engine.Size()
-		return float64(n)
+		return n
 	})
 	gauge("chancery_naming_leaving",
 		"Identities that are still allowed to serve a service although no object or rule names them any more.",
-		nil, func() float64 {
+		nil, func() int {
 			_, n := d.engine.Size()
-			return float64(n)
+			return n
 		})
 	for _, r := range d.readers {
 		labels := prometheus.Labels{"cluster": r.name}
 		gauge("chancery_naming_cluster_unread",
-			"Resource kinds of the cluster that have never synced. No secure naming data is served until this is "+
-				"0.", labels, func() float64 {
-				return float64(len(r.cluster.Unread()))
-			})
+			"Resource kinds of the cluster that have never synced. No secure naming data is served until this is 0.",
+			labels, func() int { return len(r.cluster.Unread()) })
 		gauge("chancery_naming_cluster_failing",
 			"Resource kinds of the cluster whose watch is failing. Cached data is used for them.",
-			labels, func() float64 {
-				return float64(len(r.Failures(0)))
-			})
+			labels, func() int { return len(r.Failures(0)) })
 	}
 }
 

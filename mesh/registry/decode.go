@@ -104,10 +104,8 @@ func knownFields(kind *Kind, data []byte, fromCluster bool) []byte {
 		if i < 0 && fromCluster {
 			fields[name] = json.RawMessage("null")
 		}
-		if i < 0 {
-			return false
-		}
-		return name != topFields[i] && (fromCluster || fields[topFields[i]] != nil)
+		misspelled := i >= 0 && name != topFields[i]
+		return misspelled && (fromCluster || fields[topFields[i]] != nil)
 	})
 	if fromCluster {
 		fields["metadata"] = knownMetadata(fields["metadata"])

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/json"
@@ -61,12 +62,9 @@ type entryReader struct {
 }
 
 func (r *entryReader) warn(field, format string, args ...any) {
-	for _, w := range r.object.Warnings {
-		if w.Field == field {
-			return
-		}
+	if o := r.object; !slices.ContainsFunc(o.Warnings, func(w policy.Problem) bool { return w.Field == field }) {
+		o.Warnings = append(o.Warnings, policy.Problem{Field: field, Message: fmt.Sprintf(format, args...)})
 	}
-	r.object.Warnings = append(r.object.Warnings, policy.Problem{Field: field, Message: fmt.Sprintf(format, args...)})
 }
 
 func (r *entryReader) decode(data []byte, into any) {
@@ -96,14 +94,17 @@ func (r *entryReader) add(to []netip.Prefix, field, text string) []netip.Prefix 
 	return append(to, p.Masked())
 }
 
-// endpoint records the transport security that Istio would use for an endpoint.
-func (r *entryReader) endpoint(field string, e entryEndpoint) (tunnel bool) {
-	tunnel = e.Labels[tunnelLabel] == "http"
+// checkEndpoint records the transport security that Istio would use for an endpoint of a ServiceEntry.
+func (r *entryReader) checkEndpoint(e entryEndpoint) {
+	const field = "spec.endpoints"
+	tunnel := e.Labels[tunnelLabel] == "http"
 	r.Tunnel = r.Tunnel || tunnel
 	if tunnel || e.Labels["security.istio.io/tlsMode"] == "istio" {
 		r.warn(field, "proxies are not sent this endpoint, and use no mTLS for it; use a WorkloadEntry")
 	}
-	return tunnel
+	if _, err := netip.ParseAddr(e.Address); tunnel && err == nil {
+		r.Addresses = r.add(r.Addresses, field, e.Address)
+	}
 }
 
 func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
@@ -138,9 +139,7 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 		r.Allocated[a.Host] = r.add(r.Allocated[a.Host], "status.addresses", a.Value)
 	}
 	for _, e := range in.Spec.Endpoints {
-		if _, err := netip.ParseAddr(e.Address); r.endpoint("spec.endpoints", e) && err == nil {
-			r.Addresses = r.add(r.Addresses, "spec.endpoints", e.Address)
-		}
+		r.checkEndpoint(e)
 	}
 	r.Private = len(in.Spec.ExportTo) > 0
 	for _, to := range in.Spec.ExportTo {
@@ -166,10 +165,4 @@ func declaredPorts(data []byte) (all []ServicePort) {
 		}
 	}
 	return all
-}
-
-func parseWorkloadEntry(o *Object, data []byte) (any, []policy.Problem) {
-	r := &entryReader{Entry: Entry{Labels: map[string]string{}}, object: o}
-	parseWorkload(r, data)
-	return &r.Entry, nil
 }

@@ -42,13 +42,9 @@ func (g *gate) charged(o *Object) *Object {
 	return o
 }
 
-func (g *gate) put(o *Object) {
-	g.change(o.Name, func(l *ledger) { l.put(g.charged(o), g.registry) })
-}
+func (g *gate) put(o *Object) { g.change(o.Name, func(l *ledger) { l.put(g.charged(o), g.registry) }) }
 
-func (g *gate) drop(name Name) {
-	g.change(name, func(l *ledger) { l.drop(name.Name, g.registry) })
-}
+func (g *gate) drop(name Name) { g.change(name, func(l *ledger) { l.drop(name.Name, g.registry) }) }
 
 func (g *gate) change(name Name, apply func(*ledger)) {
 	g.mu.Lock()

@@ -22,9 +22,8 @@ func (r *Registry) index(o, other *Object, add bool) []Name {
 		r.slices.remove(service, o)
 	}
 	var alike []SliceEndpoint // those of other, if the two versions differ only in endpoints
-	if other != nil {
-		if v := other.Value.(*Slice); v.Service == slice.Service && maps.Equal(v.Ports, slice.Ports) &&
-			maps.Equal(o.Labels, other.Labels) {
+	if other != nil && maps.Equal(o.Labels, other.Labels) {
+		if v := other.Value.(*Slice); v.Service == slice.Service && maps.Equal(v.Ports, slice.Ports) {
 			alike = v.Endpoints
 		}
 	}

@@ -43,8 +43,7 @@ func IstioRefuses(data []byte, strict bool) (all []policy.Problem) {
 		err = json.Unmarshal(entry.Spec, &spec, json.RejectUnknownMembers(strict))
 	}
 	if e, ok := errors.AsType[*json.SemanticError](err); ok {
-		cause := map[bool]string{true: "unknown field", false: "invalid value"}[errors.Is(err, json.ErrUnknownName)]
-		return []policy.Problem{{Field: yamldoc.FieldPath("/spec" + e.JSONPointer), Message: cause}}
+		return []policy.Problem{{Field: yamldoc.FieldPath("/spec" + e.JSONPointer), Message: causeOf(err)}}
 	}
 	refuseIf(len(spec.Hosts) == 0, ".hosts", "is missing")
 	refuseIf(!slices.Contains(istioLocations, spec.Location), ".location", "%.40q is unknown", spec.Location)

@@ -55,8 +55,7 @@ func (f *kindFeed) startList() func(runtime.Object) runtime.Object {
 }
 
 func (f *kindFeed) replace(list []runtime.Object) {
-	all := collect.Map(list, func(o runtime.Object) *decoded { return o.(*decoded) })
-	f.gate.replace(all)
+	f.gate.replace(collect.Map(list, func(o runtime.Object) *decoded { return o.(*decoded) }))
 	f.listed.Store(true)
 }
 

@@ -39,25 +39,24 @@ const (
 )
 
 // convertForNaming extracts the fields that naming needs. The kind distinguishes Istio's objects.
-func convertForNaming(kind naming.Kind, o any) (naming.Object, error) {
+func convertForNaming(kind naming.Kind, o any) naming.Object {
 	switch o := o.(type) {
 	case *corev1.Pod:
 		return &naming.Pod{
 			Addresses: pairOf(podwatch.AddressesOf(&o.Status)), HostNetwork: o.Spec.HostNetwork,
 			Namespace: o.Namespace, Name: o.Name, UID: naming.UIDOf(string(o.UID)), Account: o.Spec.ServiceAccountName,
-			Ended: o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed, Labels: naming.LabelsOf(o.Labels),
-		}, nil
-	case *corev1.Service:
-		return namingService(o), nil
-	case *discoveryv1.EndpointSlice:
-		return namingSlice(o), nil
-	case *customObject:
-		if kind == naming.KindEntry {
-			return entryOf(o), nil
+			Ended:  o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed,
+			Labels: naming.LabelsOf(o.Labels),
 		}
-		return workloadOf(o), nil
+	case *corev1.Service:
+		return namingService(o)
+	case *discoveryv1.EndpointSlice:
+		return namingSlice(o)
 	}
-	return nil, fmt.Errorf("reading a %s: got %T", kind, o)
+	if kind == naming.KindEntry {
+		return entryOf(o.(*customObject))
+	}
+	return workloadOf(o.(*customObject))
 }
 
 // pairOf returns a pod's addresses, of which it has one for each IP family.
@@ -203,5 +202,5 @@ func DecodeNaming(kind naming.Kind, data []byte, namespace string) (naming.Objec
 		return nil, err
 	}
 	o.SetNamespace(namespace)
-	return convertForNaming(kind, o)
+	return convertForNaming(kind, o), nil
 }

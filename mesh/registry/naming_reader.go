@@ -34,12 +34,12 @@ type NamingConfig struct {
 
 // watchedForNaming are those besides pods.
 var watchedForNaming = map[naming.Kind]*kube.Kind{
-	naming.KindService: kube.Services,
-	naming.KindSlice:   kube.Slices,
-	naming.KindEntry: kube.JSONKind[customObject]("networking.istio.io", "ServiceEntry", "serviceentries", "v1",
-		"v1beta1"),
-	naming.KindWorkload: kube.JSONKind[customObject]("networking.istio.io", "WorkloadEntry", "workloadentries", "v1",
-		"v1beta1"),
+	naming.KindService: kube.Services, naming.KindSlice: kube.Slices,
+	naming.KindEntry: asCustomObjects(ServiceEntries), naming.KindWorkload: asCustomObjects(WorkloadEntries),
+}
+
+func asCustomObjects(k *Kind) *kube.Kind {
+	return kube.JSONKind[customObject](k.Group, k.Kind, k.Resource, k.Versions...)
 }
 
 // NamingReader reads one cluster.
@@ -93,19 +93,16 @@ func (r *NamingReader) Failures(long time.Duration) (all []string) {
 	return all
 }
 
-// parseForNaming is convert for an object of a watch.
-func parseForNaming(kind naming.Kind, o runtime.Object) naming.Object {
-	var kept naming.Object
-	var err error
-	if panicked := kube.Survive(func() { kept, err = convertForNaming(kind, o) }); panicked != nil {
-		c, isCustom := o.(*customObject) // the other kinds are only copied
-		if !isCustom {
-			panic(panicked)
-		}
-		kept, err = convertForNaming(kind, &customObject{ObjectMeta: c.ObjectMeta, Spec: []byte(`""`)}) // invalid, so it names no identity
+// parseForNaming is convertForNaming for an object of a watch. A spec that makes it panic counts as invalid, and so
+// names no identity.
+func parseForNaming(kind naming.Kind, o runtime.Object) (kept naming.Object) {
+	panicked := kube.Survive(func() { kept = convertForNaming(kind, o) })
+	if panicked == nil {
+		return kept
 	}
-	if err != nil {
-		panic(err) // the watch delivers only the types of kinds
+	c, isCustom := o.(*customObject) // the other kinds are only copied
+	if !isCustom {
+		panic(panicked)
 	}
-	return kept
+	return convertForNaming(kind, &customObject{ObjectMeta: c.ObjectMeta, Spec: []byte(`""`)})
 }

@@ -104,15 +104,19 @@ func (r *entryReader) strictSpec(data []byte, spec any, effect string) bool {
 		return true
 	}
 	field := "spec"
-	cause := "invalid value"
 	if e, ok := errors.AsType[*json.SemanticError](err); ok {
 		field += strings.ReplaceAll(string(e.JSONPointer), "/", ".")
 	}
-	if errors.Is(err, json.ErrUnknownName) {
-		cause = "unknown field"
-	}
-	r.warn(field, "%s, so %s", cause, effect)
+	r.warn(field, "%s, so %s", causeOf(err), effect)
 	return false
+}
+
+// causeOf says why strict decoding has failed.
+func causeOf(err error) string {
+	if errors.Is(err, json.ErrUnknownName) {
+		return "unknown field"
+	}
+	return "invalid value"
 }
 
 // parseOutside returns what a ServiceEntry without a workloadSelector opens, or nil. It warns about everything else.
@@ -244,7 +248,7 @@ func (r *entryReader) exportTo(x *Outside, all []string) bool {
 	if slices.Contains(all, "*") {
 		x.ExportTo = nil
 	}
-	x.ExportTo = slices.Compact(slices.Sorted(slices.Values(x.ExportTo)))
+	x.ExportTo = collect.Distinct(x.ExportTo)
 	return true
 }
 
@@ -271,8 +275,8 @@ func (r *entryReader) dialed(x *Outside, spec *serviceEntrySpec) {
 		}
 		if !IsEntryHost(example) || !isDNSName(example) {
 			r.omit("spec.hosts", "%.80q is not opened: it is not a full DNS name outside the cluster", host)
-		} else if !slices.Contains(x.Hosts, host) {
-			x.Hosts = append(x.Hosts, host)
+		} else {
+			x.Hosts = collect.AppendNew(x.Hosts, host)
 		}
 	}
 }

@@ -103,11 +103,9 @@ func (r *Registry) replace(cluster string, kind *Kind, all []*Object) {
 			r.set(Key{cluster, kind, name}, nil)
 		}
 	}
-	maps.DeleteFunc(r.restored, func(k Key, _ *Object) bool { return k.Cluster == cluster && k.Kind == kind })
-	maps.DeleteFunc(r.invalid, func(k Key, _ *Object) bool {
-		return k.Cluster == cluster && k.Kind == kind &&
-			!listed[k.Name]
-	})
+	replaced := func(k Key) bool { return k.Cluster == cluster && k.Kind == kind }
+	maps.DeleteFunc(r.restored, func(k Key, _ *Object) bool { return replaced(k) })
+	maps.DeleteFunc(r.invalid, func(k Key, _ *Object) bool { return replaced(k) && !listed[k.Name] })
 	if to := r.namingOf(cluster, kind); to != nil {
 		named := make([]naming.Object, 0, len(all))
 		for _, o := range r.objects[at] {
@@ -146,20 +144,17 @@ func (r *Registry) Drop(key Key) {
 }
 
 func (r *Registry) put(o *Object) {
-	if len(o.Errors) > 0 {
-		r.invalid[o.Key] = o
-		switch good := r.lastGood(o); {
-		case good != nil:
-			r.set(o.Key, good)
-		case o.Closed:
-			r.set(o.Key, o)
-		default:
-			r.set(o.Key, nil)
-		}
+	if len(o.Errors) == 0 {
+		delete(r.invalid, o.Key)
+		r.set(o.Key, o)
 		return
 	}
-	delete(r.invalid, o.Key)
-	r.set(o.Key, o)
+	r.invalid[o.Key] = o
+	inEffect := r.lastGood(o)
+	if inEffect == nil && o.Closed {
+		inEffect = o
+	}
+	r.set(o.Key, inEffect)
 }
 
 // lastGood returns the earlier version that stays in effect instead of an invalid object, or nil.
@@ -182,7 +177,8 @@ func (r *Registry) set(key Key, o *Object) {
 	if before == o || (before != nil && o != nil && before.same(o)) {
 		return
 	}
-	if objects[key.Name] = o; o == nil {
+	objects[key.Name] = o
+	if o == nil {
 		delete(objects, key.Name)
 	}
 	var services []Name

@@ -99,6 +99,4 @@ func (w *Watch) add(key Key, services []Name, addresses []netip.Addr) {
 	w.wake()
 }
 
-func (w *Watch) wake() {
-	notify.Wake(w.signal)
-}
+func (w *Watch) wake() { notify.Wake(w.signal) }

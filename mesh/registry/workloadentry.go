@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -33,7 +34,8 @@ func (w *Workload) port(p ServicePort) uint16 {
 	return cmp.Or(w.Ports[p.Name], p.Target)
 }
 
-func parseWorkload(r *entryReader, data []byte) {
+func parseWorkloadEntry(o *Object, data []byte) (any, []policy.Problem) {
+	r := &entryReader{Entry: Entry{Labels: map[string]string{}}, object: o}
 	var in struct {
 		Spec struct {
 			entryEndpoint  `json:",inline"`
@@ -42,7 +44,6 @@ func parseWorkload(r *entryReader, data []byte) {
 		} `json:"spec"`
 	}
 	r.decode(data, &in)
-	o := r.object
 	spec := &in.Spec
 	r.rejectUnknownFields(data) // the chart's CRD keeps them
 	maps.Copy(r.Labels, spec.Labels)
@@ -70,6 +71,7 @@ func parseWorkload(r *entryReader, data []byte) {
 	} else if spec.Address != "" {
 		r.warn("spec.address", "is not an IP address, so proxies are not sent this endpoint")
 	}
+	return &r.Entry, nil
 }
 
 var (

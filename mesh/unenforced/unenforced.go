@@ -100,11 +100,7 @@ func projectOf(group string) string {
 // Misspelled returns the one of kinds that a document names with a typo in its kind or group, or nil.
 func Misspelled(kinds []*registry.Kind, d yamldoc.Document) *registry.Kind {
 	group, kind, ok := resembled(registry.Typed(d))
-	i := slices.IndexFunc(kinds, func(k *registry.Kind) bool { return k.Group == group && k.Kind == kind })
-	if !ok || i < 0 {
-		return nil
-	}
-	return kinds[i]
+	return collect.Find(kinds, func(k *registry.Kind) bool { return ok && k.Group == group && k.Kind == kind })
 }
 
 // resembled returns the enforced kind that a document names with a typo.

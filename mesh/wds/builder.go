@@ -120,7 +120,8 @@ func (b *builder) run(ctx context.Context) {
 		}
 		b.update(watch.Take())
 		// A client that reconnects would drop the pods that the first version lacks.
-		if published = published || b.policies.unknown == 0; published {
+		published = published || b.policies.unknown == 0
+		if published {
 			b.publish()
 			b.missing.set(unsynced)
 		}
@@ -234,7 +235,7 @@ func (b *builder) affected(c registry.Changes) (pods map[registry.Key]bool) {
 
 // updateService rebuilds a Service and its copies, and adds the pods whose membership has changed to dirty.
 func (b *builder) updateService(name registry.Name, dirty map[registry.Key]bool) {
-	defer b.warnings.collect(registry.Key{Kind: registry.Services, Name: name})()
+	defer b.warnings.finish(registry.Key{Kind: registry.Services, Name: name})
 	now, resources := b.buildService(name)
 	now = b.setService(name, now, resources, dirty)
 	for i, name := range copyNames(name) {

@@ -46,7 +46,7 @@ func intersect[K comparable](x, y map[K]bool) bool {
 // updateEntries rebuilds all entries, and adds the Services and pods that win or lose an address to them.
 func (b *builder) updateEntries(services map[registry.Name]bool, pods map[registry.Key]bool) {
 	before := b.entries.addresses
-	defer b.warnings.collect(registry.Key{Kind: registry.ServiceEntries})()
+	defer b.warnings.finish(registry.Key{Kind: registry.ServiceEntries})
 	b.entries.addresses = map[netip.Addr]bool{}
 	b.entries.depends = map[registry.Name]bool{}
 	all := slices.Concat(b.Registry.List(registry.ServiceEntries), b.Registry.List(registry.WorkloadEntries))

@@ -22,7 +22,7 @@ import (
 func (m *mesh) versions(except string) map[string]string {
 	pkitest.Must(m.Published(m.Context(), "c1"))
 	synctest.Wait()
-	u, _ := pkitest.Must(m.view("c1")).Since(0)
+	u, _ := pkitest.Must(m.builderOf("c1")).table.Since(0)
 	all := map[string]string{}
 	for key, r := range u.Put {
 		if namespace, _ := classify(key); namespace != except {

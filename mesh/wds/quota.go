@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/internal/text"
@@ -77,23 +78,17 @@ func (b *builder) applyQuotas() {
 		if namespace == "" || namespace == b.rootNamespace() {
 			continue
 		}
-		if b.shares[namespace] == nil {
-			b.shares[namespace] = map[string]*Resource{}
-		}
-		share := b.shares[namespace]
-		changes[namespace] = changes[namespace].Plus(costOf(r)).Minus(costOf(share[key]))
-		share[key] = r
+		changes[namespace] = changes[namespace].Plus(costOf(r)).Minus(costOf(b.shares[namespace][key]))
 		if r == nil {
-			delete(share, key)
+			collect.DeleteFrom(b.shares, namespace, key)
+		} else {
+			b.shares[namespace] = collect.Put(b.shares[namespace], key, r)
 		}
 	}
 	for namespace, change := range changes {
 		fitted := b.quota.Used(namespace).Within(namespaceLimit)
 		if fits := b.quota.Add(namespace, change); !fitted || !fits {
 			b.withhold(namespace, b.shares[namespace])
-		}
-		if len(b.shares[namespace]) == 0 {
-			delete(b.shares, namespace)
 		}
 	}
 }
@@ -132,28 +127,29 @@ func (b *builder) remote(key string, rank int) bool {
 // not by age: an old pod must not be sent without a newer policy that denies traffic to it.
 func (b *builder) withhold(namespace string, share map[string]*Resource) {
 	key := registry.Key{Kind: registry.Namespaces, Name: registry.Name{Name: namespace}}
-	defer b.warnings.collect(key)()
+	defer b.warnings.finish(key)
 	ranks := make(map[string]int, len(share))
 	for key := range share {
-		if _, ranks[key] = classify(key); b.remote(key, ranks[key]) {
-			ranks[key] += rankRemote
+		_, rank := classify(key)
+		if b.remote(key, rank) {
+			rank += rankRemote
 		}
+		ranks[key] = rank
 	}
 	sent := quota.Quota[string]{Limit: namespaceLimit}
 	withheld := 0
 	stable := 0 // not counted as withheld
-	for _, key := range slices.SortedFunc(maps.Keys(ranks), func(x, y string) int {
-		return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y))
-	}) {
+	byRank := func(x, y string) int { return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y)) }
+	for _, key := range slices.SortedFunc(maps.Keys(ranks), byRank) {
 		if sent.Add(namespace, costOf(share[key])) {
 			b.batch[key] = share[key]
+			continue
+		}
+		b.batch.remove(key)
+		if ranks[key] == rankStable {
+			stable++
 		} else {
-			b.batch.remove(key)
-			if ranks[key] == rankStable {
-				stable++
-			} else {
-				withheld++
-			}
+			withheld++
 		}
 	}
 	if stable > 0 && withheld == 0 {

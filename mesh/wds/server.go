@@ -63,9 +63,7 @@ type Server struct {
 func New(c Config) *Server {
 	s := &Server{
 		config: c, views: map[string]*builder{},
-		streams: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "chancery_wds_streams", Help: "Connected ztunnels.",
-		}),
+		streams: prometheus.NewGauge(prometheus.GaugeOpts{Name: "chancery_wds_streams", Help: "Connected ztunnels."}),
 		nacks: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "chancery_wds_nacks_total", Help: "Responses that a ztunnel rejected, by resource type.",
 		}, []string{"type"}),
@@ -89,14 +87,6 @@ func (s *Server) Close() {
 	s.running.Wait()
 }
 
-func (s *Server) view(cluster string) (*notify.Table[*Resource], error) {
-	b, err := s.builderOf(cluster)
-	if err != nil {
-		return nil, err
-	}
-	return &b.table, nil
-}
-
 func (s *Server) builderOf(cluster string) (*builder, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -116,11 +106,11 @@ func (s *Server) builderOf(cluster string) (*builder, error) {
 
 // Published decodes what a cluster's ztunnels are sent. It waits until the registry and the policies are synced.
 func (s *Server) Published(ctx context.Context, cluster string) (*route.State, error) {
-	table, err := s.view(cluster)
+	b, err := s.builderOf(cluster)
 	if err != nil {
 		return nil, err
 	}
-	u, ok := awaitBuilt(ctx, table)
+	u, ok := awaitBuilt(ctx, &b.table)
 	if !ok {
 		return nil, status.Error(codes.Unavailable, "the service registry or the policies are not synced yet")
 	}

@@ -98,8 +98,11 @@ func (b *builder) buildService(name registry.Name) (*service, []*Resource) {
 	}
 	if !b.isWaypoint(name) {
 		b.setWaypoints(out, s, instances, limit)
-	} else if resources = append(resources, serviceResource(b.twin(s, sameNetwork))); !b.SingleCluster {
-		resources = append(resources, serviceResource(b.twin(s, sameCluster)))
+	} else {
+		resources = append(resources, serviceResource(b.twin(s, sameNetwork)))
+		if !b.SingleCluster {
+			resources = append(resources, serviceResource(b.twin(s, sameCluster)))
+		}
 	}
 	return out, append(resources, serviceResource(s))
 }
@@ -222,7 +225,7 @@ func (b *builder) behindGateway(s *istioworkload.Service, base, in registry.Inst
 		return nil
 	}
 	for _, e := range in.Endpoints {
-		if e.Owner == nil || tunnel(e.Owner) != istioworkload.TunnelProtocol_HBONE {
+		if e.Owner == nil || !UsesHBONE(e.Owner) {
 			continue
 		}
 		id := "spiffe://" + b.domain + "/ns/" + in.Namespace + "/sa/" + e.Owner.Value.(*registry.Pod).Account

@@ -26,17 +26,15 @@ type warnings struct {
 	found map[registry.Key][]warning
 }
 
-// collect starts a step. Once done is called, its warnings replace those that it gave before.
-func (w *warnings) collect(step registry.Key) (done func()) {
-	return func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.found[step] = w.pending
-		if w.pending == nil {
-			delete(w.found, step)
-		}
-		w.pending = nil
+// finish ends a step. Its warnings replace those that it gave before.
+func (w *warnings) finish(step registry.Key) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.found[step] = w.pending
+	if w.pending == nil {
+		delete(w.found, step)
 	}
+	w.pending = nil
 }
 
 func (b *builder) warn(o *registry.Object, format string, args ...any) {
@@ -54,11 +52,11 @@ func (s *Server) Warnings(ctx context.Context) (texts []string, _ error) {
 			texts = append(texts, "ztunnel: the view of cluster "+cluster+" is not built yet")
 			continue
 		}
-		table, err := s.view(cluster)
+		b, err := s.builderOf(cluster)
 		if err != nil {
 			return nil, err
 		}
-		if _, ok := awaitBuilt(ctx, table); !ok {
+		if _, ok := awaitBuilt(ctx, &b.table); !ok {
 			return nil, fmt.Errorf("the view of cluster %s is not built yet", cluster)
 		}
 	}

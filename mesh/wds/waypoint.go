@@ -54,7 +54,7 @@ func (g *gateways) affected(c registry.Changes) bool {
 
 // resolveGateways reports whether the result has changed.
 func (b *builder) resolveGateways() bool {
-	defer b.warnings.collect(registry.Key{Kind: Gateways})()
+	defer b.warnings.finish(registry.Key{Kind: Gateways})
 	holders := sync.OnceValue(b.addressHolders)
 	g := gateways{
 		waypoints: map[registry.Key]waypoint{}, services: map[registry.Name]bool{},
@@ -241,17 +241,14 @@ func (b *builder) waypointFor(o *registry.Object, suits func(*gateway) bool) (us
 
 // required is address for a waypoint that connections must pass. It warns if they cannot.
 func (b *builder) required(u use, limit istioworkload.LoadBalancing_Scope) *istioworkload.GatewayAddress {
-	why := ""
+	const prefix = "connections fail: waypoint %s "
 	switch {
 	case u.refused != nil:
-		why = "does not allow this namespace, or is not for this kind of traffic"
+		b.warn(u.from, prefix+"does not allow this namespace, or is not for this kind of traffic", u.name)
 	case u.gateway == nil:
-		why = "is missing or invalid"
+		b.warn(u.from, prefix+"is missing or invalid", u.name)
 	case u.service == registry.Name{} && !b.usablePod(u, limit):
-		why = "has no usable address in its namespace"
-	}
-	if why != "" {
-		b.warn(u.from, "connections fail: waypoint %s %s", u.name, why)
+		b.warn(u.from, prefix+"has no usable address in its namespace", u.name)
 	}
 	return b.address(u, limit)
 }
@@ -334,8 +331,9 @@ func (b *builder) setWaypoints(out *service, s *istioworkload.Service, of []regi
 		s.Waypoint, _ = resolve(0, primary)
 	}
 	canary, ok := b.uses(o, labelCanary)
-	if !ok || primary.gateway == nil || canary.gateway == nil || !canary.services ||
-		(primary.from == o && canary.from != o) {
+	bothUsable := ok && primary.gateway != nil && canary.gateway != nil && canary.services
+	overridden := primary.from == o && canary.from != o // a namespace's canary belongs to the namespace's waypoint
+	if !bothUsable || overridden {
 		return
 	}
 	weight, err := strconv.Atoi(cmp.Or(o.Annotations[annotationWeight], canary.from.Annotations[annotationWeight]))
@@ -353,12 +351,12 @@ func (b *builder) setWaypoints(out *service, s *istioworkload.Service, of []regi
 
 // serving reports whether a waypoint has a usable endpoint within a limit, among some instances of its Service.
 func (b *builder) serving(u use, instances []registry.Instance, limit istioworkload.LoadBalancing_Scope) bool {
+	isUsable := func(e registry.Endpoint) bool { return usable(instances[0], e) }
 	for _, in := range instances {
 		routed := b.reachable(in.Cluster) || b.networks[b.network(in.Cluster)] != nil
-		if b.local(in.Cluster) || (limit == anywhere && routed) {
-			if slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool { return usable(instances[0], e) }) {
-				return true
-			}
+		withinLimit := b.local(in.Cluster) || (limit == anywhere && routed)
+		if withinLimit && slices.ContainsFunc(in.Endpoints, isUsable) {
+			return true
 		}
 	}
 	return b.usablePod(u, limit)

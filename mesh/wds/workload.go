@@ -32,18 +32,13 @@ func nativeTunnel(pod *registry.Object) bool {
 }
 
 // UsesHBONE reports whether ztunnel reaches a pod with mTLS.
-func UsesHBONE(pod *registry.Object) bool { return tunnel(pod) == istioworkload.TunnelProtocol_HBONE }
-
-func tunnel(pod *registry.Object) istioworkload.TunnelProtocol {
-	if pod.Annotations["ambient.istio.io/redirection"] == "enabled" || nativeTunnel(pod) {
-		return istioworkload.TunnelProtocol_HBONE
-	}
-	return istioworkload.TunnelProtocol_NONE
+func UsesHBONE(pod *registry.Object) bool {
+	return pod.Annotations["ambient.istio.io/redirection"] == "enabled" || nativeTunnel(pod)
 }
 
 // buildPod returns a pod's resource, or nil if it must not be published.
 func (b *builder) buildPod(key registry.Key) *Resource {
-	defer b.warnings.collect(key)()
+	defer b.warnings.finish(key)
 	o := b.Registry.Get(key)
 	if o == nil || !b.reachable(key.Cluster) {
 		b.policies.leave(key)
@@ -67,7 +62,9 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 	w.Namespace = key.Namespace
 	w.ServiceAccount = pod.Account
 	w.Node = pod.Node
-	w.TunnelProtocol = tunnel(o)
+	if UsesHBONE(o) {
+		w.TunnelProtocol = istioworkload.TunnelProtocol_HBONE
+	}
 	w.NativeTunnel = nativeTunnel(o)
 	w.WorkloadName = cmp.Or(pod.OwnerName, w.Name)
 	w.WorkloadType = istioworkload.WorkloadType_POD

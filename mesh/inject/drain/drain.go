@@ -130,7 +130,8 @@ func (p *Proxy) buffered(ctx context.Context) string {
 		return "the proxy does not answer"
 	}
 	for line := range strings.Lines(stats) {
-		if line = strings.TrimSpace(line); !strings.HasPrefix(line, "http.admin.") && !strings.HasSuffix(line, ": 0") {
+		line = strings.TrimSpace(line)
+		if !strings.HasPrefix(line, "http.admin.") && !strings.HasSuffix(line, ": 0") {
 			return line
 		}
 	}

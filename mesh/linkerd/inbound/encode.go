@@ -120,8 +120,8 @@ func (e encoder) identities(g *policy.Grant) *pb.Authn_PermitMeshTLS_PermitClien
 		}
 		names = append(names, "spiffe://"+v.Text)
 		p := strings.Split(v.Text, "/")
-		if len(p) == 5 && slices.Contains(e.mesh.TrustDomains, p[0]) && p[1] == "ns" && p[3] == "sa" &&
-			!strings.Contains(p[2], ".") {
+		isAccount := len(p) == 5 && p[1] == "ns" && p[3] == "sa"
+		if isAccount && slices.Contains(e.mesh.TrustDomains, p[0]) && !strings.Contains(p[2], ".") {
 			names = append(names, e.settings.Name(p[2], p[4]))
 		}
 	}

@@ -142,13 +142,9 @@ func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Se
 	var sent *policy.PortPolicy
 	var domains []string
 	port := uint16(spec.GetPort())
-	err = w.Sets(ctx, s.Policies, func(pod *policy.Workload) (policy.Workload, error) {
-		if pod == nil {
-			return policy.Workload{}, status.Errorf(codes.NotFound,
-				"unknown server: there is no pod %s/%.253s with service account %s", namespace, key.Name, account)
-		}
-		return *pod, nil
-	}, func(set *policy.Set) error {
+	missing := status.Errorf(codes.NotFound,
+		"unknown server: there is no pod %s/%.253s with service account %s", namespace, key.Name, account)
+	err = w.Sets(ctx, s.Policies, missing, func(set *policy.Set) error {
 		next := withoutRevoked(set, port, s.Settings)
 		if reflect.DeepEqual(sent, next) && slices.Equal(domains, set.Mesh.TrustDomains) {
 			return nil

@@ -43,8 +43,8 @@ func (x *Index) Replace(all []*Target) {
 func (x *Index) Put(t *Target) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if old := x.byName[t.key()]; old != nil && slices.Equal(old.Addresses, t.Addresses) &&
-		maps.Equal(old.Protocols, t.Protocols) {
+	old := x.byName[t.key()]
+	if old != nil && slices.Equal(old.Addresses, t.Addresses) && maps.Equal(old.Protocols, t.Protocols) {
 		return
 	}
 	x.remove(t.key())

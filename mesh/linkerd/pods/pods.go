@@ -85,7 +85,8 @@ func (x *Index) set(cluster string, key Key, w *policy.Workload) bool {
 	if reflect.DeepEqual(pods[key], w) { // most updates change only the status
 		return false
 	}
-	if pods[key] = w; w == nil {
+	pods[key] = w
+	if w == nil {
 		delete(pods, key)
 	}
 	if waiting := x.watchers[key]; waiting != nil {
@@ -182,20 +183,17 @@ func (x *Index) find(q Query) (_ *policy.Workload, listed bool) {
 	return nil, listed
 }
 
-// Sets calls each with the workload's policy set whenever it may have changed, until ctx is canceled or a callback
-// fails. describe turns the pod, which may be nil, into the workload.
-func (w *Watch) Sets(
-	ctx context.Context, v *percluster.Views,
-	describe func(pod *policy.Workload) (policy.Workload, error), each func(*policy.Set) error,
-) error {
+// Sets calls each with the pod's policy set whenever it may have changed, until ctx is canceled or each fails. It
+// returns missing if there is no such pod.
+func (w *Watch) Sets(ctx context.Context, v *percluster.Views, missing error, each func(*policy.Set) error) error {
 	for {
 		pod, podChanged := w.Pod()
-		workload, err := describe(pod)
-		if err == nil {
-			workload.Cluster = w.query.Cluster
-			err = follow(ctx, v.Share(workload), podChanged, each)
+		if pod == nil {
+			return missing
 		}
-		if err != nil {
+		workload := *pod
+		workload.Cluster = w.query.Cluster
+		if err := follow(ctx, v.Share(workload), podChanged, each); err != nil {
 			return err
 		}
 	}

@@ -68,10 +68,11 @@ func matching[V any](all map[string]V, match func(V) bool) (found []V) {
 // at returns the workload or else the service with an address, as a client in a namespace sees it.
 func (s *State) at(network, namespace string, ip netip.Addr) (*istioworkload.Workload, *istioworkload.Service) {
 	is := func(address []byte) bool { return bytes.Equal(address, ip.AsSlice()) }
-	if found := matching(s.Workloads, func(w *istioworkload.Workload) bool {
+	found := matching(s.Workloads, func(w *istioworkload.Workload) bool {
 		return w.Network == network && w.NetworkMode == istioworkload.NetworkMode_STANDARD &&
 			slices.ContainsFunc(w.Addresses, is)
-	}); found != nil {
+	})
+	if found != nil {
 		return slices.MinFunc(found, func(x, y *istioworkload.Workload) int { return cmp.Compare(x.Status, y.Status) }), nil
 	}
 	var best *istioworkload.Service

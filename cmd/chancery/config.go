@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -9,7 +8,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -88,12 +86,9 @@ func configReloadCommand() *cobra.Command {
 		Long: "Makes one server read the file that it was started with, and names the keys that still need a restart.\n" +
 			"It fails if the server refuses the file, and no setting changes then. It needs the admin role.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var r *adminv1.ConfigReload
-			reload := func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				r, err = adminv1.NewOperatorClient(conn).ReloadConfig(ctx, new(adminv1.ReloadConfigRequest))
-				return err
-			}
-			if err := o.Server.CallConn(cmd.Context(), time.Minute, reload); err != nil {
+			r, err := cli.Call(cmd.Context(), o.Server.Path, time.Minute, adminv1.NewOperatorClient,
+				adminv1.OperatorClient.ReloadConfig, new(adminv1.ReloadConfigRequest))
+			if err != nil {
 				return fmt.Errorf("config reload: %w", err)
 			}
 			return printReload(cmd.OutOrStdout(), o.Format, r)

@@ -209,8 +209,10 @@ func selectDefault(cmd *cobra.Command) error {
 func packageConfig(command string) string {
 	serverFile := filepath.Join(packageDir, "server.yaml")
 	agentFile := filepath.Join(packageDir, "agent.yaml")
-	switch onlyAgent := !hasServerState(serverFile) && agentIsSetUp(agentFile); {
-	case command == "config check" && !hasServerState(serverFile) && isInvalidAgent(agentFile),
+	noServer := !hasServerState(serverFile)
+	onlyAgent := noServer && agentIsSetUp(agentFile)
+	switch {
+	case command == "config check" && noServer && isInvalidAgent(agentFile),
 		onlyAgent && (command == "doctor" || command == "config check"):
 		return agentFile
 	case onlyAgent || isMissing(serverFile):

@@ -15,6 +15,8 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -155,21 +157,28 @@ func newCommands() *cobra.Command {
 	root.SetFlagErrorFunc(flagError)
 	authority := server.AuthorityCommand()
 	authority.AddCommand(ceremony.Command(), ceremony.ImportCommand())
-	root.AddCommand(server.Command(), agent.Command(), agent.CSICommand(), server.BootstrapCommand(),
-		dev.Command(), authority,
-		svid.Command(agentconfig.DefaultSocket, dev.DefaultSocket()), inspect.Command(), log.Command(),
-		revoke.Command(), revoke.RestoreCommand(),
-		rotate.Command(dev.DefaultAdmin()), trust.Command(dev.DefaultAdmin()), naming.Command(),
-		mesh.Command(),
-		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command(), versionCommand(b))
-	root.AddCommand(proxy.Command(agentconfig.DefaultSocket))
-	root.AddCommand(registration.Command(), backupCommand(), configCommand())
-	root.AddCommand(downstream.Command(), why.Command(), preflight.Command())
-	root.AddCommand(ui.Command(dev.DefaultAdmin()))
-	root.AddCommand(join.Command(), machine.Command(), machine.TokenCommand())
-	root.AddCommand(jwt.Command(dev.DefaultAdmin()))
-	root.AddCommand(spire.Command(dev.DefaultAdmin()))
-	root.AddCommand(bundlekey.Command(dev.DefaultAdmin()), bundlekey.RecoveryCommand(dev.DefaultAdmin()))
-	root.AddCommand(whoami.WhoAmICommand(), whoami.CertCommand())
+	devAdmin := dev.DefaultAdmin()
+	root.AddCommand(
+		agent.Command(), agent.CSICommand(), authority, backupCommand(), bundlekey.Command(devAdmin),
+		bundlekey.RecoveryCommand(devAdmin), configCommand(), dev.Command(), doctor.Command(), downstream.Command(),
+		inspect.Command(), join.Command(), jwt.Command(devAdmin), log.Command(), machine.Command(),
+		machine.TokenCommand(), mesh.Command(), naming.Command(), policy.Command(), preflight.Command(),
+		proxy.Command(agentconfig.DefaultSocket), registration.Command(), replica.Command(), revoke.Command(),
+		revoke.RestoreCommand(), rotate.Command(devAdmin), server.Command(), server.BootstrapCommand(),
+		spire.Command(devAdmin), state.Command(), status.Command(),
+		svid.Command(agentconfig.DefaultSocket, dev.DefaultSocket()), trust.Command(devAdmin), ui.Command(devAdmin),
+		versionCommand(b), whoami.WhoAmICommand(), whoami.CertCommand(), why.Command())
 	return root
+}
+
+// backupCommand returns `chancery state export` under the name `chancery backup`. Cobra's aliases cannot change the
+// level of a command.
+func backupCommand() *cobra.Command {
+	group := state.Command()
+	all := group.Commands()
+	cmd := all[slices.IndexFunc(all, func(c *cobra.Command) bool { return c.Name() == "export" })]
+	group.RemoveCommand(cmd)
+	cmd.Use = "backup" + strings.TrimPrefix(cmd.Use, "export")
+	cmd.Short = "Back up the CA's state to a file, as `state export` does"
+	return cmd
 }

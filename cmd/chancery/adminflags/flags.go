@@ -134,3 +134,16 @@ func (f *Flags) Path(ctx context.Context) (string, error) {
 	}
 	return "", errors.New("no server specified: use -c FILE or --admin ADDRESS, or set CHANCERY_CONFIG")
 }
+
+// Options select the server and the output format.
+type Options struct {
+	Server Flags
+	Format string
+}
+
+// AddTo adds the flags to a command without a PreRunE, and returns that command.
+func (o *Options) AddTo(cmd *cobra.Command) *cobra.Command {
+	o.Server.Add(cmd)
+	cli.AddFormat(cmd, &o.Format)
+	return cmd
+}

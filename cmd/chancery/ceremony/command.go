@@ -30,10 +30,8 @@ func Command() *cobra.Command {
 		Short: "Create roots, issuers, cross-certificates and CRLs from one reviewed file",
 		Args:  cli.NoArgs,
 		Long: "Checks and lints every certificate and CRL in the ceremony file and prints their contents. This is a " +
-			"dry run\n" +
-			"unless --sign is given. With --sign, they are printed with their serial numbers, signed, and " +
-			"written\n" +
-			"atomically to the output directory. See docs/security/ceremony.md for a walkthrough.\n\n" +
+			"dry run\nunless --sign is given. With --sign, they are printed with their serial numbers, signed, and " +
+			"written\natomically to the output directory. See docs/security/ceremony.md for a walkthrough.\n\n" +
 			"With --sign and -o json, one report is printed after the results have been written.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return run(cmd.Context(), file, format, sign, cmd.OutOrStdout(), cmd.ErrOrStderr())
@@ -100,7 +98,6 @@ func run(ctx context.Context, file, format string, sign bool, out, stderr io.Wri
 		}
 		return nil
 	}
-	_, err = fmt.Fprintf(out, "\n"+
-		"Signed. The results are in %s.\n", c.Output)
+	_, err = fmt.Fprintf(out, "\nSigned. The results are in %s.\n", c.Output)
 	return err
 }

@@ -123,3 +123,8 @@ func breakAt(line string, width, indent int, quoted bool) int {
 	}
 	return cmp.Or(preferred, last, len(line))
 }
+
+// Line prints a formatted line, whose arguments may be untrusted.
+func Line(out io.Writer, format string, args ...any) {
+	fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...)))
+}

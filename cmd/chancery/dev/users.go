@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -108,9 +109,48 @@ func accountOf(uid uint32) string {
 
 // accountName returns the user name if it is a DNS-1123 label, and otherwise uid-N. No two users get the same name.
 func accountName(username, uid string) string {
-	if username == "" || len(username) > 63 || strings.Trim(username, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" ||
-		username[0] == '-' || username[len(username)-1] == '-' || strings.HasPrefix(username, "uid-") {
+	if len(validation.IsDNS1123Label(username)) > 0 || strings.HasPrefix(username, "uid-") {
 		return "uid-" + uid
 	}
 	return username
 }
+
+// handoff is a listener for connections that another listener has accepted.
+type handoff struct {
+	addr   net.Addr
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func newHandoff(addr net.Addr) *handoff {
+	return &handoff{addr: addr, conns: make(chan net.Conn), closed: make(chan struct{})}
+}
+
+// pass waits until Accept has taken the connection. After Close, it closes the connection.
+func (h *handoff) pass(conn net.Conn) {
+	select {
+	case h.conns <- conn:
+	case <-h.closed:
+		conn.Close()
+	}
+}
+
+// Accept implements net.Listener.
+func (h *handoff) Accept() (net.Conn, error) {
+	select {
+	case conn := <-h.conns:
+		return conn, nil
+	case <-h.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (h *handoff) Close() error {
+	h.once.Do(func() { close(h.closed) })
+	return nil
+}
+
+// Addr implements net.Listener.
+func (h *handoff) Addr() net.Addr { return h.addr }

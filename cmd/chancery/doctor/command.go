@@ -27,11 +27,9 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "doctor -c FILE|--admin ADDRESS", Short: "Diagnose a server or an agent", Args: cli.NoArgs,
 		Long: "Checks the server or agent of a config file: its own status if it is running, the chain, keys, logs, " +
-			"file modes, disks\n" +
-			"and clock. Each finding has an explanation and a remedy. It changes nothing. Run it on the same " +
-			"machine, as the same\n" +
-			"user or root; anything that it lacks permission to check is also a finding.\n" +
-			"\n" +
+			"file modes, disks\nand clock. Each finding has an explanation and a remedy. It changes nothing. Run it " +
+			"on the same machine, as the same\nuser or root; anything that it lacks permission to check is also a " +
+			"finding.\n\n" +
 			"With --admin, each replica checks its own config and host. For a server, the\n" +
 			"checks of `chancery status` are included.\n" +
 			"\n" + status.ExitCodes,

@@ -17,8 +17,10 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/advice"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/rotate"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
@@ -170,4 +172,18 @@ server:
       %[8]s
 `, i.Name, text.Time(i.Expires), i.TrustDomain, i.JoinToken, i.IssuerLifetime, i.Server, i.BundleKey,
 		strings.ReplaceAll(strings.TrimSpace(i.Root), "\n", "\n      "))
+}
+
+// stolenRotation returns the rotation that `add --stolen` starts. With --new-root it declares only an issuer stolen,
+// so that an external root can be readmitted later.
+func stolenRotation(cmd *cobra.Command, stolen bool, newRoot string) (*chanceryv1.StartRotationRequest, error) {
+	q := &chanceryv1.StartRotationRequest{Kind: string(document.KindRoot), Reason: string(document.ReasonCompromised)}
+	switch {
+	case !cmd.Flags().Changed("new-root"):
+		return q, nil
+	case !stolen:
+		return nil, errors.New("--new-root needs --stolen")
+	}
+	q.Kind = string(document.KindIssuer)
+	return q, rotate.SetNewRoot(q, newRoot, true)
 }

@@ -130,3 +130,24 @@ func printAllowed(out io.Writer, was *adminv1.DownstreamCluster) {
 	}
 	fmt.Fprintf(out, "Downstream server %s may join again.\n", name)
 }
+
+// printList prints the table of all clusters, and then what each reports.
+func printList(out io.Writer, format string, all []status.Cluster, now time.Time) error {
+	if format == "json" {
+		return process.WriteJSON(out, map[string]any{"clusters": append([]status.Cluster{}, all...)})
+	}
+	if len(all) == 0 {
+		fmt.Fprintln(out, "No downstream server has an issuer from this CA.")
+		return nil
+	}
+	lines := status.ClusterTable(all, len(all), now)
+	for _, c := range all {
+		if details := c.Details(); len(details) > 0 {
+			lines = append(append(lines, ""), details...)
+		}
+	}
+	for _, line := range lines {
+		_ = cli.PrintWrapped(out, line, 4)
+	}
+	return nil
+}

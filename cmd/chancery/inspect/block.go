@@ -7,10 +7,12 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
@@ -20,7 +22,8 @@ import (
 
 // block is one PEM block, as `inspect -o json` has it.
 type block struct {
-	Type        string     `json:"type"` // certificate, request, CRL, JWT-SVID, SPIFFE bundle, private key (not shown), or the PEM type
+	// Type is certificate, request, CRL, JWT-SVID, SPIFFE bundle, private key (not shown), or the PEM type.
+	Type        string     `json:"type"`
 	SPIFFEID    string     `json:"spiffeId,omitempty"`
 	Names       []string   `json:"names,omitempty"` // DNS names, IPs, email addresses, other URIs
 	Subject     string     `json:"subject,omitempty"`
@@ -113,8 +116,9 @@ func inspectBlock(b *pem.Block) block {
 
 func inspectCertificate(c *x509.Certificate, now time.Time) block {
 	b := block{
-		Type: "certificate", Subject: c.Subject.String(), Issuer: c.Issuer.String(), Serial: fmt.Sprintf("%x", c.SerialNumber.Bytes()),
-		NotBefore: new(c.NotBefore.UTC()), NotAfter: new(c.NotAfter.UTC()), Key: keyName(c.PublicKey), CA: pki.IsCA(c), Usages: usages(c),
+		Type: "certificate", Subject: c.Subject.String(), Issuer: c.Issuer.String(),
+		Serial: fmt.Sprintf("%x", c.SerialNumber.Bytes()), Key: keyName(c.PublicKey), CA: pki.IsCA(c),
+		NotBefore: new(c.NotBefore.UTC()), NotAfter: new(c.NotAfter.UTC()), Usages: usages(c),
 		SubjectKey: fmt.Sprintf("%x", c.SubjectKeyId), IssuerKey: fmt.Sprintf("%x", c.AuthorityKeyId),
 	}
 	b.setNames(c.URIs, c.DNSNames, c.IPAddresses, c.EmailAddresses)
@@ -123,11 +127,7 @@ func inspectCertificate(c *x509.Certificate, now time.Time) block {
 	} else if _, err := trust.LeafID(c); err != nil {
 		b.find("%v", err)
 	}
-	if now.After(c.NotAfter) {
-		b.find("expired")
-	} else if now.Before(c.NotBefore) {
-		b.find("not yet valid")
-	}
+	b.checkPeriod(c.NotBefore, c.NotAfter, now)
 	if a, err := ca.AttestationOf(c); err != nil {
 		b.find("%v", err)
 	} else if ca.IsMinted(c) {
@@ -151,24 +151,30 @@ func inspectRequest(r *x509.CertificateRequest) block {
 }
 
 func inspectCRL(l *x509.RevocationList, now time.Time) block {
-	b := block{Type: "CRL", Issuer: l.Issuer.String(), ThisUpdate: new(l.ThisUpdate.UTC()), IssuerKey: fmt.Sprintf("%x", l.AuthorityKeyId)}
+	b := block{Type: "CRL", Issuer: l.Issuer.String(), ThisUpdate: new(l.ThisUpdate.UTC()),
+		IssuerKey: fmt.Sprintf("%x", l.AuthorityKeyId)}
 	if l.Number != nil {
 		b.Number = l.Number.String()
 	}
 	for _, e := range l.RevokedCertificateEntries {
-		b.Revoked = append(b.Revoked, entry{fmt.Sprintf("%x", e.SerialNumber.Bytes()), e.RevocationTime.UTC(), e.ReasonCode})
+		serial := fmt.Sprintf("%x", e.SerialNumber.Bytes())
+		b.Revoked = append(b.Revoked, entry{serial, e.RevocationTime.UTC(), e.ReasonCode})
 	}
 	if l.NextUpdate.IsZero() {
 		b.find("missing nextUpdate")
 		return b
 	}
 	b.NextUpdate = new(l.NextUpdate.UTC())
-	if now.After(l.NextUpdate) {
+	b.checkPeriod(l.ThisUpdate, l.NextUpdate, now)
+	return b
+}
+
+func (b *block) checkPeriod(from, until, now time.Time) {
+	if now.After(until) {
 		b.find("expired")
-	} else if now.Before(l.ThisUpdate) {
+	} else if now.Before(from) {
 		b.find("not yet valid")
 	}
-	return b
 }
 
 func (b *block) find(format string, args ...any) {
@@ -183,11 +189,7 @@ func (b *block) setNames(uris []*url.URL, dns []string, ips []net.IP, emails []s
 			b.Names = append(b.Names, u.String())
 		}
 	}
-	b.Names = append(b.Names, dns...)
-	for _, ip := range ips {
-		b.Names = append(b.Names, ip.String())
-	}
-	b.Names = append(b.Names, emails...)
+	b.Names = slices.Concat(b.Names, dns, collect.Map(ips, net.IP.String), emails)
 }
 
 func keyName(pub any) string {
@@ -201,8 +203,8 @@ func keyName(pub any) string {
 // usages returns the key usages by their RFC 5280 names.
 func usages(c *x509.Certificate) []string {
 	var out []string
-	for bit, name := range []string{"digitalSignature", "contentCommitment", "keyEncipherment", "dataEncipherment", "keyAgreement",
-		"keyCertSign", "cRLSign", "encipherOnly", "decipherOnly"} {
+	for bit, name := range []string{"digitalSignature", "contentCommitment", "keyEncipherment", "dataEncipherment",
+		"keyAgreement", "keyCertSign", "cRLSign", "encipherOnly", "decipherOnly"} {
 		if c.KeyUsage&(1<<bit) != 0 {
 			out = append(out, name)
 		}

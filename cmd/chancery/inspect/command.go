@@ -23,10 +23,9 @@ func Command() *cobra.Command {
 		Use: "inspect FILE|-|HOST:PORT", Short: "Show a certificate, CSR, CRL, JWT-SVID, bundle or TLS endpoint",
 		Args: cli.OneArg,
 		Long: "Reads PEM, DER or base64 from a file or standard input and prints each certificate, CSR and CRL: " +
-			"identity,\n" +
-			"validity, keys, usages, and any reason for a SPIFFE validator to reject it. If the input has a root, " +
-			"the\n" +
-			"chain of each CA is checked too. Private keys in the input are listed but never printed.\n\n" +
+			"identity,\nvalidity, keys, usages, and any reason for a SPIFFE validator to reject it. If the input has " +
+			"a root, the\nchain of each CA is checked too. Private keys in the input are listed but never " +
+			"printed.\n\n" +
 			"The input may also be a JWT-SVID or a SPIFFE bundle. For HOST:PORT, tls://HOST:PORT or an https URL,\n" +
 			"it shows the certificates that the endpoint serves. It has no roots, so it verifies no SVID.\n\n" +
 			"With -o cfssl, prints the JSON of `cfssl certinfo` for each certificate and CSR. That format has\n" +
@@ -42,10 +41,7 @@ func Command() *cobra.Command {
 				return fmt.Errorf("inspect: %w", err)
 			}
 			if format == "cfssl" {
-				if err := writeCertinfo(cmd.OutOrStdout(), cmd.ErrOrStderr(), data); err != nil {
-					return fmt.Errorf("inspect: %s: %w", args[0], err)
-				}
-				return nil
+				return cli.Prefix("inspect: "+args[0], writeCertinfo(cmd.OutOrStdout(), cmd.ErrOrStderr(), data))
 			}
 			blocks, err := decode(data)
 			if err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -49,7 +49,8 @@ func Command(dev string) *cobra.Command {
 		Long: "Publishes a new key, unless one is already prepared. It signs once replicas, agents and the caches\n" +
 			"of other verifiers have it. The old key stays published until its tokens have expired.",
 	}
-	rotate.Flags().BoolVar(&add(rotate, (*options).rotate).wait, "wait", false, "wait until the new key signs")
+	rotating := add(rotate, (*options).rotate)
+	rotate.Flags().BoolVar(&rotating.wait, "wait", false, "wait until the new key signs")
 	add(&cobra.Command{
 		Use: "taint KEY", Short: "Withdraw a compromised key at once", Args: cli.OneArg,
 		Long: "Removes a key from all bundles, which invalidates its tokens. If it was signing, another key takes\n" +
@@ -103,15 +104,15 @@ func (o *options) awaitActive(
 	id := list.GetNext()
 	said := ""
 	for {
-		i := slices.IndexFunc(list.GetKeys(), func(k *adminv1.JWTKeyInfo) bool { return k.GetId() == id })
-		if i < 0 || list.Keys[i].GetState() == "tainted" {
+		key := collect.Find(list.GetKeys(), func(k *adminv1.JWTKeyInfo) bool { return k.GetId() == id })
+		if key == nil || key.GetState() == "tainted" {
 			return nil, fmt.Errorf("key %s was withdrawn; see `chancery jwt keys%s`", id, o.Server.Again())
 		}
-		if list.Keys[i].GetState() != "prepared" {
+		if key.GetState() != "prepared" {
 			list.Next = id
 			return list, nil
 		}
-		if now := outlook(list.Keys[i]); now != said {
+		if now := outlook(key); now != said {
 			said = now
 			fmt.Fprintf(progress, "Key %s %s.\n", id, now)
 		}
@@ -189,7 +190,7 @@ func incompleteTaint(key string, list *adminv1.JWTKeyList, unanswered ...string)
 	if len(missing) == 0 {
 		return nil
 	}
-	return &cli.ExitError{Code: 2, Err: fmt.Errorf(
+	return cli.Exitf(2,
 		"INCOMPLETE: the taint of key %s is stored, but %s; repeat the command to check again",
-		key, strings.Join(missing, ", and "))}
+		key, strings.Join(missing, ", and "))
 }

@@ -32,9 +32,7 @@ func auditCommand() *cobra.Command {
 		Use: "audit --against agents", Short: "Find certificates in use that are missing from the logs",
 		Args: cli.NoArgs,
 		Long: "Looks up each SVID that the server's agents report in the issuance logs. An SVID that is in no log " +
-			"was not signed\n" +
-			"by the servers that write these logs.\n" +
-			"\n" +
+			"was not signed\nby the servers that write these logs.\n\n" +
 			"Exit codes: 1 unlogged certificates were found (each is listed), 2 some logs or agents could not be " +
 			"checked.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -147,14 +145,12 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 	found := fmt.Errorf("log audit: %s %s",
 		text.Phrase(len(v.NotLogged), "certificate in use is", "certificates in use are"), absent)
 	switch err := incomplete(missing); {
-	case err != nil && len(v.NotLogged) > 0:
-		return &cli.ExitError{Code: 2, Err: errors.Join(found, err)}
-	case err != nil:
+	case len(v.NotLogged) == 0:
 		return err
-	case len(v.NotLogged) > 0:
-		return found
+	case err != nil:
+		return &cli.ExitError{Code: 2, Err: errors.Join(found, err)}
 	}
-	return nil
+	return found
 }
 
 func (c *inUse) fault() string {
@@ -226,8 +222,8 @@ func (v *audited) print(out io.Writer, format, absent string) error {
 	fmt.Fprintf(out, "%s %s; %s %s\n", text.Phrase(v.Agents, "agent serves", "agents serve"),
 		text.Count(v.Certificates, "certificate"), text.Phrase(len(v.NotLogged), "of them is", "of them are"), absent)
 	for _, c := range v.NotLogged {
-		fmt.Fprintln(out, process.Printable(fmt.Sprintf("%s  serial %s  until %s  served by %s: %s",
-			c.SPIFFEID, c.Serial, c.NotAfter.Format(time.RFC3339), c.Agents[0], c.Problem)))
+		cli.Line(out, "%s  serial %s  until %s  served by %s: %s",
+			c.SPIFFEID, c.Serial, text.Time(c.NotAfter), c.Agents[0], c.Problem)
 	}
 	return nil
 }

@@ -21,8 +21,7 @@ func Command() *cobra.Command {
 	return cli.NewGroup(&cobra.Command{
 		Use: "log", Short: "Verify and search issuance logs, and read the audit log",
 		Long: "Reads issuance logs (the issuanceLog directory in a server's config), even while the server is " +
-			"running.\n" +
-			"The commands ask every replica, and name those that do not answer.\n" +
+			"running.\nThe commands ask every replica, and name those that do not answer.\n" +
 			"docs/operate/log.md describes the format.",
 	}, verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand(), eventsCommand())
 }
@@ -40,10 +39,8 @@ func proveCommand() *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use: "prove SERIAL", Short: "Prove that a certificate is in a log", Args: cli.OneArg,
-		Long: "Creates an inclusion proof for the log entries of a serial (hex). `chancery log check-proof` " +
-			"verifies the\n" +
-			"output of -o json without the log.\n" +
-			"\n" +
+		Long: "Creates an inclusion proof for the log entries of a serial (hex). `chancery log check-proof` verifies " +
+			"the\noutput of -o json without the log.\n\n" +
 			"Exit code 2: the serial was not found, and some logs could not be read.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			serial, err := client.CleanSerial(args[0])
@@ -74,8 +71,7 @@ func checkProofCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "check-proof FILE --key FILE", Short: "Verify a proof without the log", Args: cli.OneArg,
 		Long: "Uses the log's public key to verify a proof from `chancery log prove -o json`: the log signed a tree " +
-			"that contains\n" +
-			"these entries. With --cert, it also checks that the entries describe that certificate.",
+			"that contains\nthese entries. With --cert, it also checks that the entries describe that certificate.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if key == "" {
 				return errors.New("log check-proof: --key is required: the file with the log's public key (log.pub)")

@@ -173,7 +173,7 @@ func (e *event) line() string {
 		pod = by.Namespace + "/" + pod
 	}
 	words := []string{
-		r.Time.UTC().Format(time.RFC3339), e.Replica, fmt.Sprintf("%-7s", r.Event),
+		text.Time(r.Time), e.Replica, fmt.Sprintf("%-7s", r.Event),
 		cmp.Or(r.Actor, by.User, pod, by.SPIFFEID, by.Remote, "-"), r.Serial, r.SPIFFEID, r.Reason, r.Detail,
 	}
 	if slices.Contains([]string{audit.OutcomeSucceeded, audit.OutcomeFailed, audit.OutcomeUnknown}, r.Outcome) {

@@ -53,7 +53,7 @@ func printer(out io.Writer, format string) func(reader, verify.Found) error {
 // describe formats an entry as one line.
 func describe(f verify.Found) string {
 	e := f.Entry
-	words := []string{e.Time.UTC().Format(time.RFC3339), fmt.Sprintf("%-6s", e.Event), e.Serial, e.SPIFFEID}
+	words := []string{text.Time(e.Time), fmt.Sprintf("%-6s", e.Event), e.Serial, e.SPIFFEID}
 	if e.Event == audit.Intent {
 		q := e.Requester
 		for _, w := range [][2]string{
@@ -66,7 +66,7 @@ func describe(f verify.Found) string {
 			}
 		}
 		if e.NotAfter != nil {
-			words = append(words, "until="+e.NotAfter.UTC().Format(time.RFC3339))
+			words = append(words, "until="+text.Time(*e.NotAfter))
 		}
 	}
 	if e.Reason != "" {

@@ -104,8 +104,8 @@ func incomplete(missing []error) error {
 		return nil
 	}
 	words := collect.Map(missing, error.Error)
-	return &cli.ExitError{Code: 2, Err: fmt.Errorf("INCOMPLETE: not all logs could be read: %s",
-		strings.Join(words, "; "))}
+	return cli.Exitf(2, "INCOMPLETE: not all logs could be read: %s",
+		strings.Join(words, "; "))
 }
 
 // open returns a reader for each readable log, and an error for each of the others.
@@ -228,11 +228,10 @@ func (s *sources) search(ctx context.Context, q verify.Query, each func(reader, 
 	if err != nil {
 		return fmt.Errorf("log search: %w", err)
 	}
-	req := &adminv1.SearchLogRequest{SpiffeId: id}
+	req := &adminv1.SearchLogRequest{SpiffeId: id, Since: rpc.Timestamp(q.Since)}
 	if q.Serial != "" {
 		req.Serials = []string{q.Serial}
 	}
-	req.Since = rpc.Timestamp(q.Since)
 	for _, r := range readers {
 		if err := r.search(ctx, req, func(f verify.Found) error { return each(r, f) }); err != nil {
 			missing = append(missing, err)

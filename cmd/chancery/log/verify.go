@@ -39,18 +39,12 @@ func verifyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "verify DIR|-c FILE|--admin ADDRESS", Short: "Verify the integrity of a log", Args: cli.MaybeOneArg,
 		Long: "Reads the whole log and verifies the checkpoint signature, the root hash and every tile. It also " +
-			"checks that each\n" +
-			"serial is used once, and that each certificate follows its intent and has the hash that the intent " +
-			"announced.\n" +
-			"With --checkpoint, the log must be consistent with a checkpoint saved earlier; a rebuilt log is " +
-			"reported as a\n" +
-			"fork. Without --key, the log's own public key is trusted, although anyone who can write the log could " +
-			"replace it.\n" +
-			"\n" +
+			"checks that each\nserial is used once, and that each certificate follows its intent and has the hash " +
+			"that the intent announced.\nWith --checkpoint, the log must be consistent with a checkpoint saved " +
+			"earlier; a rebuilt log is reported as a\nfork. Without --key, the log's own public key is trusted, " +
+			"although anyone who can write the log could replace it.\n\n" +
 			"With --admin, each replica's log is copied to a temporary directory and verified here. --key or " +
-			"--checkpoint\n" +
-			"selects the one log that it belongs to.\n" +
-			"\n" +
+			"--checkpoint\nselects the one log that it belongs to.\n\n" +
 			"Exit codes: 0 clean, 1 problems were found (each is listed), 2 some replicas could not be asked.",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			v.config.PublicKey, err = readKey(key)
@@ -224,9 +218,8 @@ func printReport(out io.Writer, format, dir string, r *verify.Report) error {
 				text.Phrase(r.Pruned, "expired entry was", "expired entries were"))
 		}
 		if r.Pending > 0 {
-			fmt.Fprintf(out,
-				"%s pending in the journal, to be added to the tree within a second, or when the "+
-					"server starts\n", text.Phrase(r.Pending, "entry is", "entries are"))
+			fmt.Fprintf(out, "%s pending in the journal, to be added to the tree within a second, or when the "+
+				"server starts\n", text.Phrase(r.Pending, "entry is", "entries are"))
 		}
 	} else {
 		for _, f := range r.Findings {

@@ -137,8 +137,7 @@ func list(ctx context.Context, in invocation) error {
 	var rows, evictedRows [][]string
 	for _, m := range resp.GetMachines() {
 		e := enrolled{m.GetName(), m.GetUid(), m.GetSpiffeId(), m.GetGroup(), m.GetSelectors(), m.GetMethod(),
-			m.GetSubject(), rpc.Time(m.GetEnrolled()), rpc.Time(m.GetExpires()),
-			rpc.Time(m.GetLastSeen()),
+			m.GetSubject(), rpc.Time(m.GetEnrolled()), rpc.Time(m.GetExpires()), rpc.Time(m.GetLastSeen()),
 			cmp.Or(releases[m.GetName()], syncwire.UnknownRelease)}
 		machines = append(machines, e)
 		rows = append(rows, []string{

@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/policy/enforcement"
@@ -41,30 +40,29 @@ func externalCommand() *cobra.Command {
 }
 
 func printExternal(out io.Writer, s *kuma.Status) {
-	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
 	denied := "denied"
 	if s.Mode == kuma.Report {
 		denied = "would lose access"
 	}
 	for _, one := range s.Services {
-		line("%s (%s at %s): %s allowed; %s", one.Name, one.Host, one.VirtualIP, text.Count(one.Allowed, "workload"),
-			cmp.Or(one.By, "no permission matches"))
+		cli.Line(out, "%s (%s at %s): %s allowed; %s", one.Name, one.Host, one.VirtualIP,
+			text.Count(one.Allowed, "workload"), cmp.Or(one.By, "no permission matches"))
 		if one.Denied > 0 {
-			line("  %s: %s", denied, text.Sample(one.DeniedWorkloads, one.Denied))
+			cli.Line(out, "  %s: %s", denied, text.Sample(one.DeniedWorkloads, one.Denied))
 		}
 		if len(one.ShadowDenied) > 0 {
-			line("  allowed with shadow deny: %s", strings.Join(one.ShadowDenied, ", "))
+			cli.Line(out, "  allowed with shadow deny: %s", strings.Join(one.ShadowDenied, ", "))
 		}
 	}
 	for _, why := range s.Warnings {
-		line("warning: %s", why)
+		cli.Line(out, "warning: %s", why)
 	}
 	for _, share := range s.Exceptions {
-		line("warning: the permissions are %s", share)
+		cli.Line(out, "warning: the permissions are %s", share)
 	}
 	except := ""
 	if gaps := s.Exceptions.Where(enforcement.Verdict.Gap); len(gaps) > 0 {
 		except = ", except for " + text.Count(gaps.Total().Workloads, "pod")
 	}
-	line("%s; the mode is %s%s", text.Count(len(s.Services), "external service"), s.Mode, except)
+	cli.Line(out, "%s; the mode is %s%s", text.Count(len(s.Services), "external service"), s.Mode, except)
 }

@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -12,7 +11,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
@@ -64,9 +62,8 @@ func statusCommand() *cobra.Command {
 func statusOf(r *chanceryv1.GetMeshStatusResponse) *statusJSON {
 	s := &statusJSON{
 		Synced: r.GetSynced(), Services: r.GetServices(), Endpoints: r.GetEndpoints(),
-		MTLSEndpoints: r.GetMtlsEndpoints(),
-		Passthrough:   r.GetPassthrough(), SourceErrors: r.GetSourceErrors(), Omitted: r.GetInvalidOmitted(),
-		Warnings: r.GetWarnings(), globalJSON: globalOf(r),
+		MTLSEndpoints: r.GetMtlsEndpoints(), Passthrough: r.GetPassthrough(), SourceErrors: r.GetSourceErrors(),
+		Omitted: r.GetInvalidOmitted(), Warnings: r.GetWarnings(), globalJSON: globalOf(r),
 	}
 	for _, o := range r.GetInvalid() {
 		s.Invalid = append(s.Invalid, invalidJSON{
@@ -89,9 +86,8 @@ func (s *statusJSON) write(out io.Writer, format string) error {
 }
 
 func (s *statusJSON) print(out io.Writer) {
-	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
 	for _, why := range s.SourceErrors {
-		line("error: %s", why)
+		cli.Line(out, "error: %s", why)
 	}
 	for _, o := range s.Invalid {
 		state := "invalid"
@@ -108,17 +104,17 @@ func (s *statusJSON) print(out io.Writer) {
 		case o.Closed:
 			effect = "the traffic that it targets is closed"
 		}
-		line("%s: %s %s (%s): %s; %s", state, o.Kind, strings.TrimPrefix(o.Namespace+"/"+o.Name, "/"), o.Source,
-			strings.Join(o.Errors, "; "), effect)
+		name := strings.TrimPrefix(o.Namespace+"/"+o.Name, "/")
+		cli.Line(out, "%s: %s %s (%s): %s; %s", state, o.Kind, name, o.Source, strings.Join(o.Errors, "; "), effect)
 	}
 	if s.Omitted > 0 {
-		line("and %s", text.Count(s.Omitted, "more invalid object"))
+		cli.Line(out, "and %s", text.Count(s.Omitted, "more invalid object"))
 	}
 	for _, why := range s.Warnings {
-		line("warning: %s", why)
+		cli.Line(out, "warning: %s", why)
 	}
 	if !s.Synced {
-		line("not synced: proxies keep the configuration that they have")
+		cli.Line(out, "not synced: proxies keep the configuration that they have")
 		return
 	}
 	passthrough := map[bool]string{true: "on", false: "off"}[s.Passthrough]
@@ -127,7 +123,7 @@ func (s *statusJSON) print(out io.Writer) {
 	}) {
 		passthrough += ", except as warned above"
 	}
-	line("%d services with %s, %d of them with mTLS; passthrough is %s", s.Services,
+	cli.Line(out, "%d services with %s, %d of them with mTLS; passthrough is %s", s.Services,
 		text.Count(s.Endpoints, "endpoint"), s.MTLSEndpoints, passthrough)
 	s.printGlobal(out)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -46,10 +47,8 @@ func showCommand() *cobra.Command {
 		Short: "Show the identities that may serve a service",
 		Args:  cli.OneArg,
 		Long: "Prints the identities that may serve a service, one per line. --why adds the objects that grant each " +
-			"identity, and\n" +
-			"any problems in objects that refer to the service. An unknown service is an error; a known service " +
-			"with no\n" +
-			"identities is not.",
+			"identity, and\nany problems in objects that refer to the service. An unknown service is an error; a " +
+			"known service with no\nidentities is not.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := naming.CheckName(args[0]); err != nil {
 				return fmt.Errorf("naming show: %w", err)
@@ -110,13 +109,10 @@ type listJSON struct {
 func shape(s *chanceryv1.NamedService, why bool) serviceJSON {
 	out := serviceJSON{Service: s.GetService(), Known: !s.GetUnknown(), Identities: []identityJSON{}}
 	for _, id := range s.GetIdentities() {
-		one := identityJSON{ID: id.GetSpiffeId()}
+		one := identityJSON{ID: id.GetSpiffeId(), Until: rpc.OptionalTime(id.GetUntil())}
 		if why {
 			one.Because = id.GetBecause()
 			one.More = id.GetMore()
-		}
-		if id.GetUntil() != nil {
-			one.Until = new(id.GetUntil().AsTime())
 		}
 		out.Identities = append(out.Identities, one)
 	}
@@ -139,9 +135,8 @@ func show(out io.Writer, format string, why bool, resp *chanceryv1.ShowNamingRes
 }
 
 func printService(out io.Writer, s *serviceJSON, now time.Time) {
-	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
 	if s.Known && len(s.Identities) == 0 {
-		line("no identity may serve %s", s.Service)
+		cli.Line(out, "no identity may serve %s", s.Service)
 	}
 	for _, id := range s.Identities {
 		left := ""
@@ -149,19 +144,19 @@ func printService(out io.Writer, s *serviceJSON, now time.Time) {
 			left = fmt.Sprintf("  (removed in %s: no object grants it any more)",
 				text.Duration(max(0, id.Until.Sub(now)).Round(time.Second)))
 		}
-		line("%s%s", id.ID, left)
+		cli.Line(out, "%s%s", id.ID, left)
 		for _, b := range id.Because {
-			line("  %s", b)
+			cli.Line(out, "  %s", b)
 		}
 		if id.More > 0 {
-			line("  and %d more", id.More)
+			cli.Line(out, "  and %d more", id.More)
 		}
 	}
 	for _, p := range s.Problems {
-		line("problem: %s", p)
+		cli.Line(out, "problem: %s", p)
 	}
 	for _, t := range s.Failure {
-		line("error: %s", t)
+		cli.Line(out, "error: %s", t)
 	}
 }
 
@@ -173,22 +168,21 @@ func list(out io.Writer, format string, resp *chanceryv1.ShowNamingResponse) err
 	if format == "json" {
 		return process.WriteJSON(out, all)
 	}
-	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
 	for _, s := range all.Services {
 		if len(s.Identities) == 0 {
-			line("%s: none", s.Service)
+			cli.Line(out, "%s: none", s.Service)
 			continue
 		}
-		line("%s:", s.Service)
+		cli.Line(out, "%s:", s.Service)
 		for _, id := range s.Identities {
-			line("  %s", id.ID)
+			cli.Line(out, "  %s", id.ID)
 		}
 	}
 	if all.Omitted > 0 {
-		line("and %s", text.Count(all.Omitted, "more service"))
+		cli.Line(out, "and %s", text.Count(all.Omitted, "more service"))
 	}
 	for _, t := range all.Failure {
-		line("error: %s", t)
+		cli.Line(out, "error: %s", t)
 	}
 	return nil
 }

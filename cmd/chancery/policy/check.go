@@ -24,17 +24,12 @@ func checkCommand() *cobra.Command {
 		Use: "check FILE|DIR...", Short: "Validate policies and warn about likely mistakes",
 		Args: cobra.ArbitraryArgs,
 		Long: "Validates each policy with the same rules as the server and its webhook, then lints the valid ones\n" +
-			"(docs/traffic/policy.md#lints). It also validates DestinationRules, ServiceEntries, WorkloadEntries " +
-			"and Gateways, and\n" +
-			"warns about each mesh kind and field that is not enforced. Exits with 1 if an object is invalid, or " +
-			"with\n" +
-			"--strict if there is a warning.\n" +
-			"\n" +
-			"Files that contain no policy are an error, so that a mistyped path does not pass; --allow-empty " +
-			"accepts them.\n" +
-			"Some lints need workloads: give files that contain them, or --kubeconfig. Long output is truncated, " +
-			"but the\n" +
-			"totals include everything.",
+			"(docs/traffic/policy.md#lints). It also validates DestinationRules, ServiceEntries, WorkloadEntries and " +
+			"Gateways, and\nwarns about each mesh kind and field that is not enforced. Exits with 1 if an object is " +
+			"invalid, or with\n--strict if there is a warning.\n\n" +
+			"Files that contain no policy are an error, so that a mistyped path does not pass; --allow-empty accepts " +
+			"them.\nSome lints need workloads: give files that contain them, or --kubeconfig. Long output is " +
+			"truncated, but the\ntotals include everything.",
 		Example: "  chancery policy check policies/ workloads.yaml\n  chancery policy check --kubeconfig ~/.kube/config",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, id := range ignore {
@@ -92,6 +87,13 @@ func (r *report) fault(p problemJSON) {
 	}
 }
 
+// faults reports the problems of an object as errors.
+func (r *report) faults(source string, ref *policy.Ref, all []policy.Problem) {
+	for _, p := range all {
+		r.fault(problemJSON{Source: source, Object: ref, Field: p.Field, Message: p.Message})
+	}
+}
+
 func (r *report) warn(p problemJSON) {
 	if slices.Contains(r.ignore, p.Lint) {
 		return
@@ -112,8 +114,9 @@ type problemJSON struct {
 }
 
 func check(w *World, ztunnel bool, ignore []string) (*report, error) {
-	r := &report{Objects: len(w.Objects), Workloads: len(w.Workloads), Errors: []problemJSON{}, Warnings: []problemJSON{}, Notes: w.Notes,
-		PassedOver: w.Passed[:min(len(w.Passed), maxListed)], PassedOverCount: len(w.Passed), ignore: ignore}
+	r := &report{Objects: len(w.Objects), Workloads: len(w.Workloads), Notes: w.Notes, ignore: ignore,
+		Errors: []problemJSON{}, Warnings: []problemJSON{},
+		PassedOver: w.Passed[:min(len(w.Passed), maxListed)], PassedOverCount: len(w.Passed)}
 	if len(w.Workloads) == 0 && len(w.Objects) > 0 {
 		r.Notes = append(r.Notes,
 			"no workloads were loaded: lints that need them were skipped (docs/traffic/policy.md#lints)")
@@ -132,9 +135,7 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 		r.fault(problemJSON{Source: one.At, Message: one.Message})
 	}
 	for _, o := range w.Objects {
-		for _, p := range o.Errors {
-			r.fault(problemJSON{Source: o.Source, Object: &o.Ref, Field: p.Field, Message: p.Message})
-		}
+		r.faults(o.Source, &o.Ref, o.Errors)
 	}
 	r.checkKuma(w)
 	r.checkRegistry(w)
@@ -142,7 +143,8 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	if err != nil {
 		return nil, err
 	}
-	found := lint.Run(lint.Input{Mesh: w.Mesh, Objects: w.Objects, Workloads: w.Workloads, Effectives: effective, Statuses: statuses, Ztunnel: ztunnel})
+	found := lint.Run(lint.Input{Mesh: w.Mesh, Objects: w.Objects, Workloads: w.Workloads, Effectives: effective,
+		Statuses: statuses, Ztunnel: ztunnel})
 	for _, f := range found {
 		r.warn(problemJSON{f.ID, f.Source, &f.Ref, f.Field, f.Message})
 	}
@@ -155,10 +157,9 @@ func (r *report) finish(out io.Writer, format string, strict bool) error {
 	}
 	switch {
 	case r.ErrorCount > 0:
-		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %s", text.Count(r.ErrorCount, "error"))}
+		return cli.Exitf(failed, "policy check: %s", text.Count(r.ErrorCount, "error"))
 	case strict && r.WarningCount > 0:
-		return &cli.ExitError{Code: failed,
-			Err: fmt.Errorf("policy check: %s with --strict", text.Count(r.WarningCount, "warning"))}
+		return cli.Exitf(failed, "policy check: %s with --strict", text.Count(r.WarningCount, "warning"))
 	}
 	return nil
 }

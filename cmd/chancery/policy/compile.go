@@ -1,9 +1,12 @@
 package policy
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -39,12 +42,10 @@ func compileCommand() *cobra.Command {
 		Use: "compile --for NAMESPACE/WORKLOAD[:PORT] --format envoy|ztunnel " +
 			"-f FILE...|--kubeconfig FILE|-c FILE|--admin ADDRESS",
 		Short: "Print the proxy configuration for a workload's policies", Args: cli.NoArgs,
-		Long: "Prints the configuration for Envoy or ztunnel. For Envoy, it prints the HTTP filters, TCP filters " +
-			"and provider\n" +
-			"clusters; with a port, the whole listener with filter chains for the mTLS mode; with --ecds, each " +
-			"filter under\n" +
-			"the name that the agent serves it by. Anything that the proxy cannot express is reported on standard " +
-			"error.",
+		Long: "Prints the configuration for Envoy or ztunnel. For Envoy, it prints the HTTP filters, TCP filters and " +
+			"provider\nclusters; with a port, the whole listener with filter chains for the mTLS mode; with --ecds, " +
+			"each filter under\nthe name that the agent serves it by. Anything that the proxy cannot express is " +
+			"reported on standard error.",
 		Example: "  chancery policy compile --for foo/httpbin --format envoy -f policies/ -f workloads.yaml",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return c.run(cmd) },
 	}
@@ -69,35 +70,41 @@ func compileCommand() *cobra.Command {
 }
 
 func (c *compileFlags) run(cmd *cobra.Command) error {
-	err := c.check()
-	var w *World
-	if err == nil {
-		w, err = c.source.loadValid(cmd.Context())
-	}
-	if err == nil {
-		err = c.keys.Read(w)
-	}
+	text, err := c.compile(cmd.Context(), Printer{Out: cmd.ErrOrStderr()})
 	if err != nil {
 		return fmt.Errorf("policy compile: %w", err)
 	}
+	_, err = cmd.OutOrStdout().Write(text)
+	return err
+}
+
+// compile returns the proxy's configuration, and prints the notes about it.
+func (c *compileFlags) compile(ctx context.Context, notes Printer) ([]byte, error) {
+	if err := c.check(); err != nil {
+		return nil, err
+	}
+	w, err := c.keys.load(ctx, &c.source)
+	if err != nil {
+		return nil, err
+	}
 	name := c.to
-	port := uint16(0)
+	var port uint16
 	if strings.Contains(name, ":") {
 		if name, port, err = workloads.ParsePort(name); err != nil {
-			return fmt.Errorf("policy compile: --for: %w", err)
+			return nil, fmt.Errorf("--for: %w", err)
 		}
 	}
 	one, err := c.chosen.Find(w, name)
 	if err != nil {
-		return fmt.Errorf("policy compile: %w", err)
+		return nil, err
 	}
 	e, err := w.Effective(one)
 	if err != nil {
-		return fmt.Errorf("policy compile: %w", err)
+		return nil, err
 	}
 	c.service, err = (&assert.Call{Service: c.service}).ServiceOf(one)
 	if err != nil {
-		return fmt.Errorf("policy compile: %w", flagError(err))
+		return nil, flagError(err)
 	}
 	if c.service == "" && len(e.Set().Services()) > 0 {
 		w.Notes = append(w.Notes, "without --service, the policies of this waypoint's Services can only deny")
@@ -111,23 +118,18 @@ func (c *compileFlags) run(cmd *cobra.Command) error {
 		text, problems, err = c.envoy(e, one, port)
 	}
 	if err != nil {
-		return fmt.Errorf("policy compile: %w", err)
+		return nil, err
 	}
-	problems = append(problems, keyless(e.Set(), c.kind)...)
-	said := Printer{Out: cmd.ErrOrStderr()}
-	for _, p := range problems {
-		said.Line("note: %s", p)
+	for _, p := range append(problems, keyless(e.Set(), c.kind)...) {
+		notes.Line("note: %s", p)
 	}
 	for _, n := range w.Notes {
-		said.Line("note: %s", n)
+		notes.Line("note: %s", n)
 	}
 	if c.out == "yaml" && c.kind == "envoy" {
-		if text, err = yaml.JSONToYAML(text); err != nil {
-			return fmt.Errorf("policy compile: %w", err)
-		}
+		return yaml.JSONToYAML(text)
 	}
-	_, err = cmd.OutOrStdout().Write(text)
-	return err
+	return text, nil
 }
 
 // keyless reports the issuers whose keys are missing from the output. A server fetches them, but this command does not.
@@ -168,7 +170,8 @@ func (c *compileFlags) check() error {
 func (c *compileFlags) ztunnel(e *policy.Effective) ([]byte, []policy.Problem, error) {
 	config := ztunnel.Compile(e)
 	if len(config.Authorizations) == 0 {
-		config.Problems = append(config.Problems, policy.Problem{Message: "no policy applies to this workload: ztunnel allows all connections"})
+		config.Problems = append(config.Problems,
+			policy.Problem{Message: "no policy applies to this workload: ztunnel allows all connections"})
 	}
 	if c.out == "json" {
 		text, err := config.JSON()
@@ -183,26 +186,7 @@ func (c *compileFlags) envoy(
 	e *policy.Effective, one *workloads.Workload, port uint16,
 ) ([]byte, []policy.Problem, error) {
 	_, problems := e.For(one.Capability(port))
-	out := map[string]any{}
-	switch {
-	case c.ecds:
-		config, err := envoy.Compile(e, envoy.Options{PeerInRBAC: true, Port: port, Service: c.service})
-		if err != nil {
-			return nil, nil, err
-		}
-		all, err := config.ECDS()
-		if err != nil {
-			return nil, nil, err
-		}
-		for name, ext := range all {
-			text, err := envoy.JSON(ext)
-			if err != nil {
-				return nil, nil, err
-			}
-			out[name] = json.RawMessage(text)
-		}
-		problems = append(problems[:len(problems):len(problems)], config.Problems...)
-	case port != 0:
+	if port != 0 && !c.ecds {
 		protocol := envoy.ProtocolHTTP
 		if one.Capability(port) == policy.TCP {
 			protocol = envoy.ProtocolTCP
@@ -215,24 +199,46 @@ func (c *compileFlags) envoy(
 			return nil, nil, err
 		}
 		text, err := envoy.JSON(l)
-		return text, append(problems[:len(problems):len(problems)], config.Problems...), err
-	default:
-		config, err := envoy.Compile(e, envoy.Options{PeerInRBAC: c.peerInRBAC, Service: c.service})
-		if err != nil {
-			return nil, nil, err
-		}
-		if out["httpFilters"], err = list(config.HTTP); err == nil {
-			if out["filters"], err = list(config.TCP); err == nil {
-				out["clusters"], err = list(config.Clusters)
-			}
-		}
-		if err != nil {
-			return nil, nil, err
-		}
-		problems = append(problems[:len(problems):len(problems)], config.Problems...)
+		return text, slices.Concat(problems, config.Problems), err
+	}
+	config, err := envoy.Compile(e, envoy.Options{PeerInRBAC: c.ecds || c.peerInRBAC, Port: port, Service: c.service})
+	if err != nil {
+		return nil, nil, err
+	}
+	parts := filtersAndClusters
+	if c.ecds {
+		parts = extensionConfigs
+	}
+	out, err := parts(config)
+	if err != nil {
+		return nil, nil, err
 	}
 	text, err := json.MarshalIndent(out, "", "  ")
-	return append(text, '\n'), problems, err
+	return append(text, '\n'), slices.Concat(problems, config.Problems), err
+}
+
+func filtersAndClusters(config *envoy.Config) (map[string]any, error) {
+	http, httpErr := list(config.HTTP)
+	tcp, tcpErr := list(config.TCP)
+	clusters, err := list(config.Clusters)
+	return map[string]any{"httpFilters": http, "filters": tcp, "clusters": clusters}, cmp.Or(httpErr, tcpErr, err)
+}
+
+// extensionConfigs returns the filters under the names that the agent serves them by.
+func extensionConfigs(config *envoy.Config) (map[string]any, error) {
+	all, err := config.ECDS()
+	if err != nil {
+		return nil, err
+	}
+	out := map[string]any{}
+	for name, ext := range all {
+		text, err := envoy.JSON(ext)
+		if err != nil {
+			return nil, err
+		}
+		out[name] = json.RawMessage(text)
+	}
+	return out, nil
 }
 
 func list[M proto.Message](all []M) ([]json.RawMessage, error) {

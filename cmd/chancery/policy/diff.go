@@ -75,20 +75,17 @@ func diffCommand() *cobra.Command {
 
 // verdict returns the error that sets the exit code.
 func (d *diffFlags) verdict(r *diffJSON) error {
-	var err error
-	switch n := r.changed(); {
+	switch {
 	case len(r.Incomplete) > 0:
-		err = fmt.Errorf("policy diff: the comparison is incomplete for %s; raise --max-steps, or compare fewer "+
-			"changes at once", text.Count(len(r.Incomplete), "workload"))
-	case d.exitCode && n > 0:
-		err = fmt.Errorf("policy diff: the decision differs for %s", text.Count(n, "request"))
+		return cli.Exitf(failed, "policy diff: the comparison is incomplete for %s; raise --max-steps, or compare "+
+			"fewer changes at once", text.Count(len(r.Incomplete), "workload"))
+	case d.exitCode && r.changed() > 0:
+		return cli.Exitf(failed, "policy diff: the decision differs for %s", text.Count(r.changed(), "request"))
 	case d.exitCode && r.External.changed() > 0:
-		err = fmt.Errorf("policy diff: %s of access to external services",
+		return cli.Exitf(failed, "policy diff: %s of access to external services",
 			text.Count(r.External.changed(), "change"))
-	default:
-		return nil
 	}
-	return &cli.ExitError{Code: failed, Err: err}
+	return nil
 }
 
 // JSON output. Fields may be added but never changed.
@@ -137,8 +134,6 @@ type changeJSON struct {
 var results = map[policy.Outcome]string{policy.Denied: "newly denied", policy.Allowed: "newly allowed",
 	policy.NeedsExternal: "now asked"}
 
-var order = map[string]int{"newly denied": 0, "newly allowed": 1, "now asked": 2}
-
 func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, error) {
 	if d.maxSteps < 1 {
 		return nil, fmt.Errorf("--max-steps is %d; it must be at least 1", d.maxSteps)
@@ -150,7 +145,7 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	if err != nil {
 		return nil, err
 	}
-	all := workloads.Join(append(append([]*workloads.Workload{}, was.Workloads...), is.Workloads...))
+	all := workloads.Join(slices.Concat(was.Workloads, is.Workloads))
 	external, err := diffKuma(was, is, all, before, after)
 	if err != nil {
 		return nil, err
@@ -164,17 +159,13 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	if err != nil {
 		return nil, err
 	}
-	o := compare.Options{Own: own, MaxSteps: d.maxSteps}
+	o := compare.Options{Own: own, MaxSteps: d.maxSteps, Peers: slices.Concat(was.Peers(own), is.Peers(own))}
 	if d.ztunnel {
 		o.Capability = policy.Ztunnel
 	} else if d.linkerd {
 		o.Capability = policy.Linkerd
 	}
-	for _, w := range []*World{was, is} {
-		o.Peers = append(o.Peers, w.Peers(own)...)
-	}
-	// A running pod differs from its manifest without any edit, so only files show an edited workload.
-	pairs, unattached, err := pairsOf(was, is, all, !strings.HasPrefix(before, "@") && !strings.HasPrefix(after, "@"))
+	pairs, unattached, err := pairsOf(was, is, all, areFiles(before, after))
 	if err != nil {
 		return nil, err
 	}
@@ -197,6 +188,12 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 		out.Changes = append(out.Changes, changeOf(&r.Changes[i]))
 	}
 	return out, nil
+}
+
+// areFiles reports whether both sides are files. A running pod differs from its manifest without any edit, so only
+// files show an edited workload.
+func areFiles(before, after string) bool {
+	return !strings.HasPrefix(before, "@") && !strings.HasPrefix(after, "@")
 }
 
 func changeOf(c *compare.Change) changeJSON {
@@ -237,35 +234,26 @@ func (d *diffFlags) both(ctx context.Context, before, after string) (was, is *Wo
 // load reads one side's policies, plus the files of -f.
 func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 	f := d.source
-	shared := f.Files
-	f.Files = nil
-	switch name {
-	case cluster:
+	switch {
+	case name == cluster && f.Kubeconfig == "":
+		return nil, fmt.Errorf("%s needs --kubeconfig", cluster)
+	case name == running && !f.hasServer():
+		return nil, fmt.Errorf("%s needs -c or --admin", running)
+	case !strings.HasPrefix(name, "@"):
+		f.Files = append([]string{name}, f.Files...)
+	case name != cluster && name != running:
+		return nil, fmt.Errorf("unknown source %s; use %s or %s, or ./%s for a file with that name",
+			name, cluster, running, name)
+	}
+	// A side must not include the policies of another source.
+	if name != cluster {
+		f.Kubeconfig = ""
+	}
+	if name != running {
 		f.Server.Config = ""
 		f.Server.Socket = ""
-		if f.Kubeconfig == "" {
-			return nil, fmt.Errorf("%s needs --kubeconfig", cluster)
-		}
-	case running:
-		f.Kubeconfig = ""
-		if f.Server.Config == "" && f.Server.Socket == "" {
-			return nil, fmt.Errorf("%s needs -c or --admin", running)
-		}
-	default:
-		if strings.HasPrefix(name, "@") {
-			return nil, fmt.Errorf("unknown source %s; use %s or %s, or ./%s for a file with that name",
-				name, cluster, running, name)
-		}
-		f.Files = []string{name}
 	}
-	plain := f
-	if f.Files != nil { // a file side must not include the policies of the cluster or server
-		plain.Kubeconfig = ""
-		plain.Server.Config = ""
-		plain.Server.Socket = ""
-	}
-	plain.Files = append(plain.Files, shared...)
-	w, err := plain.loadValid(ctx)
+	w, err := f.loadValid(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}

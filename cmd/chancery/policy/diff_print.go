@@ -44,7 +44,7 @@ func (r *diffJSON) groups() []*group {
 			g.requests = append(g.requests, c.Request)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *group) int { return order[a.result] - order[b.result] })
+	slices.SortStableFunc(all, func(a, b *group) int { return ranks[a.result] - ranks[b.result] })
 	return all
 }
 

@@ -45,16 +45,11 @@ func explainCommand() *cobra.Command {
 			"-f FILE...|--kubeconfig FILE|-c FILE|--admin ADDRESS",
 		Short: "Explain why a request or connection is allowed or denied", Args: cli.NoArgs,
 		Long: "Evaluates one request as the workload's proxy would. Prints the decision, the policy and rule that " +
-			"made it, and\n" +
-			"every other rule tried, with the field that did not match. --from is a SPIFFE ID, or " +
-			"NAMESPACE/ACCOUNT in the\n" +
-			"local trust domain.\n" +
-			"\n" +
+			"made it, and\nevery other rule tried, with the field that did not match. --from is a SPIFFE ID, or " +
+			"NAMESPACE/ACCOUNT in the\nlocal trust domain.\n\n" +
 			"A token (--jwt) is verified with the RequestAuthentication's inline keys and those from --jwks. This " +
-			"command\n" +
-			"fetches no keys, and missing keys are an error. --claim simulates a validly signed, unexpired " +
-			"token.\n" +
-			"\n" +
+			"command\nfetches no keys, and missing keys are an error. --claim simulates a validly signed, unexpired " +
+			"token.\n\n" +
 			"Exits with 0 whatever the decision; in scripts, use `chancery policy test`.",
 		Example: "  chancery policy explain -f policies/ -f workloads.yaml --from default/curl --to foo/httpbin:8000 --method GET --path /headers",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return q.run(cmd) },
@@ -98,10 +93,7 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 	if err := q.check(cmd.Flags().Changed); err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
-	w, err := q.source.loadValid(cmd.Context())
-	if err == nil {
-		err = q.keys.Read(w)
-	}
+	w, err := q.keys.load(cmd.Context(), &q.source)
 	if err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
@@ -216,7 +208,9 @@ func (q *explainFlags) query(
 
 // flagError replaces the assertion field in an error with the flag of the same name.
 func flagError(err error) error {
-	return errors.New("--" + strings.NewReplacer("sourceIP:", "source-ip:", "remoteIP:", "remote-ip:", "destinationIP:", "destination-ip:").Replace(err.Error()))
+	flags := strings.NewReplacer("sourceIP:", "source-ip:", "remoteIP:", "remote-ip:",
+		"destinationIP:", "destination-ip:")
+	return errors.New("--" + flags.Replace(err.Error()))
 }
 
 // maxToken bounds a token, in bytes.

@@ -64,7 +64,9 @@ func printExplanation(out io.Writer, x *explain.Explanation) {
 	if left > 0 {
 		p.Line("  and %d more; see -o json", left)
 	}
-	p.First(len(x.Problems), "that cannot be expressed here", func(i int) { p.Line("cannot be expressed here: %s", x.Problems[i]) })
+	p.First(len(x.Problems), "that cannot be expressed here", func(i int) {
+		p.Line("cannot be expressed here: %s", x.Problems[i])
+	})
 	p.Notes(x.Notes)
 }
 

@@ -2,12 +2,13 @@ package policy
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"reflect"
 	"slices"
+
+	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/yamldoc"
@@ -124,7 +125,7 @@ func (w *World) read(file manifests.File, kinds Kinds) {
 }
 
 func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
-	namespace := cmp.Or(w.DefaultNamespace, "default")
+	namespace := w.namespace()
 	switch {
 	case assert.Known(d):
 		if kinds == AllButTests {
@@ -220,58 +221,29 @@ func (w *World) policy(o policy.Object) {
 	w.Objects = append(w.Objects, o)
 }
 
-func forTest(t *assert.Test, stdin *input) (*World, error) {
-	w := &World{stdin: stdin}
-	if t.MeshConfig != "" {
-		if err := w.meshConfig(beside(t.File, t.MeshConfig)); err != nil {
-			return nil, err
-		}
-	}
-	if err := w.setNamespace(t.DefaultNamespace); err != nil {
-		return nil, err
-	}
-	if t.Linkerd != nil {
-		if err := w.setLinkerd(t.Linkerd); err != nil {
-			return nil, fmt.Errorf("linkerd: %w", err)
-		}
-	}
-	if err := w.completeMesh(t.TrustDomain, t.TrustDomainAliases, t.RootNamespace, ""); err != nil {
-		return nil, err
-	}
-	for _, f := range FilesOf(t) {
-		if err := w.Read(f, AllButTests); err != nil {
-			return nil, err
-		}
-	}
-	w.resolve(w.volatile)
-	if err := w.Invalid(); err != nil {
-		return nil, err
-	}
-	keys := map[string]string{}
-	for issuer, file := range t.JWKS {
-		keys[issuer] = beside(t.File, file)
-	}
-	if err := w.keys(keys); err != nil {
-		return nil, fmt.Errorf("jwks: %w", err)
-	}
-	return w, nil
+// Standard input, as an argument and in messages.
+const (
+	stdinName   = "-"
+	stdinSource = "<stdin>"
+)
+
+// input is a command's standard input. It is kept, because both sides of a diff or several tests may need it.
+type input struct {
+	cmd  *cobra.Command
+	data []byte
 }
 
-// FilesOf returns the files and directories with a test's policies and workloads.
-func FilesOf(t *assert.Test) []string {
-	if len(t.Files) == 0 && t.File == stdinSource {
-		return []string{stdinName}
+func (in *input) read() (data []byte, err error) {
+	if in == nil {
+		return nil, errors.New("standard input is not available here")
 	}
-	if len(t.Files) == 0 {
-		return []string{t.File}
+	for _, name := range []string{"access-log", "jwt"} {
+		if f := in.cmd.Flags().Lookup(name); f != nil && f.Value.String() == stdinName {
+			return nil, fmt.Errorf("standard input cannot hold both the policies and --%s; use a file for one", name)
+		}
 	}
-	return collect.Map(t.Files, func(f string) string { return beside(t.File, f) })
-}
-
-// beside resolves a path that is written in a file.
-func beside(file, path string) string {
-	if filepath.IsAbs(path) {
-		return path
+	if in.data == nil {
+		in.data, err = manifests.ReadAll(stdinSource, in.cmd.InOrStdin())
 	}
-	return filepath.Join(filepath.Dir(file), path)
+	return in.data, err
 }

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
@@ -27,26 +29,27 @@ func (k *Keys) Add(cmd *cobra.Command) {
 		"JSON Web Key Set of an issuer whose keys a server would fetch, as ISSUER=FILE (repeatable)")
 }
 
-// Read puts the keys into the policies of w.
-func (k *Keys) Read(w *World) error {
+// load loads valid policies, and puts the keys into them.
+func (k *Keys) load(ctx context.Context, source *SourceFlags) (*World, error) {
+	w, err := source.loadValid(ctx)
+	if err != nil {
+		return nil, err
+	}
 	files := map[string]string{}
 	for _, one := range k.given {
 		at := strings.LastIndex(one, "=") // an issuer is a URL, which may have one
 		if at < 1 || at == len(one)-1 {
-			return fmt.Errorf("--jwks %q should be ISSUER=FILE, such as https://accounts.example=keys.json", one)
+			return nil, fmt.Errorf("--jwks %q should be ISSUER=FILE, such as https://accounts.example=keys.json", one)
 		}
 		issuer := one[:at]
 		file := one[at+1:]
 		if before, twice := files[issuer]; twice {
-			return fmt.Errorf("--jwks: the keys of %q are given twice, in %s and %s; put them in one key set",
+			return nil, fmt.Errorf("--jwks: the keys of %q are given twice, in %s and %s; put them in one key set",
 				issuer, before, file)
 		}
 		files[issuer] = file
 	}
-	if err := w.keys(files); err != nil {
-		return fmt.Errorf("--jwks: %w", err)
-	}
-	return nil
+	return w, cli.Prefix("--jwks", w.keys(files))
 }
 
 // keys loads key set files, by issuer, into the rules whose keys a server would fetch.
@@ -81,8 +84,7 @@ func readKeys(file string) (string, error) {
 
 // give sets the keys of an issuer's rules that have none. It is an error if there is no such rule.
 func (w *World) give(issuer, keys string) error {
-	given := false
-	own := false
+	var given, own bool
 	var known []string
 	var objects []*policy.Object
 	for _, list := range [][]policy.Object{w.Objects, w.all} {
@@ -121,9 +123,8 @@ func (w *World) give(issuer, keys string) error {
 		return fmt.Errorf("%q: no RequestAuthentication needs fetched keys", issuer)
 	}
 	slices.Sort(known)
-	return fmt.Errorf(
-		"%q: no RequestAuthentication accepts tokens from that issuer; the issuers with fetched keys are %s",
-		issuer, text.List(known, maxNamed))
+	return fmt.Errorf("%q: no RequestAuthentication accepts tokens from that issuer; the issuers with fetched keys "+
+		"are %s", issuer, text.List(known, maxNamed))
 }
 
 // Keyless adds how to supply the keys to a missing-keys error from assert.Present. Other errors are returned unchanged.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -76,13 +75,12 @@ func (w *World) kumaDocument(d yamldoc.Document, source string) bool {
 	}
 	kind := kuma.KindOf(d)
 	if d.Kind == "Service" && d.Group() == "" {
-		k.services = append(k.services,
-			registry.Decode(cluster, kuma.Selectors, d.JSON, cmp.Or(w.DefaultNamespace, "default")))
+		k.services = append(k.services, registry.Decode(cluster, kuma.Selectors, d.JSON, w.namespace()))
 	}
 	if kind == nil {
 		return false
 	}
-	o := registry.Decode(cluster, kind, d.JSON, cmp.Or(w.DefaultNamespace, "default"))
+	o := registry.Decode(cluster, kind, d.JSON, w.namespace())
 	o.Source = source
 	if key := kumaRef(o).String(); k.first[key] == "" {
 		k.first = collect.Put(k.first, key, source)
@@ -143,17 +141,10 @@ func (r *report) checkKuma(w *World) {
 	}
 	r.Objects += len(w.kuma.objects)
 	for _, o := range w.kuma.objects {
-		for _, p := range o.Errors {
-			r.fault(problemJSON{Source: o.Source, Object: kumaRef(o), Field: p.Field, Message: p.Message})
-		}
-		for _, p := range o.Warnings {
-			one := problemJSON{Source: o.Source, Object: kumaRef(o), Field: p.Field, Message: p.Message}
-			if kuma.Unsupported(o) {
-				r.fault(one)
-			} else {
-				one.Lint = lint.Reading
-				r.warn(one)
-			}
+		if kuma.Unsupported(o) {
+			r.faults(o.Source, kumaRef(o), slices.Concat(o.Errors, o.Warnings))
+		} else {
+			r.object(o, kumaRef(o))
 		}
 	}
 	m := w.compileKuma(w.Workloads)
@@ -201,7 +192,7 @@ func diffKuma(was, is *World, all []*workloads.Workload, before, after string) (
 	} else if after == cluster {
 		was.kuma.services = append(was.kuma.services, is.kuma.services...)
 	}
-	a, b := versionsOf(was, is, all, !strings.HasPrefix(before, "@") && !strings.HasPrefix(after, "@"))
+	a, b := versionsOf(was, is, all, areFiles(before, after))
 	old := was.compileKuma(a)
 	now := is.compileKuma(b)
 	olds := kumaWorkloads(a)

@@ -4,10 +4,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/spf13/cobra"
-
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -15,9 +12,7 @@ import (
 type Printer struct{ Out io.Writer }
 
 // Line prints one line.
-func (p Printer) Line(format string, args ...any) {
-	fmt.Fprintln(p.Out, process.Printable(fmt.Sprintf(format, args...)))
-}
+func (p Printer) Line(format string, args ...any) { cli.Line(p.Out, format, args...) }
 
 // judged prints a line that starts with a label in the color of a verdict.
 func (p Printer) judged(verdict, label, format string, args ...any) {
@@ -52,9 +47,4 @@ func By(d policy.Decision) string {
 		return d.Policy.String()
 	}
 	return fmt.Sprintf("%s rule %d", d.Policy, d.Rule)
-}
-
-// AddFormat adds -o, whose value is checked before the command runs.
-func AddFormat(cmd *cobra.Command, format *string) {
-	cli.AddFormats(cmd, format, "output format: text or json")
 }

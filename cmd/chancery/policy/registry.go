@@ -51,8 +51,9 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	r := &w.registry
 	kind := registry.KindOf(checkedKinds, d)
 	if r.wanted && d.Kind == registry.Services.Kind && d.Group() == "" {
-		r.services = append(r.services, registry.Decode("", registry.Services, d.JSON, cmp.Or(w.DefaultNamespace, "default")))
-		r.services[len(r.services)-1].Source = source
+		service := registry.Decode("", registry.Services, d.JSON, w.namespace())
+		service.Source = source
+		r.services = append(r.services, service)
 	}
 	if r.wanted && d.Kind == "VirtualService" && d.Group() == registry.ServiceEntries.Group {
 		r.routes = true
@@ -64,7 +65,7 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	if source == sourceCluster {
 		cluster = ""
 	}
-	o := registry.DecodeDocument(cluster, kind, d, cmp.Or(w.DefaultNamespace, "default"))
+	o := registry.DecodeDocument(cluster, kind, d, w.namespace())
 	o.Source = source
 	switch key := (registry.Key{Kind: kind, Name: o.Name}); {
 	case r.first[key] == "":
@@ -195,9 +196,7 @@ func (r *report) checkEgress(w *World) {
 
 // object reports the errors of a registry object, and the fields that are not enforced.
 func (r *report) object(o *registry.Object, ref *policy.Ref) {
-	for _, p := range o.Errors {
-		r.fault(problemJSON{Source: o.Source, Object: ref, Field: p.Field, Message: p.Message})
-	}
+	r.faults(o.Source, ref, o.Errors)
 	for _, p := range o.Warnings {
 		r.warn(problemJSON{lint.Reading, o.Source, ref, p.Field, p.Message})
 	}

@@ -35,20 +35,16 @@ type simulateFlags struct {
 	exit   bool // exit with 1 if any decision changes
 }
 
-// SimulateCommand returns `chancery policy simulate`.
-func SimulateCommand() *cobra.Command {
+func simulateCommand() *cobra.Command {
 	s := new(simulateFlags)
 	cmd := &cobra.Command{
 		Use: "simulate --access-log FILE -f FILE...", Short: "Replay Envoy's access logs against policies", Args: cli.NoArgs,
 		Long: "Evaluates each request in an access log against the policies, and shows those that were allowed and " +
-			"would now be\n" +
-			"denied, and the reverse. The log is JSON with the fields in docs/traffic/policy.md#access-logs, or " +
-			"Envoy's or Istio's\n" +
-			"text format. A line counts as undetermined if the decision depends on something that it lacks, such " +
-			"as the caller.\n" +
-			"\n" +
-			"Exits with 1 if the policies or any line of the log cannot be read; with --exit-code, also if a decision\n" +
-			"changes or is undetermined. --allow-incomplete accepts some unparsed or undetermined lines.",
+			"would now be\ndenied, and the reverse. The log is JSON with the fields in " +
+			"docs/traffic/policy.md#access-logs, or Envoy's or Istio's\ntext format. A line counts as undetermined " +
+			"if the decision depends on something that it lacks, such as the caller.\n\n" +
+			"Exits with 1 if the policies or any line of the log cannot be read; with --exit-code, also if a " +
+			"decision\nchanges or is undetermined. --allow-incomplete accepts some unparsed or undetermined lines.",
 		Example: "  chancery policy simulate --access-log access.log --for foo/httpbin -f policies/ -f workloads.yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			r, err := s.run(cmd.Context(), cmd.InOrStdin())
@@ -75,26 +71,22 @@ func SimulateCommand() *cobra.Command {
 
 // verdict returns the error that sets the exit code, if any.
 func (s *simulateFlags) verdict(r *simulation) error {
-	var why string
 	changed := r.NewlyDenied + r.NewlyAllowed
 	open := r.Untold + r.Unclear
 	switch {
 	case r.Lines > 0 && r.Unread == r.Lines:
-		why = "--access-log: no line could be parsed"
+		return cli.Exitf(failed, "policy simulate: --access-log: no line could be parsed")
 	case s.exit && changed > 0:
-		why = "the decision differs for " + text.Count(changed, "request")
+		return cli.Exitf(failed, "policy simulate: the decision differs for %s", text.Count(changed, "request"))
 	case s.source.AllowIncomplete:
-		return nil
 	case r.Unread > 0:
-		why = fmt.Sprintf("%d of %s could not be parsed; --allow-incomplete accepts that",
+		return cli.Exitf(failed, "policy simulate: %d of %s could not be parsed; --allow-incomplete accepts that",
 			r.Unread, text.Count(r.Lines, "line"))
 	case s.exit && open > 0:
-		why = fmt.Sprintf("the decision may differ for %s; --allow-incomplete accepts that",
+		return cli.Exitf(failed, "policy simulate: the decision may differ for %s; --allow-incomplete accepts that",
 			text.Count(open, "request"))
-	default:
-		return nil
 	}
-	return &cli.ExitError{Code: failed, Err: errors.New("policy simulate: " + why)}
+	return nil
 }
 
 // JSON output. Fields may be added but never changed.
@@ -276,12 +268,10 @@ func (r *replayer) line(text []byte) {
 		r.unread(j.err)
 		return
 	}
-	port := r.port
-	v := j.judge.Decide(record, port)
+	v := j.judge.Decide(record, r.port)
 	g := &replayGroup{To: j.workload.String(), From: peerOf(record), Request: "connection", Then: record.Then,
 		Decision: v.Decision, Lacks: v.Lacks, Line: r.number}
-	port = cmp.Or(port, record.Port)
-	if port != 0 {
+	if port := cmp.Or(r.port, record.Port); port != 0 {
 		g.To += fmt.Sprintf(":%d", port)
 	}
 	if !record.TCP {
@@ -314,7 +304,8 @@ func (r *replayer) result(then replay.Then, v replay.Verdict) string {
 }
 
 func (r *replayer) group(g *replayGroup) {
-	key := fmt.Sprint(g.Result, "\x00", g.To, "\x00", g.From, "\x00", g.Request, "\x00", g.Then, "\x00", By(g.Decision), "\x00", g.Lacks)
+	key := fmt.Sprint(g.Result, "\x00", g.To, "\x00", g.From, "\x00", g.Request, "\x00", g.Then, "\x00",
+		By(g.Decision), "\x00", g.Lacks)
 	if have := r.groups[key]; have != nil {
 		have.Count++
 		return
@@ -351,8 +342,8 @@ func peerOf(r *replay.Record) string {
 	return r.Peer.String()
 }
 
-// ranks orders the results, most important first.
-var ranks = map[string]int{"newly denied": 0, "newly allowed": 1, "untold": 2, "unclear": 3, "same": 4}
+// ranks orders the results of simulate and of diff, most important first.
+var ranks = map[string]int{"newly denied": 0, "newly allowed": 1, "now asked": 2, "untold": 3, "unclear": 4, "same": 5}
 
 func (r *replayer) finish() *simulation {
 	if r.others > 0 {
@@ -363,7 +354,8 @@ func (r *replayer) finish() *simulation {
 	}
 	unlisted := r.out.Unread
 	r.out.Groups = slices.AppendSeq([]*replayGroup{}, maps.Values(r.groups))
-	for _, why := range slices.SortedFunc(maps.Keys(r.problems), func(a, b string) int { return cmp.Compare(r.problems[a].line, r.problems[b].line) }) {
+	byLine := func(a, b string) int { return r.problems[a].line - r.problems[b].line }
+	for _, why := range slices.SortedFunc(maps.Keys(r.problems), byLine) {
 		said := fmt.Sprintf("line %d: %s", r.problems[why].line, why)
 		if n := r.problems[why].more; n > 0 {
 			said += fmt.Sprintf(" (and %s)", text.Count(n, "more line"))
@@ -375,7 +367,7 @@ func (r *replayer) finish() *simulation {
 		r.out.Problems = append(r.out.Problems, text.Count(unlisted, "more line")+" with other errors")
 	}
 	slices.SortFunc(r.out.Groups, func(a, b *replayGroup) int {
-		return cmp.Or(cmp.Compare(ranks[a.Result], ranks[b.Result]), cmp.Compare(b.Count, a.Count), cmp.Compare(a.Line, b.Line))
+		return cmp.Or(ranks[a.Result]-ranks[b.Result], b.Count-a.Count, a.Line-b.Line)
 	})
 	return r.out
 }
@@ -392,10 +384,7 @@ func (s *simulation) print(out io.Writer) {
 			last = g.Result
 			p.Line("%s:", headings[last])
 		}
-		why := g.Decision.Why
-		if x := By(g.Decision); x != "" {
-			why = x
-		}
+		why := cmp.Or(By(g.Decision), g.Decision.Why)
 		if len(g.Lacks) > 0 {
 			why = "the log lacks " + strings.Join(g.Lacks, "; ")
 		}

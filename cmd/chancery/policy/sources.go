@@ -7,21 +7,17 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/workloads"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // serverTimeout limits a call to the server.
@@ -82,23 +78,14 @@ func (f *SourceFlags) Add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.LinkerdConfig, "linkerd-config", "",
 		"YAML file with the policy keys of a server's linkerd group (default: the server's)")
 	f.shared = &shared{stdin: &input{cmd: cmd}, server: &f.Server}
-	AddAllowEmpty(cmd, &f.AllowEmpty)
+	addAllowEmpty(cmd, &f.AllowEmpty)
 	cmd.Flags().BoolVar(&f.AllowIncomplete, "allow-incomplete", false,
 		"answer even if part of the input cannot be read or evaluated")
-	f.AddMesh(cmd)
 	cmd.Flags().StringVar(&f.Kubeconfig, "kubeconfig", "",
 		"also read policies and pods from the cluster of this kubeconfig")
-	cmd.Flags().StringVar(&f.cluster, "cluster", "", "use the server's policies and workloads of this cluster, if it has several")
+	cmd.Flags().StringVar(&f.cluster, "cluster", "",
+		"use the server's policies and workloads of this cluster, if it has several")
 	f.Server.Add(cmd)
-}
-
-// AddAllowEmpty adds --allow-empty.
-func AddAllowEmpty(cmd *cobra.Command, to *bool) {
-	cmd.Flags().BoolVar(to, "allow-empty", false, "accept files that contain no policy")
-}
-
-// AddMesh adds the flags for mesh-wide settings.
-func (f *SourceFlags) AddMesh(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.MeshConfig, "mesh-config", "",
 		"Istio mesh config (YAML), for providers, path normalization, trust domain and aliases, and the root "+
 			"namespace")
@@ -112,14 +99,12 @@ func (f *SourceFlags) AddMesh(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.Compat, "compat", "", "\"istio\" to match Istio's behavior where it fails open")
 }
 
-// Given reports whether any source is named.
-func (f *SourceFlags) Given() bool {
-	return len(f.Files) > 0 || f.Kubeconfig != "" || f.Server.Config != "" || f.Server.Socket != ""
-}
+// hasServer reports whether a running server is a source.
+func (f *SourceFlags) hasServer() bool { return f.Server.Config != "" || f.Server.Socket != "" }
 
 // Load reads all that the flags name.
 func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
-	if !f.Given() {
+	if len(f.Files) == 0 && f.Kubeconfig == "" && !f.hasServer() {
 		return nil, errors.New(
 			"no policies given; use -f with files or directories, --kubeconfig with a cluster, or -c or --admin " +
 				"with a running server")
@@ -185,7 +170,7 @@ func (f *SourceFlags) settings(
 		w.Mesh = *f.Base
 		w.Mesh.TrustDomains = slices.Clone(w.Mesh.TrustDomains)
 	}
-	if f.Server.Config != "" || f.Server.Socket != "" {
+	if f.hasServer() {
 		exported, err = w.fetchFromReplicas(ctx, &f.Server, f.cluster)
 		if err != nil {
 			return nil, err
@@ -221,7 +206,13 @@ func (f *SourceFlags) settings(
 	if err := w.setNamespace(cmp.Or(f.DefaultNamespace, all.namespace)); err != nil {
 		return nil, err
 	}
-	return exported, f.mesh(w)
+	// In order of precedence, the mesh settings come from flags, the mesh config, the server and defaults.
+	if f.MeshConfig != "" {
+		if err := w.meshConfig(f.MeshConfig); err != nil {
+			return nil, err
+		}
+	}
+	return exported, w.completeMesh(f.TrustDomain, f.Aliases, f.RootNamespace, f.Compat)
 }
 
 // cluster adds the policies, pods and Services of a cluster.
@@ -231,14 +222,14 @@ func (w *World) cluster(ctx context.Context, kubeconfig string) error {
 		return err
 	}
 	for _, o := range c.Policies {
-		w.object(o, sourceCluster)
+		w.object(w.Parser(), o, sourceCluster)
 	}
 	for _, o := range c.Pods {
 		w.pod(o)
 	}
 	for _, o := range c.Services {
 		if parse.KnownJSON(o) { // a Namespace with a default policy
-			w.object(o, sourceCluster)
+			w.object(w.Parser(), o, sourceCluster)
 		}
 		var head struct{ APIVersion, Kind string }
 		if err = json.Unmarshal(o, &head); err == nil {
@@ -258,55 +249,8 @@ func (w *World) cluster(ctx context.Context, kubeconfig string) error {
 	return nil
 }
 
-// mesh resolves the mesh settings. In order of precedence: flags, mesh config, server, defaults.
-func (f *SourceFlags) mesh(w *World) error {
-	if f.MeshConfig != "" {
-		if err := w.meshConfig(f.MeshConfig); err != nil {
-			return err
-		}
-	}
-	return w.completeMesh(f.TrustDomain, f.Aliases, f.RootNamespace, f.Compat)
-}
-
-// completeMesh applies overrides and defaults to the mesh settings.
-func (w *World) completeMesh(domain string, aliases []string, root, compat string) error {
-	switch {
-	case domain != "" && len(w.Mesh.TrustDomains) > 0:
-		if domain != w.Mesh.TrustDomains[0] {
-			w.Mesh.Lineage = nil // it is that of the server's trust domain
-		}
-		w.Mesh.TrustDomains[0] = domain
-	case domain != "":
-		w.Mesh.TrustDomains = []string{domain}
-	case len(w.Mesh.TrustDomains) == 0:
-		w.Mesh.TrustDomains = []string{defaultDomain}
-	}
-	w.Mesh.TrustDomains = append(w.Mesh.TrustDomains, aliases...)
-	for _, d := range w.Mesh.TrustDomains {
-		if _, err := trust.ParseDomain(d); err != nil {
-			return err
-		}
-	}
-	if root != "" {
-		if len(validation.IsDNS1123Label(root)) > 0 {
-			return fmt.Errorf("root namespace %q is not a valid namespace name, such as %s",
-				root, istio.DefaultRootNamespace)
-		}
-		w.Mesh.RootNamespace = root
-	}
-	w.Mesh.RootNamespace = cmp.Or(w.Mesh.RootNamespace, istio.DefaultRootNamespace)
-	if compat != "" && compat != policy.CompatIstio {
-		return fmt.Errorf("invalid --compat %q; the only value is istio", compat)
-	}
-	w.Mesh.Compat = cmp.Or(compat, w.Mesh.Compat)
-	w.Mesh.Paths = cmp.Or(w.Mesh.Paths, policy.PathBase)
-	return nil
-}
-
 // object adds an object from a cluster or server, unless a file overrides it.
-func (w *World) object(data []byte, source string) { w.objectOf(w.Parser(), data, source) }
-
-func (w *World) objectOf(p parse.Parser, data []byte, source string) {
+func (w *World) object(p parse.Parser, data []byte, source string) {
 	o := p.ParseJSON(data, source)
 	switch first, has := w.first[o.Ref]; {
 	case has && first == source:
@@ -342,31 +286,4 @@ func (w *World) pod(data []byte) {
 	one.Source = sourceCluster
 	w.reviewVolumes(d, one)
 	w.Workloads = append(w.Workloads, one)
-}
-
-func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
-	p := w.Parser()
-	p.DefaultNamespace = cmp.Or(e.GetDefaultNamespace(), p.DefaultNamespace)
-	w.inheritFrom(p)
-	for _, o := range e.GetObjects() {
-		w.objectOf(p, o, sourceServer)
-	}
-	if w.registry.wanted && w.registry.config != nil {
-		w.Notes = append(w.Notes, "a server exports only policies; `chancery status` reports on its other mesh objects")
-	}
-	for _, message := range e.GetSourceErrors() {
-		if names, is := strings.CutPrefix(message, parse.ClustersDiffer); is {
-			w.gaps = append(w.gaps, "the server's clusters have different policies; give --cluster with one of "+names)
-			continue
-		}
-		w.Notes = append(w.Notes, "the server's policies may be missing or out of date: "+message)
-	}
-	for i, data := range e.GetWorkloads() {
-		var one policy.Workload
-		if err := json.Unmarshal(data, &one); err != nil {
-			return fmt.Errorf("server response: workloads[%d]: %w", i, err)
-		}
-		w.Workloads = append(w.Workloads, workloads.OfPod(one, sourceServer))
-	}
-	return nil
 }

@@ -1,8 +1,15 @@
 package policy
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/admin/paging"
@@ -10,6 +17,8 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/parse"
+	"github.com/chancery-project/chancery/policy/workloads"
 )
 
 // fetchFromReplicas returns one replica's policies with the workloads of all, because a workload that is no watched pod
@@ -22,15 +31,9 @@ func (w *World) fetchFromReplicas(
 		return nil, err
 	}
 	defer replicas.Close()
-	type export struct {
-		*chanceryv1.ExportPoliciesResponse
-		inherited [][]byte
-	}
 	answers, silent, err := client.CallAll(ctx, replicas, serverTimeout,
 		func(ctx context.Context, r *client.Replica) (export, error) {
-			var own World
-			resp, err := own.fetchExport(ctx, chanceryv1.NewAdminClient(r.Conn), cluster)
-			return export{resp, own.allExported}, err
+			return fetchExport(ctx, chanceryv1.NewAdminClient(r.Conn), cluster)
 		})
 	if err != nil {
 		return nil, err
@@ -61,4 +64,66 @@ func withNewWorkloads(all, more [][]byte) [][]byte {
 		}
 	}
 	return all
+}
+
+// export is a server's export, with the objects that its cluster inherits from.
+type export struct {
+	*chanceryv1.ExportPoliciesResponse
+	inherited [][]byte
+}
+
+// fetchExport returns the server's export of a cluster or, with "", of all.
+func fetchExport(ctx context.Context, c chanceryv1.AdminClient, cluster string) (export, error) {
+	q := new(chanceryv1.ExportPoliciesRequest)
+	if cluster == "" {
+		all, err := c.ExportPolicies(ctx, q)
+		return export{all, nil}, err
+	}
+	var header metadata.MD
+	ofCluster := metadata.AppendToOutgoingContext(ctx, parse.ClusterHeader, cluster)
+	own, err := c.ExportPolicies(ofCluster, q, grpc.Header(&header))
+	if err != nil || len(header.Get(parse.InheritsHeader)) == 0 {
+		return export{own, nil}, err
+	}
+	all, err := c.ExportPolicies(ctx, q)
+	return export{own, all.GetObjects()}, err
+}
+
+// inheritFrom parses the objects of all clusters. Those that the world has so far override them.
+func (w *World) inheritFrom(p parse.Parser) {
+	if len(w.allExported) == 0 {
+		return
+	}
+	w.all = slices.Clone(w.Objects)
+	for _, data := range w.allExported {
+		w.mentions(data)
+		w.all = append(w.all, p.ParseJSON(data, sourceServer))
+	}
+}
+
+func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
+	p := w.Parser()
+	p.DefaultNamespace = cmp.Or(e.GetDefaultNamespace(), p.DefaultNamespace)
+	w.inheritFrom(p)
+	for _, o := range e.GetObjects() {
+		w.object(p, o, sourceServer)
+	}
+	if w.registry.wanted && w.registry.config != nil {
+		w.Notes = append(w.Notes, "a server exports only policies; `chancery status` reports on its other mesh objects")
+	}
+	for _, message := range e.GetSourceErrors() {
+		if names, is := strings.CutPrefix(message, parse.ClustersDiffer); is {
+			w.gaps = append(w.gaps, "the server's clusters have different policies; give --cluster with one of "+names)
+			continue
+		}
+		w.Notes = append(w.Notes, "the server's policies may be missing or out of date: "+message)
+	}
+	for i, data := range e.GetWorkloads() {
+		var one policy.Workload
+		if err := json.Unmarshal(data, &one); err != nil {
+			return fmt.Errorf("server response: workloads[%d]: %w", i, err)
+		}
+		w.Workloads = append(w.Workloads, workloads.OfPod(one, sourceServer))
+	}
+	return nil
 }

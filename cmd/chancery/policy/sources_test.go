@@ -165,8 +165,8 @@ func TestClusterObjects(t *testing.T) {
 	if err := w.Read(write(t, t.TempDir(), "a.yaml", allow), Everything); err != nil {
 		t.Fatal(err)
 	}
-	w.object([]byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"a","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster")
-	w.object([]byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"b","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster")
+	w.object(w.Parser(), []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"a","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster")
+	w.object(w.Parser(), []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"b","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster")
 	if len(w.Objects) != 2 || w.Objects[0].Authorization.Action != policy.Allow || len(w.Notes) != 1 || !strings.Contains(w.Notes[0], "overrides the one from the cluster") {
 		t.Errorf("%+v, %q", w.Objects, w.Notes)
 	}
@@ -191,7 +191,7 @@ func TestInvalidElsewhere(t *testing.T) {
 	bad := []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"bad","namespace":"shop"},"spec":{"rules":[{"tu":[]}]}}`)
 	for _, from := range []string{sourceServer, sourceCluster} {
 		w := &World{Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}}}
-		w.object(bad, from)
+		w.object(w.Parser(), bad, from)
 		if err := w.Invalid(); err != nil {
 			t.Fatalf("of %s: %v", from, err)
 		}
@@ -209,7 +209,7 @@ func TestInvalidElsewhere(t *testing.T) {
 		}
 	}
 	w := &World{}
-	w.object(bad, "a.yaml:1")
+	w.object(w.Parser(), bad, "a.yaml:1")
 	if err := w.Invalid(); err == nil || !strings.Contains(err.Error(), "a.yaml:1: AuthorizationPolicy shop/bad: spec.rules[0].tu") {
 		t.Errorf("of a file: %v", err)
 	}

@@ -21,21 +21,17 @@ import (
 	"github.com/chancery-project/chancery/policy/linkerd"
 )
 
-// StatusCommand returns `chancery policy status`.
-func StatusCommand() *cobra.Command {
+func statusCommand() *cobra.Command {
 	var server adminflags.Flags
 	var format string
 	cmd := &cobra.Command{
 		Use:   "status [NAMESPACE[/NAME]] [-c FILE|--admin ADDRESS]",
 		Short: "Show the status of each policy on the running servers",
 		Args:  cli.MaybeOneArg,
-		Long: "Prints each policy object: whether it is accepted, which workloads it selects, which proxies " +
-			"enforce it\n" +
-			"and which do not, and its errors and warnings. Exits with 1 if an object is invalid or has an " +
-			"unresolved\n" +
-			"reference, a proxy rejects its compiled configuration, a source cannot be read, or\n" +
-			"the named object does not exist. Every replica that answers is counted; the output names the " +
-			"others.",
+		Long: "Prints each policy object: whether it is accepted, which workloads it selects, which proxies enforce " +
+			"it\nand which do not, and its errors and warnings. Exits with 1 if an object is invalid or has an " +
+			"unresolved\nreference, a proxy rejects its compiled configuration, a source cannot be read, or\n" +
+			"the named object does not exist. Every replica that answers is counted; the output names the others.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q := &chanceryv1.ListPoliciesRequest{}
 			if len(args) == 1 {

@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"io"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
@@ -18,16 +20,13 @@ import (
 
 func testCommand() *cobra.Command {
 	var format string
-	verbose := false
-	empty := false
+	var verbose, empty bool
 	cmd := &cobra.Command{
 		Use: "test FILE|DIR... [-v]", Short: "Check policies against their test assertions",
 		Args: cobra.ArbitraryArgs,
 		Long: "Reads PolicyTest documents (docs/traffic/policy.md#assertions), evaluates each request in them " +
-			"against the policies that\n" +
-			"they name, and reports those with an unexpected decision. Exits with 1 if an assertion fails or " +
-			"cannot be\n" +
-			"evaluated.",
+			"against the policies that\nthey name, and reports those with an unexpected decision. Exits with 1 if an " +
+			"assertion fails or cannot be\nevaluated.",
 		Example: "  chancery policy test deploy/samples",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -41,7 +40,7 @@ func testCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "also print assertions that passed")
-	AddAllowEmpty(cmd, &empty)
+	addAllowEmpty(cmd, &empty)
 	AddFormat(cmd, &format)
 	return cmd
 }
@@ -163,8 +162,8 @@ func (r *testsJSON) run(j *testJSON, t *assert.Test, s *subject, now time.Time) 
 			r.Omitted++
 			continue
 		}
-		j.Results = append(j.Results, resultJSON{Assertion: d.Case.Index, Name: d.Case.Assertion.Name, Request: describe(d.Case), Passed: problem == "",
-			Problem: problem, Decision: d.Decision, Why: d.Why})
+		j.Results = append(j.Results, resultJSON{Assertion: d.Case.Index, Name: d.Case.Assertion.Name,
+			Request: describe(d.Case), Passed: problem == "", Problem: problem, Decision: d.Decision, Why: d.Why})
 	}
 	return nil
 }
@@ -224,7 +223,7 @@ func (r *testsJSON) report(out io.Writer, format string, verbose bool) error {
 		return err
 	}
 	if r.Failed > 0 {
-		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy test: %d of %d failed", r.Failed, r.Failed+r.Passed)}
+		return cli.Exitf(failed, "policy test: %d of %d failed", r.Failed, r.Failed+r.Passed)
 	}
 	return nil
 }
@@ -269,4 +268,60 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 		p.Line("%s counted but not listed", text.Phrase(r.Omitted, "result is", "results are"))
 	}
 	p.Line("%d passed, %d failed", r.Passed, r.Failed)
+}
+
+func forTest(t *assert.Test, stdin *input) (*World, error) {
+	w := &World{stdin: stdin}
+	if t.MeshConfig != "" {
+		if err := w.meshConfig(beside(t.File, t.MeshConfig)); err != nil {
+			return nil, err
+		}
+	}
+	if err := w.setNamespace(t.DefaultNamespace); err != nil {
+		return nil, err
+	}
+	if t.Linkerd != nil {
+		if err := w.setLinkerd(t.Linkerd); err != nil {
+			return nil, fmt.Errorf("linkerd: %w", err)
+		}
+	}
+	if err := w.completeMesh(t.TrustDomain, t.TrustDomainAliases, t.RootNamespace, ""); err != nil {
+		return nil, err
+	}
+	for _, f := range FilesOf(t) {
+		if err := w.Read(f, AllButTests); err != nil {
+			return nil, err
+		}
+	}
+	w.resolve(w.volatile)
+	if err := w.Invalid(); err != nil {
+		return nil, err
+	}
+	keys := map[string]string{}
+	for issuer, file := range t.JWKS {
+		keys[issuer] = beside(t.File, file)
+	}
+	if err := w.keys(keys); err != nil {
+		return nil, fmt.Errorf("jwks: %w", err)
+	}
+	return w, nil
+}
+
+// FilesOf returns the files and directories with a test's policies and workloads.
+func FilesOf(t *assert.Test) []string {
+	if len(t.Files) == 0 && t.File == stdinSource {
+		return []string{stdinName}
+	}
+	if len(t.Files) == 0 {
+		return []string{t.File}
+	}
+	return collect.Map(t.Files, func(f string) string { return beside(t.File, f) })
+}
+
+// beside resolves a path that is written in a file.
+func beside(file, path string) string {
+	if filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(filepath.Dir(file), path)
 }

@@ -39,12 +39,10 @@ func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
 		}
 		return one, w.missingWorkload(name, err)
 	}
-	one := &workloads.Workload{Source: "--labels"}
-	one.Namespace = namespace
-	one.Name = short
-	one.Labels = c.labels
-	one.ServiceAccount = c.account
-	one.Gateway = policy.GatewayOf(c.labels)
+	one := &workloads.Workload{Source: "--labels", Workload: policy.Workload{
+		Namespace: namespace, Name: short, Labels: c.labels, ServiceAccount: c.account,
+		Gateway: policy.GatewayOf(c.labels),
+	}}
 	w.services.Apply([]*workloads.Workload{one})
 	return one, nil
 }

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -63,9 +64,11 @@ type Wrong struct {
 
 // Parser returns the parser for the world's settings.
 func (w *World) Parser() parse.Parser {
-	return parse.Parser{DefaultNamespace: w.DefaultNamespace, RootNamespace: w.Mesh.RootNamespace,
-		Linkerd: w.Linkerd}
+	return parse.Parser{DefaultNamespace: w.DefaultNamespace, RootNamespace: w.Mesh.RootNamespace, Linkerd: w.Linkerd}
 }
+
+// namespace returns that of the objects that name none.
+func (w *World) namespace() string { return cmp.Or(w.DefaultNamespace, "default") }
 
 // resolve joins the pods of each workload, except where these volatile labels tell them apart, and applies Services.
 func (w *World) resolve(volatile []string) {
@@ -123,8 +126,8 @@ func (w *World) Empty(names []string) error {
 		return nil
 	}
 	other := ""
-	if n := len(w.Passed); n > 0 {
-		other = fmt.Sprintf(", the first being %s", w.Passed[0])
+	if len(w.Passed) > 0 {
+		other = ", the first being " + w.Passed[0]
 	}
 	var kinds []string
 	for _, k := range parse.Kinds() {
@@ -138,8 +141,7 @@ func (w *World) Empty(names []string) error {
 	return fmt.Errorf("no policy found in %s: read %s with %s, %s and %s%s. Policies are in the API groups %s; use "+
 		"--allow-empty to accept files without one", text.List(names, maxNamed), text.Count(len(w.seen), "file"),
 		text.Count(len(w.Workloads), "workload"), text.Count(len(w.Tests), "test"),
-		text.Count(len(w.Passed), "other object"), other,
-		strings.Join(kinds, ", "))
+		text.Count(len(w.Passed), "other object"), other, strings.Join(kinds, ", "))
 }
 
 // maxNamed bounds the files that an error names.

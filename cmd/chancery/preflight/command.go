@@ -72,13 +72,13 @@ func show(out io.Writer, format, host string, results []preflight.Result) error 
 		count[r.Status]++
 	}
 	var verdict error
-	if n := count[preflight.Failed] + count[preflight.Warning] + count[preflight.Unknown]; n > 0 {
-		e := &cli.ExitError{Code: 2, Err: fmt.Errorf("preflight: %d failed, %d with a warning, %d could not be checked",
-			count[preflight.Failed], count[preflight.Warning], count[preflight.Unknown])}
+	if count[preflight.Failed]+count[preflight.Warning]+count[preflight.Unknown] > 0 {
+		code := 2
 		if count[preflight.Failed] > 0 {
-			e.Code = 3
+			code = 3
 		}
-		verdict = e
+		verdict = cli.Exitf(code, "preflight: %d failed, %d with a warning, %d could not be checked",
+			count[preflight.Failed], count[preflight.Warning], count[preflight.Unknown])
 	}
 	if format == "json" {
 		return cmp.Or(process.WriteJSON(out, struct {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/mesh/ads"
 )
@@ -128,15 +129,11 @@ func (b *bootstrapFlags) run(stdout, stderr io.Writer) (err error) {
 	return sys.WriteFile(b.out, text, 0o644) // it holds no secret, and Envoy runs as another user
 }
 
-func parseAll[T any](flag string, values []string, parse func(string) (T, error)) (all []T, _ error) {
-	for _, s := range values {
+func parseAll[T any](flag string, values []string, parse func(string) (T, error)) ([]T, error) {
+	return collect.TryMap(values, func(s string) (T, error) {
 		v, err := parse(s)
-		if err != nil {
-			return nil, fmt.Errorf("%s %.100q: %w", flag, s, err)
-		}
-		all = append(all, v)
-	}
-	return all, nil
+		return v, cli.Prefix(fmt.Sprintf("%s %.100q", flag, s), err)
+	})
 }
 
 func parseIP(s string) (netip.Addr, error) {
@@ -147,14 +144,12 @@ func parseIP(s string) (netip.Addr, error) {
 	return ip.Unmap(), nil
 }
 
-func optionalListener(flag, s string, defaultIP netip.Addr) (a netip.AddrPort, err error) {
+func optionalListener(flag, s string, defaultIP netip.Addr) (netip.AddrPort, error) {
 	if s == "off" {
-		return a, nil
+		return netip.AddrPort{}, nil
 	}
-	if a, err = ads.ParseListen(s, defaultIP); err != nil {
-		return a, fmt.Errorf("%s: %w", flag, err)
-	}
-	return a, nil
+	a, err := ads.ParseListen(s, defaultIP)
+	return a, cli.Prefix(flag, err)
 }
 
 func interfaceIPs() (ips []netip.Addr, _ error) {

@@ -74,30 +74,30 @@ func writeCertificateSource(path, dir string, stderr io.Writer) error {
 	return durable.Replace(path, text, 0o644) // a running Envoy notices only a rename
 }
 
-// keepers checks the certificates of one proxy.
-type keepers struct {
+// certificateCheck checks the certificates of one proxy.
+type certificateCheck struct {
 	socket, bootstrap string
 	dirs              []string
 }
 
-func (k *keepers) addFlags(f *pflag.FlagSet, defaultSocket string) {
-	f.StringVar(&k.socket, "socket", defaultSocket, "the agent's socket, for reporting on the certificates")
-	f.StringVar(&k.bootstrap, "bootstrap", "", "the proxy's bootstrap file")
-	addCertificateFlag(f, &k.dirs)
+func (c *certificateCheck) addFlags(f *pflag.FlagSet, defaultSocket string) {
+	f.StringVar(&c.socket, "socket", defaultSocket, "the agent's socket, for reporting on the certificates")
+	f.StringVar(&c.bootstrap, "bootstrap", "", "the proxy's bootstrap file")
+	addCertificateFlag(f, &c.dirs)
 }
 
-func (k *keepers) run(ctx context.Context, mode fs.FileMode, logger *slog.Logger) {
-	keeper := ads.CertificateWatcher{Dirs: k.dirs, Mode: mode, Report: k.report, Logger: logger}
-	for i := range k.dirs {
-		keeper.Sources = append(keeper.Sources, ads.CertificateSourceOf(k.bootstrap, i))
+func (c *certificateCheck) run(ctx context.Context, mode fs.FileMode, logger *slog.Logger) {
+	watcher := ads.CertificateWatcher{Dirs: c.dirs, Mode: mode, Report: c.report, Logger: logger}
+	for i := range c.dirs {
+		watcher.Sources = append(watcher.Sources, ads.CertificateSourceOf(c.bootstrap, i))
 	}
-	if len(k.dirs) > 0 {
-		keeper.Run(ctx)
+	if len(c.dirs) > 0 {
+		watcher.Run(ctx)
 	}
 }
 
-func (k *keepers) report(ctx context.Context, problem string) error {
-	conn, err := grpc.NewClient("unix:"+k.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+func (c *certificateCheck) report(ctx context.Context, problem string) error {
+	conn, err := grpc.NewClient("unix:"+c.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (k *keepers) report(ctx context.Context, problem string) error {
 }
 
 func certificatesCommand(defaultSocket string) *cobra.Command {
-	var k keepers
+	var c certificateCheck
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
 		Use: "certificates", Short: "Check a gateway's HTTPS certificates while its proxy runs", Args: cli.NoArgs,
@@ -118,15 +118,15 @@ func certificatesCommand(defaultSocket string) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if _, err := os.Stat(ads.CertificateSourceOf(k.bootstrap, len(k.dirs)-1)); err != nil {
+			if _, err := os.Stat(ads.CertificateSourceOf(c.bootstrap, len(c.dirs)-1)); err != nil {
 				return errors.New("proxy certificates: give the --bootstrap that `proxy bootstrap` wrote, and each of " +
 					"its --https-cert-dir")
 			}
-			k.run(cmd.Context(), 0o600, logger)
+			c.run(cmd.Context(), 0o600, logger)
 			return nil
 		},
 	}
-	k.addFlags(cmd.Flags(), defaultSocket)
+	c.addFlags(cmd.Flags(), defaultSocket)
 	logs.Add(cmd)
 	return cmd
 }

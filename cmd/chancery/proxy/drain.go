@@ -23,7 +23,7 @@ const hookTimeout = 30 * time.Second
 // sidecar is what runs beside a pod's Envoy.
 type sidecar struct {
 	drain.Proxy
-	certificates keepers
+	certificates certificateCheck
 }
 
 func newSidecar() *sidecar {

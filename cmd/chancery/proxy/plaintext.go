@@ -57,7 +57,7 @@ func findPlaintext(cmd *cobra.Command, files []string, format string) error {
 		err = printReport(cmd.OutOrStdout(), r)
 	}
 	if err == nil && len(r.Senders) > 0 {
-		return &cli.ExitError{Code: exitPlaintext, Err: fmt.Errorf("clients without mTLS: %d", len(r.Senders))}
+		return cli.Exitf(exitPlaintext, "clients without mTLS: %d", len(r.Senders))
 	}
 	return err
 }

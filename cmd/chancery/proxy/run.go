@@ -36,7 +36,7 @@ func runCommand(defaultSocket string) *cobra.Command {
 			s := newSidecar()
 			s.Dir = filepath.Dir(b.out)
 			s.Logger = logger
-			s.certificates = keepers{socket: b.socket, bootstrap: b.out, dirs: b.certificates}
+			s.certificates = certificateCheck{socket: b.socket, bootstrap: b.out, dirs: b.certificates}
 			err = s.run(cmd.Context(), f, envoy, cmd.ErrOrStderr())
 			if errors.Is(err, context.Canceled) {
 				return nil

@@ -2,11 +2,10 @@
 package registration
 
 import (
-	"context"
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
@@ -21,23 +20,6 @@ func Command() *cobra.Command {
 	return cli.NewGroup(&cobra.Command{
 		Use: "registration", Short: "Give identities to the processes of enrolled machines",
 	}, createCommand(), listCommand(), updateCommand(), deleteCommand(), applyCommand())
-}
-
-// call makes one call to the server, and prefixes its error with the subcommand.
-func call[Request, Response any](
-	cmd *cobra.Command, o *adminflags.Options, request Request,
-	method func(adminv1.RegistrationsClient, context.Context, Request, ...grpc.CallOption) (Response, error),
-) (resp Response, err error) {
-	send := func(ctx context.Context) (err error) {
-		resp, err = cli.Call(ctx, o.Server.Path, timeout, adminv1.NewRegistrationsClient, method, request)
-		return err
-	}
-	if dryRun, _ := cmd.Flags().GetBool("dry-run"); !dryRun && isTerminal(cmd.InOrStdin()) && isTerminal(cmd.ErrOrStderr()) {
-		err = sendConfirmed(cmd, send)
-	} else {
-		err = send(cmd.Context())
-	}
-	return resp, cli.Prefix("registration "+cmd.Name(), err)
 }
 
 func createCommand() *cobra.Command {
@@ -111,4 +93,42 @@ func deleteCommand() *cobra.Command {
 			return printDeleted(cmd.OutOrStdout(), o.Format, viewOf(resp.GetRegistration()))
 		},
 	})
+}
+
+func updateCommand() *cobra.Command {
+	o := new(adminflags.Options)
+	f := new(fields)
+	cmd := o.AddTo(&cobra.Command{
+		Use:   "update REGISTRATION -c FILE|--admin ADDRESS",
+		Short: "Change a registration and keep its place in the order", Args: cli.OneArg,
+		Long: "Changes the fields whose flags are given; a repeatable flag replaces the whole list, and '' or 0 " +
+			"clears a field.\nThe registration gets a new ID, and every process keeps its default identity.",
+		Example: "  chancery registration update 3f2a9c41d07be5a86c10 --dns-name db.example.org -c server.yaml",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			values, err := f.request(cmd)
+			if err != nil {
+				return err
+			}
+			q := &adminv1.UpdateRegistrationRequest{Id: args[0], Values: values, Fields: changedFields(cmd)}
+			if len(q.Fields) == 0 {
+				return errors.New("registration update: nothing to change; give a flag such as --selector")
+			}
+			change, err := call(cmd, o, q, adminv1.RegistrationsClient.UpdateRegistration)
+			if err != nil {
+				return err
+			}
+			after := viewOf(change.GetAfter())
+			warn(cmd, append(change.GetWarnings(), unmatched(after)...)...)
+			message := "Updated registration %[1]s, now %[2]s: %[3]s.\n"
+			if after.ID == args[0] {
+				message = "Registration %[1]s is unchanged: %[3]s.\n"
+			}
+			return cli.Printf(cmd.OutOrStdout(), o.Format, struct {
+				view
+				Replaces string `json:"replaces"`
+			}{after, args[0]}, message, args[0], after.ID, after)
+		},
+	})
+	f.add(cmd)
+	return cmd
 }

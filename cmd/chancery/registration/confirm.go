@@ -11,9 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -37,4 +39,22 @@ func sendConfirmed(cmd *cobra.Command, send func(context.Context) error) error {
 		return cmp.Or(ctx.Err(), errors.New("nothing was changed"))
 	}
 	return send(ctx)
+}
+
+// call makes one call to the server, and prefixes its error with the subcommand.
+func call[Request, Response any](
+	cmd *cobra.Command, o *adminflags.Options, request Request,
+	method func(adminv1.RegistrationsClient, context.Context, Request, ...grpc.CallOption) (Response, error),
+) (resp Response, err error) {
+	send := func(ctx context.Context) (err error) {
+		resp, err = cli.Call(ctx, o.Server.Path, timeout, adminv1.NewRegistrationsClient, method, request)
+		return err
+	}
+	dryRun, _ := cmd.Flags().GetBool("dry-run")
+	if !dryRun && isTerminal(cmd.InOrStdin()) && isTerminal(cmd.ErrOrStderr()) {
+		err = sendConfirmed(cmd, send)
+	} else {
+		err = send(cmd.Context())
+	}
+	return resp, cli.Prefix("registration "+cmd.Name(), err)
 }

@@ -92,9 +92,7 @@ func unmatched(v view) []string {
 	return []string{"no enrolled machine matches " + v.target() + " yet"}
 }
 
-func (v view) target() string {
-	return regfile.Target{Machine: v.Machine, Group: v.Group}.String()
-}
+func (v view) target() string { return regfile.Target{Machine: v.Machine, Group: v.Group}.String() }
 
 func (v view) selectors() string { return process.Printable(strings.Join(v.Selectors, " ")) }
 

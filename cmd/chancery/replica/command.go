@@ -31,16 +31,19 @@ import (
 
 // Command returns `chancery replica`.
 func Command() *cobra.Command {
-	cmd := cli.NewGroup(&cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one"})
-	var listed, forgetting adminflags.Options
-	lists := listed.AddTo(&cobra.Command{
+	return cli.NewGroup(&cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one"},
+		listCommand(), forgetCommand())
+}
+
+func listCommand() *cobra.Command {
+	var o adminflags.Options
+	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the servers that share the store", Args: cli.NoArgs,
 		Long: "Prints each replica in the authority document: its log, when it was last seen, the document version " +
-			"it uses,\n" +
-			"its release, and whether it is the leader or was declared dead.\n" +
+			"it uses,\nits release, and whether it is the leader or was declared dead.\n" +
 			"With -c, it reads the store if no server is running.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.LoadTarget(listed.Server.Config, listed.Server.Socket)
+			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket)
 			if err != nil {
 				return err
 			}
@@ -53,29 +56,28 @@ func Command() *cobra.Command {
 				address = s.Settings.AdminSocket()
 			}
 			releases := adminstatus.ReplicaReleases(cmd.Context(), address)
-			return print(cmd.OutOrStdout(), listed.Format, resp, releases, time.Now())
+			return print(cmd.OutOrStdout(), o.Format, resp, releases, time.Now())
 		},
 	})
-	forgets := forgetting.AddTo(&cobra.Command{
+}
+
+func forgetCommand() *cobra.Command {
+	var o adminflags.Options
+	return o.AddTo(&cobra.Command{
 		Use:   "forget -c FILE|--admin ADDRESS NAME",
 		Short: "Declare a permanently stopped replica dead", Args: cli.OneArg,
 		Long: "Declares a replica dead: issuer changes no longer wait for it, and it is removed from the authority " +
-			"document\n" +
-			"once all certificates it issued have expired. They stay valid, and only its issuance log can " +
-			"identify them\n" +
-			"for revocation. A replica that restarts with its log rejoins; one that lost its log or its " +
-			"state.mark\n" +
-			"registers again. With -c, it changes the store directly if no server is running.",
+			"document\nonce all certificates it issued have expired. They stay valid, and only its issuance log can " +
+			"identify them\nfor revocation. A replica that restarts with its log rejoins; one that lost its log or " +
+			"its state.mark\nregisters again. With -c, it changes the store directly if no server is running.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := server.LoadTarget(forgetting.Server.Config, forgetting.Server.Socket)
+			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket)
 			if err != nil {
 				return err
 			}
-			return forget(cmd.Context(), s, args[0], forgetting.Format, cmd.OutOrStdout())
+			return forget(cmd.Context(), s, args[0], o.Format, cmd.OutOrStdout())
 		},
 	})
-	cmd.AddCommand(lists, forgets)
-	return cmd
 }
 
 // quietFor is how long a replica must be unseen before it is assumed to have stopped.
@@ -174,7 +176,7 @@ func print(
 		if r.Release != "" {
 			line += "; release " + r.Release
 		}
-		fmt.Fprintln(out, process.Printable(line))
+		cli.Line(out, "%s", line)
 	}
 	return nil
 }

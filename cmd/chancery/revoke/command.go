@@ -16,15 +16,15 @@ import (
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/server/adminapi"
 )
 
 const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica or a connected agent has " +
-	"not confirmed it,\n" +
-	"a log was not searched, a certificate is not on the published CRLs, or the proxies' CRL is held back until\n" +
-	"`siblings` is set. The output names each replica that could not be asked."
+	"not confirmed it,\na log was not searched, a certificate is not on the published CRLs, or the proxies' CRL is " +
+	"held back until\n`siblings` is set. The output names each replica that could not be asked."
 
 // Command returns `chancery revoke`.
 func Command() *cobra.Command {
@@ -34,22 +34,16 @@ func Command() *cobra.Command {
 		Use:   "revoke SERIAL|SPIFFE-ID|--issued-before T|--node N [--dry-run] -c FILE|--admin ADDRESS",
 		Short: "Revoke certificates and identities",
 		Long: "Revokes a certificate by serial (hex), all certificates of a SPIFFE ID, all issued before a time, or " +
-			"all issued to\n" +
-			"the pods of a node. The last two can be combined. --dry-run prints what would be revoked and changes " +
-			"nothing.\n" +
-			"A path, such as /billing, stands for that SPIFFE ID in the server's trust domain.\n" +
-			"\n" +
+			"all issued to\nthe pods of a node. The last two can be combined. --dry-run prints what would be revoked " +
+			"and changes nothing.\nA path, such as /billing, stands for that SPIFFE ID in the server's trust " +
+			"domain.\n\n" +
 			"Revoked certificates are added to the CRLs, which agents receive immediately, and cannot be used for " +
-			"renewal.\n" +
-			"A revoked SPIFFE ID gets no certificates until `chancery restore`; in the other cases a workload " +
-			"with a valid\n" +
-			"token gets a new one.\n" +
-			"\n" +
-			"Chancery's proxies close a revoked certificate's connections at both ends within 30 s. They close none for a\n" +
-			"serial with the reason superseded, or for --issued-before alone. With --reason keyCompromise, --issued-before\n" +
-			"also closes honest connections, spread over 15 s. --dry-run says which applies.\n" +
-			"docs/operate/revocation.md describes enforcement.\n" +
-			"\n" +
+			"renewal.\nA revoked SPIFFE ID gets no certificates until `chancery restore`; in the other cases a " +
+			"workload with a valid\ntoken gets a new one.\n\n" +
+			"Chancery's proxies close a revoked certificate's connections at both ends within 30 s. They close none " +
+			"for a\nserial with the reason superseded, or for --issued-before alone. With --reason keyCompromise, " +
+			"--issued-before\nalso closes honest connections, spread over 15 s. --dry-run says which applies.\n" +
+			"docs/operate/revocation.md describes enforcement.\n\n" +
 			incompleteHelp,
 		Args: cli.MaybeOneArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -167,8 +161,7 @@ func listCommand() *cobra.Command {
 	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List revocations and their delivery to agents", Args: cli.NoArgs,
 		Long: "Prints the current revocations, how many agents have the latest CRLs, and which consumers do not " +
-			"enforce them.\n" +
-			"\n" +
+			"enforce them.\n\n" +
 			incompleteHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			address, err := o.Server.Path(cmd.Context())
@@ -222,4 +215,35 @@ func RestoreCommand() *cobra.Command {
 			return nil
 		},
 	})
+}
+
+const restartsTimeout = 10 * time.Second
+
+// restarts asks every replica at the address which pods must restart because they hold a revoked certificate. If warned
+// is set, the first replica has named its pods already.
+func restarts(ctx context.Context, server *adminflags.Flags, warned bool) (all []string) {
+	const more = "more pods may need a restart: "
+	replicas, err := client.FindReplicas(ctx, server.Path)
+	if err != nil {
+		return []string{more + "no replica answered: " + strings.ReplaceAll(err.Error(), "\n", "; ")}
+	}
+	defer replicas.Close()
+	if replicas.Reached[0].GetScoped() { // it may not read the status
+		return nil
+	}
+	answers, silent, _ := client.CallAll(ctx, replicas, restartsTimeout, // silent names all that failed
+		func(ctx context.Context, r *client.Replica) (*chanceryv1.GetStatusResponse, error) {
+			return chanceryv1.NewAdminClient(r.Conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+		})
+	for _, a := range answers {
+		for _, p := range a.Value.GetProblems() {
+			if named := warned && a.Replica == replicas.Reached[0]; p.GetId() == "revocation.restart" && !named {
+				all = collect.AppendNew(all, p.GetSubject()+" "+p.GetText())
+			}
+		}
+	}
+	for _, replica := range silent.All() {
+		all = append(all, more+"the clients of "+replica)
+	}
+	return all
 }

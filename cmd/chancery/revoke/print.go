@@ -42,7 +42,7 @@ func (p predicateJSON) String() string {
 		words = append(words, "node "+p.Node)
 	}
 	if p.IssuedBefore != nil {
-		words = append(words, "issued before "+p.IssuedBefore.Format(time.RFC3339))
+		words = append(words, "issued before "+text.Time(*p.IssuedBefore))
 	}
 	return process.Printable(strings.Join(words, ", "))
 }
@@ -100,8 +100,7 @@ func printRevoked(
 		if c.Node != "" {
 			node = "  node " + c.Node
 		}
-		fmt.Fprintf(out, "  %s  %s  until %s\n", c.Serial, process.Printable(c.SPIFFEID+node),
-			c.NotAfter.Format(time.RFC3339))
+		fmt.Fprintf(out, "  %s  %s  until %s\n", c.Serial, process.Printable(c.SPIFFEID+node), text.Time(c.NotAfter))
 	}
 	if n := v.Count - uint64(len(v.Certificates)); n > 0 {
 		fmt.Fprintf(out, "  and %d more\n", n)
@@ -120,11 +119,9 @@ func printRevoked(
 			"every CRL anyway.\n", logs)
 	case v.DryRun && v.Count > 0 && v.Predicate.Serial == "" && v.Predicate.SPIFFEID == "":
 		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections until they have "+
-			"renewed, which takes an\nagent several seconds. To avoid that, replace the certificates first. "+
-			"If Chancery has the root key, run\n"+
-			"`chancery rotate start --issuer --now` and `chancery rotate status -w`,\n"+
-			"then revoke with --issued-before %s.\n", cmp.Or(v.Predicate.IssuedBefore,
-			new(time.Now())).UTC().Format(time.RFC3339))
+			"renewed, which takes an\nagent several seconds. To avoid that, replace the certificates first. If "+
+			"Chancery has the root key, run\n`chancery rotate start --issuer --now` and `chancery rotate status -w`,\n"+
+			"then revoke with --issued-before %s.\n", text.Time(*cmp.Or(v.Predicate.IssuedBefore, new(time.Now()))))
 	case v.Predicate.SPIFFEID != "" && !v.DryRun:
 		fmt.Fprintln(out, blocked(v.Predicate, r))
 	}
@@ -259,13 +256,13 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 		fmt.Fprintln(out, "Nothing is revoked.")
 	}
 	for i, x := range v.Revocations {
-		words := []string{x.ID, x.Time.Format(time.RFC3339), x.Predicate.String(),
+		words := []string{x.ID, text.Time(x.Time), x.Predicate.String(),
 			client.DescribeCount(r.Revocations[i], r.Revocations), "by " + x.Actor}
 		if x.Reason != "" {
 			words = append(words, "reason "+x.Reason)
 		}
 		if x.Restored != nil {
-			words = append(words, "restored "+x.Restored.Format(time.RFC3339))
+			words = append(words, "restored "+text.Time(*x.Restored))
 		}
 		fmt.Fprintln(out, process.Printable(strings.Join(words, "  ")))
 	}

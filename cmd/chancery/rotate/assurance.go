@@ -52,7 +52,7 @@ func (c *Caller) fetchAssurance(ctx context.Context) *assuranceJSON {
 
 // lastRootRotation returns the index in Past of the last root rotation or migration, or -1 if one is in progress.
 func lastRootRotation(s *statusJSON) int {
-	if s.Rotation != nil && s.Rotation.Kind == "root" {
+	if changesRoot(s) {
 		return -1
 	}
 	return slices.IndexFunc(s.Past, func(x rotationJSON) bool { return x.Kind == "root" })

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // crossJSON is the cross-certificate that the previous root has signed for the active one.
@@ -16,13 +17,6 @@ type crossJSON struct {
 	Root    string    `json:"root"`
 	Until   time.Time `json:"until"`
 	Stopped bool      `json:"stopped"`
-}
-
-func crossOf(c *chanceryv1.RotationStatus_CrossCertificate) *crossJSON {
-	if c == nil {
-		return nil
-	}
-	return &crossJSON{Signer: c.GetSigner(), Root: c.GetRoot(), Until: c.GetUntil().AsTime(), Stopped: c.GetStopped()}
 }
 
 // crossLines describes the cross-certificate of the root in use.
@@ -35,7 +29,7 @@ func crossLines(s *statusJSON) (l lines) {
 			"`chancery rotate cross-certificate resume` rescues it, but breaks java-spiffe.", c.Signer)
 	default:
 		l.add("New SVIDs carry a cross-certificate from root %s, until the next root rotation or %s.",
-			c.Signer, stamp(c.Until))
+			c.Signer, text.Time(c.Until))
 	}
 	return l
 }

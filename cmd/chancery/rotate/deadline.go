@@ -29,8 +29,8 @@ func deadlineCommand(c *Caller) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("rotate deadline: %w", err)
 			}
-			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "deadline", Deadline: d,
-				Rotation: t.rotation})
+			q := &chanceryv1.ChangeRotationRequest{Change: "deadline", Deadline: d, Rotation: t.rotation}
+			return c.Change(cmd, q)
 		},
 	}
 	t.add(cmd)
@@ -49,7 +49,6 @@ func parseDeadline(reason document.Reason, value string) (*durationpb.Duration, 
 // exposure says how long a stolen key stays trusted, and how to shorten that.
 func exposure(s *statusJSON) (l lines) {
 	x := s.Rotation
-	in := func(t *time.Time) string { return health.Span(max(0, t.Sub(s.Time))) }
 	switch {
 	case x.Reason != string(document.ReasonCompromised):
 		return nil
@@ -59,7 +58,8 @@ func exposure(s *statusJSON) (l lines) {
 	case x.Paused != nil:
 		l.add("THE STOLEN KEY STAYS TRUSTED for as long as the rotation is paused, even past a deadline.")
 	case x.TrustedUntil != nil:
-		l.add("THE STOLEN KEY STAYS TRUSTED for up to %s more, until %s.", in(x.TrustedUntil), stamp(*x.TrustedUntil))
+		l.add("THE STOLEN KEY STAYS TRUSTED for up to %s more, until %s.", s.until(*x.TrustedUntil),
+			text.Time(*x.TrustedUntil))
 	default:
 		l.add("THE STOLEN KEY STAYS TRUSTED until the gates pass, and no time limits that.")
 	}
@@ -72,9 +72,10 @@ func exposure(s *statusJSON) (l lines) {
 		l.add("`chancery rotate retire --dry-run` shows who breaks if the root is removed now.")
 		l = append(l, readersWarning(x)...)
 	case x.Deadline.After(s.Time):
-		l.add("The rotation proceeds without lagging consumers in %s, at %s.", in(x.Deadline), stamp(*x.Deadline))
+		l.add("The rotation proceeds without lagging consumers in %s, at %s.", s.until(*x.Deadline),
+			text.Time(*x.Deadline))
 	default:
-		l.add("The deadline passed at %s; only replicas and connected agents are waited for.", stamp(*x.Deadline))
+		l.add("The deadline passed at %s; only replicas and connected agents are waited for.", text.Time(*x.Deadline))
 	}
 	return l
 }
@@ -87,7 +88,7 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 	}
 	if t := x.TrustedUntil; t != nil {
 		l.add("It has no deadline, so THE STOLEN KEY MAY STAY TRUSTED for up to %s, until %s.",
-			health.Span(max(0, t.Sub(s.Time))), stamp(*t))
+			s.until(*t), text.Time(*t))
 	} else if estimate := x.PhaseEstimate; estimate != nil && *estimate >= 1 {
 		l.add("It has no deadline, so THE STOLEN KEY MAY STAY TRUSTED for as long as a consumer lags. Phase %s alone "+
 			"may take up to %s.", x.Phase, health.Span(time.Duration(*estimate*float64(time.Second))))

@@ -166,7 +166,9 @@ func statusWith(r *chanceryv1.RotationStatus, listed listing) statusJSON {
 	for _, x := range r.GetPast() {
 		s.Past = append(s.Past, rotationOf(x))
 	}
-	s.Cross = crossOf(r.GetCrossCertificate())
+	if c := r.GetCrossCertificate(); c != nil {
+		s.Cross = &crossJSON{c.GetSigner(), c.GetRoot(), c.GetUntil().AsTime(), c.GetStopped()}
+	}
 	if u := r.GetUndo(); u != nil {
 		s.Undo = &undoJSON{u.GetRotation(), u.GetRoot(), u.GetUntil().AsTime()}
 	}
@@ -181,10 +183,11 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 		ID: x.GetId(), Kind: x.GetKind(), Reason: x.GetReason(), Actor: x.GetActor(), FromRoot: x.GetFromRoot(),
 		FromIssuer: x.GetFromIssuer(), ToRoot: x.GetToRoot(), ToIssuer: x.GetToIssuer(),
 		Started: x.GetStarted().AsTime(), Phase: x.GetPhase(), Since: x.GetSince().AsTime(),
-		Latest: timeOf(x.GetLatest()), Paused: timeOf(x.GetPaused()), PausedBy: x.GetPausedBy(), Back: x.GetBack(),
-		Gates: []gateJSON{}, Overrides: []overrideJSON{}, Failure: x.GetTrouble(), Ended: timeOf(x.GetEnded()),
-		Outcome: x.GetOutcome(), PausedBecause: x.GetPausedBecause(),
-		Deadline: timeOf(x.GetDeadline()), TrustedUntil: timeOf(x.GetTrustedUntil()),
+		Latest: rpc.OptionalTime(x.GetLatest()), Deadline: rpc.OptionalTime(x.GetDeadline()),
+		Paused: rpc.OptionalTime(x.GetPaused()), PausedBy: x.GetPausedBy(), PausedBecause: x.GetPausedBecause(),
+		Back: x.GetBack(), Gates: []gateJSON{}, Overrides: []overrideJSON{}, Failure: x.GetTrouble(),
+		TrustedUntil: rpc.OptionalTime(x.GetTrustedUntil()), Ended: rpc.OptionalTime(x.GetEnded()),
+		Outcome: x.GetOutcome(),
 	}
 	if x.GetToDomain() != "" || x.GetPartial() {
 		r.FromDomain = x.GetFromDomain()
@@ -197,7 +200,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 	}
 	for _, g := range x.GetGates() {
 		r.Gates = append(r.Gates, gateJSON{g.GetName(), g.GetPassed(), g.GetOverridden(), g.GetHave(), g.GetWant(),
-			orEmpty(g.GetWaiting()), timeOf(g.GetUntil())})
+			orEmpty(g.GetWaiting()), rpc.OptionalTime(g.GetUntil())})
 	}
 	for _, o := range x.GetOverrides() {
 		r.Overrides = append(r.Overrides, overrideJSON{o.GetGate(), o.GetPhase(), o.GetBecause(), o.GetActor(),
@@ -207,9 +210,11 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 }
 
 func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse, c forecast.Consumers) planJSON {
-	p := planJSON{Kind: q.GetKind(), Reason: q.GetReason(), ToDomain: q.GetToDomain(), FromRoot: r.GetFromRoot(),
-		FromIssuer: r.GetFromIssuer(), NewRoot: r.GetNewRoot(), Phases: []phaseJSON{}, Notes: orEmpty(r.GetNotes())}
-	p.Reason = cmp.Or(p.Reason, "asked")
+	p := planJSON{
+		Kind: q.GetKind(), Reason: cmp.Or(q.GetReason(), "asked"), ToDomain: q.GetToDomain(), FromRoot: r.GetFromRoot(),
+		FromIssuer: r.GetFromIssuer(), NewRoot: r.GetNewRoot(), Phases: []phaseJSON{}, Notes: orEmpty(r.GetNotes()),
+		Breaks: r.GetBreaks(), busy: r.GetBusy(), needsForce: len(r.GetBreaks()) > 0,
+	}
 	if p.FromRoot != "" { // a compromised issuer rotates its root too
 		p.Kind = "root"
 	}
@@ -220,9 +225,6 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 		p.Least += one.Least
 		p.Most += one.Most
 	}
-	p.Breaks = r.GetBreaks()
-	p.busy = r.GetBusy()
-	p.needsForce = len(p.Breaks) > 0
 	p.foresee(r.GetProspect(), c)
 	if p.ToDomain != "" && len(c.OneDomain) > 0 {
 		describe := func(l *adminv1.Laggard) string { return forecast.Who(l) + ": " + l.Why + "; " + l.Remedy }
@@ -261,7 +263,5 @@ func (p *planJSON) foresee(prospect *chanceryv1.RotationProspect, c forecast.Con
 }
 
 func secondsOf(d *durationpb.Duration) float64 { return d.AsDuration().Seconds() }
-
-var timeOf = rpc.OptionalTime
 
 func orEmpty(s []string) []string { return append([]string{}, s...) }

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/admin/portforward"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/rotate/forecast"
@@ -172,4 +173,31 @@ func moreAbout(s *statusJSON, g *gateJSON) (all []string) {
 	}
 	return []string{fmt.Sprintf("INCOMPLETE: %d of these may be known only from a replica's last report%s",
 		lagging.Unlisted, cause)}
+}
+
+// filesAtRisk lists the files that a rotation would wait for if it were not urgent. It returns nil if there are none.
+func (c *Caller) filesAtRisk(ctx context.Context, reason string, p *chanceryv1.RotationProspect) *laggingJSON {
+	if !document.Reason(reason).Urgent() || p.GetPolling() == nil {
+		return nil
+	}
+	return c.list(ctx, &adminv1.ListLaggingRequest{Files: true}).json(0)
+}
+
+// filesAtRiskLines names some of those files. all may be nil.
+func filesAtRiskLines(all *laggingJSON, most int) (l lines) {
+	if all == nil {
+		return nil
+	}
+	l.add("Files at risk: this pace does not wait for programs that poll their files, so these may fail until they do:")
+	shown := all.Consumers[:min(len(all.Consumers), most)]
+	for _, x := range shown {
+		l.add("    - %s", x.who)
+	}
+	if more := uint64(len(all.Consumers)-len(shown)) + all.Unlisted; more > 0 {
+		l.add("    - and %d more; `-o json` lists up to 1,000 from each replica", more)
+	}
+	if len(all.Errors) > 0 || len(shown) == 0 {
+		l.add("    - others, whose replica or agent has not named them")
+	}
+	return l
 }

@@ -1,7 +1,6 @@
 package rotate
 
 import (
-	"context"
 	"encoding/hex"
 	"fmt"
 	"strings"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
@@ -23,23 +23,18 @@ func readmitCommand(c *Caller) *cobra.Command {
 		Use:   "readmit --because TEXT --confirm -c FILE|--admin ADDRESS ROOT",
 		Short: "Allow an external root again after its stolen issuer has expired", Args: cli.OneArg,
 		Long: "The theft of an issuer's key also bars its root. Once that issuer has expired, this command lets a " +
-			"rotation return to\n" +
-			"the root. ROOT is its ID or its certificate file. The issuer's key stays tainted.\n" +
+			"rotation return to\nthe root. ROOT is its ID or its certificate file. The issuer's key stays tainted.\n" +
 			"First make sure that the root's CA has revoked the stolen server's credential, and has signed nothing " +
 			"for it.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := fillReadmit(q, args[0], issuer); err != nil {
 				return fmt.Errorf("rotate readmit: %w", err)
 			}
-			var resp *chanceryv1.RotationStatus
-			err := c.Call(cmd.Context(), "readmit", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
-				resp, err = a.ChangeRotation(ctx, q)
-				return err
-			})
+			resp, err := call(cmd.Context(), c, "readmit", chanceryv1.AdminClient.ChangeRotation, q)
 			if err != nil {
 				return err
 			} else if c.format == "json" {
-				return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "readmit", statusOf(resp))
+				return process.WriteJSON(cmd.OutOrStdout(), statusOf(resp))
 			}
 			var l lines
 			l.add("Root %s is readmitted, but not trusted yet. The stolen issuer's key stays tainted.", q.Root)

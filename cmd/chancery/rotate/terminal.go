@@ -1,10 +1,13 @@
 package rotate
 
 import (
+	"bytes"
+	"fmt"
 	"io"
 	"strings"
 
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // screenOf returns a screen for out, or nil if out is not a terminal that can move its cursor.
@@ -42,4 +45,38 @@ func truncate(line string, width int) string {
 		return line
 	}
 	return string(r[:width-1]) + "…"
+}
+
+// screen redraws lines in place on a terminal.
+type screen struct {
+	out   io.Writer
+	size  func() (width, height int)
+	drawn lines // the lines of the last call
+	rows  int   // the terminal rows that they occupy
+}
+
+// draw replaces the previous lines. It wraps lines to the terminal's width, or truncates them if there are too few
+// rows, because a line that the terminal wrapped would make the row count wrong.
+func (s *screen) draw(l lines) error {
+	width, height := s.size()
+	var b bytes.Buffer
+	if s.rows > 0 {
+		fmt.Fprintf(&b, "\x1b[%dA", s.rows)
+	}
+	visible := lines(collect.Map(l, func(line string) string { return cli.AsShown(s.out, line) })).wrap(width)
+	if len(visible) >= height {
+		visible = l
+	}
+	if len(visible) >= height {
+		visible = append(append(lines{}, visible[:height-2]...),
+			fmt.Sprintf("... and %d more lines: the terminal is too small", len(l)-height+2))
+	}
+	for _, line := range visible {
+		b.WriteString("\r" + truncate(line, width) + "\x1b[K\n")
+	}
+	b.WriteString("\x1b[J") // erase the rest of a longer table
+	s.drawn = l
+	s.rows = len(visible)
+	_, err := s.out.Write(b.Bytes())
+	return err
 }

@@ -1,7 +1,6 @@
 package rotate
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
@@ -93,11 +92,8 @@ func (w *watcher) show(s statusJSON) (finished bool, err error) {
 		return false, w.showProgress(&s)
 	}
 	var x *rotationJSON
-	for i := range s.Past {
-		if w.id == "" || s.Past[i].ID == w.id {
-			x = &s.Past[i]
-			break
-		}
+	if i := slices.IndexFunc(s.Past, func(past rotationJSON) bool { return w.id == "" || past.ID == w.id }); i >= 0 {
+		x = &s.Past[i]
 	}
 	if x != nil && x.Kind == "root" && w.consumers != nil {
 		s.Consumers = w.consumers()
@@ -110,8 +106,7 @@ func (w *watcher) show(s statusJSON) (finished bool, err error) {
 		return true, fmt.Errorf("%s status: rotation %s finished too long ago for the server to know its outcome",
 			w.name, w.id)
 	case x != nil && x.Outcome != document.OutcomeDone:
-		return true, &cli.ExitError{Code: 2,
-			Err: fmt.Errorf("%s status: %s %s was %s", w.name, kindOf(x), x.ID, process.Printable(x.Outcome))}
+		return true, cli.Exitf(2, "%s status: %s %s was %s", w.name, kindOf(x), x.ID, process.Printable(x.Outcome))
 	}
 	return true, nil
 }
@@ -159,26 +154,26 @@ func (w *watcher) showOutcome(s *statusJSON, x *rotationJSON) error {
 
 // showRetry reports that the server did not respond.
 func (w *watcher) showRetry(cause error) error {
-	text := process.Printable(fmt.Sprintf("no response; retrying: %v", cause))
+	line := process.Printable(fmt.Sprintf("no response; retrying: %v", cause))
 	switch {
 	case w.format == "json":
 		return nil
 	case w.screen != nil:
 		below := w.screen.drawn
-		err := w.screen.draw(append(slices.Clip(below), text))
+		err := w.screen.draw(append(slices.Clip(below), line))
 		w.screen.drawn = below // otherwise each retry would add a line
 		return err
 	}
-	return w.printLine(time.Now(), text)
+	return w.printLine(time.Now(), line)
 }
 
 // printLine prints a line unless it repeats the previous one.
-func (w *watcher) printLine(at time.Time, text string) error {
-	if text == w.last {
+func (w *watcher) printLine(at time.Time, line string) error {
+	if line == w.last {
 		return nil
 	}
-	w.last = text
-	_, err := fmt.Fprintf(w.out, "%s  %s\n", stamp(at), text)
+	w.last = line
+	_, err := fmt.Fprintf(w.out, "%s  %s\n", text.Time(at), line)
 	return err
 }
 
@@ -200,38 +195,4 @@ func (w *watcher) printJSON(s *statusJSON) error {
 	}
 	w.last = string(key)
 	return json.NewEncoder(w.out).Encode(s)
-}
-
-// screen redraws lines in place on a terminal.
-type screen struct {
-	out   io.Writer
-	size  func() (width, height int)
-	drawn lines // the lines of the last call
-	rows  int   // the terminal rows that they occupy
-}
-
-// draw replaces the previous lines. It wraps lines to the terminal's width, or truncates them if there are too few
-// rows, because a line that the terminal wrapped would make the row count wrong.
-func (s *screen) draw(l lines) error {
-	width, height := s.size()
-	var b bytes.Buffer
-	if s.rows > 0 {
-		fmt.Fprintf(&b, "\x1b[%dA", s.rows)
-	}
-	visible := lines(collect.Map(l, func(line string) string { return cli.AsShown(s.out, line) })).wrap(width)
-	if len(visible) >= height {
-		visible = l
-	}
-	if len(visible) >= height {
-		visible = append(append(lines{}, visible[:height-2]...),
-			fmt.Sprintf("... and %d more lines: the terminal is too small", len(l)-height+2))
-	}
-	for _, line := range visible {
-		b.WriteString("\r" + truncate(line, width) + "\x1b[K\n")
-	}
-	b.WriteString("\x1b[J") // erase the rest of a longer table
-	s.drawn = l
-	s.rows = len(visible)
-	_, err := s.out.Write(b.Bytes())
-	return err
 }

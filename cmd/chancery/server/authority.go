@@ -28,12 +28,10 @@ func AuthorityCommand() *cobra.Command {
 	init := &cobra.Command{
 		Use: "init -c FILE", Short: "Create a root and an issuer, or adopt plugged-in ones", Args: cli.NoArgs,
 		Long: "Creates the server's authority document with a new root and issuer, or with the plugged-in issuer in " +
-			"the config,\n" +
-			"and writes the roots to roots.pem in the state directory. Existing state is never changed.\n" +
-			"It refuses a plugged-in CA whose ca-crl.pem has revocations that proxies would not enforce.\n" +
+			"the config,\nand writes the roots to roots.pem in the state directory. Existing state is never " +
+			"changed.\nIt refuses a plugged-in CA whose ca-crl.pem has revocations that proxies would not enforce.\n" +
 			"With --root, the root key stays external: only its certificate is stored, and the issuer comes from " +
-			"the\n" +
-			"configured parent CA, or from `authority csr` and `authority import`.",
+			"the\nconfigured parent CA, or from `authority csr` and `authority import`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, roots, err := loadWithRoots(file, root)
 			if err != nil {
@@ -77,8 +75,7 @@ func csrCommand() *cobra.Command {
 		Use: "csr -c FILE|--admin ADDRESS", Short: "Print a CSR for the next issuer, to be signed by an external root",
 		Args: cli.NoArgs,
 		Long: "Generates the next issuer's key in the configured key store and prints a certificate signing request " +
-			"(PEM)\n" +
-			"for the external CA. The same request is printed until its certificate is imported.",
+			"(PEM)\nfor the external CA. The same request is printed until its certificate is imported.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := server.LoadTarget(selected.Config, selected.Socket)
 			if err != nil {
@@ -106,10 +103,8 @@ func importCommand() *cobra.Command {
 		Short: "Activate an issuer certificate signed by an external root",
 		Args:  cli.OneArg,
 		Long: "Imports the certificate issued for the request from `authority csr`, followed by any intermediates. " +
-			"The key,\n" +
-			"key usage, path, root, lifetime and lints are checked; an invalid chain changes nothing. A running " +
-			"server\n" +
-			"signs with the new issuer once connected agents have its CRL, or after 10 s at most.",
+			"The key,\nkey usage, path, root, lifetime and lints are checked; an invalid chain changes nothing. A " +
+			"running server\nsigns with the new issuer once connected agents have its CRL, or after 10 s at most.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			chain, err := readCertificates(args[0])
 			if err != nil {

@@ -70,7 +70,7 @@ func statusCommand(o *options) *cobra.Command {
 			if err := printStatus(cmd.OutOrStdout(), o.Format, st); err != nil || len(st.GetProblems()) == 0 {
 				return err
 			}
-			return &cli.ExitError{Code: 2, Err: errors.New("there are problems")}
+			return cli.Exitf(2, "there are problems")
 		},
 	}
 }
@@ -125,12 +125,12 @@ func (o *options) keepUp(cmd *cobra.Command, next step) error {
 		} else if err == nil {
 			st, err = next(ctx, st)
 		}
-		switch {
-		case err == nil && st.GetChanged():
+		if err == nil && st.GetChanged() {
 			if err := printStatus(cmd.OutOrStdout(), o.Format, st); err != nil {
 				return err
 			}
-			fallthrough
+		}
+		switch {
 		case err == nil:
 			failure = ""
 		case ctx.Err() == nil && err.Error() != failure:

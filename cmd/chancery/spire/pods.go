@@ -1,7 +1,6 @@
 package spire
 
 import (
-	"errors"
 	"io"
 	"strings"
 
@@ -27,7 +26,7 @@ func podsCommand(o *options) *cobra.Command {
 			if err := printPods(cmd.OutOrStdout(), o.Format, resp); err != nil || resp.GetChanged() == 0 {
 				return err
 			}
-			return &cli.ExitError{Code: 2, Err: errors.New("some pods would change")}
+			return cli.Exitf(2, "some pods would change")
 		},
 	}
 	cmd.Flags().StringVar(&q.Namespace, "pod-namespace", "", "compare only the pods of this namespace")

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/text"
@@ -64,11 +65,9 @@ func toJSON(st *adminv1.FollowedStatus) statusJSON {
 // lines is text for people.
 type lines struct{ strings.Builder }
 
-func (l *lines) add(format string, args ...any) {
-	l.WriteString(process.Printable(fmt.Sprintf(format, args...)) + "\n")
-}
+func (l *lines) add(format string, args ...any) { cli.Line(l, format, args...) }
 
-func (l *lines) list(label string, items []string) {
+func (l *lines) list(label string, items ...string) {
 	for _, item := range items[:min(len(items), maxListed)] {
 		l.add("  %-9s %s", label, health.OneLine(item))
 	}
@@ -78,17 +77,16 @@ func (l *lines) list(label string, items []string) {
 }
 
 func (l *lines) authorities(x statusJSON) {
-	var roots []string
-	for _, r := range x.Roots {
-		roots = append(roots, fmt.Sprintf("%s, %s, expires %s", r.ID, r.Subject, text.Time(r.NotAfter)))
-	}
+	roots := collect.Map(x.Roots, func(r rootJSON) string {
+		return fmt.Sprintf("%s, %s, expires %s", r.ID, r.Subject, text.Time(r.NotAfter))
+	})
 	if len(roots) == 0 {
 		roots = []string{"none of its own; it signs under a root of this CA"}
 	}
-	l.list("root", roots)
-	l.list("JWT key", x.JWTKeys)
+	l.list("root", roots...)
+	l.list("JWT key", x.JWTKeys...)
 	if len(x.JWTKeys) == 0 {
-		l.list("JWT key", []string{"none, so SPIRE's JWT-SVIDs are rejected"})
+		l.list("JWT key", "none, so SPIRE's JWT-SVIDs are rejected")
 	}
 }
 
@@ -103,14 +101,14 @@ func printStatus(out io.Writer, format string, st *adminv1.FollowedStatus) error
 	l.authorities(x)
 	switch {
 	case x.URL == "":
-		l.list("endpoint", []string{"none; `spire share` or `spire follow FILE` must bring each of SPIRE's rotations"})
+		l.list("endpoint", "none; `spire share` or `spire follow FILE` must bring each of SPIRE's rotations")
 	case x.LastFetch.IsZero():
-		l.list("endpoint", []string{x.URL + ", polled by the leader"})
+		l.list("endpoint", x.URL+", polled by the leader")
 	default:
-		l.list("endpoint", []string{x.URL + ", last polled at " + text.Time(x.LastFetch)})
+		l.list("endpoint", x.URL+", last polled at "+text.Time(x.LastFetch))
 	}
 	if x.AgentsBehind > 0 {
-		l.list("agents", []string{fmt.Sprintf("%d have not acknowledged the current roots yet", x.AgentsBehind)})
+		l.list("agents", fmt.Sprintf("%d have not acknowledged the current roots yet", x.AgentsBehind))
 	}
 	for _, p := range x.Problems {
 		l.add("Problem: %s.", p)
@@ -137,8 +135,8 @@ func printDrop(out io.Writer, format string, r dropJSON) error {
 		for _, a := range r.Breaks.Agents {
 			agents = append(agents, a.ID+", attested until "+text.Time(a.Expires))
 		}
-		l.list("agent", agents)
-		l.list("identity", r.Breaks.Identities)
+		l.list("agent", agents...)
+		l.list("identity", r.Breaks.Identities...)
 	}
 	return cli.Printf(out, format, r, "%s", &l)
 }

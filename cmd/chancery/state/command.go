@@ -36,8 +36,7 @@ import (
 // Command returns `chancery state`.
 func Command() *cobra.Command {
 	return cli.NewGroup(&cobra.Command{Use: "state", Short: "Export, restore and upgrade the state of a server"},
-		exportCommand(), importCommand(), moveCommand(), recoverCommand(), resealCommand(),
-		upgradeCommand())
+		exportCommand(), importCommand(), moveCommand(), recoverCommand(), resealCommand(), upgradeCommand())
 }
 
 func exportCommand() *cobra.Command {
@@ -46,15 +45,12 @@ func exportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export -c FILE|--admin ADDRESS -o OUT", Short: "Export the sealed authority document to a file",
 		Args: cli.NoArgs,
-		Long: "Writes the authority document to a new file with mode 0600, authenticated and with sealed keys, as " +
-			"in the store.\n" +
-			"`-o -` writes to standard output. It queries the server, which has the document even if the " +
-			"store is\n" +
-			"lost. With -c, it reads the store if no server is running. A remote caller needs the admin role.\n" +
-			"\n" +
+		Long: "Writes the authority document to a new file with mode 0600, authenticated and with sealed keys, as in " +
+			"the store.\n`-o -` writes to standard output. It queries the server, which has the document even if the " +
+			"store is\nlost. With -c, it reads the store if no server is running. A remote caller needs the admin " +
+			"role.\n\n" +
 			"The export does not include the sealing key, keys in key stores or plugged-in files, or logs. " +
-			"docs/operate/recovery.md\n" +
-			"describes what else to back up, and how to restore.",
+			"docs/operate/recovery.md\ndescribes what else to back up, and how to restore.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if out == "" {
 				return errors.New("state export: no output file specified; use -o FILE")
@@ -107,7 +103,7 @@ func checkedExport(ctx context.Context, t server.Target) (checked *adminv1.Check
 		})
 		return checked, err
 	}
-	data, err := take(ctx, t.Settings, process.UserName(uint32(os.Getuid())))
+	data, err := take(ctx, t.Settings, userName())
 	if err != nil {
 		return nil, err
 	}
@@ -116,11 +112,12 @@ func checkedExport(ctx context.Context, t server.Target) (checked *adminv1.Check
 
 // export writes an export and prints a description of it.
 func export(ctx context.Context, t server.Target, path string, stdout, stderr io.Writer) error {
+	exists := fmt.Errorf("%s already exists; choose another file name", path)
 	say := stdout
 	if path == "-" {
 		say = stderr
 	} else if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("%s already exists; choose another file name", path)
+		return exists
 	}
 	checked, err := checkedExport(ctx, t)
 	if err != nil {
@@ -134,7 +131,7 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 	if path == "-" {
 		_, err = stdout.Write(data)
 	} else if err = durable.CreateNew(path, data, 0o600); errors.Is(err, fs.ErrExist) {
-		err = fmt.Errorf("%s already exists; choose another file name", path)
+		err = exists
 	} else if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("directory %s does not exist", filepath.Dir(path))
 	}
@@ -156,11 +153,15 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 	for _, ref := range e.KeyRefs {
 		fmt.Fprintf(say, "  key %s\n", process.Printable(ref))
 	}
-	if dir, err := filepath.Abs(filepath.Dir(path)); path != "-" && err == nil &&
-		!client.IsRemote(t.Address) && dir == filepath.Dir(checked.GetSealingKeyFile()) {
+	dir, err := filepath.Abs(filepath.Dir(path))
+	onServersHost := path != "-" && !client.IsRemote(t.Address)
+	if err == nil && onServersHost && dir == filepath.Dir(checked.GetSealingKeyFile()) {
 		fmt.Fprintf(stderr,
 			"Warning: the sealing key %s is in the same directory. Anyone with both files controls the CA.\n",
 			checked.GetSealingKeyFile())
 	}
 	return nil
 }
+
+// userName returns the name of the user who runs the command.
+func userName() string { return process.UserName(uint32(os.Getuid())) }

@@ -3,15 +3,12 @@ package state
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
-	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -49,19 +46,13 @@ func importCommand() *cobra.Command {
 		Use:   "import -c FILE IN --as NAME --confirm TRUST-DOMAIN",
 		Short: "Restore the state of a server from an export", Args: cli.OneArg,
 		Long: "Restores an exported authority document into the configured store, which must be empty or hold a " +
-			"document of the\n" +
-			"same CA. The restored document, its CRLs and its bundles get higher versions than any seen before, " +
-			"so that no\n" +
-			"server or agent treats them as a rollback. The name in --as is recorded in the audit log and in the " +
-			"document.\n" +
-			"IN may be compressed with gzip; - reads standard input.\n" +
-			"\n" +
-			"Unless the store is empty, stop all servers that use it first. Taints, revocations and evictions in " +
-			"the store are\n" +
-			"kept. Other changes since the export are lost; the command lists those in the store and in the audit " +
-			"log.\n" +
-			"--dry-run prints what would happen and changes nothing. docs/operate/recovery.md has the full " +
-			"procedure.\nFor a planned change of the store, use `chancery state move`.",
+			"document of the\nsame CA. The restored document, its CRLs and its bundles get higher versions than any " +
+			"seen before, so that no\nserver or agent treats them as a rollback. The name in --as is recorded in the " +
+			"audit log and in the document.\nIN may be compressed with gzip; - reads standard input.\n\n" +
+			"Unless the store is empty, stop all servers that use it first. Taints, revocations and evictions in the " +
+			"store are\nkept. Other changes since the export are lost; the command lists those in the store and in " +
+			"the audit log.\n--dry-run prints what would happen and changes nothing. docs/operate/recovery.md has " +
+			"the full procedure.\nFor a planned change of the store, use `chancery state move`.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := server.Load(file)
 			if err != nil {
@@ -100,6 +91,9 @@ func (a *options) check(td string) error {
 	}
 	return nil
 }
+
+// actor names the administrator in the audit log and in the document.
+func (a *options) actor() string { return fmt.Sprintf("%s (%s)", cmp.Or(a.as, "nobody"), userName()) }
 
 // restoring is an import in progress, or one side of a move.
 type restoring struct {
@@ -155,7 +149,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if err != nil {
 		return err
 	}
-	actor := fmt.Sprintf("%s (%s)", cmp.Or(ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
+	actor := ask.actor()
 	next, kept, err := backup.Merge(r.from, seen,
 		document.Import{Time: time.Now().UTC().Truncate(time.Second), Actor: actor, Exported: r.export.Time},
 		r.replaced()...)
@@ -221,10 +215,10 @@ func (r *restoring) read(ctx context.Context, path string) (err error) {
 		path = "on standard input"
 	}
 	r.export, r.from, err = backup.OpenExport(data, r.sealer)
-	if err != nil {
-		return fmt.Errorf("export %s: %w", path, err)
+	if err == nil {
+		err = r.export.CheckDomain(r.from, r.settings.Domain())
 	}
-	if err := r.export.CheckDomain(r.from, r.settings.Domain()); err != nil {
+	if err != nil {
 		return fmt.Errorf("export %s: %w", path, err)
 	}
 	r.settings.InLine(r.from)
@@ -295,45 +289,6 @@ func (r *restoring) withStore(ctx context.Context, f func(store.Document) error)
 	}
 	r.store = st
 	return f(st)
-}
-
-// importName is the prefix of the lease holder's name during an import.
-const importName = "state-import-"
-
-// leaseTime is how long an import keeps replicas from becoming the leader.
-const leaseTime = 30 * time.Second
-
-// checkStopped fails if servers are using the store. Missing one is safe, because writes use compare-and-swap, but that
-// server would keep using the replaced document for a few seconds.
-func (r *restoring) checkStopped(ctx context.Context) error {
-	settings := r.settings.Store()
-	if !settings.Shared() && !r.options.dryRun { // the import holds SQLite's lock
-		return nil
-	}
-	if err := r.askServer(ctx); err != nil || !settings.Shared() {
-		return err
-	}
-	if err := r.readStatusRecords(ctx); err != nil || r.options.dryRun {
-		return err
-	}
-	b := make([]byte, 6)
-	rand.Read(b)
-	holder := importName + hex.EncodeToString(b)
-	held, by, err := r.store.Acquire(ctx, holder, leaseTime)
-	if err != nil {
-		return err
-	}
-	if !held && strings.HasPrefix(by, importName) {
-		return fmt.Errorf(
-			"another `chancery state import` is running on %s, or was interrupted: check its result, and retry in "+
-				"30 s", settings)
-	}
-	if !held && !slices.Contains(r.options.stopped, by) {
-		return fmt.Errorf("replica %s holds the lease of %s: stop all servers that use the store, and retry in 30 s",
-			process.Printable(by), settings)
-	}
-	r.holder = holder
-	return nil
 }
 
 // close releases the lease and closes the store.
@@ -407,11 +362,11 @@ func (r *restoring) replace(ctx context.Context, next *document.Document, sealer
 	} else {
 		err = r.store.Replace(ctx, r.version, next.Version, data)
 	}
-	if err != nil {
-		if got, version, loadErr := r.store.Load(ctx); loadErr != nil || version != next.Version ||
-			string(got) != string(data) {
+	if err != nil { // the write may have succeeded nevertheless
+		got, version, loadErr := r.store.Load(ctx)
+		if loadErr != nil || version != next.Version || string(got) != string(data) {
 			return nil, err
-		} // otherwise the write succeeded despite the error
+		}
 	}
 	return data, nil
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -21,7 +20,6 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/infile"
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/server"
@@ -171,9 +169,8 @@ func (r recovering) openStolen(ctx context.Context, t *backup.Theft) (err error)
 	}
 	s.InLine(r.current)
 	now := time.Now().UTC().Truncate(time.Second)
-	actor := fmt.Sprintf("%s (%s)", cmp.Or(r.options.as, "nobody"), process.UserName(uint32(os.Getuid())))
 	t.Domain = s.Domain()
-	t.By = document.Import{Time: now, Actor: actor, Exported: now}
+	t.By = document.Import{Time: now, Actor: r.options.actor(), Exported: now}
 	t.Secrets = s.ExternalSecrets()
 	t.StolenKeys = string(stolen)
 	t.SealingKey = keys.NewSealingKey()

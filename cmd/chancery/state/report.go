@@ -16,8 +16,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -60,10 +60,10 @@ func (r *restoring) report(
 				"compromised key again.",
 			"Revocations made after the export are lost. Find them in the audit logs " +
 				`(event "admin", detail "revoke") and revoke them again.`,
+			"Roots, issuers and JWT keys made after the export are lost. Their SVIDs are rejected until they are " +
+				"renewed. If the bundle key was rotated since, clients reject this CA " +
+				"(docs/operate/recovery.md#the-bundle-key-is-lost).",
 		}
-		report.Warnings = append(report.Warnings, "Roots, issuers and JWT keys made after the export are lost. Their "+
-			"SVIDs are rejected until they are renewed. If the bundle key was rotated since, clients reject this CA "+
-			"(docs/operate/recovery.md#the-bundle-key-is-lost).")
 		if len(r.from.Machines) > 0 {
 			report.Warnings = append(report.Warnings, "Machines evicted and registrations deleted after the export "+
 				"are back. Find them in the audit logs, and remove them again.")
@@ -126,9 +126,7 @@ func (r *restoring) lacksLog(own *document.LogState) bool {
 }
 
 func (r *restoring) printReport(out io.Writer, report *importReport) {
-	say := func(format string, args ...any) {
-		fmt.Fprintln(out, process.Printable(health.OneLine(fmt.Sprintf(format, args...))))
-	}
+	say := func(format string, args ...any) { cli.Line(out, "%s", health.OneLine(fmt.Sprintf(format, args...))) }
 	e := r.export
 	say("Export of %s: version %d, created %s by replica %s (%s ago).",
 		strings.Join(e.TrustDomains, ", "), e.Version, e.Time.Format(time.RFC3339), e.Replica,
@@ -140,7 +138,7 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
 			if cert, err := a.X509(); err == nil && a.State != document.StateRetiring {
-				say("    %s %s, %s, until %s", a.Kind, a.ID, a.State, cert.NotAfter.UTC().Format(time.RFC3339))
+				say("    %s %s, %s, until %s", a.Kind, a.ID, a.State, text.Time(cert.NotAfter))
 			}
 		}
 	}

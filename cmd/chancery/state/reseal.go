@@ -18,8 +18,7 @@ func resealCommand() *cobra.Command {
 	return o.AddTo(&cobra.Command{
 		Use: "reseal -c FILE|--admin ADDRESS", Short: "Re-encrypt the state with a new sealing key", Args: cli.NoArgs,
 		Long: "Makes the running server seal the state with the first key in the sealing key file. After it " +
-			"succeeds, the other\n" +
-			"keys can be removed from the file. docs/operate/recovery.md has the full procedure.",
+			"succeeds, the other\nkeys can be removed from the file. docs/operate/recovery.md has the full procedure.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := cli.Call(cmd.Context(), o.Server.Path, time.Minute, chanceryv1.NewSealingClient,
 				chanceryv1.SealingClient.ResealState, new(chanceryv1.ResealStateRequest))

@@ -2,6 +2,8 @@ package state
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -84,4 +86,43 @@ func (r *restoring) marked() (uint64, error) {
 		return 0, fmt.Errorf("%w; move it away, and pass the highest known version as --above", err)
 	}
 	return m.Version, nil
+}
+
+// importName is the prefix of the lease holder's name during an import.
+const importName = "state-import-"
+
+// leaseTime is how long an import keeps replicas from becoming the leader.
+const leaseTime = 30 * time.Second
+
+// checkStopped fails if servers are using the store. Missing one is safe, because writes use compare-and-swap, but that
+// server would keep using the replaced document for a few seconds.
+func (r *restoring) checkStopped(ctx context.Context) error {
+	settings := r.settings.Store()
+	if !settings.Shared() && !r.options.dryRun { // the import holds SQLite's lock
+		return nil
+	}
+	if err := r.askServer(ctx); err != nil || !settings.Shared() {
+		return err
+	}
+	if err := r.readStatusRecords(ctx); err != nil || r.options.dryRun {
+		return err
+	}
+	b := make([]byte, 6)
+	rand.Read(b)
+	holder := importName + hex.EncodeToString(b)
+	held, by, err := r.store.Acquire(ctx, holder, leaseTime)
+	if err != nil {
+		return err
+	}
+	if !held && strings.HasPrefix(by, importName) {
+		return fmt.Errorf(
+			"another `chancery state import` is running on %s, or was interrupted: check its result, and retry in "+
+				"30 s", settings)
+	}
+	if !held && !slices.Contains(r.options.stopped, by) {
+		return fmt.Errorf("replica %s holds the lease of %s: stop all servers that use the store, and retry in 30 s",
+			process.Printable(by), settings)
+	}
+	r.holder = holder
+	return nil
 }

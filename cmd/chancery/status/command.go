@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -57,8 +58,8 @@ func Command() *cobra.Command {
 func run(ctx context.Context, socket, again, format string, verbose bool, out io.Writer) error {
 	// A socket may have such a name, so one that exists is used. The exit code and the JSON are those of server.down.
 	if _, missing := os.Stat(socket); missing != nil && hostPort.MatchString(socket) && format != "json" {
-		return &cli.ExitError{Code: 3, Err: fmt.Errorf("status: --admin %s has no scheme; "+
-			"write --admin tls://%[1]s, with the port of adminListen, or the path of the admin socket", socket)}
+		return cli.Exitf(3, "status: --admin %s has no scheme; "+
+			"write --admin tls://%[1]s, with the port of adminListen, or the path of the admin socket", socket)
 	}
 	survey, err := status.Survey(ctx, socket, nil)
 	if errors.Is(err, status.ErrScoped) {
@@ -80,4 +81,16 @@ func run(ctx context.Context, socket, again, format string, verbose bool, out io
 		r.printBrief(out)
 	}
 	return r.Err("status")
+}
+
+// ownCommand matches a sentence that is nothing but a command for the CA that was asked.
+var ownCommand = regexp.MustCompile("Run `(chancery (?:rotate|downstream) [^`]+)`\\.")
+
+// selectServer completes the commands in the remedies with the flags that select the server, so that they run as they
+// are printed.
+func selectServer(findings []health.Finding, flags string) {
+	template := "Run `${1}" + strings.ReplaceAll(flags, "$", "$$") + "`."
+	for i := range findings {
+		findings[i].Remedy = ownCommand.ReplaceAllString(findings[i].Remedy, template)
+	}
 }

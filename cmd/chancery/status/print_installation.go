@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -22,16 +23,8 @@ func (w summary) answers() string {
 	if w.all == nil || len(w.all.Replicas) < 2 {
 		return ""
 	}
-	answered := 0
-	ready := 0
-	for _, r := range w.all.Replicas {
-		if r.Answered {
-			answered++
-			if r.NotReady == "" {
-				ready++
-			}
-		}
-	}
+	answered := collect.Count(w.all.Replicas, func(r status.ReplicaSummary) bool { return r.Answered })
+	ready := collect.Count(w.all.Replicas, func(r status.ReplicaSummary) bool { return r.Answered && r.NotReady == "" })
 	return fmt.Sprintf("%d of %d answered, %d ready%s", answered, len(w.all.Replicas), ready,
 		releaseClause(w.all.Releases.Servers.String()))
 }

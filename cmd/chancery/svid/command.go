@@ -23,9 +23,11 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/svidclient"
 	"github.com/chancery-project/chancery/sds/svidfiles"
+	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
 // fetchTimeout bounds `svid fetch`.
@@ -39,8 +41,7 @@ var reconnect = grpc.ConnectParams{
 
 // Command returns `chancery svid`. If no socket is specified, it tries the given default sockets in order.
 func Command(usual ...string) *cobra.Command {
-	cmd := &cobra.Command{Use: "svid", Short: "Fetch, list and mint SVIDs", Args: cli.Group, RunE: cli.Help}
-	cmd.AddCommand(listCommand(), mintCommand())
+	cmd := cli.NewGroup(&cobra.Command{Use: "svid", Short: "Fetch, list and mint SVIDs"}, listCommand(), mintCommand())
 	f := flags{usual: usual}
 	fetch := &cobra.Command{
 		Use: "fetch [-- RELOAD-COMMAND...]", Short: "Print the caller's SVIDs and bundles once",
@@ -60,9 +61,8 @@ func Command(usual ...string) *cobra.Command {
 	}
 	for _, sub := range []*cobra.Command{fetch, watch} {
 		sub.Flags().Var(&f.verifier, "verifier", verifierUsage)
-		sub.Flags().StringVar(&f.socket, "socket", "",
-			"agent socket; default: $SPIFFE_ENDPOINT_SOCKET, else the first that is listening of "+strings.Join(usual,
-				", "))
+		sub.Flags().StringVar(&f.socket, "socket", "", "agent socket; default: $SPIFFE_ENDPOINT_SOCKET, else the "+
+			"first that is listening of "+strings.Join(usual, ", "))
 		sub.Flags().StringVarP(&f.format, "output", "o", "text",
 			"text, json (watch: one object per line) or pem (includes the private key)")
 		sub.Flags().StringVar(&f.write, "write", "",
@@ -195,4 +195,55 @@ func explain(addr string, err error) error {
 			addr, message)
 	}
 	return fmt.Errorf("querying the agent on %s: %w", addr, err)
+}
+
+// withDirectory names the directory of --write in a call, so that this process replaces its earlier writer, and is
+// replaced by the next. A process that also prints its key names none: replacing the files does not replace that copy.
+func (f *flags) withDirectory(ctx context.Context) context.Context {
+	path, err := filepath.Abs(f.write)
+	if f.write == "" || f.format == "pem" || err != nil {
+		return ctx
+	}
+	d := delivery.Directory{Path: path}
+	if info, err := os.Stat(path); err == nil {
+		if id, ok := sys.IDOf(info); ok {
+			d.ID = fmt.Sprintf("%d:%d", id.Device, id.Inode)
+		}
+	}
+	return delivery.WithDirectory(ctx, d)
+}
+
+// declareDirectory is a unary interceptor that adds the directory to acknowledgments.
+func (f *flags) declareDirectory(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
+	next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	return next(f.withDirectory(ctx), method, request, reply, conn, opts...)
+}
+
+const verifierUsage = "the program that uses the key and roots, such as openssl/3.5; rotations to new " +
+	"algorithms wait for unknown ones"
+
+// verifierFlag is the value of --verifier.
+type verifierFlag string
+
+// String implements pflag.Value.
+func (v *verifierFlag) String() string { return string(*v) }
+
+// Type implements pflag.Value.
+func (v *verifierFlag) Type() string { return "string" }
+
+// Set implements pflag.Value.
+func (v *verifierFlag) Set(s string) error {
+	if *v = verifierFlag(verifiers.Parse(s).ID()); *v == "" {
+		return errors.New(
+			"expected envoy, go, openssl or another program in docs/integrations/verifiers.md, as PROGRAM/MAJOR.MINOR")
+	}
+	return nil
+}
+
+// of returns the program to declare to the agent. If the key stays in this process, no other program uses the SVID.
+func (v verifierFlag) of(exportsKey bool) string {
+	if v == "" && !exportsKey {
+		return verifiers.Self().ID()
+	}
+	return string(v)
 }

@@ -215,11 +215,10 @@ func (s *sink) kept(offered []spiffeid.ID) (int, error) {
 // keptFirst makes the identity of the files the default one of a response.
 func (s *sink) keptFirst(r response) (response, error) {
 	i, err := s.kept(collect.Map(r.SVIDs, func(svid *x509svid.SVID) spiffeid.ID { return svid.ID }))
-	if err == nil {
-		svids := slices.Concat(r.SVIDs[i:i+1], r.SVIDs[:i], r.SVIDs[i+1:])
-		r.X509Context = &workloadapi.X509Context{SVIDs: svids, Bundles: r.Bundles}
+	if err != nil {
+		return r, err
 	}
-	return r, err
+	return r.with(slices.Concat(r.SVIDs[i:i+1], r.SVIDs[:i], r.SVIDs[i+1:])...), nil
 }
 
 // job returns the function that puts a response to use and reports the result to the agent. It may be called again

@@ -59,7 +59,7 @@ func listCommand() *cobra.Command {
 			if err := printListed(cmd.OutOrStdout(), o.Format, svids, len(missing) > 0); err != nil || len(missing) == 0 {
 				return err
 			}
-			return &cli.ExitError{Code: 2, Err: fmt.Errorf("svid list: INCOMPLETE: %s", strings.Join(missing, "; "))}
+			return cli.Exitf(2, "svid list: INCOMPLETE: %s", strings.Join(missing, "; "))
 		},
 	})
 }

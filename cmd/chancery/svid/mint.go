@@ -53,10 +53,7 @@ func mintCommand() *cobra.Command {
 			if len(f.request.Audiences) > 0 {
 				mint = f.token
 			}
-			if err := mint(cmd); err != nil {
-				return fmt.Errorf("svid mint: %w", err)
-			}
-			return nil
+			return cli.Prefix("svid mint", mint(cmd))
 		},
 	}
 	f.server.Add(cmd)

@@ -17,6 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // ackTimeout bounds an acknowledgment.
@@ -62,15 +64,8 @@ func (s *extrasStream) RecvMsg(m any) error {
 func (e extras) fileCRLs() [][]byte { return slices.Concat(e.crls, e.details.GetRootCrls()) }
 
 func (e extras) parseCRLs() ([]*x509.RevocationList, error) {
-	var out []*x509.RevocationList
-	for _, der := range e.crls {
-		list, err := x509.ParseRevocationList(der)
-		if err != nil {
-			return nil, fmt.Errorf("parsing a CRL in the agent's response: %w", err)
-		}
-		out = append(out, list)
-	}
-	return out, nil
+	all, err := collect.TryMap(e.crls, x509.ParseRevocationList)
+	return all, cli.Prefix("parsing a CRL in the agent's response", err)
 }
 
 // acknowledge tells the agent that the response is in use, or why it is not.
@@ -115,8 +110,7 @@ func (r response) choose(id, hint string) (response, error) {
 		has := s.ID.TrustDomain().Name()
 		sameDomain := domain == "" || domain == has || (r.isLocal(domain) && r.isLocal(has))
 		if (id == "" || (sameDomain && s.ID.Path() == "/"+path)) && (hint == "" || hint == s.Hint) {
-			r.X509Context = &workloadapi.X509Context{SVIDs: []*x509svid.SVID{s}, Bundles: r.Bundles}
-			return r, nil
+			return r.with(s), nil
 		}
 		offered = append(offered, fmt.Sprintf("%s (hint %q)", s.ID, s.Hint))
 	}
@@ -138,4 +132,9 @@ func (r response) roots(federated bool) []*x509.Certificate {
 		}
 	}
 	return out
+}
+
+// with returns the response with other SVIDs. The first is the default one.
+func (r response) with(svids ...*x509svid.SVID) response {
+	return response{&workloadapi.X509Context{SVIDs: svids, Bundles: r.Bundles}, r.extras}
 }

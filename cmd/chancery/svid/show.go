@@ -10,6 +10,7 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -75,11 +76,9 @@ func toJSON(c *workloadapi.X509Context, crls []*x509.RevocationList) svidsJSON {
 		})
 	}
 	for _, b := range c.Bundles.Bundles() {
-		var certs []string
-		for _, r := range b.X509Authorities() {
-			certs = append(certs, string(trust.EncodeCertificates(r)))
-		}
-		j.Bundles[b.TrustDomain().Name()] = certs
+		j.Bundles[b.TrustDomain().Name()] = collect.Map(b.X509Authorities(), func(root *x509.Certificate) string {
+			return string(trust.EncodeCertificates(root))
+		})
 	}
 	for _, l := range crls {
 		list := crlJSON{l.Issuer.String(), fmt.Sprint(l.Number), l.ThisUpdate.UTC(), l.NextUpdate.UTC(), []string{}}
@@ -94,8 +93,7 @@ func toJSON(c *workloadapi.X509Context, crls []*x509.RevocationList) svidsJSON {
 func showText(out io.Writer, c *workloadapi.X509Context, crls []*x509.RevocationList) {
 	for _, s := range c.SVIDs {
 		leaf := s.Certificates[0]
-		state := fmt.Sprintf("valid  %s to %s (%s left)",
-			leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339),
+		state := fmt.Sprintf("valid  %s to %s (%s left)", text.Time(leaf.NotBefore), text.Time(leaf.NotAfter),
 			text.Duration(max(0, time.Until(leaf.NotAfter).Round(time.Second))))
 		if checkRevoked(s, crls) != nil {
 			state = "REVOKED"
@@ -106,12 +104,12 @@ func showText(out io.Writer, c *workloadapi.X509Context, crls []*x509.Revocation
 	for _, b := range c.Bundles.Bundles() {
 		for _, r := range b.X509Authorities() {
 			fmt.Fprintf(out, "trusts %s by %s until %s\n", b.TrustDomain().Name(),
-				process.Printable(r.Subject.String()), r.NotAfter.UTC().Format(time.RFC3339))
+				process.Printable(r.Subject.String()), text.Time(r.NotAfter))
 		}
 	}
 	for _, l := range crls {
 		fmt.Fprintf(out, "CRL %s of %s revokes %d, until %s\n", l.Number, process.Printable(l.Issuer.String()),
-			len(l.RevokedCertificateEntries), l.NextUpdate.UTC().Format(time.RFC3339))
+			len(l.RevokedCertificateEntries), text.Time(l.NextUpdate))
 	}
 }
 

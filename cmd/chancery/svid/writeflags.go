@@ -58,8 +58,9 @@ func reloadArgs(cmd *cobra.Command, args []string) error {
 
 // checkWrite validates the flags that select and write an SVID. command is the reload command.
 func (f *flags) checkWrite(cmd *cobra.Command, command []string) (err error) {
-	if _, err := spiffeid.FromString(f.id); f.id != "" && err != nil &&
-		(f.id[0] != '/' || spiffeid.ValidatePath(f.id) != nil) {
+	_, notID := spiffeid.FromString(f.id)
+	isPath := strings.HasPrefix(f.id, "/") && spiffeid.ValidatePath(f.id) == nil
+	if f.id != "" && notID != nil && !isPath {
 		return fmt.Errorf("invalid --id %q: expected a SPIFFE ID, or a path such as /web", f.id)
 	}
 	w := &f.writeFlags

@@ -20,8 +20,8 @@ import (
 
 // Timeouts. An import writes to the store, and a refresh may fetch many domains, a few at a time.
 const (
-	timeout     = 30 * time.Second
-	longerStill = 3 * time.Minute
+	timeout        = 30 * time.Second
+	refreshTimeout = 3 * time.Minute
 )
 
 // ask makes one call to the server, and prefixes its error with the subcommand.
@@ -42,8 +42,7 @@ func Command(dev string) *cobra.Command {
 	cmd := cli.NewGroup(&cobra.Command{
 		Use: "trust", Short: "Manage trusted roots, federation and migrations",
 		Long: "Shows the trust domains whose roots the server has, and imports or removes those of federated " +
-			"domains.\n" +
-			"See docs/clusters/federation.md.",
+			"domains.\nSee docs/clusters/federation.md.",
 	})
 	for _, build := range []func(*adminflags.Options) *cobra.Command{
 		listCommand, showCommand, diffCommand, exportCommand, importCommand, refreshCommand, forgetCommand,
@@ -58,10 +57,8 @@ func listCommand(o *adminflags.Options) *cobra.Command {
 	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the trusted domains", Args: cli.NoArgs,
 		Long: "Prints each trust domain with its relation (own; kin, the other domain of a migration; former; " +
-			"federated), number of\n" +
-			"roots, bundle sequence (spiffe_sequence), age, next refresh and last " +
-			"error. Only the\n" +
-			"leader fetches bundles and knows the last two; `chancery replica list` shows which server that is.",
+			"federated), number of\nroots, bundle sequence (spiffe_sequence), age, next refresh and last error. Only " +
+			"the\nleader fetches bundles and knows the last two; `chancery replica list` shows which server that is.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := fetchDomains(cmd, o, "")
 			if err != nil {
@@ -77,8 +74,7 @@ func showCommand(o *adminflags.Options) *cobra.Command {
 		Use: "show DOMAIN -c FILE|--admin ADDRESS", Short: "Show the roots of a trust domain and their source",
 		Args: cli.OneArg,
 		Long: "Prints each root with its subject key identifier, expiry and SHA-256 fingerprint, who imported the " +
-			"bundle and when,\n" +
-			"and the state of the federation relationship.",
+			"bundle and when,\nand the state of the federation relationship.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkDomain("show", args[0]); err != nil {
 				return err
@@ -98,9 +94,8 @@ func diffCommand(o *adminflags.Options) *cobra.Command {
 		Short: "Compare a trust domain's roots with a file or the previous bundle",
 		Args:  cli.OneOrTwoArgs,
 		Long: "Compares the server's bundle (-) with a file (+): a SPIFFE bundle in JSON, roots in PEM, or - for " +
-			"standard input.\n" +
-			"Without a file, compares a federated domain's previous bundle (-) with the current one (+).\n" +
-			"Exit code: 0 the roots are the same, 2 they differ, 1 an error.",
+			"standard input.\nWithout a file, compares a federated domain's previous bundle (-) with the current one " +
+			"(+).\nExit code: 0 the roots are the same, 2 they differ, 1 an error.",
 		RunE: func(cmd *cobra.Command, args []string) error { return diff(cmd, o, args) },
 	})
 }
@@ -121,8 +116,9 @@ func exportCommand(o *adminflags.Options) *cobra.Command {
 			}
 			domain := ""
 			if len(args) > 0 {
-				if domain = args[0]; checkDomain("export", domain) != nil {
-					return checkDomain("export", domain)
+				domain = args[0]
+				if err := checkDomain("export", domain); err != nil {
+					return err
 				}
 			}
 			resp, err := fetchDomains(cmd, o, domain)
@@ -160,8 +156,7 @@ func refreshCommand(o *adminflags.Options) *cobra.Command {
 		Use: "refresh [DOMAIN] -c FILE|--admin ADDRESS", Short: "Fetch the bundles of federated trust domains now",
 		Args: cli.MaybeOneArg,
 		Long: "Fetches the bundle of one federated trust domain, or of all that are configured, and waits for the " +
-			"result.\n" +
-			"Exit code: 0 all were fetched, 1 a fetch failed or the server is unreachable.",
+			"result.\nExit code: 0 all were fetched, 1 a fetch failed or the server is unreachable.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q := new(chanceryv1.RefreshTrustRequest)
 			if len(args) > 0 {
@@ -170,7 +165,7 @@ func refreshCommand(o *adminflags.Options) *cobra.Command {
 				}
 				q.TrustDomain = args[0]
 			}
-			resp, err := ask(cmd, o, longerStill, chanceryv1.AdminClient.RefreshTrust, q)
+			resp, err := ask(cmd, o, refreshTimeout, chanceryv1.AdminClient.RefreshTrust, q)
 			if err != nil {
 				return err
 			}
@@ -196,9 +191,8 @@ func forgetCommand(o *adminflags.Options) *cobra.Command {
 		Use: "forget DOMAIN -c FILE|--admin ADDRESS", Short: "Remove the bundle of a federated trust domain",
 		Args: cli.OneArg,
 		Long: "Removes a federated bundle, so that the domain's identities are no longer accepted. A domain that is " +
-			"in the config\n" +
-			"would be fetched again: remove it there first. Its bundle then goes by itself, or at once with this " +
-			"command.",
+			"in the config\nwould be fetched again: remove it there first. Its bundle then goes by itself, or at " +
+			"once with this command.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkDomain("forget", args[0]); err != nil {
 				return err

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -122,11 +122,11 @@ func diff(cmd *cobra.Command, o *adminflags.Options, args []string) error {
 		return err
 	}
 	if len(gone)+len(came) > 0 {
-		return &cli.ExitError{Code: 2, Err: errors.New("trust diff: the roots differ")}
+		return cli.Exitf(2, "trust diff: the roots differ")
 	}
 	return nil
 }
 
 func without(all, other []*x509.Certificate) []*x509.Certificate {
-	return slices.DeleteFunc(slices.Clone(all), func(c *x509.Certificate) bool { return slices.ContainsFunc(other, c.Equal) })
+	return collect.Filter(all, func(c *x509.Certificate) bool { return !slices.ContainsFunc(other, c.Equal) })
 }

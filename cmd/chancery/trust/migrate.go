@@ -20,24 +20,20 @@ func MigrateCommand(dev string) *cobra.Command {
 	cmd := cli.NewGroup(&cobra.Command{
 		Use: "migrate", Short: "Move all identities to another trust domain",
 		Long: "Moves all identities to another trust domain with its own root, in phases: accept (both domains are " +
-			"trusted), issue\n" +
-			"(some identities have the new one), only (all have it), retire (the old root is removed). Nothing " +
-			"restarts, no\n" +
-			"connection is lost, and `rollback` goes back. See docs/operate/migration.md.",
+			"trusted), issue\n(some identities have the new one), only (all have it), retire (the old root is " +
+			"removed). Nothing restarts, no\nconnection is lost, and `rollback` goes back. See " +
+			"docs/operate/migration.md.",
 	})
 	ask := func() *rotate.Caller { return rotate.NewCaller(name, dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), rotate.IssueCommand(ask(), "migration", "the new domain"),
 		rotate.OverrideCommand(ask()), ask().SkipCommand())
 	cmd.AddCommand(rotate.StatusCommand(ask(),
 		"Show the current migration and what it waits for",
-		"Prints the phase of the current migration, what its gates wait for, and what still presents, names "+
-			"or allows the old\n"+
-			"domain. If none is in progress, prints the outcomes of the last migrations and rotations.\n"+
-			"\n"+
-			"With -w it watches until the migration finishes. The exit code is then 0 if it is done or none was "+
-			"ever started, 2 if\n"+
-			"it was aborted or rolled back, and 1 on an error or interrupt. If none is in progress, it is that of "+
-			"the last one."))
+		"Prints the phase of the current migration, what its gates wait for, and what still presents, names or allows "+
+			"the old\ndomain. If none is in progress, prints the outcomes of the last migrations and rotations.\n\n"+
+			"With -w it watches until the migration finishes. The exit code is then 0 if it is done or none was ever "+
+			"started, 2 if\nit was aborted or rolled back, and 1 on an error or interrupt. If none is in progress, it "+
+			"is that of the last one."))
 	for _, c := range changes {
 		cmd.AddCommand(rotate.ChangeCommand(ask(), c.name, c.short, c.long))
 	}
@@ -56,12 +52,11 @@ var changes = []struct{ name, short, long string }{
 			"migrate rollback`."},
 	{"rollback", "Return to the old domain",
 		"Gives all identities the old domain again, from any phase. In retire, and for rotation.undoFor after the " +
-			"migration,\n" +
-			"it starts the reverse migration, in which the old domain gets a new root."},
+			"migration,\nit starts the reverse migration, in which the old domain gets a new root."},
 }
 
-// where holds the flags that name a migration's target.
-type where struct {
+// targetFlags holds the flags that name a migration's target.
+type targetFlags struct {
 	to      string
 	now     bool
 	newRoot rotate.NewRootFlag
@@ -72,7 +67,7 @@ type where struct {
 func withTarget(
 	c *rotate.Caller, run func(*cobra.Command, *chanceryv1.StartRotationRequest) error, cmd *cobra.Command,
 ) *cobra.Command {
-	var w where
+	var w targetFlags
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		q, err := w.request()
 		if err != nil {
@@ -90,7 +85,7 @@ func withTarget(
 	return cmd
 }
 
-func (w *where) request() (*chanceryv1.StartRotationRequest, error) {
+func (w *targetFlags) request() (*chanceryv1.StartRotationRequest, error) {
 	to, err := trust.ParseDomain(w.to)
 	switch {
 	case w.to == "":
@@ -116,8 +111,7 @@ func planCommand(c *rotate.Caller) *cobra.Command {
 		Use:   "plan --to DOMAIN [--new-root ROOT] [--now] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Show what a migration would do, and what to change first",
 		Args:  cli.NoArgs,
-		Long: "Prints how long a migration should take, what it waits for, and what else to " +
-			"change.\n" +
+		Long: "Prints how long a migration should take, what it waits for, and what else to change.\n" +
 			"It changes nothing.",
 	})
 }
@@ -127,9 +121,7 @@ func startCommand(c *rotate.Caller) *cobra.Command {
 		Use:   "start --to DOMAIN [--new-root ROOT] [--now] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Start a migration", Args: cli.NoArgs,
 		Long: "Starts a migration and returns. Run `chancery trust migrate plan` first, and `chancery trust migrate " +
-			"status -w` to\n" +
-			"watch. By default all identities move as soon as both domains are trusted. With --share or " +
-			"--namespace only some move,\n" +
-			"and the rest after `chancery trust migrate issue`.",
+			"status -w` to\nwatch. By default all identities move as soon as both domains are trusted. With --share " +
+			"or --namespace only some move,\nand the rest after `chancery trust migrate issue`.",
 	})
 }

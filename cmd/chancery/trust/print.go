@@ -57,11 +57,9 @@ type relationshipJSON struct {
 	Error          string     `json:"error,omitempty"`   // of the last try
 }
 
-var timeOf = rpc.OptionalTime
-
 func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
 	x := domainJSON{TrustDomain: d.GetTrustDomain(), Standing: d.GetStanding(), Roots: []rootJSON{},
-		Since: timeOf(d.GetSince()), From: d.GetActor()}
+		Since: rpc.OptionalTime(d.GetSince()), From: d.GetActor()}
 	switch b, err := parse(d.GetTrustDomain(), d.GetBundle()); {
 	case err != nil:
 		x.Failure = err.Error()
@@ -77,8 +75,8 @@ func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
 		x.Relationship = &relationshipJSON{
 			URL: r.GetUrl(), Profile: r.GetProfile(), EndpointID: r.GetEndpointSpiffeId(),
 			RefreshSeconds: r.GetRefreshHint().AsDuration().Seconds(),
-			LastSuccess:    timeOf(r.GetLastSuccess()), LastTry: timeOf(r.GetLastTry()), NextTry: timeOf(r.GetNextTry()),
-			Error: r.GetError(),
+			LastSuccess:    rpc.OptionalTime(r.GetLastSuccess()), LastTry: rpc.OptionalTime(r.GetLastTry()),
+			NextTry: rpc.OptionalTime(r.GetNextTry()), Error: r.GetError(),
 		}
 	}
 	return x
@@ -100,15 +98,14 @@ func rootsOf(certs []*x509.Certificate) []rootJSON {
 	all := []rootJSON{}
 	for _, c := range certs {
 		sum := sha256.Sum256(c.Raw)
-		all = append(all, rootJSON{pki.ID(c), c.Subject.String(), c.NotBefore.UTC(), c.NotAfter.UTC(), hex.EncodeToString(sum[:])})
+		all = append(all,
+			rootJSON{pki.ID(c), c.Subject.String(), c.NotBefore.UTC(), c.NotAfter.UTC(), hex.EncodeToString(sum[:])})
 	}
 	return all
 }
 
 // oneLine makes untrusted text safe to print on one line.
 func oneLine(s string) string { return process.Printable(health.OneLine(s)) }
-
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 func printList(out io.Writer, format string, domains []*chanceryv1.TrustedDomain, now time.Time) error {
 	all := []domainJSON{}
@@ -186,9 +183,9 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 		l.add("  bundle    there is none yet")
 	case x.From != "":
 		l.add("  bundle    number %s, stored at %s (%s ago), from %s",
-			x.number(), stamp(*x.Since), x.age(now), x.From)
+			x.number(), text.Time(*x.Since), x.age(now), x.From)
 	default:
-		l.add("  bundle    number %s, with a root of %s (%s ago)", x.number(), stamp(*x.Since), x.age(now))
+		l.add("  bundle    number %s, with a root of %s (%s ago)", x.number(), text.Time(*x.Since), x.age(now))
 	}
 	if r := x.Relationship; r != nil {
 		how := r.Profile
@@ -197,9 +194,9 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 		}
 		l.add("  endpoint  %s (%s)", r.URL, how)
 		if r.LastTry != nil && r.LastSuccess != nil {
-			l.add("  fetched   at %s; last tried at %s", stamp(*r.LastSuccess), stamp(*r.LastTry))
+			l.add("  fetched   at %s; last tried at %s", text.Time(*r.LastSuccess), text.Time(*r.LastTry))
 		} else if r.LastTry != nil {
-			l.add("  fetched   not since this server started; last tried at %s", stamp(*r.LastTry))
+			l.add("  fetched   not since this server started; last tried at %s", text.Time(*r.LastTry))
 		}
 		l.add("  next      %s", x.next(now))
 	}
@@ -220,7 +217,7 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 }
 
 func (r *rootJSON) line() string {
-	return fmt.Sprintf("%s, %s, expires %s", r.ID, r.Subject, stamp(r.NotAfter))
+	return fmt.Sprintf("%s, %s, expires %s", r.ID, r.Subject, text.Time(r.NotAfter))
 }
 
 // printBundle prints a bundle for others to read.
@@ -276,7 +273,7 @@ func printImported(out io.Writer, format string, before, b *spiffebundle.Bundle,
 	warnings := pki.OfOtherDomains(b.Domain.String(), b.Roots)
 	for _, r := range rootsOf(b.Roots) {
 		if time.Now().After(r.NotAfter) {
-			warnings = append(warnings, fmt.Sprintf("root %s expired at %s", r.ID, stamp(r.NotAfter)))
+			warnings = append(warnings, fmt.Sprintf("root %s expired at %s", r.ID, text.Time(r.NotAfter)))
 		}
 	}
 	gone := rootsOf(without(before.Roots, b.Roots))

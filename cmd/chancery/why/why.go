@@ -118,7 +118,7 @@ func exitWith(v why.Verdict) error {
 	case why.Unhealthy:
 		return errors.New("why: found a problem")
 	case why.Incomplete:
-		return &cli.ExitError{Code: exitIncomplete, Err: errors.New("why: the answer is incomplete")}
+		return cli.Exitf(exitIncomplete, "why: the answer is incomplete")
 	}
 	return nil
 }

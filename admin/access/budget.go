@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
@@ -34,4 +35,50 @@ func overBudget(ctx context.Context, actor string) bool {
 	}
 	_, ok := reads.Allow(actor)
 	return !ok
+}
+
+// recordEvery is the minimum interval between audit records for the same actor and read.
+const recordEvery = time.Hour
+
+// maxReads bounds the remembered reads.
+const maxReads = 4096
+
+// ReadLog records frequent reads, such as those by monitoring, in the audit log: once an hour for each actor and read.
+// It appends asynchronously, so that status can still report an audit log that cannot be written.
+type ReadLog struct {
+	log *audit.Log
+
+	mu       sync.Mutex // guards recorded
+	recorded map[[2]string]time.Time
+}
+
+// NewReadLog returns a ReadLog that appends to log.
+func NewReadLog(log *audit.Log) *ReadLog {
+	return &ReadLog{log: log, recorded: map[[2]string]time.Time{}}
+}
+
+// Record records a read, unless it was recorded within the last hour. The audit log reports its own write errors.
+func (n *ReadLog) Record(actor, what string) {
+	if n.due(actor, what) {
+		_ = n.log.AppendAsync(audit.Record{
+			Event: audit.Admin, Actor: actor, Outcome: audit.OutcomeRead, Detail: what + " (noted once an hour)",
+		})
+	}
+}
+
+// due reports whether a read should be recorded, and remembers it. When the map is full it forgets everything, which
+// only causes earlier records.
+func (n *ReadLog) due(actor, what string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	key := [2]string{actor, what}
+	last, ok := n.recorded[key]
+	if ok && time.Since(last) < recordEvery {
+		return false
+	}
+	if !ok && len(n.recorded) >= maxReads {
+		clear(n.recorded)
+	}
+	n.recorded[key] = time.Now()
+	return true
 }

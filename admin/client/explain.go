@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -93,4 +94,31 @@ func SocketHint(path string) string {
 		return "; for a network address, write tls://HOST:PORT with the port of adminListen"
 	}
 	return ""
+}
+
+// ErrUnreachable matches the errors of remote servers that accept no connection.
+var ErrUnreachable = errors.New("the server is unreachable")
+
+// Unreachable returns an error with the text of err that also matches ErrUnreachable.
+func Unreachable(err error) error { return unreachableError{err} }
+
+// PodError is why a server's pod cannot be dialed.
+type PodError struct {
+	Err     error
+	Created time.Time
+}
+
+// Error returns the text of Err.
+func (e *PodError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
+func (e *PodError) Unwrap() error { return e.Err }
+
+type unreachableError struct{ error }
+
+func (e unreachableError) Unwrap() []error { return []error{ErrUnreachable, e.error} }
+
+func cannotConnect(server string, cause error) error {
+	return Unreachable(fmt.Errorf("cannot connect to the server at %s; check that it is running, and that this is its "+
+		"adminListen address: %w", server, cause))
 }

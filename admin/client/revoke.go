@@ -162,7 +162,7 @@ func awaitDelivery[R revocationReport](
 	return awaitDeliveryAt(ctx, conn, address, wait, call)
 }
 
-// awaitDeliveryAt is follow with a connection to one replica of the address.
+// awaitDeliveryAt is awaitDelivery with a connection to one replica of the address.
 func awaitDeliveryAt[R revocationReport](
 	ctx context.Context, conn *Conn, address string, wait *durationpb.Duration,
 	call func(context.Context, chanceryv1.AdminClient) (R, bool, error),

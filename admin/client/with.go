@@ -40,8 +40,7 @@ func Probe(ctx context.Context, path string) error {
 // With calls f with a client for a running server, and makes gRPC errors readable.
 func With(ctx context.Context, path string, timeout time.Duration,
 	f func(context.Context, chanceryv1.AdminClient) error) error {
-	return WithConn(ctx, path, timeout, func(ctx context.Context,
-		conn *grpc.ClientConn) error {
+	return WithConn(ctx, path, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return f(ctx, chanceryv1.NewAdminClient(conn))
 	})
 }

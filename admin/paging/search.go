@@ -85,3 +85,13 @@ func Fingerprint(key []byte) uint64 {
 	sum := sha256.Sum256(key)
 	return binary.BigEndian.Uint64(sum[:])
 }
+
+// Nearest returns the limit rows that are nearest to a cursor. The rows are sorted, and all come after the cursor or,
+// with backward, before it.
+func Nearest[T any](rows []T, limit uint32, backward bool) []T {
+	n := int(min(int64(len(rows)), int64(limit)))
+	if backward {
+		return rows[len(rows)-n:]
+	}
+	return rows[:n]
+}

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -19,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/roles"
 	"github.com/chancery-project/chancery/ca/advice"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -152,13 +152,8 @@ type pod struct {
 
 // pods reads the named pods, and returns the ready ones first.
 func (c *cluster) pods(ctx context.Context, names []string) []pod {
-	pods := make([]pod, len(names))
-	var wg sync.WaitGroup
-	for i, name := range names {
-		wg.Go(func() { pods[i] = c.pod(ctx, name) })
-	}
-	wg.Wait()
-	ready := slices.DeleteFunc(slices.Clone(pods), func(p pod) bool { return !p.ready })
+	pods, _ := client.Each(names, func(name string) (pod, error) { return c.pod(ctx, name), nil })
+	ready := collect.Filter(pods, func(p pod) bool { return p.ready })
 	return append(ready, slices.DeleteFunc(pods, func(p pod) bool { return p.ready })...)
 }
 

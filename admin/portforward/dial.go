@@ -18,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -40,7 +41,7 @@ type sharedClient struct {
 	session *session
 }
 
-// clients holds a *client for each Address, because commands that watch dial again for each poll.
+// clients holds a *sharedClient for each Address, because commands that watch dial again for each poll.
 var clients sync.Map
 
 func open(ctx context.Context, address string) (*sharedClient, error) {
@@ -93,13 +94,10 @@ func resolve(ctx context.Context, address string) ([]client.Target, error) {
 			return nil, err
 		}
 	}
-	var targets []client.Target
-	for _, p := range pods {
-		targets = append(targets, client.Target{
-			Name: p.name, Dial: func(ctx context.Context) (*client.Conn, error) { return c.dial(ctx, p, roots) },
-		})
-	}
-	return targets, nil
+	return collect.Map(pods, func(p pod) client.Target {
+		dial := func(ctx context.Context) (*client.Conn, error) { return c.dial(ctx, p, roots) }
+		return client.Target{Name: p.name, Dial: dial}
+	}), nil
 }
 
 // dial connects at once, so that a failure leads to the next pod, and gives that connection to gRPC as its first.

@@ -179,8 +179,7 @@ func (a *Answer) FetchClusters(ctx context.Context, conn grpc.ClientConnInterfac
 
 // fetchHierarchy returns what one replica knows of the CAs below and above it.
 func fetchHierarchy(ctx context.Context, conn grpc.ClientConnInterface) (*adminv1.ListDownstreamResponse, error) {
-	return adminv1.NewDownstreamClient(conn).ListDownstream(ctx, new(adminv1.ListDownstreamRequest),
-		largeResponse)
+	return adminv1.NewDownstreamClient(conn).ListDownstream(ctx, new(adminv1.ListDownstreamRequest), largeResponse)
 }
 
 // SurveyClusters asks every replica that an address reaches for its downstream clusters. It fails only if none answers.

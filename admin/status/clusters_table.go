@@ -72,10 +72,8 @@ func (c Cluster) cells(now time.Time) []string {
 	if !c.Reports() {
 		return []string{c.Name, c.State, contact, "", issuer, "", "", ""}
 	}
-	var roots []string
-	for _, id := range c.Roots[:min(len(c.Roots), maxRoots)] {
-		roots = append(roots, text.Clip(id, shortRoot))
-	}
+	shown := c.Roots[:min(len(c.Roots), maxRoots)]
+	roots := collect.Map(shown, func(id string) string { return text.Clip(id, shortRoot) })
 	finding := ""
 	others := len(c.Findings) + c.MoreFindings()
 	switch lags := c.Lag.Problem != ""; {

@@ -232,3 +232,23 @@ func timeToJoin(answers []*Answer, failure error) time.Duration {
 
 // never is the age of a status record that does not exist.
 const never = time.Duration(math.MaxInt64)
+
+// WholeHour is the Period of replicas that have all run for an hour.
+const WholeHour = "in the last hour"
+
+// Period names the time that the replicas' hourly counts cover. A restart resets them.
+func Period(states ...*health.State) string {
+	shortest := time.Hour
+	for _, s := range states {
+		if s.Started != nil {
+			shortest = min(shortest, max(0, s.Time.Sub(*s.Started)))
+		}
+	}
+	switch {
+	case shortest == time.Hour:
+		return WholeHour
+	case len(states) == 1:
+		return "since the start " + health.Span(shortest) + " ago"
+	}
+	return WholeHour + " (one replica started " + health.Span(shortest) + " ago)"
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/retention/usage"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/rpc"
 )
 
@@ -198,13 +199,12 @@ func ReplicaOf(r *chanceryv1.Replica) health.Replica {
 }
 
 // CapacityOf converts the usage of limits.
-func CapacityOf(limits []*chanceryv1.Capacity) (all []health.Capacity) {
-	for _, c := range limits {
-		all = append(all, health.Capacity{
+func CapacityOf(limits []*chanceryv1.Capacity) []health.Capacity {
+	return collect.Map(limits, func(c *chanceryv1.Capacity) health.Capacity {
+		return health.Capacity{
 			Name: c.GetName(), Used: c.GetUsed(), Limit: c.GetLimit(), Agent: c.GetAgent(), Agents: c.GetAgents(),
-		})
-	}
-	return all
+		}
+	})
 }
 
 func storageOf(r *chanceryv1.GetStatusResponse) *usage.Status {
@@ -218,4 +218,15 @@ func storageOf(r *chanceryv1.GetStatusResponse) *usage.Status {
 		})
 	}
 	return s
+}
+
+// Phases returns the phases of a rotation of a kind, or of a migration, in order.
+func Phases(kind string, shared bool) []string {
+	switch {
+	case shared: // a migration or a partial rotation
+		return []string{"prepare", "distribute", "issue", "activate", "reissue", "retire"}
+	case kind == "issuer": // the root stays, so nothing leaves the bundle
+		return []string{"prepare", "distribute", "activate", "reissue"}
+	}
+	return []string{"prepare", "distribute", "activate", "reissue", "retire"}
 }

@@ -41,9 +41,7 @@ func (s service) GetBundleKeys(
 
 func (s service) status() *adminv1.BundleKeysStatus {
 	state := s.state()
-	st := &adminv1.BundleKeysStatus{
-		KeyHistory: state.KeyHistory, Waiting: s.waiting(),
-	}
+	st := &adminv1.BundleKeysStatus{KeyHistory: state.KeyHistory, Waiting: s.waiting()}
 	st.OtherRecoveryKeys, _ = s.otherRecoveryKeys()
 	if b := state.BundleKey; b != nil {
 		st.Key = b.Public

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/evidence"
@@ -141,11 +142,8 @@ func (c *Controller) waiting() (lines []string) {
 	}
 	records := c.env.StatusRecords.All()
 	for _, l := range c.env.Authority.Document().Live() {
-		var r readiness
-		if i := slices.IndexFunc(records, func(n statusrecord.Record) bool { return n.Replica == l.Replica }); i >= 0 {
-			r = parseReadiness(records[i].Evidence.NextBundleKey)
-		}
-		switch {
+		record := collect.Find(records, func(n statusrecord.Record) bool { return n.Replica == l.Replica })
+		switch r := parseReadiness(record.Evidence.NextBundleKey); {
 		case r.pin != next.Pin():
 			lines = append(lines, fmt.Sprintf("replica %s has not confirmed the new key", l.Replica))
 		case r.keyError != "":

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -84,8 +85,8 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "override":
 			return phases.Override(d, td, document.Override{Gate: c.Gate, Because: c.Because, Actor: actor}, now)
 		case "skip":
-			return phases.Override(d, td, document.Override{Gate: wait.Skip(c.Gate).Gate(), Because: c.Because, Actor: actor},
-				now)
+			gate := wait.Skip(c.Gate).Gate()
+			return phases.Override(d, td, document.Override{Gate: gate, Because: c.Because, Actor: actor}, now)
 		case "hurry":
 			return hurry(r)
 		case "retire":
@@ -161,11 +162,27 @@ func (c Change) auditDetail(before, after *document.Rotation) string {
 // checkLocalChange refuses the commands that would take a followed rotation out of step. Pause and override affect only
 // this cluster's gates, and retire is for a parent that cannot be reached.
 func (m *Manager) checkLocalChange(r *document.Rotation, what string) error {
-	switch what {
-	case "abort", "rollback", "deadline", "issue":
-		if m.config.Follows && r.Kind == document.KindRoot {
-			return planner.ErrFollows
-		}
+	leavesStep := slices.Contains([]string{"abort", "rollback", "deadline", "issue"}, what)
+	if leavesStep && m.config.Follows && r.Kind == document.KindRoot {
+		return planner.ErrFollows
 	}
 	return nil
+}
+
+// ReadmitTerms is what an admin confirms by readmitting a root.
+const ReadmitTerms = "the thief has neither the root's key nor another certificate under it"
+
+// readmit lifts the bar on a root whose stolen issuer has expired. It changes no trust: only a rotation does that.
+func (m *Manager) readmit(ctx context.Context, actor string, c Change) error {
+	if m.config.Follows {
+		return planner.ErrFollows
+	}
+	a := m.config.Authority
+	now := a.Clock().Earliest(time.Now())
+	do := func(d *document.Document) error { return d.Of(m.config.Domain).Readmit(c.Root, c.Stolen, now) }
+	if err := do(a.Document().Clone()); err != nil {
+		return err
+	}
+	detail := fmt.Sprintf("rotate readmit: root %s, because %q; the admin confirms that %s", c.Root, c.Because, ReadmitTerms)
+	return m.store(ctx, actor, detail, do)
 }

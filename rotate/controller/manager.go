@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -155,9 +156,10 @@ func (m *Manager) advance(ctx context.Context, e phases.Evidence, now time.Time)
 		return true, m.successorRetry.record(a.MakeSuccessors(ctx, id), now)
 	}
 	m.logPassedGates(phases.Gates(doc, td, e, now), doc.Rotating(td), now)
+	unaudited := func(act phases.Action) bool { return act.Event != "" && !m.audited[act.Event] }
 	next, actions := phases.Next(doc, td, e, now)
 	for _, act := range actions {
-		if act.Event != "" && !m.audited[act.Event] {
+		if unaudited(act) {
 			if err := m.audit(ctx, audit.ServerActor(a.ReplicaName()), act.Event); err != nil {
 				return false, fmt.Errorf("writing the rotation step to the audit log: %w", err)
 			}
@@ -175,10 +177,8 @@ func (m *Manager) advance(ctx context.Context, e phases.Evidence, now time.Time)
 		if next == n || a.LacksSuccessor(n.Rotating(td).ID, now) {
 			return replica.ErrUnchanged
 		}
-		for _, act := range actions {
-			if act.Event != "" && !m.audited[act.Event] {
-				return errConcurrentChange
-			}
+		if slices.ContainsFunc(actions, unaudited) {
+			return errConcurrentChange
 		}
 		*n = *next
 		return nil

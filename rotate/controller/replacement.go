@@ -41,21 +41,20 @@ func (p *Replacement) id() string {
 
 // pending reports whether the replacement has yet to start.
 func (p *Replacement) pending(state *document.DomainState) bool {
-	if p.Rollback {
-		return false
-	}
+	return !p.Rollback && !p.started(state)
+}
+
+// started reports whether the replacement's rotation is in progress or has finished.
+func (p *Replacement) started(state *document.DomainState) bool {
 	id := p.id()
 	running := state.Rotation != nil && state.Rotation.ID == id
-	finished := slices.ContainsFunc(state.Past, func(r document.PastRotation) bool { return r.ID == id })
-	return !running && !finished
+	return running || slices.ContainsFunc(state.Past, func(r document.PastRotation) bool { return r.ID == id })
 }
 
 // checkRollback returns an error if the config asks to roll back a root rotation that it did not start.
 func (p *Replacement) checkRollback(state *document.DomainState) error {
 	r := state.Rotation
-	id := p.id()
-	if !p.Rollback || r == nil || r.Kind != document.KindRoot || r.ID == id || r.Back ||
-		slices.ContainsFunc(state.Past, func(r document.PastRotation) bool { return r.ID == id }) {
+	if !p.Rollback || r == nil || r.Kind != document.KindRoot || r.Back || p.started(state) {
 		return nil
 	}
 	return fmt.Errorf("`rollback` does not apply to rotation %s, which these values did not start; restore the "+

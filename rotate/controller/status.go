@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
@@ -181,18 +182,17 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	send := func(d *prometheus.Desc, value float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
-	gaugeValue := map[bool]float64{true: 1}
 	s := c.m.Status()
-	send(failingDesc, gaugeValue[s.Failure != ""])
+	send(failingDesc, process.Truth(s.Failure != ""))
 	r := s.Rotation
 	if r == nil {
 		return
 	}
 	send(phaseDesc, 1, string(r.Kind), string(r.Reason), string(r.Phase))
 	send(sinceDesc, time.Since(r.Since).Seconds())
-	send(pauseDesc, gaugeValue[r.Paused != nil])
+	send(pauseDesc, process.Truth(r.Paused != nil))
 	for _, g := range s.Gates {
-		send(gateDesc, gaugeValue[g.Passed], g.Name)
+		send(gateDesc, process.Truth(g.Passed), g.Name)
 		if g.Want > 0 {
 			send(missingDesc, float64(g.Want-min(g.Have, g.Want)), g.Name)
 		}

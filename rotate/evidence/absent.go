@@ -15,7 +15,7 @@ func (l *Ledger) HasAgentAbsentSince(since, now time.Time) (found bool) {
 	reportedLater := func(x report) bool { return x.at > since.UnixMilli() }
 	l.eachAgent(now, func(e *entry, v verdict) {
 		absent := !e.standIn && !e.connected() && !slices.ContainsFunc(e.reports, reportedLater)
-		found = found || (absent && v.reason == wait.Current && int64(l.streamedUntil(e, now)) > now.Unix())
+		found = found || (absent && v.reason == wait.Current && int64(l.streamedUntil(e)) > now.Unix())
 	})
 	return found
 }
@@ -39,7 +39,7 @@ func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
 		if e.connected() || v.reason == wait.Excluded { // one that is cut off counts, because it still trusts its root
 			return
 		}
-		if slices.ContainsFunc(e.issued, valid) || valid(leaf{until: l.streamedUntil(e, now)}) {
+		if slices.ContainsFunc(e.issued, valid) || valid(leaf{until: l.streamedUntil(e)}) {
 			if a := (AbsentAgent{e.origin, e.locate(Laggard{}).PodKey}); a != (AbsentAgent{}) {
 				all = append(all, a)
 			}
@@ -50,7 +50,7 @@ func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
 
 // streamedUntil returns when the last certificate expires that an agent held while it had a stream to this replica.
 // Later ones say nothing, because an agent may renew here while its stream goes to another replica.
-func (l *Ledger) streamedUntil(e *entry, now time.Time) (until uint32) {
+func (l *Ledger) streamedUntil(e *entry) (until uint32) {
 	for i := range e.reports {
 		until = max(until, e.reports[i].lastExpiry())
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -149,14 +150,14 @@ func (s *Stream) Report(m *chanceryv1.ConsumersState) error {
 		return nil
 	}
 	consumer := Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
-	err := s.say(consumer, s.origin.AgentName(s.identity)+" at "+s.remote, m)
+	err := s.apply(consumer, s.origin.AgentName(s.identity)+" at "+s.remote, m)
 	if err != nil || len(m.GetStandIn()) == 0 {
 		return err
 	}
 	return s.followStandIn(m)
 }
 
-func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState) error {
+func (s *Stream) apply(consumer uint64, name string, m *chanceryv1.ConsumersState) error {
 	l := s.ledger
 	if s.consumer != 0 && s.consumer != consumer { // the agent lost its table; its earlier report stays in effect
 		s.Close()
@@ -203,7 +204,7 @@ func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState)
 		s.recordPresent(&x)
 	}
 	s.consumer = consumer
-	e.issued = slices.DeleteFunc(e.issued, func(g leaf) bool { return x.covers(g) })
+	e.issued = slices.DeleteFunc(e.issued, x.covers)
 	l.touch()
 	return nil
 }
@@ -218,23 +219,13 @@ func (x *report) covers(g leaf) bool {
 
 func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 	x := report{
-		stream: s, opened: s.opened, at: now.UnixMilli(),
-		generation: m.GetGeneration(), expiry: uint32(max(0, m.GetUntil().GetSeconds())),
-	}
-	if m.GetUntil().GetNanos() > 0 {
-		x.expiry++
+		stream: s, opened: s.opened, at: now.UnixMilli(), generation: m.GetGeneration(), expiry: roundUp(m.GetUntil()),
 	}
 	for _, h := range m.GetHeld() {
-		end := h.GetUntil().GetSeconds()
-		if h.GetUntil().GetNanos() > 0 {
-			end++
-		}
-		x.held = append(x.held, leaf{issuer: delivered.IssuerKey(h.GetIssuer()), until: uint32(end), at: x.at})
+		issuer := delivered.IssuerKey(h.GetIssuer())
+		x.held = append(x.held, leaf{issuer: issuer, until: roundUp(h.GetUntil()), at: x.at})
 		if h.GetPod() != "" {
-			if x.pods == nil {
-				x.pods = map[uint64]string{}
-			}
-			x.pods[delivered.IssuerKey(h.GetIssuer())] = strings.Clone(shorten(h.GetPod(), maxName))
+			x.pods = collect.Put(x.pods, issuer, strings.Clone(shorten(h.GetPod(), maxName)))
 		}
 	}
 	x.details, x.omitted = detailsOf(m, s.origin.detailLimit())
@@ -256,19 +247,23 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 	return x
 }
 
+// roundUp converts an expiry that has passed Check to whole seconds.
+func roundUp(t *timestamppb.Timestamp) uint32 {
+	seconds := uint32(max(0, t.GetSeconds()))
+	if t.GetNanos() > 0 {
+		seconds++
+	}
+	return seconds
+}
+
 // addReport records a report. An agent has one stream, so a newer stream supersedes an older one. If the older one
 // keeps reporting, two processes share one table, and the worst of their reports applies.
 func (l *Ledger) addReport(e *entry, x report) error {
-	if !e.sharedTable {
-		for i := range e.reports {
-			if o := &e.reports[i]; o.stream != nil && o.stream != x.stream && o.opened > x.opened {
-				e.sharedTable = true
-				l.config.Logger.Warn(
-					"two agents share one consumer table, as happens with a copied disk; each needs its own", "agent",
-					e.name)
-				break
-			}
-		}
+	isNewer := func(o report) bool { return o.stream != nil && o.stream != x.stream && o.opened > x.opened }
+	if !e.sharedTable && slices.ContainsFunc(e.reports, isNewer) {
+		e.sharedTable = true
+		l.config.Logger.Warn("two agents share one consumer table, as happens with a copied disk; each needs its own",
+			"agent", e.name)
 	}
 	e.reports = slices.DeleteFunc(e.reports, func(o report) bool {
 		switch {

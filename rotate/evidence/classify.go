@@ -67,7 +67,7 @@ func (l *Ledger) exemption(e *entry, v *verdict, now int64) wait.Reason {
 		return wait.Excluded
 	case l.holdsOnlyRemoved(e):
 		return wait.CutOff
-	case l.postdated(e, cmp.Or(v.until, l.streamedUntil(e, time.UnixMilli(now))), now):
+	case l.postdated(e, cmp.Or(v.until, l.streamedUntil(e)), now):
 		return wait.Postdated
 	}
 	return 0

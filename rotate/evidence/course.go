@@ -153,11 +153,11 @@ func (x *report) rowOf(d detail, whole Laggard) Laggard {
 func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard, whole bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := target{now: now.UnixMilli(), generation: math.MaxUint64, awaitDelivered: newRoot && l.config.AwaitDelivered}
-	a.lifetime = l.config.Lifetime
+	a := target{
+		now: now.UnixMilli(), generation: math.MaxUint64, lifetime: l.config.Lifetime, skips: true, forecast: true,
+		awaitDelivered: newRoot && l.config.AwaitDelivered,
+	}
 	lastIn := map[string]Laggard{}
-	a.skips = true
-	a.forecast = true
 	l.eachClassified(a, func(consumer uint64, e *entry, v verdict) {
 		if !v.reason.Waits() || len(all) > limit {
 			return
@@ -213,4 +213,32 @@ func (x *report) notFollowing(whole Laggard, a *target) (all []Laggard) {
 		all = append(all, x.rowOf(d, whole))
 	}
 	return all
+}
+
+// OneDomain returns up to limit connected consumers that ask for the validation context spiffe://TRUST_DOMAIN. Each
+// would hold a migration until it is corrected.
+func (l *Ledger) OneDomain(limit int) (all []Laggard) {
+	l.each(func(consumer uint64, e *entry) {
+		for i := 0; i < len(e.reports) && !e.standIn; i++ {
+			x := &e.reports[i]
+			for _, d := range x.details {
+				if d.oneDomain && x.stream != nil && len(all) < limit {
+					whole := e.locate(Laggard{Consumer: consumer, Name: e.displayName(), Connected: true})
+					all = append(all, needingAllRoots(x.rowOf(d, whole)))
+				}
+			}
+		}
+	})
+	return all
+}
+
+// needingAllRoots completes the row of such a consumer. It has no skip, because the consumer would then reject every
+// peer.
+func needingAllRoots(one Laggard) Laggard {
+	one.Why = "asks for the validation context spiffe://TRUST_DOMAIN, which rejects peers of the other trust domain"
+	one.course = &wait.Course{
+		Workload: one.course.Workload,
+		Remedy:   "change that name to `ROOTCA` in its config, add the new IDs to its SAN matchers, and restart it",
+	}
+	return one
 }

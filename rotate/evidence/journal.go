@@ -264,8 +264,8 @@ func (j *journal) writeEntries() (*replacement, error) {
 	}
 	var records []journalRecord
 	for shard := 0; shard < shards && err == nil; shard++ {
-		if records = j.entries(records, shard); len(records) >= recordsPerLine ||
-			(shard == shards-1 && len(records) > 0) {
+		records = j.entries(records, shard)
+		if len(records) >= recordsPerLine || (shard == shards-1 && len(records) > 0) {
 			err = j.write(next, records)
 			records = records[:0]
 		}
@@ -353,15 +353,9 @@ func (j *journal) read(apply func([]journalRecord)) error {
 		}
 		return 0, nil, nil
 	})
-	for n := 1; ; n++ {
-		if !lines.Scan() {
-			if err := lines.Err(); err != nil {
-				return fmt.Errorf("line %d: %w", n, err)
-			}
-			return nil
-		}
-		line := lines.Bytes()
-		encoded, body, _ := bytes.Cut(line, []byte(" "))
+	n := 1
+	for ; lines.Scan(); n++ {
+		encoded, body, _ := bytes.Cut(lines.Bytes(), []byte(" "))
 		mac, err := hex.AppendDecode(nil, encoded)
 		if err != nil || !j.sealer.CheckMAC(append([]byte(journalContext), body...), mac) {
 			return fmt.Errorf("line %d is damaged, or was written with another sealing key", n)
@@ -372,4 +366,8 @@ func (j *journal) read(apply func([]journalRecord)) error {
 		}
 		apply(records)
 	}
+	if err := lines.Err(); err != nil {
+		return fmt.Errorf("line %d: %w", n, err)
+	}
+	return nil
 }

@@ -465,10 +465,7 @@ func (e *entry) recordResponse(shown string, x Leaf, now int64) {
 
 // serialKey shortens a serial to its last 64 bits, which are unpredictable.
 func serialKey(hex string) uint64 {
-	x, err := strconv.ParseUint(hex[max(0, len(hex)-16):], 16, 64)
-	if err != nil {
-		return 0
-	}
+	x, _ := strconv.ParseUint(hex[max(0, len(hex)-16):], 16, 64) // 0 if it is invalid
 	return x
 }
 

@@ -18,18 +18,12 @@ type Holding struct {
 
 // Holdings returns the clients whose last certificate from this replica has not expired, and is not known to have been
 // replaced. It locks one shard at a time.
-func (l *Ledger) Holdings(now time.Time) []Holding {
-	var all []Holding
-	for i := range l.shards {
-		s := &l.shards[i]
-		s.mu.Lock()
-		for _, e := range s.all {
-			if e.holder != nil && e.latest != nil && len(e.issued) > 0 && now.Before(e.latest.NotAfter) {
-				all = append(all, Holding{e.holder, e.latest, time.UnixMilli(e.respondedAt)})
-			}
+func (l *Ledger) Holdings(now time.Time) (all []Holding) {
+	l.each(func(_ uint64, e *entry) {
+		if e.holder != nil && e.latest != nil && len(e.issued) > 0 && now.Before(e.latest.NotAfter) {
+			all = append(all, Holding{e.holder, e.latest, time.UnixMilli(e.respondedAt)})
 		}
-		s.mu.Unlock()
-	}
+	})
 	return all
 }
 
@@ -169,4 +163,22 @@ func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
 		return []Laggard{whole}
 	}
 	return out
+}
+
+// LiveHoldings is Holdings for the clients in pods that renew by themselves. It omits those whose identity is revoked,
+// and those whose pod, or whose workload on a node, is known to be gone.
+func (l *Ledger) LiveHoldings(now time.Time) []Holding {
+	l.mu.Lock()
+	isRunning := l.running
+	l.mu.Unlock()
+	return slices.DeleteFunc(l.Holdings(now), func(h Holding) bool {
+		if !h.Client.Renews || h.Client.CallerPod == "" {
+			return true
+		}
+		if isRunning == nil {
+			return false
+		}
+		running, known := isRunning(*h.Client)
+		return known && !running
+	})
 }

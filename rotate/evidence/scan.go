@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health/delivered"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -399,8 +400,7 @@ func (l *Ledger) fitToRecord(e *statusrecord.Evidence, sample []statusrecord.Lag
 	})
 	// A consumer without an entry, such as the server's own certificate, may also be inherited from the previous process.
 	e.Behind = slices.CompactFunc(e.Behind, func(a, b statusrecord.Behind) bool { return a.Consumer == b.Consumer })
-	slices.Sort(e.Settled)
-	e.Settled = slices.Compact(e.Settled)
+	e.Settled = collect.Distinct(e.Settled)
 	lost := time.Unix(l.overflowExpiry.Load(), 0)
 	if !l.inherits() && l.previous.unlisted.After(lost) {
 		lost = l.previous.unlisted
@@ -412,7 +412,7 @@ func (l *Ledger) fitToRecord(e *statusrecord.Evidence, sample []statusrecord.Lag
 		}
 		e.Behind = slices.Clone(e.Behind[:behind])
 	}
-	e.Lost = (time.Time{})
+	e.Lost = time.Time{}
 	if now.Before(lost) {
 		e.Lost = lost.UTC()
 	}

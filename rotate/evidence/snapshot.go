@@ -107,15 +107,13 @@ func (e *entry) saved(now time.Time) savedEntry {
 }
 
 func (s *savedEntry) load() *entry {
-	e := &entry{
+	return &entry{
 		name: s.Name, agent: s.Agent, sharedTable: s.Twice, pod: s.Pod, minGeneration: s.Low, lastGeneration: s.Last,
 		serial: s.Serial, predecessor: s.Before, respondedAt: s.Answered, confirmAfter: s.Proof, confirmedAt: s.Sure,
 		keepUntil: s.Keep, issued: loadLeaves(s.Given), client: s.Client,
 		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin,
-		recovered: s.Recovered, standIn: s.StandIn,
+		recovered: s.Recovered, standIn: s.StandIn, reports: collect.Map(s.Reports, savedReport.load),
 	}
-	e.reports = collect.Map(s.Reports, savedReport.load)
-	return e
 }
 
 // load takes nothing of an unsupported agent's report as an acknowledgment. Until the agent reports again, or its
@@ -143,10 +141,8 @@ func (l *Ledger) save(now time.Time) error {
 	if l.config.File == "" {
 		return nil
 	}
-	s := snapshot{
-		Instance: l.config.StatusRecords.Mine().Instance, Entries: map[uint64]savedEntry{},
-		Unlisted: l.unlisted(),
-	}
+	s := snapshot{Instance: l.config.StatusRecords.Mine().Instance, Unlisted: l.unlisted()}
+	s.Entries = map[uint64]savedEntry{}
 	l.failures.mu.Lock()
 	s.Failed = maps.Clone(l.failures.byHost)
 	s.Refused = maps.Clone(l.failures.byName)

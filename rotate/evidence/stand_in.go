@@ -25,7 +25,7 @@ func (s *Stream) followStandIn(m *chanceryv1.ConsumersState) error {
 		s.standIn.consumer = 0
 	}
 	name := "unrecorded consumers of " + s.origin.AgentName(s.identity)
-	if err := s.standIn.say(consumer, name, m); err != nil {
+	if err := s.standIn.apply(consumer, name, m); err != nil {
 		return err
 	}
 	until := clock.Earlier(m.GetUntil().AsTime(), time.Now().Add(l.config.MaxLifetime))
@@ -48,9 +48,7 @@ func (s *Stream) release(consumer uint64) {
 	defer sh.mu.Unlock()
 	later := func(x report) bool { return x.opened > s.opened }
 	if e := sh.all[consumer]; e != nil && !slices.ContainsFunc(e.reports, later) {
-		delete(sh.all, consumer)
-		s.ledger.count.Add(-1)
-		s.ledger.journal.addRelease(consumer)
+		s.ledger.forget(sh, consumer)
 		s.ledger.touch()
 	}
 }

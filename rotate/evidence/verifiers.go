@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/verifiers"
 )
@@ -147,10 +148,7 @@ func (e *entry) example(g group) string {
 // the limit count as unknown.
 func (c census) counts() []statusrecord.VerifierCount {
 	c.count(0, &entry{name: "the servers"}, group{Verifier: self, Count: 1})
-	all := make([]statusrecord.VerifierCount, len(c))
-	for i, p := range c {
-		all[i] = p.VerifierCount
-	}
+	all := collect.Map(c, func(p programCount) statusrecord.VerifierCount { return p.VerifierCount })
 	slices.SortFunc(all, func(a, b statusrecord.VerifierCount) int { return cmp.Compare(a.Verifier, b.Verifier) })
 	if len(all) > statusrecord.MaxVerifiers && all[0].Verifier != "" {
 		all = slices.Insert(all, 0, statusrecord.VerifierCount{})

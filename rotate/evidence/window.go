@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
@@ -29,11 +30,8 @@ type window struct {
 
 // observe records that another replica has reported for the current goal.
 func (w *window) observe(n *statusrecord.Record, now time.Time) {
-	if w.reporters == nil {
-		w.reporters = map[string]bool{}
-	}
 	if !w.reporters[n.Replica] {
-		w.reporters[n.Replica] = true
+		w.reporters = collect.Put(w.reporters, n.Replica, true)
 		w.lastJoined = now
 	}
 	w.partial = w.partial || !n.Evidence.Lost.IsZero()

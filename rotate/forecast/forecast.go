@@ -273,10 +273,8 @@ func lastRenewal(l *adminv1.Laggard, after time.Time) (last time.Time) {
 
 // rowWait returns the wait for a consumer, with its end if that is an expiry.
 func rowWait(l *adminv1.Laggard) Wait {
-	w := wait.Wait{
-		Gate: phases.GateConsumers, Who: Who(l), Why: l.GetWhy(), Consumer: l.GetConsumer(),
-		Remedy: remedyOf(l),
-	}
+	w := wait.Wait{Gate: phases.GateConsumers, Who: Who(l), Why: l.GetWhy(), Consumer: l.GetConsumer()}
+	w.Remedy = remedyOf(l)
 	w.Offer(wait.Skip(l.GetSkip()))
 	if l.GetEnds() == wait.ByExpiry {
 		w.Expected = rpc.Time(l.GetUntil())

@@ -3,7 +3,6 @@ package phases
 import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Gates that protect neither invariant, but workloads that have everything that the other gates require.
@@ -35,10 +34,6 @@ func (v *view) tokens() Gate {
 	if v.r.Migration == nil || v.r.Reason == document.ReasonCompromised || len(v.s.JWTKeys) == 0 || v.e.TokenTTL <= 0 {
 		return Gate{}
 	}
-	g := Gate{Name: GateTokens, Until: v.r.Since.Add(v.e.TokenTTL + clockSkew)}
-	g.Passed = !v.now.Before(g.Until)
-	if !g.Passed {
-		g.Waiting = []string{"JWT-SVIDs of " + v.r.Migration.From + " may be valid until " + text.Time(g.Until)}
-	}
-	return g
+	return v.timed(GateTokens, v.r.Since.Add(v.e.TokenTTL+clockSkew),
+		"JWT-SVIDs of "+v.r.Migration.From+" may be valid until ")
 }

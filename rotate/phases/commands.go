@@ -225,8 +225,7 @@ func Pause(d *document.Document, td trust.Domain, actor string, now time.Time) e
 	case r.Paused != nil:
 		return fmt.Errorf("rotation %s was already paused by %s", r.ID, r.PausedBy)
 	}
-	at := now.UTC()
-	r.Paused = &at
+	r.Paused = new(now.UTC())
 	r.PausedBy = actor
 	return nil
 }
@@ -342,7 +341,9 @@ func turnBack(d *document.Document, s *document.DomainState, now time.Time) {
 	issuer := s.Predecessor()
 	s.Activate(document.KindRoot, r.FromRoot, now)
 	s.Activate(document.KindIssuer, issuer.ID, now)
-	r.FromRoot, r.ToRoot, r.FromIssuer, r.ToIssuer, r.Back = r.ToRoot, r.FromRoot, r.ToIssuer, r.FromIssuer, !r.Back
+	r.FromRoot, r.ToRoot = r.ToRoot, r.FromRoot
+	r.FromIssuer, r.ToIssuer = r.ToIssuer, r.FromIssuer
+	r.Back = !r.Back
 	r.Paused = nil
 	r.PausedBy = ""
 	r.Held = false

@@ -7,7 +7,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -51,24 +50,21 @@ func (v *view) longestLeaf() time.Duration {
 
 // earlierLeaves is the gate wait of such a rotation.
 func (v *view) earlierLeaves() Gate {
-	g := Gate{Name: GateWait, Until: v.r.NotBefore.Add(clockSkew)}
+	until := v.r.NotBefore.Add(clockSkew)
 	for i := range v.s.Authorities {
 		// The key came back under the new root during this phase, so NotBefore does not cover its leaves.
 		a := &v.s.Authorities[i]
 		earlier := func(o document.Authority) bool { return o.ID == a.ID && o.RootID() != a.RootID() }
 		if a.Created.After(v.r.Since) && slices.ContainsFunc(v.s.Authorities, earlier) {
-			g.Until = clock.Later(g.Until, v.r.Since.Add(v.longestLeaf()+clockSkew))
+			until = clock.Later(until, v.r.Since.Add(v.longestLeaf()+clockSkew))
 		}
 	}
-	g.Passed = !v.now.Before(g.Until)
-	if !g.Passed && !v.s.KeepsIssuerKey() {
-		g.Waiting = []string{"the root keeps its key, so the old certificates need their CRL until they have expired at " +
-			text.Time(g.Until)}
-	} else if !g.Passed {
-		g.Waiting = []string{"the issuer keeps its key, so consumers cannot show which chain they have; certificates " +
-			"that were sent with the old chain are valid until " + text.Time(g.Until)}
+	if !v.s.KeepsIssuerKey() {
+		return v.timed(GateWait, until,
+			"the root keeps its key, so the old certificates need their CRL until they have expired at ")
 	}
-	return g
+	return v.timed(GateWait, until, "the issuer keeps its key, so consumers cannot show which chain they have; "+
+		"certificates that were sent with the old chain are valid until ")
 }
 
 // checkUncertified returns an error if a compromise would lead to a root that has certified a stolen key.

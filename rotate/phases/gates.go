@@ -2,7 +2,6 @@ package phases
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -248,10 +247,7 @@ func (v *view) retired(dead *document.LogState) bool {
 // StragglersUntil returns until when the replicas that were declared dead would hold up a rotation that starts now, or
 // zero if they would not.
 func StragglersUntil(d *document.Document, e Evidence, now time.Time) time.Time {
-	v := &view{d: d, e: e, now: now} // no status record covers a future phase or its goal
-	v.r = &document.Rotation{Version: math.MaxUint64}
-	v.goal = document.Goal{Generation: math.MaxUint64}
-	return v.stragglers().Until
+	return (&view{d: d, e: e, now: now}).uncovered().stragglers().Until // no status record covers a future phase
 }
 
 // stragglersUntil returns when the last unlisted certificate of a dead replica expires, and a reason for display.
@@ -287,11 +283,7 @@ func (v *view) announcedLifetime(n *statusrecord.Record) time.Duration {
 	if n == nil || n.Seen.IsZero() || n.Evidence.MaxNotAfter.IsZero() {
 		return 0
 	}
-	limit := v.e.LeafTTL
-	if limit <= 0 {
-		limit = ca.LeafTTLLimit
-	}
-	return min(n.Evidence.MaxNotAfter.Sub(n.Seen), limit)
+	return min(n.Evidence.MaxNotAfter.Sub(n.Seen), v.longestLeaf())
 }
 
 // wait keeps the old root until Rotation.NotBefore if some replica may be cut off from the store. Such a replica signs
@@ -306,15 +298,13 @@ func (v *view) wait() Gate {
 	if !v.mayBeCutOff() {
 		return Gate{Name: GateWait, Passed: true}
 	}
-	g := Gate{Name: GateWait, Until: v.r.NotBefore.Add(clockSkew)}
-	g.Passed = !v.now.Before(g.Until)
-	if !g.Passed {
-		g.Waiting = []string{"a server that was cut off may have signed under the old root until " + text.Time(g.Until)}
-		if v.now.Sub(v.r.Since) < deadGrace && v.stragglers().Name == "" { // healthy replicas report within seconds
-			g.Until = time.Time{}
-			g.expected = v.promptly()
-			g.Waiting = []string{"not every server has reported yet"}
-		}
+	g := v.timed(GateWait, v.r.NotBefore.Add(clockSkew),
+		"a server that was cut off may have signed under the old root until ")
+	// Healthy replicas report within seconds.
+	if !g.Passed && v.now.Sub(v.r.Since) < deadGrace && v.stragglers().Name == "" {
+		g.Until = time.Time{}
+		g.expected = v.promptly()
+		g.Waiting = []string{"not every server has reported yet"}
 	}
 	return g
 }
@@ -323,9 +313,23 @@ func (v *view) wait() Gate {
 // covers this phase has stopped signing under the old root, and has listed every holder. An admin who overrides the
 // gate stragglers has given up the certificates of the dead ones.
 func (v *view) mayBeCutOff() bool {
-	silent := func(l document.LogState) bool { return !v.coversPhase(v.record(l.Replica)) }
 	awaitsDead := v.stragglers().Name != "" && !v.overridden(GateStragglers)
-	return awaitsDead || slices.ContainsFunc(v.d.Live(), silent)
+	return awaitsDead || v.hasSilentReplica()
+}
+
+// hasSilentReplica reports whether some live replica has no record that covers the phase.
+func (v *view) hasSilentReplica() bool {
+	silent := func(l document.LogState) bool { return !v.coversPhase(v.record(l.Replica)) }
+	return slices.ContainsFunc(v.d.Live(), silent)
+}
+
+// timed returns a gate that passes at a fixed time. That time completes the sentence why.
+func (v *view) timed(name string, until time.Time, why string) Gate {
+	g := Gate{Name: name, Until: until, Passed: !v.now.Before(until)}
+	if !g.Passed {
+		g.Waiting = []string{why + text.Time(until)}
+	}
+	return g
 }
 
 // files waits for the last step of a change of plugged-in files: the removal of the old root (decision D7).

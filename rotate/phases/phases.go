@@ -164,7 +164,7 @@ func newView(d *document.Document, td trust.Domain, e Evidence, now time.Time) *
 }
 
 func (v *view) event(format string, args ...any) Action {
-	return Action{Event: fmt.Sprintf("%s: ", describe(v.r)) + fmt.Sprintf(format, args...)}
+	return Action{Event: describe(v.r) + ": " + fmt.Sprintf(format, args...)}
 }
 
 // extendNotBefore keeps Rotation.NotBefore ahead of the clock while the predecessor signs, even during a pause.

@@ -208,10 +208,8 @@ func (v *view) recordSpread(s *document.DomainState, gates []Gate) bool {
 		return false
 	}
 	published := !distributes || (passed(GateReplicas) && len(v.e.Unpublished) == 0)
-	silent := func(l document.LogState) bool { return !v.coversPhase(v.record(l.Replica)) }
 	// The gate consumers also ends the wait for a record that cannot change, as that of a dead replica.
-	written := !followsFiles || passed(GateConsumers) ||
-		(!slices.ContainsFunc(v.d.Live(), silent) && !v.hasFiles(wait.FilesPending))
+	written := !followsFiles || passed(GateConsumers) || (!v.hasSilentReplica() && !v.hasFiles(wait.FilesPending))
 	switch started := !v.r.Spread.IsZero(); {
 	case !started && published && written:
 		s.Rotation.Spread = v.now.UTC()

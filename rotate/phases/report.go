@@ -72,14 +72,19 @@ func (v *view) progress() *document.Progress {
 	}
 	gates := slices.DeleteFunc(v.gates(), func(g Gate) bool { return g.Passed || slices.Contains(peerGates, g.Name) })
 	for _, g := range gates {
-		p.Waiting = append(p.Waiting, g.Waiting...)
-		if len(g.Waiting) == 0 {
-			p.Waiting = append(p.Waiting, "gate "+g.Name)
-		}
+		p.Waiting = append(p.Waiting, g.reported()...)
 		p.Responding = p.Responding || g.Name == GateSuccessor
 	}
 	p.Responding = p.Responding || (len(gates) > 0 && v.responding(gates))
 	return p
+}
+
+// reported returns the lines of a waiting gate in a report, at least one.
+func (g Gate) reported() []string {
+	if len(g.Waiting) == 0 {
+		return []string{"gate " + g.Name}
+	}
+	return g.Waiting
 }
 
 // Outstanding returns what another CA lacks to complete a phase of a rotation to the root with the ID to, or nil if it
@@ -109,4 +114,36 @@ func Outstanding(r *document.Report, to string, leaving []string, phase document
 		}
 	}
 	return nil
+}
+
+// GateSiblings extends both invariants to the other CAs under the same roots. In distribute, their consumers must have
+// the successor's root and CRL. In reissue, they must have no certificates under the old root.
+const GateSiblings = "siblings"
+
+func (v *view) siblings() Gate {
+	if v.e.Siblings == nil {
+		return Gate{}
+	}
+	g, responding := v.e.Siblings(v.s, v.now)
+	g.responding = responding
+	return g
+}
+
+// ReportForSiblings is ReportOf with only the gates that are about consumers. Siblings need not move in step, and one
+// that has no issuer under the new root yet, or is paused, can still trust that root.
+func ReportForSiblings(d *document.Document, td trust.Domain, e Evidence, now time.Time) document.Report {
+	e.Siblings = nil
+	out := ReportOf(d, td, e, now)
+	if out.Progress != nil {
+		v := newView(d, td, e, now)
+		out.Progress.Waiting = nil
+		for _, g := range v.gates() {
+			awaitsIssuer := g.Name == GateSuccessor && v.r.Phase == document.PhaseDistribute
+			if g.Passed || g.Name == GateParent || g.Name == GateFiles || awaitsIssuer {
+				continue
+			}
+			out.Progress.Waiting = append(out.Progress.Waiting, g.reported()...)
+		}
+	}
+	return out
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -34,9 +35,8 @@ func widen(r *document.Rotation, share int, namespaces []string) error {
 			"a share of %d is not between the current %d and %d; the share cannot shrink, so use `rollback` to go "+
 				"back", share, p.Share, All)
 	}
-	all := slices.Concat(p.Namespaces, namespaces)
-	slices.Sort(all)
-	return r.SetPortion(document.Portion{Share: share, Namespaces: slices.Compact(all)})
+	all := collect.Distinct(slices.Concat(p.Namespaces, namespaces))
+	return r.SetPortion(document.Portion{Share: share, Namespaces: all})
 }
 
 // describeShare describes the identities that the successor serves in the phase issue.

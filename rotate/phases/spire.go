@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/text"
 )
 
 // GateSPIRE holds a root rotation until the workloads of a followed SPIRE deployment are ready for it.
@@ -24,12 +23,8 @@ func (v *view) spireHasRoot() Gate {
 		return Gate{Name: GateSPIRE, Waiting: []string{
 			fmt.Sprintf("SPIRE's bundle lacks root %s; run `chancery spire share --spire-socket PATH`", v.r.ToRoot)}}
 	}
-	g := Gate{Name: GateSPIRE, Until: seen.Add(max(SPIRELead, v.e.Floor) + clockSkew)}
-	g.Passed = !v.now.Before(g.Until)
-	if !g.Passed {
-		g.Waiting = []string{"SPIRE has the new root; its agents and readers have until " + text.Time(g.Until)}
-	}
-	return g
+	return v.timed(GateSPIRE, seen.Add(max(SPIRELead, v.e.Floor)+clockSkew),
+		"SPIRE has the new root; its agents and readers have until ")
 }
 
 // spireLeftRoot keeps the old root while SPIRE may sign under it too, unless the root is compromised.

@@ -3,6 +3,7 @@ package planner
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -179,10 +180,9 @@ func (pl *Planner) formerDomainUses(doc *document.Document, now time.Time) []Use
 
 // federationUses returns the federated trust domains, whose admins must be told of a migration.
 func (pl *Planner) federationUses(doc *document.Document, from trust.Domain) (all []Use) {
-	for name := range doc.Federated {
+	for _, name := range slices.Sorted(maps.Keys(doc.Federated)) {
 		all = append(all, Use{Kind: "federates", Who: name, Detail: fmt.Sprintf(
 			"if it also trusts %s, it must federate with the new domain before certificates are issued there", from)})
 	}
-	slices.SortFunc(all, func(a, b Use) int { return strings.Compare(a.Who, b.Who) })
 	return all
 }

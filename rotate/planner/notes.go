@@ -19,25 +19,24 @@ const maxNamed = 5
 // planNotes returns what an admin should know beforehand, apart from the waits.
 func (pl *Planner) planNotes(doc *document.Document, q Request, now time.Time) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	kind := q.Kind
-	reason := q.Reason
+	compromised := q.Reason == document.ReasonCompromised
 	if q.Migrate != nil {
 		notes = pl.migrationNotes(doc, q.Migrate.Domain)
 	}
-	if reason == document.ReasonCompromised && pl.config.Propagation > pl.config.Floor {
+	if compromised && pl.config.Propagation > pl.config.Floor {
 		add("programs that read roots from a ConfigMap or ClusterTrustBundle are not waited for, and may reject new "+
 			"certificates for up to %s; set rotation.readers to wait for them", text.Duration(pl.config.Propagation))
 	}
-	if r := doc.Rotating(pl.config.Domain); r != nil && reason == document.ReasonCompromised {
+	if r := doc.Rotating(pl.config.Domain); r != nil && compromised {
 		add("rotation %s, in phase %s, would be preempted, and its new keys replaced too", r.ID, r.Phase)
 	} else if r != nil {
 		add("rotation %s of the %s is in progress, in phase %s; another can start when it finishes",
 			r.ID, r.Kind, r.Phase)
 	}
-	if reason == document.ReasonCompromised {
+	if compromised {
 		add("the old authority is tainted immediately and permanently: abort and rollback cannot make it sign " +
 			"again")
-		if kind == document.KindIssuer {
+		if q.Kind == document.KindIssuer {
 			add("with a compromised issuer its root is replaced, too. A root CRL that lists the issuer would not " +
 				"help: Envoy checks only the leaf (only_verify_leaf_cert_crl), and Go clients check no CRLs. Only " +
 				"verifiers that check the whole chain, like OpenSSL with X509_V_FLAG_CRL_CHECK_ALL, would see it")
@@ -50,14 +49,14 @@ func (pl *Planner) planNotes(doc *document.Document, q Request, now time.Time) (
 		add("within 30 s of the old root's removal, Chancery's proxies close the connections that it authenticated, " +
 			"honest ones too: they drain HTTP connections, and close the others over 15 s")
 	}
-	if kind == document.KindRoot || reason == document.ReasonCompromised {
+	if q.replacesRoot() {
 		if pl.config.Authority.UsesFiles() {
 			add("the key of the plugged-in issuer is sealed into the state for the rotation")
 		}
 		notes = append(notes, pl.crossNotes(doc, q, now)...)
 		add("%s", pl.undoNote(doc, q))
 		deadline := "retire"
-		if reason == document.ReasonCompromised {
+		if compromised {
 			deadline = "activate, when the server stops using the old root"
 		}
 		copies := "serverRoots of new agents"
@@ -66,7 +65,7 @@ func (pl *Planner) planNotes(doc *document.Document, q Request, now time.Time) (
 		}
 		add("replace any copies of roots.pem (%s) after distribute begins and before %s", copies, deadline)
 	}
-	if pl.config.Distributor != nil && reason == document.ReasonCompromised {
+	if pl.config.Distributor != nil && compromised {
 		if blind := pl.config.Distributor.IgnoringCRLs(); len(blind) > 0 {
 			named := strings.Join(blind[:min(len(blind), maxNamed)], "; ")
 			if len(blind) > maxNamed {

@@ -112,11 +112,9 @@ func (pl *Planner) planNewRoot(p *Plan, doc *document.Document, q Request, root 
 // every second.
 func (pl *Planner) outline(doc *document.Document, q Request, now time.Time) (Plan, error) {
 	c := pl.config
-	kind := q.Kind
-	reason := q.Reason
-	if kind != document.KindRoot && kind != document.KindIssuer {
+	if q.Kind != document.KindRoot && q.Kind != document.KindIssuer {
 		return Plan{}, fmt.Errorf("the kind of rotation must be %q or %q, not %.40q",
-			document.KindRoot, document.KindIssuer, kind)
+			document.KindRoot, document.KindIssuer, q.Kind)
 	}
 	if err := pl.CheckSupported(q); err != nil {
 		return Plan{}, err
@@ -130,27 +128,26 @@ func (pl *Planner) outline(doc *document.Document, q Request, now time.Time) (Pl
 		return Plan{}, err
 	}
 	p := Plan{FromIssuer: issuer.ID}
-	compromised := reason == document.ReasonCompromised
-	if kind == document.KindRoot || compromised {
+	if q.replacesRoot() {
 		p.FromRoot = root.ID
-		p.Phases = pl.rootPhases(reason, now)
+		p.Phases = pl.rootPhases(q.Reason, now)
 		if q.Migrate != nil {
 			p.Phases = pl.migrationPhases(p.Phases, doc.CurrentDomain(c.Domain), q.Migrate)
 		} else if q.Partial != nil {
 			p.Phases = partialPhases(p.Phases)
 		}
 	} else {
-		p.Phases = pl.issuerPhases(reason, now)
+		p.Phases = pl.issuerPhases(q.Reason, now)
 		if !root.HasKey() {
 			p.Phases[0].Does = "asks the parent CA for a new issuer under the same root, with a new key"
 			p.Phases[1].WaitsFor = append(p.Phases[1].WaitsFor, "the parent CA has signed the new issuer")
 		}
 	}
 	for i := range p.Phases {
-		if x := &p.Phases[i]; x.Phase == document.PhaseReissue && reason.Urgent() {
+		if x := &p.Phases[i]; x.Phase == document.PhaseReissue && q.Reason.Urgent() {
 			x.Least = time.Second
 			x.Does = "agents are told to renew at once, at a pace that leaves room for new pods"
-			if compromised {
+			if q.Reason == document.ReasonCompromised {
 				x.Does += "; renewal with a certificate of a tainted issuer is refused, so they must present a token"
 			}
 		}
@@ -231,14 +228,10 @@ func (pl *Planner) issuerPhases(reason document.Reason, now time.Time) []Planned
 				"have expired", reason, longest),
 		{Phase: document.PhaseActivate, Does: "the new issuer takes over signing",
 			WaitsFor: []string{"each server signs with it"}, Most: propagationEstimate},
-		{
-			Phase: document.PhaseReissue,
-			Does: "certificates of the old issuer are replaced as they are renewed; its CRL is published until they " +
-				"expire",
+		{Phase: document.PhaseReissue, Least: pl.typicalLifetime() / 2, Most: longest,
+			Does: "certificates of the old issuer are replaced as they are renewed; its CRL is published until " +
+				"they expire",
 			WaitsFor: []string{
-				"each consumer has acknowledged a certificate of the new issuer, or its old one has expired",
-			},
-			Least: pl.typicalLifetime() / 2, Most: longest,
-		},
+				"each consumer has acknowledged a certificate of the new issuer, or its old one has expired"}},
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/trust"
@@ -118,3 +119,42 @@ type Planner struct {
 
 // New returns a planner, which keeps c.
 func New(c *Config) *Planner { return &Planner{config: c} }
+
+// Request is an admin's request for a rotation.
+type Request struct {
+	Kind     document.AuthorityKind
+	Reason   document.Reason
+	Migrate  *phases.Target // if set, the target of a migration; Kind must be KindRoot
+	Deadline time.Duration  // see phases.Request
+	NewRoot  NewRoot
+	Partial  *document.Portion // see phases.Request
+	Force    bool              // start despite Plan.Breaks, and even if the old root cannot cross-sign
+}
+
+// rotation returns as much of the requested rotation as decides what it keeps and signs.
+func (q Request) rotation() *document.Rotation {
+	r := &document.Rotation{Reason: q.Reason}
+	if q.Migrate != nil {
+		r.Migration = new(document.Migration)
+	}
+	return r
+}
+
+// replacesRoot reports whether a request replaces the root.
+func (q Request) replacesRoot() bool {
+	return q.Kind == document.KindRoot || q.Reason == document.ReasonCompromised
+}
+
+func (q Request) isPlanned() bool { return q.Reason != document.ReasonCompromised && q.Deadline == 0 }
+
+// requestOf reconstructs the request that started a rotation.
+func requestOf(r *document.Rotation) Request {
+	q := Request{Kind: r.Kind, Reason: r.Reason, Partial: r.Partial}
+	if m := r.Migration; m != nil {
+		to, err := trust.ParseDomain(m.To)
+		if err == nil {
+			q.Migrate = &phases.Target{Domain: to, Share: m.Share, Namespaces: m.Namespaces}
+		}
+	}
+	return q
+}

@@ -25,8 +25,8 @@ type OnDemand struct {
 	authority *authority.Manager
 	logger    *slog.Logger
 	revoked   func() *revocation.Set
-	outgoing  outgoingCertificate
-	second    secondCertificate
+	outgoing  cached // under the root that a rotation replaces
+	second    cached // in the other trust domain of a migration
 }
 
 // OnDemand returns an empty holder of further certificates for the same names.
@@ -34,12 +34,12 @@ func (k *Manager) OnDemand(revoked func() *revocation.Set) *OnDemand {
 	return &OnDemand{own: k, authority: k.config.Authority, logger: k.config.Logger, revoked: revoked}
 }
 
-// outgoingCertificate is the server's second certificate, under the root that a rotation replaces.
-type outgoingCertificate struct {
-	mu    notify.Mutex // held while the certificate is issued
-	root  string
-	id    *trust.Identity
-	renew time.Time
+// cached is one of the server's further certificates.
+type cached struct {
+	mu     notify.Mutex // held while the certificate is issued
+	signer string       // the ID of its root or issuer
+	id     *trust.Identity
+	renew  time.Time
 }
 
 // Outgoing returns the server's certificate under the old root from the activation of a new root until the old one is
@@ -53,14 +53,13 @@ func (o *OnDemand) Outgoing() *trust.Identity {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	if c.root != root {
-		c.root = root
+	if c.signer != root {
+		c.signer = root
 		c.id = nil
 		c.renew = now
 	}
 	if c.id != nil {
-		if revoked, _ := o.revoked().Serial(c.id.Leaf().SerialNumber); revoked ||
-			!pki.Current(c.id.Leaf(), now) {
+		if revoked, _ := o.revoked().Serial(c.id.Leaf().SerialNumber); revoked || !pki.Current(c.id.Leaf(), now) {
 			c.id = nil
 			c.renew = now
 		}
@@ -116,14 +115,6 @@ func (o *OnDemand) ForAdmin(expected trust.Domain) *trust.Identity {
 	return cmp.Or(o.certificateIn(expected), outgoing, own)
 }
 
-// secondCertificate is the server's certificate in the other trust domain of a migration.
-type secondCertificate struct {
-	mu     notify.Mutex // held while the certificate is issued
-	issuer string
-	id     *trust.Identity
-	renew  time.Time
-}
-
 // certificateIn returns a certificate that is issued on demand, or nil if no issuer signs for the trust domain.
 func (o *OnDemand) certificateIn(d trust.Domain) *trust.Identity {
 	pair, err := o.authority.Issuers()
@@ -138,11 +129,11 @@ func (o *OnDemand) certificateIn(d trust.Domain) *trust.Identity {
 	now := time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	fresh := c.issuer == issuer.SKI() && now.Before(c.renew)
+	fresh := c.signer == issuer.SKI() && now.Before(c.renew)
 	if fresh && (c.id == nil || pki.Current(c.id.Leaf(), now)) {
 		return c.id
 	}
-	c.issuer = issuer.SKI()
+	c.signer = issuer.SKI()
 	c.renew = now.Add(outgoingRetry)
 	ctx, cancel := context.WithTimeout(context.Background(), outgoingTimeout)
 	defer cancel()

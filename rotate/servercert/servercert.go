@@ -66,8 +66,7 @@ func (t wrongKeyType) KeyType() string { return string(t) }
 func (k *Manager) issueBy(ctx context.Context, issuer *ca.Issuer, key crypto.Signer) (rotate.Issued, error) {
 	token, err := issuer.Prepare(ca.ServerProfile(), ca.Request{
 		ID: trust.SystemID(issuer.Domain(), "server"), PublicKey: key.Public(), DNSNames: k.config.DNS,
-		IPs:       k.config.IPs,
-		Requester: audit.Requester{Method: "server certificate"},
+		IPs: k.config.IPs, Requester: audit.Requester{Method: "server certificate"},
 	})
 	if err != nil {
 		return rotate.Issued{}, err

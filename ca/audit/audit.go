@@ -185,7 +185,7 @@ func (l *Log) flush() {
 		l.mu.Lock()
 		b := l.pending
 		l.mu.Unlock()
-		l.await(b)
+		l.pause(asyncDelay, b.urgent) // a batch that a caller waits for is committed at once
 		l.mu.Lock()
 		l.writing = b
 		l.pending = newBatch()
@@ -211,12 +211,12 @@ func (b *batch) recycle() {
 	b.buffers = nil
 }
 
-// await returns when a batch should be committed, which is at once if a caller waits for it.
-func (l *Log) await(b *batch) {
-	timer := time.NewTimer(asyncDelay)
+// pause waits for a time, unless the log or interrupt, which may be nil, is closed first.
+func (l *Log) pause(d time.Duration, interrupt <-chan struct{}) {
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
-	case <-b.urgent:
+	case <-interrupt:
 	case <-timer.C:
 	case <-l.closing:
 	}
@@ -232,12 +232,7 @@ func (l *Log) rest(begun time.Time, written *batch) (idle bool) {
 		spacing = max(spacing, min(busyFactor*took, busySpacing))
 	}
 	l.mu.Unlock()
-	timer := time.NewTimer(spacing - took)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-l.closing:
-	}
+	l.pause(spacing-took, nil)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.flushing = l.pending.buffers != nil

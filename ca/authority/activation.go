@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // A new issuer is activated in two steps. A verifier that checks CRLs rejects every leaf of an issuer whose CRL it
@@ -44,7 +45,7 @@ func (a *Manager) announced(
 
 // lead is how long an issuer is prepared before it signs.
 func (a *Manager) lead(cert *x509.Certificate) time.Duration {
-	return min(MaxTTL(a.config.Profiles), cert.NotAfter.Sub(cert.NotBefore)/6)
+	return min(MaxTTL(a.config.Profiles), pki.Lifetime(cert)/6)
 }
 
 // prepare creates the next issuer under the active root. Verifiers need only its CRL in advance, because each leaf is
@@ -199,10 +200,8 @@ func (a *Manager) HoldsPrepared(ctx context.Context) error {
 	if x := a.unsealedKey(doc); x != nil {
 		return fmt.Errorf("this server has not yet stored the key of plugged-in issuer %s for the rotation", x.ID)
 	}
-	state := a.stateOf(doc)
-	for i := range state.Authorities {
-		next := &state.Authorities[i]
-		if next.Kind != document.KindIssuer || next.State != document.StatePrepared {
+	for next := range a.stateOf(doc).OfKind(document.KindIssuer) {
+		if next.State != document.StatePrepared {
 			continue
 		}
 		use, err := a.cache.Open(ctx, doc, next)

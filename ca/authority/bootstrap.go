@@ -10,32 +10,19 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// InitConfig configures the first root and issuer of an authority document. See Config for the fields.
-type InitConfig struct {
-	Domain             trust.Domain
-	Sealer             *keys.Sealer
-	Log                *audit.Log
-	Keys               keys.Store
-	KeyType            ca.KeyType
-	RootTTL, IssuerTTL time.Duration
-
-	svids ca.KeyType // see Config.SVIDKeyType
-}
-
-// Create generates a root and an issuer under it.
-func (c InitConfig) Create(ctx context.Context, doc *document.Document, actor string) error {
+// generateFirst generates the first root and an issuer under it.
+func (c Config) generateFirst(ctx context.Context, doc *document.Document, actor string) error {
 	root, err := GenerateAuthorities(ctx, c.Keys, c.KeyType)
 	if err != nil {
 		return err
 	}
-	issuer, err := GenerateAuthorities(ctx, c.Keys, issuerType(c.KeyType, c.svids))
+	issuer, err := GenerateAuthorities(ctx, c.Keys, issuerType(c.KeyType, c.SVIDKeyType))
 	if err != nil {
 		return err
 	}
@@ -53,13 +40,13 @@ func (c InitConfig) Create(ctx context.Context, doc *document.Document, actor st
 	return doc.Add(c.Domain, document.KindIssuer, issuer, c.Sealer, made.Issuer)
 }
 
-// Adopt writes a plugged-in issuer and its unexpired roots into the document, without keys.
-func (c InitConfig) Adopt(doc *document.Document, dir string, layout plugged.Layout) error {
-	set, err := plugged.Read(dir, layout)
+// adoptFiles writes the plugged-in issuer and its unexpired roots into the document, without keys.
+func (c Config) adoptFiles(doc *document.Document) error {
+	set, err := plugged.Read(c.Plugged.Dir, c.Plugged.Layout)
 	if err != nil {
 		return err
 	}
-	if _, err := c.IssuerOf(set, 1, doc.Logs[0].ID); err != nil {
+	if _, err := IssuerOfFiles(set, c.Domain, 1, doc.Logs[0].ID, c.Log); err != nil {
 		return err
 	}
 	for _, r := range set.Roots {
@@ -73,9 +60,9 @@ func (c InitConfig) Adopt(doc *document.Document, dir string, layout plugged.Lay
 	return doc.Add(c.Domain, document.KindIssuer, document.Key{}, c.Sealer, set.Chain[0], set.Served()[1:]...)
 }
 
-// AdoptRoots adds the roots of an external CA to the document. It skips expired roots if a usable one is given, and
+// adoptRoots adds the roots of an external CA to the document. It skips expired roots if a usable one is given, and
 // rejects roots that cannot sign.
-func (c InitConfig) AdoptRoots(doc *document.Document, roots []*x509.Certificate) error {
+func (c Config) adoptRoots(doc *document.Document, roots []*x509.Certificate) error {
 	now := time.Now()
 	usable := slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return parent.CheckRoot(r, now) == nil })
 	for i, r := range roots {
@@ -96,13 +83,15 @@ func (c InitConfig) AdoptRoots(doc *document.Document, roots []*x509.Certificate
 	return err
 }
 
-// IssuerOf validates a set of plugged-in files and returns its issuer.
-func (c InitConfig) IssuerOf(set *plugged.Set, generation uint64, logID uint32) (*ca.Issuer, error) {
-	bundle, err := trust.NewBundle(c.Domain, generation, set.Roots)
+// IssuerOfFiles validates a set of plugged-in files and returns its issuer.
+func IssuerOfFiles(
+	set *plugged.Set, td trust.Domain, generation uint64, logID uint32, log *audit.Log,
+) (*ca.Issuer, error) {
+	bundle, err := trust.NewBundle(td, generation, set.Roots)
 	if err != nil {
 		return nil, err
 	}
 	return ca.NewIssuer(ca.IssuerConfig{
-		Domain: c.Domain, Key: set.Key, Chain: set.Chain, Bundle: bundle, LogID: logID, Log: c.Log,
+		Domain: td, Key: set.Key, Chain: set.Chain, Bundle: bundle, LogID: logID, Log: log,
 	})
 }

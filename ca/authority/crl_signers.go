@@ -43,9 +43,8 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 	maxTTL := MaxTTL(c.Profiles)
 	for _, want := range []document.AuthorityState{document.StateActive, document.StatePrepared,
 		document.StateRetiring} {
-		for i := range state.Authorities {
-			x := &state.Authorities[i]
-			if x.Kind != document.KindIssuer || x.State != want {
+		for x := range state.OfKind(document.KindIssuer) {
+			if x.State != want {
 				continue
 			}
 			chain, err := x.Path()

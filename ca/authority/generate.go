@@ -6,7 +6,6 @@ import (
 	"crypto"
 	"crypto/x509"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -103,38 +102,31 @@ func (h *Issuers) NewIssuer(
 	return issuer, key, err
 }
 
-// Lifetimes holds the key type and lifetimes of new authorities. Zero values select the defaults of package ca.
-type Lifetimes struct {
-	KeyType      ca.KeyType
-	Root, Issuer time.Duration
-
-	rootBackdate time.Duration // see Manager.rootBackdate
-	svids        ca.KeyType    // see Config.SVIDKeyType
-}
-
-// Successors creates the target of a rotation: a root and an issuer under it, or only an issuer under an existing root.
-// After an error, the caller should delete the keys in made.
-func (h *Issuers) Successors(
-	ctx context.Context, d *document.Document, r *document.Rotation, as Lifetimes,
+// generateSuccessors creates the target of a rotation: a root and an issuer under it, or only an issuer under an
+// existing root. After an error, the caller should delete the keys in made.
+func (a *Manager) generateSuccessors(
+	ctx context.Context, d *document.Document, r *document.Rotation,
 ) (root, issuer *document.Made, made []document.Key, err error) {
-	c := h.config
+	c := a.config
+	ttl := a.lifetimes()
+	backdate := a.rootBackdate(d)
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("creating the successor: %w", err)
 		}
 	}()
 	if r.Kind == document.KindIssuer || r.ToRoot != "" {
-		cert, key, err := h.NewIssuer(ctx, d, r.ToRoot, as.Issuer)
+		cert, key, err := a.cache.NewIssuer(ctx, d, r.ToRoot, ttl.issuer)
 		return nil, &document.Made{Key: key, Certificate: cert}, []document.Key{key}, err
 	}
-	for _, kt := range []ca.KeyType{as.KeyType, issuerType(as.KeyType, as.svids)} {
+	for _, kt := range []ca.KeyType{c.KeyType, issuerType(c.KeyType, c.SVIDKeyType)} {
 		key, err := GenerateAuthorities(ctx, c.Keys, kt)
 		made = append(made, key)
 		if err != nil {
 			return nil, nil, made, err
 		}
 	}
-	if err := h.maySign(); err != nil {
+	if err := a.MaySign(); err != nil {
 		return nil, nil, made, err
 	}
 	of := d.CurrentDomain(c.Domain)
@@ -146,26 +138,27 @@ func (h *Issuers) Successors(
 		what = "migration "
 	}
 	pair, err := ca.Create(ctx, ca.CreateConfig{
-		Domain: of, KeyType: as.KeyType, LogID: h.logID(), Log: c.Log,
+		Domain: of, KeyType: c.KeyType, LogID: a.LogID(), Log: c.Log,
 		Requester: audit.Requester{Method: what + r.ID, User: r.Actor},
-		RootKey:   made[0].Signer, IssuerKey: made[1].Signer, RootTTL: as.Root, IssuerTTL: as.Issuer,
-		RootBackdate: as.rootBackdate,
+		RootKey:   made[0].Signer, IssuerKey: made[1].Signer, RootTTL: ttl.root, IssuerTTL: ttl.issuer,
+		RootBackdate: backdate,
 	})
 	if err != nil {
 		return nil, nil, made, err
 	}
-	return &document.Made{Key: made[0], Certificate: pair.Root}, &document.Made{Key: made[1],
-		Certificate: pair.Issuer}, made, nil
+	root = &document.Made{Key: made[0], Certificate: pair.Root}
+	return root, &document.Made{Key: made[1], Certificate: pair.Issuer}, made, nil
 }
 
-// DropKeys deletes unused keys from the key store.
-func DropKeys(ctx context.Context, store keys.Store, logger *slog.Logger, made ...document.Key) {
+// deleteUnusedKeys deletes generated keys that were never stored in the document from the key store.
+func (a *Manager) deleteUnusedKeys(ctx context.Context, made ...document.Key) {
+	c := a.config
 	for _, key := range made {
 		if key.Ref == "" {
 			continue
 		}
-		if err := store.Delete(context.WithoutCancel(ctx), key.Ref); err != nil {
-			logger.Warn("failed to delete the key of an unused authority", "key", key.Ref, "reason", err.Error())
+		if err := c.Keys.Delete(context.WithoutCancel(ctx), key.Ref); err != nil {
+			c.Logger.Warn("failed to delete the key of an unused authority", "key", key.Ref, "reason", err.Error())
 		}
 	}
 }

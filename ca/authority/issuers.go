@@ -85,12 +85,11 @@ func (h *Issuers) Get(id string) (KeyedIssuer, bool) {
 
 // evict removes the issuers, with their keys, for which keep returns false.
 func (h *Issuers) evict(keep func(id string) bool) {
-	h.byID.Range(func(id, _ any) bool {
+	for id := range h.byID.Range {
 		if !keep(id.(string)) {
 			h.byID.Delete(id)
 		}
-		return true
-	})
+	}
 }
 
 // Len returns the number of cached issuers.

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // The key of a plugged-in issuer is normally only in its files. A root rotation needs the predecessor's key after the
@@ -120,18 +121,18 @@ func (a *Manager) needlessKeys(doc *document.Document, now time.Time) (all []*do
 		now.Sub(state.Past[0].Ended) < keptKeyGrace {
 		return nil
 	}
-	for i := range state.Authorities {
-		x := &state.Authorities[i]
+	for x := range state.OfKind(document.KindIssuer) {
 		named := func(p document.PastRotation) bool {
 			return p.Kind == document.KindRoot && (p.FromIssuer == x.ID || p.ToIssuer == x.ID)
 		}
 		// A restart forgets which issuers the files have held.
 		plugged := seen.issuers[x.ID] || (x.RootID() == FilesRootID(set) && slices.ContainsFunc(state.Past, named))
-		if x.Kind != document.KindIssuer || len(x.Key) == 0 || !plugged {
+		if len(x.Key) == 0 || !plugged {
 			continue
 		}
-		if x.ID == CertificateID(set.Chain[0]) ||
-			(x.State == document.StateRetiring && now.Sub(state.LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace) {
+		inFiles := x.ID == pki.ID(set.Chain[0])
+		leavesExpired := now.Sub(state.LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace
+		if inFiles || (x.State == document.StateRetiring && leavesExpired) {
 			all = append(all, x)
 		}
 	}

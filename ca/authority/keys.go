@@ -62,13 +62,10 @@ func (a *Manager) Keys() []keys.Watched {
 			return b.Open(ctx, a.config.Domain, a.config.Sealer, a.config.Keys)
 		}})
 	}
-	for i := range state.Authorities {
-		root := &state.Authorities[i]
-		if root.Kind != document.KindRoot || !root.HasKey() {
-			continue
-		}
+	for root := range state.OfKind(document.KindRoot) {
 		aboveSecond := state.Second() != nil && root.ID == state.Rotation.ToRoot
-		if root.State != document.StateActive && !aboveSecond {
+		inUse := root.State == document.StateActive || aboveSecond
+		if !inUse || !root.HasKey() {
 			continue
 		}
 		out = append(out, keys.Watched{Name: "root " + root.ID, Open: func(ctx context.Context) (crypto.Signer, error) {

@@ -148,27 +148,23 @@ func Init(ctx context.Context, c Config, actor string) (*document.Document, erro
 		return nil, err
 	}
 	var err error
-	first := InitConfig{
-		Domain: c.Domain, Sealer: c.Sealer, Log: c.Log, Keys: c.Keys, KeyType: c.KeyType, RootTTL: c.RootTTL,
-		IssuerTTL: c.IssuerTTL, svids: c.SVIDKeyType,
-	}
 	switch {
 	case c.Plugged != nil && len(c.Roots) > 0:
 		err = errors.New("a plugged-in issuer supplies its own roots; no others can be given")
 	case c.Plugged != nil:
 		if err = c.Plugged.Check(c.Domain, c.Profiles); err == nil {
-			err = first.Adopt(doc, c.Plugged.Dir, c.Plugged.Layout)
+			err = c.adoptFiles(doc)
 		}
 	case len(c.Roots) > 0:
-		err = first.AdoptRoots(doc, c.Roots)
+		err = c.adoptRoots(doc, c.Roots)
 	default:
-		err = first.Create(ctx, doc, actor)
+		err = c.generateFirst(ctx, doc, actor)
 	}
 	if err != nil {
 		return nil, err
 	}
-	for i, all := 0, doc.State(c.Domain).Authorities; i < len(all); i++ {
-		setSVIDKeyType(&all[i], c.SVIDKeyType)
+	for root := range doc.State(c.Domain).OfKind(document.KindRoot) {
+		setSVIDKeyType(root, c.SVIDKeyType)
 	}
 	if _, err := document.MakeBundleKey(doc, c.Domain, c.Sealer); err != nil {
 		return nil, err
@@ -395,8 +391,7 @@ func (a *Manager) reconcileLoop(ctx context.Context) {
 		if i == nil {
 			return reconcileEvery, nil
 		}
-		lifetime := i.Certificate().NotAfter.Sub(i.Certificate().NotBefore)
-		return min(reconcileEvery, max(lifetime/20, time.Second)), nil
+		return min(reconcileEvery, max(pki.Lifetime(i.Certificate())/20, time.Second)), nil
 	})
 }
 
@@ -416,9 +411,7 @@ func (a *Manager) Reconcile(ctx context.Context) {
 	a.retryDeletions(ctx)
 }
 
-func (a *Manager) wakeReconcile() {
-	notify.Wake(a.wake)
-}
+func (a *Manager) wakeReconcile() { notify.Wake(a.wake) }
 
 // warnEvery is the interval between warnings about an issuer that only an admin can renew.
 const warnEvery = time.Hour
@@ -562,8 +555,7 @@ func (a *Manager) createSuccessor(
 			return err
 		}
 		tried = true
-		err = a.cache.Try(ctx, next, x)
-		return err
+		return a.cache.Try(ctx, next, x)
 	})
 	if !tried { // no document can refer to the key
 		a.deleteUnusedKeys(ctx, key)

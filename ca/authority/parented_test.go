@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // With a parent, an authority opens without an issuer; without one it does not.
@@ -205,7 +206,7 @@ func TestIssuerUnderASecondPinnedRoot(t *testing.T) {
 	}
 	id := must(k.prepareImport(t.Context(), k.Change, "test", ask(second)))
 	k.reconcileIssuer(t.Context(), time.Now())
-	if root := must(k.Document().Active(c.Domain, document.KindRoot)); k.InUse().SKI() != id || root.ID != CertificateID(secondCert) {
+	if root := must(k.Document().Active(c.Domain, document.KindRoot)); k.InUse().SKI() != id || root.ID != pki.ID(secondCert) {
 		t.Errorf("issuer %s signs under root %s; want issuer %s", k.InUse().SKI(), root.ID, id)
 	}
 }

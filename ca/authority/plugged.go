@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -64,17 +65,18 @@ func (a *Manager) openPrevious() error {
 	if err != nil {
 		return err
 	}
-	x := a.stateOf(doc).Get(document.KindIssuer, CertificateID(set.Chain[0]))
+	x := a.stateOf(doc).Get(document.KindIssuer, pki.ID(set.Chain[0]))
 	if x == nil {
 		return nil
 	}
-	issuer, err := InitConfig{Domain: x.DomainOf(doc.CurrentDomain(c.Domain)), Log: c.Log}.
-		IssuerOf(withPathInUse(set, doc, c.Domain), 1, a.LogID())
+	td := x.DomainOf(doc.CurrentDomain(c.Domain))
+	issuer, err := IssuerOfFiles(withPathInUse(set, doc, c.Domain), td, 1, a.LogID(), c.Log)
 	if err != nil {
 		return err
 	}
 	a.seen.Store(new(SwapHistory{}.After(nil, set, time.Now())))
-	a.keepPlugged(KeyedIssuer{Issuer: issuer, Key: set.Key}, c.Plugged.Previous.Dir) // Issuers.Open gives it the document's roots
+	// Issuers.Open gives it the document's roots.
+	a.keepPlugged(KeyedIssuer{Issuer: issuer, Key: set.Key}, c.Plugged.Previous.Dir)
 	return nil
 }
 
@@ -102,16 +104,12 @@ func (a *Manager) acceptFiles(set *plugged.Set) error {
 	if root := a.stateOf(a.Document()).Get(document.KindRoot, FilesRootID(set)); root != nil {
 		td = root.DomainOf(td)
 	}
-	issuer, err := InitConfig{Domain: td, Log: c.Log}.IssuerOf(set, have.Generation(), a.LogID())
+	issuer, err := IssuerOfFiles(set, td, have.Generation(), a.LogID(), c.Log)
 	if err != nil {
 		return err
 	}
-	seen := SwapHistory{}
 	now := time.Now()
-	if was := a.seen.Load(); was != nil {
-		seen = *was
-	}
-	seen = seen.After(a.newest.Load(), set, now)
+	seen := cmp.Or(a.seen.Load(), new(SwapHistory)).After(a.newest.Load(), set, now)
 	if _, err := CheckSwap(a.Document(), c.Domain, set, seen, c.Plugged.Dir, now); err != nil {
 		if a.newest.Load() != nil || !a.signsWith(set) {
 			return err
@@ -137,7 +135,7 @@ func (a *Manager) signsWith(set *plugged.Set) bool {
 		return false
 	}
 	root := a.stateOf(a.Document()).Get(document.KindRoot, FilesRootID(set))
-	return x.ID == CertificateID(set.Chain[0]) && root != nil
+	return x.ID == pki.ID(set.Chain[0]) && root != nil
 }
 
 // Swap returns the last accepted plugged-in files and the root change that they request. The set is nil if there are
@@ -272,9 +270,9 @@ func (a *Manager) syncFiles(doc *document.Document, set *plugged.Set, now time.T
 			continue
 		}
 		listed := slices.ContainsFunc(set.Roots, func(r *x509.Certificate) bool { return pki.SameCA(r, cert) })
+		oldestLeaf := a.Clock().Earliest(now).Add(-MaxTTL(a.config.Profiles))
 		switch {
-		case !listed && !state.RootUsedSince(x.ID, a.Clock().Earliest(now).Add(-MaxTTL(a.config.Profiles))) &&
-			!a.siblingsUse(x.ID):
+		case !listed && !state.RootUsedSince(x.ID, oldestLeaf) && !a.siblingsUse(x.ID):
 			state.DropRoot(x.ID)
 			changed = true
 		case x.State == document.StateRetiring && x.ID == FilesRootID(set): // an adopted spare root comes into use
@@ -333,7 +331,7 @@ func (p Plugged) Check(td trust.Domain, profiles []*ca.Profile) error {
 	if err != nil {
 		return err
 	}
-	issuer, err := InitConfig{Domain: td}.IssuerOf(set, 1, ca.MinLogID)
+	issuer, err := IssuerOfFiles(set, td, 1, ca.MinLogID, nil)
 	if err != nil {
 		return err
 	}

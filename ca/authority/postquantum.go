@@ -27,7 +27,7 @@ func svidKeyTypeUnder(root *x509.Certificate, configured ca.KeyType) ca.KeyType 
 
 // setSVIDKeyType records the configured type in a root that the change in progress adds.
 func setSVIDKeyType(root *document.Authority, configured ca.KeyType) {
-	if cert, err := root.X509(); err == nil && root.Kind == document.KindRoot {
+	if cert, err := root.X509(); err == nil {
 		root.SVIDKeyType = string(svidKeyTypeUnder(cert, configured))
 	}
 }

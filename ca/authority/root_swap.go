@@ -60,7 +60,7 @@ type SwapHistory struct {
 func (h SwapHistory) After(before, after *plugged.Set, now time.Time) SwapHistory {
 	next := SwapHistory{map[string]time.Time{}, map[string]time.Time{}, map[string]bool{}}
 	maps.Copy(next.issuers, h.issuers)
-	next.issuers[CertificateID(after.Chain[0])] = true
+	next.issuers[pki.ID(after.Chain[0])] = true
 	maps.Copy(next.came, h.came)
 	maps.Copy(next.went, h.went)
 	if before == nil {
@@ -68,26 +68,23 @@ func (h SwapHistory) After(before, after *plugged.Set, now time.Time) SwapHistor
 	}
 	for _, r := range after.Roots {
 		if !slices.ContainsFunc(before.Roots, r.Equal) {
-			next.came[CertificateID(r)] = now
-			delete(next.went, CertificateID(r))
+			next.came[pki.ID(r)] = now
+			delete(next.went, pki.ID(r))
 		}
 	}
 	for _, r := range before.Roots {
 		if !slices.ContainsFunc(after.Roots, r.Equal) {
-			next.went[CertificateID(r)] = now
-			delete(next.came, CertificateID(r))
+			next.went[pki.ID(r)] = now
+			delete(next.came, pki.ID(r))
 		}
 	}
 	return next
 }
 
-// CertificateID returns a certificate's ID in the document.
-func CertificateID(c *x509.Certificate) string { return pki.ID(c) }
-
 // FilesRootID returns the ID of the root that a set's issuer is under.
 func FilesRootID(set *plugged.Set) string {
 	if slices.ContainsFunc(set.Roots, set.Chain[0].Equal) {
-		return CertificateID(set.Chain[0]) // a root that issues leaves directly
+		return pki.ID(set.Chain[0]) // a root that issues leaves directly
 	}
 	return hex.EncodeToString(pki.ParentID(set.Chain[len(set.Chain)-1], set.Roots))
 }
@@ -131,8 +128,8 @@ func CheckSwap(
 		if !isNew || !now.Before(r.NotAfter) {
 			continue
 		}
-		if why := j.removedReason(CertificateID(r)); why != "" { // the files must not bring it back
-			j.hint = fmt.Sprintf("root %s in %s %s: remove it from the root file", CertificateID(r), dir, why)
+		if why := j.removedReason(pki.ID(r)); why != "" { // the files must not bring it back
+			j.hint = fmt.Sprintf("root %s in %s %s: remove it from the root file", pki.ID(r), dir, why)
 		} else {
 			j.added = append(j.added, r)
 		}
@@ -159,7 +156,7 @@ func (j *swapCheck) needsRotation(root *x509.Certificate, trusted []*x509.Certif
 	case pki.Renews(root, trusted[twin], now):
 		return breaks != nil, nil
 	}
-	return j.under == CertificateID(root), nil // an older certificate matters only if the issuer needs it
+	return j.under == pki.ID(root), nil // an older certificate matters only if the issuer needs it
 }
 
 // removedReason explains why a root in the files is no longer trusted, or returns "". The root of an aborted rotation
@@ -189,7 +186,7 @@ func (j *swapCheck) checkNewCertificates(now time.Time) error {
 		checkRoot = pki.CheckCA // verifiers already accept an intermediate as their anchor
 	}
 	for _, root := range j.added {
-		if j.state.Get(document.KindRoot, CertificateID(root)) != nil {
+		if j.state.Get(document.KindRoot, pki.ID(root)) != nil {
 			return fmt.Errorf(
 				"the new root %q in %s has the same key as an existing root: a replacement root needs its own key",
 				root.Subject, j.dir)
@@ -212,13 +209,11 @@ func (j *swapCheck) checkNewCertificates(now time.Time) error {
 
 // addedAbove returns the added root that the files' issuer is under, or nil.
 func (j *swapCheck) addedAbove() *x509.Certificate {
-	return collect.Find(j.added, func(r *x509.Certificate) bool { return CertificateID(r) == j.under })
+	return collect.Find(j.added, func(r *x509.Certificate) bool { return pki.ID(r) == j.under })
 }
 
 // lists reports whether the root file has a root.
-func (j *swapCheck) lists(id string) bool {
-	return slices.ContainsFunc(j.set.Roots, func(r *x509.Certificate) bool { return CertificateID(r) == id })
-}
+func (j *swapCheck) lists(id string) bool { return rootWithID(j.set.Roots, id) != nil }
 
 // step classifies the files.
 func (j *swapCheck) step() (SwapStep, error) {
@@ -260,7 +255,7 @@ func (j *swapCheck) inUse() bool {
 func (j *swapCheck) during(r *document.Rotation) (step SwapStep) {
 	if len(j.added) > 0 {
 		step.Hint = fmt.Sprintf("root %s in %s waits until rotation %s has finished",
-			CertificateID(j.added[0]), j.dir, r.ID)
+			pki.ID(j.added[0]), j.dir, r.ID)
 	}
 	follows := r.Reason == document.ReasonFiles && !r.Back
 	switch {

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -49,7 +50,7 @@ func TestD7Judge(t *testing.T) {
 		if phase != "" {
 			s.Rotation = &document.Rotation{
 				ID: "r", Kind: document.KindRoot, Reason: document.ReasonFiles, Phase: phase, Started: now.Add(-time.Hour),
-				FromRoot: CertificateID(one.Root), FromIssuer: CertificateID(one.Issuer), ToRoot: CertificateID(two.Root),
+				FromRoot: pki.ID(one.Root), FromIssuer: pki.ID(one.Issuer), ToRoot: pki.ID(two.Root),
 			}
 		}
 		return d
@@ -66,7 +67,7 @@ func TestD7Judge(t *testing.T) {
 		return SwapHistory{}.After(before, after, at)
 	}
 	ended := func(outcome string, from, to *ca.Created) document.PastRotation {
-		return document.PastRotation{Rotation: document.Rotation{ID: "p", Kind: document.KindRoot, FromRoot: CertificateID(from.Root), ToRoot: CertificateID(to.Root)}, Ended: now.Add(-time.Minute), Outcome: outcome}
+		return document.PastRotation{Rotation: document.Rotation{ID: "p", Kind: document.KindRoot, FromRoot: pki.ID(from.Root), ToRoot: pki.ID(to.Root)}, Ended: now.Add(-time.Minute), Outcome: outcome}
 	}
 	signing := doc(list(one, three), "")
 	if err := signing.Add(td, document.KindIssuer, document.Key{}, sealer, one.Issuer); err != nil {
@@ -132,7 +133,7 @@ func TestD7Judge(t *testing.T) {
 		case err != nil || step.Kind != c.want || !strings.Contains(step.Hint, c.hint) || (c.hint == "" && step.Hint != ""):
 			t.Errorf("%s: %+v, %v; want %q with the hint %q", name, step, err, c.want, c.hint)
 		}
-		if step.Kind == SwapAdd && (step.Root == nil || CertificateID(step.Root) == CertificateID(one.Root)) {
+		if step.Kind == SwapAdd && (step.Root == nil || pki.ID(step.Root) == pki.ID(one.Root)) {
 			t.Errorf("%s: the root to add is %v", name, step.Root)
 		}
 	}

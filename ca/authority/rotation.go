@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // This file has the Manager's part of a rotation. Package rotate/phases decides the next step.
@@ -20,10 +21,7 @@ func (a *Manager) Staged() { a.staged = true }
 
 // stateOf returns the document's state for this CA, never nil. Callers must not change it.
 func (a *Manager) stateOf(doc *document.Document) *document.DomainState {
-	if state := doc.Of(a.config.Domain); state != nil {
-		return state
-	}
-	return new(document.DomainState)
+	return doc.OrEmpty(a.config.Domain)
 }
 
 // leftToRotation reports whether a rotation, and not reconcileIssuer, prepares the next issuer. During a root rotation
@@ -48,7 +46,7 @@ func (a *Manager) isStray(doc *document.Document, x *document.Authority) bool {
 // A replica that never read it could neither sign its CRL nor acknowledge the document.
 func (a *Manager) leftFiles(x *document.Authority) bool {
 	set := a.pluggedFiles()
-	return x != nil && !x.HasKey() && set != nil && x.ID != CertificateID(set.Chain[0])
+	return x != nil && !x.HasKey() && set != nil && x.ID != pki.ID(set.Chain[0])
 }
 
 // dropStray forgets a prepared issuer that will not sign.
@@ -91,11 +89,7 @@ func (a *Manager) makeSuccessors(ctx context.Context, doc *document.Document, r 
 	if err != nil {
 		return err
 	}
-	root, issuer, made, err := a.cache.Successors(ctx, doc, r, Lifetimes{
-		KeyType: a.config.KeyType, Root: a.lifetimes().root, Issuer: a.lifetimes().issuer,
-		rootBackdate: a.rootBackdate(doc),
-		svids:        a.config.SVIDKeyType,
-	})
+	root, issuer, made, err := a.generateSuccessors(ctx, doc, r)
 	var cross *document.CrossSigned
 	if err == nil && signer != nil {
 		cross, err = a.crossSign(ctx, signer, root.Certificate, r)
@@ -169,22 +163,25 @@ func (a *Manager) underOtherRoot(doc *document.Document, issuer *x509.Certificat
 	return err != nil || document.RootOf([]*x509.Certificate{issuer}) != root.ID
 }
 
-// deleteUnusedKeys deletes generated keys that were never stored in the document.
-func (a *Manager) deleteUnusedKeys(ctx context.Context, made ...document.Key) {
-	DropKeys(ctx, a.config.Keys, a.config.Logger, made...)
-}
-
 // Rotatable returns an error, with the alternative, if this server cannot rotate the issuer under the same root. Every
 // root can be rotated.
 func (a *Manager) Rotatable(kind document.AuthorityKind) error {
 	if kind == document.KindRoot {
 		return nil
 	}
-	dir := ""
-	if a.UsesFiles() {
-		dir = a.config.Plugged.Dir
+	usesFiles := a.UsesFiles()
+	root, err := a.Document().Active(a.config.Domain, document.KindRoot)
+	switch {
+	case err != nil:
+		return err
+	case usesFiles && a.config.Plugged.Dir != "":
+		return fmt.Errorf(
+			"the issuer is plugged in from %s: put the next issuer, under the same root, there; it is used once "+
+				"every server and its agents have its CRL", a.config.Plugged.Dir)
+	case root.HasKey() || a.config.Parented:
+		return nil
 	}
-	return checkIssuerRotation(a.Document(), a.config.Domain, dir, a.config.Parented)
+	return ErrOffline
 }
 
 // bounded caps an issuer if the store has not confirmed the document; see Issuers.Bounded.

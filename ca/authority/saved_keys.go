@@ -1,7 +1,6 @@
 package authority
 
 import (
-	"cmp"
 	"crypto"
 	"encoding/json"
 	"errors"
@@ -43,11 +42,10 @@ func (p *Plugged) savesFrom(dir string) bool {
 // worthSaving returns the plugged-in issuers that may sign. A tainted one may not: if the rotation that replaces it
 // needs its key, the document has that.
 func (c Config) worthSaving(doc *document.Document) (all []*document.Authority) {
-	state := cmp.Or(doc.Of(c.Domain), new(document.DomainState))
+	state := doc.OrEmpty(c.Domain)
 	now := time.Now()
-	for i := range state.Authorities {
-		x := &state.Authorities[i]
-		if x.Kind != document.KindIssuer || x.State == document.StateRetiring || x.HasKey() || x.Expired(now) {
+	for x := range state.OfKind(document.KindIssuer) {
+		if x.State == document.StateRetiring || x.HasKey() || x.Expired(now) {
 			continue
 		}
 		root := state.Get(document.KindRoot, x.RootID())

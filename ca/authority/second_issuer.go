@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // The second issuer may sign for longer than an issuer's lifetime. It is therefore renewed like the active one: under
@@ -77,7 +78,7 @@ func (a *Manager) newSecondInFiles(doc *document.Document) *plugged.Set {
 		return nil
 	}
 	set := a.filesUnder(state.Rotation.ToRoot)
-	if set == nil || state.Get(document.KindIssuer, CertificateID(set.Chain[0])) != nil {
+	if set == nil || state.Get(document.KindIssuer, pki.ID(set.Chain[0])) != nil {
 		return nil
 	}
 	return set

@@ -1,8 +1,8 @@
 package authority
 
 import (
+	"cmp"
 	"crypto/x509"
-	"fmt"
 	"slices"
 	"time"
 
@@ -50,11 +50,7 @@ func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 		all = append(all, ExternalRoot{cert, root.DomainOf(current), issuer, successor, unused})
 	}
 	if root := pendingRoot(state); root != nil {
-		issuer := state.NextSecond()
-		if issuer == nil {
-			issuer = state.Successor()
-		}
-		add(root, issuer, true, state.Second() == nil)
+		add(root, cmp.Or(state.NextSecond(), state.Successor()), true, state.Second() == nil)
 	}
 	if root, err := doc.Active(a.config.Domain, document.KindRoot); err == nil {
 		issuer := doc.Prepared(a.config.Domain) // newer than the active one, whatever the clock showed
@@ -129,23 +125,6 @@ func (a *Manager) IsNewRoot(root *x509.Certificate) bool {
 	removed := func(p document.PastRotation) bool { return p.FromRoot == id && p.Outcome == document.OutcomeDone }
 	leaving := state.Rotation != nil && state.Rotation.FromRoot == id
 	return !slices.ContainsFunc(state.Past, removed) && state.CheckUntainted(root) == nil && !leaving
-}
-
-// checkIssuerRotation returns an error, with the alternative, unless this server or its parent CA creates the issuers.
-// plugged is the directory of the plugged-in files if they are in use.
-func checkIssuerRotation(d *document.Document, td trust.Domain, plugged string, parented bool) error {
-	root, err := d.Active(td, document.KindRoot)
-	switch {
-	case err != nil:
-		return err
-	case plugged != "":
-		return fmt.Errorf(
-			"the issuer is plugged in from %s: put the next issuer, under the same root, there; it is used once "+
-				"every server and its agents have its CRL", plugged)
-	case root.HasKey() || parented:
-		return nil
-	}
-	return ErrOffline
 }
 
 // FilesPath returns the path from the issuer in the plugged-in files to a root, or nil if they have another root.

@@ -59,7 +59,7 @@ func takeCompromised(p *pair) {
 		}
 	}
 	for _, a := range back {
-		p.keep("the taint of %s %s, set at %s", a.Kind, a.ID, text.Time(*tainted[taintKey(a)]))
+		p.keep("the taint of %s %s, set at %s", a.Kind, a.ID, text.Time(*tainted[a.TaintKey()]))
 	}
 	p.keep("the roots, issuers, JWT keys and rotations of %s, because those of the backup are compromised",
 		p.other.Name)
@@ -70,11 +70,11 @@ func revived(s, other *document.DomainState) (all []document.Authority) {
 	own := s.EverTainted()
 	tainted := other.TaintsOver(s)
 	for _, a := range s.Authorities {
-		if tainted[taintKey(a)] == nil {
+		if tainted[a.TaintKey()] == nil {
 			continue
 		}
 		// A rotation names only the latest issuer under a compromised root; the root's taint covers the earlier ones.
-		known := own[taintKey(a)] != nil ||
+		known := own[a.TaintKey()] != nil ||
 			(a.State == document.StateRetiring && own[string(document.KindRoot)+a.RootID()] != nil)
 		there := other.Get(a.Kind, a.ID)
 		activeOnlyHere := there != nil && a.State == document.StateActive && there.State != a.State
@@ -84,8 +84,6 @@ func revived(s, other *document.DomainState) (all []document.Authority) {
 	}
 	return all
 }
-
-func taintKey(a document.Authority) string { return string(a.Kind) + a.ID }
 
 // keepTaints applies document.KeepExport to one trust domain.
 func keepTaints(p *pair) {
@@ -117,7 +115,7 @@ func keepLastCRLs(p *pair) {
 func loseAuthorities(p *pair) {
 	tainted := p.s.EverTainted()
 	for _, a := range p.theirs.Authorities {
-		if p.s.Get(a.Kind, a.ID) != nil || a.Expired(p.now) || tainted[taintKey(a)] != nil {
+		if p.s.Get(a.Kind, a.ID) != nil || a.Expired(p.now) || tainted[a.TaintKey()] != nil {
 			continue
 		}
 		kind := OfAdmin

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/endorsement"
@@ -43,8 +44,8 @@ func (t *Theft) report(stolen, next *document.Document) *TheftReport {
 		Pin: s.BundleKey.Pin(), Since: t.Since, Changed: t.changedSince(stolen),
 		OldPins: was.History().Pins(), StrandedPins: []string{}, Secrets: append([]string{}, t.Secrets...),
 	}
-	if pin := was.BundleKey.Pin(); pin != "" && !slices.Contains(r.OldPins, pin) {
-		r.OldPins = append(r.OldPins, pin)
+	if pin := was.BundleKey.Pin(); pin != "" {
+		r.OldPins = collect.AppendNew(r.OldPins, pin)
 	}
 	for _, pin := range r.OldPins {
 		if !s.Leads(pin) {

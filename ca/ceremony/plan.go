@@ -175,8 +175,8 @@ func (p *Plan) unique(cert *x509.Certificate) error {
 	return nil
 }
 
-// signer returns an authority by name that can sign.
-func (p *Plan) signer(name string) (*authority, error) {
+// signer returns the issuer of an authority, by name.
+func (p *Plan) signer(name string) (*ca.Issuer, error) {
 	a := p.known[name]
 	switch {
 	case a == nil:
@@ -186,7 +186,7 @@ func (p *Plan) signer(name string) (*authority, error) {
 	case a.issuer == nil:
 		return nil, fmt.Errorf("by: %q cannot sign; set its key in existing", name)
 	}
-	return a, nil
+	return a.issuer, nil
 }
 
 func (p *Plan) draft(s *step) (err error) {
@@ -200,18 +200,11 @@ func (p *Plan) draft(s *step) (err error) {
 	if s.Kind == kindRoot {
 		pathLen = -1
 		s.issuer, err = p.selfIssuer(s)
-		if err != nil {
-			return err
-		}
 	} else {
-		by, err := p.signer(s.By)
-		if err != nil {
-			return err
-		}
-		s.issuer = by.issuer
+		s.issuer, err = p.signer(s.By)
 	}
-	if s.PathLen != nil {
-		pathLen = *s.PathLen
+	if err != nil {
+		return err
 	}
 	if err := p.draftCertificate(s, s.made.public, pathLen, nil); err != nil {
 		return err
@@ -237,8 +230,8 @@ func (p *Plan) selfIssuer(s *step) (*ca.Issuer, error) {
 	})
 }
 
-func (p *Plan) draftCross(s *step) error {
-	by, err := p.signer(s.By)
+func (p *Plan) draftCross(s *step) (err error) {
+	s.issuer, err = p.signer(s.By)
 	if err != nil {
 		return err
 	}
@@ -246,15 +239,14 @@ func (p *Plan) draftCross(s *step) error {
 	if of == nil {
 		return fmt.Errorf("of: authority %q not found in existing or in earlier steps", s.Of)
 	}
-	pathLen := of.cert.MaxPathLen
+	return p.draftCertificate(s, of.cert.PublicKey, of.cert.MaxPathLen, of.cert)
+}
+
+// draftCertificate drafts the certificate of a step. pathLen applies unless the step sets one.
+func (p *Plan) draftCertificate(s *step, pub crypto.PublicKey, pathLen int, existing *x509.Certificate) (err error) {
 	if s.PathLen != nil {
 		pathLen = *s.PathLen
 	}
-	s.issuer = by.issuer
-	return p.draftCertificate(s, of.cert.PublicKey, pathLen, of.cert)
-}
-
-func (p *Plan) draftCertificate(s *step, pub crypto.PublicKey, pathLen int, existing *x509.Certificate) (err error) {
 	s.made.draft, err = s.issuer.Draft(ca.CeremonyProfile(s.Kind), ca.Request{
 		PublicKey: pub, Requester: audit.Requester{Method: "ceremony", User: p.options.Actor},
 		CA: &ca.CARequest{
@@ -264,8 +256,8 @@ func (p *Plan) draftCertificate(s *step, pub crypto.PublicKey, pathLen int, exis
 	return err
 }
 
-func (p *Plan) draftCRL(s *step) error {
-	by, err := p.signer(s.By)
+func (p *Plan) draftCRL(s *step) (err error) {
+	s.issuer, err = p.signer(s.By)
 	if err != nil {
 		return err
 	}
@@ -273,8 +265,7 @@ func (p *Plan) draftCRL(s *step) error {
 	if this.IsZero() {
 		this = time.Now().Truncate(time.Second)
 	}
-	s.issuer = by.issuer
-	s.made.draft, err = by.issuer.DraftCRL(ca.CRLRequest{
+	s.made.draft, err = s.issuer.DraftCRL(ca.CRLRequest{
 		Number: big.NewInt(int64(s.Number)), ThisUpdate: this, NextUpdate: s.nextUpdate, Revoked: s.revoked,
 		Requester: audit.Requester{Method: "ceremony", User: p.options.Actor},
 	})

@@ -39,8 +39,7 @@ func (p *Plan) Print(w io.Writer) error {
 		}
 	}
 	for i, s := range p.steps {
-		fmt.Fprintf(&b, "\n"+
-			"Step %d: %s, %s, output to %s.pem\n", i+1, s.Name, kindNames[s.Kind], s.Name)
+		fmt.Fprintf(&b, "\nStep %d: %s, %s, output to %s.pem\n", i+1, s.Name, kindNames[s.Kind], s.Name)
 		if s.Kind == kindCRL {
 			p.printCRL(&b, s)
 		} else {

@@ -126,14 +126,14 @@ type reader func(i *importer, field string, value jsontext.Value)
 
 // fields holds every field that a profile of cfssl 1.7.1 can have.
 var fields = map[string]reader{
-	"usages":        readUsages,
+	"usages":        decoded(readUsages),
 	"expiry":        readExpiry,
 	"backdate":      readBackdate,
-	"ca_constraint": readCAConstraint,
-	"auth_remote":   readAuthRemote,
-	"CSRWhitelist":  readCSRWhitelist,
-	"auth_key":      readAuthKey,
-	"prev_auth_key": readAuthKey,
+	"ca_constraint": decoded(readCAConstraint),
+	"auth_remote":   decoded(readAuthRemote),
+	"CSRWhitelist":  decoded(readCSRWhitelist),
+	"auth_key":      decoded(readAuthKey),
+	"prev_auth_key": decoded(readAuthKey),
 
 	"lint_error_level":     noteUnlessEmpty("Chancery always lints certificates and treats every finding as an error"),
 	"ignored_lints":        refuseUnlessEmpty("lints cannot be disabled"),
@@ -162,6 +162,18 @@ var fields = map[string]reader{
 		"cfssl certificate databases are not supported; certificates are recorded in the server's own log"),
 	"Policies": refuseUnlessEmpty("certificate policies are not supported"),
 	"policies": refuseUnlessEmpty("certificate policies are not supported"),
+}
+
+// decoded returns a reader that passes a value of type T to read, and refuses any other.
+func decoded[T any](read func(i *importer, field string, value T)) reader {
+	return func(i *importer, field string, raw jsontext.Value) {
+		var value T
+		if err := decode(raw, &value); err != nil {
+			i.refuse(field, "%w", err)
+			return
+		}
+		read(i, field, value)
+	}
 }
 
 func refuseUnlessEmpty(why string) reader {
@@ -197,12 +209,7 @@ const supportedUsages = "supported usages are signing, key encipherment, server 
 
 // readUsages takes the usages that certificates here have: digitalSignature, serverAuth and clientAuth, always, and
 // keyEncipherment for RSA keys if the profile says so.
-func readUsages(i *importer, field string, value jsontext.Value) {
-	var list []string
-	if err := decode(value, &list); err != nil {
-		i.refuse(field, "%w", err)
-		return
-	}
+func readUsages(i *importer, field string, list []string) {
 	has := map[string]bool{}
 	for _, u := range list {
 		usage, extended, unknown := (&config.SigningProfile{Usage: []string{u}}).Usages()
@@ -270,49 +277,27 @@ func readDuration(i *importer, field string, value jsontext.Value) (time.Duratio
 	return d, true
 }
 
-func readCAConstraint(i *importer, field string, value jsontext.Value) {
-	var c config.CAConstraint
-	if err := decode(value, &c); err != nil {
-		i.refuse(field, "%w", err)
-		return
-	}
+func readCAConstraint(i *importer, field string, c config.CAConstraint) {
 	if c != (config.CAConstraint{}) {
 		i.refuse(field+".is_ca", "CA profiles are not supported; create CAs with `chancery authority ceremony -c FILE`")
 	}
 }
 
-func readAuthRemote(i *importer, field string, value jsontext.Value) {
-	var r config.AuthRemote
-	if err := decode(value, &r); err != nil {
-		i.refuse(field, "%w", err)
-		return
-	}
+func readAuthRemote(i *importer, field string, r config.AuthRemote) {
 	if r != (config.AuthRemote{}) {
 		i.refuse(field, "remote signers cannot be imported; import the remote signer's own config file")
 	}
 }
 
-func readCSRWhitelist(i *importer, field string, value jsontext.Value) {
-	var w *config.CSRWhitelist
-	if err := decode(value, &w); err != nil {
-		i.refuse(field, "%w", err)
-		return
-	}
+func readCSRWhitelist(i *importer, field string, w *config.CSRWhitelist) {
 	if w != nil && !w.PublicKey {
 		i.refuse(field, "must allow PublicKey, the only part of a CSR that Chancery uses")
-		return
-	}
-	if w != nil {
+	} else if w != nil {
 		i.note("%s is ignored: only the public key is taken from a CSR", field)
 	}
 }
 
-func readAuthKey(i *importer, field string, value jsontext.Value) {
-	var name string
-	if err := decode(value, &name); err != nil {
-		i.refuse(field, "%w", err)
-		return
-	}
+func readAuthKey(i *importer, field, name string) {
 	if name != "" {
 		i.note("%s is ignored: callers authenticate with a token or a certificate", field)
 	}
@@ -339,6 +324,4 @@ func decode(data []byte, into any) error {
 	return errors.New("invalid JSON")
 }
 
-func where(p jsontext.Pointer) string {
-	return cmp.Or(string(p), "the value")
-}
+func where(p jsontext.Pointer) string { return cmp.Or(string(p), "the value") }

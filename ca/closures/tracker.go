@@ -1,6 +1,7 @@
 package closures
 
 import (
+	"cmp"
 	"crypto/x509"
 	"slices"
 	"sync"
@@ -48,12 +49,7 @@ func (t *Tracker) Current() (*List, <-chan struct{}) {
 	return t.current(), t.changed.Next()
 }
 
-func (t *Tracker) current() *List {
-	if t.list == nil {
-		return none
-	}
-	return t.list
-}
+func (t *Tracker) current() *List { return cmp.Or(t.list, none) }
 
 // Take reads a verified update with its roots and CRLs. Applied says whether all proxies were given those.
 func (t *Tracker) Take(u *chanceryv1.SyncUpdate, b *trust.Bundle, applied bool) {
@@ -117,11 +113,8 @@ func (t *Tracker) findStolenRoots(l *List, u *chanceryv1.SyncUpdate) {
 		return
 	}
 	l.StolenUntil = until
-	l.roots = x509.NewCertPool()
+	l.roots = pki.Pool(l.bundle.All())
 	l.issuers = x509.NewCertPool()
-	for _, root := range l.bundle.All() {
-		l.roots.AddCert(root)
-	}
 	for _, der := range u.GetIssuers() {
 		if issuer, err := x509.ParseCertificate(der); err == nil {
 			l.issuers.AddCert(issuer)

@@ -1,13 +1,14 @@
 package document
 
 import (
-	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // AdminCertificate records a certificate that this CA gave to an admin or viewer. A stolen CA key can forge a chain but
@@ -27,11 +28,6 @@ const (
 
 // ErrAdminCertificates means that no further certificate can be recorded until one expires.
 var ErrAdminCertificates = fmt.Errorf("the limit of %d unexpired certificates is reached", maxAdminCertificates)
-
-func certificateHash(c *x509.Certificate) string {
-	sum := sha256.Sum256(c.Raw)
-	return hex.EncodeToString(sum[:])
-}
 
 // RecordAdminCertificate records an SVID, and forgets those that had expired at earliest.
 func (s *DomainState) RecordAdminCertificate(leaf *x509.Certificate, issued, earliest time.Time) error {
@@ -63,7 +59,7 @@ func (s *DomainState) RecordAdminCertificate(leaf *x509.Certificate, issued, ear
 		return ErrAdminCertificates
 	}
 	slices.Reverse(kept)
-	s.AdminCertificates = append(kept, AdminCertificate{certificateHash(leaf), path, issued.UTC(), leaf.NotAfter.UTC()})
+	s.AdminCertificates = append(kept, AdminCertificate{Hash(leaf.Raw), path, issued.UTC(), leaf.NotAfter.UTC()})
 	return nil
 }
 
@@ -73,12 +69,11 @@ func (s *DomainState) RecordedAdmin(leaf *x509.Certificate) (recorded, revoked b
 	if s == nil {
 		return false, false
 	}
-	hash := certificateHash(leaf)
-	at := slices.IndexFunc(s.AdminCertificates, func(c AdminCertificate) bool { return c.Hash == hash })
-	if at < 0 {
+	hash := Hash(leaf.Raw)
+	c := collect.FindPointer(s.AdminCertificates, func(c *AdminCertificate) bool { return c.Hash == hash })
+	if c == nil {
 		return false, false
 	}
-	c := s.AdminCertificates[at]
 	serial := hex.EncodeToString(leaf.SerialNumber.Bytes())
 	return true, s.revokesAdmin(serial, c.Path, c.Issued)
 }

@@ -184,33 +184,24 @@ func RootOf(chain []*x509.Certificate) string {
 
 // KeepCRL stores a CRL of this authority unless the stored one is as new, and reports whether it did.
 func (a *Authority) KeepCRL(crl []byte) bool {
-	if !isOf(crl, a) || laterThan(a.CRL, crl) {
+	cert, err := a.X509()
+	if err != nil {
+		return false
+	}
+	next, err := x509.ParseRevocationList(crl)
+	if err != nil || !bytes.Equal(next.RawIssuer, cert.RawSubject) { // one key may be certified under several names
+		return false
+	}
+	have := pki.ParseCRL(a.CRL)
+	if bytes.Equal(have.RawIssuer, next.RawIssuer) && have.Number != nil && have.Number.Cmp(next.Number) >= 0 {
 		return false
 	}
 	a.CRL = crl
 	return true
 }
 
-// laterThan reports whether the stored CRL's number is at least that of crl.
-func laterThan(stored, crl []byte) bool {
-	have, err := x509.ParseRevocationList(stored)
-	if err != nil {
-		return false
-	}
-	list, err := x509.ParseRevocationList(crl)
-	return err == nil && bytes.Equal(have.RawIssuer, list.RawIssuer) && have.Number != nil &&
-		have.Number.Cmp(list.Number) >= 0
-}
-
-// isOf reports whether a CRL has the authority's name. One key may be certified under several names.
-func isOf(crl []byte, x *Authority) bool {
-	cert, err := x.X509()
-	if err != nil {
-		return false
-	}
-	list, err := x509.ParseRevocationList(crl)
-	return err == nil && bytes.Equal(list.RawIssuer, cert.RawSubject)
-}
+// TaintKey returns the key of the authority in a set of taints, such as that of DomainState.Tainted.
+func (a *Authority) TaintKey() string { return string(a.Kind) + a.ID }
 
 // Reseal seals the authority's key, if it has one, with the primary sealing key.
 func (a *Authority) Reseal(line trust.Domain, s *keys.Sealer) (err error) {

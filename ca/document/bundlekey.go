@@ -51,14 +51,13 @@ func newBundleKey(td trust.Domain, s *keys.Sealer) (*BundleKey, error) {
 
 // SealBundleKey returns the stored form of a bundle key.
 func SealBundleKey(key ed25519.PrivateKey, td trust.Domain, s *keys.Sealer) (*BundleKey, error) {
-	pem, err := trust.EncodeKey(key)
+	b := &BundleKey{Public: endorsement.PublicKey(key), Created: time.Now().UTC().Truncate(time.Second)}
+	var err error
+	b.Key, err = seal(key, bundleKeyContext(td, b.Public), s)
 	if err != nil {
 		return nil, err
 	}
-	public := endorsement.PublicKey(key)
-	return &BundleKey{
-		Public: public, Key: s.Seal(pem, bundleKeyContext(td, public)), Created: time.Now().UTC().Truncate(time.Second),
-	}, nil
+	return b, nil
 }
 
 // bundleKeyContext returns the associated data of the sealed key. Changing the text makes stored keys unreadable.

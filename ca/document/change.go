@@ -23,11 +23,10 @@ func (s *DomainState) Activate(kind AuthorityKind, id string, now time.Time) boo
 	if next == nil || (next.Tainted != nil && next.State != StateActive) {
 		return false
 	}
-	for i := range s.Authorities {
-		if a := &s.Authorities[i]; a.Kind == kind && a.State == StateActive && a != next {
-			at := now.UTC().Truncate(time.Second)
+	for a := range s.OfKind(kind) {
+		if a.State == StateActive && a != next {
 			a.State = StateRetiring
-			a.Retired = &at
+			a.Retired = new(now.UTC().Truncate(time.Second))
 		}
 	}
 	next.State = StateActive
@@ -40,9 +39,8 @@ func (s *DomainState) Activate(kind AuthorityKind, id string, now time.Time) boo
 // in a rolled-back migration has signed for its share.
 func (s *DomainState) Retire(kind AuthorityKind, id string, now time.Time) {
 	if a := s.Get(kind, id); a != nil && a.State != StateRetiring {
-		at := now.UTC().Truncate(time.Second)
 		a.State = StateRetiring
-		a.Retired = &at
+		a.Retired = new(now.UTC().Truncate(time.Second))
 		a.Wanted = false
 	}
 }
@@ -57,9 +55,8 @@ func (s *DomainState) Taint(kind AuthorityKind, id string, now time.Time) {
 	s.endUndoAsStolen()
 	cert, err := stolen.X509()
 	hasStolenKey := func(a *Authority) bool { return a.ID == id || (err == nil && a.hasKeyOf(cert)) }
-	for i := range s.Authorities {
-		a := &s.Authorities[i]
-		if a.Kind == kind && a.Tainted == nil && hasStolenKey(a) {
+	for a := range s.OfKind(kind) {
+		if a.Tainted == nil && hasStolenKey(a) {
 			a.Tainted = new(now.UTC().Truncate(time.Second))
 		}
 	}
@@ -151,13 +148,7 @@ func (d *Document) Clone() *Document {
 	n.unshareEnrollment()
 	n.Registrations = cloneMap(d.Registrations, (*Registration).clone)
 	n.Rows = d.Rows.clone()
-	if d.Domains == nil {
-		return &n
-	}
-	n.Domains = make(map[string]*DomainState, len(d.Domains))
-	for name, s := range d.Domains {
-		n.Domains[name] = s.clone()
-	}
+	n.Domains = cloneMap(d.Domains, (*DomainState).clone)
 	return &n
 }
 
@@ -234,9 +225,7 @@ func (r *Rotation) unshare() {
 	r.Overrides = slices.Clone(r.Overrides)
 	r.Migration = r.Migration.Clone()
 	r.Theft = clone(r.Theft)
-	if p := r.Partial; p != nil {
-		r.Partial = &Portion{slices.Clone(p.Namespaces), p.Share}
-	}
+	r.Partial = r.Partial.clone()
 }
 
 func clone[T any](p *T) *T {
@@ -257,9 +246,4 @@ func cloneMap[T any](m map[string]*T, clone func(*T) *T) map[string]*T {
 }
 
 // Rotating returns the rotation in progress, or nil. Callers must not change it.
-func (d *Document) Rotating(td trust.Domain) *Rotation {
-	if s := d.Of(td); s != nil {
-		return s.Rotation
-	}
-	return nil
-}
+func (d *Document) Rotating(td trust.Domain) *Rotation { return d.OrEmpty(td).Rotation }

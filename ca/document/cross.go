@@ -5,9 +5,11 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -96,6 +98,29 @@ func (s *DomainState) find(kind AuthorityKind, id, root string) (found *Authorit
 	return found
 }
 
+// OfKind iterates over the roots or the issuers, in their stored order.
+func (s *DomainState) OfKind(kind AuthorityKind) iter.Seq[*Authority] {
+	return func(yield func(*Authority) bool) {
+		for i := range s.Authorities {
+			if a := &s.Authorities[i]; a.Kind == kind && !yield(a) {
+				return
+			}
+		}
+	}
+}
+
+// findIssuer returns the first issuer in a state that matches, or nil.
+func (s *DomainState) findIssuer(state AuthorityState, match func(*Authority) bool) *Authority {
+	return collect.FindPointer(s.Authorities, func(a *Authority) bool {
+		return a.Kind == KindIssuer && a.State == state && match(a)
+	})
+}
+
+// activeUnder returns the active issuer if it is under a root, and otherwise nil.
+func (s *DomainState) activeUnder(root string) *Authority {
+	return s.findIssuer(StateActive, func(a *Authority) bool { return a.RootID() == root })
+}
+
 // issuerPreferring returns an issuer by ID: its entry under a root if it has one there.
 func (s *DomainState) issuerPreferring(id, root string) *Authority {
 	if a := s.find(KindIssuer, id, root); a != nil {
@@ -112,10 +137,8 @@ func (s *DomainState) Predecessor() *Authority {
 		return nil
 	}
 	if r.Reason == ReasonCompromised {
-		for i := range s.Authorities {
-			if a := &s.Authorities[i]; a.Kind == KindIssuer && a.State == StateActive && a.RootID() == r.FromRoot {
-				return a
-			}
+		if a := s.activeUnder(r.FromRoot); a != nil {
+			return a
 		}
 	}
 	return s.issuerPreferring(r.FromIssuer, r.FromRoot)
@@ -131,12 +154,7 @@ func (s *DomainState) Successor() *Authority {
 		return x
 	}
 	// Once the new root signs, any active issuer under it will do, even if the one that the rotation names is gone.
-	for i := range s.Authorities {
-		if x := &s.Authorities[i]; x.Kind == KindIssuer && x.State == StateActive && x.RootID() == r.ToRoot {
-			return x
-		}
-	}
-	return nil
+	return s.activeUnder(r.ToRoot)
 }
 
 // continues reports whether an issuer's key also has an entry under the new root of the rotation in progress.

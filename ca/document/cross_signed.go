@@ -149,7 +149,7 @@ func (s *DomainState) outdatedChains(now time.Time) (ids []string) {
 func (s *DomainState) taintSigners(tainted map[string]*time.Time) {
 	stolenUnder := func(root string) *time.Time {
 		for _, a := range s.Authorities {
-			if since := tainted[string(a.Kind)+a.ID]; since != nil && a.RootID() == root {
+			if since := tainted[a.TaintKey()]; since != nil && a.RootID() == root {
 				return since
 			}
 		}
@@ -173,8 +173,8 @@ func (s *DomainState) keepUnderSigner(root string) {
 	if c == nil || s.Get(KindRoot, c.Signer) == nil {
 		return
 	}
-	for i := range s.Authorities {
-		if a := &s.Authorities[i]; a.Kind == KindIssuer && a.RootID() == root && a.State == StateRetiring {
+	for a := range s.OfKind(KindIssuer) {
+		if a.RootID() == root && a.State == StateRetiring {
 			a.Root = c.Signer
 			a.Chain += string(trust.EncodeCertificates(cert))
 		}

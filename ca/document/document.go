@@ -179,7 +179,8 @@ func (d *Document) State(td trust.Domain) *DomainState {
 
 // errNoDomain returns the error for a trust domain that is not in the document.
 func (d *Document) errNoDomain(td trust.Domain) error {
-	return fmt.Errorf("the authority document has no entry for trust domain %s; it has %v", td, d.domainNames())
+	return fmt.Errorf("the authority document has no entry for trust domain %s; it has %v", td,
+		slices.Collect(maps.Keys(d.Domains)))
 }
 
 // Active returns the active authority of a kind. Of several active roots, it returns the active issuer's.
@@ -219,10 +220,6 @@ func (d *Document) KeyRefs() map[string]bool {
 	}
 	delete(refs, "")
 	return refs
-}
-
-func (d *Document) domainNames() []string {
-	return slices.Collect(maps.Keys(d.Domains))
 }
 
 // envelope is how a document is stored.

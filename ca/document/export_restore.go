@@ -30,11 +30,11 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 		state.taintSigners(tainted)
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
-			since := tainted[string(a.Kind)+a.ID]
+			since := tainted[a.TaintKey()]
 			if cert, err := a.X509(); since == nil && err == nil {
 				since = old.taintOf(cert, tainted) // the key may have had another identifier since
 			}
-			if since != nil && known[string(a.Kind)+a.ID] == nil {
+			if since != nil && known[a.TaintKey()] == nil {
 				a.Tainted = since
 				state.TaintedAt = restored.Version
 				state.taintJWTKeys(*since)
@@ -63,7 +63,7 @@ func (s *DomainState) TaintsOver(backup *DomainState) map[string]*time.Time {
 		}
 	}
 	for _, a := range backup.Authorities {
-		key := string(a.Kind) + a.ID
+		key := a.TaintKey()
 		if a.Created.Before(theft) && a.HasKey() && tainted[key] == nil && s.Get(a.Kind, a.ID) == nil {
 			tainted[key] = &theft
 		}

@@ -15,11 +15,9 @@ import (
 // This file updates CAs whose certificates are made outside Chancery.
 
 func (s *DomainState) roots() (roots []*x509.Certificate) {
-	for i := range s.Authorities {
-		if a := &s.Authorities[i]; a.Kind == KindRoot {
-			if c, err := a.X509(); err == nil {
-				roots = append(roots, c)
-			}
+	for a := range s.OfKind(KindRoot) {
+		if c, err := a.X509(); err == nil {
+			roots = append(roots, c)
 		}
 	}
 	return roots
@@ -28,11 +26,9 @@ func (s *DomainState) roots() (roots []*x509.Certificate) {
 // rootAbove returns the ID of the root above an ordered chain. Of several, that is the active issuer's, so that only a
 // rotation changes the root, or else the nearest.
 func (s *DomainState) rootAbove(chain []*x509.Certificate) string {
-	for i := range s.Authorities {
-		if a := &s.Authorities[i]; len(chain) > 1 && a.Kind == KindIssuer && a.State == StateActive &&
-			s.leadsTo(chain, a.RootID()) {
-			return a.RootID()
-		}
+	sharesRoot := func(a *Authority) bool { return len(chain) > 1 && s.leadsTo(chain, a.RootID()) }
+	if a := s.findIssuer(StateActive, sharesRoot); a != nil {
+		return a.RootID()
 	}
 	return hex.EncodeToString(pki.NearestRoot(chain, s.roots()))
 }
@@ -83,10 +79,9 @@ func (s *DomainState) CheckRenewal(next *x509.Certificate, now time.Time) error 
 		if !s.renews(next, old, now) {
 			continue
 		}
-		for i := range s.Authorities {
-			a := &s.Authorities[i]
+		for a := range s.OfKind(KindIssuer) {
 			chain, err := a.Path()
-			if err != nil || a.Kind != KindIssuer || now.After(s.LastSigned(a).Add(ca.LeafTTLLimit)) {
+			if err != nil || now.After(s.LastSigned(a).Add(ca.LeafTTLLimit)) {
 				continue
 			}
 			if _, err := pki.Verify(chain, []*x509.Certificate{old}, pki.Names{}, now); err != nil {
@@ -136,10 +131,9 @@ func (s *DomainState) renameRoot(root *Authority, id string) {
 // changed. That follows a renewed middle CA, and completes an issuer that was stored without its path. The
 // issuer that is first in certs also gets its cross-certificates from there.
 func (s *DomainState) UpdateChains(certs []*x509.Certificate, now time.Time) (changed bool) {
-	for i := range s.Authorities {
-		a := &s.Authorities[i]
+	for a := range s.OfKind(KindIssuer) {
 		stored, cross, err := a.split()
-		if err != nil || a.Kind != KindIssuer || a.HasKey() {
+		if err != nil || a.HasKey() {
 			continue
 		}
 		roots := s.roots()

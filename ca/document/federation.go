@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -128,11 +129,7 @@ func StoreFederated(
 			one.Previous = was.Previous
 		}
 	}
-	next = maps.Clone(all)
-	if next == nil {
-		next = FederatedDomains{}
-	}
-	next[name] = one
+	next = collect.Put(maps.Clone(all), name, one)
 	if err := checkSize(next, name); err != nil {
 		return all, false, err
 	}

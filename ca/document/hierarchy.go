@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
@@ -166,10 +167,7 @@ const ActorParent = "parent"
 
 // Root returns a root of the parent's bundle, or nil.
 func (p *Parent) Root(id string) *ParentRoot {
-	if i := slices.IndexFunc(p.Roots, func(r ParentRoot) bool { return r.ID == id }); i >= 0 {
-		return &p.Roots[i]
-	}
-	return nil
+	return collect.FindPointer(p.Roots, func(r *ParentRoot) bool { return r.ID == id })
 }
 
 // Distributed reports whether every cluster has the CRL of an issuer.
@@ -180,12 +178,9 @@ func (p *Parent) Distributed(issuer string) bool {
 
 // DownstreamOf returns the record of a downstream server, or nil.
 func (s *DomainState) DownstreamOf(cluster, account string) *DownstreamServer {
-	for i := range s.Downstream {
-		if x := &s.Downstream[i]; x.Cluster == cluster && x.Account == account {
-			return x
-		}
-	}
-	return nil
+	return collect.FindPointer(s.Downstream, func(x *DownstreamServer) bool {
+		return x.Cluster == cluster && x.Account == account
+	})
 }
 
 // DownstreamName returns the name of a downstream server: its cluster's, with its account if that cluster has several.
@@ -250,8 +245,8 @@ func (p *Parent) unshare() {
 	for _, list := range []*[]string{&p.Tainted, &p.Former, &p.Pending, &p.Withheld, &p.Gaps, &p.Replaced, &p.Revoked} {
 		*list = slices.Clone(*list)
 	}
-	if r := p.Rotation; r != nil && r.Portion != nil {
-		r.Portion = &Portion{Namespaces: slices.Clone(r.Portion.Namespaces), Share: r.Portion.Share}
+	if r := p.Rotation; r != nil {
+		r.Portion = r.Portion.clone()
 	}
 }
 

@@ -32,12 +32,7 @@ func (s *DomainState) IssuerUnder(root string) *Authority {
 	if x := s.Successor(); x != nil && s.Rotation.Kind == KindRoot && s.Rotation.ToRoot == root {
 		return x
 	}
-	for i := range s.Authorities {
-		if x := &s.Authorities[i]; x.Kind == KindIssuer && x.State == StateActive && x.RootID() == root {
-			return x
-		}
-	}
-	return nil
+	return s.activeUnder(root)
 }
 
 // PathToRoot returns the certificates from an authority to its root, including both.

@@ -79,14 +79,8 @@ func (s *DomainState) Lapsed(since time.Time) bool {
 // Prepared returns the prepared issuer, or nil. It excludes a rotation's successor, which waits for the rotation's
 // gates while the active issuer may need renewal under its own root.
 func (d *Document) Prepared(td trust.Domain) *Authority {
-	if state := d.Of(td); state != nil {
-		for i := range state.Authorities {
-			if a := &state.Authorities[i]; a.Kind == KindIssuer && a.State == StatePrepared && !state.isSuccessor(a) {
-				return a
-			}
-		}
-	}
-	return nil
+	state := d.OrEmpty(td)
+	return state.findIssuer(StatePrepared, func(a *Authority) bool { return !state.isSuccessor(a) })
 }
 
 // isSuccessor reports whether an issuer is the rotation's target, or is the renewal of a migration's second issuer.
@@ -145,9 +139,8 @@ func (s *DomainState) LastSigned(x *Authority) time.Time {
 	case x.Retired != nil:
 		return *x.Retired
 	}
-	for i := range s.Authorities {
-		if next := &s.Authorities[i]; next.Kind == KindIssuer && next.State != StatePrepared &&
-			next.Created.After(x.Created) {
+	for next := range s.OfKind(KindIssuer) {
+		if next.State != StatePrepared && next.Created.After(x.Created) {
 			return next.Created // authorities are in order of creation
 		}
 	}
@@ -156,9 +149,8 @@ func (s *DomainState) LastSigned(x *Authority) time.Time {
 
 // KeepCRLs stores the latest CRLs by issuer ID, and reports whether any was newer than the stored one.
 func (s *DomainState) KeepCRLs(crls map[string][]byte) (changed bool) {
-	for i := range s.Authorities {
-		x := &s.Authorities[i]
-		if crl := crls[x.ID]; crl != nil && x.Kind == KindIssuer && x.KeepCRL(crl) {
+	for x := range s.OfKind(KindIssuer) {
+		if crl := crls[x.ID]; crl != nil && x.KeepCRL(crl) {
 			changed = true
 		}
 	}

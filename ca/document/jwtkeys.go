@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -54,12 +55,11 @@ func NewJWTKey(key crypto.Signer, line trust.Domain, s *keys.Sealer, now time.Ti
 	if err != nil {
 		return JWTKey{}, fmt.Errorf("encoding a JWT key: %w", err)
 	}
-	pem, err := trust.EncodeKey(key)
+	k := JWTKey{ID: JWTKeyID(public), Public: public, Created: now.UTC()}
+	k.Key, err = seal(key, k.context(line), s)
 	if err != nil {
 		return JWTKey{}, err
 	}
-	k := JWTKey{ID: JWTKeyID(public), Public: public, Created: now.UTC()}
-	k.Key = s.Seal(pem, k.context(line))
 	k.Enter(JWTPrepared, now)
 	return k, nil
 }
@@ -77,11 +77,7 @@ func (k *JWTKey) context(line trust.Domain) string {
 
 // Open unseals the private key.
 func (k *JWTKey) Open(line trust.Domain, s *keys.Sealer) (crypto.Signer, error) {
-	pem, err := s.Open(k.Key, k.context(line))
-	if err != nil {
-		return nil, err
-	}
-	return trust.ParseKey(pem)
+	return unseal(k.Key, k.context(line), s)
 }
 
 // Reseal seals the private key again with the primary sealing key.
@@ -104,19 +100,12 @@ func (k *JWTKey) Enter(state JWTKeyState, now time.Time) {
 
 // JWTKeyIn returns the first JWT key in a state, or nil. At most one is prepared, and at most one is active.
 func (s *DomainState) JWTKeyIn(state JWTKeyState) *JWTKey {
-	return s.findJWTKey(func(k JWTKey) bool { return k.State == state })
+	return collect.FindPointer(s.JWTKeys, func(k *JWTKey) bool { return k.State == state })
 }
 
 // JWTKey returns the JWT key with an ID, or nil.
 func (s *DomainState) JWTKey(id string) *JWTKey {
-	return s.findJWTKey(func(k JWTKey) bool { return k.ID == id })
-}
-
-func (s *DomainState) findJWTKey(match func(JWTKey) bool) *JWTKey {
-	if i := slices.IndexFunc(s.JWTKeys, match); i >= 0 {
-		return &s.JWTKeys[i]
-	}
-	return nil
+	return collect.FindPointer(s.JWTKeys, func(k *JWTKey) bool { return k.ID == id })
 }
 
 // PublishedJWTKeys returns the JWT keys that belong in bundles, oldest first.

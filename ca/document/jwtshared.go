@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // This file has the JWT keys that the CAs of a fleet share. Package jwtkeys
@@ -76,10 +78,7 @@ func (s *DomainState) FleetJWTKeys() (all []SharedJWTKey) {
 
 // Key returns the key with an ID, or nil.
 func (j *ClusterJWT) Key(id string) *ClusterJWTKey {
-	if i := slices.IndexFunc(j.Keys, func(k ClusterJWTKey) bool { return k.ID == id }); i >= 0 {
-		return &j.Keys[i]
-	}
-	return nil
+	return collect.FindPointer(j.Keys, func(k *ClusterJWTKey) bool { return k.ID == id })
 }
 
 // Published returns the IDs of the keys that are not tainted.

@@ -56,6 +56,14 @@ func (d *Document) Of(td trust.Domain) *DomainState {
 	return d.Domains[key.String()]
 }
 
+// OrEmpty is like Of, but returns an empty state instead of nil.
+func (d *Document) OrEmpty(td trust.Domain) *DomainState {
+	if state := d.Of(td); state != nil {
+		return state
+	}
+	return new(DomainState)
+}
+
 // names returns all trust domains of the lineage with this key, the current one first.
 func (s *DomainState) names(key string) []string {
 	all := append([]string{cmp.Or(s.Domain, key)}, s.Former...)
@@ -69,8 +77,7 @@ func (s *DomainState) names(key string) []string {
 	}
 	slices.Sort(all[1:])
 	all = append(all[:1], slices.DeleteFunc(slices.Compact(all[1:]), func(n string) bool { return n == all[0] })...)
-	all = collect.AppendNew(all, key) // the key stays reserved
-	return all
+	return collect.AppendNew(all, key) // the key stays reserved
 }
 
 // Names returns the trust domains of a lineage, the current one first and the withdrawn ones last.
@@ -117,10 +124,7 @@ func (s *DomainState) DomainFor(key trust.Domain, id trust.ID) trust.Domain {
 	if r == nil || r.Migration == nil || !r.Gives(id) {
 		return current
 	}
-	if to, err := trust.ParseDomain(r.Migration.To); err == nil {
-		return to
-	}
-	return current
+	return domainOr(r.Migration.To, current)
 }
 
 // Gives reports whether an identity gets its certificates from the successor of a migration or a partial rotation: none
@@ -150,14 +154,9 @@ func (s *DomainState) Second() *Authority {
 // NextSecond returns the prepared successor of Second, or nil.
 func (s *DomainState) NextSecond() *Authority {
 	second := s.Second()
-	for i := range s.Authorities {
-		a := &s.Authorities[i]
-		if second != nil && a.Kind == KindIssuer && a.State == StatePrepared && a.ID != second.ID &&
-			a.RootID() == s.Rotation.ToRoot {
-			return a
-		}
-	}
-	return nil
+	return s.findIssuer(StatePrepared, func(a *Authority) bool {
+		return second != nil && a.ID != second.ID && a.RootID() == s.Rotation.ToRoot
+	})
 }
 
 // PrepareSecond adds a prepared successor of Second.
@@ -261,15 +260,10 @@ func (d *Document) checkLineages() error {
 }
 
 func (s *DomainState) checkLineage() error {
-	is := LineageParts{Present: s.Domain, Former: s.Former}
-	for i := range s.Past {
-		is.Past = append(is.Past, s.Past[i].Migration)
-	}
 	if r := s.Rotation; r != nil {
 		if err := r.checkPartial(); err != nil {
 			return err
 		}
-		is.Migration = r.Migration
 		switch {
 		case r.Phase == PhaseIssue && r.Migration == nil && r.Partial == nil:
 			return fmt.Errorf("rotation %.80q is in phase %s, which only a migration has, or a partial rotation",
@@ -279,10 +273,7 @@ func (s *DomainState) checkLineage() error {
 				r.ID, r.Kind)
 		}
 	}
-	for i := range s.Authorities {
-		is.Authorities = append(is.Authorities, s.Authorities[i].Domain)
-	}
-	return is.Check()
+	return s.checkDomains()
 }
 
 // Bundle returns the trusted roots of the current trust domain. Its migration bundles are those of a migration's other
@@ -300,11 +291,7 @@ func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 			roots[x] = nil
 		}
 	}
-	for i := range state.Authorities {
-		a := &state.Authorities[i]
-		if a.Kind != KindRoot {
-			continue
-		}
+	for a := range state.OfKind(KindRoot) {
 		cert, err := a.X509()
 		if err != nil {
 			return nil, err

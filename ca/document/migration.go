@@ -52,23 +52,14 @@ func (m *Migration) Clone() *Migration {
 	return &n
 }
 
-// LineageParts holds the fields of a lineage that Check validates.
-type LineageParts struct {
-	Present     string // empty for the lineage's first domain
-	Former      []string
-	Migration   *Migration   // in progress, or nil
-	Past        []*Migration // nil for rotations that were not migrations
-	Authorities []string     // the trust domain of each; empty for the current one
-}
-
-// Check validates the lineage.
-func (p *LineageParts) Check() error {
-	if len(p.Former) > MaxFormerDomains {
-		return fmt.Errorf("it has %d former trust domains; the limit is %d", len(p.Former), MaxFormerDomains)
+// checkDomains validates the names of the lineage's trust domains, its migrations and the domains of its authorities.
+func (s *DomainState) checkDomains() error {
+	if len(s.Former) > MaxFormerDomains {
+		return fmt.Errorf("it has %d former trust domains; the limit is %d", len(s.Former), MaxFormerDomains)
 	}
-	known := slices.Clone(p.Former)
-	if p.Present != "" {
-		known = append(known, p.Present)
+	known := slices.Clone(s.Former)
+	if s.Domain != "" {
+		known = append(known, s.Domain)
 	}
 	for i, name := range known {
 		if _, err := trust.ParseDomain(name); err != nil {
@@ -78,22 +69,22 @@ func (p *LineageParts) Check() error {
 			return fmt.Errorf("%s occurs twice among its current and former trust domains", name)
 		}
 	}
-	for _, m := range append([]*Migration{p.Migration}, p.Past...) {
-		if m == nil {
+	for _, r := range s.rotations() {
+		if r.Migration == nil {
 			continue
 		}
-		if err := m.Check(); err != nil {
+		if err := r.Migration.Check(); err != nil {
 			return err
 		}
 	}
-	if p.Migration != nil {
-		known = append(known, p.Migration.From, p.Migration.To)
+	if r := s.Rotation; r != nil && r.Migration != nil {
+		known = append(known, r.Migration.From, r.Migration.To)
 	}
-	for _, name := range p.Authorities {
-		if name != "" && !slices.Contains(known, name) {
+	for _, a := range s.Authorities {
+		if a.Domain != "" && !slices.Contains(known, a.Domain) {
 			return fmt.Errorf(
 				"an authority belongs to trust domain %.80q, which is not one of this CA's trust domains (%s)",
-				name, strings.Join(known, ", "))
+				a.Domain, strings.Join(known, ", "))
 		}
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,11 +34,7 @@ func (c *certificateCache) certificates(text string) ([]*x509.Certificate, error
 		}
 		c.add(text, certs)
 	}
-	copies := make([]*x509.Certificate, len(certs))
-	for i, cert := range certs {
-		copies[i] = clone(cert)
-	}
-	return copies, nil
+	return collect.Map(certs, clone), nil
 }
 
 // add empties a full cache first. That drops the authorities that have left the document.

@@ -8,12 +8,7 @@ import (
 )
 
 // ServerPin returns the CA pin, with which clients require every server to be endorsed by the bundle key.
-func (d *Document) ServerPin(td trust.Domain) string {
-	if state := d.Of(td); state != nil {
-		return state.BundleKey.Pin()
-	}
-	return ""
-}
+func (d *Document) ServerPin(td trust.Domain) string { return d.OrEmpty(td).BundleKey.Pin() }
 
 // MayShareRoot reports whether another CA may be under one of the roots: a root's key is kept elsewhere, or a
 // downstream server has an unexpired issuer.

@@ -32,6 +32,13 @@ func (p Portion) Takes(id trust.ID) bool {
 	return binary.BigEndian.Uint64(sum[:])%100 < uint64(p.Share)
 }
 
+func (p *Portion) clone() *Portion {
+	if p == nil {
+		return nil
+	}
+	return &Portion{slices.Clone(p.Namespaces), p.Share}
+}
+
 // check validates the portion of a "rotation" or a "migration".
 func (p Portion) check(of string) error {
 	switch {

@@ -83,11 +83,6 @@ func (p *Predicate) Names(id trust.ID) bool {
 	return p.SPIFFEID != "" && IdentityPath(p.SPIFFEID) == id.Path()
 }
 
-func domains(line []trust.Domain) string {
-	names := collect.Map(line, trust.Domain.String)
-	return strings.Join(names, " or ")
-}
-
 // Check validates the predicate for the trust domains of a lineage, the current one first.
 func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 	kinds := 0
@@ -116,7 +111,8 @@ func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 			return err
 		}
 		if !slices.Contains(line, id.Domain()) || id.Reserved() {
-			return fmt.Errorf("%s is not a workload identity in trust domain %s", id, domains(line))
+			return fmt.Errorf("%s is not a workload identity in trust domain %s", id,
+				strings.Join(collect.Map(line, trust.Domain.String), " or "))
 		}
 	case p.IssuedBefore != nil && p.IssuedBefore.After(now):
 		return fmt.Errorf("%s is in the future; only certificates that are already issued can be revoked by time",

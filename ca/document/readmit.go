@@ -41,9 +41,8 @@ func (d *Document) RecordTheft(td trust.Domain, r *Rotation, stolen AuthorityKin
 func (s *DomainState) recordTheft(r *Rotation, root *Authority, rootStolen bool) {
 	t := *cmp.Or(r.Theft, new(Theft))
 	t.Root = t.Root || rootStolen
-	for i := range s.Authorities {
-		a := &s.Authorities[i]
-		if cert, err := a.X509(); err == nil && a.Kind == KindIssuer && a.RootID() == root.ID {
+	for a := range s.OfKind(KindIssuer) {
+		if cert, err := a.X509(); err == nil && a.RootID() == root.ID {
 			t.Root = t.Root || root.hasKeyOf(cert)
 			t.Until = clock.Later(t.Until, cert.NotAfter.UTC())
 		}

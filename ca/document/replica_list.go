@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,10 +37,10 @@ func NewLogID() uint32 {
 	return ca.MinLogID + binary.BigEndian.Uint32(b[:])%(ca.MaxLogID-ca.MinLogID)
 }
 
-// OwnReplica returns the entry of the replica with this name and issuance log key (empty without a log), or nil. The
-// key takes precedence, so a renamed host is the same replica. The unnamed entry of a new document belongs to the
-// first server that registers.
-func OwnReplica(logs []LogState, name, key string) *LogState {
+// Own returns the entry of the replica with this name and issuance log key (empty without a log), or nil. The key
+// takes precedence, so a renamed host is the same replica. The unnamed entry of a new document belongs to the first
+// server that registers.
+func (d *Document) Own(name, key string) *LogState {
 	fits := []func(l *LogState) bool{
 		func(l *LogState) bool { return key != "" && l.Key == key },
 		func(l *LogState) bool { return l.Replica == name && l.DeclaredDead == nil },
@@ -47,57 +48,59 @@ func OwnReplica(logs []LogState, name, key string) *LogState {
 		func(l *LogState) bool { return l.Replica == name && l.Key == "" && key == "" },
 	}
 	for _, fit := range fits {
-		for i := range logs {
-			if fit(&logs[i]) {
-				return &logs[i]
-			}
+		if l := collect.FindPointer(d.Logs, fit); l != nil {
+			return l
 		}
 	}
 	return nil
 }
 
-// LiveReplicas returns the replicas that are not declared dead.
-func LiveReplicas(logs []LogState) []LogState {
-	return collect.Filter(logs, func(l LogState) bool { return l.DeclaredDead == nil })
+// Live returns the replicas that are not declared dead.
+func (d *Document) Live() []LogState {
+	return collect.Filter(d.Logs, func(l LogState) bool { return l.DeclaredDead == nil })
 }
 
-// RegisterReplica adds a replica, or revives and renames its entry. have is its issuance log. Without a log only
-// have.ID is used, as the replica's previous log ID, or zero for none.
-func RegisterReplica(logs []LogState, name string, have LogState) ([]LogState, error) {
+// Register adds a replica, or revives and renames its entry. have is its issuance log. Without a log only have.ID is
+// used, as the replica's previous log ID, or zero for none.
+func (d *Document) Register(name string, have LogState) error {
 	if err := store.CheckStatusRecord(name, nil); err != nil {
-		return logs, err
+		return err
 	}
-	own := OwnReplica(logs, name, have.Key)
+	own := d.Own(name, have.Key)
 	if own == nil {
-		entry, err := newEntry(logs, have)
+		entry, err := d.newEntry(have)
 		if err != nil {
-			return logs, fmt.Errorf("registering replica %s: %w", name, err)
+			return fmt.Errorf("registering replica %s: %w", name, err)
 		}
-		logs = append(logs, entry)
-		own = &logs[len(logs)-1]
+		d.Logs = append(d.Logs, entry)
+		own = &d.Logs[len(d.Logs)-1]
 	} else if err := own.Check(have); err != nil {
-		return logs, err
+		return err
 	}
-	for i := range logs {
-		if l := &logs[i]; l != own && l.Replica == name && l.DeclaredDead == nil {
-			return logs, fmt.Errorf(
-				"another replica is registered as %s, with log ID %d: give this one another name (state.replica)",
-				name, l.ID)
-		}
+	hasName := func(l *LogState) bool { return l != own && l.Replica == name && l.DeclaredDead == nil }
+	if other := collect.FindPointer(d.Logs, hasName); other != nil {
+		return fmt.Errorf(
+			"another replica is registered as %s, with log ID %d: give this one another name (state.replica)",
+			name, other.ID)
 	}
 	own.Replica = name
 	own.DeclaredDead = nil
-	return logs, nil
+	return nil
 }
 
-func newEntry(logs []LogState, have LogState) (LogState, error) {
-	if n := len(LiveReplicas(logs)); n >= store.MaxStatusRecords || len(logs) >= MaxReplicas {
+// CheckRegister returns the error that Register would return, and changes nothing.
+func (d *Document) CheckRegister(name string, have LogState) error {
+	return (&Document{Logs: slices.Clone(d.Logs)}).Register(name, have)
+}
+
+func (d *Document) newEntry(have LogState) (LogState, error) {
+	if n := len(d.Live()); n >= store.MaxStatusRecords || len(d.Logs) >= MaxReplicas {
 		return LogState{}, fmt.Errorf(
 			"too many replicas: the document lists %d live ones and %d forgotten ones whose certificates may not "+
-				"have expired; run `chancery replica forget NAME` for those that are gone", n, len(logs)-n)
+				"have expired; run `chancery replica forget NAME` for those that are gone", n, len(d.Logs)-n)
 	}
 	taken := map[uint32]string{}
-	for _, l := range logs {
+	for _, l := range d.Logs {
 		taken[l.ID] = l.Replica
 	}
 	if by, is := taken[have.ID]; is && have.Key != "" { // unlikely by chance; probably a copied log with a new key
@@ -131,49 +134,35 @@ func (l *LogState) Check(have LogState) error {
 		"or, if it is lost, run `chancery replica forget %s`", have.Key, l.Key, l.Replica)
 }
 
-// ForgetReplica declares a replica dead, so that no one waits for it. It reports whether that is a change.
-func ForgetReplica(logs []LogState, name string, now time.Time) (bool, error) {
-	known := false
-	for i := range logs {
-		l := &logs[i]
-		if l.Replica != name {
-			continue
-		}
-		if known = true; l.DeclaredDead == nil {
-			now = now.UTC().Truncate(time.Second)
-			l.DeclaredDead = &now
-			return true, nil
-		}
+// Forget declares a replica dead, so that no one waits for it. It reports whether that is a change.
+func (d *Document) Forget(name string, now time.Time) (bool, error) {
+	live := collect.FindPointer(d.Logs, func(l *LogState) bool { return l.Replica == name && l.DeclaredDead == nil })
+	if live != nil {
+		live.DeclaredDead = new(now.UTC().Truncate(time.Second))
+		return true, nil
 	}
-	if !known {
-		return false, fmt.Errorf("there is no replica %.80q; known replicas: %s", name,
-			strings.Join(replicaNames(logs), ", "))
+	names := collect.Map(d.Logs, func(l LogState) string { return l.Replica })
+	if !slices.Contains(names, name) {
+		return false, fmt.Errorf("there is no replica %.80q; known replicas: %s", name, strings.Join(names, ", "))
 	}
 	return false, nil
 }
 
-func replicaNames(logs []LogState) []string {
-	return collect.Map(logs, func(l LogState) string { return l.Replica })
-}
-
-// DropDeadReplicas removes replicas that were declared dead so long ago that their certificates have expired. It also
-// returns the names that are no longer in use.
-func DropDeadReplicas(logs []LogState, now time.Time) (kept []LogState, gone []string) {
-	left := map[string]bool{}
-	for _, l := range logs {
-		if l.DeclaredDead == nil || now.Before(l.DeclaredDead.Add(ca.LeafTTLLimit)) {
-			kept = append(kept, l)
-			left[l.Replica] = true
-		}
-	}
+// DropDead removes replicas that were declared dead so long ago that their certificates have expired. It returns the
+// names that are no longer in use.
+func (d *Document) DropDead(now time.Time) (gone []string) {
+	kept := collect.Filter(d.Logs, func(l LogState) bool {
+		return l.DeclaredDead == nil || now.Before(l.DeclaredDead.Add(ca.LeafTTLLimit))
+	})
 	if len(kept) == 0 { // a document without replicas is invalid
-		return logs, nil
+		return nil
 	}
-	for _, l := range logs {
-		if !left[l.Replica] {
-			gone = append(gone, l.Replica)
-			left[l.Replica] = true
+	inUse := collect.Set(kept, func(l LogState) string { return l.Replica })
+	for _, l := range d.Logs {
+		if !inUse[l.Replica] {
+			gone = collect.AppendNew(gone, l.Replica)
 		}
 	}
-	return kept, gone
+	d.Logs = kept
+	return gone
 }

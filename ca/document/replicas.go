@@ -11,29 +11,6 @@ type Leader struct {
 	Term    uint64 `json:"term"`
 }
 
-// Own returns the entry of a replica; see OwnReplica.
-func (d *Document) Own(name, key string) *LogState { return OwnReplica(d.Logs, name, key) }
-
-// Live returns the replicas that are not declared dead.
-func (d *Document) Live() []LogState { return LiveReplicas(d.Logs) }
-
-// Register adds or revives a replica; see RegisterReplica.
-func (d *Document) Register(name string, have LogState) (err error) {
-	d.Logs, err = RegisterReplica(d.Logs, name, have)
-	return err
-}
-
-// Forget declares a replica dead; see ForgetReplica.
-func (d *Document) Forget(name string, now time.Time) (bool, error) {
-	return ForgetReplica(d.Logs, name, now)
-}
-
-// DropDead removes long-dead replicas; see DropDeadReplicas.
-func (d *Document) DropDead(now time.Time) (gone []string) {
-	d.Logs, gone = DropDeadReplicas(d.Logs, now)
-	return gone
-}
-
 // epochBits is the number of low bits that count changes in a version or CRL number. The bits above hold the epoch,
 // which counts restores. Bundle generations use half as many low bits.
 const epochBits = 32

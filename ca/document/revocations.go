@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,22 +50,13 @@ func (s *DomainState) NeedsResolved() uint64 {
 }
 
 // Revocations returns a trust domain's revocations. Callers must not change them.
-func (d *Document) Revocations(td trust.Domain) []Revocation {
-	if state := d.Of(td); state != nil {
-		return state.Revocations
-	}
-	return nil
-}
+func (d *Document) Revocations(td trust.Domain) []Revocation { return d.OrEmpty(td).Revocations }
 
 // dropExpired removes revocations whose certificates have all expired.
 func (s *DomainState) dropExpired(now time.Time) {
-	kept := s.Revocations[:0]
-	for _, r := range s.Revocations {
-		if r.Until == nil || now.Before(r.Until.Add(expiryGrace)) {
-			kept = append(kept, r)
-		}
-	}
-	s.Revocations = kept
+	s.Revocations = slices.DeleteFunc(s.Revocations, func(r Revocation) bool {
+		return r.Until != nil && !now.Before(r.Until.Add(expiryGrace))
+	})
 }
 
 func (s *DomainState) revokedIdentities() int {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Phase is a stage of a rotation. It is complete once its gates have passed.
@@ -234,15 +235,13 @@ func (s *DomainState) Leaving() []string {
 	}
 	var all []string
 	roots := s.LeavingRoots()
-	for i := range s.Authorities {
-		a := &s.Authorities[i]
+	for a := range s.OfKind(KindIssuer) {
 		replaced := a.ID == r.FromIssuer || slices.Contains(roots, a.RootID())
-		if a.Kind == KindIssuer && replaced && !s.continues(a.ID) {
+		if replaced && !s.continues(a.ID) {
 			all = append(all, a.ID)
 		}
 	}
-	slices.Sort(all)
-	return slices.Compact(all)
+	return collect.Distinct(all)
 }
 
 // LeavingRoots returns the IDs of the roots that the current rotation removes: its predecessor, and the tainted roots
@@ -253,8 +252,8 @@ func (s *DomainState) LeavingRoots() []string {
 		return nil
 	}
 	ids := []string{r.FromRoot}
-	for i := range s.Authorities {
-		if a := &s.Authorities[i]; a.Kind == KindRoot && a.Tainted != nil && a.ID != r.FromRoot && a.ID != r.ToRoot {
+	for a := range s.OfKind(KindRoot) {
+		if a.Tainted != nil && a.ID != r.FromRoot && a.ID != r.ToRoot {
 			ids = append(ids, a.ID)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
@@ -99,10 +100,7 @@ func setEntry[T any](entries *map[string]T, name string, r store.Row) error {
 	if err := strictjson.Unmarshal(r.Value, &entry); err != nil {
 		return fmt.Errorf("entry %.160q: %w", r.Key, err)
 	}
-	if *entries == nil {
-		*entries = map[string]T{}
-	}
-	(*entries)[name] = entry
+	*entries = collect.Put(*entries, name, entry)
 	return nil
 }
 

@@ -19,13 +19,14 @@ func (s *DomainState) PublicBundleKey() []byte {
 // omit it.
 func (d *Document) RecordTaints(before *Document) {
 	for name, state := range d.Domains {
+		old := before.Domains[name]
 		var was map[string]*time.Time
-		if old := before.Domains[name]; old != nil {
+		if old != nil {
 			was = old.Tainted()
 		}
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
-			if a.Tainted == nil || was[string(a.Kind)+a.ID] != nil {
+			if a.Tainted == nil || was[a.TaintKey()] != nil {
 				continue
 			}
 			state.TaintedAt = d.Version
@@ -35,10 +36,10 @@ func (d *Document) RecordTaints(before *Document) {
 				state.TaintClusterJWTKeys()
 			}
 		}
-		if old := before.Domains[name]; state.taintsJWTKey(old) || state.givesUpAuthority(old) {
+		if state.taintsJWTKey(old) || state.givesUpAuthority(old) {
 			state.TaintedAt = d.Version
 		}
-		state.recordSharedJWTKeys(before.Domains[name], d.Version)
+		state.recordSharedJWTKeys(old, d.Version)
 	}
 }
 
@@ -62,16 +63,11 @@ func (s *DomainState) Tainted() map[string]*time.Time {
 	all := map[string]*time.Time{}
 	for i := range s.Authorities {
 		if a := &s.Authorities[i]; a.Tainted != nil {
-			all[string(a.Kind)+a.ID] = a.Tainted
+			all[a.TaintKey()] = a.Tainted
 		}
 	}
 	return all
 }
 
 // TaintedAt returns the version that last tainted an authority of a trust domain; 0 if none did.
-func (d *Document) TaintedAt(td trust.Domain) uint64 {
-	if state := d.Of(td); state != nil {
-		return state.TaintedAt
-	}
-	return 0
-}
+func (d *Document) TaintedAt(td trust.Domain) uint64 { return d.OrEmpty(td).TaintedAt }

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -36,10 +36,8 @@ func (s *DomainState) CheckUntainted(certs ...*x509.Certificate) error {
 func (s *DomainState) taintOf(c *x509.Certificate, ever map[string]*time.Time) *time.Time {
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
-		if since := ever[string(a.Kind)+a.ID]; since != nil {
-			if have, err := a.X509(); err == nil && trust.SameKey(have.PublicKey, c.PublicKey) {
-				return since
-			}
+		if since := ever[a.TaintKey()]; since != nil && a.hasKeyOf(c) {
+			return since
 		}
 	}
 	for i := range s.Past {
@@ -72,7 +70,7 @@ func possibleIDs(c *x509.Certificate) []string {
 		fips140.WithoutEnforcement(func() { old = sha1.Sum(data) }) // only a name that other CAs give the key
 		sum := sha256.Sum256(data)
 		short := slices.Concat([]byte{0x40 | old[12]&0x0f}, old[13:])
-		ids = append(ids, hex.EncodeToString(old[:]), hex.EncodeToString(short), hex.EncodeToString(sum[:20]), hex.EncodeToString(sum[:]))
+		ids = append(ids, collect.Map([][]byte{old[:], short, sum[:20], sum[:]}, hex.EncodeToString)...)
 	}
 	return ids
 }

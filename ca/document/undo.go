@@ -103,7 +103,7 @@ func (s *DomainState) endUndoAsStolen() {
 	for _, a := range u.Authorities {
 		exposed := a.Kind == KindRoot || (a.ID == u.Issuer && a.HasKey())
 		if exposed && s.Get(a.Kind, a.ID) == nil {
-			p.Exposed = append(p.Exposed, string(a.Kind)+a.ID)
+			p.Exposed = append(p.Exposed, a.TaintKey())
 		}
 	}
 	if root := kept.Get(KindRoot, u.Root); root != nil && s.Get(KindRoot, u.Root) == nil {

@@ -17,16 +17,6 @@ type disk struct{ dir string }
 
 func (d *disk) path(name string) string { return filepath.Join(d.dir, name) }
 
-// append writes to a journal without syncing; the data survives a process crash. A second sync per group would cost a
-// tenth of the issuing throughput, and the audit log already syncs the intents.
-func (d *disk) append(f *durable.File, data []byte) error {
-	_, err := f.Write(data)
-	return err
-}
-
-// truncate empties a journal without syncing. Entries that reappear after a crash are already in the tree.
-func (d *disk) truncate(f *durable.File) error { return f.Empty() }
-
 // replace writes a file atomically.
 func (d *disk) replace(name string, data []byte) error {
 	if err := durable.Replace(d.path(name), data, 0o600); err != nil {

@@ -94,8 +94,7 @@ func Open(c Config) (_ *Log, err error) {
 		return nil, fmt.Errorf("%s: %w", keyFile, err)
 	}
 	l.serialKey = deriveSerialKey(secret)
-	l.lock, err = durable.OpenFile(filepath.Join(c.Dir, lockFile), os.O_RDWR|os.O_CREATE|os.O_APPEND,
-		0o600)
+	l.lock, err = durable.OpenFile(l.disk.path(lockFile), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, err
 	}
@@ -155,9 +154,7 @@ func publicOf(seed []byte) ed25519.PublicKey {
 // PublicKey returns the key that verifies the log's checkpoints; its name is the log's origin.
 func (l *Log) PublicKey() string { return l.public }
 
-func (l *Log) setCheckpoint(signed []byte) {
-	l.last.Store(new(string(signed)))
-}
+func (l *Log) setCheckpoint(signed []byte) { l.last.Store(new(string(signed))) }
 
 // Checkpoint returns the last checkpoint that was signed, without waiting for anything.
 func (l *Log) Checkpoint() string { return *l.last.Load() }
@@ -226,7 +223,10 @@ func (l *Log) Write(records []audit.Record) error {
 	}
 	// A crash here leaves a truncated frame, or a complete but unconfirmed one. Both are safe, because nothing was
 	// signed for it. After an error, recover reads the disk to find out which.
-	if err := l.disk.append(l.journals[0], f.data); err != nil {
+	//
+	// The write is not synced, and survives a process crash. A second sync per group would cost a tenth of the issuing
+	// throughput, and the audit log already syncs the intents.
+	if _, err := l.journals[0].Write(f.data); err != nil {
 		l.broken = fmt.Errorf("writing journal: %w", err)
 		return fmt.Errorf("issuance log %s: %w", l.disk.dir, l.broken)
 	}
@@ -304,8 +304,7 @@ func (l *Log) recover() error {
 			l.journals[i].Close() // the page cache is unreliable after a failed sync
 		}
 		var err error
-		l.journals[i], err = durable.OpenFile(l.disk.path(name), os.O_RDWR|os.O_CREATE|os.O_APPEND,
-			0o600)
+		l.journals[i], err = durable.OpenFile(l.disk.path(name), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 		if err != nil {
 			return err
 		}
@@ -445,7 +444,8 @@ func (l *Log) drain(journal *durable.File) error {
 		l.tree = t
 		l.prune(old)
 	}
-	if err := l.disk.truncate(journal); err != nil {
+	// This is not synced. Entries that reappear after a crash are already in the tree.
+	if err := journal.Empty(); err != nil {
 		return fmt.Errorf("emptying journal: %w", err)
 	}
 	return nil

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"log/slog"
-	"slices"
 
 	"github.com/chancery-project/chancery/ca/document"
 )
@@ -14,6 +13,5 @@ func (c Config) Check(doc *document.Document, data []byte) error {
 	if err := (&Replica{config: c}).checkMark(doc, data); err != nil {
 		return err
 	}
-	_, err := document.RegisterReplica(slices.Clone(doc.Logs), c.Name, c.Issuance)
-	return err
+	return doc.CheckRegister(c.Name, c.Issuance)
 }

@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -144,7 +143,7 @@ func Open(ctx context.Context, c Config) (*Replica, error) {
 		return nil, err
 	}
 	// A start that is going to fail must not migrate.
-	if _, err := document.RegisterReplica(slices.Clone(doc.Logs), c.Name, c.Issuance); err != nil {
+	if err := doc.CheckRegister(c.Name, c.Issuance); err != nil {
 		return nil, err
 	}
 	// Only a migration needs the status records to be readable, and it reads them again.
@@ -362,15 +361,13 @@ func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *do
 
 // change is the function Change. With an audit log, it also stores a migration.
 func (c Config) change(ctx context.Context, f func(next *document.Document) error) error {
-	st := c.Store
-	s := c.Sealer
 	gate := formatGate{config: c}
 	for n := 1; ; n++ {
-		data, version, err := st.Load(ctx)
+		data, version, err := c.Store.Load(ctx)
 		if err != nil {
 			return err
 		}
-		doc, err := document.Decode(data, version, s)
+		doc, err := document.Decode(data, version, c.Sealer)
 		if err != nil {
 			return err
 		}
@@ -391,10 +388,11 @@ func (c Config) change(ctx context.Context, f func(next *document.Document) erro
 		if err := gate.pass(ctx, doc, next); err != nil {
 			return err
 		}
-		if data, err = next.Encode(s); err != nil {
+		if data, err = next.Encode(c.Sealer); err != nil {
 			return err
 		}
-		if err := st.Replace(ctx, version, next.Version, data); !errors.Is(err, store.ErrConflict) || n == maxTries {
+		err = c.Store.Replace(ctx, version, next.Version, data)
+		if !errors.Is(err, store.ErrConflict) || n == maxTries {
 			return err
 		}
 	}

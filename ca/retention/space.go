@@ -48,8 +48,8 @@ func (m *Manager) urgent() bool {
 	for _, d := range m.disks {
 		s := d.survey.Load()
 		last := d.last.Load()
-		if m.percent > 0 && d.hasLogs() && last != nil &&
-			(s == nil || s.moved(last.Disk)) {
+		bounded := m.percent > 0 && d.hasLogs() && last != nil
+		if bounded && (s == nil || s.moved(last.Disk)) {
 			return true
 		}
 	}

@@ -34,10 +34,7 @@ type gap struct {
 	until time.Time // the latest expiry
 }
 
-func (g gap) plus(o gap) gap {
-	g.until = clock.Later(g.until, o.until)
-	return gap{g.count + o.count, g.until}
-}
+func (g gap) plus(o gap) gap { return gap{g.count + o.count, clock.Later(g.until, o.until)} }
 
 func (g gap) open(now time.Time) bool { return !now.After(g.until.Add(expiryGrace)) }
 

@@ -39,10 +39,8 @@ func issuersOf(state *document.DomainState, restore *document.Import) (s issuerS
 	}
 	s.rotated = state.Past[i].Ended
 	s.replaced = state.Past[i].FromIssuer
-	for _, a := range state.Authorities {
-		if a.Kind == document.KindIssuer {
-			s.ids = append(s.ids, a.ID)
-		}
+	for a := range state.OfKind(document.KindIssuer) {
+		s.ids = append(s.ids, a.ID)
 	}
 	return s
 }
@@ -86,10 +84,7 @@ func (s *issuerSet) mayBeLost(issued time.Time) bool {
 // oldestRoot returns the time before which none of the present roots can have signed.
 func oldestRoot(state *document.DomainState) time.Time {
 	var times []time.Time
-	for _, a := range state.Authorities {
-		if a.Kind != document.KindRoot {
-			continue
-		}
+	for a := range state.OfKind(document.KindRoot) {
 		since := a.Created
 		if !a.HasKey() { // it existed before this CA learned of it
 			cert, err := a.X509()

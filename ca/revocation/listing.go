@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // listing is the content of the CRLs of one number.
@@ -52,13 +53,10 @@ func fewer(entries []entry, n int) []entry {
 		return entries
 	}
 	list := make([]Certificate, len(entries))
-	keep := map[string]bool{}
 	for i, e := range entries {
 		list[i] = Certificate{Serial: e.serial, Revocation: e.revocation}
 	}
-	for _, c := range inFairOrder(list)[:n] {
-		keep[c.Serial] = true
-	}
+	keep := collect.Set(inFairOrder(list)[:n], func(c Certificate) string { return c.Serial })
 	return slices.DeleteFunc(slices.Clone(entries), func(e entry) bool { return !keep[e.serial] })
 }
 

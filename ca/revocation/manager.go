@@ -204,6 +204,11 @@ func sameRevocations(a, b []document.Revocation) bool {
 // Refreshed returns a channel that is closed after the first Refresh.
 func (m *Manager) Refreshed() <-chan struct{} { return m.refreshed }
 
+// stateOf returns the state that a document has under the configured name, or nil.
+func (m *Manager) stateOf(doc *document.Document) *document.DomainState {
+	return doc.Domains[m.config.Domain.String()]
+}
+
 // loadDocument loads the document's revocations. Caller holds mu.
 func (m *Manager) loadDocument(doc *document.Document) {
 	if m.version == doc.Version {
@@ -222,7 +227,7 @@ func (m *Manager) loadDocument(doc *document.Document) {
 		m.all = nil
 	}
 	// these CRLs list certificates that were pruned
-	if state := doc.Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Time.Before(m.pruned) {
+	if state := m.stateOf(doc); state != nil && state.LastCRL().Time.Before(m.pruned) {
 		m.forget()
 	}
 	before := m.issuers
@@ -320,10 +325,9 @@ func (m *Manager) Run(ctx context.Context) error {
 			retry.Reset()
 		}
 		if m.isWaiting() {
-			timer.Reset(gather / 10)
-		} else {
-			timer.Reset(wait)
+			wait = gather / 10
 		}
+		timer.Reset(wait)
 	}
 }
 
@@ -407,7 +411,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 		return err
 	}
 	m.publish(&Lists{Version: doc.Version, Bundle: bundle, CRLs: crls, RootCRLs: m.rootCRLs(ctx, doc, signers, now),
-		Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
+		Leave: m.stateOf(doc).Hurried()}, signers, off)
 	late = errors.Join(late, failed)
 	m.dirty = m.version != doc.Version // syncListing has loaded a newer document, which is not published yet
 	m.due = now.Add(reviewEvery)
@@ -429,36 +433,11 @@ func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []stri
 	next.Revocations = m.predicates.All
 	next.Closing = m.closing()
 	next.Orphaned = len(m.orphans(signers, time.Now())) > 0
+	for _, key := range slices.Sorted(maps.Keys(m.last)) {
+		next.addForms(m.last[key])
+	}
 	if len(m.last) > 0 {
-		for _, key := range slices.Sorted(maps.Keys(m.last)) {
-			if len(next.CRLs) == 0 {
-				next.PartialCRLs = append(next.PartialCRLs, m.last[key].der)
-			} else if full := m.last[key].full; full != nil {
-				next.FullCRLs = append(next.FullCRLs, full)
-			}
-			x := m.last[key]
-			for step, der := range [][]byte{x.small, x.tiny} {
-				if der != nil {
-					next.ShorterCRLs[step] = append(next.ShorterCRLs[step], der)
-				}
-			}
-			if x.small != nil && len(next.CRLs) > 0 {
-				if next.SmallCRLs == nil {
-					next.SmallCRLs = slices.Clone(next.CRLs)
-				}
-				i := slices.IndexFunc(next.CRLs, func(der []byte) bool { return bytes.Equal(der, x.der) })
-				next.SmallCRLs[i] = x.small
-			}
-		}
-		seen := map[string]bool{}
-		for _, s := range signers {
-			for _, x := range s.Chain {
-				if !seen[string(x.Raw)] {
-					seen[string(x.Raw)] = true
-					next.Issuers = append(next.Issuers, x.Raw)
-				}
-			}
-		}
+		next.Issuers = certificatesOf(signers)
 	}
 	if !next.same(m.published) {
 		m.published = next
@@ -466,10 +445,43 @@ func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []stri
 	}
 }
 
-func (l *Lists) same(o *Lists) bool {
-	equal := func(a, b [][]byte) bool {
-		return slices.EqualFunc(a, b, func(x, y []byte) bool { return string(x) == string(y) })
+// addForms adds one issuer's CRL to the lists other than CRLs, which must be set.
+func (l *Lists) addForms(x signed) {
+	if len(l.CRLs) == 0 {
+		l.PartialCRLs = append(l.PartialCRLs, x.der)
+	} else if x.full != nil {
+		l.FullCRLs = append(l.FullCRLs, x.full)
 	}
+	for step, der := range [][]byte{x.small, x.tiny} {
+		if der != nil {
+			l.ShorterCRLs[step] = append(l.ShorterCRLs[step], der)
+		}
+	}
+	if x.small != nil && len(l.CRLs) > 0 {
+		if l.SmallCRLs == nil {
+			l.SmallCRLs = slices.Clone(l.CRLs)
+		}
+		i := slices.IndexFunc(l.CRLs, func(der []byte) bool { return bytes.Equal(der, x.der) })
+		l.SmallCRLs[i] = x.small
+	}
+}
+
+// certificatesOf returns the distinct certificates in the signers' chains.
+func certificatesOf(signers []authority.CRLSigner) (all [][]byte) {
+	seen := map[string]bool{}
+	for _, s := range signers {
+		for _, x := range s.Chain {
+			if !seen[string(x.Raw)] {
+				seen[string(x.Raw)] = true
+				all = append(all, x.Raw)
+			}
+		}
+	}
+	return all
+}
+
+func (l *Lists) same(o *Lists) bool {
+	equal := func(a, b [][]byte) bool { return slices.EqualFunc(a, b, bytes.Equal) }
 	return o != nil && l.Bundle.SameRoots(o.Bundle) && l.Bundle.Generation() == o.Bundle.Generation() &&
 		equal(l.CRLs, o.CRLs) && equal(l.FullCRLs, o.FullCRLs) && equal(l.RootCRLs, o.RootCRLs) &&
 		l.Orphaned == o.Orphaned && sameRevocations(l.Revocations, o.Revocations) &&
@@ -509,7 +521,7 @@ func (m *Manager) describe(err error) {
 			s.Due = l.nextUpdate
 		}
 	}
-	if doc.Domains[m.config.Domain.String()] != nil {
+	if m.stateOf(doc) != nil {
 		s.MissingLogs = append(m.missingLogs(doc), m.unlisted(doc)...)
 	}
 	m.state.Store(s)

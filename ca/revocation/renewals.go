@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // This file follows a revocation by serial to the certificates that were renewed from it. doc.go has the design.
@@ -113,8 +114,7 @@ func (m *Manager) closing() []string {
 func (m *Manager) renewalSpan(now time.Time) time.Duration {
 	last := now.Add(ca.DefaultMaxTTL)
 	for _, l := range m.config.Authority.Document().Logs {
-		last = slices.MaxFunc([]time.Time{last, l.Until, now.Add(time.Duration(l.MaxTTL) * time.Second)},
-			time.Time.Compare)
+		last = clock.Later(clock.Later(last, l.Until), now.Add(time.Duration(l.MaxTTL)*time.Second))
 	}
 	return last.Sub(now) + max(m.config.RenewalAge, defaultRenewalAge)
 }

@@ -117,10 +117,8 @@ func (m *Manager) union(doc *document.Document) map[string]Certificate {
 	} else {
 		addAll(m.sharedRevoked(doc).Revoked)
 		for _, l := range m.others(doc) {
-			for i := range m.peers.records {
-				if n := &m.peers.records[i]; n.LogID == l.ID && n == m.peers.statusOf(l) {
-					addAll(n.Revoked)
-				}
+			if n := m.peers.statusOf(l); n != nil {
+				addAll(n.Revoked)
 			}
 		}
 	}
@@ -153,7 +151,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, lifetime time.
 		}
 		m.publishStatus(doc)
 		m.loadStatus()
-		last := doc.Domains[m.config.Domain.String()].LastCRL()
+		last := m.stateOf(doc).LastCRL()
 		ahead := m.isAhead(last, now)
 		if ahead && now.Sub(m.numbers.corrected) < correctEvery {
 			return fmt.Errorf(
@@ -297,7 +295,7 @@ func recordWait(doc *document.Document, l *document.LogState) time.Duration {
 
 // gathering reports whether a live replica has yet to report its matches for the newest revocations.
 func (m *Manager) gathering(doc *document.Document, now time.Time) bool {
-	need := doc.Domains[m.config.Domain.String()].NeedsResolved()
+	need := m.stateOf(doc).NeedsResolved()
 	for _, l := range m.others(doc) {
 		n := m.peers.statusOf(l)
 		if n != nil && l.DeclaredDead == nil && n.Resolved < need && now.Sub(n.Seen) < liveWindow {
@@ -314,7 +312,7 @@ func (m *Manager) behind() map[uint32]bool {
 		out[m.config.Authority.LogID()] = true
 	}
 	doc := m.config.Authority.Document()
-	state := doc.Domains[m.config.Domain.String()]
+	state := m.stateOf(doc)
 	if state == nil {
 		return out
 	}
@@ -336,7 +334,7 @@ func nameOf(l *document.LogState) string {
 // missingLogs describes the logs whose revoked certificates may be missing from the CRLs. Caller holds mu.
 func (m *Manager) missingLogs(doc *document.Document) (out []string) {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
-	need := max(doc.Domains[m.config.Domain.String()].NeedsResolved(), 1)
+	need := max(m.stateOf(doc).NeedsResolved(), 1)
 	var rejections map[string]string
 	if m.config.StatusRecords != nil {
 		rejections = m.config.StatusRecords.Rejections()
@@ -427,7 +425,7 @@ func (m *Manager) checkIssuerCurrent(doc *document.Document) error {
 		return nil
 	}
 	x, err := doc.Active(m.config.Domain, document.KindIssuer)
-	if err == nil && (x.ID != i.SKI() || doc.Domains[m.config.Domain.String()].Generation != i.Bundle().Generation()) {
+	if err == nil && (x.ID != i.SKI() || m.stateOf(doc).Generation != i.Bundle().Generation()) {
 		err = fmt.Errorf("issuer %s signs with roots of generation %d", i.SKI(), i.Bundle().Generation())
 	}
 	return err
@@ -464,11 +462,7 @@ func (m *Manager) unacknowledged(version uint64) (out []string) {
 	m.loadStatus()
 	doc := m.config.Authority.Document()
 	if m.ack.version < version {
-		why := m.state.Load().Err
-		if m.ack.blocked != nil {
-			why = m.ack.blocked
-		}
-		out = append(out, fmt.Sprintf("this replica (%v)", why))
+		out = append(out, fmt.Sprintf("this replica (%v)", cmp.Or(m.ack.blocked, m.state.Load().Err)))
 	}
 	for _, l := range m.others(doc) {
 		switch n := m.peers.statusOf(l); {

@@ -133,7 +133,7 @@ func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (
 // listedSince returns the time of the latest CRLs, which still list what has expired since, or else the present.
 func (m *Manager) listedSince() time.Time {
 	now := time.Now()
-	state := m.config.Authority.Document().Domains[m.config.Domain.String()]
+	state := m.stateOf(m.config.Authority.Document())
 	if state != nil && state.LastCRL().Content != "" && state.LastCRL().Time.Before(now) {
 		return state.LastCRL().Time
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -15,11 +16,9 @@ import (
 // withoutSigner describes the valid certificates whose issuer is none of the signers, as after a restore from before
 // that issuer. No CRL lists them.
 func withoutSigner(all []Certificate, signers []authority.CRLSigner, issuers issuerSet, now time.Time) (out []string) {
-	known := map[string]bool{"": true}
+	known := collect.Set(signers, func(s authority.CRLSigner) string { return s.ID })
+	known[""] = true
 	byIssuer := map[string]gap{}
-	for i := range signers {
-		known[signers[i].ID] = true
-	}
 	for _, c := range all {
 		// Only a revocation by serial matches a certificate under a removed root. Its own replica knows its age.
 		issued := time.Unix(0, c.issued)

@@ -91,8 +91,7 @@ func (s shard) with(number int, changes []store.Row) shard {
 // replaced returns a shard with other rows, which it sorts.
 func (s shard) replaced(number int, all []store.Row) shard {
 	sortRows(all)
-	rows := collect.Map(all, func(r store.Row) *row { return s.rowFor(number, r) })
-	return newShard(rows)
+	return newShard(collect.Map(all, func(r store.Row) *row { return s.rowFor(number, r) }))
 }
 
 func (s shard) plain() []store.Row {

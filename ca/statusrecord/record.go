@@ -88,7 +88,8 @@ func (n *Record) sameContent(o *Record) bool {
 	return n.Checkpoint == o.Checkpoint && n.means(o) && n.Evidence.equal(&o.Evidence)
 }
 
-// means is like says, but ignores what changes every second on a busy server: the checkpoint and the consumer sets.
+// means is like sameContent, but ignores what changes every second on a busy server: the checkpoint and the consumer
+// sets.
 func (n *Record) means(o *Record) bool {
 	sameHeader := n.Format == o.Format && n.LogID == o.LogID && n.Acknowledged == o.Acknowledged
 	sameSearch := n.Resolved == o.Resolved && n.Omitted == o.Omitted

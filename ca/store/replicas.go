@@ -63,7 +63,7 @@ func (s *SQLite) PutStatusRecord(ctx context.Context, replica string, data []byt
 	}
 	const statement = `INSERT INTO note (replica, data) SELECT ?1, ?2 WHERE (SELECT count(*) FROM note WHERE replica != ?1) < ?3
 		ON CONFLICT (replica) DO UPDATE SET data = excluded.data`
-	res, err := s.db.ExecContext(ctx, statement, replica, blob(data), MaxStatusRecords)
+	res, err := s.db.ExecContext(ctx, statement, replica, Blob(data), MaxStatusRecords)
 	var n int64
 	if err == nil {
 		n, err = res.RowsAffected()
@@ -88,25 +88,13 @@ func (s *SQLite) StatusRecords(ctx context.Context) (map[string][]byte, error) {
 }
 
 func (s *SQLite) records(ctx context.Context) (map[string][]byte, error) {
-	rows, err := s.db.QueryContext(ctx, `SELECT replica, iif(length(data) <= ?, data, NULL), length(data) FROM note LIMIT ?`, MaxStatusRecord, MaxStatusRecords+1)
+	const query = `SELECT replica, length(data), iif(length(data) <= ?, data, NULL) FROM note LIMIT ?`
+	rows, err := s.db.QueryContext(ctx, query, MaxStatusRecord, MaxStatusRecords+1)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
-	all := map[string][]byte{}
-	for rows.Next() {
-		var name string
-		var data []byte
-		var size int64
-		if err := rows.Scan(&name, &data, &size); err != nil {
-			return nil, err
-		}
-		if err := CheckStoredStatusRecord(name, size, len(all)); err != nil {
-			return nil, err
-		}
-		all[name] = data
-	}
-	return all, rows.Err()
+	return ScanStatusRecords(rows)
 }
 
 // DeleteStatusRecord implements StatusRecords.

@@ -132,7 +132,7 @@ func (s *SQLite) Create(ctx context.Context, version uint64, data []byte) error 
 		return fmt.Errorf("creating document in %s: %w", s.path, err)
 	}
 	return s.change(ctx, version, "creating",
-		`INSERT INTO document (id, version, data) VALUES (1, ?, ?) ON CONFLICT DO NOTHING`, version, blob(data))
+		`INSERT INTO document (id, version, data) VALUES (1, ?, ?) ON CONFLICT DO NOTHING`, version, Blob(data))
 }
 
 // Replace implements Document. After an error other than ErrConflict, call Load to learn whether the write happened.
@@ -141,15 +141,7 @@ func (s *SQLite) Replace(ctx context.Context, old, next uint64, data []byte) err
 		return fmt.Errorf("replacing document in %s: %w", s.path, err)
 	}
 	return s.change(ctx, next, "replacing",
-		`UPDATE document SET version = ?, data = ? WHERE id = 1 AND version = ?`, next, blob(data), old)
-}
-
-// blob keeps the driver from storing empty data as NULL.
-func blob(data []byte) []byte {
-	if data == nil {
-		return []byte{}
-	}
-	return data
+		`UPDATE document SET version = ?, data = ? WHERE id = 1 AND version = ?`, next, Blob(data), old)
 }
 
 // change runs a statement that stores a version, or changes no row after a concurrent change.

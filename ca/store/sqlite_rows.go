@@ -37,24 +37,14 @@ func (s *SQLite) LoadShard(ctx context.Context, shard int) ([]Row, error) {
 	return all, nil
 }
 
-func (s *SQLite) loadShard(ctx context.Context, shard int) (all []Row, err error) {
+func (s *SQLite) loadShard(ctx context.Context, shard int) ([]Row, error) {
 	rows, err := s.db.QueryContext(ctx,
 		`SELECT substr(key, 1, ?1), substr(value, 1, ?1) FROM entry WHERE shard = ?2`, MaxShard, shard)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
-	for size := 0; rows.Next(); {
-		var r Row
-		if err := rows.Scan(&r.Key, &r.Value); err != nil {
-			return nil, err
-		}
-		if size += r.Size(); size > MaxShard {
-			return nil, ErrShardTooLarge
-		}
-		all = append(all, r)
-	}
-	return all, rows.Err()
+	return ScanShard(rows)
 }
 
 // WriteShard implements Rows.

@@ -47,6 +47,16 @@ func Find[T any](all []T, match func(T) bool) (zero T) {
 	return zero
 }
 
+// FindPointer returns the address of the first item that matches, or nil. It copies no item.
+func FindPointer[T any](all []T, match func(*T) bool) *T {
+	for i := range all {
+		if match(&all[i]) {
+			return &all[i]
+		}
+	}
+	return nil
+}
+
 // OrZero returns the list or, if it is empty, one with only the zero value. That suits alternatives of which none
 // means any.
 func OrZero[S ~[]T, T any](all S) S {

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // This file makes rotations follow the plugged-in files.
@@ -35,9 +36,9 @@ func (m *Manager) startFromFiles(ctx context.Context, now time.Time) (asked bool
 	if len(set.Roots) == 1 { // the issuer tells the other replicas that some files have lost the old key
 		also = func(next *document.Document) error { return m.supplyFromFiles(next, set) }
 	}
-	if authority.FilesRootID(set) != authority.CertificateID(step.Root) {
+	if authority.FilesRootID(set) != pki.ID(step.Root) {
 		active, err := a.Document().Active(m.config.Domain, document.KindIssuer)
-		if err != nil || !a.IsLeader() || active.ID != authority.CertificateID(set.Chain[0]) {
+		if err != nil || !a.IsLeader() || active.ID != pki.ID(set.Chain[0]) {
 			return true, err
 		}
 		change = a.ChangeAsLeader
@@ -47,7 +48,7 @@ func (m *Manager) startFromFiles(ctx context.Context, now time.Time) (asked bool
 	}
 	q := phases.Request{Kind: document.KindRoot, Reason: document.ReasonFiles, Actor: "files", Root: step.Root}
 	err = m.start(ctx, change, q, also)
-	if r := a.Document().Rotating(m.config.Domain); r != nil && r.ToRoot == authority.CertificateID(step.Root) {
+	if r := a.Document().Rotating(m.config.Domain); r != nil && r.ToRoot == pki.ID(step.Root) {
 		err = nil // another replica may have been faster
 		m.config.Logger.Info("the issuer files contain a new root; starting a rotation", "root", r.ToRoot)
 	}
@@ -89,7 +90,7 @@ func (m *Manager) followFiles(ctx context.Context, now time.Time) error {
 func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *plugged.Set, now time.Time) error {
 	a := m.config.Authority
 	td := m.config.Domain
-	id := authority.CertificateID(set.Chain[0])
+	id := pki.ID(set.Chain[0])
 	byHand := r.Reason == document.ReasonFiles && len(set.Roots) > 1 && a.InUse() != nil &&
 		now.Add(m.config.LeafTTL).Before(a.InUse().NotAfter())
 	if r.ToIssuer == id {

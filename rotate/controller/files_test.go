@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // writeFiles writes a plugged-in issuer in Istio's layout.
@@ -99,7 +100,7 @@ func (p *pluggedWorld) expect(when string, phase document.Phase, signs *ca.Creat
 	for _, name := range p.names() {
 		s := p.all[name]
 		s.k.Refresh(p.t.Context())
-		if got := p.issues(s); got != authority.CertificateID(signs.Issuer) {
+		if got := p.issues(s); got != pki.ID(signs.Issuer) {
 			p.t.Errorf("%s: %s signs with %s", when, name, got)
 		}
 		if n := len(must(s.k.Document().Bundle(td)).Roots()); n != roots {
@@ -140,7 +141,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		p.advance("a", 3)
 		p.expect("the first step", document.PhaseDistribute, p.old, 2)
 		r := p.state().Rotation
-		if r.Reason != document.ReasonFiles || r.ToRoot != authority.CertificateID(p.new.Root) || r.FromRoot != authority.CertificateID(p.old.Root) || r.ToIssuer != "" {
+		if r.Reason != document.ReasonFiles || r.ToRoot != pki.ID(p.new.Root) || r.FromRoot != pki.ID(p.old.Root) || r.ToIssuer != "" {
 			t.Errorf("%+v", r)
 		}
 		a.audited(t, `"actor":"files"`, "of the root, reason files")
@@ -177,7 +178,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		p.restart("b") // so that it forgets the new key
 		p.advance("a", 5)
 		p.expect("the second step at one", document.PhaseDistribute, p.old, 2)
-		if r := p.state().Rotation; r.ToIssuer != authority.CertificateID(p.new.Issuer) {
+		if r := p.state().Rotation; r.ToIssuer != pki.ID(p.new.Issuer) {
 			t.Errorf("%+v", r)
 		}
 		p.change("b", p.new, p.old.Root, p.new.Root)
@@ -286,7 +287,7 @@ func TestD7IssuerUnderTheSameRootDuringASwap(t *testing.T) {
 		p.change("a", second, p.old.Root, p.new.Root)
 		p.advance("a", 3)
 		p.expect("renewed", document.PhaseDistribute, second, 2)
-		if r := p.state().Rotation; r.FromIssuer != authority.CertificateID(second.Issuer) || r.ToIssuer != "" {
+		if r := p.state().Rotation; r.FromIssuer != pki.ID(second.Issuer) || r.ToIssuer != "" {
 			t.Errorf("%+v", r)
 		}
 		p.change("a", p.new, p.old.Root, p.new.Root)
@@ -296,7 +297,7 @@ func TestD7IssuerUnderTheSameRootDuringASwap(t *testing.T) {
 		p.change("a", third, p.old.Root, p.new.Root)
 		p.advance("a", 3)
 		p.expect("renewed again", document.PhaseReissue, third, 2)
-		if r := p.state().Rotation; r.ToIssuer != authority.CertificateID(third.Issuer) {
+		if r := p.state().Rotation; r.ToIssuer != pki.ID(third.Issuer) {
 			t.Errorf("%+v", r)
 		}
 		p.change("a", third, p.new.Root)

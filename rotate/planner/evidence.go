@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // CurrentEvidence returns what the gates of a rotation decide on.
@@ -58,7 +59,7 @@ func (pl *Planner) evidence() phases.Evidence {
 func (pl *Planner) rootsInFiles(r *document.Rotation, now time.Time) (ids []string) {
 	set, step, err := pl.config.Authority.Swap(now)
 	if set != nil {
-		ids = collect.Map(set.Roots, authority.CertificateID)
+		ids = collect.Map(set.Roots, pki.ID)
 	}
 	if err != nil || step.Kind != authority.SwapRemove {
 		ids = append(ids, r.FromRoot)

@@ -208,7 +208,7 @@ func (s *sample) plugIn(t *testing.T, log *audit.Log) {
 		set = pkitest.Must(plugged.Read(s.dir, plugged.CACerts))
 		s.finding = pki.Rejection(set.Chain, set.Roots, s.crls, time.Now())
 	}
-	signer := pkitest.Must(authority.InitConfig{Domain: td, Log: log}.IssuerOf(set, 1, ca.MinLogID))
+	signer := pkitest.Must(authority.IssuerOfFiles(set, td, 1, ca.MinLogID, log))
 	if s.ours == nil {
 		presented = nil
 		for _, c := range signer.Chain() {

@@ -90,24 +90,13 @@ func splitCertificate(der []byte) (tbs []byte, serial *big.Int, err error) {
 
 // guessSerial finds the serial in an entry that does not parse.
 func guessSerial(data []byte) string {
-	const before = `"serial":"`
-	at := bytes.Index(data, []byte(before))
-	if at < 0 {
+	_, rest, _ := bytes.Cut(data, []byte(`"serial":"`))
+	serial, _, closed := bytes.Cut(rest, []byte(`"`))
+	isHex := len(bytes.TrimLeft(serial, "0123456789abcdef")) == 0
+	if !closed || len(serial) > 64 || !isHex {
 		return ""
 	}
-	rest := data[at+len(before):]
-	end := bytes.IndexByte(rest, '"')
-	if end < 0 || end > 64 {
-		return ""
-	}
-	for _, c := range rest[:end] {
-		digit := '0' <= c && c <= '9'
-		letter := 'a' <= c && c <= 'f'
-		if !digit && !letter {
-			return ""
-		}
-	}
-	return string(rest[:end])
+	return string(serial)
 }
 
 // ledger has the state of each serial. It is all that Log keeps of an entry: 33 bytes, so that a log of a million

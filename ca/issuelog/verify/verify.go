@@ -300,21 +300,18 @@ func (v *verifier) checkRoot() {
 	others := v.report.Findings // may follow from these
 	v.report.Findings = []Finding{}
 	for _, d := range v.differing {
-		f := Finding{Index: d.index, Serial: d.serial}
+		f := Finding{File: d.bundle, Index: d.index, Serial: d.serial}
 		switch {
 		case d.unread:
-			f.File = d.bundle
 			f.Problem = "it cannot be read"
 		case entriesRight:
 			f.File = d.tile
 			f.Problem = "its hash in the tile was changed; the entry is as signed"
 		case hashesRight:
-			f.File = d.bundle
 			f.Problem = "it is not the entry that was signed"
 		default:
-			f.File = d.bundle
-			f.Problem = "it does not match the hash in " + filepath.Join(v.r.Dir,
-				d.tile) + "; one of the two was changed"
+			tile := filepath.Join(v.r.Dir, d.tile)
+			f.Problem = "it does not match the hash in " + tile + "; one of the two was changed"
 		}
 		if d.problem != "" {
 			f.Problem += " (" + d.problem + ")"

@@ -13,10 +13,12 @@ import (
 	"log/slog"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Config says which token to use.
@@ -81,22 +83,15 @@ func (u *URI) set(attr string) error {
 		u.pinSource = strings.TrimPrefix(value, "file:")
 		return nil
 	}
-	for _, k := range known {
-		if _, twice := u.path[k]; k == name && !twice {
-			u.path[k] = value
-			return nil
-		}
+	if _, twice := u.path[name]; twice || !slices.Contains(known, name) {
+		return fmt.Errorf("unknown or duplicate attribute %q; use %s and pin-source", name, strings.Join(known, ", "))
 	}
-	return fmt.Errorf("unknown or duplicate attribute %q; use %s and pin-source", name, strings.Join(known, ", "))
+	u.path[name] = value
+	return nil
 }
 
 func (u *URI) check() error {
-	var tokens int
-	for _, k := range []string{"token", "serial", "slot-id"} {
-		if u.path[k] != "" {
-			tokens++
-		}
-	}
+	tokens := collect.Count([]string{"token", "serial", "slot-id"}, func(k string) bool { return u.path[k] != "" })
 	switch {
 	case tokens != 1:
 		return errors.New("exactly one of token, serial and slot-id must select the token")

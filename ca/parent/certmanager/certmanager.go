@@ -101,8 +101,10 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 			return nil, p.failed(ctx, where, "reading the request", err, last)
 		default:
 			chain, err := p.decide(ctx, o, csr)
-			if chain != nil || (err != nil && !errors.Is(err, errPending)) {
-				return chain, wrap(where, err)
+			if chain != nil { // it comes without an error
+				return chain, nil
+			} else if err != nil && !errors.Is(err, errPending) {
+				return nil, fmt.Errorf("%s: %w", where, err)
 			}
 			last = err
 		}
@@ -127,13 +129,6 @@ func (p *Parent) Abandon(ctx context.Context, der []byte) error {
 		return fmt.Errorf("deleting CertificateRequest %s/%s: %s", p.config.Namespace, nameOf(csr), https.Clean(err.Error()))
 	}
 	return nil
-}
-
-func wrap(where string, err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("%s: %w", where, err)
 }
 
 // failed names what went wrong, and what was known before.

@@ -12,7 +12,7 @@ import (
 // the end of its own chain. Its admin may have shortened that lifetime, so the issuer need not outlive the active one.
 func (r *Renewer) chosenByParent(b *trust.Bundle, chain []*x509.Certificate, now time.Time) bool {
 	path, err := b.PathTo(chain, now)
-	if err != nil || r.config.Authority.Document().Of(r.config.Domain).Parent == nil {
+	if err != nil || r.state().Parent == nil {
 		return false
 	}
 	limits := func(above *x509.Certificate) bool { return !above.NotAfter.After(path[0].NotAfter) }

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -32,19 +33,15 @@ func (r *Renewer) Intermediate(
 	return offer.Chain, offer.intermediate, err
 }
 
-func (r *Renewer) needsIntermediate(now time.Time) bool {
-	return r.config.Authority.Document().Of(r.config.Domain).NeedsIntermediate(now)
-}
-
 // unfit reports whether clusters need an intermediate, and the newest issuer under a root is none.
 func (r *Renewer) unfit(root authority.ExternalRoot, now time.Time) bool {
-	return root.Issuer != nil && r.needsIntermediate(now) &&
+	return root.Issuer != nil && r.state().NeedsIntermediate(now) &&
 		r.config.Authority.Document().CheckIntermediate(r.config.Domain, root.Issuer) != nil
 }
 
 // followed returns a root as the parent that this CA follows lists it. It is empty if there is none.
 func (r *Renewer) followed(root authority.ExternalRoot) document.ParentRoot {
-	if p := r.config.Authority.Document().Of(r.config.Domain).Parent; p != nil {
+	if p := r.state().Parent; p != nil {
 		if listed := p.Root(pki.ID(root.Certificate)); listed != nil {
 			return *listed
 		}
@@ -85,14 +82,8 @@ func (r *Renewer) underOldIntermediate(root authority.ExternalRoot, now time.Tim
 	if err != nil || hex.EncodeToString(cert.AuthorityKeyId) == above.Signer || !above.SignerExpiry.After(cert.NotAfter) {
 		return false
 	}
-	state := r.config.Authority.Document().Of(r.config.Domain)
-	valid := 0
-	for i := range state.Authorities {
-		if x := &state.Authorities[i]; x.Kind == document.KindIssuer && !x.Expired(now) {
-			valid++
-		}
-	}
-	return valid < maxEarly
+	isValid := func(x document.Authority) bool { return x.Kind == document.KindIssuer && !x.Expired(now) }
+	return collect.Count(r.state().Authorities, isValid) < maxEarly
 }
 
 // Name returns Config.Name.

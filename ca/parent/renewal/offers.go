@@ -66,7 +66,7 @@ func (r *Renewer) recordResponse(chain []*x509.Certificate, request []byte) {
 
 // Probe asks the parent which root it signs under for a trust domain.
 func (r *Renewer) Probe(ctx context.Context, td trust.Domain) Offer {
-	if err := r.probe(ctx, td, r.needsIntermediate(time.Now())); err != nil {
+	if err := r.probe(ctx, td, r.state().NeedsIntermediate(time.Now())); err != nil {
 		r.mu.Lock()
 		r.offer.Err = fmt.Errorf("parent %s: %s", r.config.Name, Shorten(err))
 		r.asked = time.Now()
@@ -125,7 +125,7 @@ func (r *Renewer) recordUnanswered(p Parent, der []byte) {
 
 // abandonDiscarded withdraws the requests whose keys are no longer pending, as after a compromise or an import.
 func (r *Renewer) abandonDiscarded(ctx context.Context) {
-	pending := r.config.Authority.Document().Of(r.config.Domain).Requests()
+	pending := r.state().Requests()
 	var discarded []unanswered
 	r.mu.Lock()
 	r.unanswered = slices.DeleteFunc(r.unanswered, func(u unanswered) bool {
@@ -163,7 +163,7 @@ func (r *Renewer) probeIfDue(ctx context.Context) {
 	failed := r.offer.Err != nil
 	r.mu.Unlock()
 	renews := len(a.ExternalRoots()) > 0
-	state := a.Document().Of(r.config.Domain)
+	state := r.state()
 	switch open := cmp.Or(state.Requested, state.RequestedNext); {
 	case renews && open != nil && open.ByAdmin:
 		return

@@ -19,6 +19,8 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/random"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -142,6 +144,11 @@ func New(c Config) *Renewer {
 	return r
 }
 
+// state returns this CA's state in the newest document.
+func (r *Renewer) state() *document.DomainState {
+	return r.config.Authority.Document().Of(r.config.Domain)
+}
+
 // Err returns why the last request gave no issuer; nil if it did, or there was none yet.
 func (r *Renewer) Err() error {
 	r.mu.Lock()
@@ -193,11 +200,7 @@ func (r *Renewer) observeIdle() {
 		r.up.DeleteLabelValues(c.PreviousName)
 	}
 	if p, ok := c.Parent.(connectedParent); ok {
-		up := 0.0
-		if p.Connected() {
-			up = 1
-		}
-		r.up.WithLabelValues(c.Name).Set(up)
+		r.up.WithLabelValues(c.Name).Set(process.Truth(p.Connected()))
 	} else if r.Err() != nil {
 		r.up.DeleteLabelValues(c.Name)
 	}
@@ -213,9 +216,8 @@ func (r *Renewer) rootIDs() (ids []string) {
 // wanted returns the roots for which a parent is asked. An admin's request for a new root is left to that admin, unless
 // the parent has been seen to sign under that root.
 func (r *Renewer) wanted() []authority.ExternalRoot {
-	a := r.config.Authority
-	next := a.Document().Of(r.config.Domain).RequestedNext
-	return slices.DeleteFunc(a.ExternalRoots(), func(root authority.ExternalRoot) bool {
+	next := r.state().RequestedNext
+	return slices.DeleteFunc(r.config.Authority.ExternalRoots(), func(root authority.ExternalRoot) bool {
 		offer := r.Offer()
 		return root.Successor && next != nil && next.ByAdmin && offer.Chain != nil && !offer.Under(root.Certificate)
 	})
@@ -268,7 +270,8 @@ func (r *Renewer) dueUnder(root authority.ExternalRoot, now time.Time) time.Time
 		if err != nil {
 			return now
 		}
-		if s = (schedule{end, random.Float64()}); r.schedules == nil || len(r.schedules) >= maxSchedules {
+		s = schedule{end, random.Float64()}
+		if r.schedules == nil || len(r.schedules) >= maxSchedules {
 			r.schedules = map[string]schedule{}
 		}
 		r.schedules[newest.ID] = s
@@ -277,9 +280,10 @@ func (r *Renewer) dueUnder(root authority.ExternalRoot, now time.Time) time.Time
 		return now
 	}
 	part := 0.5 - spread*s.draw
+	aging := now.Sub(root.Certificate.NotBefore).Seconds() > agingPart*pki.Lifetime(root.Certificate).Seconds()
 	if root.Unused { // replacing it restarts the gates of distribute
 		part = unusedPart
-	} else if c := root.Certificate; r.config.Early && now.Sub(c.NotBefore).Seconds() > agingPart*c.NotAfter.Sub(c.NotBefore).Seconds() {
+	} else if r.config.Early && aging {
 		part = earlyPart
 	}
 	lifetime := s.expiry.Sub(newest.Created) // from receipt, not from the backdated NotBefore
@@ -309,13 +313,7 @@ func firstToExpire(b *trust.Bundle, chain []*x509.Certificate, now time.Time) (*
 	if err != nil {
 		return nil, err
 	}
-	first := path[0]
-	for _, c := range path {
-		if c.NotAfter.Before(first.NotAfter) {
-			first = c
-		}
-	}
-	return first, nil
+	return slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }), nil
 }
 
 // errUnfit marks responses that failed validation, and errOurs local failures before the parent was contacted.
@@ -331,9 +329,7 @@ func (e errOurs) Unwrap() error  { return e.error }
 const maxReason = 1000
 
 // Shorten returns a parent's error text, truncated.
-func Shorten(err error) string {
-	return text.Shorten(err.Error(), maxReason)
-}
+func Shorten(err error) string { return text.Shorten(err.Error(), maxReason) }
 
 // Renew asks once for each issuer that is due, or else for the active root's. An error changes nothing.
 func (r *Renewer) Renew(ctx context.Context) error {
@@ -342,9 +338,7 @@ func (r *Renewer) Renew(ctx context.Context) error {
 	if len(all) == 0 {
 		return errOurs{errors.New("no root takes its issuers from a parent CA")}
 	}
-	due := slices.DeleteFunc(slices.Clone(all), func(x authority.ExternalRoot) bool {
-		return r.dueUnder(x, now).After(now)
-	})
+	due := collect.Filter(all, func(x authority.ExternalRoot) bool { return !r.dueUnder(x, now).After(now) })
 	if len(due) == 0 {
 		due = all[len(all)-1:]
 	}
@@ -369,18 +363,15 @@ func (r *Renewer) record(err error) {
 
 func (r *Renewer) count(name string, err error) {
 	outcome := "ok"
-	up := 1.0
 	if _, ours := errors.AsType[errOurs](err); ours {
 		return
 	} else if _, unfit := errors.AsType[errUnfit](err); unfit {
 		outcome = "refused"
-		up = 0
 	} else if err != nil {
 		outcome = "failed"
-		up = 0
 	}
 	r.requests.WithLabelValues(name, outcome).Inc()
-	r.up.WithLabelValues(name).Set(up)
+	r.up.WithLabelValues(name).Set(process.Truth(err == nil))
 }
 
 // renewUnder gets an issuer under a root from the first parent that signs under it. It returns that parent's name, or

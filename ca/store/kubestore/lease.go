@@ -7,7 +7,6 @@ import (
 	"time"
 
 	coordination "k8s.io/api/coordination/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/ca/store"
@@ -51,14 +50,12 @@ func (s *Store) Acquire(ctx context.Context, holder string, lifetime time.Durati
 		if err := store.CheckLease(holder, lifetime); err != nil {
 			return err
 		}
-		for n := 0; ; n++ {
+		// A conflict may come from another replica, from a label change, or from client-go resending this request, in
+		// which case the lease already names this holder.
+		return retryConflicts(ctx, func() (err error) {
 			by, err = s.acquire(ctx, holder, lifetime)
-			// A conflict may come from another replica, from a label change, or from client-go resending this request,
-			// in which case the lease already names this holder.
-			if !apierrors.IsConflict(err) || !pause(ctx, n) {
-				return err
-			}
-		}
+			return err
+		})
 	})
 	if err != nil {
 		return false, "", err
@@ -89,12 +86,7 @@ func (s *Store) acquire(ctx context.Context, holder string, lifetime time.Durati
 // GiveUp implements store.Lease.
 func (s *Store) GiveUp(ctx context.Context, holder string) error {
 	return s.do(ctx, "releasing the lease in", s.leaseObject(), func(ctx context.Context) error {
-		for n := 0; ; n++ {
-			err := s.giveUp(ctx, holder)
-			if !apierrors.IsConflict(err) || !pause(ctx, n) {
-				return err
-			}
-		}
+		return retryConflicts(ctx, func() error { return s.giveUp(ctx, holder) })
 	})
 }
 
@@ -108,7 +100,8 @@ func (s *Store) giveUp(ctx context.Context, holder string) error {
 		return nil
 	}
 	now := metav1.NowMicro()
-	return s.patch(ctx, s.leaseObject(), leasePatch{version{lease.ResourceVersion}, leaseSpec{"", 1, have.changes, &now, &now}})
+	released := leaseSpec{"", 1, have.changes, &now, &now}
+	return s.patch(ctx, s.leaseObject(), leasePatch{version{lease.ResourceVersion}, released})
 }
 
 func (s *Store) lease(ctx context.Context) (*coordination.Lease, error) {

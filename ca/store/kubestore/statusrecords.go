@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/chancery-project/chancery/ca/store"
 )
@@ -19,17 +18,12 @@ type recordsPatch struct {
 // PutStatusRecord implements store.StatusRecords. Updating a record patches only its own field and cannot conflict. A
 // replica's first record uses compare-and-swap, to enforce the limit on their number.
 func (s *Store) PutStatusRecord(ctx context.Context, replica string, data []byte) error {
-	return s.do(ctx, fmt.Sprintf("writing the status record of replica %.300q to",
-		replica), s.recordsSecret(), func(ctx context.Context) error {
+	doing := fmt.Sprintf("writing the status record of replica %.300q to", replica)
+	return s.do(ctx, doing, s.recordsSecret(), func(ctx context.Context) error {
 		if err := checkRecord(replica, data); err != nil {
 			return err
 		}
-		for n := 0; ; n++ {
-			err := s.putRecord(ctx, replica, data)
-			if !apierrors.IsConflict(err) || !pause(ctx, n) {
-				return err
-			}
-		}
+		return retryConflicts(ctx, func() error { return s.putRecord(ctx, replica, data) })
 	})
 }
 
@@ -51,9 +45,7 @@ func (s *Store) putRecord(ctx context.Context, replica string, data []byte) erro
 	if err != nil {
 		return err
 	}
-	if data == nil {
-		data = []byte{} // null would drop it
-	}
+	data = store.Blob(data) // null would drop it
 	patch := recordsPatch{Data: map[string]*[]byte{replica: &data}}
 	if _, has := all[replica]; !has {
 		if len(all) >= store.MaxStatusRecords {
@@ -96,8 +88,8 @@ func (s *Store) StatusRecords(ctx context.Context) (all map[string][]byte, err e
 
 // DeleteStatusRecord implements store.StatusRecords.
 func (s *Store) DeleteStatusRecord(ctx context.Context, replica string) error {
-	return s.do(ctx, fmt.Sprintf("deleting the status record of replica %.300q from",
-		replica), s.recordsSecret(), func(ctx context.Context) error {
+	doing := fmt.Sprintf("deleting the status record of replica %.300q from", replica)
+	return s.do(ctx, doing, s.recordsSecret(), func(ctx context.Context) error {
 		if err := store.CheckStatusRecord(replica, nil); err != nil {
 			return err
 		}

@@ -308,6 +308,15 @@ const (
 	retryMost  = time.Second
 )
 
+// retryConflicts repeats an attempt for as long as it fails with a conflict.
+func retryConflicts(ctx context.Context, attempt func() error) error {
+	for n := 0; ; n++ {
+		if err := attempt(); !apierrors.IsConflict(err) || !pause(ctx, n) {
+			return err
+		}
+	}
+}
+
 // pause waits before the n-th retry, with jitter. It returns false if ctx is canceled.
 func pause(ctx context.Context, n int) bool {
 	retry := backoff.Backoff{Initial: retryFirst, Max: retryMost, Jitter: 0.5}

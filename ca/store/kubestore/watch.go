@@ -17,9 +17,7 @@ import (
 // later.
 func (s *Store) Watch(ctx context.Context, changed func()) error {
 	news := make(chan struct{}, 1) // one pending signal covers all changes
-	tell := func() {
-		notify.Wake(news)
-	}
+	tell := func() { notify.Wake(news) }
 	done := make(chan error, 1)
 	go func() { done <- s.WatchEach(ctx, tell, tell) }()
 	for {

@@ -269,16 +269,14 @@ func (t target) poolConfig() (*pgxpool.Config, error) {
 }
 
 // channel returns the NOTIFY channel of a schema.
-func (t target) channel() string { return "chancery_" + t.hash("changes") }
+func (t target) channel() string {
+	// It is a hash, because the schema's own name may already have the maximum length.
+	sum := sha256.Sum256([]byte("changes of " + t.schema))
+	return "chancery_" + strconv.FormatUint(binary.BigEndian.Uint64(sum[:]), 36)
+}
 
 // lockKey returns the advisory lock key for a schema's migrations.
 func (t target) lockKey() int64 {
 	sum := sha256.Sum256([]byte("chancery migrations of " + t.schema))
 	return int64(binary.BigEndian.Uint64(sum[:]))
-}
-
-// hash derives a short name from a schema, whose own name may already have the maximum length.
-func (t target) hash(of string) string {
-	sum := sha256.Sum256([]byte(of + " of " + t.schema))
-	return strconv.FormatUint(binary.BigEndian.Uint64(sum[:]), 36)
 }

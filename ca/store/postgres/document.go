@@ -40,7 +40,7 @@ func (s *Store) Create(ctx context.Context, version uint64, data []byte) error {
 		if err := store.CheckDocument(0, version, data); err != nil {
 			return err
 		}
-		return s.change(ctx, s.sql.create, int64(version), blob(data))
+		return s.change(ctx, s.sql.create, int64(version), store.Blob(data))
 	})
 }
 
@@ -50,7 +50,7 @@ func (s *Store) Replace(ctx context.Context, old, next uint64, data []byte) erro
 		if err := store.CheckDocument(old, next, data); err != nil {
 			return err
 		}
-		return s.change(ctx, s.sql.replace, int64(next), blob(data), int64(old))
+		return s.change(ctx, s.sql.replace, int64(next), store.Blob(data), int64(old))
 	})
 }
 
@@ -61,12 +61,4 @@ func (s *Store) change(ctx context.Context, statement string, args ...any) error
 		err = store.ErrConflict
 	}
 	return err
-}
-
-// blob keeps empty data from being sent as NULL.
-func blob(data []byte) []byte {
-	if data == nil {
-		return []byte{}
-	}
-	return data
 }

@@ -119,17 +119,12 @@ func (s *Store) migrateFrom(ctx context.Context, tx pgx.Tx, v int) error {
 // define runs statements that change the schema. Semicolons separate them.
 func (s *Store) define(ctx context.Context, tx pgx.Tx, statements string) error {
 	for statement := range strings.SplitSeq(statements, ";") {
-		if _, err := tx.Exec(ctx, s.inSchema(statement)); err != nil {
-			return refusedBy(err)
+		_, err := tx.Exec(ctx, s.inSchema(statement))
+		if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "42501" { // insufficient_privilege
+			return fmt.Errorf("%w; migration requires the role that owns the tables", err)
+		} else if err != nil {
+			return err
 		}
 	}
 	return nil
-}
-
-// refusedBy names the failed statement. The usual cause is a role that may not create tables.
-func refusedBy(err error) error {
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "42501" {
-		return fmt.Errorf("%w; migration requires the role that owns the tables", err)
-	}
-	return err
 }

@@ -56,11 +56,11 @@ func (s *Store) PutStatusRecord(ctx context.Context, replica string, data []byte
 		if err := store.CheckStatusRecord(replica, data); err != nil {
 			return err
 		}
-		n, err := s.exec(ctx, nil, s.sql.updateRecord, replica, blob(data))
+		n, err := s.exec(ctx, nil, s.sql.updateRecord, replica, store.Blob(data))
 		if err != nil || n > 0 {
 			return err
 		}
-		return s.newRecord(ctx, replica, blob(data))
+		return s.newRecord(ctx, replica, store.Blob(data))
 	})
 }
 
@@ -85,26 +85,14 @@ func (s *Store) newRecord(ctx context.Context, replica string, data []byte) erro
 // StatusRecords implements store.StatusRecords.
 func (s *Store) StatusRecords(ctx context.Context) (all map[string][]byte, err error) {
 	err = s.call(ctx, "reading replica status records from", func(ctx context.Context) error {
-		all = map[string][]byte{}
 		return s.transaction(ctx, func(tx pgx.Tx) error {
 			rows, err := tx.Query(ctx, s.sql.list, asBytes)
 			if err != nil {
 				return err
 			}
 			defer rows.Close()
-			for rows.Next() {
-				var name string
-				var size int64
-				var data []byte
-				if err := rows.Scan(&name, &size, &data); err != nil {
-					return err
-				}
-				if err := store.CheckStoredStatusRecord(name, size, len(all)); err != nil {
-					return err
-				}
-				all[name] = data
-			}
-			return rows.Err()
+			all, err = store.ScanStatusRecords(rows)
+			return err
 		})
 	})
 	if err != nil {

@@ -76,24 +76,14 @@ func (s *Store) ShardStamp(ctx context.Context, shard int) (stamp string, err er
 func (s *Store) LoadShard(ctx context.Context, shard int) (all []store.Row, err error) {
 	const query = `SELECT left(key, $2), substr(value, 1, $2) FROM @schema.entry WHERE shard = $1 LIMIT $2`
 	err = s.call(ctx, "reading shard "+strconv.Itoa(shard)+" from", func(ctx context.Context) error {
-		all = nil
 		return s.transaction(ctx, func(tx pgx.Tx) error {
 			rows, err := tx.Query(ctx, s.inSchema(query), asBytes, shard, store.MaxShard)
 			if err != nil {
 				return err
 			}
 			defer rows.Close()
-			for size := 0; rows.Next(); {
-				var r store.Row
-				if err := rows.Scan(&r.Key, &r.Value); err != nil {
-					return err
-				}
-				if size += r.Size(); size > store.MaxShard {
-					return store.ErrShardTooLarge
-				}
-				all = append(all, r)
-			}
-			return rows.Err()
+			all, err = store.ScanShard(rows)
+			return err
 		})
 	})
 	if err != nil {

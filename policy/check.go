@@ -71,7 +71,8 @@ func (m *Mesh) check() error {
 	switch m.Paths {
 	case "", PathNone, PathBase, PathMerge, PathDecodeMerge:
 	default:
-		return fmt.Errorf("mesh.paths is %.80q; it should be NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES", string(m.Paths))
+		return fmt.Errorf("mesh.paths is %.80q; it should be NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES",
+			string(m.Paths))
 	}
 	if m.Compat != "" && m.Compat != CompatIstio {
 		return fmt.Errorf("mesh.compat is %.80q; it should be empty or %q", m.Compat, CompatIstio)

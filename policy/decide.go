@@ -46,7 +46,8 @@ func (e *Effective) Decide(q Query) Decision {
 		return Decision{Outcome: Denied, Policy: &p.Ref, Rule: unasked.Index, Why: p.Instead}
 	}
 	if custom != nil && q.External == ExternalDenies {
-		return Decision{Outcome: Denied, Policy: &v.policies[custom.Policy].Ref, Rule: custom.Index, Provider: v.policies[custom.Policy].Provider, Why: whyCustom}
+		return Decision{Outcome: Denied, Policy: &v.policies[custom.Policy].Ref, Rule: custom.Index,
+			Provider: v.policies[custom.Policy].Provider, Why: whyCustom}
 	}
 	if q.Capability == HTTP && q.Request != nil && q.Request.BadToken != "" && len(e.set.Requests) > 0 {
 		return Decision{Outcome: Denied, Policy: &e.set.Requests[0].Ref, Rule: -1, Why: whyToken}

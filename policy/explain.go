@@ -118,7 +118,8 @@ func (t *Trace) try(v *ready, f *Facts) {
 				case x.Matched:
 					x.Why = "matches"
 				}
-				x.Decided = !x.DryRun && x.Matched && t.Decision.Policy != nil && *t.Decision.Policy == x.Policy && t.Decision.Rule == x.Rule
+				named := t.Decision.Policy != nil && *t.Decision.Policy == x.Policy && t.Decision.Rule == x.Rule
+				x.Decided = named && x.Matched && !x.DryRun
 				t.Audited = t.Audited || (x.Matched && action == Audit)
 				t.Tried = append(t.Tried, x)
 			}
@@ -166,9 +167,8 @@ func (e *Effective) reason(d Decision, q *Query, v *ready) string {
 	case d.Why == whyToken:
 		return fmt.Sprintf("denied: %s rejects the request's token: %s", policy, q.Request.BadToken)
 	case d.Why == whyNoneMatches:
-		return fmt.Sprintf("denied: %s and none matches", text.Phrase(v.allows, "ALLOW policy applies",
-			"ALLOW policies apply")+
-			" to this workload,")
+		return fmt.Sprintf("denied: %s to this workload, and none matches",
+			text.Phrase(v.allows, "ALLOW policy applies", "ALLOW policies apply"))
 	case d.Why == whyCustom:
 		return fmt.Sprintf("denied: rule %d of %s matches, and provider %s denies it", d.Rule, policy, d.Provider)
 	case d.Outcome == NeedsExternal:

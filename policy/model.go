@@ -252,6 +252,14 @@ type Set struct {
 	Ports []PortPolicy `json:"ports,omitempty"`
 }
 
+// JWTRules returns the rules of all Requests, in order.
+func (s *Set) JWTRules() (all []JWTRule) {
+	for _, r := range s.Requests {
+		all = append(all, r.Rules...)
+	}
+	return all
+}
+
 // PeerModes holds a workload's mTLS modes.
 type PeerModes struct {
 	Mode  Mode            `json:"mode"` // never Unset

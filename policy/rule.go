@@ -58,12 +58,12 @@ const (
 const (
 	FieldHost             Field = "host"             // case-insensitive; strings
 	FieldMethod           Field = "method"           // strings
-	FieldPath             Field = "path"             // without query and fragment, normalized as Mesh says; strings and templates
+	FieldPath             Field = "path"             // as NormalizePath returns it; strings and templates
 	FieldHeader           Field = "header"           // Key is its name; strings
 	FieldRequestPrincipal Field = "requestPrincipal" // ISSUER/SUBJECT of the verified token; strings
 	FieldAudience         Field = "audience"         // each one in aud; strings
 	FieldPresenter        Field = "presenter"        // azp; strings
-	FieldClaim            Field = "claim"            // Key is the path to it, at least one name; a string, or a list with such a string
+	FieldClaim            Field = "claim"            // Key is its path; a string, or a list that has it
 )
 
 // OfIdentity reports whether the field is a part of the peer's SPIFFE ID.
@@ -93,7 +93,7 @@ const (
 	Prefix   = "prefix"
 	Suffix   = "suffix"
 	Present  = "present"  // any non-empty value
-	Template = "template" // a path with {*} for one segment and {**} for any, at the end or before the last literal as Envoy's URI templates have it
+	Template = "template" // a path with {*} and {**}; see FitsTemplate
 	Network  = "network"  // Net
 	Port     = "port"     // Number
 )

@@ -158,7 +158,8 @@ func (d *dropper) problem(m Match, rule string) {
 	case d.noop:
 		does = "it is ignored, and a clause with no other field matches nothing there (compat istio)"
 	}
-	d.problems = append(d.problems, Problem{Field: field, Message: fmt.Sprintf("%s cannot see %s: %s", enforcerName(d.capability), m.Field, does)})
+	d.problems = append(d.problems, Problem{Field: field,
+		Message: fmt.Sprintf("%s cannot see %s: %s", enforcerName(d.capability), m.Field, does)})
 }
 
 // Unfit returns why an enforcer cannot call a provider, or "" if it can. Requests that need an unusable provider are
@@ -190,7 +191,8 @@ func (m *Mesh) providers(policies []*Authorization, c Capability) map[string]str
 		p, ok := m.Providers[a.Provider]
 		bad[a.Provider] = ""
 		if why := p.Unfit(c); !ok {
-			bad[a.Provider] = fmt.Sprintf("provider %q is not there; extensionProviders of the mesh config should have it", a.Provider)
+			bad[a.Provider] = fmt.Sprintf(
+				"provider %q is not there; extensionProviders of the mesh config should have it", a.Provider)
 		} else if why != "" {
 			bad[a.Provider] = fmt.Sprintf("provider %q cannot be asked: %s", a.Provider, why)
 		}
@@ -198,7 +200,8 @@ func (m *Mesh) providers(policies []*Authorization, c Capability) map[string]str
 	if len(bad) > 1 && !m.SeveralProviders {
 		for name := range bad {
 			if bad[name] == "" {
-				bad[name] = fmt.Sprintf("CUSTOM policies of one workload name %d providers; they should name one, or severalProviders be set", len(bad))
+				bad[name] = fmt.Sprintf("CUSTOM policies of one workload name %d providers; they should name one, "+
+					"or severalProviders be set", len(bad))
 			}
 		}
 	}

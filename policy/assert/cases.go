@@ -64,15 +64,16 @@ func (a *Assertion) cases(own trust.Domain, all *workloads.Index) ([]Case, error
 			return nil, fmt.Errorf("to: %w", err)
 		}
 		for _, from := range a.From {
-			call := Call{From: from, Protocol: a.Protocol, Host: a.Host, SourceIP: a.SourceIP, RemoteIP: a.RemoteIP, DestinationIP: a.DestinationIP,
-				SNI: a.SNI, Service: a.Service, External: a.External, Headers: a.Headers, Linkerd: a.Linkerd}
+			call := Call{From: from, Protocol: a.Protocol, Host: a.Host, SourceIP: a.SourceIP, RemoteIP: a.RemoteIP,
+				DestinationIP: a.DestinationIP, SNI: a.SNI, Service: a.Service, External: a.External,
+				Headers: a.Headers, Linkerd: a.Linkerd}
 			for _, call.Method = range or(a.Methods, "GET") {
 				for _, call.Path = range or(a.Paths, "/") {
 					q, err := call.Query(own, w, port)
 					if err != nil {
 						return nil, err
 					}
-					if q.Request == nil && (a.Methods != nil || a.Paths != nil || a.Claims != nil || a.Token != "" || a.Headers != nil || a.Host != "") {
+					if q.Request == nil && a.requestField() != "" {
 						return nil, fmt.Errorf(
 							"it describes an HTTP request, but port %d of %s is %s; set protocol: http to override",
 							port, w, q.Capability)
@@ -126,7 +127,10 @@ func (c *Call) query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 	for _, a := range []struct {
 		field, text string
 		into        *netip.Addr
-	}{{"sourceIP", c.SourceIP, &q.Peer.Source}, {"remoteIP", c.RemoteIP, &q.Peer.Remote}, {"destinationIP", c.DestinationIP, &destination}} {
+	}{
+		{"sourceIP", c.SourceIP, &q.Peer.Source}, {"remoteIP", c.RemoteIP, &q.Peer.Remote},
+		{"destinationIP", c.DestinationIP, &destination},
+	} {
 		if a.text == "" {
 			continue
 		}

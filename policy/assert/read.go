@@ -158,13 +158,15 @@ func (a *Assertion) inherit(d *Assertion) {
 		return
 	}
 	for _, f := range []struct{ own, from *string }{
-		{&a.Protocol, &d.Protocol}, {&a.Host, &d.Host}, {&a.SourceIP, &d.SourceIP}, {&a.RemoteIP, &d.RemoteIP}, {&a.DestinationIP, &d.DestinationIP},
+		{&a.Protocol, &d.Protocol}, {&a.Host, &d.Host}, {&a.SourceIP, &d.SourceIP}, {&a.RemoteIP, &d.RemoteIP},
 		{&a.SNI, &d.SNI}, {&a.External, &d.External}, {&a.Want, &d.Want}, {&a.By, &d.By}, {&a.Why, &d.Why},
-		{&a.Service, &d.Service},
+		{&a.Service, &d.Service}, {&a.DestinationIP, &d.DestinationIP},
 	} {
 		*f.own = cmp.Or(*f.own, *f.from)
 	}
-	for _, f := range []struct{ own, from *Strings }{{&a.To, &d.To}, {&a.From, &d.From}, {&a.Methods, &d.Methods}, {&a.Paths, &d.Paths}} {
+	for _, f := range []struct{ own, from *Strings }{
+		{&a.To, &d.To}, {&a.From, &d.From}, {&a.Methods, &d.Methods}, {&a.Paths, &d.Paths},
+	} {
 		if *f.own == nil {
 			*f.own = *f.from
 		}
@@ -182,12 +184,24 @@ func (a *Assertion) inherit(d *Assertion) {
 	}
 }
 
+// requestField names one of the fields that are set and that only an HTTP request has, or returns "".
+func (a *Assertion) requestField() string {
+	for field, given := range map[string]bool{"methods": a.Methods != nil, "paths": a.Paths != nil,
+		"host": a.Host != "", "headers": a.Headers != nil, "claims": a.Claims != nil, "token": a.Token != ""} {
+		if given {
+			return field
+		}
+	}
+	return ""
+}
+
 func (a *Assertion) check() error {
 	switch {
 	case len(a.To) == 0:
 		return fmt.Errorf("to is missing; it should be NAMESPACE/NAME:PORT, such as shop/cart:8080")
 	case len(a.From) == 0:
-		return fmt.Errorf("from is missing; it should be a SPIFFE ID, NAMESPACE/ACCOUNT, or plaintext for a peer without an identity")
+		return fmt.Errorf(
+			"from is missing; it should be a SPIFFE ID, NAMESPACE/ACCOUNT, or plaintext for a peer without an identity")
 	case a.Want != "allow" && a.Want != "deny" && a.Want != "ask":
 		return fmt.Errorf("want is %q; it should be allow, deny or ask (the provider of a CUSTOM policy decides)",
 			a.Want)
@@ -209,13 +223,8 @@ func (a *Assertion) check() error {
 	case a.Paths != nil && len(a.Paths) == 0:
 		return fmt.Errorf("paths is an empty list, which tests nothing; omit it for /")
 	}
-	if a.Protocol == "tcp" || a.Protocol == "ztunnel" {
-		for field, given := range map[string]bool{"methods": a.Methods != nil, "paths": a.Paths != nil, "host": a.Host != "", "headers": a.Headers != nil,
-			"claims": a.Claims != nil, "token": a.Token != ""} {
-			if given {
-				return fmt.Errorf("%s is set, but protocol %s has only connections, not requests", field, a.Protocol)
-			}
-		}
+	if field := a.requestField(); field != "" && (a.Protocol == "tcp" || a.Protocol == "ztunnel") {
+		return fmt.Errorf("%s is set, but protocol %s has only connections, not requests", field, a.Protocol)
 	}
 	for i, p := range a.Paths {
 		if !strings.HasPrefix(p, "/") && p != "*" {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
@@ -60,30 +61,21 @@ func place(r *policy.Request, set *policy.Set, token string) error {
 	if r.Headers == nil {
 		r.Headers = map[string][]string{}
 	}
-	for _, a := range set.Requests {
-		for _, rule := range a.Rules {
-			if rule.Issuer != issuer {
-				continue
-			}
-			switch {
-			case len(rule.FromHeaders) > 0:
-				h := rule.FromHeaders[0]
-				r.Headers[strings.ToLower(h.Name)] = []string{h.Prefix + token}
-			case len(rule.FromParams) > 0:
-				path, query, has := strings.Cut(r.Path, "?")
-				if has {
-					query += "&"
-				}
-				r.Path = path + "?" + query + url.QueryEscape(rule.FromParams[0]) + "=" + token
-			case len(rule.FromCookies) > 0:
-				r.Headers["cookie"] = append(r.Headers["cookie"], rule.FromCookies[0]+"="+token)
-			default:
-				r.Headers["authorization"] = []string{"Bearer " + token}
-			}
-			return nil
+	switch rule := collect.Find(set.JWTRules(), func(r policy.JWTRule) bool { return r.Issuer == issuer }); {
+	case len(rule.FromHeaders) > 0:
+		h := rule.FromHeaders[0]
+		r.Headers[strings.ToLower(h.Name)] = []string{h.Prefix + token}
+	case len(rule.FromParams) > 0:
+		path, query, has := strings.Cut(r.Path, "?")
+		if has {
+			query += "&"
 		}
+		r.Path = path + "?" + query + url.QueryEscape(rule.FromParams[0]) + "=" + token
+	case len(rule.FromCookies) > 0:
+		r.Headers["cookie"] = append(r.Headers["cookie"], rule.FromCookies[0]+"="+token)
+	default:
+		r.Headers["authorization"] = []string{"Bearer " + token}
 	}
-	r.Headers["authorization"] = []string{"Bearer " + token}
 	return nil
 }
 

@@ -36,8 +36,8 @@ type part struct {
 // source returns the source in effect: the first by name.
 func (e *entry) source() string { return slices.Min(slices.Collect(maps.Keys(e.by))) }
 
-// counts returns the version in effect: the last valid one, or else the newest, which has errors.
-func (e *entry) counts() *policy.Object {
+// inEffect returns the version in effect: the last valid one, or else the newest, which has errors.
+func (e *entry) inEffect() *policy.Object {
 	if len(e.by) == 0 {
 		return nil
 	}
@@ -70,8 +70,8 @@ func (p part) same(q part) bool {
 	if p.resolved() || q.resolved() {
 		return reflect.DeepEqual(p.object.Spec, q.object.Spec) && slices.Equal(p.object.Errors, q.object.Errors)
 	}
-	return reflect.DeepEqual(p.object.Target, q.object.Target) && reflect.DeepEqual(p.auth, q.auth) && reflect.DeepEqual(p.request, q.request) &&
-		reflect.DeepEqual(p.peer, q.peer)
+	return reflect.DeepEqual(p.object.Target, q.object.Target) && reflect.DeepEqual(p.auth, q.auth) &&
+		reflect.DeepEqual(p.request, q.request) && reflect.DeepEqual(p.peer, q.peer)
 }
 
 // broken returns the denial that replaces an invalid object with no earlier valid version.
@@ -82,17 +82,13 @@ func broken(o *policy.Object) *policy.Authorization {
 }
 
 func keyOf(w policy.Workload) string {
-	data, err := json.Marshal(w)
-	if err != nil {
-		return w.String() // strings and maps of strings always encode
-	}
+	data, _ := json.Marshal(w) // strings and maps of strings always encode
 	return string(data)
 }
 
 func compareRefs(x, y policy.Ref) int {
 	return cmp.Or(strings.Compare(x.Namespace, y.Namespace), strings.Compare(x.Name, y.Name),
-		strings.Compare(x.Kind, y.Kind),
-		strings.Compare(x.Group, y.Group))
+		strings.Compare(x.Kind, y.Kind), strings.Compare(x.Group, y.Group))
 }
 
 // change is a change to one object.
@@ -141,7 +137,7 @@ func (a *Attacher) forget(source string, ref policy.Ref) (change, bool) {
 // reindex reindexes an object after a source changed it.
 func (a *Attacher) reindex(e *entry) (change, bool) {
 	before := e.now
-	now := partOf(e.counts(), &a.mesh)
+	now := partOf(e.inEffect(), &a.mesh)
 	if before.same(now) {
 		e.now.object = now.object
 		return change{}, false

@@ -72,8 +72,8 @@ func (p *workloadIndex) remove(n *node) {
 	for _, at := range of(&n.workload) {
 		if p.only[at] == n {
 			delete(p.only, at)
-		} else if delete(p.at[at], n); len(p.at[at]) == 0 {
-			delete(p.at, at)
+		} else {
+			collect.DeleteFrom(p.at, at, n)
 		}
 	}
 	delete(p.gateways, n)

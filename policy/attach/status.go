@@ -105,10 +105,10 @@ func (a *Attacher) selectionOf(o *policy.Object, all *workloadIndex, known map[s
 func (a *Attacher) status(
 	e *entry, all *workloadIndex, reviewed map[policy.Ref]*policy.Status, selections map[string]selection,
 ) policy.Status {
-	source := e.source()
-	v := e.by[source]
-	s := policy.Status{Ref: e.ref, Source: v.newest.Source, Accepted: len(v.newest.Errors) == 0, LastGood: len(v.newest.Errors) > 0 && v.good != nil,
+	v := e.by[e.source()]
+	s := policy.Status{Ref: e.ref, Source: v.newest.Source, Accepted: len(v.newest.Errors) == 0,
 		Errors: v.newest.Errors, Warnings: slices.Clone(v.newest.Warnings)}
+	s.LastGood = !s.Accepted && v.good != nil
 	s.Ignored = !s.Accepted && !s.LastGood && v.newest.Advisory
 	if why := a.limits.warning(e.ref.Namespace); why != "" {
 		s.Warnings = append(s.Warnings, policy.Problem{Message: why})

@@ -184,7 +184,8 @@ func pathsOf(m policy.RouteMatch) (paths, bound []policy.Value) {
 	switch text := m.Path.Text; {
 	case m.RPC != nil:
 		service := "/" + cmp.Or(m.RPC.Service, "chancery.Probe") + "/"
-		if paths = []policy.Value{prefix(service)}; m.RPC.Method != "" {
+		paths = []policy.Value{prefix(service)}
+		if m.RPC.Method != "" {
 			paths = []policy.Value{exact(service + m.RPC.Method)}
 		}
 		if m.RPC.Service != "" {

@@ -39,11 +39,7 @@ func (s *search) run() {
 	}
 	literal := collect.Filter(s.list, func(h *shape) bool { return h.decodedMatch() == nil })
 	defer s.respell(collect.Filter(s.list, func(h *shape) bool { return h.decodedMatch() != nil }))
-	var allowing []*shape
 	for _, h := range literal {
-		if len(h.allowed) > 0 {
-			allowing = append(allowing, h)
-		}
 		if s.wide || len(h.changed) > 0 {
 			for p := range s.variants(h) {
 				s.try(p)
@@ -55,7 +51,7 @@ func (s *search) run() {
 			s.try(p)
 		}
 	}
-	s.combine(literal, allowing)
+	s.combine(literal)
 	if len(s.changed) > before || s.wide {
 		return
 	}
@@ -68,7 +64,8 @@ func (s *search) run() {
 }
 
 // combine tries the changed rules together with the rules that overlap them.
-func (s *search) combine(all, allowing []*shape) {
+func (s *search) combine(all []*shape) {
+	allowing := collect.Filter(all, func(h *shape) bool { return len(h.allowed) > 0 })
 	var index overlapIndex
 	granting := collect.Filter(allowing, func(h *shape) bool { return h.grants && h.clause != nil })
 	for _, h := range all {

@@ -129,7 +129,8 @@ func (s *shapes) way(clause policy.Clause, r request, set *policy.Set) *way {
 			var selected []span
 			for i, v := range slices.Concat(m.Values, m.Not) {
 				one := s.peers.selectBy(m.Field, v)
-				if cuts = append(cuts, one.cuts...); i < len(m.Values) {
+				cuts = append(cuts, one.cuts...)
+				if i < len(m.Values) {
 					selected = append(selected, one.peers...)
 				}
 			}

@@ -153,7 +153,8 @@ func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 		ciphers = Ciphers
 	}
 	params := &tlsv3.TlsParameters{
-		TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2, TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3, CipherSuites: ciphers,
+		TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2,
+		TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3, CipherSuites: ciphers,
 	}
 	if t.Min13 {
 		params.TlsMinimumProtocolVersion = tlsv3.TlsParameters_TLSv1_3
@@ -181,7 +182,8 @@ func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &corev3.TransportSocket{Name: "envoy.transport_sockets.tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a}}, nil
+	return &corev3.TransportSocket{Name: "envoy.transport_sockets.tls",
+		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a}}, nil
 }
 
 // WithoutResumption turns off both kinds of session resumption. Envoy does not check a certificate's dates again when

@@ -99,7 +99,8 @@ func ExtAuthzHTTP(name string, p policy.Provider, agent AgentProvider) *httpv3.E
 		f.StatusOnError = &typev3.HttpStatus{Code: typev3.StatusCode(p.StatusOnError)}
 	}
 	if p.MaxBodyBytes > 0 {
-		f.WithRequestBody = &httpv3.BufferSettings{MaxRequestBytes: p.MaxBodyBytes, AllowPartialMessage: p.PartialBody, PackAsBytes: p.PackAsBytes}
+		f.WithRequestBody = &httpv3.BufferSettings{MaxRequestBytes: p.MaxBodyBytes,
+			AllowPartialMessage: p.PartialBody, PackAsBytes: p.PackAsBytes}
 	}
 	if p.Type != "http" {
 		f.Services = &httpv3.ExtAuthz_GrpcService{GrpcService: grpc(name, p, agent)}
@@ -233,19 +234,15 @@ func patterns(names []string) *matcherv3.ListStringMatcher {
 	}
 	l := &matcherv3.ListStringMatcher{}
 	for _, name := range names {
-		s := &matcherv3.StringMatcher{IgnoreCase: true}
-		begin, isPrefix := strings.CutSuffix(name, "*")
-		end, isSuffix := strings.CutPrefix(name, "*")
-		switch {
-		case name == "*":
+		s := exact(name)
+		if name == "*" {
 			s = regex(anything)
-		case isPrefix:
-			s.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: begin}
-		case isSuffix:
-			s.MatchPattern = &matcherv3.StringMatcher_Suffix{Suffix: end}
-		default:
-			s.MatchPattern = &matcherv3.StringMatcher_Exact{Exact: name}
+		} else if begin, ok := strings.CutSuffix(name, "*"); ok {
+			s = prefix(begin)
+		} else if end, ok := strings.CutPrefix(name, "*"); ok {
+			s = suffix(end)
 		}
+		s.IgnoreCase = name != "*"
 		l.Patterns = append(l.Patterns, s)
 	}
 	return l

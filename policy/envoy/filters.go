@@ -88,7 +88,8 @@ func (s *stack) extAuthz(c custom, http bool) proto.Message {
 }
 
 func (r *rules) filter() filter {
-	f := filter{kind: "rbac", prefix: dryRunAllow, rules: set(r.action, r.active), shadow: set(r.action, r.shadow), written: &r.written}
+	f := filter{kind: "rbac", prefix: dryRunAllow,
+		rules: set(r.action, r.active), shadow: set(r.action, r.shadow), written: &r.written}
 	if f.shadow != nil && r.action == rbacv3.RBAC_DENY {
 		f.prefix = dryRunDeny
 	}

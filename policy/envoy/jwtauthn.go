@@ -53,7 +53,8 @@ func JWTFilter(requests []*policy.RequestAuthentication) *jwtv3.JwtAuthenticatio
 // token that verifies, so an invalid token is rejected unless another issuer's token verifies.
 func requirement(names []string) *jwtv3.JwtRequirement {
 	orMissing := func(name string) *jwtv3.JwtRequirement {
-		return anyOf(byName(name), &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_AllowMissing{AllowMissing: &emptypb.Empty{}}})
+		return anyOf(byName(name), &jwtv3.JwtRequirement{
+			RequiresType: &jwtv3.JwtRequirement_AllowMissing{AllowMissing: &emptypb.Empty{}}})
 	}
 	if len(names) == 1 {
 		return orMissing(names[0])
@@ -73,7 +74,8 @@ func byName(name string) *jwtv3.JwtRequirement {
 }
 
 func anyOf(of ...*jwtv3.JwtRequirement) *jwtv3.JwtRequirement {
-	return &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_RequiresAny{RequiresAny: &jwtv3.JwtRequirementOrList{Requirements: of}}}
+	list := &jwtv3.JwtRequirementOrList{Requirements: of}
+	return &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_RequiresAny{RequiresAny: list}}
 }
 
 func provider(r policy.JWTRule) *jwtv3.JwtProvider {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -168,11 +169,7 @@ func selectorRule(s *policy.Selector) *rbacv3.Permission {
 		and = append(and, headerRule(":method", exact(s.Method)))
 	}
 	if len(s.Paths) > 0 {
-		var paths []*rbacv3.Permission
-		for _, v := range s.Paths {
-			m := &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: routeValue(v)}}
-			paths = append(paths, &rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: m}})
-		}
+		paths := collect.Map(s.Paths, func(v policy.Value) *rbacv3.Permission { return pathRule(routeValue(v)) })
 		and = append(and, anyRule(paths))
 	}
 	for _, h := range s.Headers {
@@ -238,6 +235,11 @@ func rbacPolicy(on *rbacv3.Permission, who *rbacv3.Principal) *rbacv3.Policy {
 func headerRule(name string, m *matcherv3.StringMatcher) *rbacv3.Permission {
 	h := &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m}}
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: h}}
+}
+
+func pathRule(m *matcherv3.StringMatcher) *rbacv3.Permission {
+	p := &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: m}}
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: p}}
 }
 
 func allRules(rules ...*rbacv3.Permission) *rbacv3.Permission {

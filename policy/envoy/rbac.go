@@ -91,8 +91,8 @@ func (w writer) rule(r policy.Rule) (*rbacv3.Policy, error) {
 // order is the field order of Istio's generated configuration, which operators are used to.
 var order = map[policy.Field]int{
 	policy.FieldHost: 1, policy.FieldMethod: 2, policy.FieldPath: 3, policy.FieldPort: 4,
-	policy.FieldPrincipal: 1, policy.FieldRequestPrincipal: 2, policy.FieldServiceAccount: 3, policy.FieldTrustDomain: 4, policy.FieldNamespace: 5,
-	policy.FieldRemoteIP: 6, policy.FieldSourceIP: 7,
+	policy.FieldPrincipal: 1, policy.FieldRequestPrincipal: 2, policy.FieldServiceAccount: 3,
+	policy.FieldTrustDomain: 4, policy.FieldNamespace: 5, policy.FieldRemoteIP: 6, policy.FieldSourceIP: 7,
 }
 
 func ordered(c policy.Clause) policy.Clause {

@@ -28,7 +28,8 @@ func rbacIdentity(f policy.Field, v policy.Value) (*rbacv3.Principal, error) {
 }
 
 func authenticated(s *matcherv3.StringMatcher) *rbacv3.Principal {
-	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Authenticated_{Authenticated: &rbacv3.Principal_Authenticated{PrincipalName: s}}}
+	name := &rbacv3.Principal_Authenticated{PrincipalName: s}
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Authenticated_{Authenticated: name}}
 }
 
 // all matches if every matcher does.

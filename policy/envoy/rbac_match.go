@@ -32,7 +32,8 @@ const (
 // isPermission reports whether a field belongs to Envoy's permissions rather than its principals.
 func isPermission(f policy.Field) bool {
 	switch f {
-	case policy.FieldHost, policy.FieldMethod, policy.FieldPath, policy.FieldPort, policy.FieldDestinationIP, policy.FieldSNI, policy.FieldMetadata:
+	case policy.FieldHost, policy.FieldMethod, policy.FieldPath, policy.FieldPort,
+		policy.FieldDestinationIP, policy.FieldSNI, policy.FieldMetadata:
 		return true
 	}
 	return false
@@ -93,11 +94,12 @@ func (w writer) permissionValue(m policy.Match, v policy.Value) (*rbacv3.Permiss
 func path(v policy.Value) (*rbacv3.Permission, error) {
 	if v.Type != policy.Template {
 		s, err := text(v, "", anything)
-		return &rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: s}}}}, err
+		return pathRule(s), err
 	}
 	t := strings.NewReplacer("{**}", "**", "{*}", "*").Replace(v.Text)
 	a, err := anypb.New(&templatev3.UriTemplateMatchConfig{PathTemplate: t})
-	return &rbacv3.Permission{Rule: &rbacv3.Permission_UriTemplate{UriTemplate: &corev3.TypedExtensionConfig{Name: "uri-template", TypedConfig: a}}}, err
+	config := &corev3.TypedExtensionConfig{Name: "uri-template", TypedConfig: a}
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_UriTemplate{UriTemplate: config}}, err
 }
 
 // principal returns a principal that matches any of the values.
@@ -221,7 +223,8 @@ func stringValue(s *matcherv3.StringMatcher) *matcherv3.ValueMatcher {
 func rbacMetadata(filter string, v *matcherv3.ValueMatcher, path ...string) *matcherv3.MetadataMatcher {
 	m := &matcherv3.MetadataMatcher{Filter: filter, Value: v}
 	for _, key := range path {
-		m.Path = append(m.Path, &matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: key}})
+		segment := &matcherv3.MetadataMatcher_PathSegment_Key{Key: key}
+		m.Path = append(m.Path, &matcherv3.MetadataMatcher_PathSegment{Segment: segment})
 	}
 	return m
 }

@@ -110,7 +110,9 @@ func matches(policies []*policy.Enforced) (all []policy.Match) {
 	return all
 }
 
-func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as policy.Capability, customs map[string]*custom, c *Config) error {
+func (s *stack) add(
+	p *policy.Enforced, e *policy.Effective, o Options, as policy.Capability, customs map[string]*custom, c *Config,
+) error {
 	w := writer{port: o.Port, direct: e.Set().Workload.Edge().Direct()}
 	dry := p.DryRun && p.Broken == ""
 	if p.Broken == "" && p.Authorization.Action == policy.Custom {

@@ -16,7 +16,8 @@ func authorization(spec node, h head) *policy.Authorization {
 	spec.known("selector", "targetRef", "targetRefs", "rules", "action", "provider")
 	r := spec.r
 	a := &policy.Authorization{Ref: h.ref, Created: h.created, Target: target(spec, h, true)}
-	a.Action = policy.Action(spec.choice("action", string(policy.Allow), string(policy.Deny), string(policy.Audit), string(policy.Custom)))
+	a.Action = policy.Action(spec.choice("action",
+		string(policy.Allow), string(policy.Deny), string(policy.Audit), string(policy.Custom)))
 	a.DryRun = dryRun(r, h, a.Action)
 	switch {
 	case a.Action == policy.Custom && spec.empty("rules"):

@@ -20,7 +20,8 @@ func keySet(n node, text string) string {
 		Keys []jsontext.Value `json:"keys"`
 	}
 	if err := json.Unmarshal([]byte(text), &one); err != nil {
-		n.r.fail(at, "is not a JSON Web Key Set; it should be JSON like {\"keys\": [{\"kty\": \"RSA\", ...}]}") // the error might quote a key
+		// The decoder's error might quote a key.
+		n.r.fail(at, `is not a JSON Web Key Set; it should be JSON like {"keys": [{"kty": "RSA", ...}]}`)
 		return ""
 	}
 	list := one.Keys

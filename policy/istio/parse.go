@@ -172,8 +172,9 @@ var (
 
 func (o Options) metadata(n node, h *head, out *policy.Object) {
 	maps.DeleteFunc(n.fields, func(_ string, v any) bool { return v == nil }) // tools write "creationTimestamp: null"
-	n.known("name", "namespace", "labels", "annotations", "creationTimestamp", "resourceVersion", "uid", "generation", "generateName", "managedFields",
-		"ownerReferences", "finalizers", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink")
+	n.known("name", "namespace", "labels", "annotations", "creationTimestamp", "resourceVersion", "uid", "generation",
+		"generateName", "managedFields", "ownerReferences", "finalizers", "deletionTimestamp",
+		"deletionGracePeriodSeconds", "selfLink")
 	name, _ := n.text("name")
 	h.ref.Name = name
 	if name == "" {
@@ -207,6 +208,7 @@ const dryRunAnnotation = "istio.io/dry-run"
 // meant as a trial.
 func (h head) noDryRun(r *reader, what string) {
 	if _, ok := h.annotations[dryRunAnnotation]; ok {
-		r.fail(fmt.Sprintf("metadata.annotations[%s]", dryRunAnnotation), "is not supported with %s; it should be on an %s with action ALLOW or DENY", what, KindAuthorization)
+		r.fail(fmt.Sprintf("metadata.annotations[%s]", dryRunAnnotation),
+			"is not supported with %s; it should be on an %s with action ALLOW or DENY", what, KindAuthorization)
 	}
 }

@@ -27,11 +27,13 @@ func request(spec node, h head) *policy.RequestAuthentication {
 }
 
 func jwtRule(n node) policy.JWTRule {
-	n.known("issuer", "audiences", "jwksUri", "jwks_uri", "jwks", "fromHeaders", "fromParams", "fromCookies", "outputPayloadToHeader", "outputClaimToHeaders",
-		"forwardOriginalToken", "timeout", "spaceDelimitedClaims", "presence")
+	n.known("issuer", "audiences", "jwksUri", "jwks_uri", "jwks", "fromHeaders", "fromParams", "fromCookies",
+		"outputPayloadToHeader", "outputClaimToHeaders", "forwardOriginalToken", "timeout", "spaceDelimitedClaims",
+		"presence")
 	out := policy.JWTRule{
-		At: n.at, Audiences: n.texts("audiences", maxList), FromParams: n.texts("fromParams", maxList), FromCookies: n.texts("fromCookies", maxList),
-		ForwardOriginalToken: n.flag("forwardOriginalToken"), SpaceDelimitedClaims: n.texts("spaceDelimitedClaims", maxSpaceClaims),
+		At: n.at, Audiences: n.texts("audiences", maxList), FromParams: n.texts("fromParams", maxList),
+		FromCookies: n.texts("fromCookies", maxList), ForwardOriginalToken: n.flag("forwardOriginalToken"),
+		SpaceDelimitedClaims: n.texts("spaceDelimitedClaims", maxSpaceClaims),
 	}
 	out.Issuer = n.filled("issuer")
 	out.OutputPayloadToHeader, _ = n.text("outputPayloadToHeader")

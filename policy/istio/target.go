@@ -2,7 +2,6 @@ package istio
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -17,7 +16,9 @@ const (
 )
 
 // attachable are the groups of the kinds that targetRefs may name.
-var attachable = map[string]string{"Service": "", "ServiceEntry": "networking.istio.io", "Gateway": gateways, "GatewayClass": gateways}
+var attachable = map[string]string{
+	"Service": "", "ServiceEntry": "networking.istio.io", "Gateway": gateways, "GatewayClass": gateways,
+}
 
 // unknownRefs stands for references that could not be read. It reaches every gateway that they could have named.
 var unknownRefs = []policy.TargetRef{{}}
@@ -97,8 +98,6 @@ func selector(spec node) map[string]string {
 	return labels
 }
 
-var kindName = regexp.MustCompile(`^[a-zA-Z]([-a-zA-Z0-9]*[a-zA-Z0-9])?$`)
-
 func targetRef(n node, h head) policy.TargetRef {
 	n.known("group", "kind", "name", "namespace")
 	group, _ := n.text("group")
@@ -119,7 +118,7 @@ func targetRef(n node, h head) policy.TargetRef {
 	switch want, ok := attachable[kind]; {
 	case kind == "":
 		n.r.fail(n.place("kind"), "is missing; it should be Service, ServiceEntry, Gateway or GatewayClass")
-	case len(kind) > 63 || !kindName.MatchString(kind) || !ok:
+	case !ok:
 		n.r.fail(n.place("kind"), "%q is not supported; it should be Service, ServiceEntry, Gateway or GatewayClass", clip(kind))
 	case canonical != want:
 		n.r.fail(n.place("group"), "%q is not the group of a %s; it should be %q", clip(group), kind, want)

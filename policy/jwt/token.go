@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -32,9 +33,8 @@ type token struct {
 }
 
 // algorithms that the filter knows.
-var algorithms = map[string]bool{
-	"ES256": true, "ES384": true, "ES512": true, "HS256": true, "HS384": true, "HS512": true, "RS256": true, "RS384": true, "RS512": true,
-	"PS256": true, "PS384": true, "PS512": true, "EdDSA": true,
+var algorithms = []string{
+	"ES256", "ES384", "ES512", "HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "EdDSA",
 }
 
 // parse parses a token without verifying it. Empty sections are ignored, as in Envoy.
@@ -56,7 +56,7 @@ func parse(text string) (*token, *bad) {
 	if !ok {
 		return nil, unauthorized("its header has no string alg")
 	}
-	if !algorithms[t.algorithm] {
+	if !slices.Contains(algorithms, t.algorithm) {
 		return nil, unauthorized("its alg is not supported by proxies")
 	}
 	t.keyID, err = stringOf(header, "kid")

@@ -12,6 +12,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -284,12 +285,13 @@ func (p *parser) resolve(field string, r reference, kinds ...policy.Ref) (policy
 	if group == "core" {
 		group = ""
 	}
-	var names, groups []string
+	var groups []string
 	for _, k := range kinds {
-		if names = append(names, k.GroupKind()); !strings.EqualFold(k.Kind, r.Kind) {
+		if !strings.EqualFold(k.Kind, r.Kind) {
 			continue
 		}
-		if groups = append(groups, fmt.Sprintf("%q", k.Group)); k.Group != group {
+		if k.Group != group {
+			groups = append(groups, fmt.Sprintf("%q", k.Group))
 			continue
 		}
 		p.name(field+".name", r.Name)
@@ -305,7 +307,7 @@ func (p *parser) resolve(field string, r reference, kinds ...policy.Ref) (policy
 		p.fail(field+".group", "is %q; for kind %s it should be %s", clip(r.Group), r.Kind,
 			strings.Join(groups, " or "))
 	} else {
-		p.fail(field+".kind", "%s", notOneOf(r.Kind, names))
+		p.fail(field+".kind", "%s", notOneOf(r.Kind, collect.Map(kinds, policy.Ref.GroupKind)))
 	}
 	return policy.Ref{}, false
 }

@@ -30,14 +30,13 @@ func (r *Resolver) Ports(w *policy.Workload) []policy.PortPolicy {
 	defaults := r.settings.podDefaults(pod, c.annotations)
 	key, covered := r.targets(c, w, pod)
 	servers, unknown := choose(c.selecting(w), w.Pod)
-	if len(servers) == 0 && !covered && defaults.policy == allUnauthenticated &&
-		len(defaults.opaque)+len(defaults.identity) == 0 {
+	openByDefault := defaults.policy == allUnauthenticated && len(defaults.opaque)+len(defaults.identity) == 0
+	if len(servers) == 0 && !covered && openByDefault {
 		return nil
 	}
 	numbers := slices.Concat([]uint16{0}, slices.Collect(maps.Keys(servers)), slices.Collect(maps.Keys(pod.Probes)),
 		defaults.opaque, defaults.identity)
-	slices.Sort(numbers)
-	numbers = slices.Compact(numbers)
+	numbers = collect.Distinct(numbers)
 	out := make([]policy.PortPolicy, len(numbers))
 	for i, port := range numbers {
 		p := &out[i]
@@ -77,25 +76,25 @@ func (r *Resolver) Ports(w *policy.Workload) []policy.PortPolicy {
 // targets returns the workload's account and owner if policies target them, and whether policies cover its ports
 // without a Server.
 func (r *Resolver) targets(c *compiled, w *policy.Workload, pod *policy.Pod) (key grantsKey, covered bool) {
-	targeted := func(ref policy.Ref) policy.Ref {
+	targeted := func(kind policy.Ref, name string) policy.Ref {
+		ref := policy.Ref{Group: kind.Group, Kind: kind.Kind, Namespace: w.Namespace, Name: name}
 		if _, ok := c.byTarget[ref]; !ok {
 			return policy.Ref{}
 		}
 		covered = true
 		return ref
 	}
-	key.account = targeted(policy.Ref{Kind: kindServiceAccount.Kind, Namespace: w.Namespace, Name: w.ServiceAccount})
+	key.account = targeted(kindServiceAccount, w.ServiceAccount)
 	for _, k := range extendedKinds {
 		if k.Kind == pod.OwnerKind && k != kindServiceAccount {
-			key.owner = targeted(policy.Ref{Group: k.Group, Kind: k.Kind, Namespace: w.Namespace, Name: pod.OwnerName})
+			key.owner = targeted(k, pod.OwnerName)
 		}
 	}
 	if hash := w.Labels["pod-template-hash"]; pod.OwnerKind == "Deployment" && hash != "" {
-		k := kindReplicaSet
-		key.replicaSet = targeted(policy.Ref{Group: k.Group, Kind: k.Kind, Namespace: w.Namespace, Name: pod.OwnerName + "-" + hash})
+		key.replicaSet = targeted(kindReplicaSet, pod.OwnerName+"-"+hash)
 	}
 	if r.settings.NamespaceWide {
-		targeted(namespaceRef(w.Namespace))
+		targeted(kindNamespace, w.Namespace)
 	}
 	return key, covered
 }

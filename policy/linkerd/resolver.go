@@ -230,8 +230,7 @@ func (c *compiled) selectedBy(a *ServerAuthorization) (out []*boundServer) {
 
 func (c *compiled) bindRoutes(routes []*Route) {
 	slices.SortFunc(routes, func(x, y *Route) int {
-		return cmp.Or(x.Created.Compare(y.Created),
-			compareRefs(x.Ref, y.Ref))
+		return cmp.Or(x.Created.Compare(y.Created), compareRefs(x.Ref, y.Ref))
 	})
 	for _, route := range routes {
 		bound := route.Route

@@ -54,8 +54,8 @@ func (l *linter) covered(all []*policy.Authorization) {
 // ready returns a policy's rules as enforcers see them, without invisible fields and with aliases expanded. Without the
 // expansion, "*.td" would seem wider than "old.td", which also matches the domains that it is an alias of.
 func (l *linter) ready(a *policy.Authorization) []ready {
-	e, err := policy.NewEffective(&policy.Set{Workload: policy.Workload{Namespace: a.Ref.Namespace}, Mesh: l.Mesh, Peer: policy.PeerModes{Mode: policy.Permissive},
-		Authorizations: []*policy.Authorization{l.Mesh.Follow(a)}})
+	e, err := policy.NewEffective(&policy.Set{Workload: policy.Workload{Namespace: a.Ref.Namespace}, Mesh: l.Mesh,
+		Peer: policy.PeerModes{Mode: policy.Permissive}, Authorizations: []*policy.Authorization{l.Mesh.Follow(a)}})
 	if err != nil {
 		return nil // building the workload's set reports the error
 	}

@@ -248,7 +248,8 @@ func (l *linter) requests() {
 				for _, p := range locations(rule) {
 					if before, twice := places[p]; twice && before != rule.Issuer {
 						l.add(TokenLocation, r.Ref, rule.At, fmt.Sprintf(
-							"tokens from %s and %s are both read from %s; give each issuer its own location", before, rule.Issuer, p))
+							"tokens from %s and %s are both read from %s; give each issuer its own location",
+							before, rule.Issuer, p))
 					}
 					places[p] = rule.Issuer
 				}

@@ -56,13 +56,14 @@ func (l *linter) selectsWaypoint(ref policy.Ref) bool {
 
 // hasOwnLint reports whether a status warning is about an unattached Istio object or an inexpressible field.
 func hasOwnLint(ref policy.Ref, w policy.Problem) bool {
-	return ref.Group == "" && ((ref.Kind != istio.KindPeer && w.Field != "metadata.name") ||
-		(w.Field == "" && strings.HasPrefix(w.Message, "attached to nothing")))
+	unattached := w.Field == "" && strings.HasPrefix(w.Message, "attached to nothing")
+	aboutRules := ref.Kind != istio.KindPeer && w.Field != "metadata.name"
+	return ref.Group == "" && (unattached || aboutRules)
 }
 
 // SelectsNothing reports whether an object applies to no workload for lack of a matching one. That excludes Linkerd's
 // authentications and Namespaces, which have no target, and objects whose status gives another reason.
 func SelectsNothing(s policy.Status) bool {
-	return s.Attached == 0 && s.Ref.Kind != "Namespace" && (s.Ref.Group == "" ||
-		(!strings.HasSuffix(s.Ref.Kind, "Authentication") && len(s.Unresolved)+len(s.Warnings) == 0))
+	excused := strings.HasSuffix(s.Ref.Kind, "Authentication") || len(s.Unresolved)+len(s.Warnings) > 0
+	return s.Attached == 0 && s.Ref.Kind != "Namespace" && (s.Ref.Group == "" || !excused)
 }

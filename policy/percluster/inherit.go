@@ -21,9 +21,8 @@ type Outcome struct {
 	Inherited, Ignored []policy.Ref
 }
 
-func add(list *[]policy.Ref, ref policy.Ref) {
-	*list = collect.AppendNew(*list, ref)
-}
+func (o *Outcome) inherit(ref policy.Ref) { o.Inherited = collect.AppendNew(o.Inherited, ref) }
+func (o *Outcome) ignore(ref policy.Ref)  { o.Ignored = collect.AppendNew(o.Ignored, ref) }
 
 // Inherit returns a workload's own set with the restrictions of its set from all clusters' objects. The result admits
 // no request that own denies. annotated reports whether the workload's own Namespace sets Linkerd's defaults.
@@ -77,12 +76,12 @@ func (o *Outcome) authorizations(own, all *policy.Set) []*policy.Authorization {
 		switch namesake := byRef[a.Ref]; {
 		case namesake == a || (namesake != nil && sameAuthorization(*namesake, *a)):
 		case a.DryRun || (a.Action == policy.Allow && hasAllow):
-			add(&o.Ignored, a.Ref)
+			o.ignore(a.Ref)
 		default:
 			renamed := *a
 			renamed.Ref.Name += OtherCluster
 			out = append(out, &renamed)
-			add(&o.Inherited, a.Ref)
+			o.inherit(a.Ref)
 		}
 	}
 	if len(out) > len(own.Authorizations) {
@@ -106,13 +105,13 @@ func (o *Outcome) requests(own, all *policy.Set) []*policy.RequestAuthentication
 	}
 	if len(own.Requests) == 0 && !slices.ContainsFunc(own.Authorizations, readsTokens) {
 		for _, r := range all.Requests {
-			add(&o.Inherited, r.Ref)
+			o.inherit(r.Ref)
 		}
 		return all.Requests
 	}
 	for _, r := range all.Requests {
 		if !slices.ContainsFunc(own.Requests, func(x *policy.RequestAuthentication) bool { return x.Ref == r.Ref }) {
-			add(&o.Ignored, r.Ref)
+			o.ignore(r.Ref)
 		}
 	}
 	return own.Requests
@@ -130,9 +129,9 @@ func (o *Outcome) peer(own, all policy.PeerModes) policy.PeerModes {
 		switch {
 		case mode == other || otherFrom == nil:
 		case other != policy.Strict || (from != nil && *from == *otherFrom):
-			add(&o.Ignored, *otherFrom)
+			o.ignore(*otherFrom)
 		default:
-			add(&o.Inherited, *otherFrom)
+			o.inherit(*otherFrom)
 			return true
 		}
 		return false

@@ -33,16 +33,18 @@ func (o *Outcome) ports(own, all *policy.Set, annotated bool) []policy.PortPolic
 		case declaredBy(mine).Kind != policy.KindDefault:
 			from = declaredBy(mine)
 		case from.Kind == policy.KindDefault:
-			if from = namespace; !annotated {
+			from = namespace
+			if !annotated {
 				next = underDefault(mine, other)
 			}
 		case len(mine.Grants) > 0:
 			next = withinDefault(other, mine.Grants)
 		}
-		if out = append(out, next); reflect.DeepEqual(next, mine) {
-			add(&o.Ignored, from)
+		out = append(out, next)
+		if reflect.DeepEqual(next, mine) {
+			o.ignore(from)
 		} else {
-			add(&o.Inherited, from)
+			o.inherit(from)
 			inherited = true
 		}
 	}

@@ -239,14 +239,12 @@ func (v *Views) Limit() {
 // must not overlap.
 func (v *Views) CloseNamespace(source, namespace, why string) {
 	v.mu.Lock()
-	v.closed[namespace] = collect.Put(v.closed[namespace], source, why)
 	if why == "" {
-		delete(v.closed[namespace], source)
+		collect.DeleteFrom(v.closed, namespace, source)
+	} else {
+		v.closed[namespace] = collect.Put(v.closed[namespace], source, why)
 	}
 	reasons := maps.Clone(v.closed[namespace])
-	if len(reasons) == 0 {
-		delete(v.closed, namespace)
-	}
 	v.mu.Unlock()
 	defer v.relayPeers()()
 	for _, a := range v.fedBy(source) {

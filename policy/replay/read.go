@@ -31,9 +31,9 @@ const (
 
 // Record is a parsed log line.
 type Record struct {
-	// Workload is NAMESPACE/NAME, and Labels and Account what is said of it; empty if the line does not say.
+	// Workload is NAMESPACE/NAME; empty if the line does not say.
 	Workload string
-	Port     uint16 // of the workload; 0: not said
+	Port     uint16 // of the workload; 0: not logged
 	TCP      bool
 	// Peer is the caller. PeerKnown is set if the line has that field, even with no identity.
 	Peer      trust.ID
@@ -110,10 +110,7 @@ func parseJSON(line []byte) (*Record, error) {
 		return nil, errors.New("not an access log entry: it has none of the fields " + strings.Join(logFields, ", "))
 	}
 	for k, v := range fields { // Envoy writes null for what is not there; - is the same in text
-		if s, ok := v.(string); ok && s == "-" {
-			fields[k] = ""
-		}
-		if v == nil && k != "claims" && k != "headers" {
+		if v == "-" || (v == nil && k != "claims" && k != "headers") {
 			fields[k] = ""
 		}
 	}
@@ -129,8 +126,7 @@ func parseJSON(line []byte) (*Record, error) {
 		return nil, errors.New("malformed JSON object")
 	}
 	if _, has := fields["claims"]; has && e.Claims == nil {
-		var none any
-		e.Claims = &none
+		e.Claims = new(any)
 	}
 	return e.record()
 }
@@ -181,7 +177,9 @@ func (e *entry) record() (*Record, error) {
 		r.ServerName = *e.ServerName
 		r.ServerKnown = true
 	}
-	for name, v := range map[string]*string{"x-forwarded-for": e.ForwardedFor, "user-agent": e.UserAgent, "x-request-id": e.RequestID} {
+	for name, v := range map[string]*string{
+		"x-forwarded-for": e.ForwardedFor, "user-agent": e.UserAgent, "x-request-id": e.RequestID,
+	} {
 		if v != nil {
 			r.header(name, *v)
 		}
@@ -198,9 +196,7 @@ func (e *entry) record() (*Record, error) {
 	}
 	if e.Claims != nil {
 		r.ClaimsKnown = true
-		if c, ok := (*e.Claims).(map[string]any); ok {
-			r.Claims = c
-		}
+		r.Claims, _ = (*e.Claims).(map[string]any)
 	}
 	r.then(code, e.Details, e.Termination, e.Flags)
 	return r, nil
@@ -258,8 +254,8 @@ func inboundPort(cluster string) (uint16, bool) {
 // The fields of the text formats that are known, by how many there are.
 var formats = map[int][]string{
 	13: {"", "request", "code", "flags", "", "", "", "", "xff", "ua", "id", "authority", "upstream"},
-	22: {"", "request", "code", "flags", "details", "termination", "", "", "", "", "", "xff", "ua", "id", "authority", "upstream", "cluster", "",
-		"local", "remote", "sni", ""},
+	22: {"", "request", "code", "flags", "details", "termination", "", "", "", "", "", "xff", "ua", "id", "authority",
+		"upstream", "cluster", "", "local", "remote", "sni", ""},
 }
 
 func parseText(line string) (*Record, error) {
@@ -279,12 +275,12 @@ func parseText(line string) (*Record, error) {
 			get[name] = v
 		}
 	}
-	said := func(name string) *string { v := get[name]; return &v }
-	e := entry{Authority: get["authority"], Code: get["code"], Flags: get["flags"], Details: get["details"], Termination: get["termination"],
-		Remote: get["remote"], Local: get["local"], Upstream: get["upstream"], Cluster: get["cluster"],
-		ForwardedFor: said("xff"), UserAgent: said("ua"), RequestID: said("id")}
+	logged := func(name string) *string { return new(get[name]) }
+	e := entry{Authority: get["authority"], Code: get["code"], Flags: get["flags"], Details: get["details"],
+		Termination: get["termination"], Remote: get["remote"], Local: get["local"], Upstream: get["upstream"],
+		Cluster: get["cluster"], ForwardedFor: logged("xff"), UserAgent: logged("ua"), RequestID: logged("id")}
 	if len(fields) == 22 {
-		e.ServerName = said("sni")
+		e.ServerName = logged("sni")
 	}
 	request := strings.Fields(get["request"])
 	if len(request) != 3 {

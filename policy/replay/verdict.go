@@ -54,9 +54,7 @@ func NewJudge(e *policy.Effective, own trust.Domain, peers []trust.ID) *Judge {
 // see records what a probe has that a line may leave out.
 func (j *Judge) see(p *witness.Probe) {
 	for name, values := range p.Headers {
-		if v := strings.Join(values, ","); !slices.Contains(j.headers[name], v) {
-			j.headers[name] = append(j.headers[name], v)
-		}
+		j.headers[name] = collect.AppendNew(j.headers[name], strings.Join(values, ","))
 	}
 	if p.Claims != nil {
 		j.tokens = true
@@ -93,15 +91,14 @@ func (j *Judge) Decide(r *Record, port uint16) Verdict {
 		Peer: policy.Peer{ID: r.Peer, Source: r.Source, Remote: r.Remote, ServerName: r.ServerName}}
 	if r.TCP {
 		base.Capability = policy.TCP
-	}
-	if base.Request != nil {
+	} else {
 		base.Service = j.effective.Set().Workload.ServiceOfHost(base.Request.Host)
-	}
-	if base.Request != nil && r.ClaimsKnown {
-		base.Request.Claims = r.Claims
-	}
-	if r.BadToken && base.Request != nil {
-		base.Request.BadToken = "it was rejected when it was logged"
+		if r.ClaimsKnown {
+			base.Request.Claims = r.Claims
+		}
+		if r.BadToken {
+			base.Request.BadToken = "it was rejected when it was logged"
+		}
 	}
 	queries, lacks := j.vary(base, r)
 	if queries == nil {
@@ -136,8 +133,7 @@ func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []
 			for i := range n {
 				one := q
 				if q.Request != nil {
-					copied := *q.Request
-					one.Request = &copied
+					one.Request = new(*q.Request)
 				}
 				change(&one, i)
 				next = append(next, one)
@@ -157,8 +153,9 @@ func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []
 			len(j.source), func(q *policy.Query, i int) { q.Peer.Source = j.source[i] })
 	}
 	if len(j.remote) > 0 && !r.Remote.IsValid() {
-		all0 := append([]netip.Addr{netip.MustParseAddr("192.0.2.1")}, j.remote...)
-		by("the client's address (downstream_remote_address)", len(all0), func(q *policy.Query, i int) { q.Peer.Remote = all0[i] })
+		addresses := append([]netip.Addr{netip.MustParseAddr("192.0.2.1")}, j.remote...)
+		by("the client's address (downstream_remote_address)",
+			len(addresses), func(q *policy.Query, i int) { q.Peer.Remote = addresses[i] })
 	}
 	if len(j.destination) > 0 && !r.Destination.IsValid() {
 		addresses := append([]netip.Addr{netip.MustParseAddr("192.0.2.1")}, j.destination...)

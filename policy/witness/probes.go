@@ -32,7 +32,9 @@ type Probe struct {
 }
 
 // Query returns the probe as a query, with the claims as the workload's RequestAuthentications take them.
-func (p *Probe) Query(capability policy.Capability, port uint16, peer trust.ID, requests []*policy.RequestAuthentication) policy.Query {
+func (p *Probe) Query(
+	capability policy.Capability, port uint16, peer trust.ID, requests []*policy.RequestAuthentication,
+) policy.Query {
 	q := policy.Query{Capability: capability, Destination: netip.AddrPortFrom(p.Destination, port),
 		Peer: policy.Peer{ID: peer, Source: p.Source, Remote: p.Remote, ServerName: p.ServerName, Metadata: p.Metadata}}
 	if capability == policy.HTTP {
@@ -127,10 +129,8 @@ func Probes(set *policy.Set) (all []Probe, more bool) {
 		all = append(all, p)
 	}
 	add(plain())
-	for _, r := range set.Requests {
-		for _, rule := range r.Rules {
-			add(withToken(rule))
-		}
+	for _, rule := range set.JWTRules() {
+		add(withToken(rule))
 	}
 	for _, a := range set.Authorizations {
 		for _, rule := range a.Rules {

@@ -44,16 +44,13 @@ func Variants(clause policy.Clause, set *policy.Set) iter.Seq[Probe] {
 }
 
 // Tokens returns one probe for each issuer and audience that the set accepts.
-func Tokens(set *policy.Set) []Probe {
-	var out []Probe
-	for _, r := range set.Requests {
-		for _, rule := range r.Rules {
-			out = append(out, withToken(rule))
-			for i := 1; i < len(rule.Audiences); i++ {
-				p := withToken(rule)
-				p.Claims["aud"] = rule.Audiences[i]
-				out = append(out, p)
-			}
+func Tokens(set *policy.Set) (out []Probe) {
+	for _, rule := range set.JWTRules() {
+		out = append(out, withToken(rule))
+		for i := 1; i < len(rule.Audiences); i++ {
+			p := withToken(rule)
+			p.Claims["aud"] = rule.Audiences[i]
+			out = append(out, p)
 		}
 	}
 	return out

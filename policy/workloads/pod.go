@@ -18,6 +18,16 @@ var podAnnotations = []string{
 	"config.linkerd.io/proxy-require-identity-inbound-ports",
 }
 
+// policyAnnotations returns those of a pod's annotations that are among podAnnotations, or nil.
+func policyAnnotations(all map[string]string) (kept map[string]string) {
+	for _, key := range podAnnotations {
+		if value, ok := all[key]; ok {
+			kept = collect.Put(kept, key, value)
+		}
+	}
+	return kept
+}
+
 type probedContainer struct {
 	Ports []struct {
 		Name, Protocol string
@@ -49,7 +59,7 @@ func DescribePod(data []byte) (*policy.Pod, error) {
 	if err := json.Unmarshal(data, &o); err != nil {
 		return nil, err
 	}
-	pod := &policy.Pod{}
+	pod := &policy.Pod{Annotations: policyAnnotations(o.Metadata.Annotations)}
 	for _, owner := range o.Metadata.OwnerReferences {
 		if !owner.Controller && pod.OwnerKind != "" {
 			continue
@@ -60,11 +70,6 @@ func DescribePod(data []byte) (*policy.Pod, error) {
 		if ok && owner.Kind == "ReplicaSet" {
 			pod.OwnerKind = "Deployment"
 			pod.OwnerName = name
-		}
-	}
-	for _, key := range podAnnotations {
-		if value, ok := o.Metadata.Annotations[key]; ok {
-			pod.Annotations = collect.Put(pod.Annotations, key, value)
 		}
 	}
 	for _, c := range slices.Concat(o.Spec.Containers, o.Spec.InitContainers) {

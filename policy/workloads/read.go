@@ -118,12 +118,7 @@ func (o *object) workload() (*Workload, error) {
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Labels: o.Metadata.Labels,
 		ServiceAccount: o.ServiceAccount, Gateway: cmp.Or(o.Gateway, policy.GatewayOf(o.Metadata.Labels)),
 	}}
-	var pod policy.Pod
-	for _, key := range podAnnotations {
-		if value, ok := o.Metadata.Annotations[key]; ok {
-			pod.Annotations = collect.Put(pod.Annotations, key, value)
-		}
-	}
+	pod := policy.Pod{Annotations: policyAnnotations(o.Metadata.Annotations)}
 	for i, p := range o.Ports {
 		w.Ports = append(w.Ports, p.Port)
 		if p.Name != "" {
@@ -202,7 +197,8 @@ func (c *controller[T]) template(kind string) T {
 // Known reports whether a document is a workload in a form that Read reads.
 func Known(d yamldoc.Document) bool {
 	switch d.Group() + "/" + d.Kind {
-	case "/Pod", "/ReplicationController", "apps/Deployment", "apps/StatefulSet", "apps/DaemonSet", "apps/ReplicaSet", "batch/Job", "batch/CronJob":
+	case "/Pod", "/ReplicationController", "apps/Deployment", "apps/StatefulSet", "apps/DaemonSet",
+		"apps/ReplicaSet", "batch/Job", "batch/CronJob":
 		return true
 	}
 	return d.APIVersion == APIVersion && d.Kind == Kind

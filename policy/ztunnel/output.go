@@ -10,7 +10,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// JSON returns the authorizations as a list of istio.security.Authorization in protobuf's JSON, always the same for the same Config.
+// JSON returns the authorizations as a list of istio.security.Authorization in protobuf's JSON. It is
+// deterministic.
 func (c *Config) JSON() ([]byte, error) {
 	out := []json.RawMessage{}
 	for _, a := range c.Authorizations {

@@ -35,8 +35,8 @@ func (r *renderer) groups(rule policy.Rule) []*istiosecurity.Group {
 	return out
 }
 
-// alternatives returns each clause as rules that must all match, and whether one of them is more than one. An empty clause matches
-// everything, and so do all of them together.
+// alternatives returns each clause as rules that must all match, and whether any clause needs several. An empty
+// clause matches everything, and so do all of them together.
 func (r *renderer) alternatives(clauses []policy.Clause) (out [][]*istiosecurity.Rules, split bool) {
 	for _, c := range clauses {
 		rules := r.all(c)
@@ -166,8 +166,8 @@ func (r *renderer) ofDomains(m policy.Match, values []policy.Value) []*istiosecu
 			if len(out) > n {
 				what = "the known ones: " + strings.Join(r.domains, ", ")
 			}
-			r.problems = append(r.problems, policy.Problem{Field: m.At, Message: "ztunnel cannot match a trust domain suffix, so *" + v.Text +
-				" expands to " + what})
+			r.problems = append(r.problems, policy.Problem{Field: m.At,
+				Message: "ztunnel cannot match a trust domain suffix, so *" + v.Text + " expands to " + what})
 		}
 	}
 	if len(values) > 0 && len(out) == 0 {
@@ -177,12 +177,10 @@ func (r *renderer) ofDomains(m policy.Match, values []policy.Value) []*istiosecu
 }
 
 func accounts(values []policy.Value) []*istiosecurity.ServiceAccountMatch {
-	var out []*istiosecurity.ServiceAccountMatch
-	for _, v := range values {
+	return collect.Map(values, func(v policy.Value) *istiosecurity.ServiceAccountMatch {
 		ns, sa, _ := strings.Cut(v.Text, "/")
-		out = append(out, &istiosecurity.ServiceAccountMatch{Namespace: ns, ServiceAccount: sa})
-	}
-	return out
+		return &istiosecurity.ServiceAccountMatch{Namespace: ns, ServiceAccount: sa}
+	})
 }
 
 func addresses(values []policy.Value) []*istiosecurity.Address {

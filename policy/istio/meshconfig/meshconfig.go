@@ -37,8 +37,8 @@ type Config struct {
 // Mesh returns the mesh settings, for when no other source defines the trust domains.
 func (c *Config) Mesh() policy.Mesh {
 	return policy.Mesh{
-		RootNamespace: c.RootNamespace, TrustDomains: append([]string{c.TrustDomain}, c.Aliases...), Paths: c.Paths, Providers: maps.Clone(c.Providers),
-		TLS:          c.TLS,
+		RootNamespace: c.RootNamespace, TrustDomains: append([]string{c.TrustDomain}, c.Aliases...),
+		Paths: c.Paths, Providers: maps.Clone(c.Providers), TLS: c.TLS,
 		RegistryOnly: slices.ContainsFunc(c.Unenforced, func(p policy.Problem) bool { return p.Field == "outboundTrafficPolicy" }),
 	}
 }
@@ -60,47 +60,46 @@ func Read(data []byte) (*Config, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case len(docs) == 0: // all defaults
-		return config(map[string]jsontext.Value{}, nil)
 	case len(docs) > 1:
 		return nil, fmt.Errorf("the file has %d documents; a mesh config must be a single document", len(docs))
 	}
-	if d := docs[0]; d.Kind == "ConfigMap" {
-		var m struct {
-			Data map[string]string `json:"data"`
-		}
-		if err := d.DecodePart(&m); err != nil {
+	if len(docs) == 1 && docs[0].Kind == "ConfigMap" {
+		if docs, err = inConfigMap(docs[0]); err != nil {
 			return nil, err
 		}
-		text, ok := m.Data["mesh"]
-		if !ok {
-			return nil, fmt.Errorf("ConfigMap %s has no data.mesh, the key that holds istiod's mesh config", d.Name)
-		}
-		inner, err := yamldoc.Read([]byte(text))
-		if err != nil || len(inner) > 1 {
-			return nil, errors.Join(fmt.Errorf("data.mesh has %d documents; it should have one", len(inner)), err)
-		}
-		if docs = inner; len(docs) == 0 {
-			return config(map[string]jsontext.Value{}, nil)
-		}
 	}
+	var k known
 	fields := map[string]jsontext.Value{}
-	if err := docs[0].DecodePart(&fields); err != nil {
-		return nil, err
+	if len(docs) == 1 { // an empty file has the defaults
+		if err := cmp.Or(docs[0].DecodePart(&fields), yamldoc.Document{JSON: docs[0].JSON}.DecodePart(&k)); err != nil {
+			return nil, err
+		}
 	}
-	return config(fields, []byte(docs[0].JSON))
+	return config(k, fields)
 }
 
-func config(fields map[string]jsontext.Value, text []byte) (*Config, error) {
-	var k known
-	if text != nil {
-		if err := (yamldoc.Document{JSON: text}).DecodePart(&k); err != nil {
-			return nil, err
-		}
+// inConfigMap returns the document of the mesh config that a ConfigMap holds, or none if that is empty.
+func inConfigMap(d yamldoc.Document) ([]yamldoc.Document, error) {
+	var m struct {
+		Data map[string]string `json:"data"`
 	}
-	c := &Config{RootNamespace: k.RootNamespace, TrustDomain: k.TrustDomain, Aliases: k.TrustDomainAliases, Providers: map[string]policy.Provider{}}
-	c.RootNamespace = cmp.Or(c.RootNamespace, DefaultRootNamespace)
-	c.TrustDomain = cmp.Or(c.TrustDomain, DefaultTrustDomain)
+	if err := d.DecodePart(&m); err != nil {
+		return nil, err
+	}
+	text, ok := m.Data["mesh"]
+	if !ok {
+		return nil, fmt.Errorf("ConfigMap %s has no data.mesh, the key that holds istiod's mesh config", d.Name)
+	}
+	docs, err := yamldoc.Read([]byte(text))
+	if err != nil || len(docs) > 1 {
+		return nil, errors.Join(fmt.Errorf("data.mesh has %d documents; it should have one", len(docs)), err)
+	}
+	return docs, nil
+}
+
+func config(k known, fields map[string]jsontext.Value) (*Config, error) {
+	c := &Config{RootNamespace: cmp.Or(k.RootNamespace, DefaultRootNamespace), Aliases: k.TrustDomainAliases,
+		TrustDomain: cmp.Or(k.TrustDomain, DefaultTrustDomain), Providers: map[string]policy.Provider{}}
 	if err := domains(c); err != nil {
 		return nil, err
 	}
@@ -110,7 +109,8 @@ func config(fields map[string]jsontext.Value, text []byte) (*Config, error) {
 	case string(policy.PathNone), string(policy.PathMerge), string(policy.PathDecodeMerge):
 		c.Paths = policy.PathNormalization(n)
 	default:
-		return nil, fmt.Errorf("pathNormalization.normalization: %q is not supported; it should be DEFAULT, NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES", n)
+		return nil, fmt.Errorf("pathNormalization.normalization: %q is not supported; it should be DEFAULT, NONE, "+
+			"BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES", n)
 	}
 	if len(k.ExtensionProviders) > maxProviders {
 		return nil, fmt.Errorf("extensionProviders: there are %d; at most %d are allowed", len(k.ExtensionProviders), maxProviders)
@@ -127,7 +127,8 @@ func config(fields map[string]jsontext.Value, text []byte) (*Config, error) {
 		}
 	}
 	if len(others) > 0 {
-		c.Warnings = append(c.Warnings, policy.Problem{Message: "ignoring fields that do not affect policies: " + strings.Join(others, ", ")})
+		c.Warnings = append(c.Warnings, policy.Problem{
+			Message: "ignoring fields that do not affect policies: " + strings.Join(others, ", ")})
 	}
 	return c, nil
 }

@@ -142,11 +142,14 @@ func (h *httpAuthorizer) provider() (policy.Provider, error) {
 		return p, fmt.Errorf("pathPrefix: invalid path %q; it should start with /", h.PathPrefix)
 	}
 	for field, list := range map[string][]string{
-		"includeHeadersInCheck": h.IncludeHeaders, "includeRequestHeadersInCheck": h.IncludeRequestHeaders, "headersToUpstreamOnAllow": h.HeadersToUpstreamOnAllow,
-		"headersToDownstreamOnAllow": h.HeadersToDownstreamOnAllow, "headersToDownstreamOnDeny": h.HeadersToDownstreamOnDeny,
+		"includeHeadersInCheck": h.IncludeHeaders, "includeRequestHeadersInCheck": h.IncludeRequestHeaders,
+		"headersToUpstreamOnAllow":   h.HeadersToUpstreamOnAllow,
+		"headersToDownstreamOnAllow": h.HeadersToDownstreamOnAllow,
+		"headersToDownstreamOnDeny":  h.HeadersToDownstreamOnDeny,
 	} {
 		if slices.Contains(list, "*") || slices.Contains(list, "") || len(list) > maxHeaders {
-			return p, fmt.Errorf("%s: it should have at most %d names, PREFIX* or *SUFFIX, and neither \"*\" nor an empty one", field, maxHeaders)
+			return p, fmt.Errorf("%s: it should have at most %d names, PREFIX* or *SUFFIX, and neither \"*\" "+
+				"nor an empty one", field, maxHeaders)
 		}
 	}
 	for name, value := range h.IncludeAdditionalHeaders {
@@ -192,10 +195,8 @@ func checkName(name string) error {
 
 // isStatus reports whether a status is in Envoy's fixed list of HTTP statuses.
 func isStatus(code int) bool {
-	switch {
-	case code == 100, code >= 200 && code <= 208, code == 226, code >= 300 && code <= 308 && code != 306, code >= 400 && code <= 417,
-		code >= 421 && code <= 424, code == 426, code == 428, code == 429, code == 431, code >= 500 && code <= 508, code == 510, code == 511:
-		return true
-	}
-	return false
+	return slices.ContainsFunc([][2]int{
+		{100, 100}, {200, 208}, {226, 226}, {300, 305}, {307, 308}, {400, 417}, {421, 424}, {426, 426}, {428, 429},
+		{431, 431}, {500, 508}, {510, 511},
+	}, func(codes [2]int) bool { return codes[0] <= code && code <= codes[1] })
 }

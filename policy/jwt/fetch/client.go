@@ -33,10 +33,8 @@ type client struct {
 func newClient(c Config) *client {
 	// The SSRF guard runs at dial time, on each resolved address, so DNS rebinding cannot bypass it.
 	check := func(address string) error { return checkAddress(address, c.AllowAddresses) }
-	direct := network.DirectDialer(&net.Dialer{Control: func(_, address string,
-		_ syscall.RawConn) error {
-		return check(address)
-	}})
+	control := func(_, address string, _ syscall.RawConn) error { return check(address) }
+	direct := network.DirectDialer(&net.Dialer{Control: control})
 	t := &http.Transport{TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: c.Roots}}
 	t.DialContext = func(ctx context.Context, protocol, address string) (net.Conn, error) {
 		d := network.Dialer{Direct: direct, ProxyRoots: c.Roots}

@@ -82,8 +82,8 @@ type Config struct {
 type Fetcher struct {
 	cfg     Config
 	client  *client
-	metrics *metrics
-	wake    chan struct{} // has room for one
+	fetches *prometheus.CounterVec // by result
+	wake    chan struct{}          // has room for one
 
 	mu      sync.Mutex // guards all below, and what sources point to
 	sources map[source]*state
@@ -131,7 +131,7 @@ func New(c Config) *Fetcher {
 		cfg: c, client: newClient(c), wake: make(chan struct{}, 1), sources: map[source]*state{},
 		running: map[string]int{},
 	}
-	f.metrics = newMetrics(c.Metrics, f)
+	f.registerMetrics(c.Metrics)
 	return f
 }
 
@@ -358,10 +358,10 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 	if err == nil {
 		err = f.makeRoom(st, len(keys))
 	}
-	f.metrics.fetched(err)
 	was := st.err
 	st.next = now.Add(backoff.Jitter(refresh, jitter))
 	if err != nil {
+		f.fetches.WithLabelValues("error").Inc()
 		st.err = err.Error()
 		if st.keys == "" { // an issuer that has worked may return with a new key
 			st.next = now.Add(retries.Delay(st.failures))
@@ -374,6 +374,7 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 		}
 		return
 	}
+	f.fetches.WithLabelValues("ok").Inc()
 	st.err = ""
 	st.fetched = now
 	st.failures = 0

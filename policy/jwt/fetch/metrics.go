@@ -4,18 +4,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
-type metrics struct {
-	fetches *prometheus.CounterVec // by result
-}
-
-func newMetrics(reg prometheus.Registerer, f *Fetcher) *metrics {
+func (f *Fetcher) registerMetrics(reg prometheus.Registerer) {
 	p := promauto.With(reg)
-	m := &metrics{fetches: p.NewCounterVec(prometheus.CounterOpts{
+	f.fetches = p.NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_policy_jwks_fetches_total", Help: "Fetches of JWT issuer key sets, by result (ok, error).",
-	}, []string{"result"})}
+	}, []string{"result"})
 	for _, state := range []string{"fresh", "kept", "never"} {
 		p.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "chancery_policy_jwks_sources",
@@ -38,30 +35,16 @@ func newMetrics(reg prometheus.Registerer, f *Fetcher) *metrics {
 		return n
 	})
 	declare("jwks_bytes", MaxTotal, func() int { return f.total })
-	return m
-}
-
-func (m *metrics) fetched(err error) {
-	result := "ok"
-	if err != nil {
-		result = "error"
-	}
-	m.fetches.WithLabelValues(result).Inc()
 }
 
 func (f *Fetcher) count(state string) float64 {
-	n := 0
-	for _, s := range f.Status() {
-		is := "fresh"
+	return float64(collect.Count(f.Status(), func(s Status) bool {
 		switch {
 		case s.Fetched.IsZero():
-			is = "never"
+			return state == "never"
 		case s.Error != "":
-			is = "kept"
+			return state == "kept"
 		}
-		if is == state {
-			n++
-		}
-	}
-	return float64(n)
+		return state == "fresh"
+	}))
 }

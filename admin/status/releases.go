@@ -87,7 +87,8 @@ func (in *Installation) countReleases(agents []*adminv1.SurveyedAgent) {
 func (in *Installation) excuseUpgrade(answers []*Answer) {
 	unapplied := func(f health.Finding) bool { return f.ID == "config.unapplied" }
 	for _, a := range answers {
-		if len(in.Releases.Servers) > 1 && a.State.Release != process.Release() && slices.ContainsFunc(a.Findings, unapplied) {
+		awaitsUpgrade := len(in.Releases.Servers) > 1 && a.State.Release != process.Release()
+		if awaitsUpgrade && slices.ContainsFunc(a.Findings, unapplied) {
 			a.Findings = slices.DeleteFunc(a.Findings, unapplied)
 			in.unknown("whether replica %s, which still runs %s, will apply its changed config", a.Name(), a.State.Release)
 		}

@@ -16,14 +16,15 @@ import (
 // StateOf converts a status response.
 func StateOf(r *chanceryv1.GetStatusResponse) (*health.State, error) {
 	s := &health.State{
-		Running: true, Time: r.GetTime().AsTime(), Started: rpc.OptionalTime(r.GetStarted()), TrustDomain: r.GetTrustDomain(),
-		NotReady: r.GetNotReady(), WasReady: r.GetWasReady(), Release: r.GetRelease(),
-		RenewedBy: r.GetIssuerRenewedBy(), MaxTTL: r.GetMaxTtl().AsDuration().Seconds(), Certs: []health.Certificate{},
-		Keys: []health.Key{}, Clusters: []health.Cluster{},
-		Requests: &health.Requests{Reasons: map[string]health.Count{}},
+		Running: true, Time: r.GetTime().AsTime(), Started: rpc.OptionalTime(r.GetStarted()), Release: r.GetRelease(),
+		TrustDomain: r.GetTrustDomain(), NotReady: r.GetNotReady(), WasReady: r.GetWasReady(),
+		RenewedBy: r.GetIssuerRenewedBy(), IssuerFiles: r.GetIssuerFilesError(), Retrying: r.GetRetrying(),
+		MaxTTL: r.GetMaxTtl().AsDuration().Seconds(), Certs: []health.Certificate{}, Keys: []health.Key{},
+		Clusters: []health.Cluster{}, Requests: &health.Requests{Reasons: map[string]health.Count{}},
+		Document: documentOf(r), Store: storeOf(r.GetStore()), Storage: storageOf(r), Policies: policiesOf(r),
+		Capacity: CapacityOf(r.GetCapacity()), AgentCapacity: CapacityOf(r.GetAgentCapacity()),
+		Rotation: RotationOf(r.GetRotation()),
 	}
-	s.Document = documentOf(r)
-	s.Store = storeOf(r.GetStore())
 	for _, c := range r.GetCertificates() {
 		cert, err := x509.ParseCertificate(c.GetCertificate())
 		if err != nil {
@@ -36,24 +37,21 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*health.State, error) {
 	for _, k := range r.GetKeys() {
 		s.Keys = append(s.Keys, health.Key{
 			Name: k.GetName(), Store: k.GetStore(), Checked: rpc.OptionalTime(k.GetChecked()),
-			SignSeconds: k.GetTook().AsDuration().Seconds(),
-			Waiting:     rpc.OptionalTime(k.GetWaiting()), Error: k.GetError(),
+			SignSeconds: k.GetTook().AsDuration().Seconds(), Waiting: rpc.OptionalTime(k.GetWaiting()),
+			Error: k.GetError(),
 		})
 	}
 	for _, o := range r.GetOutcomes() {
 		s.Requests.Add(o.GetOutcome(), health.Count{Minute: o.GetMinute(), Hour: o.GetHour(), Total: o.GetTotal()})
 	}
-	s.Storage = storageOf(r)
-	s.Capacity = CapacityOf(r.GetCapacity())
-	s.AgentCapacity = CapacityOf(r.GetAgentCapacity())
 	if a := r.GetAuditLog(); a != nil {
 		s.AuditLog = &health.AuditLog{Path: a.GetPath(), Bytes: a.GetSize(), Error: a.GetError(), Moved: a.GetMoved()}
 	}
 	if l := r.GetIssuanceLog(); l != nil {
 		s.IssuanceLog = &health.IssuanceLog{
-			Dir: l.GetDir(), Size: l.GetSize(), Covered: l.GetCheckpointSize(), Checkpoint: rpc.OptionalTime(l.GetCheckpoint()),
+			Dir: l.GetDir(), Size: l.GetSize(), Covered: l.GetCheckpointSize(), Error: l.GetError(),
+			Checkpoint: rpc.OptionalTime(l.GetCheckpoint()), CheckpointError: l.GetCheckpointError(),
 			Sequenced: rpc.OptionalTime(l.GetSequenced()),
-			Error:     l.GetError(), CheckpointError: l.GetCheckpointError(),
 		}
 	}
 	if c := r.GetCrls(); c != nil {
@@ -64,15 +62,11 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*health.State, error) {
 			Published: rpc.OptionalTime(c.GetPublished()),
 		}
 	}
-	s.Rotation = RotationOf(r.GetRotation())
 	s.Federation, s.BundleEndpoint = federationOf(r)
 	for _, c := range r.GetClusters() {
 		s.Clusters = append(s.Clusters, health.Cluster{Name: c.GetName(), NotReady: c.GetNotReady(),
 			WasReady: c.GetWasReady(), LacksSigningKey: c.GetLacksSigningKey()})
 	}
-	s.Policies = policiesOf(r)
-	s.IssuerFiles = r.GetIssuerFilesError()
-	s.Retrying = r.GetRetrying()
 	s.Kubernetes = health.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(),
 		Naming: r.GetNamingError(), Unread: r.GetNamingUnread(), Mesh: r.GetMeshError()}
 	for _, p := range r.GetProblems() {
@@ -143,14 +137,12 @@ func RotationOf(r *chanceryv1.Rotation) *health.Rotation {
 		out.PhaseEstimate = new(d.AsDuration().Seconds())
 	}
 	for _, g := range r.GetGates() {
-		out.Gates = append(out.Gates, health.Gate{Name: g.GetName(), Passed: g.GetPassed(),
-			Overridden: g.GetOverridden(), Have: g.GetHave(), Want: g.GetWant(), Waiting: append([]string{},
-				g.GetWaiting()...)})
+		out.Gates = append(out.Gates, health.Gate{Name: g.GetName(), Passed: g.GetPassed(), Have: g.GetHave(),
+			Want: g.GetWant(), Overridden: g.GetOverridden(), Waiting: append([]string{}, g.GetWaiting()...)})
 	}
 	for _, o := range r.GetOverrides() {
-		out.Overrides = append(out.Overrides,
-			health.Override{Gate: o.GetGate(), Phase: o.GetPhase(), Because: o.GetBecause(), Actor: o.GetActor(),
-				Time: o.GetTime().AsTime()})
+		out.Overrides = append(out.Overrides, health.Override{Gate: o.GetGate(), Phase: o.GetPhase(),
+			Because: o.GetBecause(), Actor: o.GetActor(), Time: o.GetTime().AsTime()})
 	}
 	return out
 }
@@ -188,9 +180,8 @@ func storeOf(r *chanceryv1.GetStatusResponse_Store) *health.Store {
 func ReplicaOf(r *chanceryv1.Replica) health.Replica {
 	one := health.Replica{
 		Name: r.GetName(), LogID: r.GetLogId(), LogKey: r.GetLogKey(), Own: r.GetOwn(), IsLeader: r.GetDrives(),
-		Seen:         rpc.OptionalTime(r.GetSeen()),
-		Acknowledged: r.GetAcknowledged(), DeclaredDead: rpc.OptionalTime(r.GetDeclaredDead()), Format: r.GetFormat(),
-		Failure: r.GetTrouble(),
+		Seen: rpc.OptionalTime(r.GetSeen()), DeclaredDead: rpc.OptionalTime(r.GetDeclaredDead()),
+		Acknowledged: r.GetAcknowledged(), Format: r.GetFormat(), Failure: r.GetTrouble(),
 	}
 	if n := r.GetLogSize(); n >= 0 {
 		one.LogSize = &n
@@ -208,8 +199,7 @@ func CapacityOf(limits []*chanceryv1.Capacity) []health.Capacity {
 }
 
 func storageOf(r *chanceryv1.GetStatusResponse) *usage.Status {
-	s := &usage.Status{Retention: r.GetLogRetention(), Error: r.GetLogMaintenanceError(),
-		Disks: []usage.Disk{}}
+	s := &usage.Status{Retention: r.GetLogRetention(), Error: r.GetLogMaintenanceError(), Disks: []usage.Disk{}}
 	for _, d := range r.GetDisks() {
 		s.Disks = append(s.Disks, usage.Disk{
 			Path: d.GetPath(), FreeBytes: d.GetFree(), Full: d.GetFull(),

@@ -298,7 +298,8 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 		return fmt.Errorf("rotation %s is in phase %s, and the old root is no longer trusted; start another rotation",
 			r.ID, r.Phase)
 	}
-	if err := cmp.Or(checkPredecessor(s, now), checkReversible(r), checkUntainted(s, r.FromRoot, r.FromIssuer)); err != nil {
+	err = cmp.Or(checkPredecessor(s, now), checkReversible(r), checkUntainted(s, r.FromRoot, r.FromIssuer))
+	if err != nil {
 		return err
 	}
 	turnBack(d, s, now)

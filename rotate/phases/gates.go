@@ -374,7 +374,8 @@ func Risk(p document.Phase, gate string) string {
 			GateRestarts:  restart,
 			GateVerifiers: unfit,
 		},
-		document.PhaseActivate: {GateReplicas: "lagging servers keep signing with the old issuer; those certificates are rejected once it is retired"},
+		document.PhaseActivate: {GateReplicas: "lagging servers keep signing with the old issuer; those " +
+			"certificates are rejected once it is retired"},
 		document.PhaseReissue: {
 			GateConsumers:  "lagging consumers present certificates that all peers reject",
 			GateReaders:    "programs that have not read their new files present certificates that all peers reject",

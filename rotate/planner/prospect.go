@@ -102,7 +102,8 @@ func (pl *Planner) replicaWaits(doc *document.Document, q Request, now time.Time
 	e := phases.Evidence{StatusRecords: pl.config.StatusRecords.All(), LeafTTL: pl.config.LeafTTL}
 	for _, l := range doc.Live() {
 		var silence string
-		switch at := slices.IndexFunc(e.StatusRecords, func(n statusrecord.Record) bool { return n.Replica == l.Replica }); {
+		at := slices.IndexFunc(e.StatusRecords, func(n statusrecord.Record) bool { return n.Replica == l.Replica })
+		switch {
 		case at < 0:
 			silence = "has never reported"
 		case e.StatusRecords[at].Stopped():

@@ -39,12 +39,16 @@ type invitation struct {
 	SharesJWTKeys  bool      `json:"sharesJWTKeys"`
 }
 
+// addFlags holds the flags of `downstream add`.
+type addFlags struct {
+	cmd             *cobra.Command
+	server, newRoot string
+	ttl, lifetime   time.Duration
+	replace, stolen bool
+}
+
 func addCommand() *cobra.Command {
-	var server string
-	var ttl, lifetime time.Duration
-	var replace, stolen bool
 	var o adminflags.Options
-	var newRoot string
 	cmd := &cobra.Command{
 		Use:   "add -c FILE|--admin ADDRESS NAME --server HOST:PORT",
 		Short: "Let a cluster join, and print its Helm values",
@@ -56,66 +60,71 @@ func addCommand() *cobra.Command {
 		Example: "  chancery downstream add east --server ca.example.org:8443 > east.yaml",
 		Args:    cli.OneArg,
 	}
+	a := &addFlags{cmd: cmd}
 	flags := cmd.Flags()
-	flags.StringVar(&server, "server", "", "address at which the cluster reaches this CA's gRPC port (required)")
-	cli.AddDuration(cmd, &ttl, "ttl", 24*time.Hour, "lifetime of the join token, at most 720h")
-	cli.AddDuration(cmd, &lifetime, "issuer-lifetime", ca.DefaultIssuerTTL,
+	flags.StringVar(&a.server, "server", "", "address at which the cluster reaches this CA's gRPC port (required)")
+	cli.AddDuration(cmd, &a.ttl, "ttl", 24*time.Hour, "lifetime of the join token, at most 720h")
+	cli.AddDuration(cmd, &a.lifetime, "issuer-lifetime", ca.DefaultIssuerTTL,
 		"lifetime of the cluster's issuers; it works without this CA for half of that or more")
-	flags.BoolVar(&replace, "replace", false, "refuse the CA that has joined under this name, from now on")
-	flags.BoolVar(&stolen, "stolen", false,
+	flags.BoolVar(&a.replace, "replace", false, "refuse the CA that has joined under this name, from now on")
+	flags.BoolVar(&a.stolen, "stolen", false,
 		"the cluster's keys were stolen: --replace, and start a rotation of the root for a compromised key")
-	flags.StringVar(&newRoot, "new-root", "", "with --stolen, the next root: generate, a certificate file or sha256:HEX")
+	flags.StringVar(&a.newRoot, "new-root", "",
+		"with --stolen, the next root: generate, a certificate file or sha256:HEX")
 	flags.Bool(shareFlag, false, shareUsage)
-	add := func(ctx context.Context, c adminv1.DownstreamClient, args []string, out io.Writer, format string) error {
-		resp, err := c.AddDownstream(ctx, &adminv1.AddDownstreamRequest{
-			Name: args[0], TokenLifetime: durationpb.New(ttl), IssuerLifetime: durationpb.New(lifetime),
-			Replace: replace || stolen, ShareJwtKeys: choice(cmd, shareFlag),
-			KeepIssuerLifetime: !cmd.Flags().Changed("issuer-lifetime"),
-		})
-		if err != nil {
-			return err
-		}
-		if !resp.GetRefusesReplaced() && stolen { // a 0.8.0 server whose state is below format 12
-			return errors.New("the cluster and its copies are shut out, but the parent would accept their key again " +
-				"with a new join token; run `chancery state upgrade`, and install a new CA in the cluster")
-		} else if !resp.GetRefusesReplaced() && replace {
-			fmt.Fprintln(cmd.ErrOrStderr(), "Warning: until the parent's state has format 12, this token also admits "+
-				"the replaced key, and with it every copy of the earlier CA.")
-		}
-		lifetime = resp.GetIssuerLifetime().AsDuration()
-		i := invitation{
-			Name: args[0], Server: server, TrustDomain: resp.GetTrustDomain(), BundleKey: resp.GetPin(),
-			Root:           string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: resp.GetRoot()})),
-			IssuerLifetime: text.FlagValue(lifetime), JoinToken: resp.GetJoinToken(), Expires: resp.GetExpires().AsTime(),
-			SharesJWTKeys: resp.GetSharesJwtKeys(),
-		}
-		if i.SharesJWTKeys || cmd.Flags().Changed(shareFlag) {
-			defer printSharing(cmd.ErrOrStderr(), i.Name, i.SharesJWTKeys)
-		}
-		if format == "json" {
-			return process.WriteJSON(out, i)
-		}
-		if _, err := io.WriteString(out, i.values()); err != nil {
-			return fmt.Errorf("writing the values: %w; run the command again", err)
-		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "Cluster %s may join until %s. Install the chart there with these values, "+
-			"or on a host put joinToken into parent.chancery.joinTokenFile.\n", i.Name, text.Time(i.Expires))
-		return nil
-	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := checkServer(server); err != nil {
+		if err := checkServer(a.server); err != nil {
 			return err
 		}
-		rotation, err := stolenRotation(cmd, stolen, newRoot)
+		rotation, err := stolenRotation(cmd, a.stolen, a.newRoot)
 		if err != nil {
 			return err
 		}
-		if err := action(add).run(cmd, &o, args); err != nil || !stolen {
+		if err := action(a.add).run(cmd, &o, args); err != nil || !a.stolen {
 			return err
 		}
 		return replaceRoot(cmd, &o.Server, rotation)
 	}
 	return o.AddTo(cmd)
+}
+
+// add is the action that invites a cluster.
+func (a *addFlags) add(ctx context.Context, c adminv1.DownstreamClient, args []string, out io.Writer,
+	format string) error {
+	cmd := a.cmd
+	resp, err := c.AddDownstream(ctx, &adminv1.AddDownstreamRequest{
+		Name: args[0], TokenLifetime: durationpb.New(a.ttl), IssuerLifetime: durationpb.New(a.lifetime),
+		Replace: a.replace || a.stolen, ShareJwtKeys: choice(cmd, shareFlag),
+		KeepIssuerLifetime: !cmd.Flags().Changed("issuer-lifetime"),
+	})
+	if err != nil {
+		return err
+	}
+	if !resp.GetRefusesReplaced() && a.stolen { // a 0.8.0 server whose state is below format 12
+		return errors.New("the cluster and its copies are shut out, but the parent would accept their key again " +
+			"with a new join token; run `chancery state upgrade`, and install a new CA in the cluster")
+	} else if !resp.GetRefusesReplaced() && a.replace {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: until the parent's state has format 12, this token also admits "+
+			"the replaced key, and with it every copy of the earlier CA.")
+	}
+	i := invitation{
+		Name: args[0], Server: a.server, TrustDomain: resp.GetTrustDomain(), BundleKey: resp.GetPin(),
+		Root:           string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: resp.GetRoot()})),
+		IssuerLifetime: text.FlagValue(resp.GetIssuerLifetime().AsDuration()), JoinToken: resp.GetJoinToken(),
+		Expires: resp.GetExpires().AsTime(), SharesJWTKeys: resp.GetSharesJwtKeys(),
+	}
+	if i.SharesJWTKeys || cmd.Flags().Changed(shareFlag) {
+		defer printSharing(cmd.ErrOrStderr(), i.Name, i.SharesJWTKeys)
+	}
+	if format == "json" {
+		return process.WriteJSON(out, i)
+	}
+	if _, err := io.WriteString(out, i.values()); err != nil {
+		return fmt.Errorf("writing the values: %w; run the command again", err)
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "Cluster %s may join until %s. Install the chart there with these values, "+
+		"or on a host put joinToken into parent.chancery.joinTokenFile.\n", i.Name, text.Time(i.Expires))
+	return nil
 }
 
 // replaceRoot starts the rotation that ends the stolen issuer. It has no deadline, because the cluster cannot follow it

@@ -40,8 +40,8 @@ func diffCommand() *cobra.Command {
 		Use: "diff OLD NEW [-f FILE...]", Short: "Show requests whose decision differs between two policy sets",
 		Args: cli.TwoArgs,
 		Long: "Evaluates requests from every known peer to every known workload under OLD and under NEW, and prints " +
-			"those whose\n" +
-			"decision differs. OLD and NEW are files or directories, " + cluster + " for the cluster of --kubeconfig, or " + running + " for a\n" +
+			"those whose\ndecision differs. OLD and NEW are files or directories, " + cluster +
+			" for the cluster of --kubeconfig, or " + running + " for a\n" +
 			"running server. Workloads come from both sides and from -f; one that files of both sides define is\n" +
 			"compared with its own labels and annotations on each. Workloads that lose or gain access to Kuma's\n" +
 			"external services are listed too.\n" +

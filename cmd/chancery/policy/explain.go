@@ -51,8 +51,9 @@ func explainCommand() *cobra.Command {
 			"command\nfetches no keys, and missing keys are an error. --claim simulates a validly signed, unexpired " +
 			"token.\n\n" +
 			"Exits with 0 whatever the decision; in scripts, use `chancery policy test`.",
-		Example: "  chancery policy explain -f policies/ -f workloads.yaml --from default/curl --to foo/httpbin:8000 --method GET --path /headers",
-		RunE:    func(cmd *cobra.Command, _ []string) error { return q.run(cmd) },
+		Example: "  chancery policy explain -f policies/ -f workloads.yaml --from default/curl --to foo/httpbin:8000 " +
+			"--method GET --path /headers",
+		RunE: func(cmd *cobra.Command, _ []string) error { return q.run(cmd) },
 	}
 	q.source.Add(cmd)
 	q.chosen.Add(cmd)
@@ -97,7 +98,7 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
-	e, query, one, err := q.query(w, cmd.InOrStdin())
+	question, err := q.question(w, cmd.InOrStdin())
 	if err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
@@ -105,8 +106,8 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 		w.Notes = append(w.Notes, "Linkerd's own default policy and networks were not read; ask the server instead, "+
 			"or give them in --linkerd-config")
 	}
-	x := explain.Decision(explain.Question{To: q.to, Workload: one, Policies: e, Query: query,
-		Token: q.jwt != "" || len(q.claims) > 0, AnyProtocol: !q.request, Parser: w.Parser(), Notes: w.Notes})
+	question.Notes = w.Notes
+	x := explain.Decision(*question)
 	return cli.Print(cmd.OutOrStdout(), q.format, x, func(out io.Writer) { printExplanation(out, x) })
 }
 
@@ -169,41 +170,44 @@ func (q *explainFlags) check(given func(string) bool) error {
 	return nil
 }
 
-// query makes the query, with its token verified.
-func (q *explainFlags) query(
-	w *World, stdin io.Reader,
-) (e *policy.Effective, query policy.Query, one *workloads.Workload, err error) {
+// question returns what the flags ask, with its token verified.
+func (q *explainFlags) question(w *World, stdin io.Reader) (*explain.Question, error) {
 	own, err := w.Own()
 	if err != nil {
-		return
+		return nil, err
 	}
 	name, port, err := workloads.ParsePort(q.to)
 	if err != nil {
-		return nil, query, nil, fmt.Errorf("--to: %w", err)
+		return nil, fmt.Errorf("--to: %w", err)
 	}
-	if one, err = q.chosen.Find(w, name); err != nil {
-		return
+	one, err := q.chosen.Find(w, name)
+	if err != nil {
+		return nil, err
 	}
-	if e, err = w.Effective(one); err != nil {
-		return
+	e, err := w.Effective(one)
+	if err != nil {
+		return nil, err
 	}
-	if query, err = q.call.Query(own, one, port); err != nil {
-		return nil, query, nil, flagError(err)
+	query, err := q.call.Query(own, one, port)
+	if err != nil {
+		return nil, flagError(err)
 	}
 	token, err := q.token(stdin)
 	if err != nil {
-		return
+		return nil, err
 	}
 	if q.request && query.Request == nil {
-		return nil, query, nil, fmt.Errorf("port %d of %s is tcp, which has no requests: ignoring --%s",
+		return nil, fmt.Errorf("port %d of %s is tcp, which has no requests: ignoring --%s",
 			port, one, strings.Join(requestFlags, ", --"))
 	}
 	query, err = assert.Present(e.Set(), query, explain.Claims(q.claims), token, time.Now())
-	if _, keyless := errors.AsType[*assert.KeylessError](err); err != nil && !keyless {
-		err = fmt.Errorf("--jwt: %w", err)
+	if _, keyless := errors.AsType[*assert.KeylessError](err); keyless {
+		return nil, Keyless(err, "--jwks %s=FILE, or simulate a valid token with --claim")
+	} else if err != nil {
+		return nil, fmt.Errorf("--jwt: %w", err)
 	}
-	err = Keyless(err, "--jwks %s=FILE, or simulate a valid token with --claim")
-	return
+	return &explain.Question{To: q.to, Workload: one, Policies: e, Query: query,
+		Token: q.jwt != "" || len(q.claims) > 0, AnyProtocol: !q.request, Parser: w.Parser()}, nil
 }
 
 // flagError replaces the assertion field in an error with the flag of the same name.

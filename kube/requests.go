@@ -101,7 +101,8 @@ func (r *run) open(ctx context.Context, o metav1.ListOptions) (watch.Interface, 
 		fromNow := o
 		fromNow.SendInitialEvents = new(false)
 		fromNow.ResourceVersionMatch = metav1.ResourceVersionMatchNotOlderThan
-		if w, err := r.w.request(r.w.Namespace, fromNow).Watch(ctx); !apierrors.IsInvalid(err) && !apierrors.IsBadRequest(err) {
+		w, err := r.w.request(r.w.Namespace, fromNow).Watch(ctx)
+		if !apierrors.IsInvalid(err) && !apierrors.IsBadRequest(err) {
 			return w, err
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Kind is a kind of object, and the Go type that it is decoded into.
@@ -148,11 +150,7 @@ func (r Reader[T]) Attach(w *Watch) *Watch {
 	w.Put = func(o runtime.Object) { r.Put(o.(*kept[T]).Value) }
 	w.Drop = func(o runtime.Object) { r.Drop(o.(*kept[T]).Value) }
 	w.Replace = func(list []runtime.Object) {
-		all := make([]T, len(list))
-		for i, o := range list {
-			all[i] = o.(*kept[T]).Value
-		}
-		r.Replace(all)
+		r.Replace(collect.Map(list, func(o runtime.Object) T { return o.(*kept[T]).Value }))
 	}
 	return w
 }

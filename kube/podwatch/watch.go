@@ -78,11 +78,7 @@ func New(c Config) *Watch {
 		Put:  func(o runtime.Object) { w.Put(o.(*Pod)) },
 		Drop: func(o runtime.Object) { w.Drop(o.(*Pod)) },
 		Replace: func(list []runtime.Object) {
-			all := make([]*Pod, len(list))
-			for i, o := range list {
-				all[i] = o.(*Pod)
-			}
-			w.Replace(all)
+			w.Replace(collect.Map(list, func(o runtime.Object) *Pod { return o.(*Pod) }))
 		},
 	}
 	w.Need(Needs{})

@@ -136,15 +136,16 @@ func (c *catalog) apply(u notify.Update[*mesh.Resource]) {
 		}
 	}
 	for name, r := range u.Put {
-		if r.Settings != nil {
+		switch a, isPod := mesh.ParsePodKey(name); {
+		case r.Settings != nil:
 			put[name] = &entry{settings: r.Settings}
-		} else if r.Destination != nil {
+		case r.Destination != nil:
 			c.set(name, c.delay(name, r.Current(), now), dirty)
-		} else if a, ok := mesh.ParsePodKey(name); ok && r.Reserved {
+		case isPod && r.Reserved:
 			c.setPod(a, reservedAddress, now)
-		} else if ok {
+		case isPod:
 			c.setPod(a, r.Pod, now)
-		} else if mesh.IsMark(name) {
+		case mesh.IsMark(name):
 			c.setMark(name, true)
 		}
 	}

@@ -99,9 +99,10 @@ func reportingAnswers(chain *listenerv3.FilterChain) *listenerv3.FilterChain {
 func reportingOthers(chain *listenerv3.FilterChain) *listenerv3.FilterChain {
 	young := lasted(reportEvery * 3 / 2)
 	young.GetDurationFilter().Comparison.Op = accesslogv3.ComparisonFilter_LE
+	log := newLog("others", allFilters(onlyTypes(tcpPeriodic), young), agentLog(othersLogName))
 	chain = proto.CloneOf(chain)
 	editChain(chain, func(p *tcpproxyv3.TcpProxy) {
-		p.AccessLog = append(p.AccessLog, newLog("others", allFilters(onlyTypes(tcpPeriodic), young), agentLog(othersLogName)))
+		p.AccessLog = append(p.AccessLog, log)
 	}, nil)
 	return chain
 }

@@ -237,24 +237,32 @@ func (t Traffic) describeService(
 		return nil
 	}
 	if client.Proxy == callpath.Ztunnel && c.whole.wds != nil {
-		from := strings.TrimPrefix(client.Cluster+"/"+client.Namespace+"/"+client.Name, "/")
-		route, err := c.whole.wds.Explain(ctx, from, fmt.Sprint(name, ":", f.Port.Number))
-		if err != nil {
+		if err := t.describeRoute(ctx, f, client, name); err != nil {
 			return err
-		}
-		f.Elsewhere = client.Cluster != ""
-		for _, h := range route.Hops {
-			f.Elsewhere = f.Elsewhere && h.Workload != nil && h.Workload.ClusterId != client.Cluster
-			if h.Waypoint {
-				f.Waypoint = true
-				t.describeWaypoint(ctx, f, name, h)
-			}
-			if h.Error != "" {
-				f.RouteErrors = collect.AppendNew(f.RouteErrors, h.Error)
-			}
 		}
 	}
 	t.describeBackends(ctx, f, client, name, c.describeRemote(f, d, usable))
+	return nil
+}
+
+// describeRoute adds what the client's ztunnel does with its connections to a service.
+func (t Traffic) describeRoute(ctx context.Context, f *callpath.Facts, client party, service registry.Name) error {
+	from := strings.TrimPrefix(client.Cluster+"/"+client.Namespace+"/"+client.Name, "/")
+	route, err := t.Controller.whole.wds.Explain(ctx, from, fmt.Sprint(service, ":", f.Port.Number))
+	if err != nil {
+		return err
+	}
+	f.Elsewhere = client.Cluster != ""
+	for _, h := range route.Hops {
+		f.Elsewhere = f.Elsewhere && h.Workload != nil && h.Workload.ClusterId != client.Cluster
+		if h.Waypoint {
+			f.Waypoint = true
+			t.describeWaypoint(ctx, f, service, h)
+		}
+		if h.Error != "" {
+			f.RouteErrors = collect.AppendNew(f.RouteErrors, h.Error)
+		}
+	}
 	return nil
 }
 

@@ -100,19 +100,14 @@ func (c *Controller) meshDestination(client mesh.Client, host string) (found *me
 	}
 	c.table.eachDestination(func(d *mesh.Destination) {
 		own := strings.HasPrefix(d.Name, client.Namespace+"/")
-		all := slices.Concat(d.Addresses[""], d.Addresses[client.Cluster])
-		if own {
-			all = slices.Concat(all, d.LocalAddresses[""], d.LocalAddresses[client.Cluster])
+		has := func(by map[string][]netip.Addr) bool {
+			return slices.Contains(by[""], ip) || slices.Contains(by[client.Cluster], ip)
 		}
-		has := slices.Contains(all, ip)
-		for _, p := range d.Ports {
-			for _, e := range p.Endpoints {
-				if d.Headless && e.Address == host {
-					has = has || own || !e.Local
-				}
-			}
-		}
-		if has && d.Outside == nil {
+		isEndpoint := func(e mesh.Endpoint) bool { return e.Address == host && (own || !e.Local) }
+		hasEndpoint := func(p mesh.Port) bool { return slices.ContainsFunc(p.Endpoints, isEndpoint) }
+		byAddress := has(d.Addresses) || (own && has(d.LocalAddresses))
+		byEndpoint := d.Headless && slices.ContainsFunc(d.Ports, hasEndpoint)
+		if d.Outside == nil && (byAddress || byEndpoint) {
 			found = d
 		}
 	})

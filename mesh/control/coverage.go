@@ -214,8 +214,8 @@ func plaintextPairs(clients []client) (all []string) {
 				back := enforcement.MTLSTo(x).On(y, 0)
 				// istiod has its own ways to connect its proxies with ztunnel.
 				if there.Outcome == enforcement.NotEnforced && back.Outcome == enforcement.NotEnforced {
-					all = append(all, fmt.Sprintf("between %s and %s, %s", enforcement.Count(x, of[x]), enforcement.Count(y, of[y]),
-						there.Note))
+					all = append(all, fmt.Sprintf("between %s and %s, %s",
+						enforcement.Count(x, of[x]), enforcement.Count(y, of[y]), there.Note))
 				}
 			}
 		}

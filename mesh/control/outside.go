@@ -192,21 +192,23 @@ type outsideBuilder struct {
 	narrowed            bool // it asks to serve other namespaces, and may not
 }
 
-// report records the first finding with each effect. A warning is neither a conflict nor over a limit.
-func (b *outsideBuilder) report(warning bool, effect, format string, args ...any) {
+// severity selects the flags of a finding.
+type severity int
+
+const (
+	asError severity = iota // a conflict, or over a limit
+	asWarning
+	asHarmful // a warning that is also marked harmful
+)
+
+// report records the current entry's first finding with each effect.
+func (b *outsideBuilder) report(as severity, effect, format string, args ...any) {
 	if !b.reported[effect] {
 		f := findingOf(b.entry, fmt.Sprintf(format, args...), effect)
-		f.warning = warning
+		f.warning = as != asError
+		f.harmful = as == asHarmful
 		b.reported[effect] = true
 		b.found = append(b.found, f)
-	}
-}
-
-// reportEffect records a harmful warning.
-func (b *outsideBuilder) reportEffect(effect, format string, args ...any) {
-	if !b.reported[effect] {
-		b.report(true, effect, format, args...)
-		b.found[len(b.found)-1].harmful = true
 	}
 }
 
@@ -241,7 +243,7 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 	b.begin(o)
 	x := *outsideOf(o)
 	if x.Loopback && !b.c.writtenByAdmins(b.entry) {
-		b.reportEffect("it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
+		b.report(asHarmful, "it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
 			"address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
 		return
 	}
@@ -277,7 +279,7 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 		b.reportNarrowed()
 	}
 	if len(x.SANs) > 0 && !b.usesSANs {
-		b.report(true, "proxies check no certificate against them",
+		b.report(asWarning, "proxies check no certificate against them",
 			"spec.subjectAltNames: no DestinationRule without its own names starts TLS")
 	}
 }
@@ -290,11 +292,11 @@ func (b *outsideBuilder) reportNarrowed() {
 	root := b.c.settings.config.RootNamespace
 	switch {
 	case b.startsTLS:
-		b.reportEffect(effect, cause+", whose proxies therefore start no TLS", root)
+		b.report(asHarmful, effect, cause+", whose proxies therefore start no TLS", root)
 	case outsideOf(b.entry).ExportTo != nil:
-		b.reportEffect(effect, cause, root)
+		b.report(asHarmful, effect, cause, root)
 	default:
-		b.report(true, effect, cause, root)
+		b.report(asWarning, effect, cause, root)
 	}
 }
 
@@ -305,14 +307,14 @@ func (b *outsideBuilder) namespaces() []string {
 	to := outsideOf(b.entry).ExportTo
 	switch {
 	case !config.mayOpen(own):
-		b.reportEffect("it opens nothing", "mesh.egressNamespaces does not list the namespace %s", own)
+		b.report(asHarmful, "it opens nothing", "mesh.egressNamespaces does not list the namespace %s", own)
 		return nil
 	case own == config.RootNamespace && to == nil:
 		return []string{""}
 	case own == config.RootNamespace || slices.Equal(to, []string{own}):
 		return to
 	case to != nil && !slices.Contains(to, own):
-		b.reportEffect("it opens nothing", "spec.exportTo: only entries in %s can serve other namespaces",
+		b.report(asHarmful, "it opens nothing", "spec.exportTo: only entries in %s can serve other namespaces",
 			config.RootNamespace)
 		return nil
 	}
@@ -324,7 +326,7 @@ func (b *outsideBuilder) namespaces() []string {
 func (b *outsideBuilder) charge(s scope, cost quota.Cost) bool {
 	fits := b.budget.Take(s, cost)
 	if !fits {
-		b.report(false, "it opens nothing there",
+		b.report(asError, "it opens nothing there",
 			"with it, the entries for %s exceed %d endpoints, or %d bytes of DestinationRules",
 			cmp.Or(s.namespace, "all namespaces"), maxOutsideEndpoints, maxOutsideRuleBytes)
 	}
@@ -336,9 +338,9 @@ func (b *outsideBuilder) taken(host string) bool {
 	const effect = "the entry does not open such hosts and addresses"
 	switch {
 	case b.kumaHosts[host]:
-		b.report(false, effect, "%s belongs to an ExternalService, whose permissions decide", host)
+		b.report(asError, effect, "%s belongs to an ExternalService, whose permissions decide", host)
 	case b.inCluster(host):
-		b.report(false, effect, "%s belongs to a Service or pod", host)
+		b.report(asError, effect, "%s belongs to a Service or pod", host)
 	default:
 		return false
 	}
@@ -442,7 +444,7 @@ func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
 			"cluster the entry must be in "+b.c.settings.config.RootNamespace)
 	}
 	if o.Resolved != "" && o.Host == "" && !o.AsDialed && !o.TakesPort {
-		b.report(true, "add spec.addresses to lead clients there", "without a name, the proxy connects only to the "+
+		b.report(asWarning, "add spec.addresses to lead clients there", "without a name, the proxy connects only to the "+
 			"address that a TCP client dials, and applies no endpoint or targetPort while that passes through")
 	}
 }
@@ -470,7 +472,7 @@ func (at opening) widestIn(all map[opening]*mesh.Destination) *mesh.Destination 
 func (b *outsideBuilder) claim(at opening) bool {
 	first := b.openedFor(at)
 	if first != nil && first.Outside.By != b.entry.Name.String() {
-		b.report(true, "that entry applies", "ServiceEntry %s also opens port %d of %s", first.Outside.By, at.port, at.host)
+		b.report(asWarning, "that entry applies", "ServiceEntry %s also opens port %d of %s", first.Outside.By, at.port, at.host)
 	}
 	return first == nil
 }

@@ -142,7 +142,7 @@ func (b *outsideBuilder) openExternalNames(services []*registry.Object) {
 // takePort gives a destination the refused connections to its port, unless some of its clients have another for them.
 func (b *outsideBuilder) takePort(at opening, d *mesh.Destination) {
 	if first := b.takerOf(at); first != nil {
-		b.reportEffect("that entry gets the refused connections", "ServiceEntry %s also has %s for port %d",
+		b.report(asHarmful, "that entry gets the refused connections", "ServiceEntry %s also has %s for port %d",
 			first.Outside.By, registry.TakesPortsAnnotation, at.port)
 		return
 	}

@@ -148,10 +148,12 @@ func (m *Mesh) add(o *registry.Object, first map[string]any) {
 	value := o.Value
 	if earlier := first[key]; earlier == nil {
 		first[key] = value
-	} else if value = restrictionsOf(value, earlier); value == nil {
-		m.warn(o, "is ignored: an earlier source has one with this name")
-		return
 	} else {
+		value = restrictionsOf(value, earlier)
+		if value == nil {
+			m.warn(o, "is ignored: an earlier source has one with this name")
+			return
+		}
 		m.warn(o, "allows nobody: an earlier source has a different one with this name")
 	}
 	if p, ok := value.(*meshPermission); ok && !m.coversZones(o, p.Zone) {

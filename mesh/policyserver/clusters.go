@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
@@ -98,7 +97,7 @@ func (r *reader) Parse(data []byte, source string) (policy.Object, bool) {
 }
 
 // Put implements watch.Sink.
-func (r *reader) Put(o watch.Read) { r.controller.intake.Put(r.source, ReadObject(o)) }
+func (r *reader) Put(o watch.Read) { r.controller.intake.Put(r.source, o) }
 
 // Drop implements watch.Sink.
 func (r *reader) Drop(ref policy.Ref) { r.controller.intake.Drop(r.source, ref) }
@@ -110,8 +109,7 @@ func (r *reader) Advance(kind, version string, listed bool, apply func()) {
 
 // Replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
 func (r *reader) Replace(kind string, all []watch.Read) {
-	objects := collect.Map(all, func(o watch.Read) ReadObject { return ReadObject(o) })
-	r.controller.intake.Replace(r.source, kind, objects)
+	r.controller.intake.Replace(r.source, kind, all)
 	r.mu.Lock()
 	r.read[kind] = true
 	r.relisted[kind] = true

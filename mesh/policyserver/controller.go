@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/kube/webhook"
 	"github.com/chancery-project/chancery/mesh/linkerd/pods"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -83,7 +84,7 @@ type Controller struct {
 	namespaces  []*namespaceWatch
 	ignored     []*ignoredKind
 	services    *kube.Watch             // nil unless Linkerd proxies are served
-	fileObjects map[string][]ReadObject // by path; owned by followFiles
+	fileObjects map[string][]watch.Read // by path; owned by followFiles
 	readers     []*reader
 	revisions   ResourceVersions
 	reports     func() []hub.PolicyReport
@@ -117,7 +118,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		return nil, nil
 	}
 	d := &Controller{
-		env: env, settings: p, fileObjects: map[string][]ReadObject{},
+		env: env, settings: p, fileObjects: map[string][]watch.Read{},
 		reports: func() []hub.PolicyReport { return nil }, problems: func() []hub.PolicyReport { return nil },
 	}
 	if err := d.openMesh(); err != nil {

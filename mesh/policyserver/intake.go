@@ -8,18 +8,13 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/percluster"
 )
-
-// ReadObject is the current version of one object in a source.
-type ReadObject struct {
-	policy.Object
-	JSON []byte
-}
 
 // Intake passes objects, including invalid ones, from their sources to the attacher. It adds JWT keys as they are
 // fetched, and keeps each object's JSON for export. Its methods are safe for concurrent use.
@@ -38,7 +33,7 @@ type Intake struct {
 
 // tracked is one object of a source. While its latest version is invalid, its last valid one stays in effect.
 type tracked struct {
-	latest   ReadObject
+	latest   watch.Read
 	inEffect objectVersion
 	cost     int // that its quota is charged: for latest and, if that is another version, for inEffect
 	jwt      jwtState
@@ -59,7 +54,7 @@ func newIntake(v *percluster.Views, f *fetch.Fetcher) *Intake {
 }
 
 // Put adds or updates an object.
-func (in *Intake) Put(source string, r ReadObject) {
+func (in *Intake) Put(source string, r watch.Read) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	was := in.source(source)[r.Ref]
@@ -78,7 +73,7 @@ func (in *Intake) Put(source string, r ReadObject) {
 
 // admit stores an object's new version. If its quota refuses that, it removes the object and returns nil. The caller
 // holds mu.
-func (in *Intake) admit(source string, r ReadObject) *tracked {
+func (in *Intake) admit(source string, r watch.Read) *tracked {
 	k := in.track(source, r)
 	in.remove(source, r.Ref)
 	if !in.quotas.admit(source, k) {
@@ -108,10 +103,10 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 }
 
 // Replace replaces all objects of a source, or only those of kind, as Ref.GroupKind names it, if that is not empty.
-func (in *Intake) Replace(source string, kind string, all []ReadObject) {
+func (in *Intake) Replace(source string, kind string, all []watch.Read) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	listed := collect.Set(all, func(r ReadObject) policy.Ref { return r.Ref })
+	listed := collect.Set(all, func(r watch.Read) policy.Ref { return r.Ref })
 	var gone []policy.Ref
 	for ref := range in.source(source) {
 		if !listed[ref] && (kind == "" || ref.GroupKind() == kind) {
@@ -122,7 +117,7 @@ func (in *Intake) Replace(source string, kind string, all []ReadObject) {
 	in.quotas.relisted(source, kind)
 	var news []*tracked
 	for _, r := range all {
-		if was := in.source(source)[r.Ref]; was != nil && was.latest.same(&r) {
+		if was := in.source(source)[r.Ref]; was != nil && sameVersion(&was.latest, &r) {
 			continue
 		}
 		if k := in.admit(source, r); k != nil {
@@ -138,7 +133,7 @@ func (in *Intake) Replace(source string, kind string, all []ReadObject) {
 	in.quotas.reopen()
 }
 
-func (r *ReadObject) same(o *ReadObject) bool {
+func sameVersion(r, o *watch.Read) bool {
 	return r.Resource == o.Resource && r.Source == o.Source && bytes.Equal(r.JSON, o.JSON)
 }
 
@@ -150,7 +145,7 @@ func (in *Intake) source(name string) map[policy.Ref]*tracked {
 }
 
 // track returns the state of an object with a new version. It stores nothing. The caller holds mu.
-func (in *Intake) track(source string, r ReadObject) *tracked {
+func (in *Intake) track(source string, r watch.Read) *tracked {
 	valid := len(r.Errors) == 0
 	k := &tracked{latest: r, jwt: jwtState{lastValid: r.Request}}
 	if in.quotas.counts(source, r.Ref) {
@@ -211,7 +206,7 @@ func (in *Intake) required() map[policy.Ref][]policy.Ref {
 }
 
 // Counted returns the number of objects, and the invalid ones sorted by name.
-func (in *Intake) Counted() (n int, invalid []ReadObject) {
+func (in *Intake) Counted() (n int, invalid []watch.Read) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, objects := range in.objects {
@@ -222,7 +217,7 @@ func (in *Intake) Counted() (n int, invalid []ReadObject) {
 			}
 		}
 	}
-	slices.SortFunc(invalid, func(a, b ReadObject) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
+	slices.SortFunc(invalid, func(a, b watch.Read) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
 	return n, invalid
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/mesh/lastgood"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -63,7 +64,7 @@ func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) po
 		if !slices.Contains(sources, o.From) {
 			return
 		}
-		if read := (ReadObject{Object: parse(o.Object, o.Source), JSON: o.Object}); len(read.Errors) == 0 {
+		if read := (watch.Read{Object: parse(o.Object, o.Source), JSON: o.Object}); len(read.Errors) == 0 {
 			in.Put(o.From, read)
 		}
 	})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
 )
@@ -42,7 +43,7 @@ func (d *Controller) openNamespaces() error {
 }
 
 // read parses a Namespace. Its JSON is nil if it sets no defaults.
-func (w *namespaceWatch) read(o runtime.Object) (name string, r ReadObject) {
+func (w *namespaceWatch) read(o runtime.Object) (name string, r watch.Read) {
 	ns := o.(*corev1.Namespace)
 	r.JSON = linkerd.NamespaceJSON(ns.Name, ns.Annotations)
 	if r.JSON != nil {
@@ -69,7 +70,7 @@ func (w *namespaceWatch) drop(name string) {
 
 func (w *namespaceWatch) replace(list []runtime.Object) {
 	w.known = map[string]string{}
-	var all []ReadObject
+	var all []watch.Read
 	for _, o := range list {
 		if name, r := w.read(o); r.JSON != nil {
 			w.known[name] = string(r.JSON)

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/linkerd"
@@ -77,7 +78,7 @@ func (in *Intake) declareLimits(reg prometheus.Registerer) {
 
 // cost estimates the memory of an object: its JSON, its parsed form, in which each value takes far more than its text,
 // and its compiled form.
-func cost(r *ReadObject) int {
+func cost(r *watch.Read) int {
 	const object, value = 1 << 10, 80
 	n := object + 2*len(r.JSON) + value*bytes.Count(r.JSON, []byte(",")) + attach.Weight(&r.Object)
 	for _, p := range slices.Concat(r.Errors, r.Warnings) {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
@@ -47,11 +48,11 @@ func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 		set, _, _ := a.Subscribe(policy.Workload{Namespace: namespace}).Set()
 		return isClosed(set)
 	}
-	read := func(namespace string, i, values int) ReadObject {
+	read := func(namespace string, i, values int) watch.Read {
 		data := idle(namespace, fmt.Sprint("p", i), values)
-		return ReadObject{Object: parse.Parser{}.ParseJSON(data, "c"), JSON: data}
+		return watch.Read{Object: parse.Parser{}.ParseJSON(data, "c"), JSON: data}
 	}
-	var all []ReadObject
+	var all []watch.Read
 	for i := range maxNamespaceObjects + 200 {
 		all = append(all, read("tenant", i, 0))
 	}
@@ -73,7 +74,7 @@ func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 	if in.Replace("c", kind, all[200:]); closed("tenant") || in.needsList("c") {
 		t.Fatal("the namespace stays closed")
 	}
-	for _, r := range []ReadObject{all[0], read("tenant", 300, 500_000)} { // one more, and an update that is too large
+	for _, r := range []watch.Read{all[0], read("tenant", 300, 500_000)} { // one more, and an update that is too large
 		if in.Put("c", r); !closed("tenant") {
 			t.Error("the namespace stays open")
 		}
@@ -103,10 +104,10 @@ func TestClosureDoesNotDependOnOrder(t *testing.T) {
 		tenant := a.Subscribe(policy.Workload{Namespace: "tenant"})
 		bank := a.Subscribe(policy.Workload{Namespace: "bank"})
 		untouched, _, _ := bank.Set()
-		live := map[policy.Ref]ReadObject{}
+		live := map[policy.Ref]watch.Read{}
 		for step := range 60 {
 			data := idle("tenant", fmt.Sprint("p", random.IntN(9)), random.IntN(100))
-			r := ReadObject{Object: parse.Parser{}.ParseJSON(data, "c"), JSON: data}
+			r := watch.Read{Object: parse.Parser{}.ParseJSON(data, "c"), JSON: data}
 			if random.IntN(5) < 2 {
 				delete(live, r.Ref)
 				in.Drop("c", r.Ref)

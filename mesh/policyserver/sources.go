@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/parse"
@@ -84,13 +85,13 @@ func (d *Controller) takeFile(path string, data []byte) error {
 		}
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	var all []ReadObject
+	var all []watch.Read
 	for _, doc := range docs {
 		hasKind := doc.Kind != "" || (doc.APIVersion == "" && registry.Typed(doc).Kind != "")
 		if hasKind && !parse.Known(doc) {
 			continue // such as a Deployment in the same file
 		}
-		r := ReadObject{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
+		r := watch.Read{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
 		if r.Ref.Kind == "" || r.Ref.Name == "" {
 			why := policy.Problem{Message: "kind or name is missing"}
 			if len(r.Errors) > 0 {
@@ -108,7 +109,7 @@ func (d *Controller) takeFile(path string, data []byte) error {
 func (d *Controller) fileGone(path string) { delete(d.fileObjects, path) }
 
 // joined returns the objects of all files, and records and drops duplicates.
-func (d *Controller) joined() (all []ReadObject) {
+func (d *Controller) joined() (all []watch.Read) {
 	first := map[policy.Ref]string{}
 	var duplicates []string
 	for _, path := range slices.Sorted(maps.Keys(d.fileObjects)) {

@@ -255,11 +255,7 @@ func (s *Service) cluster(name string) (string, ClusterConfig, *Denial) {
 		return name, c, nil
 	}
 	return "", ClusterConfig{}, unauthenticated(ReasonCluster, "clusterid %.80q is not configured; known clusters: %v",
-		name, s.clusterNames())
-}
-
-func (s *Service) clusterNames() []string {
-	return slices.Sorted(maps.Keys(s.clusters))
+		name, slices.Sorted(maps.Keys(s.clusters)))
 }
 
 // byCertificate accepts a valid SVID from this CA to renew the same identity, as long as its last token is recent

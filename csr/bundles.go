@@ -16,16 +16,18 @@ import (
 
 // EncodeRoots returns the wire form of a bundle and its migration bundles.
 func EncodeRoots(b *trust.Bundle) *chanceryv1.Bundle {
-	m := &chanceryv1.Bundle{TrustDomain: b.Domain().String(), Generation: b.Generation(), Roots: rawCertificates(b)}
-	m.FollowedRoots = collect.Map(b.Followed(), func(root *x509.Certificate) []byte { return root.Raw })
+	m := &chanceryv1.Bundle{TrustDomain: b.Domain().String(), Generation: b.Generation()}
+	m.Roots = rawCertificates(b.Roots())
+	m.FollowedRoots = rawCertificates(b.Followed())
 	for _, k := range b.MigrationBundles() {
-		m.Kin = append(m.Kin, &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: rawCertificates(k)})
+		roots := &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: rawCertificates(k.Roots())}
+		m.Kin = append(m.Kin, roots)
 	}
 	return m
 }
 
-func rawCertificates(b *trust.Bundle) [][]byte {
-	return collect.Map(b.Roots(), func(x *x509.Certificate) []byte { return x.Raw })
+func rawCertificates(certs []*x509.Certificate) [][]byte {
+	return collect.Map(certs, func(x *x509.Certificate) []byte { return x.Raw })
 }
 
 // BundleSource supplies the bundle and its signer. *distribute.BundleSource implements it.
@@ -52,9 +54,8 @@ type signedBundle struct {
 	message *chanceryv1.SignedBundle
 }
 
-// covers reports whether the message has a bundle's generation and roots.
-func (s *signedBundle) covers(b *trust.Bundle) bool {
-	return s.bundle == b || (s.bundle.Generation() == b.Generation() && s.bundle.SameRoots(b))
+func sameGenerationAndRoots(a, b *trust.Bundle) bool {
+	return a == b || (a.Generation() == b.Generation() && a.SameRoots(b))
 }
 
 // NewBundles returns bundles that have not been signed yet.
@@ -73,7 +74,8 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	}
 	history := s.source.KeyHistory()
 	was := s.last.Load()
-	if was != nil && was.by == by && bytes.Equal(was.message.GetKeyHistory(), history) && was.covers(b) {
+	sameKey := was != nil && was.by == by && bytes.Equal(was.message.GetKeyHistory(), history)
+	if sameKey && sameGenerationAndRoots(was.bundle, b) {
 		return was.message, nil
 	}
 	roots := EncodeRoots(b)

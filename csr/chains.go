@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -34,7 +35,7 @@ func (c *ChainCache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 	}
 	r := &Chains{issuer: i, ski: i.SKI(), calls: l.Calls(i.SKI(), i.Bundle().Generation()),
 		bundle: EncodeRoots(i.Bundle())}
-	r.der = collect.Map(i.Chain(), func(x *x509.Certificate) []byte { return x.Raw })
+	r.der = rawCertificates(i.Chain())
 	chain, roots := i.ChainAndRoots()
 	r.pem = collect.Map(chain, func(x *x509.Certificate) string { return string(trust.EncodeCertificates(x)) })
 	r.pem = append(r.pem, string(trust.EncodeCertificates(roots...)))

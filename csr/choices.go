@@ -26,8 +26,8 @@ type choosingCluster interface {
 
 // addChoices applies a pod's annotations to its grant, and checks the chosen key type. It returns the lifetime to
 // issue. A pod's own lifetime replaces the requested one, which is its agent's setting for all pods.
-func (s *Service) addChoices(ctx context.Context, c caller, a certRequest, g *grant) (time.Duration, *Denial) {
-	chosen, d := s.podChoices(ctx, c, a, g)
+func (s *Service) addChoices(ctx context.Context, c caller, r certRequest, g *grant) (time.Duration, *Denial) {
+	chosen, d := s.podChoices(ctx, c, r, g)
 	if d != nil {
 		return 0, d
 	}
@@ -42,19 +42,19 @@ func (s *Service) addChoices(ctx context.Context, c caller, a certRequest, g *gr
 	if err != nil {
 		return 0, &Denial{Code: codes.PermissionDenied, Reason: reasonChoice, Detail: fmt.Sprintf("%s: %v", g.id, err)}
 	}
-	return g.terms.lifetime(cmp.Or(ttl, a.lifetime)), nil
+	return g.terms.lifetime(cmp.Or(ttl, r.lifetime)), nil
 }
 
 // podChoices returns the annotations of the pod that a grant is bound to, if any.
-func (s *Service) podChoices(ctx context.Context, c caller, a certRequest, g *grant) (names.PodAnnotations, *Denial) {
+func (s *Service) podChoices(ctx context.Context, c caller, r certRequest, g *grant) (names.PodAnnotations, *Denial) {
 	ofPod := c.Machine == "" && g.att != nil && len(g.att.PodHash) > 0
 	cluster, knows := s.clusters[c.Cluster].Cluster.(choosingCluster)
-	if !ofPod || !knows || a.linkerd != nil {
+	if !ofPod || !knows || r.linkerd != nil {
 		return names.PodAnnotations{}, nil
 	}
 	namespace := c.Namespace
 	name := c.PodName
-	if a.pod != "" {
+	if r.pod != "" {
 		namespace, _, _ = cmp.Or(g.account, g.id).Workload()
 		name = ""
 	}

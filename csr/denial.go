@@ -5,9 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/protoadapt"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
@@ -15,9 +19,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// errorDomain is the ErrorInfo domain of denial reasons.
+const errorDomain = "chancery"
+
+func denied(code codes.Code, reason, format string, args ...any) *Denial {
+	return &Denial{Code: code, Reason: reason, Detail: fmt.Sprintf(format, args...)}
+}
+
 func revoked(id trust.ID) *Denial {
-	return &Denial{Code: codes.PermissionDenied, Reason: ReasonRevoked, Detail: fmt.Sprintf(
-		"%s is revoked; it gets no certificate until an admin restores it", id)}
+	return denied(codes.PermissionDenied, ReasonRevoked,
+		"%s is revoked; it gets no certificate until an admin restores it", id)
 }
 
 // refusal maps the errors of package ca.
@@ -68,6 +79,16 @@ func (s *Service) denied(c caller, asked string, d *Denial) {
 		"remote", who.Remote, "spiffe_id", who.SPIFFEID, "asked", shorten(asked))
 }
 
+// finish counts a call that began at start. If the call is denied, finish logs that, and returns the caller's error.
+func (s *Service) finish(api string, c caller, asked string, d *Denial, start time.Time) error {
+	s.metrics.observe(api, c.Method, outcome(d), time.Since(start))
+	if d == nil {
+		return nil
+	}
+	s.denied(c, asked, d)
+	return d.status(d.message(c))
+}
+
 // shorten bounds text that came from the network before it goes into a log.
 func shorten(s string) string { return text.Shorten(s, 500) }
 
@@ -81,7 +102,11 @@ func outcome(d *Denial) string {
 
 // status returns the gRPC status of a denial, with the message, the stable reason and the retry hint.
 func (d *Denial) status(message string) error {
-	st, err := status.New(d.Code, message).WithDetails(d.details()...)
+	details := []protoadapt.MessageV1{&errdetails.ErrorInfo{Reason: d.Reason, Domain: errorDomain}}
+	if d.RetryAfter > 0 {
+		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(d.RetryAfter)})
+	}
+	st, err := status.New(d.Code, message).WithDetails(details...)
 	if err != nil { // only for code OK, which no denial has
 		return status.Error(d.Code, message)
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -83,7 +82,8 @@ func (c DownstreamConfig) grant(who Caller) (DownstreamGrant, *Denial) {
 	grant, ok := c.Grants[who.ID.WithDomain(c.Domain)] // a migration does not change the caller's grant
 	switch {
 	case who.Method == MethodJoined:
-		if grant = (DownstreamGrant{MaxLifetime: c.Joined.MaxLifetime(who.Cluster)}); grant.MaxLifetime <= 0 {
+		grant = DownstreamGrant{MaxLifetime: c.Joined.MaxLifetime(who.Cluster)}
+		if grant.MaxLifetime <= 0 {
 			return grant, denied(codes.PermissionDenied, ReasonIdentity, "cluster %s has been removed", who.Cluster)
 		}
 	case !ok:
@@ -132,13 +132,7 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	case err != nil:
 		return nil, denied(codes.Internal, ReasonInternal, "%v", err)
 	}
-	resp := new(chanceryv1.SignIssuerResponse)
-	resp.Chain = collect.Map(chain, func(x *x509.Certificate) []byte { return x.Raw })
-	return resp, nil
-}
-
-func denied(code codes.Code, reason, format string, args ...any) *Denial {
-	return &Denial{Code: code, Reason: reason, Detail: fmt.Sprintf(format, args...)}
+	return &chanceryv1.SignIssuerResponse{Chain: rawCertificates(chain)}, nil
 }
 
 // issuerLifetime clamps the requested lifetime to the grant. An overflowing value is an error.

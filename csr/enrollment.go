@@ -50,12 +50,7 @@ func (s *Service) EnrollmentService(
 			caller: caller{remote: remoteOf(ctx), Caller: Caller{Method: MethodEnroll, Cluster: MachineCluster}},
 		}
 		resp, d := handle(ctx, call)
-		s.metrics.observe(apiEnroll, MethodEnroll, outcome(d), time.Since(start))
-		if d != nil {
-			s.denied(call.caller, call.caller.ID.String(), d)
-			return nil, d.status(d.message(call.caller))
-		}
-		return resp, nil
+		return resp, s.finish(apiEnroll, call.caller, call.caller.ID.String(), d, start)
 	}
 	return &grpc.ServiceDesc{
 		ServiceName: enrollmentService, Metadata: "chancery_machines.proto", HandlerType: (*any)(nil),

@@ -34,8 +34,10 @@ func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*t
 	by *trust.BundleSigner) (*chanceryv1.SignedFederation, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	sorted := slices.SortedFunc(slices.Values(bundles), func(a, b *trust.Bundle) int { return strings.Compare(a.Domain().String(), b.Domain().String()) })
-	same := slices.EqualFunc(sorted, f.bundles, func(a, b *trust.Bundle) bool { return a.SameRoots(b) && a.Generation() == b.Generation() })
+	sorted := slices.SortedFunc(slices.Values(bundles), func(a, b *trust.Bundle) int {
+		return strings.Compare(a.Domain().String(), b.Domain().String())
+	})
+	same := slices.EqualFunc(sorted, f.bundles, sameGenerationAndRoots)
 	if f.message != nil && same && own == f.own && by == f.by && version <= f.looked+1 {
 		f.looked = max(f.looked, version)
 		return f.message, nil
@@ -45,8 +47,9 @@ func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*t
 	}
 	m := &chanceryv1.Federation{TrustDomain: own.String(), Version: version}
 	for _, b := range sorted {
-		m.Bundles = append(m.Bundles, &chanceryv1.ForeignBundle{TrustDomain: b.Domain().String(), Sequence: b.Generation(),
-			Roots: rawCertificates(b)})
+		m.Bundles = append(m.Bundles, &chanceryv1.ForeignBundle{
+			TrustDomain: b.Domain().String(), Sequence: b.Generation(), Roots: rawCertificates(b.Roots()),
+		})
 	}
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {

@@ -24,28 +24,25 @@ type grant struct {
 // identity returns the ID to issue, its issuer and its attestation: the caller's own or, for a node agent, that of a
 // pod on its node (ImpersonatedIdentity). The caller's own identity is issued in the trust domain that the migration
 // plan assigns. One requested by name, over Istio's API or by a node agent, is issued exactly or not at all.
-func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, a certRequest) (grant, *Denial) {
-	if c.Machine == "" && a.pod != "" && a.registration == syncwire.PodRegistration {
-		return s.podRegistration(ctx, call, c, a)
+func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
+	if c.Machine == "" && r.pod != "" && r.registration == syncwire.PodRegistration {
+		return s.podRegistration(ctx, call, c, r)
 	}
-	if c.Machine != "" || a.registration != "" {
-		return s.registeredIdentity(call, c, a)
+	if c.Machine != "" || r.registration != "" {
+		return s.registeredIdentity(call, c, r)
 	}
-	if a.identity == "" && a.pod == "" {
+	if r.identity == "" && r.pod == "" {
 		return planned(call, c.ID, &c.attestation)
 	}
-	id, err := trust.ParseID(a.identity)
-	if err == nil {
-		err = call.Check(id)
-	}
+	id, err := call.ParseID(r.identity)
 	if err != nil {
 		return grant{}, notAllowed("%v", err)
 	}
-	if a.pod != "" {
-		return s.podIdentity(ctx, call, c, id, a.pod)
+	if r.pod != "" {
+		return s.podIdentity(ctx, call, c, id, r.pod)
 	}
 	if id.Path() == c.ID.Path() {
-		if a.api == apiNative {
+		if r.api == apiNative {
 			return planned(call, id, &c.attestation)
 		}
 		return exactly(call, id, &c.attestation)

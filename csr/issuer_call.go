@@ -90,12 +90,13 @@ func (c *IssuerCall) of(i *ca.Issuer) *Chains {
 	return c.first
 }
 
-// Check returns an error if an identity is not in a current or former trust domain of this CA.
-func (c *IssuerCall) Check(id trust.ID) error {
-	if c.pair.Has(id.Domain()) {
-		return nil
+// ParseID parses an identity, which must be in a current or former trust domain of this CA.
+func (c *IssuerCall) ParseID(name string) (trust.ID, error) {
+	id, err := trust.ParseID(name)
+	if err != nil || c.pair.Has(id.Domain()) {
+		return id, err
 	}
-	return fmt.Errorf("%s is not in trust domain %s", id, strings.Join(c.names(), " or "))
+	return id, fmt.Errorf("%s is not in trust domain %s", id, strings.Join(c.names(), " or "))
 }
 
 func (c *IssuerCall) names() []string {

@@ -73,12 +73,7 @@ func (s *Service) JWTService(keys JWTKeySource) *grpc.ServiceDesc {
 			}
 			resp, d = s.issueJWT(ctx, call, c, keys, r)
 		}
-		s.metrics.observe(apiJWT, c.Method, outcome(d), time.Since(start))
-		if d != nil {
-			s.denied(c, r.GetSpiffeId(), d)
-			return nil, d.status(d.message(c))
-		}
-		return resp, nil
+		return resp, s.finish(apiJWT, c, r.GetSpiffeId(), d, start)
 	}
 	desc := &chanceryv1.JWTIssuance_ServiceDesc
 	return &grpc.ServiceDesc{

@@ -104,11 +104,6 @@ func (s *Service) Method(
 		if d == nil {
 			resp, d = handle(ctx, Call{c.Caller, c.requester(), readAndAdmit})
 		}
-		s.metrics.observe(api, c.Method, outcome(d), time.Since(start))
-		if d != nil {
-			s.denied(c, "", d)
-			return nil, d.status(d.message(c))
-		}
-		return resp, nil
+		return resp, s.finish(api, c, "", d, start)
 	})
 }

@@ -28,13 +28,8 @@ func (s *Service) nativeService() *grpc.ServiceDesc {
 		ServiceName: chanceryv1.Issuance_ServiceDesc.ServiceName, Metadata: chanceryv1.Issuance_ServiceDesc.Metadata,
 		HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{
 			method("Issue", s.issueBatch),
-			{StreamName: "Sync", ServerStreams: true, ClientStreams: true,
-				Handler: func(_ any, g grpc.ServerStream) error {
-					return s.sync(g)
-				}},
-			{StreamName: "GetBundle", ServerStreams: true, Handler: func(_ any, g grpc.ServerStream) error {
-				return s.getBundle(g)
-			}},
+			{StreamName: "Sync", ServerStreams: true, ClientStreams: true, Handler: s.sync},
+			{StreamName: "GetBundle", ServerStreams: true, Handler: s.getBundle},
 		},
 	}
 }
@@ -43,7 +38,7 @@ func (s *Service) nativeService() *grpc.ServiceDesc {
 const retrySync = 30 * time.Second
 
 // sync serves one agent's stream, even if its identity is revoked. It reads nothing from an unauthenticated caller.
-func (s *Service) sync(g grpc.ServerStream) error {
+func (s *Service) sync(_ any, g grpc.ServerStream) error {
 	call, err := s.openSync(g)
 	if err != nil {
 		return err
@@ -71,7 +66,7 @@ func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 	start := time.Now()
 	c, d := s.authenticateApart(g.Context())
 	if d != nil {
-		return nil, s.refuse(c, d, start)
+		return nil, s.finish(apiNative, c, "", d, start)
 	}
 	access := &syncAccess{s, c}
 	call := &syncCall{
@@ -81,7 +76,9 @@ func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 			Origin: s.origin(c, s.isNodeAgent(c)),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		},
-		refuseBusy: func(err error) error { return s.refuse(access.caller, busy(retrySync, err.Error()), start) },
+		refuseBusy: func(err error) error {
+			return s.finish(apiNative, access.caller, "", busy(retrySync, err.Error()), start)
+		},
 	}
 	call.stream, call.release = s.untilCutOff(c, g)
 	return call, nil
@@ -90,7 +87,7 @@ func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 // getBundle needs no authentication, and works even when nothing can be issued: an agent that missed a root rotation
 // cannot verify the server, presents no credentials, and relies on the bundle's signature. The request is not read, and
 // methodLimits bounds the calls.
-func (s *Service) getBundle(g grpc.ServerStream) error {
+func (s *Service) getBundle(_ any, g grpc.ServerStream) error {
 	m, err := s.bundles.Newest()
 	if err != nil {
 		d := notReady(err)
@@ -146,7 +143,7 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 	call := &nativeCall{read: read}
 	b, results, err := s.issue(ctx, call)
 	if d, denied := err.(*Denial); denied {
-		return nil, s.refuse(b.caller, d, start)
+		return nil, s.finish(apiNative, b.caller, "", d, start)
 	} else if err != nil {
 		return nil, err
 	}
@@ -166,12 +163,6 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 		}
 	}
 	return resp, nil
-}
-
-func (s *Service) refuse(c caller, d *Denial, start time.Time) error {
-	s.metrics.observe(apiNative, c.Method, outcome(d), time.Since(start))
-	s.denied(c, "", d)
-	return d.status(d.message(c))
 }
 
 func (b *batch) encode(x *result) *chanceryv1.Result {

@@ -48,9 +48,7 @@ func (s *Service) checkedStream(
 			d = check(c)
 		}
 		if d != nil {
-			s.metrics.observe(api, c.Method, outcome(d), time.Since(start))
-			s.denied(c, "", d)
-			return d.status(d.message(c))
+			return s.finish(api, c, "", d, start)
 		}
 		ctx, cancel := context.WithCancelCause(stream.Context())
 		defer cancel(nil)

@@ -31,9 +31,9 @@ type RefusedRequest struct {
 	Denial    *Denial
 }
 
-func (s *Service) observeIssued(c caller, g grant, a certRequest, leaf evidence.Leaf) {
+func (s *Service) observeIssued(c caller, g grant, r certRequest, leaf evidence.Leaf) {
 	if s.observer != nil {
-		s.observer.IssuedToAgent(AgentCertificate{c.Caller, g.id, leaf, g.att.PodHash, a.pod != ""})
+		s.observer.IssuedToAgent(AgentCertificate{c.Caller, g.id, leaf, g.att.PodHash, r.pod != ""})
 	}
 }
 

@@ -15,11 +15,8 @@ type registeringCluster interface {
 
 // podRegistration authorizes a node agent's request for one of a pod's registrations. The agent must also be entitled
 // to the pod's service account, and that must not be revoked.
-func (s *Service) podRegistration(ctx context.Context, call *IssuerCall, c caller, a certRequest) (grant, *Denial) {
-	id, err := trust.ParseID(a.identity)
-	if err == nil {
-		err = call.Check(id)
-	}
+func (s *Service) podRegistration(ctx context.Context, call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
+	id, err := call.ParseID(r.identity)
 	if err != nil {
 		return grant{}, notAllowed("%v", err)
 	}
@@ -27,7 +24,7 @@ func (s *Service) podRegistration(ctx context.Context, call *IssuerCall, c calle
 	if !ok {
 		return grant{}, &Denial{Code: codes.PermissionDenied, Reason: ReasonNoPodWatch, Detail: noNodeAgents}
 	}
-	namespace, name, terms, err := cluster.PodRegistration(c.Caller, a.pod, id.Path())
+	namespace, name, terms, err := cluster.PodRegistration(c.Caller, r.pod, id.Path())
 	if err != nil {
 		return grant{}, asDenial(err)
 	}
@@ -35,7 +32,7 @@ func (s *Service) podRegistration(ctx context.Context, call *IssuerCall, c calle
 	if err != nil {
 		return grant{}, notAllowed("%v", err)
 	}
-	own, d := s.podIdentity(ctx, call, c, account, a.pod)
+	own, d := s.podIdentity(ctx, call, c, account, r.pod)
 	if d == nil {
 		d = s.notRevoked(account, nil)
 	}

@@ -11,14 +11,14 @@ import (
 )
 
 // issued records a certificate before it is delivered.
-func (s *Service) issued(ctx context.Context, c caller, g grant, a certRequest, cert *ca.Certificate) {
+func (s *Service) issued(ctx context.Context, c caller, g grant, r certRequest, cert *ca.Certificate) {
 	s.sampler.Offer(cert)
-	s.agents.Issued(a.api, g.id.String(), cert.NotAfter)
-	if a.trial { // no gate may wait for it
+	s.agents.Issued(r.api, g.id.String(), cert.NotAfter)
+	if r.trial { // no gate may wait for it
 		s.logger.Info("issued a trial certificate", "spiffe_id", g.id.String(), "issuer", g.by.Issuer().SKI())
 		return
 	}
-	s.recordIssued(ctx, c, g, a, g.by.Leaf(cert))
+	s.recordIssued(ctx, c, g, r, g.by.Leaf(cert))
 }
 
 // reserve announces the certificate's lifetime to the other replicas. If that fails, it returns an issuer that limits
@@ -34,10 +34,10 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 }
 
 // recordIssued tells the ledger who was issued a certificate.
-func (s *Service) recordIssued(ctx context.Context, c caller, g grant, a certRequest, leaf evidence.Leaf) {
-	if len(a.agent) > 0 {
-		s.ledger.ToAgentFrom(c.ID.String(), a.agent, c.attestation.PodHash, s.origin(c, a.pod != ""), leaf)
-		s.observeIssued(c, g, a, leaf)
+func (s *Service) recordIssued(ctx context.Context, c caller, g grant, r certRequest, leaf evidence.Leaf) {
+	if len(r.agent) > 0 {
+		s.ledger.ToAgentFrom(c.ID.String(), r.agent, c.attestation.PodHash, s.origin(c, r.pod != ""), leaf)
+		s.observeIssued(c, g, r, leaf)
 		return
 	}
 	if closeIfRetired(ctx, g.by.Issuer().Bundle()) {
@@ -45,9 +45,9 @@ func (s *Service) recordIssued(ctx context.Context, c caller, g grant, a certReq
 	}
 	who := c.client(g.id.String(), g.exact)
 	who.NodeKey = s.nodeKey(c)
-	who.API = a.api
+	who.API = r.api
 	who.CallerPod = c.pod()
-	if a.linkerd != nil {
+	if r.linkerd != nil {
 		// the response has no roots
 		who.FixedRoots = true
 		who.PodName = c.PodName

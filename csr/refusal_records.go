@@ -7,6 +7,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -47,10 +48,7 @@ type RefusalCounts struct {
 func (c *RefusalCounts) Add(log *audit.Log, reason, from string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.byReason == nil {
-		c.byReason = map[string]int{}
-	}
-	c.byReason[reason]++
+	c.byReason = collect.Put(c.byReason, reason, c.byReason[reason]+1)
 	if c.byReason[reason] > 1 {
 		return
 	}

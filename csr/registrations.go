@@ -27,17 +27,17 @@ type Registrations interface {
 
 // registeredIdentity authorizes every request of a machine, and every request that names a registration. The identity
 // follows a migration's plan. Revoking a machine's own identity also stops it from obtaining those of its workloads.
-func (s *Service) registeredIdentity(call *IssuerCall, c caller, a certRequest) (g grant, d *Denial) {
+func (s *Service) registeredIdentity(call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
 	switch {
 	case c.Machine == "" || s.registrations == nil:
 		return grant{}, notAllowed("%s is not an enrolled machine, so it cannot request a registration", c.ID)
-	case a.pod != "":
+	case r.pod != "":
 		return grant{}, notAllowed("machine %s cannot request the identity of a pod", c.Machine)
 	}
 	if d := s.notRevoked(c.ID, nil); d != nil {
 		return grant{}, d
 	}
-	registration := cmp.Or(a.registration, MachineRegistration)
+	registration := cmp.Or(r.registration, MachineRegistration)
 	id, ok := s.registrations.Identity(c.Machine, c.MachineUID, registration)
 	var terms Terms
 	if source, has := s.registrations.(TermsSource); has && ok {
@@ -50,27 +50,24 @@ func (s *Service) registeredIdentity(call *IssuerCall, c caller, a certRequest) 
 			RetryAfter: defaultRetry, // the agent may have it from a replica with a newer document
 		}
 	}
-	g, d = registeredAs(call, c, a, id)
+	g, d := registeredAs(call, c, r, id)
 	g.terms = terms
 	return g, d
 }
 
 // registeredAs grants a registration's ID, in the form that the request names.
-func registeredAs(call *IssuerCall, c caller, a certRequest, id trust.ID) (grant, *Denial) {
-	if a.identity == "" {
+func registeredAs(call *IssuerCall, c caller, r certRequest, id trust.ID) (grant, *Denial) {
+	if r.identity == "" {
 		return planned(call, id, &c.attestation)
 	}
-	asked, err := trust.ParseID(a.identity)
-	if err == nil {
-		err = call.Check(asked)
-	}
+	asked, err := call.ParseID(r.identity)
 	switch {
 	case err != nil:
 		return grant{}, notAllowed("%v", err)
 	case asked.Path() != id.Path():
-		return grant{}, notAllowed("registration %s grants %s, not %s", cmp.Or(a.registration, MachineRegistration),
+		return grant{}, notAllowed("registration %s grants %s, not %s", cmp.Or(r.registration, MachineRegistration),
 			id, asked)
-	case a.api == hub.Istio:
+	case r.api == hub.Istio:
 		return exactly(call, asked, &c.attestation)
 	}
 	return planned(call, id, &c.attestation)

@@ -101,7 +101,7 @@ func checkNames(req *pkcs10.Request, id trust.ID, says func(name string) bool) e
 // empty fragment and the scheme's case from URIs.
 func onlyURI(value []byte, id trust.ID, says func(name string) bool) error {
 	der := cryptobyte.String(value)
-	names := cryptobyte.String(nil)
+	var names cryptobyte.String
 	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
 		return fmt.Errorf("cannot parse the CSR's subject alternative names")
 	}

@@ -17,9 +17,9 @@ const (
 
 // chooseIssuer changes the issuer of a grant in the two cases that depend on the request: a trial certificate comes
 // from the successor, and an identity that has not moved stays with the predecessor while failures hold a rotation.
-func (s *Service) chooseIssuer(ctx context.Context, call *IssuerCall, a certRequest, g *grant) *Denial {
+func (s *Service) chooseIssuer(ctx context.Context, call *IssuerCall, r certRequest, g *grant) *Denial {
 	switch {
-	case a.trial:
+	case r.trial:
 		successor, err := call.pair.Trial(ctx)
 		if err != nil {
 			return notReady(err)
@@ -28,7 +28,7 @@ func (s *Service) chooseIssuer(ctx context.Context, call *IssuerCall, a certRequ
 			return &Denial{Code: codes.FailedPrecondition, Reason: reasonNoTrial, Detail: "no successor is waiting"}
 		}
 		g.by = s.chains.trial.Of(successor, s.ledger)
-	case call.held == nil || call.pair.Moved(hex.EncodeToString(a.replaces)):
+	case call.held == nil || call.pair.Moved(hex.EncodeToString(r.replaces)):
 		return nil
 	case g.exact && g.id.Domain() != call.held.Issuer().Domain():
 		return nil

@@ -47,10 +47,8 @@ func (t *Tally) Add(outcome string) {
 	}
 	s := int64(time.Since(t.begun) / time.Second)
 	c.total++
-	c.seconds.slot(s)
-	c.seconds.slots[s%slots]++
-	c.minutes.slot(s / 60)
-	c.minutes.slots[s/60%slots]++
+	c.seconds.add(s)
+	c.minutes.add(s / 60)
 }
 
 // Counts returns the counts of all outcomes so far.
@@ -65,8 +63,13 @@ func (t *Tally) Counts() map[string]TallyCount {
 	return out
 }
 
-// slot clears the slots of the time units that have passed since the newest.
-func (w *tallyWindow) slot(now int64) {
+func (w *tallyWindow) add(now int64) {
+	w.advance(now)
+	w.slots[now%slots]++
+}
+
+// advance clears the slots of the time units that have passed since the newest.
+func (w *tallyWindow) advance(now int64) {
 	for u := max(w.newest+1, now-slots+1); u <= now; u++ {
 		w.slots[u%slots] = 0
 	}
@@ -74,7 +77,7 @@ func (w *tallyWindow) slot(now int64) {
 }
 
 func (w *tallyWindow) sum(now int64) (n uint64) {
-	w.slot(now)
+	w.advance(now)
 	for _, c := range w.slots {
 		n += c
 	}

@@ -176,42 +176,39 @@ func (a *Admission) maxWaitFor(ctx context.Context) time.Duration {
 }
 
 func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
-	dueWithoutSVID := a.maxWaitFor(ctx)
-	timer := time.NewTimer(dueWithoutSVID)
+	maxWait := a.maxWaitFor(ctx)
+	timer := time.NewTimer(maxWait)
 	defer timer.Stop()
-	told := false
-	mine := false
-	late := false
+	var evicted, timedOut bool
 	select {
-	case mine = <-item.Value:
-		told = true
+	case admitted := <-item.Value:
+		if admitted {
+			return nil
+		}
+		evicted = true
 	case <-timer.C:
-		late = true
+		timedOut = true
 	case <-ctx.Done():
 	}
-	if mine {
-		return nil
-	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !told {
-		select {
-		case mine = <-item.Value: // at the same moment
-			told = true
-		default:
+	select {
+	case admitted := <-item.Value: // at the same moment
+		if admitted {
+			return nil
 		}
+		evicted = true
+	default:
 	}
-	switch {
-	case mine:
-		return nil
-	case told:
+	if evicted {
 		return a.full()
 	}
 	// Remove a canceled request now. The next free slot may be a long time away if the audit log's disk hangs.
 	a.waiting.Remove(item)
 	a.queued--
-	if late {
-		return a.busy(fmt.Sprintf("no slot became free within %s", dueWithoutSVID.Round(time.Millisecond)))
+	if timedOut {
+		return a.busy(fmt.Sprintf("no slot became free within %s", maxWait.Round(time.Millisecond)))
 	}
 	return ctx.Err()
 }

@@ -177,14 +177,11 @@ func (l *level[T]) entry(key string) *entry[T] {
 	if e := l.byKey[key]; e != nil {
 		return e
 	}
-	if l.byKey == nil {
-		l.byKey = map[string]*entry[T]{}
-	}
 	e := &entry[T]{key: key, round: l.round, heapIndex: -1}
 	if _, over := l.served[key]; over {
 		e.round++
 	}
-	l.byKey[key] = e
+	l.byKey = collect.Put(l.byKey, key, e)
 	return e
 }
 

@@ -188,7 +188,5 @@ func (cs *Clusters) Others(field string, names []string, first Config) (all []Co
 
 // Besides returns the clusters with API server access, except one.
 func (cs *Clusters) Besides(one Config) []Config {
-	return slices.DeleteFunc(slices.Clone(cs.configs), func(c Config) bool {
-		return c.Name == one.Name || !c.readable()
-	})
+	return collect.Filter(cs.configs, func(c Config) bool { return c.Name != one.Name && c.readable() })
 }

@@ -14,6 +14,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
@@ -167,18 +168,12 @@ func (c *cluster) updateServices(objects []runtime.Object, deleted, all bool) {
 	differs := all
 	for _, item := range objects {
 		s := item.(*object)
-		byName := c.services[s.Namespace]
-		if byName == nil {
-			byName = map[string]*object{}
-			c.services[s.Namespace] = byName
-		}
-		old := byName[s.Name]
+		old := c.services[s.Namespace][s.Name]
 		differs = differs || deleted || old == nil || !reflect.DeepEqual(old.Spec, s.Spec)
-		if byName[s.Name] = s; deleted {
-			delete(byName, s.Name)
-		}
-		if len(byName) == 0 {
-			delete(c.services, s.Namespace)
+		if deleted {
+			collect.DeleteFrom(c.services, s.Namespace, s.Name)
+		} else {
+			c.services[s.Namespace] = collect.Put(c.services[s.Namespace], s.Name, s)
 		}
 	}
 	if differs {

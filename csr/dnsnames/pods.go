@@ -54,7 +54,8 @@ func (g *Guard) OfPod(clusterName string, hash []byte) (dns []string, omitted, f
 				d = &csr.Denial{Code: codes.PermissionDenied, Reason: csr.ReasonNameNotAllowed, Detail: fmt.Sprintf(
 					"%q is invalid, or exceeds the limit of %d names", name, hostname.MaxNames)}
 			}
-			if omitted = cmp.Or(omitted, d); d == nil {
+			omitted = cmp.Or(omitted, d)
+			if d == nil {
 				dns = append(dns, name)
 			}
 		}

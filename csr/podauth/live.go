@@ -133,10 +133,10 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 	if len(hash) == 0 {
 		return podGone("the SVID is not bound to a pod; a token is needed")
 	}
-	var h podHash
-	if copy(h[:], hash) != len(hash) || len(hash) != len(h) {
-		return podGone("the SVID's pod hash is %d bytes long; expected %d", len(hash), len(h))
+	if len(hash) != len(podHash{}) {
+		return podGone("the SVID's pod hash is %d bytes long; expected %d", len(hash), len(podHash{}))
 	}
+	h := podHash(hash)
 	now := time.Now()
 	p, gone := c.pods.hashed(h, now)
 	if gone {

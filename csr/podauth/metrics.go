@@ -92,7 +92,7 @@ func (m *metrics) verified(err error) {
 		return
 	}
 	reason := csr.ReasonInternal
-	if d := (*csr.Denial)(nil); errors.As(err, &d) {
+	if d, ok := errors.AsType[*csr.Denial](err); ok {
 		reason = d.Reason
 	}
 	m.outcomes.WithLabelValues(reason).Inc()

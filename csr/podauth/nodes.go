@@ -123,6 +123,11 @@ func refuse(reason, format string, args ...any) error {
 	return deny(codes.PermissionDenied, reason, format, args...)
 }
 
+// CheckNodeAgent returns a denial unless the caller is a node agent with a pod-bound token.
+func (c *Cluster) CheckNodeAgent(caller csr.Caller) error {
+	return c.checkNodeAgent(caller, "the mesh's workloads")
+}
+
 // checkNodeAgent checks that the caller may act for the pods of its node. wanted names what it requested.
 func (c *Cluster) checkNodeAgent(caller csr.Caller, wanted string) error {
 	agent := caller.Namespace + "/" + caller.ServiceAccount

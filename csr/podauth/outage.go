@@ -2,7 +2,6 @@ package podauth
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -123,10 +122,4 @@ func (p *period) end() {
 		p.cancel()
 		p.ctx = nil
 	}
-}
-
-// isDenial reports whether err is a verdict, as opposed to a failure to get one.
-func isDenial(err error) bool {
-	_, is := errors.AsType[*csr.Denial](err)
-	return is
 }

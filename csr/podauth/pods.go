@@ -46,10 +46,7 @@ func (p *pod) alive(now time.Time) bool {
 
 func (w *podWatch) podOf(o *corev1.Pod) *pod { return (*pod)(w.shared.Record(o)) }
 
-func (w *podWatch) hashOf(uid string) (h podHash) {
-	copy(h[:], csr.PodHash(w.cluster, uid))
-	return h
-}
+func (w *podWatch) hashOf(uid string) podHash { return podHash(csr.PodHash(w.cluster, uid)) }
 
 // podWatch indexes the pods of a cluster for issuance.
 type podWatch struct {

@@ -54,9 +54,8 @@ func (c *Cluster) PodRegistration(
 	case gone || p.Node != caller.Node:
 		err = refuse(csr.ReasonNotOnNode, "node %s runs no live pod with UID %.80q", caller.Node, uid)
 	default:
-		namespace = p.Namespace
-		account = p.Account
 		terms, err = c.registrar.Terms((*podwatch.Pod)(p), path)
+		return p.Namespace, p.Account, terms, err
 	}
-	return namespace, account, terms, err
+	return "", "", terms, err
 }

@@ -44,13 +44,13 @@ func (c *Cluster) review(ctx context.Context, token string, audiences []string) 
 	if !outage || start.Sub(time.Unix(0, c.reviewHung.Load())) > reviewPause {
 		a, err = c.requestReview(ctx, token, audiences)
 	}
-	switch {
+	switch _, denied := errors.AsType[*csr.Denial](err); {
 	case err == nil:
 		if a.Caller.PodUID != "" {
 			c.pastReviews.put(scope, token, a, c.pods.has)
 		}
 		return a, nil
-	case isDenial(err):
+	case denied: // a verdict, as opposed to a failure to get one
 		c.pastReviews.forget(scope, token)
 		return satoken.Answer{}, err
 	case outage:

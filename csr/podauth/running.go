@@ -32,8 +32,17 @@ func (c *Cluster) PodsKnown() (watched, synced bool) {
 	if c.pods == nil {
 		return false, false
 	}
-	lag, listed := c.pods.watch.Lag(time.Now())
-	return true, listed && lag <= maxNodeLag
+	return true, isCurrent(c.pods.watch.Lag(time.Now()))
+}
+
+// PodGone reports whether the watch has seen the pod with the given csr.PodHash terminate or be deleted.
+func (c *Cluster) PodGone(hash []byte) bool {
+	if c.pods == nil || len(hash) != len(podHash{}) {
+		return false
+	}
+	now := time.Now()
+	p, gone := c.pods.hashed(podHash(hash), now)
+	return gone || (p != nil && !p.alive(now))
 }
 
 // LivePod returns the pod with a csr.PodHash, or nil if it has finished, is being deleted, or is on a node that

@@ -82,7 +82,8 @@ func (c *Cluster) WatchInjection() {
 			clear(n.since)
 		}
 		for _, x := range all {
-			if delete(n.since, x.name); x.optedIn {
+			delete(n.since, x.name)
+			if x.optedIn {
 				n.since[x.name] = x.since
 			}
 		}

@@ -118,10 +118,7 @@ func (r *keyring) read(ctx context.Context) ([]byte, error) {
 // install replaces the key set. Unchanged keys keep their objects. The others are retired, which invalidates the cached
 // tokens that they verified.
 func (r *keyring) install(set keySet) (changed bool) {
-	var old keySet
-	if p := r.set.Load(); p != nil {
-		old = *p
-	}
+	old := r.current()
 	changed = len(old) != len(set)
 	for i, k := range set {
 		if j := slices.IndexFunc(old, k.same); j >= 0 {

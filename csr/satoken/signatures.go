@@ -40,9 +40,5 @@ func (s *Signatures) Verify(ctx context.Context, token string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	payload, err := p.jws.Verify(k.public)
-	if err != nil {
-		return nil, refuse(csr.ReasonTokenSignature, "the signature does not verify with key %.80q", k.id)
-	}
-	return payload, nil
+	return p.verify(k)
 }

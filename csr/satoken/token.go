@@ -25,6 +25,15 @@ type parsedToken struct {
 	payload []byte
 }
 
+// verify checks the signature, and returns the payload.
+func (p *parsedToken) verify(k *key) ([]byte, error) {
+	payload, err := p.jws.Verify(k.public)
+	if err != nil {
+		return nil, refuse(csr.ReasonTokenSignature, "the signature does not verify with key %.80q", k.id)
+	}
+	return payload, nil
+}
+
 // parseToken parses a compact JWS. It requires canonical base64, so that a token has only one encoding.
 func parseToken(token string) (*parsedToken, error) {
 	malformed := func(why string) error {
@@ -48,7 +57,7 @@ func parseToken(token string) (*parsedToken, error) {
 		}
 	}
 	jws, err := jose.ParseSignedCompact(token, algorithms)
-	if unknown := (*jose.ErrUnexpectedSignatureAlgorithm)(nil); errors.As(err, &unknown) {
+	if unknown, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
 		p.alg = unknown.Got
 		if p.alg == "" {
 			return nil, malformed("no algorithm in its header")

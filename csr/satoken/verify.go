@@ -1,6 +1,7 @@
 package satoken
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -84,10 +85,8 @@ func New(cfg Config) (*Verifier, error) {
 		hits: new(atomic.Uint64), misses: new(atomic.Uint64),
 	}
 	if cfg.Keys != nil {
-		v.keys = &keyring{issuer: cfg.Issuer, open: cfg.Keys, poll: cfg.Poll, log: cfg.Logger}
-		if cfg.Logger == nil {
-			v.keys.log = slog.New(slog.DiscardHandler)
-		}
+		log := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+		v.keys = &keyring{issuer: cfg.Issuer, open: cfg.Keys, poll: cfg.Poll, log: log}
 	}
 	for _, i := range cfg.Additional {
 		v.issuers = append(v.issuers, i.Name)
@@ -258,9 +257,9 @@ func (v *Verifier) verify(ctx context.Context, p *parsedToken, since, now time.T
 		}
 		return nil, err
 	}
-	payload, err := p.jws.Verify(k.public)
+	payload, err := p.verify(k)
 	if err != nil {
-		return nil, refuse(csr.ReasonTokenSignature, "the signature does not verify with key %.80q", k.id)
+		return nil, err
 	}
 	t, err := v.readClaims(payload)
 	if err != nil {

@@ -94,8 +94,8 @@ func (c *Controller) runAsLeader(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	for _, l := range c.queues {
-		running.Go(func() { l.run(ctx) })
+	for _, q := range c.queues {
+		running.Go(func() { q.run(ctx) })
 	}
 	for c.env.Authority.IsLeader() {
 		if !clock.Sleep(ctx, leaderPoll) {
@@ -110,9 +110,9 @@ func (c *Controller) Failures() map[string]error {
 		return nil
 	}
 	out := map[string]error{}
-	for _, l := range c.queues {
-		if err := l.err(); err != nil {
-			out[l.signer] = err
+	for _, q := range c.queues {
+		if err := q.err(); err != nil {
+			out[q.signer] = err
 		}
 	}
 	return out

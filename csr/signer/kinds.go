@@ -68,12 +68,10 @@ func (podRequests) withStatus(o runtime.Object, s *Signed, r *Refusal) runtime.O
 	condition.Type = certificatesv1.PodCertificateRequestConditionTypeIssued
 	condition.Reason = "Issued"
 	condition.Message = "issued " + s.ID
-	notBefore := metav1.NewTime(s.NotBefore)
-	refresh := metav1.NewTime(s.Refresh)
-	notAfter := metav1.NewTime(s.NotAfter)
 	out.Status = certificatesv1.PodCertificateRequestStatus{
-		Conditions: []metav1.Condition{condition}, CertificateChain: string(s.Chain), NotBefore: &notBefore,
-		BeginRefreshAt: &refresh, NotAfter: &notAfter,
+		Conditions: []metav1.Condition{condition}, CertificateChain: string(s.Chain),
+		NotBefore: &metav1.Time{Time: s.NotBefore}, NotAfter: &metav1.Time{Time: s.NotAfter},
+		BeginRefreshAt: &metav1.Time{Time: s.Refresh},
 	}
 	return out
 }
@@ -91,9 +89,9 @@ func (signingRequests) read(o runtime.Object) *request {
 		return nil
 	}
 	r := &request{name: c.Name, uid: string(c.UID), node: c.Spec.Username, identity: c.Spec.Username}
-	if hasCondition(c, certificatesv1.CertificateApproved) && !hasCondition(c, certificatesv1.CertificateDenied) &&
-		!hasCondition(c, certificatesv1.CertificateFailed) &&
-		len(c.Status.Certificate) == 0 && c.DeletionTimestamp == nil {
+	refused := hasCondition(c, certificatesv1.CertificateDenied) || hasCondition(c, certificatesv1.CertificateFailed)
+	decided := refused || len(c.Status.Certificate) > 0
+	if hasCondition(c, certificatesv1.CertificateApproved) && !decided && c.DeletionTimestamp == nil {
 		c.ManagedFields = nil
 		r.object = c
 	}

@@ -157,7 +157,7 @@ func namesOf(req *pkcs10.Request) (uris []string, err error) {
 		return nil, nil
 	}
 	der := cryptobyte.String(req.SAN)
-	names := cryptobyte.String(nil)
+	var names cryptobyte.String
 	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
 		return nil, errors.New("cannot parse the request's subject alternative names")
 	}

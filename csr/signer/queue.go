@@ -82,166 +82,163 @@ type signerQueue struct {
 }
 
 func (c *Controller) newQueue(scheme *runtime.Scheme, k kind, signer string) *signerQueue {
-	l := &signerQueue{c: c, kind: k, signer: signer}
-	l.reset()
-	l.watch = &kube.Watch{
+	q := &signerQueue{c: c, kind: k, signer: signer}
+	q.reset()
+	q.watch = &kube.Watch{
 		Client: c.client, Scheme: scheme, Resource: k.resource(), Fields: "spec.signerName=" + signer,
 		Object: k.empty(), List: k.list, Logger: c.env.Logger,
-		Put: l.put, Drop: l.drop, Replace: l.replace,
+		Put: q.put, Drop: q.drop, Replace: q.replace,
 		Hint: func(err error) error { return hint(err, k.resource(), signer) },
 	}
 	c.metrics.waiting(k.resource(), func() float64 {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return float64(len(l.requests))
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		return float64(len(q.requests))
 	})
-	return l
+	return q
 }
 
-func (l *signerQueue) reset() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, r := range l.requests {
+func (q *signerQueue) reset() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, r := range q.requests {
 		if r.retry != nil {
 			r.retry.Stop()
 		}
 	}
-	l.requests = map[string]*request{}
-	l.queue = admission.NewQueue[*request]()
-	l.overflowed = false
-	l.wake = make(chan struct{}, workers)
+	q.requests = map[string]*request{}
+	q.queue = admission.NewQueue[*request]()
+	q.overflowed = false
+	q.wake = make(chan struct{}, workers)
 }
 
 // run watches and signs requests until ctx is canceled.
-func (l *signerQueue) run(ctx context.Context) {
-	l.mu.Lock()
-	l.started = time.Now()
-	l.mu.Unlock()
+func (q *signerQueue) run(ctx context.Context) {
+	q.mu.Lock()
+	q.started = time.Now()
+	q.mu.Unlock()
 	var working sync.WaitGroup
 	for range workers {
-		working.Go(func() { l.work(ctx) })
+		working.Go(func() { q.work(ctx) })
 	}
 	for ctx.Err() == nil {
 		watchCtx, restart := context.WithCancel(ctx)
-		l.mu.Lock()
-		l.restart = restart
-		l.mu.Unlock()
-		l.watch.Run(watchCtx)
+		q.mu.Lock()
+		q.restart = restart
+		q.mu.Unlock()
+		q.watch.Run(watchCtx)
 		restart()
 	}
 	working.Wait()
-	l.reset()
+	q.reset()
 }
 
-func (l *signerQueue) put(o runtime.Object) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.add(o)
+func (q *signerQueue) put(o runtime.Object) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.add(o)
 }
 
 // add queues, updates or forgets the request of an object. The caller holds mu.
-func (l *signerQueue) add(o runtime.Object) {
-	r := l.kind.read(o)
+func (q *signerQueue) add(o runtime.Object) {
+	r := q.kind.read(o)
 	if r == nil {
 		return
 	}
-	old := l.requests[r.key()]
-	if r.object == nil { // it needs no decision
-		if old != nil {
-			l.forget(old)
-		}
-		return
-	}
-	if old != nil && old.uid == r.uid {
+	old := q.requests[r.key()]
+	if old != nil && old.uid == r.uid && r.object != nil {
 		old.object = r.object
 		return
 	}
 	if old != nil {
-		l.forget(old)
+		q.forget(old)
 	}
-	if len(l.requests) >= maxWaiting {
-		l.overflowed = true
+	if r.object == nil { // it needs no decision
+		return
+	}
+	if len(q.requests) >= maxWaiting {
+		q.overflowed = true
 		return
 	}
 	r.since = time.Now()
-	l.requests[r.key()] = r
-	l.push(r)
+	q.requests[r.key()] = r
+	q.push(r)
 }
 
 // push queues a request. The caller holds mu.
-func (l *signerQueue) push(r *request) {
-	r.item = l.queue.Push(r.node, r.identity, r.since, r)
-	notify.Wake(l.wake) // unless all workers have been woken
+func (q *signerQueue) push(r *request) {
+	r.item = q.queue.Push(r.node, r.identity, r.since, r)
+	notify.Wake(q.wake) // unless all workers have been woken
 }
 
-func (l *signerQueue) drop(o runtime.Object) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if r := l.kind.read(o); r != nil {
-		if old := l.requests[r.key()]; old != nil && old.uid == r.uid {
-			l.forget(old)
+func (q *signerQueue) drop(o runtime.Object) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if r := q.kind.read(o); r != nil {
+		if old := q.requests[r.key()]; old != nil && old.uid == r.uid {
+			q.forget(old)
 		}
 	}
 }
 
-func (l *signerQueue) replace(all []runtime.Object) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (q *signerQueue) replace(all []runtime.Object) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	listed := map[string]bool{}
 	for _, o := range all {
-		if r := l.kind.read(o); r != nil {
+		if r := q.kind.read(o); r != nil {
 			listed[r.key()] = true
 		}
-		l.add(o)
+		q.add(o)
 	}
-	for key, r := range l.requests {
+	for key, r := range q.requests {
 		if !listed[key] {
-			l.forget(r)
+			q.forget(r)
 		}
 	}
 }
 
 // forget removes a request that is decided or deleted. After an overflow, it restarts the watch once there is room. The
 // caller holds mu.
-func (l *signerQueue) forget(r *request) {
+func (q *signerQueue) forget(r *request) {
 	if r.item != nil {
-		l.queue.Remove(r.item)
+		q.queue.Remove(r.item)
 		r.item = nil
 	}
 	if r.retry != nil {
 		r.retry.Stop()
 	}
-	if l.requests[r.key()] == r {
-		delete(l.requests, r.key())
+	if q.requests[r.key()] == r {
+		delete(q.requests, r.key())
 	}
-	if l.overflowed && len(l.requests) < maxWaiting/2 && l.restart != nil {
-		l.overflowed = false
-		l.restart()
+	if q.overflowed && len(q.requests) < maxWaiting/2 && q.restart != nil {
+		q.overflowed = false
+		q.restart()
 	}
 }
 
 // work processes queued requests until ctx is canceled.
-func (l *signerQueue) work(ctx context.Context) {
+func (q *signerQueue) work(ctx context.Context) {
 	for ctx.Err() == nil {
-		r, o := l.next()
+		r, o := q.next()
 		if r == nil {
-			if !clock.Await(ctx, l.wake) {
+			if !clock.Await(ctx, q.wake) {
 				return
 			}
 			continue
 		}
-		err := l.process(ctx, r, o)
+		err := q.process(ctx, r, o)
 		if ctx.Err() != nil {
 			return
 		}
-		l.finish(ctx, r, err)
+		q.finish(ctx, r, err)
 	}
 }
 
-func (l *signerQueue) next() (*request, runtime.Object) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	item := l.queue.Next()
+func (q *signerQueue) next() (*request, runtime.Object) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	item := q.queue.Next()
 	if item == nil {
 		return nil, nil
 	}
@@ -252,88 +249,88 @@ func (l *signerQueue) next() (*request, runtime.Object) {
 }
 
 // process decides on a request, unless an earlier attempt did, and writes its status.
-func (l *signerQueue) process(ctx context.Context, r *request, o runtime.Object) error {
+func (q *signerQueue) process(ctx context.Context, r *request, o runtime.Object) error {
 	if r.signed != nil && time.Since(r.signed.NotBefore) > maxUnwrittenAge {
 		r.signed = nil
 	}
 	if r.signed == nil && r.refusal == nil {
-		signed, refused := l.kind.decide(ctx, o)
+		signed, refused := q.kind.decide(ctx, o)
 		if refused != nil {
-			l.c.metrics.outcome(l.kind.resource(), refused.Reason)
+			q.c.metrics.outcome(q.kind.resource(), refused.Reason)
 			if !refused.Final {
 				return refused
 			}
-			l.c.env.Logger.Info("certificate request denied",
-				"resource", l.kind.resource(), "request", r.key(), "reason", refused.Reason, "detail", refused.Detail)
+			q.c.env.Logger.Info("certificate request denied",
+				"resource", q.kind.resource(), "request", r.key(), "reason", refused.Reason, "detail", refused.Detail)
 		} else {
-			l.c.metrics.outcome(l.kind.resource(), "ok")
+			q.c.metrics.outcome(q.kind.resource(), "ok")
 		}
 		r.signed = signed
 		r.refusal = refused
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	body := l.kind.withStatus(o, r.signed, r.refusal)
-	err := l.c.client.Put().NamespaceIfScoped(r.namespace, r.namespace != "").Resource(l.kind.resource()).
+	body := q.kind.withStatus(o, r.signed, r.refusal)
+	err := q.c.client.Put().NamespaceIfScoped(r.namespace, r.namespace != "").Resource(q.kind.resource()).
 		Name(r.name).SubResource("status").Body(body).Do(ctx).Error()
 	if err != nil {
-		l.c.metrics.failed.WithLabelValues(l.kind.resource()).Inc()
-		err = fmt.Errorf("writing the status: %w", hint(err, l.kind.resource(), l.signer))
+		q.c.metrics.failed.WithLabelValues(q.kind.resource()).Inc()
+		err = fmt.Errorf("writing the status: %w", hint(err, q.kind.resource(), q.signer))
 	}
 	return err
 }
 
 // finish records the result of an attempt, and schedules a retry if it failed.
-func (l *signerQueue) finish(ctx context.Context, r *request, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (q *signerQueue) finish(ctx context.Context, r *request, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	r.working = false
 	r.err = err
 	switch {
-	case l.requests[r.key()] != r: // removed meanwhile
+	case q.requests[r.key()] != r: // removed meanwhile
 		return
 	case err == nil, apierrors.IsNotFound(err):
-		l.forget(r)
+		q.forget(r)
 		return
 	}
 	if r.attempts == 0 {
-		level := l.c.env.Logger.Warn
+		level := q.c.env.Logger.Warn
 		if apierrors.IsConflict(err) {
-			level = l.c.env.Logger.Debug
+			level = q.c.env.Logger.Debug
 		}
 		level("certificate request failed; will retry",
-			"resource", l.kind.resource(), "request", r.key(), "reason", err.Error())
+			"resource", q.kind.resource(), "request", r.key(), "reason", err.Error())
 	}
 	pause := backoff.Backoff{Initial: backoffInitial, Max: backoffMax, Jitter: 0.5}.Delay(r.attempts)
 	r.attempts++
 	r.retry = time.AfterFunc(pause, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if ctx.Err() == nil && l.requests[r.key()] == r && r.item == nil && !r.working {
-			l.push(r)
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if ctx.Err() == nil && q.requests[r.key()] == r && r.item == nil && !r.working {
+			q.push(r)
 		}
 	})
 }
 
 // err returns an error if the watch is failing or requests are overdue.
-func (l *signerQueue) err() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err := l.watch.Err(); err != nil {
-		if errors.Is(err, kube.ErrNotListed) && time.Since(l.started) < overdueAfter {
+func (q *signerQueue) err() error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if err := q.watch.Err(); err != nil {
+		if errors.Is(err, kube.ErrNotListed) && time.Since(q.started) < overdueAfter {
 			return nil
 		}
 		return err
 	}
-	return l.overdueError()
+	return q.overdueError()
 }
 
 // overdueError returns an error if requests have been pending for too long. Those of deleted pods and revoked
 // identities are expected to be. The caller holds mu.
-func (l *signerQueue) overdueError() error {
+func (q *signerQueue) overdueError() error {
 	late := 0
 	var first *request
-	for _, r := range l.requests {
+	for _, r := range q.requests {
 		refused, _ := errors.AsType[*Refusal](r.err)
 		expected := refused != nil && (refused.Reason == csr.ReasonPodGone || refused.Reason == csr.ReasonRevoked)
 		if time.Since(r.since) < overdueAfter || expected {

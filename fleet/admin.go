@@ -171,21 +171,21 @@ func (s *Service) Allow(ctx context.Context, actor, name string) (*adminv1.Downs
 		if ca := (advice.CA{State: state}); ca.MayBeStolen(x) {
 			return fmt.Errorf("a copy of cluster %s could return with it. %s", name, ca.Readmit(x))
 		}
-		cluster := x.Cluster
-		account := x.Account
-		if x.Join.Joined() { // it has no other way to authenticate
+		k := key{x.Cluster, x.Account}
+		switch {
+		case x.Join.Joined(): // it has no other way to authenticate
 			// Its CRLs stay, so that its revocations do, and so that its issuers are known.
 			*x = document.DownstreamServer{
-				Cluster: cluster, Account: account, Join: x.Join, CRLs: x.CRLs, Changed: x.Changed, JWTKeys: x.JWTKeys,
+				Cluster: k.cluster, Account: k.account, Join: x.Join, CRLs: x.CRLs, Changed: x.Changed,
+				JWTKeys: x.JWTKeys,
 			}
-			return nil
-		} else if x.Join == nil && x.JWTKeys == document.Separate { // it must not return as one that shares its keys
-			*x = document.DownstreamServer{Cluster: cluster, Account: account, JWTKeys: x.JWTKeys, Contact: x.Contact}
-			return nil
+		case x.Join == nil && x.JWTKeys == document.Separate: // it must not return as one that shares its keys
+			*x = document.DownstreamServer{
+				Cluster: k.cluster, Account: k.account, JWTKeys: x.JWTKeys, Contact: x.Contact,
+			}
+		default:
+			removeRecord(state, k)
 		}
-		state.Downstream = slices.DeleteFunc(state.Downstream, func(o document.DownstreamServer) bool {
-			return o.Cluster == cluster && o.Account == account
-		})
 		return nil
 	})
 }

@@ -81,7 +81,7 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	}
 }
 
-// write audits and stores the change that a state needs, if any. st is nil for the stored one. trouble is the part that
+// write audits and stores the change that a state needs, if any. st is nil for the stored one. failure is the part that
 // cannot be followed.
 func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Time) (failure, err error) {
 	a := f.config.Authority
@@ -102,7 +102,8 @@ func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Tim
 		w.audited = collect.Put(w.audited, event, true)
 	}
 	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
-		switch events, changed, failure = f.follow(next, w, st, now); {
+		events, changed, failure = f.follow(next, w, st, now)
+		switch {
 		case !changed:
 			return replica.ErrUnchanged
 		case slices.ContainsFunc(events, func(event string) bool { return !w.audited[event] }):
@@ -151,7 +152,8 @@ func (f *Follower) follow(
 		}
 		var revoked []string
 		revoked, w.refused = followRevocations(d, c.Domain, st.Revocations, now)
-		if events = append(events, revoked...); len(revoked) > 0 {
+		events = append(events, revoked...)
+		if len(revoked) > 0 {
 			p.Stored = d.Version
 		}
 		changed = have == nil || !sameState(*have, *p)

@@ -3,7 +3,6 @@ package fleet
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
@@ -52,9 +51,7 @@ func (s *Service) expire(ctx context.Context) {
 					return replica.ErrUnchanged
 				}
 				state.Fleet.Retire(x.Join)
-				state.Downstream = slices.DeleteFunc(state.Downstream, func(o document.DownstreamServer) bool {
-					return o.Cluster == old.Cluster && o.Account == old.Account
-				})
+				removeRecord(state, key{old.Cluster, old.Account})
 				return nil
 			})
 		}

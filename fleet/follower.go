@@ -271,9 +271,10 @@ func (f *Follower) sendReports(ctx context.Context, stream adminv1.Parent_Follow
 			if sent == nil || sent.inventory != next.inventory {
 				q.Inventory, _ = json.Marshal(next.inventory) // it has only strings and bytes
 			}
-			if sent = next; stream.Send(q) != nil {
+			if stream.Send(q) != nil {
 				return
 			}
+			sent = next
 		}
 		if !clock.Await(ctx, f.send) {
 			return
@@ -311,8 +312,9 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 		r.Failure = failure.Error()
 	}
 	every := heartbeat
-	if was := &last.report; r.Signing != was.Signing || !r.IssuerExpiry.Equal(was.IssuerExpiry) ||
-		!slices.Equal(r.Roots, was.Roots) { // the earlier findings may contradict this report
+	was := &last.report
+	sameCA := r.Signing == was.Signing && r.IssuerExpiry.Equal(was.IssuerExpiry) && slices.Equal(r.Roots, was.Roots)
+	if !sameCA { // the earlier findings may contradict this report
 		every = 0
 		next.settled = now.Add(settleTime)
 	} else if last.findings.Before(last.settled) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -41,11 +42,8 @@ func crlFinder(own siblings.Lists) func(other *x509.RevocationList) []byte {
 func adoptEntries(
 	d *document.Document, s *document.DomainState, before []document.IssuerCRL, own siblings.Lists,
 ) (events []string) {
-	revoked := map[string]bool{}
+	revoked := collect.Set(s.Revocations, func(r document.Revocation) string { return r.Serial })
 	ownCRL := crlFinder(own)
-	for _, r := range s.Revocations {
-		revoked[r.Serial] = true
-	}
 	for _, c := range s.Parent.CRLs {
 		if c.Entries == 0 || s.Get(document.KindIssuer, c.Issuer) == nil {
 			continue

@@ -188,13 +188,18 @@ func addRecord(s *document.DomainState, k key, identity string) *document.Downst
 	return &s.Downstream[len(s.Downstream)-1]
 }
 
+func removeRecord(s *document.DomainState, k key) {
+	s.Downstream = slices.DeleteFunc(s.Downstream, func(x document.DownstreamServer) bool {
+		return x.Cluster == k.cluster && x.Account == k.account
+	})
+}
+
 // checkAllowed refuses a server that an admin has forgotten or replaced. A forgotten cluster can sign tokens for any
 // of the accounts under `issuers`, so it cannot return under a new one.
 func checkAllowed(s *document.DomainState, k key, credential string) *csr.Denial {
 	x := s.DownstreamOf(k.cluster, k.account)
-	if i := slices.IndexFunc(s.Downstream, func(o document.DownstreamServer) bool {
-		return o.Cluster == k.cluster && !o.Forgotten.IsZero()
-	}); x == nil && i >= 0 {
+	forgotten := func(o document.DownstreamServer) bool { return o.Cluster == k.cluster && !o.Forgotten.IsZero() }
+	if i := slices.IndexFunc(s.Downstream, forgotten); x == nil && i >= 0 {
 		x = &s.Downstream[i]
 	}
 	if x == nil || x.Forgotten.IsZero() {

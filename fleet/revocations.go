@@ -49,7 +49,8 @@ func followRevocations(
 		events = append(events, fmt.Sprintf("following the parent: revoke %s (reason %s)",
 			r.Predicate.String(), trust.ReasonName(r.Reason)))
 	}
-	if events = append(events, restoreLost(s, theirs)...); len(events) > 0 {
+	events = append(events, restoreLost(s, theirs)...)
+	if len(events) > 0 {
 		s.Revocations = slices.DeleteFunc(s.Revocations, func(r document.Revocation) bool {
 			return r.Until != nil && now.Sub(*r.Until) > keepExpired
 		})

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -37,10 +38,7 @@ func (s *Service) signerProblems(now time.Time) []health.Finding {
 	if err != nil || root.HasKey() {
 		return nil
 	}
-	counts := false
-	for i := range state.Downstream {
-		counts = counts || state.Downstream[i].Counts(now)
-	}
+	counts := slices.ContainsFunc(state.Downstream, func(x document.DownstreamServer) bool { return x.Counts(now) })
 	active := state.IssuerUnder(root.ID)
 	hasClusters := counts || state.NeedsIntermediate(now)
 	compromised := active != nil && active.Tainted != nil

@@ -60,9 +60,9 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 		return nil, err
 	}
 	in := inputs{doc: s.env.Authority.Document(), own: s.env.StatusRecords.Mine().Acknowledged}
-	revision := in.doc.Of(s.env.Domain).Revision()
+	stored := in.doc.Of(s.env.Domain)
 	in.crls = s.env.Distribution.Shared()
-	in.own = min(in.own, revision) // the CRLs are at least as new
+	in.own = min(in.own, stored.Revision()) // the CRLs are at least as new
 	if !in.crls.Ready() {
 		return nil, errors.New("its CRLs are not signed yet")
 	}
@@ -78,22 +78,22 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	}
 	st, err := stateOf(in, s.env.Domain, now)
 	if err == nil {
-		err = s.env.JWT.Distribute(&st.Parent, in.doc.Of(s.env.Domain), in.lowest, now)
+		err = s.env.JWT.Distribute(&st.Parent, stored, in.lowest, now)
 	}
 	if err != nil {
 		return nil, err
 	}
-	st.Pins = s.env.pins(in.doc.Of(s.env.Domain))
+	st.Pins = s.env.pins(stored)
 	payload, err := json.Marshal(st)
 	if err != nil {
 		return nil, err
 	}
 	signature := signer.SignParentState(payload)
-	history := in.doc.Of(s.env.Domain).KeyHistory
+	history := stored.KeyHistory
 	if err := signer.Err(signature); err != nil {
 		return nil, err
 	}
-	if !bytes.Equal(signer.Public(), in.doc.Of(s.env.Domain).PublicBundleKey()) {
+	if !bytes.Equal(signer.Public(), stored.PublicBundleKey()) {
 		return nil, errors.New("its bundle key is changing")
 	}
 	st.Version = 0
@@ -115,7 +115,7 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 		return nil, err
 	}
 	s := in.doc.Of(td)
-	out := &state{Parent: *p, Federated: federatedOf(in.doc, in.doc.Of(td))}
+	out := &state{Parent: *p, Federated: federatedOf(in.doc, s)}
 	// This replica has signed the CRLs of the versions that it has acknowledged.
 	out.Revision = in.own
 	out.Withheld = in.crls.Withheld(s)
@@ -158,7 +158,8 @@ func pending(s *document.DomainState, replicas uint64, now time.Time) (ids []str
 	revoking := s.Revoking(now)
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.NeedsCRLs(revoking, now) {
-			if everywhere = min(everywhere, x.Applied()); x.Report != nil && x.Report.LoadingCRLs {
+			everywhere = min(everywhere, x.Applied())
+			if x.Report != nil && x.Report.LoadingCRLs {
 				everywhere = 0
 			}
 		}

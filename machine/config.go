@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/machine/proof"
@@ -108,7 +109,7 @@ func (c MethodConfig) parse(logger *slog.Logger) (m *method, err error) {
 	}
 	kinds := []bool{c.OIDC != nil, c.X509 != nil, c.AWS != nil, c.TPM != nil}
 	switch {
-	case len(slices.DeleteFunc(kinds, func(set bool) bool { return !set })) != 1:
+	case collect.Count(kinds, func(set bool) bool { return set }) != 1:
 		return nil, errors.New("set exactly one of oidc, x509, aws and tpm")
 	case c.OIDC != nil:
 		m.kind = "oidc"

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
@@ -45,10 +46,7 @@ func (r *Registry) returned(name string, m *document.Machine) {
 func (r *Registry) lastSeen(name string, m *document.Machine) time.Time {
 	r.contacts.mu.Lock()
 	defer r.contacts.mu.Unlock()
-	if at := r.contacts.last[enrollment{name, m.UID}]; at.After(m.Seen()) {
-		return at
-	}
-	return m.Seen()
+	return clock.Later(m.Seen(), r.contacts.last[enrollment{name, m.UID}])
 }
 
 // resolution returns how far a stored contact may lag. It grows with the fleet, which keeps the bytes written in a day

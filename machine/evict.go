@@ -120,23 +120,26 @@ func replaceAdvice(name string, m *document.Machine) string {
 }
 
 // waitForReplicas waits until the other live replicas use a version of the document, and returns those that do not.
-func (r *Registry) waitForReplicas(ctx context.Context, version uint64) (behind []string) {
+func (r *Registry) waitForReplicas(ctx context.Context, version uint64) []string {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	for {
 		changed := r.env.StatusRecords.Changed()
-		behind = nil
-		for _, l := range r.document().Live() {
-			if l.Replica != r.env.Replica.ReplicaName() && !slices.ContainsFunc(r.env.StatusRecords.Others(),
-				func(n statusrecord.Record) bool { return n.Replica == l.Replica && n.Acknowledged >= version }) {
-				behind = append(behind, l.Replica)
-			}
-		}
-		if len(behind) == 0 {
-			return nil
-		}
-		if !clock.Await(ctx, changed) {
+		behind := r.replicasWithout(func(n statusrecord.Record) bool { return n.Acknowledged >= version })
+		if len(behind) == 0 || !clock.Await(ctx, changed) {
 			return behind
 		}
 	}
+}
+
+// replicasWithout returns the other live replicas that have no matching status record.
+func (r *Registry) replicasWithout(match func(statusrecord.Record) bool) (names []string) {
+	records := r.env.StatusRecords.Others()
+	for _, l := range r.document().Live() {
+		matches := func(n statusrecord.Record) bool { return n.Replica == l.Replica && match(n) }
+		if l.Replica != r.env.Replica.ReplicaName() && !slices.ContainsFunc(records, matches) {
+			names = append(names, l.Replica)
+		}
+	}
+	return names
 }

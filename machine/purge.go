@@ -1,10 +1,10 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -41,11 +41,8 @@ const (
 
 // round returns the interval of the background work.
 func (r *Registry) round() time.Duration {
-	if after := r.document().Purge.After; after > 0 {
+	if after := cmp.Or(r.document().Purge.After, r.purgeAfter); after > 0 {
 		return min(pruneEvery, after/(4*purgeSteps))
-	}
-	if r.purgeAfter > 0 {
-		return min(pruneEvery, r.purgeAfter/(4*purgeSteps))
 	}
 	return pruneEvery
 }
@@ -146,14 +143,10 @@ func (r *Registry) checkReplicas(now time.Time) error {
 	if _, outage := r.env.Replica.Fresh(); outage != nil {
 		return outage
 	}
-	records := r.env.StatusRecords.Others()
-	for _, l := range r.document().Live() {
-		if l.Replica != r.env.Replica.ReplicaName() && !slices.ContainsFunc(records, func(n statusrecord.Record) bool {
-			return n.Replica == l.Replica && now.Sub(n.Seen).Abs() <= maxSilence
-		}) {
-			return fmt.Errorf("replica %s is silent, or its clock differs; if it is gone for good, run "+
-				"`chancery replica forget %[1]s`", l.Replica)
-		}
+	recent := func(n statusrecord.Record) bool { return now.Sub(n.Seen).Abs() <= maxSilence }
+	if silent := r.replicasWithout(recent); len(silent) > 0 {
+		return fmt.Errorf("replica %s is silent, or its clock differs; if it is gone for good, run "+
+			"`chancery replica forget %[1]s`", silent[0])
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/rpc"
@@ -56,13 +57,9 @@ type Options struct {
 }
 
 // credentials counts the credentials for a method.
-func (o *Options) credentials() (n int) {
-	for _, set := range []bool{o.OIDCToken != nil, o.Certificate != nil, o.Instance != nil, o.TPM != nil} {
-		if set {
-			n++
-		}
-	}
-	return n
+func (o *Options) credentials() int {
+	given := []bool{o.OIDCToken != nil, o.Certificate != nil, o.Instance != nil, o.TPM != nil}
+	return collect.Count(given, func(set bool) bool { return set })
 }
 
 // Prover proves possession of a certificate's key, for one CA and one machine key.

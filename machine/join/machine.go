@@ -131,6 +131,9 @@ func (m *Machine) Token(context.Context) (_ string, err error) {
 	return m.token, err
 }
 
+// UID identifies this enrollment. A machine that enrolls again under the same name gets another.
+func (m *Machine) UID() string { return m.claims.UID }
+
 // RootsFile is the path of the roots at the time of enrollment, for client.RootsFile.
 func (m *Machine) RootsFile() string { return filepath.Join(m.dir, rootsFile) }
 

@@ -158,7 +158,8 @@ func (s segment) value(c claims) (string, error) {
 	value := values[0]
 	allowed := plainValue
 	for _, f := range s.filters {
-		if value = filters[f](value); f == "path" {
+		value = filters[f](value)
+		if f == "path" {
 			allowed = pathValue
 		}
 	}

@@ -90,7 +90,8 @@ func (g *Registry) readEntries(
 			return nil, refused
 		}
 		refused.Message = source + ": " + text.Shorten(refused.Message, 400)
-		if problems = append(problems, refused); len(problems) > maxProblems {
+		problems = append(problems, refused)
+		if len(problems) > maxProblems {
 			break
 		}
 	}
@@ -128,7 +129,10 @@ func planApply(existing, wanted []entry, prune func(entry) bool, now time.Time) 
 	for _, e := range existing {
 		if key := keyOf(e.Value); listed[key] {
 			byKey[key] = e
-		} else if unlisted = append(unlisted, e); prune(e) {
+			continue
+		}
+		unlisted = append(unlisted, e)
+		if prune(e) {
 			pruned[grantOf(e.Value)] = append(pruned[grantOf(e.Value)], e)
 		}
 	}

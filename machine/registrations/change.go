@@ -83,10 +83,10 @@ func summary(r *document.Registration) string {
 		description += fmt.Sprintf(", common name %q", r.CommonName)
 	}
 	if r.TTL != 0 {
-		description += ", TTL " + text.FlagValue(time.Duration(r.TTL)*time.Second)
+		description += ", TTL " + text.FlagValue(seconds(r.TTL))
 	}
 	if r.JWTTTL != 0 {
-		description += ", JWT TTL " + text.FlagValue(time.Duration(r.JWTTTL)*time.Second)
+		description += ", JWT TTL " + text.FlagValue(seconds(r.JWTTTL))
 	}
 	if r.KeyType != "" {
 		description += ", key type " + r.KeyType

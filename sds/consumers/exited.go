@@ -181,7 +181,11 @@ func mergeRuns(all []Detail, apart int, what string, ended func(Detail) bool) []
 		if sum.count == 1 {
 			continue
 		}
-		sum.ID = pathKey(map[bool]string{true: exitedAPI, false: severalAPI}[d.Exited], key)
+		api := severalAPI
+		if d.Exited {
+			api = exitedAPI
+		}
+		sum.ID = pathKey(api, key)
 		sum.Recent = sum.Recent && d.Recent
 		sum.Name = fmt.Sprintf("%d %s", sum.count, what)
 		if d.Pod != "" {

@@ -227,8 +227,8 @@ func (c *Controller) apply(next *document.Document, u update) error {
 	}
 	generation := s.Generation
 	next.Follow(c.env.Authority.Domain(), f)
-	if was != nil && s.Generation == generation && f.Sequence == was.Sequence && f.Endpoint == was.Endpoint &&
-		maps.EqualFunc(f.Ours, was.Ours, time.Time.Equal) {
+	sameBundle := was != nil && s.Generation == generation && f.Sequence == was.Sequence
+	if sameBundle && f.Endpoint == was.Endpoint && maps.EqualFunc(f.Ours, was.Ours, time.Time.Equal) {
 		return replica.ErrUnchanged
 	}
 	if _, err := next.Bundle(u.bundle.Domain); err != nil {
@@ -291,7 +291,8 @@ func (c *Controller) drop(ctx context.Context, actor, note string) (changed bool
 		return false, err
 	}
 	err = c.env.Authority.Change(ctx, func(next *document.Document) error {
-		if changed = c.stateOf(next).Followed != nil; !changed {
+		changed = c.stateOf(next).Followed != nil
+		if !changed {
 			return replica.ErrUnchanged
 		}
 		next.Follow(c.env.Authority.Domain(), nil)

@@ -125,12 +125,9 @@ func compromised(s *document.DomainState, id string) bool {
 		slices.ContainsFunc(s.Past, func(p document.PastRotation) bool { return replaced(&p.Rotation) })
 }
 
-func rootIDs(f *document.Followed) (ids []string) {
+func rootIDs(f *document.Followed) []string {
 	roots, _ := f.Certificates() // they were parsed before they were stored
-	for _, root := range roots {
-		ids = append(ids, pki.ID(root))
-	}
-	return ids
+	return collect.Map(roots, pki.ID)
 }
 
 func keyIDs(f *document.Followed) []string {

@@ -3,6 +3,7 @@ package podids
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -93,11 +94,10 @@ func (p *Pod) matches(selector string) (bool, error) {
 		have, ok := all[name]
 		return ok && have == want
 	}
-	owner := func(part func(metav1.OwnerReference) string) (found bool) {
-		for _, o := range p.Meta.OwnerReferences {
-			found = found || o.Kind+":"+part(o) == value
-		}
-		return found
+	owner := func(part func(metav1.OwnerReference) string) bool {
+		return slices.ContainsFunc(p.Meta.OwnerReferences, func(o metav1.OwnerReference) bool {
+			return o.Kind+":"+part(o) == value
+		})
 	}
 	switch kind + ":" + key {
 	case "k8s:ns":

@@ -5,6 +5,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // owners indexes the paths of machines and their registrations.
@@ -54,10 +55,9 @@ func (o *owners) set(who owner, path string) {
 		return
 	}
 	o.changes++
-	delete(o.pathOf, who)
-	o.count[old]--
-	if o.count[old] <= 0 {
-		delete(o.count, old)
+	if old != "" {
+		delete(o.pathOf, who)
+		collect.AddCount(o.count, old, -1)
 	}
 	if path != "" {
 		o.pathOf[who] = path

@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/hostname"
 	"github.com/chancery-project/chancery/trust/idpath"
@@ -131,9 +132,7 @@ func (r *Renderer) render(o *Object, p *Pod, d *data) (x Result, matches bool) {
 		names = append(names, r.serviceNames(p)...)
 	}
 	for _, name := range names {
-		if name = strings.ToLower(name); !slices.Contains(x.DNSNames, name) {
-			x.DNSNames = append(x.DNSNames, name)
-		}
+		x.DNSNames = collect.AppendNew(x.DNSNames, strings.ToLower(name))
 	}
 	for _, t := range o.selectors {
 		if selector, err := d.execute(t); ok(err) {

@@ -23,9 +23,7 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-const (
-	pageSize = 500
-)
+const pageSize = 500
 
 // Client is a connection to a SPIRE server of one trust domain.
 type Client struct {

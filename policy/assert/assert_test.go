@@ -244,3 +244,15 @@ func TestPresent(t *testing.T) {
 		t.Errorf("no token: %v", err)
 	}
 }
+
+func TestTheFirstRequestFieldIsNamed(t *testing.T) {
+	fields := []string{"methods: GET", "paths: /a", "host: h", "headers: {a: b}", "claims: {iss: a}"}
+	for i, first := range fields {
+		request := strings.Join(fields[i:], ", ")
+		_, err := read(t, "assertions: [{to: shop/cart:80, from: a/b, want: deny, protocol: tcp, "+request+"}]")
+		name, _, _ := strings.Cut(first, ":")
+		if err == nil || !strings.Contains(err.Error(), name+" is set, but protocol tcp") {
+			t.Errorf("%s: %v", request, err)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/yamldoc"
@@ -184,13 +185,11 @@ func (a *Assertion) inherit(d *Assertion) {
 	}
 }
 
-// requestField names one of the fields that are set and that only an HTTP request has, or returns "".
+// requestField names the first field that is set and that only an HTTP request has, or returns "".
 func (a *Assertion) requestField() string {
-	for field, given := range map[string]bool{"methods": a.Methods != nil, "paths": a.Paths != nil,
-		"host": a.Host != "", "headers": a.Headers != nil, "claims": a.Claims != nil, "token": a.Token != ""} {
-		if given {
-			return field
-		}
+	given := []bool{a.Methods != nil, a.Paths != nil, a.Host != "", a.Headers != nil, a.Claims != nil, a.Token != ""}
+	if i := slices.Index(given, true); i >= 0 {
+		return []string{"methods", "paths", "host", "headers", "claims", "token"}[i]
 	}
 	return ""
 }

@@ -137,6 +137,21 @@ func TestProvidersThatCannotBeAsked(t *testing.T) {
 	}
 }
 
+func TestTheFirstInvalidHeaderListIsNamed(t *testing.T) {
+	fields := []string{
+		"includeHeadersInCheck", "includeRequestHeadersInCheck", "headersToUpstreamOnAllow",
+		"headersToDownstreamOnAllow", "headersToDownstreamOnDeny",
+	}
+	for i, first := range fields {
+		lists := strings.Join(fields[i:], ": ['*'], ") + ": ['*']"
+		provider := "{name: p, envoyExtAuthzHttp: {service: a.b, port: 1, " + lists + "}}"
+		c, err := Read([]byte("extensionProviders: [" + provider + "]"))
+		if err != nil || !strings.Contains(c.Providers["p"].Invalid, first+": ") {
+			t.Errorf("%s: %+v, %v", lists, c, err)
+		}
+	}
+}
+
 // FuzzRead checks that no input crashes Read, and that an accepted config has a root namespace, a trust domain and a
 // path normalization mode.
 func FuzzRead(f *testing.F) {

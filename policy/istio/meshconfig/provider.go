@@ -4,6 +4,7 @@ import (
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net/netip"
 	"net/url"
@@ -141,18 +142,22 @@ func (h *httpAuthorizer) provider() (policy.Provider, error) {
 	if _, err := url.Parse(h.PathPrefix); h.PathPrefix != "" && (err != nil || !strings.HasPrefix(h.PathPrefix, "/")) {
 		return p, fmt.Errorf("pathPrefix: invalid path %q; it should start with /", h.PathPrefix)
 	}
-	for field, list := range map[string][]string{
-		"includeHeadersInCheck": h.IncludeHeaders, "includeRequestHeadersInCheck": h.IncludeRequestHeaders,
-		"headersToUpstreamOnAllow":   h.HeadersToUpstreamOnAllow,
-		"headersToDownstreamOnAllow": h.HeadersToDownstreamOnAllow,
-		"headersToDownstreamOnDeny":  h.HeadersToDownstreamOnDeny,
+	for _, list := range []struct {
+		field string
+		names []string
+	}{
+		{"includeHeadersInCheck", h.IncludeHeaders}, {"includeRequestHeadersInCheck", h.IncludeRequestHeaders},
+		{"headersToUpstreamOnAllow", h.HeadersToUpstreamOnAllow},
+		{"headersToDownstreamOnAllow", h.HeadersToDownstreamOnAllow},
+		{"headersToDownstreamOnDeny", h.HeadersToDownstreamOnDeny},
 	} {
-		if slices.Contains(list, "*") || slices.Contains(list, "") || len(list) > maxHeaders {
+		if slices.Contains(list.names, "*") || slices.Contains(list.names, "") || len(list.names) > maxHeaders {
 			return p, fmt.Errorf("%s: it should have at most %d names, PREFIX* or *SUFFIX, and neither \"*\" "+
-				"nor an empty one", field, maxHeaders)
+				"nor an empty one", list.field, maxHeaders)
 		}
 	}
-	for name, value := range h.IncludeAdditionalHeaders {
+	for _, name := range slices.Sorted(maps.Keys(h.IncludeAdditionalHeaders)) {
+		value := h.IncludeAdditionalHeaders[name]
 		if strings.EqualFold(name, "host") { // nor :NAME, which is no name of a header at all
 			return p, fmt.Errorf("includeAdditionalHeadersInCheck: Envoy does not allow setting %q", name)
 		}

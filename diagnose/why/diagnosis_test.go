@@ -216,6 +216,11 @@ var cases = []struct {
 		s.proxy.Rejections = []*adminv1.ProxyRejection{{Resource: "ROOTCA", Message: "a\x1b[2J\nb"}}
 	},
 		Unhealthy, "rejected ROOTCA: a [2J b"},
+	{"failed reload", func(s *site) {
+		s.proxy.WorkloadApi = true
+		s.proxy.Rejections = []*adminv1.ProxyRejection{{Resource: "workload_x509_svid", Message: "the reload failed"}}
+	},
+		Unhealthy, "could not put its SVID to use: the reload failed"},
 	{"no ACK", func(s *site) { s.proxy.Svids[0].Acknowledged = false }, Unhealthy, "has not acknowledged 02"},
 	{"SVID withheld", func(s *site) { s.proxy.Svids[0] = svid(1, 30, "") }, Unhealthy, "still has 01"},
 	{"proxy has old roots", func(s *site) { s.proxy.BundleGeneration = 2 }, Unhealthy, "bundle generation 2, but"},

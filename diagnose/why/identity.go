@@ -43,11 +43,16 @@ func diagnoseIdentity(f *identityFacts) Report {
 
 // checkInUse checks that some pod or machine has a certificate for the identity.
 func (d *diagnosis) checkInUse(f *identityFacts) {
+	diagnosed := f.holders[:min(len(f.holders), maxDiagnosed)]
+	mayHaveAgent := func(h *holder) bool { return h.report == nil || !h.report.agentAbsent }
 	switch {
 	case slices.ContainsFunc(f.holders, func(h *holder) bool { return h.holds }):
 		d.add("identity", OK, "", "a certificate for it is in use")
 	case len(f.silent) > 0:
 		d.add("identity", Unknown, "ask again when every replica answers", "no replica that answered knows of its use")
+	case len(diagnosed) > 0 && !slices.ContainsFunc(diagnosed, mayHaveAgent):
+		d.add("identity", Problem, "get the machine's agent running and connected; its checks follow",
+			"no connected agent has a certificate for it")
 	case len(f.holders) > 0:
 		d.add("identity", Problem, "start the program, and compare it with the selectors; the agent's refusals follow",
 			"no connected agent has a certificate for it")

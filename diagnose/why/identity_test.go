@@ -46,3 +46,18 @@ func TestAnAbsentAgentIsNoUpdateOnItsWay(t *testing.T) {
 		t.Errorf("got %+v", r)
 	}
 }
+
+func TestAnUnusedIdentityIsBlamedOnAbsentAgentsFirst(t *testing.T) {
+	stopped := &holder{report: &Report{agentAbsent: true}}
+	running := &holder{report: &Report{}}
+	for want, holders := range map[string][]*holder{
+		"get the machine's agent running": {stopped, stopped},
+		"start the program":               {stopped, running},
+	} {
+		checks := diagnoseIdentity(&identityFacts{id: web, holders: holders}).Checks
+		first := checks[slices.IndexFunc(checks, func(c Check) bool { return c.Status == Problem })]
+		if !strings.HasPrefix(first.Fix, want) {
+			t.Errorf("got %+v; want %q", first, want)
+		}
+	}
+}

@@ -61,6 +61,11 @@ func (d *diagnosis) checkConsumer(c *adminv1.AgentConsumer, current func(*certif
 	who := consumerName(c)
 	svids := c.GetSvids()
 	for _, x := range c.GetRejections() {
+		if c.GetWorkloadApi() { // only a writer of files reports failures there
+			d.add("program", Problem, "correct the program's configuration or its reload; rotations wait for it",
+				"%s could not put its SVID to use: %s", who, x.GetMessage())
+			continue
+		}
 		d.add("proxy", Problem, "correct what the message names; rotations wait for this proxy",
 			"%s rejected %s: %s", who, x.GetResource(), x.GetMessage())
 	}

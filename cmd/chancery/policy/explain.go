@@ -197,7 +197,7 @@ func (q *explainFlags) question(w *World, stdin io.Reader) (*explain.Question, e
 		return nil, err
 	}
 	if q.request && query.Request == nil {
-		return nil, fmt.Errorf("port %d of %s is tcp, which has no requests: ignoring --%s",
+		return nil, fmt.Errorf("port %d of %s is tcp, which has no requests: omit --%s",
 			port, one, strings.Join(requestFlags, ", --"))
 	}
 	query, err = assert.Present(e.Set(), query, explain.Claims(q.claims), token, time.Now())

@@ -65,16 +65,10 @@ func (p *Settings) unlistedNamespace(w *policy.Workload) string {
 	return ""
 }
 
-// subscription is a PolicySubscription for which agents need no goroutine.
-type subscription interface {
-	hub.PolicySubscription
-	OnChange(func())
-}
-
 // checkingWaypoints keeps follow from giving a workload the policies of another namespace on its agent's claim alone.
 // Such a workload gets a set that denies everything: if it got none, it would keep enforcing a cached one.
 func (d *Controller) checkingWaypoints(
-	follow func(policy.Workload) subscription,
+	follow func(policy.Workload) hub.PolicySubscription,
 ) func(policy.Workload) hub.PolicySubscription {
 	warnings := &rate.Sometimes{Interval: time.Minute}
 	return func(w policy.Workload) hub.PolicySubscription {
@@ -91,13 +85,13 @@ func (d *Controller) checkingWaypoints(
 		own := *w.Gateway
 		own.Services = nil
 		w.Gateway = &own
-		return &closedSubscription{subscription: follow(w), claimed: claimed}
+		return &closedSubscription{PolicySubscription: follow(w), claimed: claimed}
 	}
 }
 
 // closedSubscription replaces the authorization of each set with a denial.
 type closedSubscription struct {
-	subscription
+	hub.PolicySubscription
 	claimed *policy.Gateway // an agent accepts only a set for the workload that it described
 
 	mu         sync.Mutex // guards the rest
@@ -105,7 +99,7 @@ type closedSubscription struct {
 }
 
 func (s *closedSubscription) Set() (*policy.Set, uint64, <-chan struct{}) {
-	set, generation, changed := s.subscription.Set()
+	set, generation, changed := s.PolicySubscription.Set()
 	if set == nil {
 		return nil, generation, changed
 	}

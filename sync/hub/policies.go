@@ -26,6 +26,8 @@ type PolicySubscription interface {
 	// Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil until
 	// the source is synced. Set must not block.
 	Set() (set *policy.Set, generation uint64, changed <-chan struct{})
+	// OnChange sets a function to call after each change of the set. It does not block or call the source.
+	OnChange(func())
 	// Close is called once, when the subscription ends.
 	Close()
 }
@@ -33,8 +35,7 @@ type PolicySubscription interface {
 // PolicySource supplies the policies of workloads.
 type PolicySource struct {
 	// Subscribe subscribes to a workload's policies, and must not block. It may be called twice for equal workloads. If it
-	// is nil, agents are sent nothing and keep what another server sent. A subscription costs a goroutine unless it has
-	// the method OnChange, like attach.Subscription.
+	// is nil, agents are sent nothing and keep what another server sent.
 	Subscribe func(policy.Workload) PolicySubscription
 	// At calls look while the inputs of the sets cannot change, and returns the resource versions observed at that
 	// moment, or nil if they are unknown. Optional.

@@ -26,17 +26,9 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// RotationManager carries rotations out; *controller.Manager is one.
-type RotationManager interface {
-	Plan(planner.Request) (planner.Plan, error)
-	Start(ctx context.Context, actor string, q planner.Request) error
-	Change(ctx context.Context, actor string, c controller.Change) error
-	Status() planner.Status
-}
-
 // RotationsConfig configures Rotations.
 type RotationsConfig struct {
-	Manager    RotationManager
+	Manager    *controller.Manager
 	ActorOf    access.ActorFunc
 	RecordRead access.RecordReadFunc
 	// Elsewhere says what a rotation of the root needs from other CAs. May be nil.
@@ -79,12 +71,12 @@ func (d *Rotations) PlanRotation(
 		FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, NewRoot: plan.NewRoot, Breaks: plan.Breaks,
 		Notes: append(plan.Notes, d.elsewhere(what.Kind, what.Reason)...),
 	}
-	m, foresees := d.config.Manager.(*controller.Manager)
-	resp.Busy = foresees && m.Status().Rotation != nil && what.Reason != document.ReasonCompromised
+	m := d.config.Manager
+	resp.Busy = m.Status().Rotation != nil && what.Reason != document.ReasonCompromised
 	if !hasOwnRecord {
 		resp.Notes = append(resp.Notes, "this server has not written its status record yet, so the rotation may wait "+
 			"longer than shown; check `chancery status`, and plan again")
-	} else if foresees {
+	} else {
 		resp.Prospect = describeProspect(m.Prospect(what))
 	}
 	for _, p := range plan.Phases {
@@ -128,12 +120,8 @@ func (d *Rotations) StartRotation(
 	}
 	stolenRoot := what.Kind == document.KindRoot && what.Reason == document.ReasonCompromised
 	barsExternalRoot := stolenRoot && d.config.ExternalRoot != nil && d.config.ExternalRoot()
-	var harm []string
-	var prospect wait.Prospect
-	if m, ok := d.config.Manager.(*controller.Manager); ok {
-		harm = m.StartNotes(what)
-		prospect = m.Prospect(what)
-	}
+	harm := d.config.Manager.StartNotes(what)
+	prospect := d.config.Manager.Prospect(what)
 	if err := d.config.Manager.Start(ctx, actor, what); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
@@ -151,10 +139,8 @@ func (d *Rotations) StartRotation(
 
 // problemNotes returns the problems as notes. It warns of a cross-certificate even if no known consumer rejects it.
 func (d *Rotations) problemNotes() (notes []string) {
-	if m, ok := d.config.Manager.(*controller.Manager); ok {
-		if harm, seen := m.CrossHarm(); harm != "" && !seen {
-			notes = append(notes, "the cross-certificate "+harm)
-		}
+	if harm, seen := d.config.Manager.CrossHarm(); harm != "" && !seen {
+		notes = append(notes, "the cross-certificate "+harm)
 	}
 	for _, p := range d.Problems() {
 		notes = append(notes, p.Sentence())
@@ -178,9 +164,7 @@ func (d *Rotations) GetRotation(
 		return nil, err
 	}
 	resp := d.Describe()
-	if m, ok := d.config.Manager.(*controller.Manager); ok {
-		resp.Notes = m.RestartNotes()
-	}
+	resp.Notes = d.config.Manager.RestartNotes()
 	return resp, nil
 }
 
@@ -210,8 +194,8 @@ func (d *Rotations) ChangeRotation(
 		}
 	}
 	var notes []string
-	if m, ok := d.config.Manager.(*controller.Manager); ok && (c.What == "rollback" || c.What == "undo") {
-		notes = m.RollbackNotes(ctx, c.Rotation)
+	if c.What == "rollback" || c.What == "undo" {
+		notes = d.config.Manager.RollbackNotes(ctx, c.Rotation)
 	}
 	if c.What == "skip" {
 		c.Gate = q.GetSkip()

@@ -16,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/rpc"
-	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/rotate/planner"
 )
@@ -53,10 +52,7 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 
 // Problems reports the issuers whose chains some consumers reject, and the dependents of a cross-certificate.
 func (d *Rotations) Problems() (all []health.Finding) {
-	m, ok := d.config.Manager.(*controller.Manager)
-	if !ok {
-		return nil
-	}
+	m := d.config.Manager
 	rejected := m.Rejected()
 	for _, id := range slices.Sorted(maps.Keys(rejected)) {
 		all = append(all, health.Found("chain.unsupported", health.Warning, "issuer "+id,
@@ -92,9 +88,7 @@ func (d *Rotations) current(s *planner.Status, now time.Time) *chanceryv1.Rotati
 	}
 	out := describe(s.Rotation)
 	out.Trouble = s.Failure
-	if m, ok := d.config.Manager.(*controller.Manager); ok {
-		out.Prospect = describeProspect(m.Remaining(s))
-	}
+	out.Prospect = describeProspect(d.config.Manager.Remaining(s))
 	for _, g := range s.Gates {
 		out.Gates = append(out.Gates, &chanceryv1.Gate{
 			Name: g.Name, Passed: g.Passed, Overridden: g.Overridden, Have: g.Have, Want: g.Want, Waiting: g.Waiting,

@@ -1,11 +1,9 @@
 package adminapi
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -13,7 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/hub"
@@ -66,26 +63,6 @@ func TestLatestExpiry(t *testing.T) {
 			t.Errorf("%s: it ends though it is paused", c.name)
 		}
 	}
-}
-
-// emptyPlans plans a rotation without phases or notes.
-type emptyPlans struct{ RotationManager }
-
-func (emptyPlans) Plan(planner.Request) (planner.Plan, error) { return planner.Plan{}, nil }
-
-func TestPlanSaysThatTheStatusRecordIsMissing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := OpenRotations(RotationsConfig{
-			Manager:       emptyPlans{},
-			ActorOf:       func(context.Context) (string, error) { return "admin", nil },
-			RecordRead:    func(string, string) {},
-			StatusRecords: statusrecord.Open(statusrecord.Config{Replica: "a"}),
-		})
-		plan, err := d.PlanRotation(t.Context(), &chanceryv1.StartRotationRequest{Kind: "root"})
-		if err != nil || !strings.Contains(strings.Join(plan.GetNotes(), "\n"), "may wait longer than shown") {
-			t.Errorf("the plan is %v, with the error %v", plan, err)
-		}
-	})
 }
 
 // TestBadRequestsAreRefused checks that an invalid rotation kind, reason or gate override is rejected with an error

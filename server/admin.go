@@ -36,8 +36,5 @@ func (s *Server) service() adminapi.Service {
 }
 
 func (s *Server) exporter() adminapi.Exporter {
-	return adminapi.Exporter{
-		Store: s.store, Authority: s.authority, Sealer: s.sealer, Replica: s.settings.stateStore.Replica(),
-		Logger: s.logger, Rows: s.rows,
-	}
+	return adminapi.Exporter{Authority: s.authority, Sealer: s.sealer, Logger: s.logger, Rows: s.rows}
 }

@@ -502,16 +502,6 @@ func (h *Replica) newer(data []byte, version uint64) (*document.Document, error)
 	return next, nil
 }
 
-// CheckStored returns an error unless the stored document is the current one or descends from it.
-func (h *Replica) CheckStored(ctx context.Context, data []byte, version uint64) error {
-	if err := h.acquire(ctx); err != nil {
-		return err
-	}
-	defer h.release()
-	_, err := h.newer(data, version)
-	return err
-}
-
 // rolledBack is ErrRolledBack, with what was found and what to do.
 func rolledBack(format string, args ...any) error {
 	return fmt.Errorf("%w: %s. An older copy replaced it, or the store lost confirmed writes. Issuance stops until "+

@@ -142,6 +142,39 @@ func TestNothingIsLostWhenSeveralChange(t *testing.T) {
 	h.linear(t, first, w.sealer, 1)
 }
 
+// overtakenStore runs a function once, between reading a document and returning it.
+type overtakenStore struct {
+	store.Store
+	after func()
+}
+
+func (s *overtakenStore) Load(ctx context.Context) ([]byte, uint64, error) {
+	if after := s.after; after != nil {
+		s.after = nil
+		defer after()
+	}
+	return s.Store.Load(ctx)
+}
+
+// TestNoWriteOvertakesAConfirmation checks that the replica's own write cannot make a document that was just read look
+// like a rollback.
+func TestNoWriteOvertakesAConfirmation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		overtaken := &overtakenStore{Store: w.store}
+		w.store = overtaken
+		a := w.open(w.config("a"))
+		written := make(chan error, 1)
+		overtaken.after = func() {
+			go func() { written <- a.Change(t.Context(), count) }()
+			synctest.Wait()
+		}
+		if err := errors.Join(a.Confirm(t.Context()), <-written); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // TestChangeSeesTheNewestDocument checks that a change to a stale document is retried on the latest one, and that a
 // change that returns an error writes nothing.
 func TestChangeSeesTheNewestDocument(t *testing.T) {

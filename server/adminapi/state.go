@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/rows"
-	"github.com/chancery-project/chancery/ca/store"
 )
 
 // exportTimeout is how long an export waits for the store before it uses the copy in memory.
@@ -22,12 +21,10 @@ const exportTimeout = 5 * time.Second
 
 // Exporter exports the authority document.
 type Exporter struct {
-	Store     store.Store
 	Authority *authority.Manager
 	Sealer    *keys.Sealer
-	Replica   string // name of this server
 	Logger    *slog.Logger
-	Rows      *rows.Table // without it, only a document with inline entries can be exported
+	Rows      *rows.Table
 }
 
 // Export exports the stored document. If the store fails or returns a document that this server rejects, it exports the
@@ -36,38 +33,12 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 	waiting, cancel := context.WithTimeout(ctx, exportTimeout)
 	defer cancel()
 	source := document.ExportFromStore
-	if e.Rows != nil {
-		if err := e.Authority.Confirm(waiting); err != nil {
-			e.warn(err)
-			source = document.ExportFromServer
-		}
-		return e.Rows.Export(e.Sealer, source, time.Now())
-	}
-	before := e.Authority.Document().Version
-	data, version, err := e.Store.Load(waiting)
-	if err == nil {
-		err = e.Authority.CheckStored(ctx, data, version)
-		// The server may have adopted a later version since the read.
-		if err != nil && version >= before && e.Authority.Document().Follows(version, document.Hash(data)) {
-			err = nil
-		}
-	}
-	if err != nil {
-		e.warn(err)
-		known := e.Authority.Document()
+	if err := e.Authority.Confirm(waiting); err != nil {
+		e.Logger.Warn("exporting the state from memory: the store did not return the latest document",
+			"reason", err.Error())
 		source = document.ExportFromServer
-		version = known.Version
-		if data, err = known.Encode(e.Sealer); err != nil {
-			return nil, err
-		}
 	}
-	out, _, err := document.MakeExport(data, version, e.Sealer, e.Replica, source, time.Now())
-	return out, err
-}
-
-func (e Exporter) warn(err error) {
-	e.Logger.Warn("exporting the state from memory: the store did not return the latest document",
-		"reason", err.Error())
+	return e.Rows.Export(e.Sealer, source, time.Now())
 }
 
 // ExportState returns an export of the document.

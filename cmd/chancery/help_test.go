@@ -32,6 +32,24 @@ func TestEveryCommandHasAGroup(t *testing.T) {
 	}
 }
 
+func TestEveryGroupRefusesAMisspelledSubcommand(t *testing.T) {
+	walk(newRoot(), func(cmd *cobra.Command) {
+		if !cmd.HasSubCommands() {
+			return
+		}
+		// Cobra answers for a command that cannot run with its help and exit code 0, whatever the arguments.
+		takesArguments := strings.Contains(cmd.Use, " ")
+		if !cmd.Runnable() || (!takesArguments && cmd.ValidateArgs([]string{"stauts"}) == nil) {
+			t.Errorf("%s accepts a misspelled subcommand; use cli.NewGroup", cmd.CommandPath())
+		}
+	})
+	var out strings.Builder
+	code := run(t.Context(), []string{"mesh", "stauts"}, nil, &out, &out)
+	if code != 1 || !strings.Contains(out.String(), `unknown command "stauts"`) {
+		t.Errorf("exit code %d: %s", code, &out)
+	}
+}
+
 func TestHelpStartsWithTheMainJobs(t *testing.T) {
 	front, rest, _ := strings.Cut(stdoutOf(t, "--help"), "\nDiagnose:")
 	for _, name := range []string{"server", "agent", "rotate"} {

@@ -18,9 +18,8 @@ const timeout = 30 * time.Second
 
 // Command returns `chancery mesh`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{Use: "mesh", Short: "Show the services that proxies are configured with"}
-	cmd.AddCommand(statusCommand(), routeCommand(), externalCommand())
-	return cmd
+	return cli.NewGroup(&cobra.Command{Use: "mesh", Short: "Show the services that proxies are configured with"},
+		statusCommand(), routeCommand(), externalCommand())
 }
 
 // call calls a method of the server's Mesh service.

@@ -15,8 +15,8 @@ import (
 
 // A new issuer is activated in two steps. A verifier that checks CRLs rejects every leaf of an issuer whose CRL it
 // lacks, so the CRL must be distributed before the first leaf. An issuer that an admin or a parent CA supplied is
-// Wanted: it is activated as soon as every server and its agents have the CRL. One that the server created waits until
-// it is due.
+// Wanted: it is activated as soon as every server and its agents have the CRL. An issuer that the server created waits
+// until it is due. In this file, next is the prepared issuer, and using is the active issuer or its certificate.
 
 // reconnect is how long agents may need to reconnect after a start; they retry within 90 seconds. The server may have
 // stopped before the CRL of a prepared issuer was distributed.
@@ -29,7 +29,8 @@ func (a *Manager) due(next *document.Authority, using *x509.Certificate, now tim
 	return (now.Sub(next.Created) >= lead && now.Sub(a.running) >= reconnect) || using.NotAfter.Sub(now) < lead
 }
 
-// announced returns an error if the next issuer's CRL is not distributed yet and there is still time to wait.
+// announced returns a pendingError if the next issuer's CRL has not reached all servers, agents and siblings. It
+// returns nil regardless once the active issuer is about to expire.
 func (a *Manager) announced(
 	ctx context.Context, next *document.Authority, using *x509.Certificate, now time.Time,
 ) error {
@@ -43,7 +44,8 @@ func (a *Manager) announced(
 	return nil
 }
 
-// lead is how long an issuer is prepared before it signs.
+// lead returns how long an issuer is prepared before it signs: the longest leaf lifetime, but at most a sixth of the
+// lifetime of cert. An issuer with less time left than that is "about to expire".
 func (a *Manager) lead(cert *x509.Certificate) time.Duration {
 	return min(MaxTTL(a.config.Profiles), pki.Lifetime(cert)/6)
 }
@@ -78,19 +80,19 @@ func (a *Manager) activate(ctx context.Context, change changer, id string) error
 		}
 	}
 	return change(ctx, func(next *document.Document) error {
-		was := ""
-		if now, err := next.Active(a.config.Domain, document.KindIssuer); err == nil {
+		replaced := ""
+		if active, err := next.Active(a.config.Domain, document.KindIssuer); err == nil {
 			prepared := next.Prepared(a.config.Domain)
 			r := a.stateOf(next).Rotation
-			if now.ID == id && prepared == nil {
+			if active.ID == id && prepared == nil {
 				return replica.ErrUnchanged // another replica was faster
 			}
 			// While this issuer waited for its CRL, a rotation may have switched roots. It must not switch them back.
-			switched := r != nil && r.Kind == document.KindRoot && now.RootID() == r.ToRoot
+			switched := r != nil && r.Kind == document.KindRoot && active.RootID() == r.ToRoot
 			if switched && prepared != nil && prepared.RootID() == r.FromRoot {
 				return &pendingError{id, fmt.Errorf("rotation %s has left its root", r.ID)}
 			}
-			was = now.ID
+			replaced = active.ID
 		}
 		if err := next.Promote(a.config.Domain, id); err != nil {
 			return err
@@ -99,23 +101,23 @@ func (a *Manager) activate(ctx context.Context, change changer, id string) error
 		if err != nil {
 			return err
 		}
-		next.State(a.config.Domain).Renewed(was, x.ID)
+		next.State(a.config.Domain).Renewed(replaced, x.ID)
 		return a.cache.Try(ctx, next, x)
 	})
 }
 
-// Consumers judges an issuer that is activated outside a rotation.
+// Consumers says whether the consumers are ready for an issuer that is activated outside a rotation.
 type Consumers interface {
-	// VetIssuer returns why consumers would reject it.
+	// VetIssuer returns why consumers would reject the issuer, or nil.
 	VetIssuer(doc *document.Document, next *document.Authority) error
 	// PolledBy returns when the programs that poll their files have read its CRL; zero if none needs waiting for.
 	PolledBy(doc *document.Document, next *document.Authority) time.Time
 }
 
-// Vet makes the changes of the issuer that need no rotation wait for the consumers. Call it before Run.
+// Vet sets the Consumers that are asked before an issuer is activated outside a rotation. Call it before Run.
 func (a *Manager) Vet(c Consumers) { a.consumers = c }
 
-// PollingError is the reason why a prepared issuer waits, if nothing but time is missing.
+// PollingError means that a prepared issuer waits only for the programs that poll their files to load its CRL.
 type PollingError struct{ Until time.Time }
 
 // Error implements error.
@@ -131,7 +133,8 @@ type Siblings interface {
 	CheckRemoval(root string) error
 }
 
-// WaitFor makes the changes that need no rotation wait for siblings. Call it before Run.
+// WaitFor sets the Siblings that are asked before an issuer is activated, or a root is removed, outside a rotation.
+// Call it before Run.
 func (a *Manager) WaitFor(s Siblings) { a.siblings = s }
 
 // siblingsUse reports whether a root that was removed from the plugged-in files has to stay for a sibling.
@@ -149,7 +152,9 @@ func (a *Manager) siblingsUse(root string) bool {
 // rejectedError is the reason of a pendingError whose issuer some consumers would reject.
 type rejectedError struct{ error }
 
-// vetPrepared holds back a prepared issuer that consumers would reject, for as long as the active one can sign.
+// vetPrepared returns a pendingError if the downstream clusters, the consumers or the siblings are not ready for a
+// prepared issuer. It returns nil if the active issuer is unusable or about to expire, because waiting would then stop
+// issuance.
 func (a *Manager) vetPrepared(id string) error {
 	doc := a.Document()
 	using := a.issuer.Load()
@@ -193,8 +198,9 @@ func (a *Manager) warnUnannounced(why error) {
 	}
 }
 
-// HoldsPrepared returns an error if this server cannot open a prepared issuer, or has yet to store a plugged-in key that
-// a rotation needs. A replica acknowledges a document only after that, so the leader does not take the key for lost.
+// HoldsPrepared checks that this server has the keys that the document's next step needs. It returns an error if this
+// server cannot open a prepared issuer, or has yet to store a plugged-in key that a rotation needs. A replica
+// acknowledges a document only after that, so the leader does not take the key for lost.
 func (a *Manager) HoldsPrepared(ctx context.Context) error {
 	doc := a.Document()
 	if x := a.unsealedKey(doc); x != nil {

@@ -60,8 +60,8 @@ func (c Config) adoptFiles(doc *document.Document) error {
 	return doc.Add(c.Domain, document.KindIssuer, document.Key{}, c.Sealer, set.Chain[0], set.Served()[1:]...)
 }
 
-// adoptRoots adds the roots of an external CA to the document. It skips expired roots if a usable one is given, and
-// rejects roots that cannot sign.
+// adoptRoots adds the roots of an external CA to the document. It skips repeated roots and those whose renewal is also
+// given, skips expired roots if a usable one is given, and rejects roots that cannot sign.
 func (c Config) adoptRoots(doc *document.Document, roots []*x509.Certificate) error {
 	now := time.Now()
 	usable := slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return parent.CheckRoot(r, now) == nil })

@@ -20,12 +20,12 @@ type CRLSigner struct {
 	ID       string
 	Chain    []*x509.Certificate // its certificate and intermediates
 	Issuer   *ca.Issuer          // nil if it cannot sign a CRL; see Why
-	Why      error
-	Retry    bool   // its key exists and may open on a later attempt
-	CRL      []byte // its last CRL, if one is stored
-	KeepCRL  bool   // its key is external, so its last CRL should be stored
-	MaxTTL   time.Duration
-	NotAfter time.Time // of its certificate
+	Why      error               // why Issuer is nil
+	Retry    bool                // its key exists and may open on a later attempt
+	CRL      []byte              // its last CRL, if one is stored
+	KeepCRL  bool                // its key is external, so its last CRL should be stored
+	MaxTTL   time.Duration       // the longest leaf lifetime of the profiles
+	NotAfter time.Time           // of its certificate
 }
 
 // CRLSigners returns the issuers whose CRLs verifiers need, one for each name and key.
@@ -41,6 +41,7 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 	var out []CRLSigner
 	now := time.Now()
 	maxTTL := MaxTTL(c.Profiles)
+	// Of several entries for one name and key, the first in this order of states is used.
 	for _, want := range []document.AuthorityState{document.StateActive, document.StatePrepared,
 		document.StateRetiring} {
 		for x := range state.OfKind(document.KindIssuer) {
@@ -51,15 +52,19 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 			if err != nil {
 				return nil, err
 			}
-			live := ca.LeafTTLLimit // covers every past profile
-			if !x.HasKey() {        // as short as possible: one issuer that cannot sign disables all CRLs
-				live = maxTTL + time.Minute
+			// leafLifetime is how long after its last signature an issuer needs a CRL. The limit covers every past
+			// profile.
+			leafLifetime := ca.LeafTTLLimit
+			// A plugged-in key may be gone, and one issuer that cannot sign disables all CRLs, so its time is as short
+			// as possible.
+			if !x.HasKey() {
+				leafLifetime = maxTTL + time.Minute
 			}
 			// An issuer that is not yet valid cannot be opened. If it is open, this clock may be the wrong one.
 			if _, open := h.Get(x.ID); now.After(chain[0].NotAfter) || (x.Postdated(now) && !open) {
 				continue
 			}
-			if now.After(state.LastSigned(x).Add(live)) || signsAlready(out, chain[0]) {
+			if now.After(state.LastSigned(x).Add(leafLifetime)) || signsAlready(out, chain[0]) {
 				continue
 			}
 			s := CRLSigner{
@@ -78,6 +83,7 @@ func (a *Manager) RootSigner(ctx context.Context, doc *document.Document, id str
 	return root, err
 }
 
+// signsAlready reports whether a signer in all has the subject and the key identifier of cert.
 func signsAlready(all []CRLSigner, cert *x509.Certificate) bool {
 	return slices.ContainsFunc(all, func(s CRLSigner) bool {
 		sameSubject := bytes.Equal(s.Chain[0].RawSubject, cert.RawSubject)
@@ -116,8 +122,8 @@ func (h *Issuers) crlIssuer(
 	return use.Issuer, false, nil
 }
 
-// filesMovedOn reports whether the plugged-in files have the successor of the active issuer x. They will not get the
-// key of x back then, and to wait for its CRL would keep the successor from ever signing.
+// filesMovedOn reports whether x is the active issuer, and the plugged-in files have its prepared successor. The files
+// will then never get the key of x back, and waiting for the CRL of x would keep the successor from ever signing.
 func (h *Issuers) filesMovedOn(doc *document.Document, x *document.Authority) bool {
 	inFiles := func(next document.Authority) bool {
 		_, open := h.Get(next.ID)

@@ -9,9 +9,10 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// withPathInUse selects the path of plugged-in files whose issuer leads to several roots. That is the path to the
-// active root, until a rotation leads to another. A path through the key of a rotation's old root does not leave that
-// root, so it counts only once the files no longer list it.
+// withPathInUse chooses among the paths of plugged-in files whose issuer leads to several roots, and returns the set
+// with the chosen path. It prefers the path to the new root of a rotation, and otherwise takes the path to the active
+// root. A path to the new root that passes through the old root's key still depends on the old root, so it is chosen
+// only once the files have no path to the old root.
 func withPathInUse(set *plugged.Set, doc *document.Document, td trust.Domain) *plugged.Set {
 	if set == nil {
 		return nil
@@ -47,6 +48,7 @@ func recertified(
 	return active
 }
 
+// rootWithID returns a slice that has only the root with an ID, or nil.
 func rootWithID(roots []*x509.Certificate, id string) []*x509.Certificate {
 	for i, r := range roots {
 		if pki.ID(r) == id {

@@ -41,6 +41,7 @@ func (a *Manager) CheckCrossSign(doc *document.Document, r *document.Rotation) e
 		return errors.New("the new root belongs to another trust domain")
 	case !old.HasKey():
 		return errors.New("this server does not have the old root's key")
+	// The cross-certificate and the new issuer would be two CAs below the old root.
 	case cert.MaxPathLen == 0 || cert.MaxPathLen == 1:
 		return fmt.Errorf("the old root has path length %d, and would need 2", cert.MaxPathLen)
 	case time.Until(cert.NotAfter) < MaxTTL(a.config.Profiles):
@@ -69,8 +70,9 @@ func (a *Manager) crossSigner(ctx context.Context, doc *document.Document, r *do
 	return signer, nil
 }
 
-// crossSignFailed returns the error that holds a rotation whose old key fails, because the plan has promised a
-// cross-certificate. With --force, it audits that there will be none, and returns nil.
+// crossSignFailed handles a failure of the old root's key. It returns an error that stops the rotation, because the
+// rotation's plan has promised a cross-certificate. If the rotation was started with --force, it audits that there will
+// be none, and returns nil.
 func (a *Manager) crossSignFailed(r *document.Rotation, err error) error {
 	err = fmt.Errorf("the old root cannot cross-sign the new one: %w", err)
 	forced := slices.ContainsFunc(r.Overrides, func(o document.Override) bool { return o.Gate == "chain" })
@@ -86,7 +88,9 @@ func (a *Manager) crossSignFailed(r *document.Rotation, err error) error {
 	return a.config.Log.AppendAsync(audit.Record{Event: audit.Admin, Actor: r.Actor, Detail: detail})
 }
 
-// crossSign certifies a generated root. If the result is never stored, neither is that root's key.
+// crossSign has the old root, signer, certify a generated root. If the result is never stored, neither is the new
+// root's key, so the certificate is then harmless. It returns nil without an error if crossSignFailed lets the rotation
+// proceed.
 func (a *Manager) crossSign(
 	ctx context.Context, signer *ca.Issuer, root *x509.Certificate, r *document.Rotation,
 ) (*document.CrossSigned, error) {

@@ -48,7 +48,8 @@ func (a *Manager) SignIssuer(
 	return append([]*x509.Certificate{cert}, above.Chain()...), nil
 }
 
-// ClusterSigner opens what Document.ClusterSigner returns.
+// ClusterSigner opens the authority that signs the clusters' issuers under a root: the root itself if this CA has its
+// key, and otherwise this CA's issuer under it, the intermediate.
 func (a *Manager) ClusterSigner(
 	ctx context.Context, doc *document.Document, root *document.Authority,
 ) (*ca.Issuer, error) {
@@ -66,8 +67,9 @@ func (a *Manager) ClusterSigner(
 	return use.Issuer, err
 }
 
-// checkFitsClusters refuses an imported issuer that could not sign those of the clusters. path lacks the root. One that
-// is needed to keep this CA's own workloads running is accepted.
+// checkFitsClusters refuses an imported issuer whose path length does not let it sign the issuers of the downstream
+// clusters. path lacks the root. Such an issuer is accepted if the active one is running out, because this CA's own
+// workloads then need it.
 func (a *Manager) checkFitsClusters(
 	doc *document.Document, root string, path []*x509.Certificate, now time.Time,
 ) error {
@@ -97,7 +99,8 @@ func runsOut(x *document.Authority, now time.Time) bool {
 	return err != nil || outsideValidity(x, now) || now.Sub(begin) > lifetime/4*3
 }
 
-// checkKeepsSigning holds back a prepared issuer that cannot sign those of the clusters, while the active one can.
+// checkKeepsSigning returns an error if the active issuer signs the issuers of the downstream clusters, and the
+// prepared issuer next could not.
 func (a *Manager) checkKeepsSigning(doc *document.Document, next *document.Authority, now time.Time) error {
 	td := a.config.Domain
 	if !a.offline() || !a.stateOf(doc).NeedsIntermediate(now) || a.SignsIssuers() != nil {
@@ -109,5 +112,6 @@ func (a *Manager) checkKeepsSigning(doc *document.Document, next *document.Autho
 	return nil
 }
 
-// rejectedByClusters is the reason of a pendingError whose issuer is no intermediate.
+// rejectedByClusters is the reason of a pendingError whose issuer could not sign the issuers of the downstream
+// clusters.
 type rejectedByClusters struct{ error }

@@ -22,7 +22,8 @@ func sealsNewKeys(store keys.Store) bool {
 	return store == nil || (ok && s.SealsNewKeys())
 }
 
-// GenerateAuthorities generates a key in the key store or, if store is nil, in memory, to be sealed into the document.
+// GenerateAuthorities generates the key of one authority in the key store or, if store is nil or takes no new keys, in
+// memory, to be sealed into the document.
 func GenerateAuthorities(ctx context.Context, store keys.Store, kt ca.KeyType) (document.Key, error) {
 	kt = cmp.Or(kt, ca.P256)
 	if sealsNewKeys(store) {
@@ -119,6 +120,7 @@ func (a *Manager) generateSuccessors(
 		cert, key, err := a.cache.NewIssuer(ctx, d, r.ToRoot, ttl.issuer)
 		return nil, &document.Made{Key: key, Certificate: cert}, []document.Key{key}, err
 	}
+	// the root's key, then the issuer's
 	for _, kt := range []ca.KeyType{c.KeyType, issuerType(c.KeyType, c.SVIDKeyType)} {
 		key, err := GenerateAuthorities(ctx, c.Keys, kt)
 		made = append(made, key)
@@ -129,17 +131,17 @@ func (a *Manager) generateSuccessors(
 	if err := a.MaySign(); err != nil {
 		return nil, nil, made, err
 	}
-	of := d.CurrentDomain(c.Domain)
-	what := "rotation "
+	domain := d.CurrentDomain(c.Domain)
+	method := "rotation "
 	if r.Migration != nil {
-		if of, err = trust.ParseDomain(r.Migration.To); err != nil {
+		if domain, err = trust.ParseDomain(r.Migration.To); err != nil {
 			return nil, nil, made, err
 		}
-		what = "migration "
+		method = "migration "
 	}
 	pair, err := ca.Create(ctx, ca.CreateConfig{
-		Domain: of, KeyType: c.KeyType, LogID: a.LogID(), Log: c.Log,
-		Requester: audit.Requester{Method: what + r.ID, User: r.Actor},
+		Domain: domain, KeyType: c.KeyType, LogID: a.LogID(), Log: c.Log,
+		Requester: audit.Requester{Method: method + r.ID, User: r.Actor},
 		RootKey:   made[0].Signer, IssuerKey: made[1].Signer, RootTTL: ttl.root, IssuerTTL: ttl.issuer,
 		RootBackdate: backdate,
 	})

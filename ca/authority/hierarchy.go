@@ -12,8 +12,8 @@ import (
 var errUndistributed = errors.New("the parent has not confirmed that every cluster has it; see `chancery downstream " +
 	"list` there")
 
-// awaitClusters holds back a prepared issuer while another cluster of the hierarchy may lack its CRL, and the issuer
-// in use has time left.
+// awaitClusters returns a pendingError while another cluster of the fleet may lack the CRL of the prepared issuer id.
+// It does not wait if using, the active issuer's certificate, is not yet valid or is about to expire.
 func (a *Manager) awaitClusters(id string, using *x509.Certificate, now time.Time) error {
 	if now.Before(using.NotBefore) || using.NotAfter.Sub(now) < a.lead(using) {
 		return nil
@@ -28,6 +28,7 @@ func (a *Manager) awaitClusters(id string, using *x509.Certificate, now time.Tim
 		silent := next != nil && x.Contact.Before(next.Created) && now.Sub(x.Contact) > document.SilentAfter
 		loading := x.Report != nil && x.Report.LoadingCRLs
 		mayLackCRL := silent || loading
+		// Proxies get CRLs only while something is revoked, so a missing CRL does no harm at other times.
 		if mayLackCRL && x.Counts(now) && s.Revoking(now) {
 			return &pendingError{id, fmt.Errorf("workloads of cluster %s may lack it", s.DownstreamName(x))}
 		}

@@ -30,8 +30,9 @@ func Import(ctx context.Context, c Config, actor string, chain []*x509.Certifica
 	return a.Import(ctx, actor, chain)
 }
 
-// Import is the function Import in a running server. The new issuer signs at once if there is no other, and otherwise
-// after its CRL is distributed. If other replicas do not have it yet, the error reports that it is waiting.
+// Import activates the chain that a parent signed for the pending request, in a running server. The new issuer signs at
+// once if there is no other, and otherwise after its CRL is distributed. If other replicas do not have it yet, the
+// error reports that it is waiting.
 func (a *Manager) Import(ctx context.Context, actor string, chain []*x509.Certificate) error {
 	return a.importBy(ctx, a.Change, actor, chain)
 }
@@ -53,7 +54,7 @@ type pendingError struct {
 	why error
 }
 
-// Error implements error.
+// Error says when the issuer will start to sign, and what it waits for.
 func (e *pendingError) Error() string {
 	if _, rejected := e.why.(rejectedError); rejected {
 		return fmt.Sprintf("issuer %s is prepared, but does not sign until the active issuer is about to expire, "+
@@ -71,6 +72,8 @@ func (e *pendingError) Error() string {
 // Unwrap returns the reason for waiting.
 func (e *pendingError) Unwrap() error { return e.why }
 
+// importBy stores an imported issuer with change, and activates it unless a rotation will. If its CRL is not
+// distributed, the issuer stays prepared, provided that there are other replicas and the active issuer has time left.
 func (a *Manager) importBy(ctx context.Context, change changer, actor string, chain []*x509.Certificate) error {
 	id, err := a.prepareImport(ctx, change, actor, chain)
 	if err != nil || id == "" {
@@ -86,7 +89,9 @@ func (a *Manager) importBy(ctx context.Context, change changer, actor string, ch
 	return a.activate(ctx, change, id)
 }
 
-// prepareImport stores the imported issuer. It returns the issuer's ID if it still has to be activated.
+// prepareImport stores the imported issuer: as the successor of a rotation that needs it, else as the prepared issuer,
+// or as the active one if there is none yet. It returns the issuer's ID only in the second case, in which the caller
+// has to activate it.
 func (a *Manager) prepareImport(
 	ctx context.Context, change changer, actor string, chain []*x509.Certificate,
 ) (id string, _ error) {
@@ -146,13 +151,14 @@ func (a *Manager) prepareImport(
 
 // requested is a pending request with its key.
 type requested struct {
-	open *document.RequestedIssuer
+	open *document.RequestedIssuer // may be nil if the active issuer's key was certified again
 	key  document.Key
 	root string // the ID of the root that its certificate is under
 }
 
-// checkSigningRoot returns an error unless an issuer under a root may replace the active one: that is the active root,
-// or without a rotation any root that was pinned with it.
+// checkSigningRoot returns an error unless an issuer under a root may replace the active issuer. The root must be the
+// active one. Without a rotation, it may also be another of the external roots that were adopted together, all of which
+// are in the state active.
 func checkSigningRoot(doc *document.Document, td trust.Domain, id string) error {
 	active, err := doc.Active(td, document.KindRoot)
 	state := doc.Of(td)
@@ -171,8 +177,9 @@ func checkSigningRoot(doc *document.Document, td trust.Domain, id string) error 
 	return nil
 }
 
-// checkNotGivenUp refuses an issuer under the root that a rotation removes as compromised, which is most likely meant
-// for the new root. Only a predecessor that has used a third of its lifetime is renewed, so that issuance continues.
+// checkNotGivenUp refuses an issuer under the root that a rotation removes as compromised, because the request was most
+// likely meant for the new root. It accepts the issuer once the predecessor has used a third of its lifetime, so that
+// issuance continues.
 func checkNotGivenUp(state *document.DomainState, root string) error {
 	r := state.Rotation
 	if r == nil || r.Reason != document.ReasonCompromised || r.FromRoot != root || state.Predecessor() == nil {
@@ -196,7 +203,7 @@ func (a *Manager) checkImport(ctx context.Context, chain []*x509.Certificate) (r
 	}
 	r := requested{open: requestOf(a.stateOf(doc), chain)}
 	switch active := recertified(doc, c.Domain, roots[0], chain); {
-	case active != nil:
+	case active != nil: // the chain is for the active issuer's key, so it needs no request
 		r.open = *a.slot(doc, roots[0])
 		r.key.Ref = active.KeyRef
 		r.key.Signer, err = active.OpenKey(ctx, c.Domain, c.Sealer, c.Keys)
@@ -208,38 +215,41 @@ func (a *Manager) checkImport(ctx context.Context, chain []*x509.Certificate) (r
 	if err != nil {
 		return r, nil, fmt.Errorf("importing issuer: %w", err)
 	}
+	// The chain may bring a renewed root. doc is a copy, so nothing is stored here.
 	doc.State(c.Domain).RenewRoots(pki.SelfSignedOf(chain), time.Now())
 	bundle, err := doc.Bundle(c.Domain)
 	if err != nil {
 		return r, nil, err
 	}
-	of, err := bundleOfChain(doc, bundle, roots[0], chain)
+	trusted, err := bundleOfChain(doc, bundle, roots[0], chain)
 	if err != nil {
 		return r, nil, err
 	}
-	between, err := parent.Check(of.Domain(), r.key.Signer.Public(), chain, of, time.Now())
+	between, err := parent.Check(trusted.Domain(), r.key.Signer.Public(), chain, trusted, time.Now())
 	if err != nil {
 		return r, nil, err
 	}
 	path := append([]*x509.Certificate{chain[0]}, between...)
-	r.root = hex.EncodeToString(pki.ParentID(path[len(path)-1], of.All()))
+	r.root = hex.EncodeToString(pki.ParentID(path[len(path)-1], trusted.All()))
 	if err := a.stateOf(doc).CheckUntainted(path...); err != nil {
 		return r, nil, err
 	}
 	if err := a.checkFitsClusters(doc, r.root, path, time.Now()); err != nil {
 		return r, nil, err
 	}
-	if err := a.cache.TryOut(r.key.Signer, of, path); err != nil {
+	if err := a.cache.TryOut(r.key.Signer, trusted, path); err != nil {
 		return r, nil, fmt.Errorf("issuing certificate %q: %w", chain[0].Subject, err)
 	}
-	if root := rootWithID(of.All(), r.root); root != nil && !pki.SameCA(root[0], path[0]) {
+	// Unless the root itself issues, add the root's cross-certificates from the chain or the bundle.
+	if root := rootWithID(trusted.All(), r.root); root != nil && !pki.SameCA(root[0], path[0]) {
 		pool := slices.Concat(chain, bundle.All())
 		between = append(slices.Clip(between), pki.CrossCertificates(append(path, root[0]), pool, time.Now())...)
 	}
 	return r, between, nil
 }
 
-// requestOf returns the pending request for a chain's key. If none is, it returns any, whose check explains that.
+// requestOf returns the pending request for a chain's key. If no request has that key, it returns another one, so that
+// the check of the chain reports the mismatch. It returns nil only if none is pending.
 func requestOf(s *document.DomainState, chain []*x509.Certificate) (open *document.RequestedIssuer) {
 	id := ""
 	if len(chain) > 0 {

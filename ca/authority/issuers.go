@@ -99,7 +99,8 @@ func (h *Issuers) Len() int {
 	return n
 }
 
-// Is reports whether i matches the document's entry x and has the document's roots.
+// Is reports whether the open issuer i is up to date with the document's entry x: it has the same certificate, path,
+// cross-certificates, SVID key type, trust domain and bundle.
 func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority) bool {
 	chain, err := x.Path()
 	if err != nil || !i.Certificate().Equal(chain[0]) {
@@ -107,11 +108,12 @@ func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority
 	}
 	unlisted := func(c *x509.Certificate) bool { return !slices.ContainsFunc(chain, c.Equal) }
 	state := doc.Of(h.config.Domain)
-	below := len(i.Path()) - 1
-	otherPath := len(chain) > 1 && slices.ContainsFunc(i.Path()[:below], unlisted)
-	otherRoot := pki.ID(i.Path()[below]) != x.Root && state.Get(document.KindRoot, x.Root) != nil
+	rootIndex := len(i.Path()) - 1
+	// x may be stored without its path
+	otherPath := len(chain) > 1 && slices.ContainsFunc(i.Path()[:rootIndex], unlisted)
+	otherRoot := pki.ID(i.Path()[rootIndex]) != x.Root && state.Get(document.KindRoot, x.Root) != nil
 	if otherPath || otherRoot ||
-		!slices.EqualFunc(i.Chain()[below:], state.CrossCertificates(x, time.Now()), (*x509.Certificate).Equal) {
+		!slices.EqualFunc(i.Chain()[rootIndex:], state.CrossCertificates(x, time.Now()), (*x509.Certificate).Equal) {
 		return false
 	}
 	if i.SVIDKeyType() != h.svidKeyType(doc, x) {

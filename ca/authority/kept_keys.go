@@ -17,8 +17,8 @@ import (
 
 // The key of a plugged-in issuer is normally only in its files. A root rotation needs the predecessor's key after the
 // files have lost it: to sign until the successor is trusted, for its CRL, and for a rollback. Any replica that still
-// has the key therefore seals it into the document. It is stored like a generated key, so it needs no new format. It
-// leaves with its root, or after an abort or a rollback once the files have it again.
+// has the key therefore seals it into the document. Such a "kept" key is stored like a generated key, so it needs no
+// new format. It is removed with its root, or after an abort or a rollback once the files have it again.
 
 // keptKeyGrace is how long a key stays after its rotation, so that the files of every replica get it back first.
 const keptKeyGrace = 10 * time.Minute
@@ -41,8 +41,9 @@ func (a *Manager) KeepSigningKeys(ctx context.Context) error {
 	return nil
 }
 
-// SealSigningKeys is KeepSigningKeys as part of another change. A change that makes a rotation need a key calls it, so
-// that no stop between two writes can lose the key. A change that is retried may repeat the audit record.
+// SealSigningKeys seals the same keys as KeepSigningKeys, as part of another change. A change that makes a rotation
+// need a key calls it, so that no stop between two writes can lose the key. A change that is retried may repeat the
+// audit record.
 func (a *Manager) SealSigningKeys(next *document.Document) error {
 	for _, x := range a.keysToKeep(next) {
 		key := a.heldKey(x)
@@ -82,14 +83,15 @@ func (a *Manager) keysToKeep(doc *document.Document) (all []*document.Authority)
 	if r == nil || r.Kind != document.KindRoot || set == nil {
 		return nil
 	}
-	// The first manual step may last for weeks, and the files still have the key.
+	// In the first step of SwapSteps, the files have gained the new root and still have the old issuer's key. That step
+	// may last for weeks, and needs no copy of the key.
 	firstStep := r.Reason == document.ReasonFiles && r.ToIssuer == "" && FilesRootID(set) == r.FromRoot
 	if x := state.Predecessor(); x != nil && !x.HasKey() && !firstStep {
 		all = append(all, x)
 	}
-	// The files were replaced again, so the successor is the predecessor of the next rotation.
-	again := state.Get(document.KindRoot, FilesRootID(set)) == nil && FilesRootID(set) != r.FromRoot
-	if x := state.Successor(); x != nil && !x.HasKey() && again && r.HasSigned() {
+	// If the files have moved on to a third root, the successor is the predecessor of the next rotation.
+	replacedAgain := state.Get(document.KindRoot, FilesRootID(set)) == nil && FilesRootID(set) != r.FromRoot
+	if x := state.Successor(); x != nil && !x.HasKey() && replacedAgain && r.HasSigned() {
 		all = append(all, x)
 	}
 	return all
@@ -113,6 +115,7 @@ func (a *Manager) dropKeptKeys(ctx context.Context, now time.Time) error {
 }
 
 // needlessKeys returns the plugged-in issuers whose kept key is in the files again, or has no valid certificates left.
+// It returns none during a rotation, or within keptKeyGrace after one.
 func (a *Manager) needlessKeys(doc *document.Document, now time.Time) (all []*document.Authority) {
 	state := a.stateOf(doc)
 	set := a.pluggedFiles()
@@ -122,11 +125,13 @@ func (a *Manager) needlessKeys(doc *document.Document, now time.Time) (all []*do
 		return nil
 	}
 	for x := range state.OfKind(document.KindIssuer) {
-		named := func(p document.PastRotation) bool {
+		tookPart := func(p document.PastRotation) bool {
 			return p.Kind == document.KindRoot && (p.FromIssuer == x.ID || p.ToIssuer == x.ID)
 		}
-		// A restart forgets which issuers the files have held.
-		plugged := seen.issuers[x.ID] || (x.RootID() == FilesRootID(set) && slices.ContainsFunc(state.Past, named))
+		// A kept key looks like a generated one, so the history of the files must tell them apart. A restart forgets
+		// that history. An issuer then counts as plugged in if it is under the files' root and took part in a root
+		// rotation.
+		plugged := seen.issuers[x.ID] || (x.RootID() == FilesRootID(set) && slices.ContainsFunc(state.Past, tookPart))
 		if len(x.Key) == 0 || !plugged {
 			continue
 		}

@@ -19,7 +19,8 @@ func (a *Manager) dropKeys(ctx context.Context, before, after *document.Document
 	}
 }
 
-// deleteKeys deletes the keys that are not needed. It leaves those for which the time is too short to retryDeletions.
+// deleteKeys deletes from the key store the references in have that are not in needed. Those that it cannot delete
+// within deleteWait are left to retryDeletions.
 func (a *Manager) deleteKeys(ctx context.Context, have, needed map[string]bool) {
 	ctx, cancel := context.WithTimeout(ctx, deleteWait)
 	defer cancel()
@@ -31,6 +32,7 @@ func (a *Manager) deleteKeys(ctx context.Context, have, needed map[string]bool) 
 	}
 }
 
+// retryDeletions tries again to delete the keys for which deleteKeys ran out of time.
 func (a *Manager) retryDeletions(ctx context.Context) {
 	left := map[string]bool{}
 	for ref := range a.undeleted.Range {

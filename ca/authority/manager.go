@@ -54,7 +54,8 @@ type Config struct {
 	// DerivedNames is what Init stores as the document's field of that name.
 	DerivedNames bool
 	// CrossSign says whether the old root cross-signs the new one in a planned rotation, and SVIDs carry that
-	// certificate. If it is nil, the value that Init had decides on signing, and the certificate is stored as stopped.
+	// certificate. If it is nil, Document.CrossSigns, which Init has stored, decides whether the old root signs, and
+	// SVIDs do not carry the certificate until an admin asks for that.
 	CrossSign *bool
 	// RootTTL and IssuerTTL are the lifetimes of new authorities. Zero selects the defaults of package ca.
 	RootTTL, IssuerTTL time.Duration
@@ -105,14 +106,14 @@ type Manager struct {
 	invalid   bool   // the active issuer was outside its validity at the last take; guarded by the change lock
 	taken     uint64 // last version that take saw; guarded by the change lock
 	cache     *Issuers
-	announce  func(context.Context) error // see Announce
+	announce  func(context.Context) error // nil result: the CRLs are distributed; see Announce
 	consumers Consumers                   // see Vet; may be nil
 	siblings  Siblings                    // see WaitFor; may be nil
-	holds     func() bool                 // see HoldWhile; may be nil
+	holds     func() bool                 // whether new revocations are held; see HoldWhile; may be nil
 	wake      chan struct{}               // wakes reconcileLoop
-	used      func()                      // see OnUse
+	used      func()                      // called when the issuer or its roots change
 	seen      atomic.Pointer[SwapHistory] // history of the plugged-in roots
-	staged    bool                        // see Staged
+	staged    bool                        // rotations, and not Run, renew the issuer; see Staged
 	making    atomic.Pointer[makeFailure] // error of the last MakeSuccessors, if any
 	saver     keySaver
 
@@ -208,6 +209,7 @@ func (a *Manager) openActive(ctx context.Context, rejected error) error {
 	case err != nil:
 		return err
 	}
+	// In the switch below, a case without a body starts the server without an issuer.
 	use, err := a.activeOf(ctx, doc)
 	switch {
 	case err == nil:
@@ -217,9 +219,12 @@ func (a *Manager) openActive(ctx context.Context, rejected error) error {
 	case !issuer.HasKey() && rejected != nil:
 		return rejected
 	case !issuer.HasKey(): // another replica may store the key, or a rotation replaces it
+	// no source can supply an issuer, so an admin must import one first
 	case issuer.Expired(now) && a.offline() && !c.Parented && c.Plugged == nil && a.stateOf(doc).Rotation == nil:
 		return fmt.Errorf("%w: %w", err, ErrOffline)
-	case !outsideValidity(issuer, now): // otherwise its root may be valid, or the clock may be corrected
+	// A valid issuer that does not open is a fault. An invalid one is tolerated, because its root may still renew it,
+	// or the clock may be corrected.
+	case !outsideValidity(issuer, now):
 		return err
 	}
 	a.noIssuer.Store(&err)
@@ -266,7 +271,8 @@ func (a *Manager) offline() bool {
 // Issuer returns the active issuer, or the reason why nothing can be issued.
 func (a *Manager) Issuer() (*ca.Issuer, error) { return a.usable(a.issuer.Load()) }
 
-// usable checks that an issuer may sign now, and caps it if necessary. i may be nil.
+// usable checks that an issuer may sign now, and caps the expiry of its certificates while the store has not confirmed
+// the document. i may be nil.
 func (a *Manager) usable(i *ca.Issuer) (*ca.Issuer, error) {
 	if why := a.MaySign(); why != nil {
 		return nil, why
@@ -317,9 +323,9 @@ func (a *Manager) take(ctx context.Context, doc *document.Document) {
 		defer a.wakeReconcile()
 	}
 	use, err := a.activeOf(ctx, doc)
-	was := a.inUse.Load()
+	current := a.inUse.Load()
 	switch {
-	case err == nil && was != nil && was.Issuer == use.Issuer:
+	case err == nil && current != nil && current.Issuer == use.Issuer:
 		a.updatePair(ctx)
 	case err == nil:
 		a.swap(ctx, use)
@@ -357,8 +363,8 @@ func (a *Manager) activeOf(ctx context.Context, doc *document.Document) (KeyedIs
 	if err != nil {
 		return KeyedIssuer{}, err
 	}
-	if was := a.inUse.Load(); was != nil && a.cache.Is(was.Issuer, doc, x) {
-		return *was, nil
+	if current := a.inUse.Load(); current != nil && a.cache.Is(current.Issuer, doc, x) {
+		return *current, nil
 	}
 	use, err := a.cache.Open(ctx, doc, x)
 	if err != nil {
@@ -417,12 +423,13 @@ func (a *Manager) wakeReconcile() { notify.Wake(a.wake) }
 const warnEvery = time.Hour
 
 // reconcileIssuer replaces an issuer that is past half of its lifetime, or warns if the root key is external. Only the
-// leader calls it.
+// leader calls it. Each call takes at most one step: it prepares the next issuer, activates it, or drops a prepared
+// issuer that cannot sign.
 func (a *Manager) reconcileIssuer(ctx context.Context, now time.Time) {
 	i := a.issuer.Load()
 	doc := a.Document()
 	next := doc.Prepared(a.config.Domain)
-	over := issuerInvalid(doc, a.config.Domain, now)
+	activeInvalid := issuerInvalid(doc, a.config.Domain, now)
 	a.failed.Store(nil) // an attempt may outlast the next checkCanLead
 	var err error
 	switch {
@@ -432,19 +439,20 @@ func (a *Manager) reconcileIssuer(ctx context.Context, now time.Time) {
 		err = a.checkFilesCurrent(doc)
 	case next != nil && a.isStray(doc, next):
 		err = a.dropStray(ctx)
-	case next != nil && over: // no leaf is valid any more, so there is no CRL to wait for
+	case next != nil && activeInvalid: // no leaf is valid any more, so there is no CRL to wait for
 		err = a.activate(ctx, a.ChangeAsLeader, next.ID)
-	case i == nil && !over: // other replicas may sign with it; the local failure was logged
+	case i == nil && !activeInvalid: // other replicas may sign with it; the local failure was logged
 		return
 	case next != nil && (next.Wanted || a.due(next, i.Certificate(), now)):
 		if err = a.announced(ctx, next, i.Certificate(), now); err == nil {
 			err = a.activate(ctx, a.ChangeAsLeader, next.ID)
 		}
-	case next != nil || (a.config.Parented && a.offline()): // package renewal asks the parent
+	case next != nil || (a.config.Parented && a.offline()): // next is not due yet, or package renewal asks the parent
 		return
-	case over:
+	case activeInvalid:
 		err = a.renew(ctx)
-	// A rotation renews the issuer, unless it is stuck and the issuer is about to expire.
+	// Nothing is to do before half of the lifetime. After that a rotation renews the issuer, unless the rotation is
+	// stuck and the issuer is about to expire.
 	case !IssuerHalfExpired(doc, a.config.Domain, now) ||
 		(a.leftToRotation(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2):
 		return
@@ -454,11 +462,12 @@ func (a *Manager) reconcileIssuer(ctx context.Context, now time.Time) {
 	a.logResult(err, i, now)
 }
 
-// logResult logs the outcome of a reconcile.
+// logResult logs the outcome of a reconcile. It also stores a failure for checkCanLead. i is the active issuer, or nil.
 func (a *Manager) logResult(err error, i *ca.Issuer, now time.Time) {
 	waits, isWaiting := errors.AsType[*pendingError](err)
 	switch {
 	case err == nil || errors.Is(err, replica.ErrNotLeader): // the new leader takes over
+	// already logged, or it only needs time
 	case isWaiting && (now.Sub(a.warned) < warnEvery || errors.As(err, new(PollingError))):
 	case isWaiting:
 		a.warned = now
@@ -466,7 +475,7 @@ func (a *Manager) logResult(err error, i *ca.Issuer, now time.Time) {
 	case !errors.Is(err, ErrOffline) || i == nil:
 		a.failed.Store(&err)
 		a.config.Logger.Error("issuer renewal failed; the old issuer stays in use", "reason", err.Error())
-	case now.Sub(a.warned) >= warnEvery:
+	case now.Sub(a.warned) >= warnEvery: // ErrOffline: only an admin can renew the issuer
 		a.warned = now
 		a.config.Logger.Warn("issuer is past half of its lifetime", "issuer", i.SKI(), "not_after", i.NotAfter().UTC(),
 			"left", i.NotAfter().Sub(now).Truncate(time.Minute).String(), "reason", err.Error())
@@ -478,7 +487,9 @@ func (a *Manager) logResult(err error, i *ca.Issuer, now time.Time) {
 // issuer's key and still supply the next one.
 func (a *Manager) checkCanLead() error {
 	active, err := a.Document().Active(a.config.Domain, document.KindIssuer)
-	replacing := err == nil && !active.HasKey() && pendingRoot(a.stateOf(a.Document())) != nil // no replica may have it
+	// While a rotation replaces a plugged-in issuer, possibly no replica has that issuer's key, and one must still
+	// lead.
+	replacing := err == nil && !active.HasKey() && pendingRoot(a.stateOf(a.Document())) != nil
 	if a.issuer.Load() == nil && !replacing && !a.mayReplaceIssuer() {
 		_, err := a.Issuer()
 		return err
@@ -515,13 +526,13 @@ func (a *Manager) renew(ctx context.Context) error {
 		if err != nil {
 			return nil, err
 		}
-		was := old.ID
+		replaced := old.ID
 		if err := next.ReplaceIssuer(a.config.Domain, key, a.config.Sealer, cert); err != nil {
 			return nil, err
 		}
 		x, err := next.Active(a.config.Domain, document.KindIssuer)
 		if err == nil {
-			next.State(a.config.Domain).Renewed(was, x.ID)
+			next.State(a.config.Domain).Renewed(replaced, x.ID)
 		}
 		return x, err
 	})
@@ -544,20 +555,20 @@ func (a *Manager) createSuccessor(
 		a.deleteUnusedKeys(ctx, key) // or each retry would leave one behind while the root key fails
 		return fmt.Errorf("creating the next issuer: %w", err)
 	}
-	tried := false
+	mayBeStored := false
 	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
-		now, err := next.Active(c.Domain, document.KindIssuer)
-		if err != nil || now.ID != before.ID || next.Prepared(c.Domain) != nil || a.underOtherRoot(next, cert) {
+		active, err := next.Active(c.Domain, document.KindIssuer)
+		if err != nil || active.ID != before.ID || next.Prepared(c.Domain) != nil || a.underOtherRoot(next, cert) {
 			return cmp.Or(err, replica.ErrUnchanged) // another one was created concurrently
 		}
 		x, err := put(next, key, cert)
 		if err != nil {
 			return err
 		}
-		tried = true
+		mayBeStored = true
 		return a.cache.Try(ctx, next, x)
 	})
-	if !tried { // no document can refer to the key
+	if !mayBeStored { // no document can refer to the key
 		a.deleteUnusedKeys(ctx, key)
 	}
 	return err

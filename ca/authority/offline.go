@@ -16,11 +16,12 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// Init or a rotation fixes an external root, and its issuers arrive through Request and Import. Parent CAs and
-// `authority import` share this path. Import accepts only the requested key under the known roots, so it never changes
-// trust.
+// An external root is one whose key this CA does not have. Only Init or a rotation adds such a root, and its issuers
+// arrive through Request and Import. Parent CAs and `authority import` share this path. Import accepts only the
+// requested key under the known roots, so it never changes trust.
 
-// Request is Manager.Request without a running server. No server may have the store open.
+// Request returns a certificate signing request for the next issuer, as Manager.Request does, without a running server.
+// No server may have the store open.
 func Request(ctx context.Context, c Config, actor, root string, fresh bool) ([]byte, error) {
 	c.Idle = true
 	a, err := load(ctx, c)
@@ -31,8 +32,8 @@ func Request(ctx context.Context, c Config, actor, root string, fresh bool) ([]b
 }
 
 // Request returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
-// returned again unless fresh is set, which discards its key. Each root of a rotation has its own pending request.
-// Without a root's ID, Request takes the one whose issuer is needed sooner.
+// returned again unless fresh is set, which discards its key. Each root of a rotation has its own pending request. id
+// is the ID of the root, or a prefix of it. If id is empty, Request takes the root whose issuer is needed sooner.
 func (a *Manager) Request(ctx context.Context, actor, id string, fresh bool) ([]byte, error) {
 	roots, err := a.importingRoots()
 	if err != nil {
@@ -75,8 +76,9 @@ func (a *Manager) RequestOfParent(ctx context.Context, actor string, root Extern
 
 // request asks for an issuer under a root.
 type request struct {
-	root           ExternalRoot
-	actor          string
+	root  ExternalRoot
+	actor string
+	// byAdmin is set if an admin asks, and not the renewal by a parent CA. fresh discards the pending request.
 	byAdmin, fresh bool
 }
 
@@ -89,13 +91,15 @@ func (a *Manager) slot(doc *document.Document, root ExternalRoot) **document.Req
 	return &state.Requested
 }
 
+// request returns the CSR of the pending request for q.root. It first stores a new request if there is none to reuse.
 func (a *Manager) request(ctx context.Context, change changer, q request) ([]byte, error) {
 	c := a.config
 	doc := a.Document()
 	var key document.Key
 	var err error
 	open := *a.slot(doc, q.root)
-	// The old parent may have certified the key of a request that was not made for this admin.
+	// An admin does not get the request that the leader has made for a rotation's new root, because the old parent CA
+	// may already have certified its key.
 	sentToParent := open != nil && open == a.stateOf(doc).RequestedNext && q.byAdmin && !open.ByAdmin
 	if open != nil && !q.fresh && !sentToParent {
 		key, err = open.Open(ctx, c.Domain, c.Sealer, c.Keys)
@@ -111,7 +115,7 @@ func (a *Manager) request(ctx context.Context, change changer, q request) ([]byt
 	return parent.Request(q.root.Domain, key.Signer)
 }
 
-// importingRoots returns ExternalRoots, or why there is none.
+// importingRoots returns the roots that need imported issuers, or an error that explains why there is none.
 func (a *Manager) importingRoots() ([]ExternalRoot, error) {
 	switch roots := a.ExternalRoots(); {
 	case len(roots) > 0:
@@ -127,7 +131,8 @@ func (a *Manager) importingRoots() ([]ExternalRoot, error) {
 			"`chancery rotate start --root --new-root FILE`")
 }
 
-// newRequest generates the key and stores the request, replacing any pending one.
+// newRequest generates the key and stores the request, replacing open, the pending request that the caller has seen. It
+// fails if another has been stored since.
 func (a *Manager) newRequest(
 	ctx context.Context, change changer, q request, open *document.RequestedIssuer,
 ) (document.Key, error) {
@@ -162,10 +167,11 @@ func (a *Manager) newRequest(
 	})
 }
 
-// dropNeedlessRequest removes the requests that a rotation has left behind, with their keys. One stays if the root is
-// external.
+// dropNeedlessRequest removes the requests that a rotation has left behind, with their keys. If the active root is
+// external, one request stays: the one for the new root if the rotation reached it, and otherwise preferably the one
+// for the old root.
 func (a *Manager) dropNeedlessRequest(ctx context.Context) {
-	generated := func(doc *document.Document) bool {
+	hasRootKey := func(doc *document.Document) bool {
 		root, err := doc.Active(a.config.Domain, document.KindRoot)
 		return err == nil && root.HasKey()
 	}
@@ -174,7 +180,7 @@ func (a *Manager) dropNeedlessRequest(ctx context.Context) {
 		if s.Rotation != nil {
 			return false
 		}
-		return s.RequestedNext != nil || (s.Requested != nil && generated(doc))
+		return s.RequestedNext != nil || (s.Requested != nil && hasRootKey(doc))
 	}
 	if !needless(a.Document()) {
 		return
@@ -184,7 +190,7 @@ func (a *Manager) dropNeedlessRequest(ctx context.Context) {
 			return replica.ErrUnchanged
 		}
 		s := next.State(a.config.Domain)
-		if generated(next) {
+		if hasRootKey(next) {
 			s.DropRequests(nil)
 		} else if s.Requested != nil && !leftItsRoot(s) {
 			s.RequestedNext = nil

@@ -23,8 +23,8 @@ func (a *Manager) OutgoingRoot() string {
 	return r.FromRoot
 }
 
-// OutgoingIssuer returns the last issuer under OutgoingRoot. It is for the server's own certificate only: the
-// rotation does not wait for what it signs.
+// OutgoingIssuer returns the last issuer under OutgoingRoot. It is for the server's own certificate only: the rotation
+// does not wait for the certificates that this issuer signs.
 func (a *Manager) OutgoingIssuer(ctx context.Context) (*ca.Issuer, error) {
 	if err := a.MaySign(); err != nil {
 		return nil, err

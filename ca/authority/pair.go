@@ -19,14 +19,14 @@ type Pair struct {
 	Second    KeyedIssuer // its Issuer is nil if there is none
 	SecondErr error       // why a required second issuer is missing
 
-	lineage     trust.Domain
+	lineage     trust.Domain // the lineage's key
 	state       *document.DomainState
 	predecessor *ca.Issuer                                // see Held
 	trial       func(context.Context) (*ca.Issuer, error) // see Trial
 }
 
-// Held returns the predecessor while failures hold a rotation, and otherwise nil. It then signs for every identity that
-// has not moved to the successor yet.
+// Held returns the predecessor while a rotation is paused because programs fail (Rotation.Held), and otherwise nil. The
+// predecessor then signs for every identity that has not moved to the successor yet.
 func (p *Pair) Held() *ca.Issuer { return p.predecessor }
 
 // Moved reports whether an issuer, given by its ID, is on the successor's side of the rotation in progress.
@@ -41,7 +41,8 @@ func (p *Pair) Moved(issuer string) bool {
 }
 
 // Trial returns the successor of a rotation if it does not sign SVIDs yet, and otherwise nil. It is only for trial
-// certificates, the one exception to invariant 4.
+// certificates, with which probes test whether a listener has the new root. They are the one exception to the rule that
+// a root signs only after it is distributed.
 func (p *Pair) Trial(ctx context.Context) (*ca.Issuer, error) {
 	if p.trial == nil {
 		return nil, nil
@@ -49,8 +50,8 @@ func (p *Pair) Trial(ctx context.Context) (*ca.Issuer, error) {
 	return p.trial(ctx)
 }
 
-// addRotation gives a pair the issuers that sign only in special cases. If the predecessor cannot be opened, the
-// successor signs for everyone, which is better than signing nothing.
+// addRotation gives a pair the issuers that Trial and Held return. If the predecessor cannot be opened, the successor
+// signs for everyone, which is better than signing nothing.
 func (h *Issuers) addRotation(ctx context.Context, d *document.Document, p *Pair) {
 	open := func(ctx context.Context, x *document.Authority) (*ca.Issuer, error) {
 		use, err := h.Open(ctx, d, x)
@@ -71,9 +72,9 @@ func (h *Issuers) addRotation(ctx context.Context, d *document.Document, p *Pair
 	}
 }
 
-// Pair opens the second issuer of a document, if any. If was, the previous pair, has the same one, it is not checked
-// again.
-func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIssuer, was *Pair) *Pair {
+// Pair returns the pair of a document, given its active issuer first. It opens the second issuer, if any. If the
+// previous pair has the same one, it is not checked again.
+func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIssuer, previous *Pair) *Pair {
 	line, _ := d.LineageKey(h.config.Domain)
 	p := &Pair{First: first, lineage: line, state: d.State(line)}
 	h.addRotation(ctx, d, p)
@@ -81,8 +82,8 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 	if x == nil {
 		return p
 	}
-	if was.Second.Issuer != nil && h.Is(was.Second.Issuer, d, x) {
-		p.Second = was.Second
+	if previous.Second.Issuer != nil && h.Is(previous.Second.Issuer, d, x) {
+		p.Second = previous.Second
 		return p
 	}
 	second, err := h.Open(ctx, d, x)
@@ -90,11 +91,11 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 		err = h.Check(second.Issuer)
 	}
 	if err != nil {
-		of := fmt.Sprintf("the migration's target trust domain %s", x.DomainOf(line))
+		whose := fmt.Sprintf("the migration's target trust domain %s", x.DomainOf(line))
 		if p.state.Rotation.Migration == nil {
-			of = "the new root"
+			whose = "the new root"
 		}
-		p.SecondErr = fmt.Errorf("the issuer of %s cannot be used on this server: %w", of, err)
+		p.SecondErr = fmt.Errorf("the issuer of %s cannot be used on this server: %w", whose, err)
 		return p
 	}
 	h.Keep(second)
@@ -115,31 +116,31 @@ func (p *Pair) Has(td trust.Domain) bool {
 // For maps an identity in any of the CA's trust domains to the domain in which it now gets certificates, and returns
 // the issuer for it.
 func (p *Pair) For(id trust.ID) (*ca.Issuer, trust.ID, error) {
-	as := id
-	if of := p.state.DomainFor(p.lineage, id); of != id.Domain() {
-		as = id.WithDomain(of)
+	mapped := id
+	if domain := p.state.DomainFor(p.lineage, id); domain != id.Domain() {
+		mapped = id.WithDomain(domain)
 	}
-	i, err := p.As(as)
-	return i, as, err
+	i, err := p.As(mapped)
+	return i, mapped, err
 }
 
 // Allows returns an error if an identity cannot be issued exactly as named. It is for callers that must get the
 // requested name or nothing. During a migration the source domain is allowed until it stops issuing, and the target
 // domain once it starts.
 func (p *Pair) Allows(id trust.ID) error {
-	now := p.state.DomainFor(p.lineage, id)
+	issuedIn := p.state.DomainFor(p.lineage, id)
 	r := p.state.Rotation
 	migrates := func(td string) bool { return r.Migration != nil && (td == r.Migration.From || td == r.Migration.To) }
 	switch {
-	case id.Domain() == now:
+	case id.Domain() == issuedIn:
 		return nil
 	case p.state.Second() != nil && migrates(id.Domain().String()): // As reports an unusable issuer
 		return nil
 	case r != nil && r.Migration != nil:
 		return fmt.Errorf("%s is not issued in phase %s of the migration from trust domain %s to %s; request %s",
-			id, r.Phase, r.Migration.From, r.Migration.To, id.WithDomain(now))
+			id, r.Phase, r.Migration.From, r.Migration.To, id.WithDomain(issuedIn))
 	}
-	return fmt.Errorf("%s is no longer issued, or not yet; request %s", id, id.WithDomain(now))
+	return fmt.Errorf("%s is no longer issued, or not yet; request %s", id, id.WithDomain(issuedIn))
 }
 
 // As returns the issuer for an identity's own trust domain, regardless of a migration's share. In a partial
@@ -148,15 +149,15 @@ func (p *Pair) Allows(id trust.ID) error {
 func (p *Pair) As(id trust.ID) (*ca.Issuer, error) {
 	r := p.state.Rotation
 	moved := r != nil && r.Partial != nil && r.Phase == document.PhaseIssue && !id.Reserved() && r.Gives(id)
-	switch of := id.Domain(); {
-	case of == p.First.Domain() && !moved:
+	switch domain := id.Domain(); {
+	case domain == p.First.Domain() && !moved:
 		return p.First.Issuer, nil
-	case p.Second.Issuer != nil && of == p.Second.Domain():
+	case p.Second.Issuer != nil && domain == p.Second.Domain():
 		return p.Second.Issuer, nil
 	case p.SecondErr != nil:
 		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, p.SecondErr)
 	default:
-		return nil, fmt.Errorf("%w: no issuer signs for trust domain %s", ca.ErrNotReady, of)
+		return nil, fmt.Errorf("%w: no issuer signs for trust domain %s", ca.ErrNotReady, domain)
 	}
 }
 

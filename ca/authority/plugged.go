@@ -29,7 +29,8 @@ var errPlugged = errors.New(
 		"a rotation has replaced the root")
 
 // openPlugged reads the files, if any, and returns why they are rejected. If their issuer differs from the document's,
-// Run handles it. One that is not yet valid is no error, and Run retries it: the clock may not be synchronized yet.
+// Run handles it. An issuer that is not yet valid is no error, and Run retries it: the clock may not be synchronized
+// yet.
 func (a *Manager) openPlugged() error {
 	c := a.config.Plugged
 	if c == nil {
@@ -54,7 +55,7 @@ func (a *Manager) openPlugged() error {
 }
 
 // openPrevious caches the issuer in the previous files if the document lists it. The server is then in the same state
-// as one whose files changed while it ran. The previous files ask for nothing, so their roots are ignored.
+// as one whose files changed while it ran. The previous files never start a rotation, so their roots are ignored.
 func (a *Manager) openPrevious() error {
 	c := a.config
 	doc := a.Document()
@@ -111,6 +112,7 @@ func (a *Manager) acceptFiles(set *plugged.Set) error {
 	now := time.Now()
 	seen := cmp.Or(a.seen.Load(), new(SwapHistory)).After(a.newest.Load(), set, now)
 	if _, err := CheckSwap(a.Document(), c.Domain, set, seen, c.Plugged.Dir, now); err != nil {
+		// Only the first files after a start are tolerated, and only if they have the active issuer.
 		if a.newest.Load() != nil || !a.signsWith(set) {
 			return err
 		}
@@ -122,7 +124,7 @@ func (a *Manager) acceptFiles(set *plugged.Set) error {
 	}
 	a.warnWeak(td, slices.Concat(set.Chain, set.Roots)...)
 	a.seen.Store(&seen)
-	a.newest.Store(set) // first, so that the issuer is not evicted
+	a.newest.Store(set) // before caching, so that evictIssuers keeps the issuer
 	a.keepPlugged(KeyedIssuer{Issuer: issuer, Key: set.Key}, c.Plugged.Dir)
 	return nil
 }
@@ -168,7 +170,7 @@ func (a *Manager) lacksKey(x *document.Authority) error {
 }
 
 // filesApply reports whether the files' issuer may replace the active one without a rotation: it is under the active
-// root, or under a spare one if the files are in use.
+// root, or under another untainted root of the bundle if the active issuer also came from the files.
 func (a *Manager) filesApply(doc *document.Document) bool {
 	set := a.pluggedFiles()
 	state := a.stateOf(doc)
@@ -186,8 +188,8 @@ func (a *Manager) filesApply(doc *document.Document) bool {
 	return root.ID == using.RootID() || (spare && filesInUse)
 }
 
-// checkFilesCurrent returns an error if the files went back to a root that a rotation has stopped using, so that a
-// replica with current files leads.
+// checkFilesCurrent returns an error if the files have an issuer under a root that a rotation has stopped using. The
+// error makes this replica give up the leadership, so that one with current files can lead.
 func (a *Manager) checkFilesCurrent(doc *document.Document) error {
 	r := a.stateOf(doc).Rotation
 	if r == nil || r.Back || !r.HasSigned() || r.Phase == document.PhaseIssue || a.filesUnder(r.FromRoot) == nil {
@@ -198,12 +200,13 @@ func (a *Manager) checkFilesCurrent(doc *document.Document) error {
 		a.config.Plugged.Dir, r.FromRoot, r.ID, r.ToIssuer)
 }
 
-// reconcilePlugged is reconcileIssuer for plugged-in files. A new issuer is prepared, and activated once every replica
-// has its key and its CRL is distributed. A single server activates it regardless, because that is what its admin asked
-// for.
+// reconcilePlugged brings the document in line with the plugged-in files. A new issuer is prepared, and activated once
+// every replica has its key and its CRL is distributed. A single server activates it regardless, because that is what
+// its admin asked for.
 func (a *Manager) reconcilePlugged(ctx context.Context, doc *document.Document, now time.Time) error {
 	c := a.config
 	set := a.pluggedFiles()
+	// A dry run on a copy shows whether there is anything to store.
 	if a.syncFiles(doc.Clone(), set, now) == nil {
 		if err := a.storeFiles(ctx, set, now); err != nil {
 			return err
@@ -221,6 +224,7 @@ func (a *Manager) reconcilePlugged(ctx context.Context, doc *document.Document, 
 		return err
 	}
 	alone := len(doc.Live()) <= 1
+	// The root issues directly, and the document has a later renewal of it than the files.
 	outdatedRoot := using.RootID() == using.ID && pki.Renews(current, cert, now)
 	if (current.Equal(cert) && using.ID == id) || outdatedRoot {
 		return a.dropKeptKeys(ctx, now)
@@ -233,8 +237,10 @@ func (a *Manager) reconcilePlugged(ctx context.Context, doc *document.Document, 
 	if err := a.preparePlugged(ctx, set); err != nil {
 		return err
 	}
+	// A single server without a usable issuer has nothing to wait for.
 	if !alone || a.issuer.Load() != nil {
 		why := a.announce(ctx)
+		// Wait for the other replicas, unless the active issuer is not yet valid or is about to expire.
 		if why != nil && !alone && !using.Postdated(now) && current.NotAfter.Sub(now) >= a.lead(current) {
 			return fmt.Errorf("issuer %s in %s is waiting until every replica has its key and its CRL is published: %w",
 				id, c.Plugged.Dir, why)
@@ -258,7 +264,7 @@ func (a *Manager) preparePlugged(ctx context.Context, set *plugged.Set) error {
 	})
 }
 
-// syncFiles applies the changes in plugged-in files that need no rotation: renewed roots and middle CAs, and removed
+// syncFiles applies the changes in plugged-in files that need no rotation: renewed roots and intermediates, and removed
 // roots under which no certificate can be valid. It returns replica.ErrUnchanged if there are none.
 func (a *Manager) syncFiles(doc *document.Document, set *plugged.Set, now time.Time) error {
 	state := doc.State(a.config.Domain)
@@ -266,6 +272,8 @@ func (a *Manager) syncFiles(doc *document.Document, set *plugged.Set, now time.T
 	changed = state.UpdateChains(set.Served(), now) || changed
 	for _, x := range slices.Clone(state.Authorities) {
 		cert, err := x.X509()
+		// Only external roots are dropped or activated here, outside a rotation, and only if the files list their
+		// roots.
 		if err != nil || x.Kind != document.KindRoot || x.HasKey() || state.Rotation != nil || set.RootsImplied {
 			continue
 		}
@@ -285,6 +293,7 @@ func (a *Manager) syncFiles(doc *document.Document, set *plugged.Set, now time.T
 	return nil
 }
 
+// storeFiles audits and stores the changes of syncFiles.
 func (a *Manager) storeFiles(ctx context.Context, set *plugged.Set, now time.Time) error {
 	detail := "updating roots and chains from the issuer files, which have"
 	for _, r := range set.Roots {

@@ -32,7 +32,8 @@ func setSVIDKeyType(root *document.Authority, configured ca.KeyType) {
 	}
 }
 
-// issuerType returns the key type for an issuer under a root of a type, with an SVIDKeyType.
+// issuerType returns the key type for an issuer: that of its SVIDs if they have ML-DSA keys, and otherwise the one that
+// suits the root's key type.
 func issuerType(root, svids ca.KeyType) ca.KeyType {
 	if svids.PostQuantum() {
 		return svids

@@ -28,31 +28,33 @@ func (a *Manager) Revoke(ctx context.Context, r document.Revocation) (document.R
 	if err := c.Log.Announce(ctx, audit.Record{Actor: r.Actor, Detail: detail}); err != nil {
 		return r, err
 	}
-	have := r
+	stored := r
 	held := a.holds != nil && a.holds()
 	err := a.Change(ctx, func(next *document.Document) (err error) {
-		ids := collect.Set(next.Revocations(c.Domain), func(r document.Revocation) string { return r.ID })
-		have, err = next.Revoke(c.Domain, r, a.Clock().Earliest(r.Time))
+		existing := collect.Set(next.Revocations(c.Domain), func(r document.Revocation) string { return r.ID })
+		stored, err = next.Revoke(c.Domain, r, a.Clock().Earliest(r.Time))
 		switch {
 		case err != nil:
-		case ids[have.ID]:
+		case existing[stored.ID]: // an equal revocation was in effect
 			err = replica.ErrUnchanged
 		case held:
-			have = next.State(c.Domain).HoldNewest()
+			stored = next.State(c.Domain).HoldNewest()
 		}
 		return err
 	})
-	return have, err
+	return stored, err
 }
 
-// HoldWhile sets the function that reports whether a new revocation is marked as held. Call it before Run.
+// HoldWhile sets the function that reports whether a new revocation is held, which means that it must not turn on the
+// proxies' CRLs; see package siblings. Call it before Run.
 func (a *Manager) HoldWhile(holds func() bool) { a.holds = holds }
 
+// afterJump is the remedy in errors about a clock that has jumped.
 const afterJump = "correct the clock or, if it is right, restart the server"
 
-// checkCutoff refuses a revocation by node or time whose cutoff may be wrongly dated. It cannot be undone, and a cutoff
-// in the future revokes every new certificate until then. A jump may be only a suspension, so it does not block the
-// revocation of one node.
+// checkCutoff refuses a revocation by node or time whose cutoff may be wrongly dated. A revocation cannot be undone,
+// and a cutoff in the future revokes every new certificate until then. A jump of the clock may only mean that the host
+// was suspended, so it does not block the revocation of one node.
 func (a *Manager) checkCutoff(r *document.Revocation) error {
 	if r.Serial != "" || r.SPIFFEID != "" {
 		return nil

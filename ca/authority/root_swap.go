@@ -52,8 +52,9 @@ type SwapStep struct {
 
 // SwapHistory records when each root was last added to or removed from the files while this process ran.
 type SwapHistory struct {
-	came, went map[string]time.Time // by ID
-	issuers    map[string]bool      // the IDs of the issuers that the files have held
+	// came and went hold, by root ID, when a root was added to the files and when it was removed.
+	came, went map[string]time.Time
+	issuers    map[string]bool // the IDs of the issuers that the files have held
 }
 
 // After returns the history after a change of files. before is nil for the first set.
@@ -99,7 +100,7 @@ type swapCheck struct {
 	seen   SwapHistory
 	dir    string
 	added  []*x509.Certificate // roots that the bundle lacks
-	hint   string
+	hint   string              // see SwapStep; set if the files list a root that was removed
 }
 
 // CheckSwap returns the root change that a set of files requests; seen is the history up to that set. An error explains
@@ -134,6 +135,8 @@ func CheckSwap(
 			j.added = append(j.added, r)
 		}
 	}
+	// Without a root file, the set seems to have only the issuer's root. That must not pass for the removal of the
+	// others.
 	if set.RootsImplied && len(have.Roots()) > len(set.Roots) && j.state.Rotation == nil && j.under == j.root.ID {
 		return SwapStep{}, fmt.Errorf("the root file in %s is missing or empty; it must list the roots to keep", dir)
 	}
@@ -148,13 +151,14 @@ func CheckSwap(
 // needsRotation reports whether a root in the files is neither trusted nor a harmless renewal of a trusted one. It
 // returns an error for a renewal that no rotation can bring into use, because it has the ID of the old certificate.
 func (j *swapCheck) needsRotation(root *x509.Certificate, trusted []*x509.Certificate, now time.Time) (bool, error) {
-	breaks := j.state.CheckRenewal(root, now)
+	renewalErr := j.state.CheckRenewal(root, now)
+	// A twin has the subject and key of a trusted root, and another key identifier.
 	twin := slices.IndexFunc(trusted, func(t *x509.Certificate) bool { return pki.Twins(t, root) })
 	switch {
-	case twin < 0 || pki.HasID(trusted, pki.KeyID(root)):
-		return !hasCA(trusted, root), breaks
-	case pki.Renews(root, trusted[twin], now):
-		return breaks != nil, nil
+	case twin < 0 || pki.HasID(trusted, pki.KeyID(root)): // no twin, or this identifier is trusted too
+		return !hasCA(trusted, root), renewalErr
+	case pki.Renews(root, trusted[twin], now): // a later twin needs a rotation only if it breaks certificates
+		return renewalErr != nil, nil
 	}
 	return j.under == pki.ID(root), nil // an older certificate matters only if the issuer needs it
 }
@@ -172,6 +176,7 @@ func (j *swapCheck) removedReason(id string) string {
 			return fmt.Sprintf("was removed from the bundle by rotation %s", p.ID)
 		case p.Outcome == document.OutcomeAborted && p.ToRoot == id && !j.seen.came[id].After(p.Ended):
 			return fmt.Sprintf("belongs to rotation %s, which was aborted", p.ID)
+		// The newest rotation that involved the root decides, and this one did not bar it.
 		case p.FromRoot == id || p.ToRoot == id:
 			return ""
 		}
@@ -195,7 +200,8 @@ func (j *swapCheck) checkNewCertificates(now time.Time) error {
 			return fmt.Errorf("the new root %q in %s: %w", root.Subject, j.dir, err)
 		}
 	}
-	// A tainted predecessor signs until its successor does, and its files may stay after that.
+	// A tainted predecessor signs until its successor does. Its files may also stay after its root has left the
+	// document.
 	underPredecessor := j.state.Rotation != nil && j.under == j.state.Rotation.FromRoot
 	underUnlisted := j.state.Get(document.KindRoot, j.under) == nil
 	if underPredecessor || (underUnlisted && j.addedAbove() == nil) {
@@ -215,7 +221,8 @@ func (j *swapCheck) addedAbove() *x509.Certificate {
 // lists reports whether the root file has a root.
 func (j *swapCheck) lists(id string) bool { return rootWithID(j.set.Roots, id) != nil }
 
-// step classifies the files.
+// step classifies the files. Outside a rotation, an added root starts one only if the files are in use or also list the
+// active root.
 func (j *swapCheck) step() (SwapStep, error) {
 	if r := j.state.Rotation; r != nil {
 		return j.during(r), nil
@@ -257,19 +264,20 @@ func (j *swapCheck) during(r *document.Rotation) (step SwapStep) {
 		step.Hint = fmt.Sprintf("root %s in %s waits until rotation %s has finished",
 			pki.ID(j.added[0]), j.dir, r.ID)
 	}
-	follows := r.Reason == document.ReasonFiles && !r.Back
+	drivenByFiles := r.Reason == document.ReasonFiles && !r.Back
 	switch {
-	case r.Kind != document.KindRoot:
+	case r.Kind != document.KindRoot: // an issuer rotation involves no root change
 	case !r.HasSigned() && j.under == r.ToRoot:
 		step.Kind = SwapNext
-	case follows && !r.HasSigned() && !j.lists(r.ToRoot):
+	case drivenByFiles && !r.HasSigned() && !j.lists(r.ToRoot):
+		// The files ask for a rollback only if the new root was seen to leave them, or a newer CA has replaced it.
 		if j.seen.went[r.ToRoot].After(r.Started) || j.replacesSuccessor(r) {
 			return SwapStep{Kind: SwapBack, Root: j.certificateOf(r.ToRoot)}
 		}
 		step.Behind = true
 		step.Hint = fmt.Sprintf("root %s is being distributed by rotation %s, but the root file in %s lacks it: "+
 			"add it there too, or run `chancery rotate rollback`", r.ToRoot, r.ID, j.dir)
-	case follows && r.Phase == document.PhaseReissue && !j.lists(r.FromRoot):
+	case drivenByFiles && r.Phase == document.PhaseReissue && !j.lists(r.FromRoot):
 		step.Kind = SwapRemove
 		step.Root = j.certificateOf(r.FromRoot)
 	}
@@ -291,6 +299,7 @@ func (j *swapCheck) certificateOf(id string) (cert *x509.Certificate) {
 	return cert
 }
 
+// hasCA reports whether one of certs has the subject and key of c.
 func hasCA(certs []*x509.Certificate, c *x509.Certificate) bool {
 	return slices.ContainsFunc(certs, func(o *x509.Certificate) bool { return pki.SameCA(o, c) })
 }

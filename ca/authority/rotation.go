@@ -84,6 +84,7 @@ type makeFailure struct {
 	err      error
 }
 
+// makeSuccessors generates the successors of r, has the old root cross-sign a new root if it should, and stores them.
 func (a *Manager) makeSuccessors(ctx context.Context, doc *document.Document, r *document.Rotation) error {
 	signer, err := a.crossSigner(ctx, doc, r)
 	if err != nil {
@@ -101,8 +102,9 @@ func (a *Manager) makeSuccessors(ctx context.Context, doc *document.Document, r 
 	return a.addSuccessors(ctx, r, root, issuer, cross)
 }
 
-// rootBackdate returns how far the clock may be ahead. A compromised root is replaced even then, and its successor must
-// be valid after a correction. The right time is not before the active root's creation.
+// rootBackdate returns by how much a new root is backdated, which is how far the clock may be ahead. A compromised root
+// is replaced even with such a clock, and its successor must be valid after the clock is corrected. The true time is
+// not before the active root's NotBefore, which limits the result.
 func (a *Manager) rootBackdate(doc *document.Document) time.Duration {
 	ahead := a.Clock().Doubt().Ahead
 	if root, err := doc.Active(a.config.Domain, document.KindRoot); err == nil {
@@ -120,15 +122,15 @@ func (a *Manager) LacksSuccessor(rotation string, now time.Time) bool {
 
 // addSuccessors checks the successors and adds them to the document. It deletes keys that no document can refer to.
 func (a *Manager) addSuccessors(
-	ctx context.Context, was *document.Rotation, root, issuer *document.Made, cross *document.CrossSigned,
+	ctx context.Context, seen *document.Rotation, root, issuer *document.Made, cross *document.CrossSigned,
 ) error {
 	td := a.config.Domain
-	tried := false
+	mayBeStored := false
 	err := a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		state := next.State(td)
 		r := state.Rotation
-		if r == nil || r.ToRoot != was.ToRoot || r.ToIssuer != was.ToIssuer ||
-			!state.LacksSuccessor(was.ID, time.Now()) {
+		if r == nil || r.ToRoot != seen.ToRoot || r.ToIssuer != seen.ToIssuer ||
+			!state.LacksSuccessor(seen.ID, time.Now()) {
 			return replica.ErrUnchanged // the rotation finished, or another replica was faster
 		}
 		if r.Kind == document.KindIssuer && a.underOtherRoot(next, issuer.Certificate) {
@@ -145,11 +147,12 @@ func (a *Manager) addSuccessors(
 		if cross != nil {
 			state.AddCrossSigned(*cross)
 		}
-		tried = true
+		mayBeStored = true
 		return a.cache.Try(ctx, next, state.Get(document.KindIssuer, r.ToIssuer))
 	})
 	stored := a.stateOf(a.Document()).Get(document.KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId))
-	if stored == nil && (!tried || err == nil) {
+	// A write that failed may still have reached the store, so the keys then stay.
+	if stored == nil && (!mayBeStored || err == nil) {
 		a.deleteUnusedKeys(ctx, issuer.Key)
 		if root != nil {
 			a.deleteUnusedKeys(ctx, root.Key)
@@ -158,6 +161,7 @@ func (a *Manager) addSuccessors(
 	return err
 }
 
+// underOtherRoot reports whether an issuer's certificate is not under the document's active root.
 func (a *Manager) underOtherRoot(doc *document.Document, issuer *x509.Certificate) bool {
 	root, err := doc.Active(a.config.Domain, document.KindRoot)
 	return err != nil || document.RootOf([]*x509.Certificate{issuer}) != root.ID

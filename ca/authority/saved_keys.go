@@ -20,7 +20,7 @@ import (
 // replica saves the plugged-in keys that sign, or are about to, in a sealed file of its own. The file is not part of
 // the document, so no export has it.
 
-// savedKey is an entry of that file, which is a sealed JSON list.
+// savedKey is an entry of the file Config.SavedKeys, which is a sealed JSON list.
 type savedKey struct {
 	Dir string `json:"dir"` // of the files that had the key
 	Key string `json:"key"` // PKCS#8 in PEM
@@ -31,7 +31,8 @@ type savedKey struct {
 // savedKeysContext is the associated data of the file. Changing the text makes stored files unreadable.
 func (c Config) savedKeysContext() string { return "plugged-in keys of " + c.Domain.String() }
 
-// savesFrom reports whether the config names a directory, and lets the server save its key. p may be nil.
+// savesFrom reports whether p, or the previous files that it names, have the directory dir and let the server save its
+// key. p may be nil.
 func (p *Plugged) savesFrom(dir string) bool {
 	if p == nil || p.ForgetKey {
 		return false
@@ -39,7 +40,7 @@ func (p *Plugged) savesFrom(dir string) bool {
 	return p.Dir == dir || p.Previous.savesFrom(dir)
 }
 
-// worthSaving returns the plugged-in issuers that may sign. A tainted one may not: if the rotation that replaces it
+// worthSaving returns the plugged-in issuers that may sign. It omits a tainted one: if the rotation that replaces it
 // needs its key, the document has that.
 func (c Config) worthSaving(doc *document.Document) (all []*document.Authority) {
 	state := doc.OrEmpty(c.Domain)
@@ -130,7 +131,7 @@ type keySaver struct {
 
 	mu      sync.Mutex
 	started bool   // the first call always writes, which also reseals the file
-	ids     string // of the issuers in the file
+	ids     string // the IDs and directories of the issuers in the file, joined; it detects a change
 	err     error  // of the last attempt
 }
 
@@ -144,19 +145,19 @@ func (a *Manager) saveKeys() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var held []savedKey
+	var toSave []savedKey
 	ids := ""
 	for _, x := range c.worthSaving(a.Document()) {
 		dir, plugged := s.dirs.Load(x.ID)
 		if key := a.heldKey(x); key != nil && plugged && c.Plugged.savesFrom(dir.(string)) {
-			held = append(held, savedKey{Dir: dir.(string), signer: key})
+			toSave = append(toSave, savedKey{Dir: dir.(string), signer: key})
 			ids = ids + x.ID + dir.(string)
 		}
 	}
 	if s.started && s.err == nil && ids == s.ids {
 		return
 	}
-	err := a.writeSavedKeys(held)
+	err := a.writeSavedKeys(toSave)
 	if err != nil && s.err == nil {
 		c.Logger.Error("cannot update the saved key of the plugged-in issuer; retrying", "reason", err.Error())
 	}
@@ -165,19 +166,20 @@ func (a *Manager) saveKeys() {
 	s.err = err
 }
 
-func (a *Manager) writeSavedKeys(held []savedKey) error {
+// writeSavedKeys seals the keys into the file, or removes the file if there are none.
+func (a *Manager) writeSavedKeys(toSave []savedKey) error {
 	c := a.config
-	if len(held) == 0 {
+	if len(toSave) == 0 {
 		return sys.IgnoreMissing(os.Remove(c.SavedKeys))
 	}
-	for i, key := range held {
+	for i, key := range toSave {
 		text, err := trust.EncodeKey(key.signer)
 		if err != nil {
 			return err
 		}
-		held[i].Key = string(text)
+		toSave[i].Key = string(text)
 	}
-	data, err := json.Marshal(held)
+	data, err := json.Marshal(toSave)
 	if err != nil {
 		return err
 	}

@@ -13,8 +13,10 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// The second issuer may sign for longer than an issuer's lifetime. It is therefore renewed like the active one: under
-// the same root, at half of its lifetime, by preparing a successor and later activating it.
+// In the phase issue of a migration or a partial rotation, the second issuer signs under the new root for the
+// identities that have moved. That phase may last longer than an issuer's lifetime. The second issuer is therefore
+// renewed like the active one: under the same root, at half of its lifetime, by preparing a successor and later
+// activating it.
 
 // reconcileSecond renews the second issuer in time. Only the leader calls it.
 func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
@@ -28,7 +30,7 @@ func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
 	}
 }
 
-// renewSecond takes the step that is due, if any.
+// renewSecond prepares the second issuer's successor, activates it, or drops an invalid one, whichever is due.
 func (a *Manager) renewSecond(ctx context.Context, doc *document.Document, now time.Time) error {
 	state := a.stateOf(doc)
 	second := state.Second()

@@ -9,22 +9,26 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// A replica that cannot reach the store keeps signing from the last document that the store confirmed. Meanwhile the
+// other replicas may finish a rotation and remove the root that it signs under. This file limits the expiry of its
+// certificates, so that none outlives that root's place in the bundle.
+
 // maxStale is how long a document may go unconfirmed by the store before Bounded caps certificate lifetimes.
 const maxStale = 30 * time.Second
 
-// maxWindow bounds window.
+// maxWindow is the upper limit of Issuers.window.
 const maxWindow = time.Hour
 
 // cappedIssuer is an issuer whose certificates expire by a fixed time.
 type cappedIssuer struct {
-	of    *ca.Issuer
+	of    *ca.Issuer // the issuer without the limit
 	until time.Time
-	as    *ca.Issuer
+	as    *ca.Issuer // its copy with the limit
 }
 
-// Bounded caps an issuer if the store has not confirmed the document for a while. A rotation may remove its root
-// without this replica noticing, so its certificates must expire before that can happen. If that is too soon, it
-// returns ca.ErrNotReady.
+// Bounded returns i, or a copy whose certificates expire before a rotation can remove its root. It makes the copy if
+// confirmed, the time at which the store last confirmed the document, is more than maxStale ago. If the certificates
+// would be too short-lived to be useful, it returns ca.ErrNotReady.
 func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, now time.Time) (*ca.Issuer, error) {
 	r := state.Rotation
 	if now.Sub(confirmed) <= maxStale || r == nil || r.FromRoot == "" {
@@ -42,9 +46,9 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 		return i, nil
 	}
 	root := x.RootID()
-	last := &h.capped
+	cache := &h.capped
 	if root != r.FromRoot {
-		last = &h.cappedSecond
+		cache = &h.cappedSecond
 	}
 	end := r.NotBefore
 	if end.IsZero() { // no leader has set it yet, and any leader would set a later time
@@ -56,11 +60,11 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 				"may be removed from the bundle as early as %s",
 			ca.ErrNotReady, text.Time(confirmed), root, text.Time(end))
 	}
-	if have := last.Load(); have != nil && have.of == i && have.until.Equal(end) {
+	if have := cache.Load(); have != nil && have.of == i && have.until.Equal(end) {
 		return have.as, nil
 	}
 	next := &cappedIssuer{i, end, i.Until(end)}
-	last.Store(next)
+	cache.Store(next)
 	return next.as, nil
 }
 

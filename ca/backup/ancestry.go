@@ -19,14 +19,15 @@ const (
 	Unrelated                 // of another CA
 )
 
-// Precedes reports whether the other state has all of this one's changes.
+// Precedes reports whether the other state has all of this one's changes, which includes the case that both are the
+// same.
 func (r Relation) Precedes() bool { return r == Earlier || r == Same }
 
 // Compare returns the relation of a to b.
 //
-// Only a rollback of the store and of all high-water marks forks a history without a restore. Compare takes such a fork
-// for a straight line if it is older than the hashes in a document, or if it replaced only the lower state's last
-// change: an export does not always have the stored bytes, so its own hash proves nothing.
+// Without a restore, a history forks only if the store and all high-water marks are rolled back. Compare misses such a
+// fork if it is older than the hashes that a document keeps. It also misses one that replaced only the lower state's
+// last change, because an export does not always have the stored bytes, so that its own hash proves nothing.
 func Compare(a, b *document.Document) Relation {
 	switch {
 	case !sameCA(a, b):
@@ -41,7 +42,8 @@ func Compare(a, b *document.Document) Relation {
 	return r
 }
 
-// compareOrdered is Compare for an a whose version is not above b's.
+// compareOrdered returns the relation of a to b, given that a's version is not above b's. An epoch is the range of
+// versions between two restores.
 func compareOrdered(a, b *document.Document) Relation {
 	if document.SameEpoch(a.Version, b.Version) {
 		switch {
@@ -56,6 +58,7 @@ func compareOrdered(a, b *document.Document) Relation {
 		}
 		return Same
 	}
+	// b is in a later epoch. It descends from a only if its last restore was from a backup that has all of a.
 	switch from := b.Imported; {
 	case from == nil:
 		return Unknown
@@ -93,15 +96,16 @@ func sameCA(a, b *document.Document) bool {
 	return false
 }
 
-// recoveredSince reports whether d was recovered from a theft after the state earlier. Both must have the domain.
-// A recovery without a ticket may leave no key that relates the two, but it records the public keys that it ends.
+// recoveredSince reports whether d was recovered from a theft after the state earlier. Both must have the domain. A
+// recovery without a ticket may leave no key that relates the two, but it records the public keys that it retires. So d
+// was recovered since if it lists a key of earlier as retired, and earlier does not.
 func recoveredSince(d, earlier *document.Document, domain string) bool {
-	hasEnded := func(of *document.Document, key string) bool {
+	hasRetired := func(of *document.Document, key string) bool {
 		r := of.Domains[domain].Recovered
 		return r != nil && slices.Contains(r.Logs, key)
 	}
 	return slices.ContainsFunc(publicKeys(earlier, earlier.Domains[domain]), func(key string) bool {
-		return hasEnded(d, key) && !hasEnded(earlier, key)
+		return hasRetired(d, key) && !hasRetired(earlier, key)
 	})
 }
 
@@ -115,11 +119,13 @@ func publicKeys(d *document.Document, s *document.DomainState) []string {
 }
 
 // predatesRecovery reports whether the keys of d must count as stolen because of a recovery of other. Unlike
-// recoveredSince, it needs no record of them, because a recovery that starts from an old backup does not know the later
-// keys.
+// recoveredSince, it does not require that other lists those keys as retired, because a recovery that starts from an
+// old backup does not know the later keys.
 func predatesRecovery(d, other *document.Document, domain string) bool {
 	s := d.Domains[domain]
 	theirs := other.Domains[domain]
+	// The keys of d are safe if other never recovered, if other's bundle key is or precedes that of d, or if d
+	// recovered later.
 	if theirs.Recovered == nil || s.Leads(theirs.BundleKey.Pin()) || recoveredSince(d, other, domain) {
 		return false
 	}

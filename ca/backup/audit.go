@@ -26,12 +26,12 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// Logged lists the changes since a time that an audit log records and that d lacks. It serves a restore whose store no
-// longer has them. With an error, the list has what could be read.
+// Logged lists the changes since a time that an audit log records and that the restored document d lacks. It is for a
+// restore whose store no longer has those changes. With an error, the list has what could be read.
 //
 // The log is not authenticated, and has failed commands too, so its records are only reported. The exception is a
-// compromise: Logged taints the authorities of d that it concerns, because a false taint costs only a rotation.
-// It also withdraws the target of a lost migration, which grants nothing.
+// compromise: Logged taints the authorities of d that it concerns, because a false taint costs only a rotation. Logged
+// also withdraws the target of a lost migration, which grants nothing.
 func Logged(ctx context.Context, path string, since time.Time, d *document.Document) ([]string, error) {
 	h := history{d, map[string]string{}}
 	files, err := logFiles(path, since)
@@ -45,7 +45,8 @@ func Logged(ctx context.Context, path string, since time.Time, d *document.Docum
 	return slices.Sorted(maps.Values(h.lost)), err
 }
 
-// segmentTime is the layout of the time in the name of a rotated audit log.
+// segmentTime is the layout of the time in the name of a rotated audit log, such as
+// audit.jsonl.20270109T001500.000Z.zst.
 const segmentTime = "20060102T150405.000Z"
 
 // logFiles returns the files that may have records since a time, oldest first. The file with the admin records of
@@ -86,6 +87,7 @@ func readLog(ctx context.Context, path string, each func(*audit.Record)) error {
 		in = z
 	}
 	err = audit.EachLine(in, func(line []byte, _ int64) error {
+		// Most records are about certificates, so the event is found without decoding the line.
 		_, event, _ := bytes.Cut(line, []byte(`"event":"`))
 		event, _, _ = bytes.Cut(event, []byte(`"`))
 		var r audit.Record
@@ -101,29 +103,42 @@ func readLog(ctx context.Context, path string, each func(*audit.Record)) error {
 	return nil
 }
 
-// The details of the records that change the state. TestRestoreNamesWhatItDrops checks them against a real log.
+// These patterns match the Detail of the audit records that change the state. Each comment shows the form of the text,
+// with the captured parts in capitals. TestRestoreNamesWhatItDrops checks them against a real log.
 var (
-	machineDetail    = regexp.MustCompile(`^machine (\S+) \(UID (\S+)\)`)
-	evictDetail      = regexp.MustCompile(`^machine evict(?: --block-subject)? (\S+)$`)
-	createDetail     = regexp.MustCompile(`^registration (?:create|update (\S+) to) (\S+): (/\S*) on `)
-	deleteDetail     = regexp.MustCompile(`^registration delete "(\S+)"$`)
-	revokeDetail     = regexp.MustCompile(`^revoke ([^-].*) \(reason [^()]*\)$`)
-	restoreDetail    = regexp.MustCompile(`^restore (\S+)$`)
+	// machine NAME (UID ID)
+	machineDetail = regexp.MustCompile(`^machine (\S+) \(UID (\S+)\)`)
+	// machine evict [--block-subject] NAME
+	evictDetail = regexp.MustCompile(`^machine evict(?: --block-subject)? (\S+)$`)
+	// registration create ID: PATH on ..., or registration update OLD-ID to ID: PATH on ...
+	createDetail = regexp.MustCompile(`^registration (?:create|update (\S+) to) (\S+): (/\S*) on `)
+	// registration delete "ID"
+	deleteDetail = regexp.MustCompile(`^registration delete "(\S+)"$`)
+	// revoke PREDICATE (reason ...)
+	revokeDetail = regexp.MustCompile(`^revoke ([^-].*) \(reason [^()]*\)$`)
+	// restore SPIFFE-ID
+	restoreDetail = regexp.MustCompile(`^restore (\S+)$`)
+	// rotate start: rotation ID of the KIND, reason compromised
 	compromiseDetail = regexp.MustCompile(`^rotate start: rotation (\S+) of the (\S+), reason compromised`)
-	migrateDetail    = regexp.MustCompile(`^trust migrate start: migration (\S+) from (\S+) to (\S+), `)
-	importDetail     = regexp.MustCompile(`^trust import: bundle of (\S+), `)
-	bundleKeyDetail  = regexp.MustCompile(`^bundle key (\S+) succeeds \S+$`)
-	recoveryDetail   = regexp.MustCompile(`^recovery key (\S+)$`)
-	jwtTaintDetail   = regexp.MustCompile(`^jwt taint "(\S+)"$`)
+	// trust migrate start: migration ID from DOMAIN to DOMAIN, ...
+	migrateDetail = regexp.MustCompile(`^trust migrate start: migration (\S+) from (\S+) to (\S+), `)
+	// trust import: bundle of DOMAIN, ...
+	importDetail = regexp.MustCompile(`^trust import: bundle of (\S+), `)
+	// bundle key PIN succeeds ...
+	bundleKeyDetail = regexp.MustCompile(`^bundle key (\S+) succeeds \S+$`)
+	// recovery key PIN
+	recoveryDetail = regexp.MustCompile(`^recovery key (\S+)$`)
+	// jwt taint "ID"
+	jwtTaintDetail = regexp.MustCompile(`^jwt taint "(\S+)"$`)
 )
 
 // history follows an audit log, and holds the latest change of each object that a document lacks.
 type history struct {
 	d    *document.Document
-	lost map[string]string // by the object
+	lost map[string]string // descriptions by object, such as "machine web-1"
 }
 
-// set records the change of an object, which undoes its earlier one.
+// set replaces an object's earlier change with its latest one. The change is listed only if the document lacks it.
 func (h history) set(object string, lacks bool, format string, args ...any) {
 	delete(h.lost, object)
 	if lacks {
@@ -131,8 +146,9 @@ func (h history) set(object string, lacks bool, format string, args ...any) {
 	}
 }
 
+// add compares one audit record with the document.
 func (h history) add(r *audit.Record) {
-	if r.Event != audit.Admin {
+	if r.Event != audit.Admin { // a machine has enrolled or was purged
 		if f := machineDetail.FindStringSubmatch(r.Detail); f != nil {
 			m := h.d.Machines[f[1]]
 			loss := lostMachine + enrollAgain
@@ -147,7 +163,7 @@ func (h history) add(r *audit.Record) {
 		h.set("machine "+f[1], h.d.Machines[f[1]] != nil, lostEviction, f[1])
 	}
 	if f := createDetail.FindStringSubmatch(r.Detail); f != nil {
-		h.deleted(f[1])
+		h.deleted(f[1]) // an update replaces the old ID; a creation has none
 		h.set("registration "+f[2], h.d.Registrations[f[2]] == nil, lostRegistration+createAgain, f[2], f[3])
 	}
 	if f := deleteDetail.FindStringSubmatch(r.Detail); f != nil {
@@ -155,7 +171,7 @@ func (h history) add(r *audit.Record) {
 	}
 	if f := importDetail.FindStringSubmatch(r.Detail); f != nil && h.d.Federated[f[1]] == nil {
 		h.set("bundle "+f[1], true, lostBundle+importAgain, f[1])
-	} else if f != nil { // Since is truncated, and set just after the record
+	} else if f != nil { // Since is truncated to seconds, and set just after the record
 		h.set("bundle "+f[1], h.d.Federated[f[1]].Since.Add(time.Second).Before(r.Time), lostBundleUpdate, f[1])
 	}
 	if f := migrateDetail.FindStringSubmatch(r.Detail); f != nil {
@@ -166,8 +182,8 @@ func (h history) add(r *audit.Record) {
 	}
 }
 
-// migrated records a migration to a trust domain that the document does not know as aborted, so that the bundle
-// endpoint withdraws that domain's keys from federated peers.
+// migrated handles the start of a migration to a trust domain that the document does not know. It adds the migration to
+// the document as aborted, so that the bundle endpoint withdraws that domain's keys from federated peers.
 func (h history) migrated(id string, m *document.Migration, at time.Time) {
 	from, _ := trust.ParseDomain(m.From)
 	to, _ := trust.ParseDomain(m.To)
@@ -183,6 +199,7 @@ func (h history) migrated(id string, m *document.Migration, at time.Time) {
 	h.set("migration to "+m.To, true, lostMigration, m.To, h.d.CurrentDomain(from))
 }
 
+// deleted handles the deletion of a registration, which is lost if the document still has the registration.
 func (h history) deleted(id string) {
 	delete(h.lost, "registration "+id)
 	if h.d.Registrations[id] != nil {
@@ -190,7 +207,7 @@ func (h history) deleted(id string) {
 	}
 }
 
-// addTrust handles the records of revocations and taints.
+// addTrust handles the records of revocations, taints, and new bundle keys and recovery keys.
 func (h history) addTrust(s *document.DomainState, r *audit.Record) {
 	revoked := func(what string) bool {
 		return slices.ContainsFunc(s.Revocations, func(v document.Revocation) bool {

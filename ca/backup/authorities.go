@@ -12,14 +12,16 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// This file has the rules for roots, issuers, rotations and trust domains.
+// This file has the rules for roots, issuers, rotations and trust domains. A rule function gets a pair p in a restore:
+// p.d and p.s are the result, which begins as the backup, and p.other and p.theirs are the state that it replaces. In
+// the recovery from a theft it gets a stolenState t. The type rule says when each kind of function runs.
 
-// takeCompromised gives the result the other's state of a trust domain if its own keys are stolen: if they are from
-// before a recovery, or would undo a part of a rotation for a compromised key. A taint alone is not enough: a tainted
-// root is trusted, and a tainted issuer signs, until they are replaced.
+// takeCompromised replaces the backup's state of a trust domain with the other state's if the backup's keys are stolen:
+// they are from before a recovery, or restoring them would undo a part of a rotation for a compromised key. A taint
+// alone is not enough, because a tainted root is trusted, and a tainted issuer signs, until they are replaced.
 func takeCompromised(p *pair) {
-	back := revived(p.s, p.theirs)
-	if p.reversed || p.stolen || (len(back) == 0 && !p.recovered) {
+	revives := revived(p.s, p.theirs)
+	if p.reversed || p.stolen || (len(revives) == 0 && !p.recovered) {
 		return
 	}
 	own := *p.s
@@ -32,14 +34,15 @@ func takeCompromised(p *pair) {
 		return
 	}
 	uses := fmt.Sprintf("the backup uses keys from before the theft that %s has recovered from", p.other.Name)
-	if len(back) > 0 {
-		uses = fmt.Sprintf("the backup uses %s %s, which %s has tainted", back[0].Kind, back[0].ID, p.other.Name)
+	if len(revives) > 0 {
+		uses = fmt.Sprintf("the backup uses %s %s, which %s has tainted", revives[0].Kind, revives[0].ID, p.other.Name)
 		if also := revived(p.theirs, &own); len(also) > 0 {
 			p.err = fmt.Errorf("%s, and that state uses %s %s, which the backup has tainted; restore a backup that "+
 				"has neither", uses, also[0].Kind, also[0].ID)
 			return
 		}
 	}
+	// The revocations and the bundle key stay the backup's. Later rules add those of the other state.
 	*p.s = *p.other.Clone().Domains[p.name]
 	p.s.Revocations = own.Revocations
 	p.s.BundleKey = own.BundleKey
@@ -49,23 +52,25 @@ func takeCompromised(p *pair) {
 			uses, own.CurrentDomain(key))
 		return
 	}
+	// The backup may have refusals that the other state lacks, so the keep rules also run with the roles swapped.
 	reverse := pair{
 		outcome: new(outcome), d: p.d, relation: Forked, now: p.now,
 		name: p.name, s: p.s, theirs: &own, related: p.related, stolen: p.recovered, reversed: true,
 	}
-	for _, r := range table() { // the backup may have refusals that the other state lacks
+	for _, r := range table() { // only the rules for a trust domain
 		if r.keep != nil && r.of != ofDocument {
 			r.keep(&reverse)
 		}
 	}
-	for _, a := range back {
+	for _, a := range revives {
 		p.keep("the taint of %s %s, set at %s", a.Kind, a.ID, text.Time(*tainted[a.TaintKey()]))
 	}
 	p.keep("the roots, issuers, JWT keys and rotations of %s, because those of the backup are compromised",
 		p.other.Name)
 }
 
-// revived returns the authorities that other has tainted, and that s trusts more than other does.
+// revived returns the authorities that other has tainted, and that s trusts more than other does: s does not know of
+// the taint, still has an authority that other has removed, or has it active while other does not.
 func revived(s, other *document.DomainState) (all []document.Authority) {
 	own := s.EverTainted()
 	tainted := other.TaintsOver(s)
@@ -76,23 +81,25 @@ func revived(s, other *document.DomainState) (all []document.Authority) {
 		// A rotation names only the latest issuer under a compromised root; the root's taint covers the earlier ones.
 		known := own[a.TaintKey()] != nil ||
 			(a.State == document.StateRetiring && own[string(document.KindRoot)+a.RootID()] != nil)
-		there := other.Get(a.Kind, a.ID)
-		activeOnlyHere := there != nil && a.State == document.StateActive && there.State != a.State
-		if !known || there == nil || activeOnlyHere {
+		inOther := other.Get(a.Kind, a.ID)
+		activeOnlyHere := inOther != nil && a.State == document.StateActive && inOther.State != a.State
+		if !known || inOther == nil || activeOnlyHere {
 			all = append(all, a)
 		}
 	}
 	return all
 }
 
-// keepTaints applies document.KeepExport to one trust domain.
+// keepTaints keeps the other state's taints, bundle key, cross-certificates and trust domain names. It applies
+// document.KeepExport to just one trust domain.
 func keepTaints(p *pair) {
 	theirs := *p.theirs
-	theirs.Credential = nil // see keepCredential
+	theirs.Credential = nil // keepCredential decides on it
 	only := &document.Document{Domains: map[string]*document.DomainState{p.name: &theirs}}
 	p.kept = append(p.kept, document.KeepExport(p.d, only)...)
 }
 
+// lacksTaint names the first tainted authority that p.s would revive.
 func lacksTaint(p *pair) string {
 	if back := revived(p.s, p.theirs); len(back) > 0 {
 		return fmt.Sprintf("the taint of %s %s", back[0].Kind, back[0].ID)
@@ -112,6 +119,8 @@ func keepLastCRLs(p *pair) {
 	}
 }
 
+// loseAuthorities reports the usable roots and issuers that the restore drops, and the removed roots that it brings
+// back.
 func loseAuthorities(p *pair) {
 	tainted := p.s.EverTainted()
 	for _, a := range p.theirs.Authorities {
@@ -133,7 +142,8 @@ func loseAuthorities(p *pair) {
 	}
 }
 
-// taintAuthorities taints every key that a server could use, and every root that only a thief has reason to add.
+// taintAuthorities taints every key that a server could use, and every external root that no issuer or rotation uses,
+// because only a thief has reason to add one. The roots of a CA that follows a parent are left to the parent.
 func taintAuthorities(t *stolenState) {
 	var inUse []string
 	for _, a := range t.s.Authorities {
@@ -170,6 +180,7 @@ func keepCrossStops(p *pair) {
 	}
 }
 
+// loseRotation reports a rotation that the restore continues, although an admin had cancelled it.
 func loseRotation(p *pair) {
 	if r := p.s.Rotation; r != nil && !r.Back && cancelled(p.theirs, r.ID) {
 		p.undone(OfAdmin, "the cancellation of rotation %s, which continues: abort it or roll it back again", r.ID)
@@ -186,7 +197,7 @@ func cancelled(s *document.DomainState, id string) bool {
 	})
 }
 
-// pauseRotation pauses a rotation, which may be the thief's, until the one for the compromise ends it.
+// pauseRotation pauses a rotation, which may be the thief's, until the rotation for the compromise replaces it.
 func pauseRotation(t *stolenState) {
 	if r := t.s.Rotation; r != nil {
 		r.Paused = new(t.By.Time)
@@ -201,6 +212,7 @@ func loseDomains(p *pair) {
 	}
 }
 
+// loseMigration reports that the restore returns to another trust domain, or drops the start of a migration.
 func loseMigration(p *pair) {
 	key, _ := trust.ParseDomain(p.name) // checked when the document was decoded
 	started := p.theirs.Rotation

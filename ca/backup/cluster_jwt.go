@@ -7,8 +7,12 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// replaceFleetKeys removes the JWT keys of other CAs from a restored document, because those may have tainted them
-// since. They send their keys again. Until then, d has those of the newest state that it replaces, if there is one.
+// This file has the rules for the JWT keys that the CAs of a fleet share. In a pair p, p.s is the result of the
+// restore, and p.theirs is the state that it replaces.
+
+// replaceFleetKeys removes the JWT keys of other CAs from a restored document, because those CAs may have tainted them
+// since the backup. The CAs send their keys again. Until then, d has the keys from the newest state that it replaces,
+// if there is one.
 func replaceFleetKeys(d *document.Document, others []State, _ time.Time) {
 	for name, s := range d.Domains {
 		newest := new(document.DomainState)
@@ -26,7 +30,7 @@ func replaceFleetKeys(d *document.Document, others []State, _ time.Time) {
 	}
 }
 
-// keepClusterJWTTaints keeps the tainted keys of clusters.
+// keepClusterJWTTaints carries the taints of the clusters' JWT keys over from the other state.
 func keepClusterJWTTaints(p *pair) {
 	for _, o := range p.theirs.Downstream {
 		x := p.s.DownstreamOf(o.Cluster, o.Account)
@@ -42,7 +46,8 @@ func keepClusterJWTTaints(p *pair) {
 	}
 }
 
-// takeFleetKeys replaces the keys of other CAs in s by those in theirs.
+// takeFleetKeys replaces the keys of other CAs in s by those in theirs. The clusters' tainted keys stay. If theirs
+// follows no parent or another one, s keeps only its own keys in the parent's list.
 func takeFleetKeys(s, theirs *document.DomainState) {
 	if p := s.Parent; p != nil && theirs.Parent != nil && theirs.Parent.Pin == p.Pin {
 		p.JWTKeys = slices.Clone(theirs.Parent.JWTKeys)

@@ -9,12 +9,14 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file has the rules for downstream CAs.
+// This file has the rules for downstream CAs. A rule function gets a pair p in a restore: p.d and p.s are the result,
+// which begins as the backup, and p.other and p.theirs are the state that it replaces. In the recovery from a theft it
+// gets a stolenState t. The type rule says when each kind of function runs.
 
 // keepDownstreamIssuers keeps the issuers of the downstream CAs that do not follow this one, so that a rotation waits
 // for them.
 func keepDownstreamIssuers(p *pair) {
-	if !p.related || p.relation.Precedes() { // an admin has forgotten those that the backup lacks
+	if !p.related || p.relation.Precedes() { // if the backup is later, an admin has forgotten those that it lacks
 		return
 	}
 	for _, o := range p.theirs.DownstreamIssuers {
@@ -28,8 +30,8 @@ func keepDownstreamIssuers(p *pair) {
 	}
 }
 
-// keepFollowers is like keepDownstreamIssuers for the servers that follow. keepJoins adds the clusters that an admin
-// has added.
+// keepFollowers keeps the expiry of the issuers of the servers that follow this CA, so that a rotation waits for them.
+// It adds missing records only for clusters from the config; keepJoins adds those that an admin has added.
 func keepFollowers(p *pair) {
 	if !p.related || p.relation.Precedes() {
 		return
@@ -45,8 +47,8 @@ func keepFollowers(p *pair) {
 	}
 }
 
-// keepJoins keeps the later permission of each cluster that an admin has added. Of a stolen state, it keeps only that
-// a credential was replaced.
+// keepJoins keeps the later join permission of each cluster that an admin has added, and refuses the credentials that
+// the other state has replaced or removed. From a stolen state it takes only the refusals.
 func keepJoins(p *pair) {
 	if !p.related { // a cluster joins one CA
 		return
@@ -78,6 +80,7 @@ func keepJoins(p *pair) {
 		deleted := o == nil && p.relation == Later
 		keyRefused := o != nil && o.Join.Refuses(x.Join.Pin)
 		if deleted || keyRefused {
+			// The new permission refuses the old credential, and its token has expired.
 			x.Join = x.Join.After(x.Join)
 			x.Join.Pin = ""
 			x.Join.Expires = x.Join.Created
@@ -106,7 +109,7 @@ func listJoins(t *stolenState) {
 	}
 }
 
-// keepClusterCRLs keeps the newest CRLs of clusters. One that is forgotten or cut off would not send them again.
+// keepClusterCRLs keeps the newest CRLs of clusters. A cluster that is forgotten or cut off would not send them again.
 func keepClusterCRLs(p *pair) {
 	for _, o := range p.theirs.Downstream {
 		if x := p.s.DownstreamOf(o.Cluster, o.Account); x != nil && p.related {
@@ -115,7 +118,7 @@ func keepClusterCRLs(p *pair) {
 	}
 }
 
-// withNewest adds CRLs to a list, which keeps the highest number of each issuer.
+// withNewest adds the CRLs in more to all. Of two CRLs of one issuer, the one with the higher number stays.
 func withNewest(all, more []document.IssuerCRL) []document.IssuerCRL {
 	for _, c := range more {
 		i := slices.IndexFunc(all, func(have document.IssuerCRL) bool { return have.Issuer == c.Issuer })
@@ -130,7 +133,7 @@ func withNewest(all, more []document.IssuerCRL) []document.IssuerCRL {
 
 // keepForgotten refuses the servers that the other state has forgotten, unless an admin has added them again since.
 func keepForgotten(p *pair) {
-	if p.relation.Precedes() { // an admin has allowed those that only the other state has forgotten
+	if p.relation.Precedes() { // the backup is later, so an admin has allowed those servers again
 		return
 	}
 	for _, o := range p.theirs.Downstream {
@@ -150,10 +153,11 @@ func keepForgotten(p *pair) {
 	}
 }
 
+// loseReadmissions reports the clusters that the backup has forgotten, and that an admin has allowed again since.
 func loseReadmissions(p *pair) {
 	for _, x := range p.s.Downstream {
 		o := p.theirs.DownstreamOf(x.Cluster, x.Account)
-		allowed := x.Join == nil
+		allowed := x.Join == nil // without a record, only a cluster from the config is admitted
 		if o != nil {
 			allowed = o.Forgotten.IsZero()
 		}
@@ -171,6 +175,7 @@ func listForgotten(t *stolenState) {
 	}
 }
 
+// keepRetired keeps refusing the credentials that the other state has retired.
 func keepRetired(p *pair) {
 	p.s.Fleet.Retire(&document.DownstreamJoin{Replaced: p.theirs.Fleet.Retired})
 }
@@ -181,8 +186,8 @@ func eachFleetChoice(p *pair, f func(own *document.Sharing, theirs document.Shar
 	f(&p.s.Fleet.Federation, p.theirs.Fleet.Federation, "--inherit-federation")
 }
 
-// keepFleetChoices shares nothing that the other state does not share, because an admin may have ended that since. A
-// backup from before the first choice gets the other's.
+// keepFleetChoices stops sharing what the other state keeps separate, because an admin may have ended the sharing since
+// the backup. A backup from before the first choice gets the other state's choice.
 func keepFleetChoices(p *pair) {
 	eachFleetChoice(p, func(own *document.Sharing, theirs document.Sharing, flag string) {
 		ended := *own == document.Shared && theirs == document.Separate && !p.relation.Precedes()
@@ -194,6 +199,7 @@ func keepFleetChoices(p *pair) {
 	})
 }
 
+// loseFleetChoices reports what the other state shares and the result does not.
 func loseFleetChoices(p *pair) {
 	eachFleetChoice(p, func(own *document.Sharing, theirs document.Sharing, flag string) {
 		if *own != document.Shared && theirs == document.Shared {
@@ -202,7 +208,8 @@ func loseFleetChoices(p *pair) {
 	})
 }
 
-// keepExclusions is like keepFleetChoices for the JWT keys of single clusters.
+// keepExclusions stops sharing the JWT keys of each cluster that the other state has excluded, because an admin may
+// have done that since the backup.
 func keepExclusions(p *pair) {
 	for _, o := range p.theirs.Downstream {
 		x := p.s.DownstreamOf(o.Cluster, o.Account)
@@ -223,6 +230,7 @@ func keepExclusions(p *pair) {
 	}
 }
 
+// loseInclusions reports the clusters whose JWT keys an admin has shared, and the result does not share.
 func loseInclusions(p *pair) {
 	for _, o := range p.theirs.Downstream {
 		x := p.s.DownstreamOf(o.Cluster, o.Account)

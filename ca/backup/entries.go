@@ -14,9 +14,12 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file has the rules for revocations, machines and registrations.
+// This file has the rules for revocations, machines and registrations. A rule function gets a pair p in a restore: p.d
+// and p.s are the result, which begins as the backup, and p.other and p.theirs are the state that it replaces. In the
+// recovery from a theft it gets a stolenState t. The type rule says when each kind of function runs.
 
-// keepRevocations also keeps those that seem to have expired: nothing checks this clock. A server prunes them later.
+// keepRevocations adds the revocations that only the other state has. It reports those that are in effect, but also
+// adds those that seem to have expired, because nothing checks this clock. A server prunes them later.
 func keepRevocations(p *pair) {
 	for _, r := range missingRevocations(p, p.now) {
 		p.keep("%s", describeRevocation(r))
@@ -51,6 +54,7 @@ func describeRevocation(r document.Revocation) string {
 	return fmt.Sprintf("the revocation of %s by %s at %s", r.Predicate.String(), r.Actor, text.Time(r.Time))
 }
 
+// loseRestorations reports the identities that were restored after the backup, and are now revoked again.
 func loseRestorations(p *pair) {
 	have := revocationsByID(p.s)
 	for _, r := range p.theirs.Revocations {
@@ -69,17 +73,19 @@ func listRevocations(t *stolenState) {
 	}
 }
 
+// keepUsedTokens adds the other state's used tokens, so that none can enroll a machine again.
 func keepUsedTokens(p *pair) {
 	document.KeepExport(p.d, &document.Document{UsedTokens: p.other.UsedTokens})
 }
 
-// keepBans keeps evicted machines from enrolling again.
+// keepBans adds the other state's Evictions, which keep evicted machines from enrolling again.
 func keepBans(p *pair) {
-	if !p.relation.Precedes() { // otherwise an admin has lifted those that the backup lacks
+	if !p.relation.Precedes() { // a later backup lacks only those that an admin has lifted
 		p.kept = append(p.kept, document.KeepExport(p.d, &document.Document{Evictions: p.other.Evictions})...)
 	}
 }
 
+// losePermissions reports the bans on enrolling that an admin has lifted, and that the restore brings back.
 func losePermissions(p *pair) {
 	for _, name := range onlyIn(p.d.Evictions, p.other.Evictions) {
 		p.entryReturns(p.d.Evictions[name].Time, "the permission for machine %s to enroll again: allow it again", name)
@@ -92,14 +98,15 @@ func listEvictions(t *stolenState) {
 	}
 }
 
-// keepEvictions removes the machines that were evicted, which the used tokens of both states record. A stored state may
-// lack that record, so a machine that a descendant lacks counts as evicted too.
+// keepEvictions removes the machines that were evicted. An eviction is recorded as a used token, and keepUsedTokens has
+// already merged those of both states. A stored state may lack that record, so a machine also counts as evicted if a
+// descendant of the backup lacks it.
 func keepEvictions(p *pair) {
 	d := p.d
 	for _, name := range slices.Sorted(maps.Keys(d.Machines)) {
 		m := d.Machines[name]
-		there := p.other.Machines[name]
-		otherLacks := there == nil || there.UID != m.UID
+		inOther := p.other.Machines[name]
+		otherLacks := inOther == nil || inOther.UID != m.UID
 		removed := p.relation == Later && !p.other.Partial && otherLacks && !m.Expired(p.now)
 		if !removed && !evicted(d, m) {
 			continue
@@ -125,6 +132,8 @@ func lacksEviction(p *pair) string {
 	return ""
 }
 
+// loseMachines reports the enrollments and changes of machines that the restore drops, and the machines that it brings
+// back.
 func loseMachines(p *pair) {
 	for _, name := range slices.Sorted(maps.Keys(p.other.Machines)) {
 		old := p.other.Machines[name]
@@ -133,7 +142,7 @@ func loseMachines(p *pair) {
 			if m.Path != old.Path || m.Group != old.Group || !slices.Equal(m.Selectors, old.Selectors) {
 				p.undone(OfAdmin, "the change of machine %s, which gets the identity %s again"+replaceKey, name, m.Path)
 			}
-		case old.Expired(p.now):
+		case old.Expired(p.now): // no loss
 		case evicted(p.d, old):
 			p.missing(Superseded, "", lostMachine, name)
 		case m == nil:
@@ -155,6 +164,7 @@ func listMachines(t *stolenState) {
 	}
 }
 
+// loseRegistrations reports the registrations that were created, updated or deleted after the backup.
 func loseRegistrations(p *pair) {
 	has := p.other.Registrations
 	next := p.d.Registrations
@@ -169,6 +179,7 @@ func loseRegistrations(p *pair) {
 	}
 }
 
+// sameRegistration reports whether two registrations are equal apart from their creation times.
 func sameRegistration(a, b *document.Registration) bool {
 	x := *a
 	x.Created = b.Created

@@ -15,7 +15,8 @@ import (
 
 // This file reads state exports in the forms in which people store them, and compresses them.
 
-// maxSize is that of the largest export. It leaves room for UTF-16 up to half of that.
+// maxSize limits the input, in bytes. An export of up to half that size also fits if a shell has converted it to
+// UTF-16.
 const maxSize = document.MaxAnyExportSize
 
 // ReadExport reads at most the size of the largest export.
@@ -29,7 +30,8 @@ func ReadExport(r io.Reader) ([]byte, error) {
 
 var errTooLarge = fmt.Errorf("it is larger than %d bytes, the limit for an export", maxSize)
 
-// decompress measures the result first, so that it allocates no more than that, and nothing for one that is too large.
+// decompress unpacks gzip data. It measures the result in a first pass, so that it allocates no more than is needed,
+// and nothing for a result that is too large.
 func decompress(packed []byte) ([]byte, error) {
 	z, err := gzip.NewReader(bytes.NewReader(packed))
 	if err != nil {
@@ -62,7 +64,7 @@ func decode(data []byte) ([]byte, error) {
 	switch {
 	case len(data) == 0:
 		return nil, errors.New("not a state export: it is empty")
-	case bytes.HasPrefix(data, []byte("H4sI")): // the start of gzip data
+	case bytes.HasPrefix(data, []byte("H4sI")): // the start of gzip data in base64
 		return nil, errors.New("not a state export: it is in base64; decode it with `base64 -d`")
 	}
 	return data, nil

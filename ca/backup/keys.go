@@ -11,8 +11,11 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file has the rules for the other keys and credentials of this CA.
+// This file has the rules for the other keys and credentials of this CA. A rule function gets a pair p in a restore:
+// p.d and p.s are the result, which begins as the backup, and p.other and p.theirs are the state that it replaces. In
+// the recovery from a theft it gets a stolenState t. The type rule says when each kind of function runs.
 
+// loseBundleKey reports the other state's bundle key if clients that have pinned it would not accept the result's.
 func loseBundleKey(p *pair) {
 	had := p.theirs.BundleKey.Pin()
 	gets := p.s.BundleKey.Pin()
@@ -26,6 +29,8 @@ func loseBundleKey(p *pair) {
 	p.missing(kind, ": agents that pinned it reject roots and CRLs signed by "+gets, "the bundle key %s", had)
 }
 
+// replaceBundleKey installs the bundle key of the recovery ticket, whose statement leads clients to it. Without a
+// ticket, it generates an unrelated key.
 func replaceBundleKey(t *stolenState) {
 	_, key, _ := ed25519.GenerateKey(nil) // cannot fail
 	if t.Ticket != nil {
@@ -43,7 +48,7 @@ func listBundleKey(t *stolenState) {
 	}
 }
 
-// recordRecovery records the sealing keys, issuance logs and bundle keys that have ended.
+// recordRecovery records the sealing keys, issuance logs and bundle keys that the recovery retires.
 func recordRecovery(t *stolenState) {
 	var earlier string
 	earlier, t.err = t.s.Recovered.FormerKeys(t.old) // a replica may not have started since an earlier recovery
@@ -53,6 +58,7 @@ func recordRecovery(t *stolenState) {
 	t.s.Recovered = r
 }
 
+// loseJWTKeys reports the JWT keys that the restore drops, and that may have signed tokens.
 func loseJWTKeys(p *pair) {
 	for _, k := range p.theirs.PublishedJWTKeys() {
 		if p.s.JWTKey(k.ID) == nil && k.State != document.JWTPrepared {
@@ -93,7 +99,8 @@ func dropTaintedRequests(d *document.Document, _ []State, _ time.Time) {
 	}
 }
 
-// keepCredential keeps the later credential, because the parent refuses every earlier one.
+// keepCredential keeps the later of the two credentials for the parent CA, because the parent refuses every earlier
+// one.
 func keepCredential(p *pair) {
 	own := p.s.Credential
 	theirs := p.theirs.Credential

@@ -10,6 +10,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
+// This file reports what a restore undoes. In a pair p, p.d is the result of the restore, and p.other is the state that
+// it replaces. The lose functions of the rules call missing, undone, returns and entryReturns.
+
 // Loss is a change that a restore undoes.
 type Loss struct {
 	Text string // with the remedy
@@ -22,15 +25,17 @@ type LossKind int
 // The kinds of losses.
 const (
 	OfAdmin    LossKind = iota // a change that an admin or a machine must repeat
-	OfIssuer                   // it affects what the servers or clients replace in any case
-	Superseded                 // the backup has removed it on purpose
+	OfIssuer                   // something that servers or clients replace by themselves, such as an issuer
+	Superseded                 // something that was removed on purpose before the backup
 )
 
-// Losses lists what replacing a state with next undoes. next is the result of Merge for the backup.
+// Losses lists the changes in the state has that are undone if next replaces it. next is the result of Merge for the
+// backup.
 func Losses(has State, backup, next *document.Document, now time.Time) []Loss {
 	return pair{outcome: new(outcome), d: next, other: has, relation: Compare(has.Document, backup), now: now}.losses()
 }
 
+// losses runs the lose function of every rule, and returns what they report.
 func (p pair) losses() []Loss {
 	p.apply(func(r *rule, p *pair) {
 		if r.lose != nil {
@@ -40,7 +45,8 @@ func (p pair) losses() []Loss {
 	return p.lost
 }
 
-// missing reports something that only the other state has.
+// missing reports something that only the other state has. If the backup is the later state, the thing was removed on
+// purpose, and needs no remedy.
 func (p *pair) missing(kind LossKind, remedy, format string, args ...any) {
 	if p.relation.Precedes() || kind == Superseded {
 		kind = Superseded
@@ -49,7 +55,7 @@ func (p *pair) missing(kind LossKind, remedy, format string, args ...any) {
 	p.lost = append(p.lost, Loss{fmt.Sprintf(format, args...) + remedy, kind})
 }
 
-// undone reports a change that the other state has made.
+// undone reports a change that the other state has made, unless the backup is the later state.
 func (p *pair) undone(kind LossKind, format string, args ...any) {
 	if !p.relation.Precedes() {
 		p.lost = append(p.lost, Loss{fmt.Sprintf(format, args...), kind})
@@ -63,10 +69,11 @@ func (p *pair) returns(format string, args ...any) {
 	}
 }
 
-// entryReturns is like returns for an entry that was created at a time, and that the other state may never have had.
+// entryReturns reports an entry, created at the given time, that only the result has. Unless the other state descends
+// from the backup, it may never have had the entry, and the text says so.
 func (p *pair) entryReturns(created time.Time, format string, args ...any) {
 	switch from := p.other.Imported; {
-	case p.other.Partial:
+	case p.other.Partial: // its entries are unknown
 	case p.relation == Later:
 		p.returns(format, args...)
 	case from == nil || !created.After(from.Exported): // a restored state never had what is later than its backup
@@ -74,7 +81,7 @@ func (p *pair) entryReturns(created time.Time, format string, args ...any) {
 	}
 }
 
-// Texts that the audit log's list has too.
+// Texts of losses that Logged uses too.
 const (
 	lostMachine      = "the enrollment of machine %s"
 	enrollAgain      = ": enroll it again"

@@ -16,36 +16,42 @@ type State struct {
 	Partial bool   // its machines and registrations could not be read
 }
 
-// pair is what a rule compares: the result of a restore, and another state.
+// pair is what a rule compares: the result of a restore, which begins as a copy of the backup, and another state that
+// the result replaces.
 type pair struct {
 	*outcome
-	d        *document.Document
+	d        *document.Document // the result; keep rules change it
 	other    State
 	relation Relation // of other to the backup
 	now      time.Time
 
 	// The fields below are set for one trust domain, unless the rule is for the document.
-	name      string
-	s, theirs *document.DomainState
-	related   bool // both have the same bundle key, or one's has replaced the other's
-	recovered bool // other has recovered from a theft of the keys of s
-	stolen    bool // s has recovered from a theft of the keys of other, whose grants may be the thief's
-	reversed  bool // s has taken the place of the backup's state, which is theirs
+	name      string                // the key of the trust domain in Document.Domains
+	s, theirs *document.DomainState // its state in d, and in other
+	related   bool                  // both have the same bundle key, or one's has replaced the other's
+	recovered bool                  // other has recovered from a theft of the keys of s
+	// s has recovered from a theft of the keys of other, whose grants may be the thief's
+	stolen   bool
+	reversed bool // takeCompromised has swapped the roles, so theirs is the backup's state
 }
 
 // outcome collects what the rules report.
 type outcome struct {
-	kept     []string
-	lost     []Loss
-	err      error
-	noReturn bool // d may be later than other, so what only d has may be new
+	kept []string // descriptions of what was carried over
+	lost []Loss
+	err  error
+	// noReturn is set if d may be later than other. What only d has may then be new, and is not reported as brought
+	// back.
+	noReturn bool
 }
 
+// keep adds a description of something that the result has taken from the other state.
 func (o *outcome) keep(format string, args ...any) {
 	o.kept = append(o.kept, fmt.Sprintf(format, args...))
 }
 
-// apply calls f for each rule: once if that is for the document, and otherwise for each trust domain of both states.
+// apply calls f for each rule: once if the rule is for the document, and otherwise for each trust domain of both
+// states.
 func (p pair) apply(f func(*rule, *pair)) {
 	var domains []*pair
 	for _, name := range slices.Sorted(maps.Keys(p.d.Domains)) {
@@ -75,11 +81,13 @@ func (p pair) in(name string) *pair {
 	return &p
 }
 
-// grants reports whether the result may take keys and permissions from the other state.
+// grants reports whether the result may take keys and permissions from the other state. It may if that state is of the
+// same CA, was not stolen, and is not older than the backup.
 func (p *pair) grants() bool { return p.related && !p.stolen && !p.relation.Precedes() }
 
-// Merge returns base as the first version of a new epoch, above seen and all the states. The result also has what the
-// table keeps of the others, which kept describes. Merge changes none of its arguments.
+// Merge returns the backup base as the first version of a new epoch, above the version seen and above all the other
+// states. The result also has what the rules of the table keep from those states, and kept describes that. Merge
+// changes none of its arguments.
 func Merge(
 	base *document.Document, seen uint64, by document.Import, others ...State,
 ) (next *document.Document, kept []string, err error) {
@@ -117,14 +125,16 @@ func Merge(
 	return next, out.kept, nil
 }
 
-// VersionAt returns a version whose epoch counts minutes. Agents and surviving volumes may have seen an earlier restore
-// that the backup predates. If nothing remembers that restore, only the clock orders the two.
+// VersionAt returns a version whose epoch, the bits above the low 32, is the number of minutes since 2026. Agents and
+// surviving volumes may have seen an earlier restore that the backup predates. If nothing remembers that restore, only
+// the clock orders the two.
 func VersionAt(now time.Time) uint64 {
 	return uint64(max(0, now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Minute)) << 32
 }
 
-// VersionFor is VersionAt for the restore of an export. If a wrong clock has put the export's version into the future,
-// the minutes count from there. Otherwise all its restores would get the same version.
+// VersionFor returns the version above which an export is restored; version and exported are the export's. That is
+// usually VersionAt(now). If a wrong clock has put the export's version into the future, the minutes since the export
+// are added to that version instead. Otherwise all restores of the export would get the same version.
 func VersionFor(version uint64, exported, now time.Time) uint64 {
 	if version < VersionAt(exported.Add(3*time.Minute)) { // each restore is a minute ahead
 		return VersionAt(now)

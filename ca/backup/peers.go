@@ -12,10 +12,13 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// This file has the rules for the bundles of federated trust domains and of SPIRE, and for the parent CA.
+// This file has the rules for the bundles of federated trust domains and of SPIRE, and for the parent CA. A rule
+// function gets a pair p in a restore: p.d and p.s are the result, which begins as the backup, and p.other and p.theirs
+// are the state that it replaces. In the recovery from a theft it gets a stolenState t. The type rule says when each
+// kind of function runs.
 
 // keepFederated keeps the federated bundles that were accepted later, because a partner may have replaced a stolen key
-// since. The sequence does not decide: a thief can raise it, and an admin can accept a lower one.
+// since. The bundles' sequence numbers do not decide: a thief can raise it, and an admin can accept a lower one.
 func keepFederated(p *pair) {
 	if p.relation.Precedes() {
 		return
@@ -36,6 +39,7 @@ func keepFederated(p *pair) {
 
 func sameBundle(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }
 
+// loseFederated reports the federated bundles that were added, updated or removed after the backup.
 func loseFederated(p *pair) {
 	has := p.other.Federated
 	next := p.d.Federated
@@ -58,6 +62,7 @@ func listFederated(t *stolenState) {
 	}
 }
 
+// loseFollowed reports a change of SPIRE's bundle after the backup.
 func loseFollowed(p *pair) {
 	has := p.theirs.Followed
 	next := p.s.Followed
@@ -67,8 +72,8 @@ func loseFollowed(p *pair) {
 		p.missing(OfAdmin, ": follow it again", "SPIRE's bundle")
 	case has == nil:
 		p.returns("the removal of SPIRE's bundle, if it was dropped: drop it again")
-	case reflect.DeepEqual(has.Roots, next.Roots) && reflect.DeepEqual(has.JWTKeys, next.JWTKeys):
-	case p.noReturn && has.Since.Before(next.Since):
+	case reflect.DeepEqual(has.Roots, next.Roots) && reflect.DeepEqual(has.JWTKeys, next.JWTKeys): // same keys
+	case p.noReturn && has.Since.Before(next.Since): // the result has the later bundle
 	case next.Endpoint.URL != "":
 		p.undone(OfIssuer, "the update of SPIRE's bundle, until the next fetch")
 	default:
@@ -82,8 +87,9 @@ func listFollowed(t *stolenState) {
 	}
 }
 
-// keepParentThefts takes the other's record of the parent if only that knows of a theft of the parent's bundle key. The
-// backup's record would accept the stolen key. A planned successor of the key is learned again.
+// keepParentThefts takes the other state's record of the parent if only that record knows of a theft of the parent's
+// bundle key: it lists a pin as stolen, or the parent's recovery key has replaced the key. The backup's record would
+// accept the stolen key. A planned successor of the key needs no rule, because the parent sends it again.
 func keepParentThefts(p *pair) {
 	own := cmp.Or(p.s.Parent, new(document.Parent))
 	theirs := p.theirs.Parent
@@ -111,6 +117,8 @@ func keepParentCRLs(p *pair) {
 	}
 }
 
+// keepParentCrossSigned keeps the parent's cross-certificates that only the other state knows, unless the parent's pin
+// was changed or its recovery key was used in between.
 func keepParentCrossSigned(p *pair) {
 	own := p.s.Parent
 	theirs := p.theirs.Parent

@@ -7,31 +7,35 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// keepReplicas keeps the replicas that were declared dead, because their status records hold revoked certificates, and
-// those that have taken their names. A restore does not bring back a lost disk, and the server on the new one does not
-// start while the state lists another issuance log under its name. Any other replica registers again when it starts.
+// keepReplicas carries two kinds of replicas over from the other state, p.other, to the result of a restore, p.d:
+//
+//   - Those that were declared dead, because their status records hold revoked certificates.
+//   - Those that have taken the name of a replica in the backup. A restore does not bring back a lost disk, and the
+//     server on the new disk does not start while the state lists another issuance log under its name.
+//
+// Any other replica registers again when it starts.
 func keepReplicas(p *pair) {
 	if p.relation.Precedes() || p.relation == Unrelated {
 		return
 	}
 	d := p.d
-	listed := func(id uint32) int {
+	indexOf := func(id uint32) int {
 		return slices.IndexFunc(d.Logs, func(l document.LogState) bool { return l.ID == id })
 	}
-	for _, next := range p.other.Live() {
+	for _, successor := range p.other.Live() {
 		lost := slices.IndexFunc(d.Logs, func(l document.LogState) bool {
-			return l.Replica == next.Replica && l.DeclaredDead == nil
+			return l.Replica == successor.Replica && l.DeclaredDead == nil
 		})
-		if lost >= 0 && listed(next.ID) < 0 {
+		if lost >= 0 && indexOf(successor.ID) < 0 {
 			d.Logs[lost].DeclaredDead = new(p.now.UTC())
-			d.Logs = append(d.Logs, next)
-			p.keep("the replacement of replica %s", next.Replica)
+			d.Logs = append(d.Logs, successor)
+			p.keep("the replacement of replica %s", successor.Replica)
 		}
 	}
 	for _, dead := range p.other.Logs {
-		switch i := listed(dead.ID); {
+		switch i := indexOf(dead.ID); {
 		case dead.DeclaredDead == nil:
-		case i < 0 && len(d.Logs) < document.MaxReplicas/2: // the rest is for those that start
+		case i < 0 && len(d.Logs) < document.MaxReplicas/2: // leave room for new replicas
 			d.Logs = append(d.Logs, dead)
 		case i >= 0 && d.Logs[i].DeclaredDead == nil:
 			d.Logs[i] = dead
@@ -40,7 +44,8 @@ func keepReplicas(p *pair) {
 	}
 }
 
-// retireReplicas ends every replica's issuance log. Each server registers anew when it starts.
+// retireReplicas declares every replica dead after a theft, which ends its issuance log. Each server registers anew
+// when it starts.
 func retireReplicas(t *stolenState) {
 	for i := range t.d.Logs {
 		l := &t.d.Logs[i]

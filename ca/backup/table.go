@@ -6,12 +6,14 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// rule says what a restore and the recovery from a theft do with some stored fields.
+// rule says what a restore and the recovery from a theft do with some stored fields. In a restore, the backup replaces
+// one or more other states. All the functions of a rule are optional. Its texts only document why a function is absent.
 type rule struct {
 	of     string // the type in package document
 	fields string // separated by spaces
 
-	// A restore keeps a change that was made after the backup, reports it as lost, or drops it for a reason.
+	// In a restore, keep carries a change that was made after the backup over to the result, and lose reports one that
+	// is undone. dropped is the reason if neither is needed.
 	keep    func(*pair)
 	lose    func(*pair)
 	dropped string
@@ -20,12 +22,13 @@ type rule struct {
 	// lacks names something that keep would add, and without which a state must not replace a backup.
 	lacks func(*pair) string
 
-	// A recovery ends what the thief holds, lists what he may have changed, or leaves the fields for a reason.
+	// In a recovery, end invalidates what the thief holds, and list reports what he may have changed. stays is the
+	// reason if the fields can stay as they are.
 	end   func(*stolenState)
 	list  func(*stolenState)
 	stays string
 
-	// reset is why document.Document.ReissueBy starts the fields anew, in both cases.
+	// reset is why document.Document.ReissueBy starts the fields anew, in a restore and in a recovery.
 	reset string
 }
 
@@ -39,6 +42,7 @@ const (
 )
 
 const (
+	// Reasons that several rules give.
 	onlyRefuses = "it grants nothing"
 	sentAgain   = "the other CA sends it again"
 )

@@ -17,7 +17,8 @@ import (
 )
 
 // This file computes the state after the theft of a server. The thief has the sealing key, so he may also have written
-// the state. It therefore gives up everything that a server holds, and trusts the state only for what it lists.
+// the state. The recovery therefore gives up every key and credential that a server holds, and lists the recent changes
+// of the state for an admin to review.
 
 // Theft describes a recovery.
 type Theft struct {
@@ -39,11 +40,11 @@ type Theft struct {
 type stolenState struct {
 	*Theft
 	d           *document.Document
-	s           *document.DomainState
+	s           *document.DomainState // the state of Theft.Domain in d
 	lineage     trust.Domain
 	old, sealer *keys.Sealer // with the stolen sealing keys, and with the new one
 	err         error
-	changes     []string
+	changes     []string // each begins with its time; see changed
 }
 
 // changed lists a change, unless it was made before the theft.
@@ -68,8 +69,9 @@ func (t *Theft) changedSince(d *document.Document) []string {
 // ErrTicketUsed means that the state was recovered with the same ticket before.
 var ErrTicketUsed = errors.New("this ticket was already used; for another theft, sign a new one")
 
-// Recover returns the state that replaces one with all entries inline, as the first version of an epoch above seen.
-// It is sealed with t.SealingKey alone. The root and the issuer are tainted, and sign until a rotation replaces them.
+// Recover returns the state that replaces a stolen one, which must have all entries inline. The result is the first
+// version of an epoch above seen, and is sealed with t.SealingKey alone. The root and the issuer are tainted, and sign
+// until a rotation replaces them.
 func Recover(stolen *document.Document, seen uint64, t Theft) (*document.Document, *TheftReport, error) {
 	line, ok := stolen.LineageKey(t.Domain)
 	if !ok {
@@ -83,6 +85,7 @@ func Recover(stolen *document.Document, seen uint64, t Theft) (*document.Documen
 	if err := cmp.Or(errOld, errNew, t.checkTicket(stolen.Of(line))); err != nil {
 		return nil, nil, err
 	}
+	// A MAC of the new key verifies with the old ones only if it is one of them.
 	if old.CheckMAC(nil, sealer.MAC(nil)) {
 		return nil, nil, errors.New("the new sealing key is one of the stolen ones")
 	}
@@ -108,7 +111,8 @@ func Recover(stolen *document.Document, seen uint64, t Theft) (*document.Documen
 	return next, t.report(stolen, next), nil
 }
 
-// checkTicket refuses a recovery that the clients would not follow, although they could.
+// checkTicket refuses a recovery that the clients would not follow, although a suitable ticket would make them. Force
+// overrides that, except for a ticket that was already used.
 func (t *Theft) checkTicket(s *document.DomainState) error {
 	history := s.History()
 	last := history.Last()

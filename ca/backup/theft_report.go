@@ -21,7 +21,7 @@ import (
 type TheftReport struct {
 	Pin   string    `json:"pin"` // of the new bundle key; empty in a dry run without a ticket
 	Since time.Time `json:"since"`
-	// Changed lists what grants trust, and has changed since then.
+	// Changed lists the changes since the theft that could grant trust.
 	Changed []string `json:"changed"`
 	// OldPins must be replaced. Clients with those in StrandedPins do not find the new key by themselves.
 	OldPins      []string `json:"oldPins"`
@@ -31,20 +31,21 @@ type TheftReport struct {
 	Finish   string `json:"finish"`
 	AtParent bool   `json:"atParent"`
 	Caution  string `json:"caution"` // what to know before running Finish
-	// RecoveryKey is the pin of the one that the CA has now, if any.
+	// RecoveryKey is the pin of the recovery key that the CA has now, if any.
 	RecoveryKey string `json:"recoveryKey,omitempty"`
 
-	serverFlags string // complete Finish for people
+	serverFlags string // Lines appends them to Finish
 }
 
+// report describes the recovery that turned stolen into next.
 func (t *Theft) report(stolen, next *document.Document) *TheftReport {
-	was := stolen.Of(t.Domain)
+	before := stolen.Of(t.Domain)
 	s := next.Of(t.Domain)
 	r := &TheftReport{
 		Pin: s.BundleKey.Pin(), Since: t.Since, Changed: t.changedSince(stolen),
-		OldPins: was.History().Pins(), StrandedPins: []string{}, Secrets: append([]string{}, t.Secrets...),
+		OldPins: before.History().Pins(), StrandedPins: []string{}, Secrets: append([]string{}, t.Secrets...),
 	}
-	if pin := was.BundleKey.Pin(); pin != "" {
+	if pin := before.BundleKey.Pin(); pin != "" {
 		r.OldPins = collect.AppendNew(r.OldPins, pin)
 	}
 	for _, pin := range r.OldPins {
@@ -126,7 +127,8 @@ var secretSettings = []string{
 	"key", "pkcs11", "kms", "cacerts", "tls", "postgres.url",
 }
 
-// ExternalSecrets returns the settings of a server's config that lead to a secret which the CA did not make.
+// ExternalSecrets returns the settings of a server's config that lead to a secret which the CA did not make. Each is a
+// path of JSON names, such as "a.b[0].tokenFile".
 func ExternalSecrets(config any) (names []string) {
 	var tree any
 	data, _ := json.Marshal(config) // it was decoded from JSON
@@ -144,6 +146,7 @@ func ExternalSecrets(config any) (names []string) {
 			}
 		case string:
 			isSecret := slices.ContainsFunc(secretSettings, func(end string) bool { return strings.HasSuffix(path, "."+end) })
+			// The "key" of a label selector's matchExpressions is no secret.
 			if v != "" && isSecret && !strings.Contains(path, "matchExpressions") {
 				names = append(names, path[1:])
 			}

@@ -12,7 +12,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// readBounded reads a regular file; a secret one may be open to its owner only.
+// readBounded reads a regular file of limited size. With secret, it refuses a file that anyone but its owner can
+// access.
 func readBounded(path string, secret bool) ([]byte, error) {
 	f, err := infile.Open(path)
 	if err != nil {
@@ -31,8 +32,8 @@ func readBounded(path string, secret bool) ([]byte, error) {
 
 // set is a directory that appears atomically: files are written to a sibling directory, which is then renamed.
 type set struct {
-	dir, work  string
-	committing bool // commit has begun
+	dir, work  string // the final directory, and the temporary one
+	committing bool   // commit has begun
 }
 
 func newSet(dir string) (*set, error) {

@@ -29,18 +29,20 @@ const (
 	maxRevoked = 10_000
 )
 
+// namePattern matches the names of steps and authorities, such as "root-2027". They become file names.
 var namePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$`)
 
-// reasons of RFC 5280 section 5.3.1 that a full CRL has; certificateHold is not offered, since nothing lifts it here.
+// reasons holds the reason codes of RFC 5280 section 5.3.1 that a full CRL may have. It lacks certificateHold, because
+// nothing here could lift a hold.
 var reasons = map[string]int{
 	"": 0, "keyCompromise": 1, "cACompromise": 2, "affiliationChanged": 3, "superseded": 4, "cessationOfOperation": 5,
 	"privilegeWithdrawn": 9, "aACompromise": 10,
 }
 
-// step is a StepConfig with its values read.
+// step is a StepConfig with its values parsed.
 type step struct {
 	StepConfig
-	field                  string // its path in the file
+	field                  string // its path in the file, such as "steps[2]"
 	keyType                ca.KeyType
 	notBefore, notAfter    time.Time
 	thisUpdate, nextUpdate time.Time
@@ -48,7 +50,7 @@ type step struct {
 	made                   // filled in by the plan
 }
 
-// parse checks all that needs no other file.
+// parse validates a ceremony as far as that needs no other file, and returns its trust domain and its steps.
 func parse(c *Config) (trust.Domain, []*step, error) {
 	td, err := trust.ParseDomain(c.TrustDomain)
 	if err != nil {
@@ -101,13 +103,14 @@ func takeName(taken map[string]bool, name string) error {
 	return nil
 }
 
+// parse checks that the step sets the fields that its kind requires and no others, and parses their values.
 func (s *step) parse() error {
 	set := map[string]bool{
 		"by": s.By != "", "of": s.Of != "", "key": s.Key != nil, "notBefore": s.NotBefore != "", "notAfter": s.NotAfter != "",
 		"pathLen": s.PathLen != nil, "number": s.Number != 0, "thisUpdate": s.ThisUpdate != "", "nextUpdate": s.NextUpdate != "",
 		"revoked": len(s.Revoked) > 0,
 	}
-	fields, known := map[string]string{ // required, then optional ones
+	fields, known := map[string]string{ // "required fields|optional fields"
 		kindRoot:   "key notAfter|notBefore pathLen",
 		kindIssuer: "by key notAfter|notBefore pathLen",
 		kindCross:  "by of notAfter|notBefore pathLen",

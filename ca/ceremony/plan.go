@@ -34,8 +34,8 @@ type Plan struct {
 	domain  trust.Domain
 	logID   uint32
 	steps   []*step
-	known   map[string]*authority
-	signed  bool // Sign has written the results
+	known   map[string]*authority // by the name that steps use
+	signed  bool                  // Sign has written the results
 }
 
 // authority is what steps name: an existing one, or one that an earlier step makes.
@@ -55,8 +55,8 @@ type made struct {
 	der    []byte     // once signed
 }
 
-// NewPlan reads keys and certificates, makes the keys that are to be made, in memory, and drafts and lints everything.
-// It signs, logs and writes nothing.
+// NewPlan reads keys and certificates, generates new keys in memory, and drafts and lints every certificate and CRL. It
+// signs, logs and writes nothing.
 func NewPlan(c Config, o Options) (*Plan, error) {
 	td, steps, err := parse(&c)
 	if err != nil {
@@ -119,6 +119,7 @@ func (p *Plan) path(name string) string {
 	return filepath.Join(p.options.Dir, name)
 }
 
+// addExisting loads an existing authority. It can sign only if its key is given.
 func (p *Plan) addExisting(e *ExistingConfig) error {
 	data, err := readBounded(p.path(e.Certificate), false)
 	if err != nil {
@@ -189,6 +190,7 @@ func (p *Plan) signer(name string) (*ca.Issuer, error) {
 	return a.issuer, nil
 }
 
+// draft encodes and lints a step's certificate or CRL. A new root or issuer becomes known to later steps.
 func (p *Plan) draft(s *step) (err error) {
 	switch s.Kind {
 	case kindCRL:
@@ -220,6 +222,7 @@ func (p *Plan) draft(s *step) (err error) {
 	return err
 }
 
+// selfIssuer returns the issuer with which a new root signs its own certificate.
 func (p *Plan) selfIssuer(s *step) (*ca.Issuer, error) {
 	begin := s.notBefore
 	if begin.IsZero() {
@@ -242,7 +245,8 @@ func (p *Plan) draftCross(s *step) (err error) {
 	return p.draftCertificate(s, of.cert.PublicKey, of.cert.MaxPathLen, of.cert)
 }
 
-// draftCertificate drafts the certificate of a step. pathLen applies unless the step sets one.
+// draftCertificate drafts the certificate of a step. pathLen applies unless the step sets one. existing is the
+// certificate that is cross-signed, or nil.
 func (p *Plan) draftCertificate(s *step, pub crypto.PublicKey, pathLen int, existing *x509.Certificate) (err error) {
 	if s.PathLen != nil {
 		pathLen = *s.PathLen

@@ -60,7 +60,7 @@ func (p *Plan) Print(w io.Writer) error {
 
 var kindNames = map[string]string{kindRoot: "a root", kindIssuer: "an issuer", kindCross: "a cross-certificate", kindCRL: "a CRL"}
 
-// withoutMadeKeys replaces the IDs of keys that only this dry run has.
+// withoutMadeKeys replaces the IDs of generated keys with placeholders, because a dry run discards those keys.
 func (p *Plan) withoutMadeKeys(out string) string {
 	for _, s := range p.steps {
 		if s.made.key == nil || s.Key.File != "" {

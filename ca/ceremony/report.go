@@ -114,7 +114,7 @@ func (p *Plan) warnings() (out []string) {
 		}
 		needs := pki.Needs(s.made.draft.Certificate())
 		if by := p.known[s.By]; by != nil {
-			needs |= verifiers.OfChain(by.chain...) // empty if a step makes it, which has its own warning
+			needs |= verifiers.OfChain(by.chain...) // empty if a step makes the signer; that step has its own warning
 		}
 		for _, objection := range verifiers.Objections(needs) {
 			out = append(out, "step "+s.Name+": "+objection)

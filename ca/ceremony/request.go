@@ -27,6 +27,7 @@ func (p *Plan) readRequest(name string) (crypto.PublicKey, error) {
 	return csr.PublicKey, nil
 }
 
+// parseRequest parses one certificate signing request in DER or PEM, and verifies its signature.
 func parseRequest(data []byte) (*x509.CertificateRequest, error) {
 	csr, err := x509.ParseCertificateRequest(data)
 	if err != nil {

@@ -35,7 +35,7 @@ func (p *Plan) Sign(ctx context.Context) error {
 	return nil
 }
 
-// record says in the audit log that the ceremony begins, or that it ended without a result.
+// record writes to the audit log that the ceremony begins or, with a reason, that it ended without a result.
 func (p *Plan) record(reason string) error {
 	names := collect.Map(p.steps, func(s *step) string { return s.Kind + " " + s.Name })
 	return p.options.Log.Append(audit.Record{
@@ -44,6 +44,7 @@ func (p *Plan) record(reason string) error {
 	})
 }
 
+// signInto writes the generated keys, signs and writes every step, verifies the results, and commits out.
 func (p *Plan) signInto(ctx context.Context, out *set) error {
 	for _, s := range p.steps { // keys first: a key that cannot be saved must not sign
 		if s.made.key == nil || s.Key.File != "" {

@@ -44,9 +44,9 @@ type file struct {
 // settings are the fields of a profile, not decoded yet.
 type settings map[string]jsontext.Value
 
-// Import reads a config of cfssl and returns the profile of that name ("default" is signing.default, unless a profile
-// has that name), or for "" all of signing.profiles, by name. One refused setting refuses everything that was asked for;
-// the error lists all of them.
+// Import reads a config of cfssl and returns the profile with the given name. "default" selects signing.default, unless
+// a profile has that name. An empty name selects all of signing.profiles, sorted by name. One refused setting fails the
+// whole import, and the error lists all refused settings.
 func Import(data []byte, name string) ([]Profile, error) {
 	if len(data) > MaxBytes {
 		return nil, fmt.Errorf("file is larger than %d bytes", MaxBytes)
@@ -113,7 +113,7 @@ func importProfile(name string, s settings) (Profile, error) {
 		}
 		read(i, field, s[field])
 	}
-	if len(i.errs) == 0 { // the limits of profiles here
+	if len(i.errs) == 0 { // check the limits of Chancery's own profiles
 		if _, err := ca.NewProfile(name, i.Config); err != nil {
 			i.errs = append(i.errs, err)
 		}
@@ -207,8 +207,8 @@ func empty(v jsontext.Value) bool {
 
 const supportedUsages = "supported usages are signing, key encipherment, server auth, client auth"
 
-// readUsages takes the usages that certificates here have: digitalSignature, serverAuth and clientAuth, always, and
-// keyEncipherment for RSA keys if the profile says so.
+// readUsages accepts only the usages that Chancery's certificates have. digitalSignature, serverAuth and clientAuth are
+// required, because every certificate has them. keyEncipherment is optional, and applies to RSA keys.
 func readUsages(i *importer, field string, list []string) {
 	has := map[string]bool{}
 	for _, u := range list {
@@ -256,7 +256,7 @@ func readExpiry(i *importer, field string, value jsontext.Value) {
 
 func readBackdate(i *importer, field string, value jsontext.Value) {
 	if empty(value) {
-		return // cfssl takes 5m then; a profile here takes its own default, which is shorter
+		return // cfssl's default is 5m; Chancery uses its own, which is shorter
 	}
 	if d, ok := readDuration(i, field, value); ok {
 		i.Config.Backdate = d.String()

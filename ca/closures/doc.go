@@ -6,11 +6,12 @@
 //
 // # Cutoffs
 //
-// A certificate does not say exactly when it was issued. While it is valid and the agent has its issuer's CRL, it is
-// within a cutoff only if that CRL lists it. So no connection closes that a new handshake would admit. The agent
-// also estimates the time from NotBefore. That spares the last two seconds before the cutoff, unless the certificate's
-// entry has the time of the cutoff. A revocation by time alone spares every valid certificate that is not listed, which
-// may be that of another CA under the root.
+// A cutoff is the time before which a revocation covers the certificates of an identity, of a node or of everyone. A
+// certificate does not say exactly when it was issued. While it is valid and the agent has its issuer's CRL, it is
+// within a cutoff only if that CRL lists it. So no connection closes that a new handshake would admit. The agent also
+// estimates the time from NotBefore. That spares the last two seconds before the cutoff, unless the certificate's entry
+// has the time of the cutoff. A revocation by time alone spares every valid certificate that is not listed, which may
+// be that of another CA under the root.
 //
 // # Stolen roots
 //

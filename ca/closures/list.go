@@ -11,6 +11,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file decides whether one open connection must close, given the revocations that the agent has from a server. A
+// revocation names serials, identities, or a cutoff: a time before which issued certificates are revoked.
+
 // keyCompromise is a CRLReason of RFC 5280 section 5.3.1.
 const keyCompromise = 1
 
@@ -19,11 +22,13 @@ const cutoffMargin = 2 * time.Second
 
 // List is what an agent knows at one time. It is immutable. The zero List closes nothing.
 type List struct {
-	// Paths are those of the revoked identities, sorted. Policies and secure naming keep them out.
+	// Paths holds the SPIFFE ID paths of the revoked identities, sorted. Policies and secure naming reject those
+	// identities.
 	Paths []string
 	// Changed is when the list last changed in more than Paths, or zero if it has nothing else.
 	Changed time.Time
-	// Settled follows Changed once proxies have the CRLs that came with the change. It never returns to zero.
+	// Settled takes the value of Changed after SettleTime, when proxies have the CRLs that came with the change. It
+	// never returns to zero.
 	Settled time.Time
 	// Broadened is when the list last gained a reason for a broad verdict.
 	Broadened time.Time
@@ -32,7 +37,7 @@ type List struct {
 
 	serials        map[string]bool
 	cutoffs        map[subject]time.Time
-	backdate       time.Duration
+	backdate       time.Duration // of the CA's certificates; needed to estimate the time of issue
 	bundle         *trust.Bundle
 	roots, issuers *x509.CertPool // set with StolenUntil
 }
@@ -66,11 +71,13 @@ func newList(m *chanceryv1.Closures, b *trust.Bundle) *List {
 // Empty reports whether the list closes nothing.
 func (l *List) Empty() bool { return len(l.Paths) == 0 && l.Changed.IsZero() }
 
-// Judge decides on a connection, by the DER leaf that its peer has authenticated with, and the time when it began.
-// Bound says that the proxy accepts each trust domain only under its own roots. Otherwise the thief of a root can claim
-// any domain, or none.
+// Judge decides on a connection, by the DER leaf that its peer has authenticated with, and the time when it began. The
+// flag bound says that the proxy accepts each trust domain only under its own roots. Otherwise the thief of a root can
+// claim any domain, or none.
 func (l *List) Judge(der []byte, began time.Time, bound bool) Verdict {
 	leaf, err := x509.ParseCertificate(der)
+	// A peer is exempt from the check for stolen roots if it names none of this CA's trust domains, and the proxy has
+	// verified its domain.
 	federated := err == nil && bound
 	if err == nil {
 		for _, uri := range leaf.URIs { // a policy in Envoy matches any of them
@@ -89,6 +96,7 @@ func (l *List) Judge(der []byte, began time.Time, bound bool) Verdict {
 	return Verdict{}
 }
 
+// revoked returns the verdict on a leaf whose SPIFFE ID has the given path in one of this CA's trust domains.
 func (l *List) revoked(leaf *x509.Certificate, path string) Verdict {
 	if _, is := slices.BinarySearch(l.Paths, path); is {
 		return Verdict{Reason: "the peer's identity is revoked"}
@@ -103,13 +111,15 @@ func (l *List) revoked(leaf *x509.Certificate, path string) Verdict {
 	if l.within(subject{}, leaf) {
 		return Verdict{Reason: narrow.Reason, Broad: true}
 	}
+	// The revocations of other CAs arrive only as CRL entries.
 	if _, reason, listed := l.bundle.FileCRLs().Entry(leaf); listed && reason == keyCompromise {
 		return narrow
 	}
 	return Verdict{}
 }
 
-// within reports whether a leaf was issued before the cutoff of a subject, if that has one.
+// within reports whether a leaf was issued before the cutoff of a subject, if that has one. The time of issue is only
+// an estimate, so the CRL decides where it can.
 func (l *List) within(of subject, leaf *x509.Certificate) bool {
 	cutoff, has := l.cutoffs[of]
 	if !has {
@@ -120,8 +130,12 @@ func (l *List) within(of subject, leaf *x509.Certificate) bool {
 	issued := ca.IssuedAt(leaf, l.backdate)
 	revoked, _, listed := crls.Entry(leaf)
 	switch {
-	case listed && !revoked.After(cutoff.Add(cutoffMargin)): // not for a later revocation, which may be routine
+	// The CRL entry is from this revocation or an earlier one, so the doubt goes against the leaf. The entry of a later
+	// revocation proves nothing, because that one may be routine.
+	case listed && !revoked.After(cutoff.Add(cutoffMargin)):
 		return issued.Before(cutoff.Add(cutoffMargin))
+	// A valid leaf that is not listed is spared if its issuer's CRL is at hand, or if it may be another CA's. A new
+	// handshake would admit it.
 	case !listed && now.Before(leaf.NotAfter):
 		attestation, _ := ca.AttestationOf(leaf)
 		mayBeOfAnotherCA := attestation == nil || of == subject{}

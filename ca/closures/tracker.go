@@ -32,11 +32,12 @@ type Tracker struct {
 	changed  notify.Guarded
 	message  *chanceryv1.Closures // of the list, without its paths
 	trusted  []*x509.Certificate  // the roots of the last update that was applied
-	settling bool
+	settling bool                 // a timer will call settle
 	// compromised is set if the list's CRLs have an entry with the reason keyCompromise.
 	compromised bool
 }
 
+// none is the list before the first update.
 var none = new(List)
 
 // Current returns the list, and a channel that is closed when it changes.
@@ -51,7 +52,8 @@ func (t *Tracker) Current() (*List, <-chan struct{}) {
 
 func (t *Tracker) current() *List { return cmp.Or(t.list, none) }
 
-// Take reads a verified update with its roots and CRLs. Applied says whether all proxies were given those.
+// Take updates the list from a verified update and its bundle, which has the roots and CRLs. The flag applied says
+// whether all proxies were given that bundle.
 func (t *Tracker) Take(u *chanceryv1.SyncUpdate, b *trust.Bundle, applied bool) {
 	if t == nil {
 		return
@@ -72,20 +74,21 @@ func (t *Tracker) Take(u *chanceryv1.SyncUpdate, b *trust.Bundle, applied bool) 
 	if last.bundle != nil {
 		lastCRLs = last.bundle.FileCRLs()
 	}
-	var added map[int]bool
+	var added map[int]bool // the reason codes of the new CRL entries
 	if crls := b.FileCRLs(); crls != lastCRLs {
 		var all map[int]bool
 		all, added = crls.ReasonsSince(lastCRLs)
 		t.compromised = all[keyCompromise]
 	}
 	message := &chanceryv1.Closures{Serials: m.GetSerials(), Cutoffs: m.GetCutoffs()}
+	// A new CRL entry with any reason can decide a cutoff; see List.within.
 	grown := !proto.Equal(message, t.message) || l.StolenUntil.After(last.StolenUntil) ||
 		added[keyCompromise] || (len(added) > 0 && len(l.cutoffs) > 0)
 	t.message = message
 
 	// Step 2: date the list.
 	switch {
-	case len(l.serials)+len(l.cutoffs) == 0 && l.StolenUntil.IsZero() && !t.compromised:
+	case len(l.serials)+len(l.cutoffs) == 0 && l.StolenUntil.IsZero() && !t.compromised: // Changed stays zero
 	case grown:
 		l.Changed = time.Now()
 	default:
@@ -98,12 +101,14 @@ func (t *Tracker) Take(u *chanceryv1.SyncUpdate, b *trust.Bundle, applied bool) 
 	t.set(l)
 }
 
-// findStolenRoots sets the list's StolenUntil. mu is held.
+// findStolenRoots sets the list's StolenUntil, and the pools with which Judge verifies older connections. It leaves
+// them unset once stolenFor has passed. mu is held.
 func (t *Tracker) findStolenRoots(l *List, u *chanceryv1.SyncUpdate) {
 	until := t.current().StolenUntil
 	for _, root := range u.GetClosures().GetStolenRoots() {
 		switch {
-		case pki.HasID(t.trusted, root.GetKeyId()): // the agent may have been disconnected for any time
+		// proxies trust it until this update, whenever the server removed it
+		case pki.HasID(t.trusted, root.GetKeyId()):
 			until = time.Now().Add(2 * SettleTime)
 		case t.list == nil: // an earlier process may have trusted it
 			until = clock.Later(until, clock.Earlier(root.GetRemoved().AsTime(), time.Now()).Add(2*SettleTime))
@@ -135,6 +140,7 @@ func (t *Tracker) set(l *List) {
 	}
 }
 
+// settle marks the change of the given time as settled. If the list has changed again since, set starts the next timer.
 func (t *Tracker) settle(changed time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

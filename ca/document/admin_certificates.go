@@ -29,7 +29,8 @@ const (
 // ErrAdminCertificates means that no further certificate can be recorded until one expires.
 var ErrAdminCertificates = fmt.Errorf("the limit of %d unexpired certificates is reached", maxAdminCertificates)
 
-// RecordAdminCertificate records an SVID, and forgets those that had expired at earliest.
+// RecordAdminCertificate records an admin's or a viewer's SVID. It forgets the records that had expired at earliest,
+// which is the earliest that the true time can be if this clock is ahead.
 func (s *DomainState) RecordAdminCertificate(leaf *x509.Certificate, issued, earliest time.Time) error {
 	issuer := s.Get(KindIssuer, hex.EncodeToString(leaf.AuthorityKeyId))
 	if issuer == nil || issuer.Tainted != nil {
@@ -39,19 +40,21 @@ func (s *DomainState) RecordAdminCertificate(leaf *x509.Certificate, issued, ear
 		return errors.New("it is not an SVID")
 	}
 	path := IdentityPath(leaf.URIs[0].String())
-	if s.revokesAdmin("", path, issued) { // a record has only the time, whereas the log knows the order
+	// A record has only the time of issue. It would therefore count as revoked by a revocation with a later date, even
+	// one that was stored before the certificate was issued.
+	if s.revokesAdmin("", path, issued) {
 		return errors.New("a revocation with a later date would cover its record")
 	}
 	var kept []AdminCertificate
-	own := 0
+	ofIdentity := 0
 	for _, c := range slices.Backward(s.AdminCertificates) {
 		if c.NotAfter.Before(earliest) {
 			continue
 		}
 		if c.Path == path {
-			own++
+			ofIdentity++
 		}
-		if c.Path != path || own < maxPerAdmin {
+		if c.Path != path || ofIdentity < maxPerAdmin {
 			kept = append(kept, c)
 		}
 	}
@@ -78,6 +81,7 @@ func (s *DomainState) RecordedAdmin(leaf *x509.Certificate) (recorded, revoked b
 	return true, s.revokesAdmin(serial, c.Path, c.Issued)
 }
 
+// revokesAdmin reports whether a revocation covers the certificate with this serial, identity path and time of issue.
 func (s *DomainState) revokesAdmin(serial, path string, issued time.Time) bool {
 	return slices.ContainsFunc(s.Revocations, func(r Revocation) bool {
 		switch {
@@ -86,6 +90,7 @@ func (s *DomainState) revokesAdmin(serial, path string, issued time.Time) bool {
 		case r.SPIFFEID != "":
 			return IdentityPath(r.SPIFFEID) == path && r.Covers(issued)
 		}
+		// The revocation is by time or by node. A record names no node, so only a revocation by time alone covers it.
 		return r.Node == "" && r.Covers(issued)
 	})
 }

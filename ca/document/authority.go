@@ -61,6 +61,7 @@ type Key struct {
 	Ref    string
 }
 
+// seal encrypts a private key. context is the associated data, which unseal must be given again.
 func seal(key crypto.Signer, context string, s *keys.Sealer) ([]byte, error) {
 	pem, err := trust.EncodeKey(key)
 	if err != nil {
@@ -69,7 +70,8 @@ func seal(key crypto.Signer, context string, s *keys.Sealer) ([]byte, error) {
 	return s.Seal(pem, context), nil
 }
 
-// Seal stores a key in the authority, encrypted and bound to its kind, ID, generation and lineage.
+// Seal stores a key in the authority, encrypted and bound to its kind, ID, generation and lineage. line is the
+// lineage's key; see Document.LineageKey.
 func (a *Authority) Seal(key Key, line trust.Domain, s *keys.Sealer) (err error) {
 	a.Key, err = seal(key.Signer, a.sealContext(line), s)
 	return err
@@ -176,8 +178,8 @@ func (a *Authority) RootID() string {
 	return RootOf(chain)
 }
 
-// RootOf returns the ID of the root that the last certificate of a chain names. A self-issued certificate without an
-// authority key identifier is the root itself.
+// RootOf returns the ID of the root above a chain, which is the authority key identifier of its last certificate. A
+// self-issued certificate without that identifier is the root itself.
 func RootOf(chain []*x509.Certificate) string {
 	return hex.EncodeToString(pki.ParentID(chain[len(chain)-1], nil))
 }
@@ -200,7 +202,8 @@ func (a *Authority) KeepCRL(crl []byte) bool {
 	return true
 }
 
-// TaintKey returns the key of the authority in a set of taints, such as that of DomainState.Tainted.
+// TaintKey returns the key of the authority in a set of taints, such as that of DomainState.Tainted. It is the kind
+// followed by the ID, as in "root3fa9...".
 func (a *Authority) TaintKey() string { return string(a.Kind) + a.ID }
 
 // Reseal seals the authority's key, if it has one, with the primary sealing key.

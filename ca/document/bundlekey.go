@@ -31,8 +31,8 @@ func MakeBundleKey(d *Document, td trust.Domain, s *keys.Sealer) (bool, error) {
 	return err == nil, err
 }
 
-// ReplaceCredential gives a cluster a new key with which it authenticates at its parent. Agents pin only the bundle key,
-// so they are not affected.
+// ReplaceCredential gives a cluster a new key with which it authenticates at its parent CA. Agents pin only the bundle
+// key, so they are not affected.
 func (d *Document) ReplaceCredential(td trust.Domain, s *keys.Sealer) (err error) {
 	d.State(td).Credential, err = newBundleKey(td, s)
 	return err
@@ -74,7 +74,7 @@ func OpenBundleKey(b *BundleKey, td trust.Domain, s *keys.Sealer) (*trust.Bundle
 	return trust.BundleSignerOf(key), nil
 }
 
-// Open returns the key. store may be nil.
+// Open returns the private key, which it unseals or opens in the key store. store may be nil.
 func (b *BundleKey) Open(
 	ctx context.Context, td trust.Domain, s *keys.Sealer, store keys.Store,
 ) (key crypto.Signer, err error) {
@@ -110,7 +110,7 @@ type NextBundleKey struct {
 	Forced bool `json:"forced,omitempty"` // only 0.8.0 reads it: its leader then waits only for replicas too
 }
 
-// bundleKeys returns the keys of the type BundleKey that the state has.
+// bundleKeys returns the bundle key, the credential and the next bundle key, without those that are nil.
 func (s *DomainState) bundleKeys() []*BundleKey {
 	all := []*BundleKey{s.BundleKey, s.Credential}
 	if s.NextBundleKey != nil {
@@ -130,7 +130,8 @@ func (s *DomainState) AddStatement(next endorsement.Statement) {
 	s.KeyHistory = s.History().With(next).Marshal()
 }
 
-// Leads reports whether a client that has a pin accepts the present bundle key, once it has the history.
+// Leads reports whether KeyHistory leads from a pin to the present bundle key. A client that has that pin then accepts
+// the key, once it has received the history.
 func (s *DomainState) Leads(pin string) bool {
 	return s.BundleKey != nil && endorsement.Pinned(pin).Follow(s.KeyHistory).Pin == s.BundleKey.Pin()
 }
@@ -140,15 +141,15 @@ func (s *DomainState) SharesBundleKey(o *DomainState) bool {
 	return s.Leads(o.BundleKey.Pin()) || o.Leads(s.BundleKey.Pin())
 }
 
-// keepBundleKey gives a restored state the bundle key and the history of the one that it replaces, if those are later.
-// Clients never go back to an earlier key.
+// keepBundleKey gives a restored state the bundle key and the key history of the state that it replaces, if those are
+// later, because clients never go back to an earlier key. It returns a description of each key that it kept.
 func (s *DomainState) keepBundleKey(replaced *DomainState) (kept []string) {
-	newest := endorsement.History{replaced.History().Last()}.Marshal()
-	hasNews := len(replaced.KeyHistory) > 0 && !bytes.Contains(s.KeyHistory, newest)
+	lastStatement := endorsement.History{replaced.History().Last()}.Marshal()
+	lacksStatement := len(replaced.KeyHistory) > 0 && !bytes.Contains(s.KeyHistory, lastStatement)
 	if replaced.BundleKey == nil {
 		return nil
 	}
-	isLater := s.BundleKey == nil || (hasNews && replaced.Leads(s.BundleKey.Pin()))
+	isLater := s.BundleKey == nil || (lacksStatement && replaced.Leads(s.BundleKey.Pin()))
 	if !isLater {
 		return nil
 	}

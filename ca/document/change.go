@@ -15,7 +15,9 @@ import (
 // authority is missing, or tainted and not already active.
 func (s *DomainState) Activate(kind AuthorityKind, id string, now time.Time) bool {
 	next := s.Get(kind, id)
-	for _, root := range s.Authorities { // a rotation activates the root first
+	// An issuer's key may have an entry under each root of a rotation. The entry under the active root is the one to
+	// activate, because a rotation activates the root first.
+	for _, root := range s.Authorities {
 		if kind == KindIssuer && root.Kind == KindRoot && root.State == StateActive {
 			next = cmp.Or(s.find(kind, id, root.ID), next)
 		}
@@ -70,19 +72,20 @@ func (s *DomainState) DropRoot(id string) {
 	s.Generation++
 }
 
-// DropIssuer forgets an issuer. If its key is under both roots of a rotation, only the entry under the new root goes.
-// One that has signed before, as the successor in an undo has, retires again, because its leaves need its CRL.
+// DropIssuer removes an issuer. If its key has an entry under both roots of a rotation, only the entry under the new
+// root is removed. An issuer that has signed before, like the successor in an undo, is set back to retiring instead,
+// because its leaves need its CRL.
 func (s *DomainState) DropIssuer(id string) {
-	both := s.continues(id)
-	meant := func(a *Authority) bool {
-		return a.Kind == KindIssuer && a.ID == id && (!both || a.RootID() == s.Rotation.ToRoot)
+	underBothRoots := s.continues(id)
+	isTarget := func(a *Authority) bool {
+		return a.Kind == KindIssuer && a.ID == id && (!underBothRoots || a.RootID() == s.Rotation.ToRoot)
 	}
 	for i := range s.Authorities {
-		if a := &s.Authorities[i]; meant(a) && a.Retired != nil {
+		if a := &s.Authorities[i]; isTarget(a) && a.Retired != nil {
 			a.State = StateRetiring
 		}
 	}
-	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return meant(&a) && a.Retired == nil })
+	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return isTarget(&a) && a.Retired == nil })
 }
 
 // EndRotation moves the current rotation to Past.
@@ -97,7 +100,8 @@ func (s *DomainState) EndRotation(outcome string, now time.Time) {
 	s.Rotation = nil
 }
 
-// EndHold stops the predecessor of a held rotation from signing, and records that it has signed until now.
+// EndHold clears Rotation.Held, so that the predecessor stops signing. If the flag was set, it records that the
+// predecessor has signed until now.
 func (s *DomainState) EndHold(now time.Time) {
 	if x := s.Predecessor(); s.Rotation.Held && x != nil && x.State == StateRetiring {
 		x.Retired = new(now.UTC().Truncate(time.Second))
@@ -105,15 +109,16 @@ func (s *DomainState) EndHold(now time.Time) {
 	s.Rotation.Held = false
 }
 
-// dropControls removes what applies only while a rotation runs.
+// dropControls clears the fields that apply only while a rotation runs.
 func (r *Rotation) dropControls() {
 	r.Deadline = time.Time{}
 	r.Partial = nil
 	r.Held = false
 }
 
-// reissue moves a rotation into the epoch of a restored document and restarts the gates of its phase. Earlier
-// acknowledgments may refer to a different version history.
+// reissue adapts the state of a restored document to its new version. It drops what may have become invalid since the
+// backup, and restarts the gates of the rotation's phase, because earlier acknowledgments may refer to a different
+// version history.
 func (s *DomainState) reissue(version uint64, now time.Time) {
 	s.NextBundleKey = nil         // it may have been activated or deleted after the backup
 	s.Undo = nil                  // a compromise or an admin may have ended it after the backup
@@ -220,6 +225,7 @@ func cloneAuthorities(all []Authority) []Authority {
 	return all
 }
 
+// unshare turns a shallow copy into a deep one, by cloning what its pointers and slices refer to.
 func (r *Rotation) unshare() {
 	r.Paused = clone(r.Paused)
 	r.Overrides = slices.Clone(r.Overrides)
@@ -228,6 +234,7 @@ func (r *Rotation) unshare() {
 	r.Partial = r.Partial.clone()
 }
 
+// clone returns a pointer to a shallow copy of *p, or nil if p is nil.
 func clone[T any](p *T) *T {
 	if p == nil {
 		return nil

@@ -8,7 +8,8 @@ import (
 // The reasons of RFC 5280 section 5.3.1 that decide whether connections close.
 const reasonKeyCompromise, reasonSuperseded = 1, 4
 
-// Closes reports whether proxies close the open connections of the revocation's certificates.
+// Closes reports whether proxies close the open connections of the revocation's certificates. They do for an identity
+// or a node, for a serial unless it was merely superseded, and for a revocation by time only after a key compromise.
 func (r *Revocation) Closes() bool {
 	switch {
 	case r.Serial != "":
@@ -19,8 +20,9 @@ func (r *Revocation) Closes() bool {
 	return r.Reason == reasonKeyCompromise
 }
 
-// StolenRoots returns the IDs of the roots that were ever tainted, here or at the parent. The time is the end of the
-// rotation that removed the root, or its latest phase. It is zero if the document has no such rotation.
+// StolenRoots returns the roots that were ever tainted, here or at the parent, by ID. Each value is when the rotation
+// that removed the root ended or, if it is still in progress, when its current phase began. The value is zero if the
+// document has no such rotation.
 func (s *DomainState) StolenRoots() map[string]time.Time {
 	all := map[string]time.Time{}
 	add := func(key string, removed time.Time) {

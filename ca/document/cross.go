@@ -17,7 +17,8 @@ import (
 // Cross-signing has two effects on the document.
 //
 // An issuer's chain may continue beyond its root with cross-certificates. Authority.Root says where the path ends, and
-// only a rotation changes that. Those that this CA signs itself are stored once for each root; see CrossSigned.
+// only a rotation changes that. The cross-certificates that this CA signs itself are stored once for each root; see
+// CrossSigned.
 //
 // One key may have an entry under each root of a rotation. The entries have the same ID, and differ in their root. They
 // share their leaves, serial numbers, CRL and taint.
@@ -47,7 +48,8 @@ func (a *Authority) Path() ([]*x509.Certificate, error) {
 }
 
 // CrossCertificates returns the cross-certificates that are sent after an issuer's path. There are none if any of them
-// involves a tainted key, or leads to a root of another trust domain.
+// involves a tainted key, or leads to a root of another trust domain. The list stops before the first certificate that
+// is not valid or is about to expire.
 func (s *DomainState) CrossCertificates(issuer *Authority, now time.Time) []*x509.Certificate {
 	_, cross, _ := issuer.split()
 	if len(cross) == 0 { // the CA may have signed one itself
@@ -61,6 +63,7 @@ func (s *DomainState) CrossCertificates(issuer *Authority, now time.Time) []*x50
 	}
 	ever := s.EverTainted()
 	for _, c := range cross {
+		// The key identifier may be absent, so a root whose signature verifies takes precedence.
 		signer := hex.EncodeToString(c.AuthorityKeyId)
 		for _, root := range s.roots() {
 			if pki.Issued(root, c) {
@@ -70,7 +73,7 @@ func (s *DomainState) CrossCertificates(issuer *Authority, now time.Time) []*x50
 		root := s.Get(KindRoot, signer)
 		otherDomain := root != nil && root.Domain != issuer.Domain
 		tainted := ever[string(KindRoot)+signer] != nil || ever[string(KindIssuer)+signer] != nil
-		mayBeTainted := signer == "" && len(ever) > 0
+		mayBeTainted := signer == "" && len(ever) > 0 // an unknown signer could be any of the tainted authorities
 		if otherDomain || tainted || mayBeTainted {
 			return nil
 		}
@@ -86,8 +89,8 @@ func (s *DomainState) CrossCertificates(issuer *Authority, now time.Time) []*x50
 func (s *DomainState) find(kind AuthorityKind, id, root string) (found *Authority) {
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
-		named := a.Kind == kind && a.ID == id && id != ""
-		if !named || (root != "" && a.RootID() != root) {
+		matches := a.Kind == kind && a.ID == id && id != ""
+		if !matches || (root != "" && a.RootID() != root) {
 			continue
 		}
 		if a.State == StateActive {
@@ -109,7 +112,7 @@ func (s *DomainState) OfKind(kind AuthorityKind) iter.Seq[*Authority] {
 	}
 }
 
-// findIssuer returns the first issuer in a state that matches, or nil.
+// findIssuer returns the first issuer that is in the given state and satisfies match, or nil.
 func (s *DomainState) findIssuer(state AuthorityState, match func(*Authority) bool) *Authority {
 	return collect.FindPointer(s.Authorities, func(a *Authority) bool {
 		return a.Kind == KindIssuer && a.State == state && match(a)
@@ -121,7 +124,8 @@ func (s *DomainState) activeUnder(root string) *Authority {
 	return s.findIssuer(StateActive, func(a *Authority) bool { return a.RootID() == root })
 }
 
-// issuerPreferring returns an issuer by ID: its entry under a root if it has one there.
+// issuerPreferring returns an issuer's entry under the given root if it has one, and otherwise the entry that Get
+// returns.
 func (s *DomainState) issuerPreferring(id, root string) *Authority {
 	if a := s.find(KindIssuer, id, root); a != nil {
 		return a
@@ -130,7 +134,7 @@ func (s *DomainState) issuerPreferring(id, root string) *Authority {
 }
 
 // Predecessor returns the issuer that the rotation in progress replaces, or nil. If a compromised issuer was renewed
-// under the old root, that is the renewed one for as long as it signs.
+// under the old root, Predecessor returns its replacement for as long as that is active.
 func (s *DomainState) Predecessor() *Authority {
 	r := s.Rotation
 	if r == nil {
@@ -163,9 +167,9 @@ func (s *DomainState) continues(id string) bool {
 	return r != nil && r.ToRoot != "" && s.find(KindIssuer, id, r.ToRoot) != nil
 }
 
-// KeepsIssuerKey reports whether a key that the rotation in progress leaves keeps signing under the new root, and its
-// earlier leaves may have been sent with a chain that does not lead there. Consumers report a leaf by its issuer's key,
-// so no evidence shows when they have the new chain.
+// KeepsIssuerKey reports whether an issuer's key moves from a root that the rotation in progress removes to the new
+// root, and its old certificate does not verify under the new root. Its earlier leaves were sent with that old
+// certificate. Consumers report a leaf by its issuer's key, so no evidence shows when they have the new chain.
 func (s *DomainState) KeepsIssuerKey() bool {
 	leaving := s.LeavingRoots()
 	return slices.ContainsFunc(s.Authorities, func(a Authority) bool {
@@ -177,8 +181,8 @@ func (s *DomainState) KeepsIssuerKey() bool {
 	})
 }
 
-// KeepsRootKey reports whether the rotation in progress leads to a twin of its old root. Verifiers that ignore key
-// identifiers then accept the old leaves under the new root.
+// KeepsRootKey reports whether the new root of the rotation in progress has the same key as the old root. Verifiers
+// that ignore key identifiers then accept the old leaves under the new root.
 func (s *DomainState) KeepsRootKey() bool {
 	r := s.Rotation
 	if r == nil {
@@ -199,7 +203,8 @@ func (s *DomainState) leadsTo(chain []*x509.Certificate, root string) bool {
 	return pki.Leads(chain, roots...)
 }
 
-// placeUnder puts the last added issuer under a root, if its chain leads there among others.
+// placeUnder assigns the last added issuer to a root if its chain leads there. It matters for a chain that leads to
+// several roots, of which Document.add may have chosen another.
 func (s *DomainState) placeUnder(root string) {
 	a := &s.Authorities[len(s.Authorities)-1]
 	if chain, err := a.Certificates(); err == nil && a.Root != root && s.leadsTo(chain, root) {
@@ -221,8 +226,8 @@ func (s *DomainState) CheckUncertified(root *x509.Certificate, stolen ...*Author
 		known = append(known, cross...)
 	}
 	for _, c := range known {
-		has := func(a *Authority) bool { return a != nil && a.hasKeyOf(c) }
-		if (slices.ContainsFunc(stolen, has) || s.CheckUntainted(c) != nil) &&
+		hasKey := func(a *Authority) bool { return a != nil && a.hasKeyOf(c) }
+		if (slices.ContainsFunc(stolen, hasKey) || s.CheckUntainted(c) != nil) &&
 			len(pki.Paths(append([]*x509.Certificate{c}, known...), []*x509.Certificate{root})) > 0 {
 			return fmt.Errorf("the new root %q has certified the compromised key of %q, so the thief could sign under "+
 				"it; use a root that has not", root.Subject, c.Subject)

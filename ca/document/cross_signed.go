@@ -17,18 +17,20 @@ import (
 //   - A taint of the new root, or of an issuer under it, also taints the old root; see taintSigners.
 //   - After a return to the old root, the new root's issuers stay, so that their CRLs do; see keepUnderSigner.
 //
-// SVIDs carry it only by an admin's choice. Once its signer has left the bundle, such a chain does not validate as it
-// is sent, and a verifier that searches for no shorter path rejects it.
+// SVIDs carry the cross-certificate, which is then said to be served, only by an admin's choice. Once the old root has
+// left the bundle, such a chain does not validate as it is sent, and a verifier that searches for no shorter path
+// rejects it.
 
 // CrossSigned is the record of a cross-certificate that one root of this CA has signed for the next.
 type CrossSigned struct {
 	Signer      string `json:"signer"`      // ID of the old root
 	Root        string `json:"root"`        // ID of the new one
 	Certificate string `json:"certificate"` // in PEM
-	// Until is when new SVIDs stop carrying it, so that they expire before it does.
-	Until   time.Time `json:"until"`
-	Stopped bool      `json:"stopped,omitempty"` // by an admin, or from the start
-	Changed time.Time `json:"changed,omitzero"`  // when an admin last stopped or resumed it
+	// Until is when new SVIDs stop carrying the certificate, so that they expire before it does.
+	Until time.Time `json:"until"`
+	// Stopped is set if new SVIDs do not carry the certificate, by an admin's command or from the start.
+	Stopped bool      `json:"stopped,omitempty"`
+	Changed time.Time `json:"changed,omitzero"` // when an admin last stopped or resumed it
 }
 
 // NeverServed reports whether the certificate was stored as stopped, and has stayed so. No program can depend on it.
@@ -41,7 +43,8 @@ const (
 	chainChangeTime = time.Hour
 )
 
-// AddCrossSigned records a cross-certificate.
+// AddCrossSigned records a cross-certificate. Beyond maxCrossSigned, it drops the oldest records whose new root has
+// left the document.
 func (s *DomainState) AddCrossSigned(c CrossSigned) {
 	present := map[string]bool{}
 	for a := range s.Keyed() {
@@ -98,6 +101,8 @@ func (s *DomainState) NextCross(now time.Time) *CrossSigned {
 	return s.usableCross(s.Rotation.ToRoot, now)
 }
 
+// usableCross returns the record of a root's cross-certificate if SVIDs could carry it now, and otherwise nil. They
+// cannot outside its period of use, while any authority is tainted, or if its signer ever was.
 func (s *DomainState) usableCross(root string, now time.Time) *CrossSigned {
 	c, cert := s.crossSignedOf(root)
 	if c == nil || s.Get(KindRoot, root) == nil || !now.Before(c.Until) || now.Before(cert.NotBefore) {
@@ -110,13 +115,16 @@ func (s *DomainState) usableCross(root string, now time.Time) *CrossSigned {
 	return c
 }
 
-// RequiredSince returns a time from which on every copy of the roots has had an established root. It is zero if that
-// root's cross-certificate was never served, because no program can then have stayed without the root.
+// RequiredSince returns a time after which every program that loaded the roots got the given root, which an earlier
+// rotation has established. That is when the last phase of that rotation began or, if it is forgotten, that of the
+// oldest rotation that is remembered. The time is zero if the root's cross-certificate was never served, because no
+// program can then have kept working without the root.
 func (s *DomainState) RequiredSince(root string) (since time.Time) {
 	if c, _ := s.crossSignedOf(root); c == nil || c.NeverServed() {
 		return since
 	}
-	for _, p := range s.Past[:min(len(s.Past), MaxPast)] { // the one that led to the root may be forgotten
+	// Past is newest first. Beyond MaxPast it has gaps.
+	for _, p := range s.Past[:min(len(s.Past), MaxPast)] {
 		since = p.Since
 		if p.ToRoot == root && p.FromRoot != root {
 			break
@@ -125,7 +133,8 @@ func (s *DomainState) RequiredSince(root string) (since time.Time) {
 	return since
 }
 
-// outdatedChains names the chains that a recent stop or resume has replaced, as pki.ChainID does, in hex.
+// outdatedChains returns the IDs of the chains that SVIDs carried before a recent stop or resume of a
+// cross-certificate. Each is a pki.ChainID, in hex.
 func (s *DomainState) outdatedChains(now time.Time) (ids []string) {
 	for _, a := range s.Authorities {
 		c := s.Servable(a.RootID(), now)
@@ -137,7 +146,7 @@ func (s *DomainState) outdatedChains(now time.Time) (ids []string) {
 			continue
 		}
 		length := len(path)
-		if c.Stopped {
+		if c.Stopped { // before the stop, the chain also had the cross-certificate
 			length++
 		}
 		ids = append(ids, hex.EncodeToString(pki.ChainID(pki.KeyID(path[0]), length)))
@@ -145,7 +154,8 @@ func (s *DomainState) outdatedChains(now time.Time) (ids []string) {
 	return ids
 }
 
-// taintSigners adds to a set of taints each root that has cross-signed a tainted one, directly or through others.
+// taintSigners adds to a set of taints each root that has cross-signed a tainted one, directly or through others. A
+// root counts as tainted here if an issuer under it is.
 func (s *DomainState) taintSigners(tainted map[string]*time.Time) {
 	stolenUnder := func(root string) *time.Time {
 		for _, a := range s.Authorities {
@@ -155,7 +165,7 @@ func (s *DomainState) taintSigners(tainted map[string]*time.Time) {
 		}
 		return tainted[string(KindRoot)+root]
 	}
-	for before := 0; len(tainted) > before; {
+	for before := 0; len(tainted) > before; { // repeat until a pass adds nothing
 		before = len(tainted)
 		for _, c := range slices.Backward(s.AllCrossSigned()) {
 			signer := string(KindRoot) + c.Signer
@@ -166,8 +176,9 @@ func (s *DomainState) taintSigners(tainted map[string]*time.Time) {
 	}
 }
 
-// keepUnderSigner runs before a root is removed. If the root that cross-signed it stays, its leaves still verify, with
-// the cross-certificate as an intermediate. Their issuers therefore move under that root, and keep their CRLs.
+// keepUnderSigner runs before a root is removed. If the root that cross-signed it stays, the removed root's leaves
+// still verify, with the cross-certificate as an intermediate. Their issuers therefore move under the root that stays,
+// and keep their CRLs.
 func (s *DomainState) keepUnderSigner(root string) {
 	c, cert := s.crossSignedOf(root)
 	if c == nil || s.Get(KindRoot, c.Signer) == nil {
@@ -202,6 +213,7 @@ func (p *Parent) KeepCrossSigned(earlier *Parent) {
 	p.CrossSigned = all[max(0, len(all)-maxCrossSigned):]
 }
 
+// missingFrom returns the records in others for whose root have has no record.
 func missingFrom(have, others []CrossSigned) []CrossSigned {
 	return slices.DeleteFunc(slices.Clone(others), func(c CrossSigned) bool {
 		return slices.ContainsFunc(have, func(x CrossSigned) bool { return x.Root == c.Root })

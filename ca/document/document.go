@@ -31,7 +31,7 @@ type Document struct {
 	Before []string `json:"before,omitempty"`
 	// By names the replica and process that wrote this version, so that no two write the same bytes.
 	By       string  `json:"by,omitempty"`
-	Leader   *Leader `json:"driver,omitempty"`   // the leader; nil before the first term
+	Leader   *Leader `json:"driver,omitempty"`   // nil before the first term
 	Imported *Import `json:"imported,omitempty"` // the last restore
 	// Federated holds the bundles of federated trust domains, by name.
 	Federated map[string]*FederatedDomain `json:"foreign,omitempty"`
@@ -76,10 +76,11 @@ type DomainState struct {
 	BundleKey   *BundleKey       `json:"bundleKey,omitempty"` // signs bundles for agents
 	// TaintedAt is the version that last tainted an authority; see RecordTaints.
 	TaintedAt         uint64              `json:"taintedAt,omitempty"`
-	DownstreamIssuers []DownstreamIssuers `json:"below,omitempty"`  // issuers of downstream CAs
-	Domain            string              `json:"domain,omitempty"` // current trust domain; empty if it is still the first
-	Former            []string            `json:"former,omitempty"` // former trust domains, in order
-	JWTKeys           []JWTKey            `json:"jwtKeys,omitempty"`
+	DownstreamIssuers []DownstreamIssuers `json:"below,omitempty"` // issuers of downstream CAs
+	// current trust domain; empty if it is still the first
+	Domain  string   `json:"domain,omitempty"`
+	Former  []string `json:"former,omitempty"` // former trust domains, in order
+	JWTKeys []JWTKey `json:"jwtKeys,omitempty"`
 	// JWTChanges counts the changes of the published JWT keys; see Sequence.
 	JWTChanges uint64 `json:"jwtChanges,omitempty"`
 	// Followed is the bundle of a SPIRE deployment in this trust domain, or nil.
@@ -88,11 +89,12 @@ type DomainState struct {
 	AdminCertificates []AdminCertificate `json:"adminCertificates,omitempty"`
 	// Parent is the state of the parent CA that this one follows, or nil.
 	Parent *Parent `json:"parent,omitempty"`
-	// Downstream holds the downstream servers that follow this CA. Below has those that do not.
+	// Downstream holds the downstream servers that follow this CA. DownstreamIssuers has those that do not.
 	Downstream []DownstreamServer `json:"downstream,omitempty"`
 	// Undo holds the root that the last planned rotation removed, or is nil.
 	Undo *Undo `json:"undo,omitempty"`
-	// Credential replaces BundleKey towards the parent, once that has refused the latter. It is nil until then.
+	// Credential is the key with which this CA authenticates at its parent, once the parent has refused BundleKey. It
+	// is nil until then.
 	Credential *BundleKey `json:"credential,omitempty"`
 	// RequestedNext is the pending request for the new root of a rotation.
 	RequestedNext *RequestedIssuer `json:"requestedNext,omitempty"`
@@ -138,6 +140,7 @@ func (d *Document) Prepare(
 	return d.add(td, KindIssuer, StatePrepared, key, s, cert, chain...)
 }
 
+// add appends an authority in the state as. It seals the key, unless the key is external or in a key store.
 func (d *Document) add(
 	td trust.Domain, kind AuthorityKind, as AuthorityState, key Key, s *keys.Sealer,
 	cert *x509.Certificate, chain ...*x509.Certificate,
@@ -316,15 +319,15 @@ func Hash(data []byte) string {
 
 func short(hash string) string { return hash[:min(len(hash), shortHash)] }
 
-// Follows reports whether the document may descend from the version with this hash. It is false if the document records
-// a different hash for that version.
+// Follows reports whether the document may descend from the version with this hash. It is false if the document is not
+// newer, or records a different hash for that version.
 func (d *Document) Follows(version uint64, hash string) bool {
 	switch gap := d.Version - version; {
 	case d.Version <= version:
 		return false
 	case gap == 1:
 		return d.Previous == hash
-	case gap-2 < uint64(len(d.Before)):
+	case gap-2 < uint64(len(d.Before)): // Before[0] is two versions back
 		return d.Before[gap-2] == short(hash)
 	}
 	return true // too old to tell, or from before a restore

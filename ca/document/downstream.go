@@ -13,8 +13,9 @@ type DownstreamIssuers struct {
 	Until time.Time `json:"until"` // when the last one expires, or somewhat later
 }
 
-// RecordDownstream records an issuer, drops expired entries, and reports whether anything changed. Each CA has one
-// entry per root. Until is extended by more than needed, so that repeated requests do not each cause a write.
+// RecordDownstream records an issuer, drops the entries that expired over an hour ago, and reports whether anything
+// changed. Each CA has one entry per root. Until is extended by a sixteenth of the remaining lifetime, so that repeated
+// requests do not each cause a write.
 func RecordDownstream(
 	all []DownstreamIssuers, x DownstreamIssuers, now time.Time,
 ) (_ []DownstreamIssuers, changed bool) {

@@ -14,6 +14,7 @@ import (
 
 // This file updates CAs whose certificates are made outside Chancery.
 
+// roots returns the certificates of all roots, without those that do not parse.
 func (s *DomainState) roots() (roots []*x509.Certificate) {
 	for a := range s.OfKind(KindRoot) {
 		if c, err := a.X509(); err == nil {
@@ -23,8 +24,8 @@ func (s *DomainState) roots() (roots []*x509.Certificate) {
 	return roots
 }
 
-// rootAbove returns the ID of the root above an ordered chain. Of several, that is the active issuer's, so that only a
-// rotation changes the root, or else the nearest.
+// rootAbove returns the ID of the root above an ordered chain. If the chain leads to several roots, it prefers the
+// active issuer's, so that only a rotation changes the root. Otherwise it takes the nearest.
 func (s *DomainState) rootAbove(chain []*x509.Certificate) string {
 	sharesRoot := func(a *Authority) bool { return len(chain) > 1 && s.leadsTo(chain, a.RootID()) }
 	if a := s.findIssuer(StateActive, sharesRoot); a != nil {
@@ -66,10 +67,11 @@ func (s *DomainState) RenewRoots(certs []*x509.Certificate, now time.Time) (chan
 	return changed
 }
 
-// renews is pki.Renews, except for a twin that is trusted beside the old root.
+// renews reports whether next replaces the root old: it has the same subject and key, and a later expiry. A twin, which
+// has another key identifier, is no renewal if the document already has both as separate roots.
 func (s *DomainState) renews(next, old *x509.Certificate, now time.Time) bool {
-	beside := pki.Twins(next, old) && s.Get(KindRoot, pki.ID(next)) != nil && s.Get(KindRoot, pki.ID(old)) != nil
-	return !beside && pki.Renews(next, old, now)
+	bothTrusted := pki.Twins(next, old) && s.Get(KindRoot, pki.ID(next)) != nil && s.Get(KindRoot, pki.ID(old)) != nil
+	return !bothTrusted && pki.Renews(next, old, now)
 }
 
 // CheckRenewal returns an error if next renews a root, but certificates issued so far would not verify against it. If
@@ -81,6 +83,7 @@ func (s *DomainState) CheckRenewal(next *x509.Certificate, now time.Time) error 
 		}
 		for a := range s.OfKind(KindIssuer) {
 			chain, err := a.Path()
+			// an issuer without valid leaves cannot break
 			if err != nil || now.After(s.LastSigned(a).Add(ca.LeafTTLLimit)) {
 				continue
 			}
@@ -90,6 +93,7 @@ func (s *DomainState) CheckRenewal(next *x509.Certificate, now time.Time) error 
 			if _, err := pki.Verify(chain, []*x509.Certificate{next}, pki.Names{}, now); err != nil {
 				return err
 			}
+			// The root issues directly, so the leaves themselves name its old key identifier.
 			if pki.SameCA(chain[0], next) && len(next.SubjectKeyId) > 0 && pki.ID(next) != pki.ID(old) {
 				return fmt.Errorf("its key identifier is %s, but its certificates name %s", pki.ID(next), pki.ID(old))
 			}
@@ -111,6 +115,7 @@ func (s *DomainState) dropRepeatedRoots() {
 	})
 }
 
+// renameRoot gives a root another ID, and updates the references to it in the rotation and in the issuers.
 func (s *DomainState) renameRoot(root *Authority, id string) {
 	var references []*string
 	if r := s.Rotation; r != nil {
@@ -127,9 +132,9 @@ func (s *DomainState) renameRoot(root *Authority, id string) {
 	root.ID = id
 }
 
-// UpdateChains stores the path of each plugged-in issuer if certs give a better one, and reports whether anything
-// changed. That follows a renewed middle CA, and completes an issuer that was stored without its path. The
-// issuer that is first in certs also gets its cross-certificates from there.
+// UpdateChains rebuilds the stored path of each plugged-in issuer with the help of certs, and reports whether anything
+// changed. That picks up a renewed intermediate, and completes an issuer that was stored without its path. The issuer
+// that is first in certs also gets its cross-certificates from there.
 func (s *DomainState) UpdateChains(certs []*x509.Certificate, now time.Time) (changed bool) {
 	for a := range s.OfKind(KindIssuer) {
 		stored, cross, err := a.split()
@@ -147,6 +152,7 @@ func (s *DomainState) UpdateChains(certs []*x509.Certificate, now time.Time) (ch
 		if len(certs) > 0 && certs[0].Equal(stored[0]) {
 			cross = pki.CrossCertificates(path, slices.Concat(certs, s.roots()), now)
 		}
+		// Authority.Chain has neither the issuer's own certificate nor the root.
 		chain := string(trust.EncodeCertificates(slices.Concat(path[1:max(1, len(path)-1)], cross)...))
 		root := pki.ID(path[len(path)-1])
 		changed = changed || a.Chain != chain || a.Root != root
@@ -159,6 +165,7 @@ func (s *DomainState) UpdateChains(certs []*x509.Certificate, now time.Time) (ch
 // RootUsedSince reports whether an issuer under the root may have signed a certificate after t.
 func (s *DomainState) RootUsedSince(root string, t time.Time) bool {
 	return slices.ContainsFunc(s.Authorities, func(a Authority) bool {
+		// An issuer whose root is unknown could be under any root.
 		under := a.RootID() == root || s.Get(KindRoot, a.RootID()) == nil
 		if a.Kind != KindIssuer || !under {
 			return false

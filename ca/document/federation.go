@@ -104,8 +104,8 @@ func sequenceText(b *spiffebundle.Bundle) string {
 }
 
 // StoreFederated returns a copy of all with the bundle stored, and reports whether anything changed. It returns
-// ErrOlderBundle if the sequence number decreases. An admin can set older to accept that, or to replace an unreadable
-// bundle.
+// ErrOlderBundle if the sequence number decreases. With older set, which an admin decides, it accepts such a bundle,
+// and replaces an unreadable bundle.
 func StoreFederated(
 	all FederatedDomains, b *spiffebundle.Bundle, actor string, older bool, now time.Time,
 ) (next FederatedDomains, changed bool, err error) {
@@ -114,6 +114,7 @@ func StoreFederated(
 	case err != nil && !older:
 		return all, false, err
 	case v.Before == nil: // no stored bundle, or an unreadable one
+	// An unchanged bundle is stored again only if it now comes from the parent CA and did not before, or the reverse.
 	case !v.Change && all[b.Domain.String()].Inherited() == (actor == ActorParent):
 		return all, false, nil
 	}
@@ -122,36 +123,37 @@ func StoreFederated(
 	if err != nil {
 		return all, false, err
 	}
-	one := &FederatedDomain{Bundle: data, Since: now.UTC().Truncate(time.Second), Actor: actor}
-	if was := all[name]; was != nil && !bytes.Equal(was.Bundle, data) {
-		one.Previous = was.Bundle
+	entry := &FederatedDomain{Bundle: data, Since: now.UTC().Truncate(time.Second), Actor: actor}
+	if stored := all[name]; stored != nil && !bytes.Equal(stored.Bundle, data) {
+		entry.Previous = stored.Bundle
 		if v.Before == nil || b.Same(v.Before) { // same roots: keep the last different set
-			one.Previous = was.Previous
+			entry.Previous = stored.Previous
 		}
 	}
-	next = collect.Put(maps.Clone(all), name, one)
+	next = collect.Put(maps.Clone(all), name, entry)
 	if err := checkSize(next, name); err != nil {
 		return all, false, err
 	}
 	return next, true, nil
 }
 
-// checkSize enforces the limits after one domain has changed. It drops that domain's previous bundle before it fails.
+// checkSize enforces the limits after one domain has changed. If the total is too large, it first drops that domain's
+// previous bundle.
 func checkSize(all FederatedDomains, name string) error {
 	if len(all) > MaxDomains {
 		return fmt.Errorf("there would be %d federated trust domains; the limit is %d", len(all), MaxDomains)
 	}
-	one := all[name]
+	changed := all[name]
 	total := 0
 	for _, d := range all {
 		total += len(d.Bundle) + len(d.Previous)
 	}
-	if n := len(one.Bundle); n > MaxFederatedBundle {
+	if n := len(changed.Bundle); n > MaxFederatedBundle {
 		return fmt.Errorf("bundle of %s has %d bytes; the limit is %d per trust domain", name, n, MaxFederatedBundle)
 	}
 	if total > MaxFederatedBytes {
-		total -= len(one.Previous)
-		one.Previous = nil
+		total -= len(changed.Previous)
+		changed.Previous = nil
 	}
 	if total > MaxFederatedBytes {
 		return fmt.Errorf("with the bundle of %s, all federated bundles would total %d bytes; the limit is %d",

@@ -8,7 +8,11 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// Sharing is a choice whether something holds in the whole fleet. It is empty if nobody has made one.
+// A fleet is a parent CA together with its downstream clusters. This file has what the parent stores about the fleet as
+// a whole.
+
+// Sharing is an admin's choice whether JWT keys or federated bundles apply in the whole fleet. It is empty if nobody
+// has chosen.
 type Sharing string
 
 // The choices.
@@ -22,15 +26,16 @@ const (
 type Fleet struct {
 	JWTKeys    Sharing `json:"jwtKeys,omitempty"`    // the default of DownstreamServer.JWTKeys
 	Federation Sharing `json:"federation,omitempty"` // whether the clusters inherit the parent's federated bundles
-	// Retired holds the credentials of the clusters whose records are gone, like DownstreamJoin.Replaced, oldest first.
+	// Retired holds the fingerprints of the credentials of clusters whose records are gone. They are separated by
+	// spaces, oldest first.
 	Retired string `json:"retired,omitempty"`
 }
 
 // maxRetired limits Fleet.Retired.
 const maxRetired = 1000
 
-// Retire keeps refusing the credentials of a permission, which may be nil, once its record is gone. A copy of that
-// cluster could otherwise return when the original joins again.
+// Retire adds the credentials of a join permission, which may be nil, to Retired, so that they are still refused after
+// the cluster's record is gone. A copy of that cluster could otherwise return when the original joins again.
 func (f *Fleet) Retire(j *DownstreamJoin) {
 	if j == nil {
 		return

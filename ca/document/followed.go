@@ -21,8 +21,8 @@ type Followed struct {
 	JWTKeys []json.RawMessage `json:"jwtKeys,omitempty"` // JWKs, sorted by key ID
 	// Ours holds the IDs of this CA's roots and JWT keys in SPIRE's bundle, and when each was first seen there.
 	Ours map[string]time.Time `json:"ours,omitempty"`
-	// Retired holds the IDs of roots that have left this CA. SPIRE keeps them until they expire, and they must not
-	// return as its own.
+	// Retired holds the IDs of roots that have left this CA. SPIRE keeps them until they expire, and they must not be
+	// accepted again as SPIRE's own roots.
 	Retired  []string         `json:"retired,omitempty"`
 	Sequence uint64           `json:"sequence,omitempty"`
 	Since    time.Time        `json:"since"` // when this version was accepted
@@ -41,13 +41,13 @@ type FollowedEndpoint struct {
 // Follow replaces the followed bundle, or removes it if f is nil. If its roots or keys change, so does the generation.
 func (d *Document) Follow(td trust.Domain, f *Followed) {
 	s := d.State(td)
-	was := s.Followed
+	previous := s.Followed
 	s.Followed = f
-	if was.sameKeys(f) {
+	if previous.sameKeys(f) {
 		return
 	}
-	// A rotation then waits for the new generation, but its readers keep the time that has passed. Otherwise SPIRE's
-	// rotations could hold it forever.
+	// A rotation that is distributing the current generation must now wait for the new one. Its Since and Spread stay,
+	// so its wait for readers does not start again. Otherwise SPIRE's own rotations could delay it forever.
 	if r := s.Rotation; r != nil && r.Phase == PhaseDistribute && r.Generation == s.Generation {
 		r.Generation = s.Generation + 1
 		r.Version = d.Version
@@ -84,7 +84,7 @@ func (s *DomainState) withFollowed(own *trust.Bundle) (*trust.Bundle, error) {
 	return own.WithFollowed(roots)
 }
 
-// retiring returns f with the ID of a root that leaves this CA. f may be nil.
+// retiring returns a copy of f that also lists a root in Retired. It returns nil if f is nil.
 func (f *Followed) retiring(id string) *Followed {
 	if f == nil {
 		return nil

@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// This file has what a parent CA stores about the downstream servers that follow it, and what they store about it.
+// This file has what a parent CA stores about the downstream servers that follow it, and what those servers store about
+// their parent.
 
 // DownstreamServer is the parent's record of a downstream server that follows it.
 type DownstreamServer struct {
@@ -30,14 +31,14 @@ type DownstreamServer struct {
 	// Inventory has its peers and machines.
 	Inventory Inventory `json:"inventory,omitzero"`
 
-	CRLs    []IssuerCRL `json:"crls,omitempty"`
-	Changed uint64      `json:"changed,omitempty"` // the document version that last changed one of them
-	Refused string      `json:"refused,omitempty"` // why one of them is outdated or missing
+	CRLs    []IssuerCRL `json:"crls,omitempty"`    // of its issuers
+	Changed uint64      `json:"changed,omitempty"` // the document version that last changed CRLs
+	Refused string      `json:"refused,omitempty"` // why an entry of CRLs is outdated or missing
 
 	JWT ClusterJWT `json:"jwt,omitzero"`
 }
 
-// Counts reports whether the server may have valid leaves, and has not been forgotten.
+// Counts reports whether gates must still wait for the server: it may have valid leaves, and no admin has forgotten it.
 func (x *DownstreamServer) Counts(at time.Time) bool {
 	return x.Forgotten.IsZero() && at.Before(x.Until)
 }
@@ -50,7 +51,7 @@ func (x *DownstreamServer) Applied() uint64 {
 	return x.Report.Applied
 }
 
-// SilentAfter is the age of DownstreamServer.Contact from which a server counts as silent.
+// SilentAfter is the age of DownstreamServer.Contact beyond which a server is considered silent.
 const SilentAfter = 10 * time.Minute
 
 // NeedsCRLs reports whether a new issuer waits until the server has its CRL. Proxies get CRLs only while something is
@@ -105,12 +106,12 @@ type Parent struct {
 	CrossSigned []CrossSigned `json:"crossSigned,omitempty"`
 
 	// CRLs are those of all other CAs under the roots. Pending lists the issuers whose CRL some cluster still lacks,
-	// and Withheld why the set is incomplete, so that proxies must get none.
+	// and Withheld the reasons why the set is incomplete, in which case proxies must get no CRL.
 	CRLs     []IssuerCRL `json:"crls,omitempty"`
 	Pending  []string    `json:"pending,omitempty"`
 	Withheld []string    `json:"withheld,omitempty"`
-	// RootCRLs are those of the roots, which Istio's sidecars need too. Their Until is their Next. Gaps says why some CA
-	// may sign with an issuer that CRLs lacks.
+	// RootCRLs are the CRLs of the roots, which Istio's sidecars need too. In each, Until equals Next. Gaps lists the
+	// reasons why some CA may sign with an issuer that has no entry in CRLs.
 	RootCRLs []IssuerCRL `json:"rootCRLs,omitempty"`
 	Gaps     []string    `json:"gaps,omitempty"`
 
@@ -124,7 +125,7 @@ type Parent struct {
 
 	// The downstream server sets the fields below.
 
-	Pin      string   `json:"pin,omitempty"`      // the configured one
+	Pin      string   `json:"pin,omitempty"`      // the parent's CA pin, from the config
 	Replaced []string `json:"replaced,omitempty"` // pins that were declared stolen, and are never accepted again
 	Stored   uint64   `json:"stored,omitempty"`   // the version of this document that first had Revision
 	Revoked  []string `json:"revoked,omitempty"`  // IDs of the parent's revocations that deny an identity now
@@ -132,8 +133,8 @@ type Parent struct {
 	Keys endorsement.Trust `json:"keys,omitzero"`
 }
 
-// Overrules reports whether the recovery key has replaced the bundle key since an earlier state, which may be nil. That
-// state may then be a thief's.
+// Overrules reports whether the parent's recovery key has replaced its bundle key since an earlier state, which may be
+// nil. The earlier state may then have come from a thief.
 func (p *Parent) Overrules(before *Parent) bool {
 	return before != nil && p.Keys.Epoch > before.Keys.Epoch && p.Pin == before.Pin
 }
@@ -223,6 +224,7 @@ func (s *DomainState) Revoking(now time.Time) bool {
 		slices.ContainsFunc(s.HierarchyCRLs(), func(c IssuerCRL) bool { return c.Entries > 0 && now.Before(c.Next) })
 }
 
+// unshare turns a shallow copy into a deep one.
 func (x *DownstreamServer) unshare() {
 	x.Report = clone(x.Report)
 	x.Join = clone(x.Join)
@@ -233,6 +235,7 @@ func (x *DownstreamServer) unshare() {
 	}
 }
 
+// unshare turns a shallow copy into a deep one.
 func (p *Parent) unshare() {
 	p.Roots = slices.Clone(p.Roots)
 	p.Rotation = clone(p.Rotation)

@@ -32,7 +32,8 @@ func (j *DownstreamJoin) Refuses(pin string) bool {
 	return j != nil && slices.Contains(strings.Fields(j.Replaced), pin)
 }
 
-// After returns j as the successor of a cluster's earlier permission, which may be nil.
+// After returns a copy of j that succeeds a cluster's earlier permission, which may be nil. The copy refuses all
+// credentials of the earlier one.
 func (j DownstreamJoin) After(earlier *DownstreamJoin) *DownstreamJoin {
 	if earlier != nil {
 		j.Replaced = strings.TrimSpace(earlier.Replaced + " " + earlier.Pin)
@@ -45,7 +46,8 @@ func (j *DownstreamJoin) Admits(now time.Time) bool {
 	return j != nil && (j.Joined() || now.Before(j.Expires))
 }
 
-// Supersedes reports whether j is a later permission than another of the same cluster, or that one after its use.
+// Supersedes reports whether j is newer than another permission of the same cluster: it was created later, or it is the
+// same permission after its token was used.
 func (j *DownstreamJoin) Supersedes(other *DownstreamJoin) bool {
 	if j.Created.Equal(other.Created) {
 		return j.Joined() && !other.Joined()

@@ -21,6 +21,7 @@ const NoSigner = "none"
 // NeedsIntermediate reports whether a cluster may ask this CA for issuers.
 func (s *DomainState) NeedsIntermediate(now time.Time) bool {
 	return s.Parent == nil && slices.ContainsFunc(s.Downstream, func(x DownstreamServer) bool {
+		// A cluster from the config has no Join.
 		admitted := x.Join == nil || x.Join.Admits(now)
 		return (x.Forgotten.IsZero() && admitted) || x.Counts(now)
 	})

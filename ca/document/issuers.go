@@ -30,10 +30,11 @@ func (d *Document) retire(td trust.Domain) error {
 		return err
 	}
 	now := time.Now().UTC().Truncate(time.Second)
-	retired := now
-	expiredBy := now
-	// If the old issuer is not valid now, the clock may be wrong. Earlier issuers may then still have valid leaves,
-	// which need CRLs once the clock is corrected.
+	retired := now   // the old issuer's last signature
+	expiredBy := now // the time at which earlier issuers are judged
+	// If the old issuer is not valid now, the clock may be wrong, and the issuer's creation time replaces it. A clock
+	// that is behind would date the last signature too early. One that is ahead would drop earlier issuers whose leaves
+	// still need CRLs once it is corrected.
 	switch {
 	case old.Postdated(now) && old.Created.After(now):
 		retired = old.Created
@@ -68,8 +69,8 @@ func (d *Document) DropExpiredIssuers(td trust.Domain, now time.Time) {
 	state.Authorities = kept
 }
 
-// Lapsed reports whether an issuer was replaced only after its expiry, at or after a given time. Either no server ran
-// for days, or the leader's clock is ahead.
+// Lapsed reports whether an issuer that was replaced at or after since had already expired by then. Either no server
+// ran for days, or the leader's clock is ahead.
 func (s *DomainState) Lapsed(since time.Time) bool {
 	return slices.ContainsFunc(s.Authorities, func(a Authority) bool {
 		return a.Kind == KindIssuer && a.Retired != nil && !a.Retired.Before(since) && a.Expired(*a.Retired)
@@ -86,6 +87,7 @@ func (d *Document) Prepared(td trust.Domain) *Authority {
 // isSuccessor reports whether an issuer is the rotation's target, or is the renewal of a migration's second issuer.
 func (s *DomainState) isSuccessor(a *Authority) bool {
 	r := s.Rotation
+	// Of a key that has an entry under both roots, only the entry under the new root is the successor.
 	if r == nil || (s.continues(a.ID) && a.RootID() != r.ToRoot) {
 		return false
 	}
@@ -101,9 +103,11 @@ func (d *Document) DropPrepared(td trust.Domain) {
 	})
 }
 
-// Promote makes a prepared issuer the active one.
+// Promote makes a prepared issuer the active one. It retires the active issuer, and moves the promoted one to the end
+// of Authorities.
 func (d *Document) Promote(td trust.Domain, id string) error {
 	state := d.State(td)
+	// If the key also has an entry under a rotation's new root, that entry is left for the rotation to activate.
 	at := slices.IndexFunc(state.Authorities, func(a Authority) bool {
 		return a.Kind == KindIssuer && a.ID == id && a.State == StatePrepared &&
 			!(state.continues(id) && state.isSuccessor(&a))
@@ -111,14 +115,14 @@ func (d *Document) Promote(td trust.Domain, id string) error {
 	if at < 0 { // the ID alone could match the active issuer, if its key was certified again
 		return fmt.Errorf("issuer %s is no longer prepared", id)
 	}
-	up := state.Authorities[at]
-	up.State = StateActive
-	up.Wanted = false
+	promoted := state.Authorities[at]
+	promoted.State = StateActive
+	promoted.Wanted = false
 	state.Authorities = slices.Delete(state.Authorities, at, at+1)
 	if err := d.retire(td); err != nil {
 		return err
 	}
-	state.Authorities = append(state.Authorities, up)
+	state.Authorities = append(state.Authorities, promoted)
 	return nil
 }
 
@@ -130,8 +134,9 @@ func (s *DomainState) Retired(cert *x509.Certificate) bool {
 	})
 }
 
-// LastSigned returns the latest time at which an issuer may have signed a leaf: now, unless it is retired. Older
-// versions did not store Retired; they retired an issuer when they created the next.
+// LastSigned returns the latest time at which an issuer may have signed a leaf: now, unless it is retired. The
+// predecessor of a held rotation signs although it is retired. Older versions did not store Retired; they retired an
+// issuer when they created the next.
 func (s *DomainState) LastSigned(x *Authority) time.Time {
 	switch {
 	case x.State != StateRetiring, s.Rotation != nil && s.Rotation.Held && x.ID == s.Rotation.FromIssuer:

@@ -49,7 +49,8 @@ const (
 // maxTaintedJWTKeys limits the tainted keys that are remembered.
 const maxTaintedJWTKeys = 32
 
-// NewJWTKey seals a private key for the lineage with the key line.
+// NewJWTKey seals a private key and returns it in the state prepared. line is the lineage's key; see
+// Document.LineageKey.
 func NewJWTKey(key crypto.Signer, line trust.Domain, s *keys.Sealer, now time.Time) (JWTKey, error) {
 	public, err := x509.MarshalPKIXPublicKey(key.Public())
 	if err != nil {
@@ -160,13 +161,14 @@ func (s *DomainState) taintJWTKeys(now time.Time) {
 // taintsJWTKey reports whether s taints a JWT key that before, which may be nil, did not.
 func (s *DomainState) taintsJWTKey(before *DomainState) bool {
 	return before != nil && slices.ContainsFunc(s.JWTKeys, func(k JWTKey) bool {
-		was := before.JWTKey(k.ID)
-		return k.State == JWTTainted && (was == nil || was.State != JWTTainted)
+		earlier := before.JWTKey(k.ID)
+		return k.State == JWTTainted && (earlier == nil || earlier.State != JWTTainted)
 	})
 }
 
-// keepJWTTaints repeats in a restored state the taints of the one that it replaces, and describes them. It also lists
-// the tainted keys that s does not have, because a later restore may have them.
+// keepJWTTaints taints in a restored state the JWT keys that are tainted in the state that it replaces, and returns a
+// description of each. Tainted keys that s does not have are appended to it, because a later restore may bring them
+// back.
 func (s *DomainState) keepJWTTaints(replaced *DomainState, version uint64) (kept []string) {
 	for _, k := range replaced.JWTKeys {
 		switch {

@@ -27,7 +27,8 @@ type ClusterJWT struct {
 // ClusterJWTKey is a key that a cluster has reported.
 type ClusterJWTKey struct {
 	ID string `json:"id"`
-	// JWK has no use. A tainted key keeps it for as long as the cluster does not know of the taint.
+	// JWK is the public key, without the JWK parameter "use". A tainted key keeps it for as long as the cluster does
+	// not know of the taint.
 	JWK     json.RawMessage `json:"jwk,omitempty"`
 	Added   time.Time       `json:"added,omitzero"`
 	Tainted bool            `json:"tainted,omitempty"`
@@ -38,7 +39,7 @@ type ClusterJWTKey struct {
 type SharedJWTKey struct {
 	ID      string          `json:"id"`
 	Cluster string          `json:"cluster,omitempty"` // empty for the parent
-	JWK     json.RawMessage `json:"jwk,omitempty"`     // without a use; absent if the key is tainted
+	JWK     json.RawMessage `json:"jwk,omitempty"`     // without "use"; absent if the key is tainted
 	Added   time.Time       `json:"added,omitzero"`
 	Pending bool            `json:"pending,omitempty"` // some CA of the fleet may lack the key, or its taint
 }
@@ -50,8 +51,9 @@ func (s *DomainState) DistributesJWTKeys() bool {
 	})
 }
 
-// TakesJWTKeys reports whether the fleet accepts a server's keys now. Those of a replaced CA go at once, because it can
-// no longer report a taint.
+// TakesJWTKeys reports whether the fleet accepts a server's keys now. It does not while the cluster's join permission
+// is unused. So the keys of a cluster that an admin has added again are removed at once, because its former CA can no
+// longer report a taint.
 func (s *DomainState) TakesJWTKeys(x *DownstreamServer) bool {
 	return s.SharesJWTKeys(x) && (x.Join == nil || x.Join.Joined())
 }
@@ -107,8 +109,9 @@ func (s *DomainState) TaintClusterJWTKeys() {
 	}
 }
 
-// recordSharedJWTKeys completes a change of before, which may be nil. It removes the keys that the fleet no longer
-// takes, records the versions that the clusters must confirm, and raises the sequence of the bundles.
+// recordSharedJWTKeys runs at the end of each change; before is the previous state, or nil. It removes the keys that
+// the fleet no longer accepts, records the versions that the clusters must confirm, and raises the sequence number of
+// the bundles if the fleet's keys have changed.
 func (s *DomainState) recordSharedJWTKeys(before *DomainState, version uint64) {
 	if before == nil {
 		return
@@ -120,17 +123,18 @@ func (s *DomainState) recordSharedJWTKeys(before *DomainState, version uint64) {
 	}
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
-		was := records[[2]string{x.Cluster, x.Account}]
+		earlier := records[[2]string{x.Cluster, x.Account}]
 		if !s.TakesJWTKeys(x) {
 			x.JWT.Withdraw()
 		}
-		// A cluster answers a new revision with a report, and so with its keys.
-		included := was != nil && s.SharesJWTKeys(x) && !before.SharesJWTKeys(was)
+		// A cluster whose keys have just become shared gets a new revision, because it answers that with a report,
+		// which carries its keys.
+		newlyShared := earlier != nil && s.SharesJWTKeys(x) && !before.SharesJWTKeys(earlier)
 		keysChanged := len(x.JWT.Keys) > 0
-		if was != nil {
-			keysChanged = !slices.Equal(was.JWT.Published(), x.JWT.Published())
+		if earlier != nil {
+			keysChanged = !slices.Equal(earlier.JWT.Published(), x.JWT.Published())
 		}
-		if included || keysChanged {
+		if newlyShared || keysChanged {
 			x.JWT.Changed = version
 		}
 	}
@@ -158,7 +162,7 @@ func (s *DomainState) jwtRevision() (last uint64) {
 	return last
 }
 
-// ForgetJWTKeys removes all that the parent has said about JWT-SVIDs.
+// ForgetJWTKeys clears the fields about JWT-SVIDs that the parent has sent.
 func (p *Parent) ForgetJWTKeys() {
 	p.JWTKeys = nil
 	p.JWTIssuer = ""

@@ -14,14 +14,15 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A lineage, called a line in identifiers, is the set of trust domains that one CA has, had, or is migrating to. It
-// keeps the name of its first trust domain forever, because sealed keys, status records and high-water marks are bound
-// to that name. The config may name any of its domains.
+// A lineage, called a line in identifiers, is the set of trust domains that one CA has, had, or is migrating to. Its
+// key is the name of its first trust domain, and never changes, because sealed keys, status records and high-water
+// marks are bound to that name. The config may name any of its domains.
 
 // MaxFederated limits the federated trust domains that a decoded document may have.
 const MaxFederated = 128
 
-// LineageKey returns the key of the lineage that contains a trust domain.
+// LineageKey returns the key of the lineage that contains a trust domain, or that has withdrawn it (see withdrawn.go).
+// If there is none, it returns td and false.
 func (d *Document) LineageKey(td trust.Domain) (key trust.Domain, ok bool) {
 	if d.Domains[td.String()] != nil {
 		return td, true
@@ -75,6 +76,7 @@ func (s *DomainState) names(key string) []string {
 			all = append(all, s.Authorities[i].Domain)
 		}
 	}
+	// The current name stays first. The others are sorted, and repetitions are removed.
 	slices.Sort(all[1:])
 	all = append(all[:1], slices.DeleteFunc(slices.Compact(all[1:]), func(n string) bool { return n == all[0] })...)
 	return collect.AppendNew(all, key) // the key stays reserved
@@ -127,8 +129,9 @@ func (s *DomainState) DomainFor(key trust.Domain, id trust.ID) trust.Domain {
 	return domainOr(r.Migration.To, current)
 }
 
-// Gives reports whether an identity gets its certificates from the successor of a migration or a partial rotation: none
-// until the new root is distributed, then the portion, then all. After a rollback the successor is the original root.
+// Gives reports whether an identity gets its certificates from the successor of a migration or a partial rotation. No
+// identity does until the new root is distributed. In the phase issue those in the rotation's portion do, and
+// afterwards all. After a rollback the successor is the original root.
 func (r *Rotation) Gives(id trust.ID) bool {
 	switch portion, has := r.Portion(); {
 	case !has || !r.HasSigned():
@@ -175,29 +178,30 @@ func (d *Document) PromoteSecond(td trust.Domain, now time.Time) (*Authority, er
 	if next == nil {
 		return nil, errors.New("no issuer is prepared for the other trust domain of the migration")
 	}
-	was := state.Rotation.ToIssuer
+	replaced := state.Rotation.ToIssuer
 	state.Rotation.ToIssuer = next.ID
 	next.Wanted = false
-	state.Retire(KindIssuer, was, now)
+	state.Retire(KindIssuer, replaced, now)
 	return next, nil
 }
 
 // Become changes the lineage's current trust domain, and adds the previous one to Former.
 func (s *DomainState) Become(key, to trust.Domain) {
-	was := s.CurrentDomain(key)
-	if was == to {
+	previous := s.CurrentDomain(key)
+	if previous == to {
 		return
 	}
+	// An empty Authority.Domain means the current trust domain, so each value has to be rewritten.
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
-		if of := a.DomainOf(was); of == to {
+		if domain := a.DomainOf(previous); domain == to {
 			a.Domain = ""
 		} else {
-			a.Domain = of.String()
+			a.Domain = domain.String()
 		}
 	}
 	s.Domain = to.String()
-	s.Former = append(slices.DeleteFunc(s.Former, func(n string) bool { return n == to.String() }), was.String())
+	s.Former = append(slices.DeleteFunc(s.Former, func(n string) bool { return n == to.String() }), previous.String())
 }
 
 // CheckMigration returns an error if td's lineage cannot migrate to a trust domain.
@@ -277,7 +281,8 @@ func (s *DomainState) checkLineage() error {
 }
 
 // Bundle returns the trusted roots of the current trust domain. Its migration bundles are those of a migration's other
-// domain and of former domains, which have no roots. A tainted root stays trusted until its leaves have been replaced.
+// domain and of former domains. The bundle of a former domain is empty once its roots are removed. A tainted root stays
+// trusted until its leaves have been replaced.
 func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 	key, ok := d.LineageKey(td)
 	if !ok {

@@ -9,12 +9,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A lost issuance log matters until the last certificate in it has expired. Neither the log nor the status record may
-// be left to say when that is, and the profile may have changed since. So a replica whose certificates can last longer
-// than ca.DefaultMaxTTL says so in its entry, before it signs.
+// A lost issuance log matters until the last certificate in it has expired. The replica's status record may be lost
+// with the log, and the profile may have changed since, so neither can tell when that is. A replica whose certificates
+// can last longer than ca.DefaultMaxTTL therefore records that lifetime in its LogState, before it signs.
 
-// lastSignature is how long after it was declared dead or changed its profile a replica may seem to have signed,
-// because clocks differ.
+// lastSignature is a margin for clocks that differ. A replica may seem to have signed this long after it was declared
+// dead, or after it changed its profile.
 const lastSignature = 10 * time.Minute
 
 // storedMaxTTL returns the value of LogState.MaxTTL for the longest lifetime of a replica's profiles.
@@ -28,7 +28,8 @@ func storedMaxTTL(maxTTL time.Duration) int64 {
 // HasMaxTTL reports whether SetMaxTTL would leave the entry as it is.
 func (l *LogState) HasMaxTTL(maxTTL time.Duration) bool { return l.MaxTTL == storedMaxTTL(maxTTL) }
 
-// SetMaxTTL records the longest lifetime that a replica signs from now on.
+// SetMaxTTL records the longest lifetime that a replica signs from now on. If that is shorter than before, Until
+// records when the longer certificates will have expired.
 func (l *LogState) SetMaxTTL(maxTTL time.Duration, now time.Time) {
 	next := storedMaxTTL(maxTTL)
 	if next < l.MaxTTL {
@@ -42,8 +43,9 @@ func (l *LogState) SetMaxTTL(maxTTL time.Duration, now time.Time) {
 // may not know.
 func (d *Document) LastExpiry(td trust.Domain, dead *LogState, maxTTL time.Duration) time.Time {
 	declared := dead.DeclaredDead.Truncate(time.Second)
-	// A replica that reads the document revives itself, so it never used a later authority. One that a rotation added
-	// in the same second was not active yet.
+	// A replica that reads the document revives itself, so one that is still dead never used an authority that was
+	// added after the declaration. Of those added in the same second, only the first authorities of the CA (generation
+	// 1) count: one that a rotation added was not active yet.
 	mayHaveUsed := func(a Authority) bool {
 		return a.Created.Before(declared) || (a.Created.Equal(declared) && a.Generation <= 1)
 	}

@@ -84,8 +84,8 @@ func (d *Document) forgetContacts() {
 	d.Purge = PurgeWatch{}
 }
 
-// keepRefusals copies the used tokens and the evictions of the document that a restored one replaces, and describes the
-// evictions.
+// keepRefusals copies the used tokens and the evictions from the document that the restored d replaces, so that the
+// restore lets no credential enroll again. It returns a description of each eviction that it copied.
 func (d *Document) keepRefusals(replaced *Document) (kept []string) {
 	if d.UsedTokens == nil {
 		d.UsedTokens = maps.Clone(replaced.UsedTokens)

@@ -8,8 +8,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// parsed serves every version of the document. Most changes leave the authorities as they are, and several components
-// read them after each change.
+// parsed caches the certificates of all versions of the document. Most changes leave the authorities as they are, and
+// several components read them after each change.
 var parsed certificateCache
 
 // maxParsed bounds the PEM text whose certificates are cached, in bytes. A document has a few kilobytes of it.
@@ -22,7 +22,8 @@ type certificateCache struct {
 	size   int // of the keys
 }
 
-// certificates is trust.ParseCertificates. It returns shallow copies, so that a caller may assign to their fields.
+// certificates parses PEM text, or finds the result in the cache. It returns shallow copies, so that a caller may
+// assign to their fields.
 func (c *certificateCache) certificates(text string) ([]*x509.Certificate, error) {
 	c.mu.Lock()
 	certs, known := c.byText[text]
@@ -37,7 +38,8 @@ func (c *certificateCache) certificates(text string) ([]*x509.Certificate, error
 	return collect.Map(certs, clone), nil
 }
 
-// add empties a full cache first. That drops the authorities that have left the document.
+// add caches the certificates of a text. It empties a full cache first, which drops the authorities that have left the
+// document.
 func (c *certificateCache) add(text string, certs []*x509.Certificate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

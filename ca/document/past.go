@@ -13,8 +13,12 @@ const maxPastTaints = 54
 // ActorConfig is the actor of a rotation that the servers' config asks for.
 const ActorConfig = "config"
 
-// trimPast forgets the oldest rotations. It keeps the last one that the config asked for, which would start again, and
-// the last one that abandoned each trust domain.
+// trimPast forgets the rotations beyond the newest MaxPast, except those that are still needed as a record:
+//
+//   - the last one that abandoned each trust domain (see withdrawn.go);
+//   - the one that Undo refers to;
+//   - those that tainted an authority;
+//   - the last one that the config asked for, which would otherwise start again.
 func (s *DomainState) trimPast() {
 	if len(s.Past) <= MaxPast {
 		return
@@ -45,7 +49,7 @@ func (s *DomainState) trimPast() {
 	s.Past = kept
 }
 
-// tainted returns the kinds and IDs of the authorities that the rotation gave up as compromised.
+// tainted returns the authorities that the rotation gave up as compromised, in the form of Authority.TaintKey.
 func (r *PastRotation) tainted() []string {
 	root := string(KindRoot)
 	issuer := string(KindIssuer)
@@ -58,7 +62,7 @@ func (r *PastRotation) tainted() []string {
 	}
 	return slices.DeleteFunc(append(keys, r.Exposed...), func(key string) bool {
 		id, isRoot := strings.CutPrefix(key, root)
-		lacksID := key == root || key == issuer
+		lacksID := key == root || key == issuer // such as the roots of an issuer rotation
 		readmitted := isRoot && slices.Contains(r.Readmitted, id)
 		return lacksID || readmitted
 	})
@@ -87,8 +91,8 @@ func (s *DomainState) EverTainted() map[string]*time.Time {
 	return all
 }
 
-// keepPastTaints copies the rotations of a replaced state that tainted authorities which s does not know of. A later
-// restore may have those authorities.
+// keepPastTaints copies the rotations of a replaced state that tainted an authority which is not tainted in s. A later
+// restore may bring that authority back.
 func (s *DomainState) keepPastTaints(replaced *DomainState) {
 	known := s.EverTainted()
 	for _, r := range replaced.rotations() {

@@ -1,6 +1,6 @@
 package document
 
-// SVIDKeyType returns the SVIDKeyType of the root that an authority is, or is under. It accepts nil.
+// SVIDKeyType returns the SVIDKeyType of the root that an authority is, or is under. s and x may be nil.
 func (s *DomainState) SVIDKeyType(x *Authority) string {
 	if s == nil || x == nil {
 		return ""

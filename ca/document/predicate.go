@@ -40,7 +40,8 @@ type Revocation struct {
 	Version uint64 `json:"version,omitempty"`
 }
 
-// Cutoff returns the time from which the revocation spares new certificates. It is zero if there is none.
+// Cutoff returns the time from which the revocation spares new certificates. It is zero if there is none. A revocation
+// of a node without a time has its own time as the cutoff.
 func (r *Revocation) Cutoff() time.Time {
 	if t := cmp.Or(r.Restored, r.IssuedBefore); t != nil {
 		return t.UTC()
@@ -50,7 +51,8 @@ func (r *Revocation) Cutoff() time.Time {
 	return time.Time{}
 }
 
-// Covers reports whether a certificate that was issued at a time is on the revoked side of the cutoff, if there is one.
+// Covers reports whether a certificate that was issued at a time is on the revoked side of the cutoff, or there is no
+// cutoff. IssuedBefore is exclusive, and the other cutoffs are inclusive.
 func (r *Revocation) Covers(issued time.Time) bool {
 	if r.IssuedBefore != nil {
 		return issued.Before(*r.IssuedBefore)
@@ -68,8 +70,8 @@ type CRL struct {
 	Content string `json:"content,omitempty"`
 }
 
-// IdentityPath returns the path of a SPIFFE ID, which identifies a workload in every trust domain of a lineage. A
-// string without a SPIFFE path is returned unchanged.
+// IdentityPath returns the path of a SPIFFE ID, which identifies a workload in every trust domain of a lineage. For
+// "spiffe://example.org/ns/a/sa/b", that is "/ns/a/sa/b". A string without a SPIFFE path is returned unchanged.
 func IdentityPath(id string) string {
 	rest, ok := strings.CutPrefix(id, "spiffe://")
 	if at := strings.IndexByte(rest, '/'); ok && at >= 0 {
@@ -83,7 +85,7 @@ func (p *Predicate) Names(id trust.ID) bool {
 	return p.SPIFFEID != "" && IdentityPath(p.SPIFFEID) == id.Path()
 }
 
-// Check validates the predicate for the trust domains of a lineage, the current one first.
+// Check validates the predicate against line, the trust domains of a lineage with the current one first.
 func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 	kinds := 0
 	for _, set := range []bool{p.Serial != "", p.SPIFFEID != "", p.IssuedBefore != nil || p.Node != ""} {
@@ -123,7 +125,8 @@ func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 	return nil
 }
 
-// listable reports whether a CRL can list the serial: at most 20 octets, including the sign bit.
+// listable reports whether a CRL can list the serial: at most 20 octets, including the sign bit. So a serial of 40 hex
+// digits must begin with a digit below 8.
 func (p *Predicate) listable() bool { return len(p.Serial) < 40 || p.Serial[0] < '8' }
 
 // String describes the predicate.

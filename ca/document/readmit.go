@@ -26,8 +26,9 @@ type Theft struct {
 	IssuerKey string `json:"issuerKey,omitempty"`
 }
 
-// RecordTheft records that the key of a kind is stolen under the old root of r. A repeated declaration adds to the
-// record.
+// RecordTheft records in r that the key of its old root, or of an issuer under that root, is stolen. A repeated
+// declaration adds to the record. Nothing is recorded for a root whose key this CA has, or in a CA that follows a
+// parent.
 func (d *Document) RecordTheft(td trust.Domain, r *Rotation, stolen AuthorityKind) {
 	s := d.Of(td)
 	root := s.Get(KindRoot, r.FromRoot)
@@ -37,13 +38,14 @@ func (d *Document) RecordTheft(td trust.Domain, r *Rotation, stolen AuthorityKin
 	s.recordTheft(r, root, stolen == KindRoot)
 }
 
-// recordTheft adds root and its issuers in s to the Theft of r.
+// recordTheft extends r.Theft with the hashes of the given root's and the old issuer's keys, and with the latest expiry
+// of the issuers under that root.
 func (s *DomainState) recordTheft(r *Rotation, root *Authority, rootStolen bool) {
 	t := *cmp.Or(r.Theft, new(Theft))
 	t.Root = t.Root || rootStolen
 	for a := range s.OfKind(KindIssuer) {
 		if cert, err := a.X509(); err == nil && a.RootID() == root.ID {
-			t.Root = t.Root || root.hasKeyOf(cert)
+			t.Root = t.Root || root.hasKeyOf(cert) // a root that issues directly has the issuer's key
 			t.Until = clock.Later(t.Until, cert.NotAfter.UTC())
 		}
 	}
@@ -67,7 +69,8 @@ func (a *Authority) keyHash() string {
 	return Hash(cert.RawSubjectPublicKeyInfo)
 }
 
-// gaveUp reports whether the rotation's Theft has the key of a certificate.
+// gaveUp reports whether a certificate has a key that the rotation's Theft bars: the issuer's, or the root's unless
+// that was readmitted.
 func (p *PastRotation) gaveUp(c *x509.Certificate) bool {
 	t := p.Theft
 	key := Hash(c.RawSubjectPublicKeyInfo)
@@ -88,8 +91,8 @@ func (s *DomainState) Readmit(root string, stolen *x509.Certificate, now time.Ti
 	case s.Get(KindRoot, root) != nil || (s.Rotation != nil && s.Rotation.FromRoot == root):
 		return fmt.Errorf("root %s is still being replaced; try again when that rotation has finished", root)
 	}
-	var barring []*PastRotation
-	declared := false
+	var barring []*PastRotation // the rotations that taint the root
+	declared := false           // whether one of them has the theft itself on record
 	for i := range s.Past {
 		p := &s.Past[i]
 		if !slices.Contains(p.tainted(), key) {
@@ -146,7 +149,8 @@ func (p *PastRotation) checkTheftOver(stolen *x509.Certificate, now time.Time) e
 	return nil
 }
 
-// readmitHint continues the refusal of a tainted certificate, if that is a root which can be readmitted.
+// readmitHint returns text to append to the error about a tainted certificate, if that is a root which can be
+// readmitted. Otherwise it returns "".
 func (s *DomainState) readmitHint(c *x509.Certificate) string {
 	for _, p := range s.Past {
 		if p.Theft != nil && !p.Theft.Root && p.FromRoot == pki.ID(c) {

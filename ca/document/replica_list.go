@@ -41,6 +41,7 @@ func NewLogID() uint32 {
 // takes precedence, so a renamed host is the same replica. The unnamed entry of a new document belongs to the first
 // server that registers.
 func (d *Document) Own(name, key string) *LogState {
+	// The tests are in order of preference. The last one also finds a dead replica that has no log.
 	fits := []func(l *LogState) bool{
 		func(l *LogState) bool { return key != "" && l.Key == key },
 		func(l *LogState) bool { return l.Replica == name && l.DeclaredDead == nil },
@@ -60,8 +61,8 @@ func (d *Document) Live() []LogState {
 	return collect.Filter(d.Logs, func(l LogState) bool { return l.DeclaredDead == nil })
 }
 
-// Register adds a replica, or revives and renames its entry. have is its issuance log. Without a log only have.ID is
-// used, as the replica's previous log ID, or zero for none.
+// Register adds a replica, or revives and renames its entry. have holds the ID and the key of its issuance log. For a
+// replica without a log, have.Key is empty, and have.ID is its previous log ID or zero.
 func (d *Document) Register(name string, have LogState) error {
 	if err := store.CheckStatusRecord(name, nil); err != nil {
 		return err
@@ -93,6 +94,8 @@ func (d *Document) CheckRegister(name string, have LogState) error {
 	return (&Document{Logs: slices.Clone(d.Logs)}).Register(name, have)
 }
 
+// newEntry returns the entry for a new replica. A replica without an issuance log gets a random ID if have.ID is zero
+// or taken.
 func (d *Document) newEntry(have LogState) (LogState, error) {
 	if n := len(d.Live()); n >= store.MaxStatusRecords || len(d.Logs) >= MaxReplicas {
 		return LogState{}, fmt.Errorf(
@@ -116,8 +119,8 @@ func (d *Document) newEntry(have LogState) (LogState, error) {
 	}
 }
 
-// Check compares a server's issuance log with the listed one, so that a lost or replaced log cannot pass for the full
-// history.
+// Check compares the issuance log that a server has with the one that its entry lists, so that a lost or replaced log
+// cannot pass for the full history.
 func (l *LogState) Check(have LogState) error {
 	switch {
 	case l.Key == have.Key && (have.Key == "" || have.ID == l.ID):

@@ -18,12 +18,13 @@ type Report struct {
 	IssuerExpiry time.Time `json:"issuerExpiry,omitzero"`
 	Progress     *Progress `json:"progress,omitempty"` // nil unless it is rotating its root
 
-	// Applied is the Parent.Revision that all of its live replicas use. It is 0 while Lagging names some that do not.
+	// Applied is the Parent.Revision that all of the CA's live replicas use. It is 0 while Lagging names replicas that
+	// do not.
 	Applied uint64   `json:"applied,omitempty"`
 	Lagging []string `json:"lagging,omitempty"`
 	// LoadingCRLs is set while its Istio sidecars or absent agents may lack the CRL of an issuer that it has applied.
 	LoadingCRLs bool `json:"loadingCRLs,omitempty"`
-	// Failure is why it cannot follow its parent's roots, and Unenforced why its revocations may be incomplete.
+	// Failure is why the CA cannot follow its parent's roots, and Unenforced why its revocations may be incomplete.
 	Failure    string `json:"trouble,omitempty"`
 	Unenforced string `json:"unenforced,omitempty"`
 	// FollowsKeys is set if it follows a rotation of the parent's bundle key.
@@ -34,7 +35,7 @@ type Report struct {
 	Unfinished bool `json:"unfinished,omitempty"`
 	// JWTKeys are its own keys. The parent moves them to DownstreamServer.JWT, so they are never stored here.
 	JWTKeys []ReportedJWTKey `json:"jwtKeys,omitempty"`
-	// Findings are its leader's most severe ones, out of AllFindings.
+	// Findings holds the most severe health findings of the CA's leader, and AllFindings is their total number.
 	Findings    []ReportedFinding `json:"findings,omitempty"`
 	AllFindings int               `json:"allFindings,omitempty"`
 }
@@ -43,7 +44,8 @@ type Report struct {
 type Progress struct {
 	ToRoot string `json:"toRoot"`
 	Phase  Phase  `json:"phase"`
-	// Waiting has the lines of its gates, without those that wait for other CAs. If it is empty, the phase is complete.
+	// Waiting has the status lines of the CA's gates, without those that wait for other CAs. If it is empty, the phase
+	// is complete.
 	Waiting []string `json:"waiting,omitempty"`
 	// Responding is set if it waits for something that is connected, and so may finish within seconds.
 	Responding bool `json:"responding,omitempty"`

@@ -36,7 +36,7 @@ func (s *DomainState) DropRequests(drop func(*RequestedIssuer) bool) {
 	}
 }
 
-// MergeRequests leaves one pending request. It prefers that for the new root of a rotation.
+// MergeRequests moves RequestedNext, if there is one, to Requested, and so replaces the request that was there.
 func (s *DomainState) MergeRequests() {
 	if r := s.RequestedNext; r != nil {
 		r.ByAdmin = false

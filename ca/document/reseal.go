@@ -34,7 +34,7 @@ func (r *Recovered) SetFormerKeys(text string, s *keys.Sealer) {
 	r.SealingKeys = s.Seal([]byte(text), formerKeysContext)
 }
 
-// Reseal seals every secret of the document again, with the first key of a sealer.
+// Reseal seals every secret of the document again, with the sealer's primary key.
 func (d *Document) Reseal(sealer *keys.Sealer) error {
 	for name, s := range d.Domains {
 		line, err := trust.ParseDomain(name)

@@ -14,8 +14,9 @@ type Import struct {
 	Exported time.Time `json:"exported"` // when it was exported
 }
 
-// ReissueBy is like Reissue, and records who restored the export. Replicas stay listed: one that lost its log or
-// high-water mark must be forgotten explicitly. Unused join tokens and last-seen times are dropped.
+// ReissueBy returns an exported document as the first version of a new epoch, as Reissue does, and records who restored
+// the export. Replicas stay listed: one that lost its log or high-water mark must be forgotten explicitly. Unused join
+// tokens and last-seen times are dropped.
 func (d *Document) ReissueBy(seen uint64, by Import) (*Document, error) {
 	if by.Actor == "" || len(by.Actor) > maxActor {
 		return nil, fmt.Errorf("the actor's name has %d bytes; it must have 1 to %d", len(by.Actor), maxActor)

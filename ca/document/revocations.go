@@ -13,8 +13,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// MaxRevocations limits the revocations of a trust domain. An identity can be revoked beyond it, unless that many
-// identities are revoked and not restored: every workload's policies list those.
+// MaxRevocations limits the revocations of a trust domain. A revocation of an identity is accepted beyond the limit,
+// unless that many identities are revoked and not restored, because every workload's policies list those identities.
 const MaxRevocations = 10_000
 
 // maxActor limits the length of an actor's name.
@@ -40,7 +40,8 @@ func (s *DomainState) NextCRL(c CRL) CRL {
 // a CRL.
 const expiryGrace = time.Hour
 
-// NeedsResolved returns the lowest document version at which a search of a log covers all revocations.
+// NeedsResolved returns the document version that added the newest revocation. A replica that has searched its issuance
+// log at that version or a later one has covered all revocations.
 func (s *DomainState) NeedsResolved() uint64 {
 	var last uint64
 	for _, r := range s.Revocations {
@@ -59,25 +60,28 @@ func (s *DomainState) dropExpired(now time.Time) {
 	})
 }
 
+// revokedIdentities returns the number of identities that are revoked and not restored.
 func (s *DomainState) revokedIdentities() int {
 	return collect.Count(s.Revocations, func(r Revocation) bool { return r.SPIFFEID != "" && r.Restored == nil })
 }
 
-// Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that. The clock may be ahead,
-// so Revoke removes only the revocations that had expired at earliest.
+// Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that instead. It also removes
+// expired revocations. The clock may be ahead, so it judges their expiry at earliest, the earliest that the true time
+// can be.
 func (d *Document) Revoke(td trust.Domain, r Revocation, earliest time.Time) (Revocation, error) {
 	state := d.State(td)
 	state.dropExpired(earliest)
 	// A node without a time covers everything issued so far, so repeating it revokes more.
 	revokesMore := r.Node != "" && r.IssuedBefore == nil
-	for _, have := range state.Revocations {
-		// The parent may lift its own revocation of an identity, which must not end the cluster's. Nor does its hold
-		// apply to the cluster's.
-		followed := (have.SPIFFEID != "" || have.Held()) && strings.HasPrefix(have.Actor, ActorParent+", ")
-		// A superseded certificate may turn out to be stolen.
-		weaker := r.Closes() && !have.Closes()
-		if have.Predicate.Equal(&r.Predicate) && have.Restored == nil && !revokesMore && !followed && !weaker {
-			return have, nil
+	for _, stored := range state.Revocations {
+		// A revocation that came from the parent cannot stand in for the cluster's own in two cases: the parent may
+		// later restore the identity, or the parent's revocation is held and the cluster's is not.
+		fromParent := (stored.SPIFFEID != "" || stored.Held()) && strings.HasPrefix(stored.Actor, ActorParent+", ")
+		// The stored revocation may leave connections open that the new one closes: a superseded certificate may turn
+		// out to be stolen.
+		storedIsWeaker := r.Closes() && !stored.Closes()
+		if stored.Predicate.Equal(&r.Predicate) && stored.Restored == nil && !revokesMore && !fromParent && !storedIsWeaker {
+			return stored, nil
 		}
 	}
 	if len(r.Actor) > maxActor {

@@ -90,9 +90,10 @@ type Rotation struct {
 	// unconfirmed signs no leaf under that root that expires later. It is pushed forward while the predecessor signs.
 	// If the issuer's key is kept, it is also when the leaves with the old chain have expired.
 	NotBefore time.Time `json:"notBefore,omitzero"`
-	// Spread is when all replicas had acknowledged the phase's document version. Until then, consumers that only read
-	// published roots may have read the old ones. It is zero before that, or if there are no such consumers.
-	// If the gate readers waits for files whose use nothing confirms, it is when the last of those were written.
+	// Spread is when the gate "readers" begins its wait: when all replicas had acknowledged the phase's document
+	// version. Until then, consumers that only read published roots may have read the old ones. It is zero before that,
+	// or if there are no such consumers. If the gate waits for files whose use nothing confirms, Spread is when the
+	// last of those files was written.
 	Spread time.Time `json:"spread,omitzero"`
 	// Deadline is when a rotation for a compromised key proceeds without the consumers that still lag. It is zero if
 	// the rotation waits for them.
@@ -102,7 +103,8 @@ type Rotation struct {
 	PausedBy  string     `json:"pausedBy,omitempty"`
 	Back      bool       `json:"back,omitempty"` // rolled back: From and To are swapped
 	Overrides []Override `json:"overrides,omitempty"`
-	// Held is set during a pause for failures in which the predecessor signs for every identity that has not moved.
+	// Held is set while the rotation is paused because programs fail, and the predecessor therefore signs again for
+	// every identity that has not moved to the successor.
 	Held bool `json:"held,omitempty"`
 	// Theft is set if the reason is ReasonCompromised and the old root is external.
 	Theft *Theft `json:"theft,omitempty"`
@@ -151,7 +153,8 @@ type PastRotation struct {
 	Rotation
 	Ended   time.Time `json:"ended"`
 	Outcome string    `json:"outcome"`
-	// Exposed holds the kinds and IDs of the root and issuer that were still kept for its undo at a later compromise.
+	// Exposed holds the root and the issuer that were still kept for the rotation's undo when a later compromise was
+	// declared, in the form of Authority.TaintKey.
 	Exposed []string `json:"exposed,omitempty"`
 	// Readmitted holds the IDs of the roots that it gave up, and that an admin has allowed again.
 	Readmitted []string `json:"readmitted,omitempty"`
@@ -175,13 +178,15 @@ type Goal struct {
 
 	// The fields below follow from the phase, like Shown. Equal ignores them, and they are not stored.
 
-	// Live is set in root rotations, where a live client that has not renewed counts beyond its certificate's expiry.
+	// Live is set in root rotations. They wait for a live client that has not renewed, even after its certificate has
+	// expired.
 	Live bool
 	// Urgent is set while a stolen root is still trusted. Live clients are then remembered for the last phase, but
 	// are not waited for beyond their expiry.
 	Urgent bool
-	// Planned is set if the rotation also waits for what agents see of their programs. One for a compromised key does
-	// not, nor does one that has a deadline. Switching is set while a planned one distributes a new root.
+	// Planned is set if the rotation also waits for what agents report about their programs. A rotation for a
+	// compromised key does not, nor does one that has a deadline. Switching is set while a planned rotation distributes
+	// a new root.
 	Planned, Switching bool
 	// Compromised is set in every phase of a rotation for a compromised key. Replicas then report each step at once.
 	Compromised bool
@@ -216,6 +221,7 @@ func (s *DomainState) Goal() (g Goal) {
 		g.From = m.From
 	}
 	portion, _ := r.Portion()
+	// In the phase issue the goal is only informational until the successor's share is 100%.
 	g.PinnedOnly = r.Phase == PhaseIssue && portion.Share >= 100
 	g.Shown = r.Phase == PhaseIssue && !g.PinnedOnly
 	g.Live = r.Kind == KindRoot && !g.Shown
@@ -267,15 +273,18 @@ func (s *DomainState) Hurried() []string {
 	return append(s.hurriedIssuers(), s.outdatedChains(time.Now())...)
 }
 
+// hurriedIssuers returns the issuers whose certificates the rotation wants replaced at once. There are none while
+// failures have paused it.
 func (s *DomainState) hurriedIssuers() []string {
 	switch r := s.Rotation; {
 	case r == nil || r.PausedFor() != "":
 		return nil
-	case !r.Reason.Urgent() && !r.Back: // every way back is in a hurry
+	case !r.Reason.Urgent() && !r.Back: // a rollback is always urgent
 		return nil
 	case r.Phase == PhaseReissue || r.Phase == PhaseIssue:
 		return s.Leaving()
-	case r.Phase == PhaseRetire && len(r.Overrides) > 0 && !s.continues(r.FromIssuer): // some may still be in use
+	// After a gate was overridden, certificates of the removed issuer may still be in use.
+	case r.Phase == PhaseRetire && len(r.Overrides) > 0 && !s.continues(r.FromIssuer):
 		return []string{r.FromIssuer}
 	}
 	return nil

@@ -13,8 +13,9 @@ import (
 	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
-// Machines, join tokens, used tokens, evictions and registrations are entries. They are either inline, in the maps of
-// Document, or all in the store's rows, which Document.Rows authenticates. Servers read them through ca/rows.
+// Machines, join tokens, used tokens, evictions and registrations are together called entries. They are either inline,
+// in the maps of Document, or all in the store's rows, which Document.Rows authenticates. Servers read them through
+// ca/rows.
 
 // The key of an entry's row is one of these prefixes, followed by its name or ID.
 const (
@@ -63,6 +64,8 @@ func (d *Document) InlineRows() (rows []store.Row, err error) {
 	return rows, err
 }
 
+// appendRows appends a row for each entry. It stores an encoding error in *failure, so that the caller checks only
+// once.
 func appendRows[T any](rows *[]store.Row, failure *error, prefix string, entries map[string]T) {
 	for name, entry := range entries {
 		value, err := json.Marshal(entry)

@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// A rotation's successor is the root or issuer that it leads to. This file adds successors to the document, and says
+// when one is needed.
+
 // Made is a new authority to add to the document: its certificate, intermediates and key.
 type Made struct {
 	Key         Key
@@ -91,8 +94,9 @@ func (s *DomainState) ExternalSuccessor() bool {
 	return r.Reason == ReasonFiles || (root != nil && !root.HasKey())
 }
 
-// SupplySuccessor adds an issuer under the external root of the rotation in progress. Until the successor signs, the
-// issuer replaces it. While it signs for a share, the issuer becomes NextSecond.
+// SupplySuccessor adds an issuer under the external root of the rotation in progress. Before the rotation's successor
+// has signed, the new issuer replaces it. While the successor signs for a share of the identities, the new issuer
+// becomes NextSecond.
 func (d *Document) SupplySuccessor(td trust.Domain, s *keys.Sealer, issuer *Made) (*Authority, error) {
 	state := d.State(td)
 	r := state.Rotation
@@ -137,14 +141,15 @@ func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 	return r != nil && r.ID == rotation && !s.ExternalSuccessor() && s.needsNewSuccessor(now)
 }
 
-// AwaitsIssuer is LacksSuccessor for a rotation of the issuer under an external root. The next import supplies it.
+// AwaitsIssuer reports whether a rotation of the issuer under an external root needs a new issuer, for the same reasons
+// as in LacksSuccessor. The next import supplies it.
 func (s *DomainState) AwaitsIssuer(now time.Time) bool {
 	r := s.Rotation
 	return r != nil && r.Kind == KindIssuer && s.ExternalSuccessor() && s.needsNewSuccessor(now)
 }
 
-// AllowsRootRotation reports whether one can start: no rotation is in progress, or only one that waits for an issuer from
-// the parent CA. That parent may have left the root, and would then never sign it.
+// AllowsRootRotation reports whether a root rotation can start: no rotation is in progress, or only one that waits for
+// an issuer from the parent CA. That parent may have left the root, and would then never sign that issuer.
 func (s *DomainState) AllowsRootRotation() bool {
 	if s.Rotation == nil {
 		return true
@@ -152,6 +157,8 @@ func (s *DomainState) AllowsRootRotation() bool {
 	return s.Rotation.Kind == KindIssuer && s.ExternalSuccessor() && s.Successor() == nil
 }
 
+// needsNewSuccessor reports whether a rotation whose successor has not signed yet lacks a usable one. There must be a
+// rotation in progress.
 func (s *DomainState) needsNewSuccessor(now time.Time) bool {
 	if s.Rotation.HasSigned() {
 		return false
@@ -168,21 +175,23 @@ func (s *DomainState) needsNewSuccessor(now time.Time) bool {
 	return tooOld || x.Postdated(now)
 }
 
-// Renewed updates the current rotation after its old or new issuer was renewed under the same root.
-func (s *DomainState) Renewed(old, now string) {
-	b := s.Get(KindIssuer, now)
+// Renewed updates FromIssuer or ToIssuer of the current rotation, after the issuer oldID was replaced by newID under
+// the same root.
+func (s *DomainState) Renewed(oldID, newID string) {
+	renewal := s.Get(KindIssuer, newID)
 	r := s.Rotation
-	if r == nil || b == nil {
+	if r == nil || renewal == nil {
 		return
 	}
-	switch a := s.issuerPreferring(old, b.RootID()); {
-	case a != nil && a.RootID() != b.RootID():
-	case old == r.FromIssuer && (old != r.ToIssuer || b.RootID() != r.ToRoot):
+	switch replaced := s.issuerPreferring(oldID, renewal.RootID()); {
+	case replaced != nil && replaced.RootID() != renewal.RootID(): // under another root, so not a renewal
+	// A key under both roots is both FromIssuer and ToIssuer. The root of its renewal then decides which is meant.
+	case oldID == r.FromIssuer && (oldID != r.ToIssuer || renewal.RootID() != r.ToRoot):
 		if r.Reason != ReasonCompromised { // otherwise FromIssuer is the lasting record of the stolen key
-			r.FromIssuer = now
+			r.FromIssuer = newID
 		}
-	case old == r.ToIssuer:
-		r.ToIssuer = now
+	case oldID == r.ToIssuer:
+		r.ToIssuer = newID
 	}
 }
 

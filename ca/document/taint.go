@@ -14,24 +14,24 @@ func (s *DomainState) PublicBundleKey() []byte {
 	return s.BundleKey.Public
 }
 
-// RecordTaints sets TaintedAt if the document taints an authority or a JWT key that before did not. A tainted authority
-// also taints all JWT keys, and the fleet's keys follow from the change. It runs on every change, so that no caller can
-// omit it.
+// RecordTaints sets TaintedAt if the document taints an authority or a JWT key that the previous version, before, did
+// not. A tainted authority also taints all JWT keys, including those of the clusters. RecordTaints then records the
+// changes to the fleet's JWT keys. It runs on every change, so that no caller can omit it.
 func (d *Document) RecordTaints(before *Document) {
 	for name, state := range d.Domains {
 		old := before.Domains[name]
-		var was map[string]*time.Time
+		var oldTaints map[string]*time.Time
 		if old != nil {
-			was = old.Tainted()
+			oldTaints = old.Tainted()
 		}
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
-			if a.Tainted == nil || was[a.TaintKey()] != nil {
+			if a.Tainted == nil || oldTaints[a.TaintKey()] != nil {
 				continue
 			}
 			state.TaintedAt = d.Version
 			// An issuer that is renewed under a tainted root is no sign of another theft.
-			if inherited := a.Kind == KindIssuer && was[string(KindRoot)+a.RootID()] != nil; !inherited {
+			if inherited := a.Kind == KindIssuer && oldTaints[string(KindRoot)+a.RootID()] != nil; !inherited {
 				state.taintJWTKeys(*a.Tainted)
 				state.TaintClusterJWTKeys()
 			}
@@ -58,7 +58,7 @@ func (s *DomainState) givesUpAuthority(before *DomainState) bool {
 	return false
 }
 
-// Tainted returns when each tainted authority was tainted, by kind and ID.
+// Tainted returns when each tainted authority was tainted, by Authority.TaintKey.
 func (s *DomainState) Tainted() map[string]*time.Time {
 	all := map[string]*time.Time{}
 	for i := range s.Authorities {

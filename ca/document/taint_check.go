@@ -33,6 +33,7 @@ func (s *DomainState) CheckUntainted(certs ...*x509.Certificate) error {
 	return nil
 }
 
+// taintOf returns when a certificate's key was tainted, or nil. ever holds the taints by Authority.TaintKey.
 func (s *DomainState) taintOf(c *x509.Certificate, ever map[string]*time.Time) *time.Time {
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
@@ -45,7 +46,8 @@ func (s *DomainState) taintOf(c *x509.Certificate, ever map[string]*time.Time) *
 			return &p.Started
 		}
 	}
-	for _, id := range possibleIDs(c) { // otherwise only the ID remains of an authority that was removed
+	// Of any other removed authority, only the ID remains.
+	for _, id := range possibleIDs(c) {
 		for _, kind := range []AuthorityKind{KindRoot, KindIssuer} {
 			if since := ever[string(kind)+id]; since != nil {
 				return since
@@ -66,11 +68,12 @@ func possibleIDs(c *x509.Certificate) []string {
 		return ids
 	}
 	for _, data := range [][]byte{spki.Key.Bytes, c.RawSubjectPublicKeyInfo} {
-		var old [sha1.Size]byte
-		fips140.WithoutEnforcement(func() { old = sha1.Sum(data) }) // only a name that other CAs give the key
-		sum := sha256.Sum256(data)
-		short := slices.Concat([]byte{0x40 | old[12]&0x0f}, old[13:])
-		ids = append(ids, collect.Map([][]byte{old[:], short, sum[:20], sum[:]}, hex.EncodeToString)...)
+		var sha1Sum [sha1.Size]byte
+		fips140.WithoutEnforcement(func() { sha1Sum = sha1.Sum(data) }) // only a name that other CAs give the key
+		sha256Sum := sha256.Sum256(data)
+		// Method 2 of RFC 5280 section 4.2.1.2: the bits 0100, then the last 60 bits of the hash.
+		short := slices.Concat([]byte{0x40 | sha1Sum[12]&0x0f}, sha1Sum[13:])
+		ids = append(ids, collect.Map([][]byte{sha1Sum[:], short, sha256Sum[:20], sha256Sum[:]}, hex.EncodeToString)...)
 	}
 	return ids
 }

@@ -30,7 +30,8 @@ func (s *DomainState) KeepForUndo(until time.Time) {
 			s.Undo.Authorities = append(s.Undo.Authorities, a)
 		}
 	}
-	for i := range s.Downstream { // they move, because a copy may not fit into the document
+	// The clusters' CRLs are moved and not copied, because two copies may not fit into the document.
+	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		kept := DownstreamServer{Cluster: s.Downstream[i].Cluster, Account: s.Downstream[i].Account}
 		x.CRLs = slices.DeleteFunc(slices.Clone(x.CRLs), func(c IssuerCRL) bool {
@@ -45,13 +46,13 @@ func (s *DomainState) KeepForUndo(until time.Time) {
 			s.Undo.Downstream = append(s.Undo.Downstream, kept)
 		}
 	}
-	s.Undo = s.Undo.clone()
+	s.Undo = s.Undo.clone() // so that it shares no pointers with s
 }
 
 // Reinstate makes the kept root the successor of the rotation in progress. Undo stays, in case that is aborted.
 //
-// The last issuer becomes the successor's, because programs that never reloaded have its CRL. If it is too old to last
-// through a rotation, the usual sources supply a new one.
+// The root's last issuer becomes the rotation's new issuer, because programs that never reloaded have its CRL. If it is
+// too old to last through a rotation, the usual sources supply a new one.
 func (s *DomainState) Reinstate(now time.Time) {
 	r := s.Rotation
 	u := s.Undo.clone()
@@ -59,6 +60,7 @@ func (s *DomainState) Reinstate(now time.Time) {
 	renewable := slices.ContainsFunc(u.Authorities, func(a Authority) bool { return a.Kind == KindRoot && a.HasKey() })
 	for _, a := range u.Authorities {
 		begin, lifetime, err := a.Lifetime()
+		// The issuer is reused until half of its lifetime, or until three quarters if this CA cannot sign a new one.
 		young := now.Sub(begin) < lifetime/2
 		bestAvailable := !renewable && now.Sub(begin) < lifetime/4*3
 		lasts := err == nil && (young || bestAvailable)
@@ -86,8 +88,9 @@ func (s *DomainState) Reinstate(now time.Time) {
 	s.Generation++
 }
 
-// endUndoAsStolen drops the kept root after a compromise. Its keys were stored beside the stolen one, so the rotation
-// that removed it records them as tainted, and no backup brings them back. An issuer's key taints its root too.
+// endUndoAsStolen drops Undo after a compromise. Its keys were stored beside the stolen one, so the rotation that
+// removed them records them as Exposed, and no backup brings them back. A kept issuer key also taints its root, even an
+// external one.
 func (s *DomainState) endUndoAsStolen() {
 	u := s.Undo
 	if u == nil {

@@ -4,8 +4,8 @@ import "slices"
 
 // A CA never forgets a trust domain that it has published: a federated peer keeps the bundle that it last fetched until
 // the endpoint serves an empty one. A domain in which certificates were issued becomes a former one. The target of a
-// migration that ended before that is only withdrawn. Its identities are no aliases of the current ones, and another CA
-// may take the name. The migration's entry in Past is the record of it.
+// migration that ended before any certificate was issued in it is only "withdrawn". Its identities are not aliases of
+// the current ones, and another CA may take the name. The migration's entry in Past is the record of it.
 
 // maxWithdrawn limits the abandoned migrations that are remembered, one for each trust domain.
 const maxWithdrawn = 64
@@ -34,7 +34,8 @@ func (d *Document) withdrawn(key string) (all []string) {
 	return all
 }
 
-// keepDomains gives the lineage with this key the trust domains that only the state which it replaces has published.
+// keepDomains adds to a restored lineage the trust domains that only the replaced state has published, as former or as
+// withdrawn ones.
 func (d *Document) keepDomains(key string, replaced *DomainState) {
 	s := d.Domains[key]
 	for _, name := range replaced.names(key) {
@@ -51,7 +52,7 @@ func (d *Document) keepDomains(key string, replaced *DomainState) {
 		if name == "" || local || recorded {
 			continue
 		}
-		// It gets another ID, because a migration that the config asks for must start again.
+		// The record gets another ID, because a migration that the config asks for must start again.
 		s.Past = append(slices.Clip(s.Past), PastRotation{Ended: r.Ended, Outcome: OutcomeAborted, Rotation: Rotation{
 			ID: Hash([]byte(r.ID))[:16], Kind: r.Kind, Reason: r.Reason, Actor: "restore", Phase: r.Phase,
 			Started: r.Started, Since: r.Since, Back: r.Back, Migration: r.Migration.Clone(),
@@ -59,7 +60,8 @@ func (d *Document) keepDomains(key string, replaced *DomainState) {
 	}
 }
 
-// hasIssuedIn reports whether certificates may have been issued in one of the lineage's trust domains.
+// hasIssuedIn reports whether certificates may have been issued in one of the lineage's trust domains. That is true of
+// all but the new target of a migration whose successor has not signed yet.
 func (s *DomainState) hasIssuedIn(name string) bool {
 	r := s.Rotation
 	onlyAnnounced := r != nil && r.Migration != nil && r.Migration.To == name && !r.HasSigned()

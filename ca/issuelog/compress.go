@@ -18,7 +18,7 @@ var decoder = sync.OnceValues(func() (*zstd.Decoder, error) {
 	return zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxBundle))
 })
 
-// ReadCompressed reads a bundle that Maintain has compressed. path is the name it had before.
+// ReadCompressed reads a bundle (a file of 256 entries) that Maintain has compressed. path is the name it had before.
 func ReadCompressed(path string) ([]byte, error) {
 	data, err := infile.Read(path+compressedSuffix, MaxBundle)
 	if err != nil {

@@ -37,13 +37,13 @@ const maxOpen = 64
 
 // write writes one file. A file that has the same bytes already is only synced: it may be part of a checkpoint that a
 // reader has, and is never written again.
-func (t *writer) write(name string, data []byte) error {
-	path := t.disk.path(name)
-	f, err := t.create(path)
+func (w *writer) write(name string, data []byte) error {
+	path := w.disk.path(name)
+	f, err := w.create(path)
 	if err != nil {
 		return fmt.Errorf("writing log: %w", err)
 	}
-	t.open = append(t.open, f)
+	w.open = append(w.open, f)
 	if have, err := infile.Read(path, len(data)); err != nil || !bytes.Equal(have, data) {
 		if err = f.Empty(); err == nil {
 			_, err = f.Write(data)
@@ -52,13 +52,14 @@ func (t *writer) write(name string, data []byte) error {
 			return fmt.Errorf("writing %s: %w", path, err)
 		}
 	}
-	if len(t.open) < maxOpen {
+	if len(w.open) < maxOpen {
 		return nil
 	}
-	return t.sync()
+	return w.sync()
 }
 
-func (t *writer) create(path string) (*durable.File, error) {
+// create opens or creates a file and its directories, and notes those directories for the next sync.
+func (w *writer) create(path string) (*durable.File, error) {
 	f, err := durable.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := durable.MakeDirsUnsynced(filepath.Dir(path)); err != nil {
@@ -67,33 +68,33 @@ func (t *writer) create(path string) (*durable.File, error) {
 		f, err = durable.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	}
 	// New directories must survive a crash too, so sync each parent.
-	for dir := filepath.Dir(path); len(dir) >= len(t.disk.dir) && !t.dirs[dir]; dir = filepath.Dir(dir) {
-		t.dirs[dir] = true
+	for dir := filepath.Dir(path); len(dir) >= len(w.disk.dir) && !w.dirs[dir]; dir = filepath.Dir(dir) {
+		w.dirs[dir] = true
 	}
 	return f, err
 }
 
 // sync makes the written files and their names durable.
-func (t *writer) sync() error {
+func (w *writer) sync() error {
 	var errs []error
-	for _, f := range t.open {
+	for _, f := range w.open {
 		errs = append(errs, f.Sync(), f.Close())
 	}
-	t.open = t.open[:0]
-	for dir := range t.dirs {
+	w.open = w.open[:0]
+	for dir := range w.dirs {
 		errs = append(errs, durable.SyncDirectory(dir))
 	}
-	clear(t.dirs)
+	clear(w.dirs)
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("syncing log %s: %w", t.disk.dir, err)
+		return fmt.Errorf("syncing log %s: %w", w.disk.dir, err)
 	}
 	return nil
 }
 
 // abandon closes what is open after an error.
-func (t *writer) abandon() {
-	for _, f := range t.open {
+func (w *writer) abandon() {
+	for _, f := range w.open {
 		f.Close()
 	}
-	t.open = nil
+	w.open = nil
 }

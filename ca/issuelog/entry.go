@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// Entry is one leaf of the tree: a record of the audit log, and the certificate where it reports one.
+// Entry is one leaf of the tree: a record of the audit log, with the certificate if the record reports one.
 type Entry struct {
 	audit.Record
 	Certificate []byte `json:"certificate,omitempty"` // DER, in entries of event issued
@@ -57,8 +57,8 @@ func appendEntry(b []byte, r audit.Record) (_ []byte, ok bool, err error) {
 		r.Detail = text.Clip(r.Detail, limit)
 	}
 	start := len(b)
-	b = r.AppendJSON(append(b, 0, 0))
-	if len(r.Certificate) > 0 {
+	b = r.AppendJSON(append(b, 0, 0)) // the two bytes get the length below
+	if len(r.Certificate) > 0 {       // reopen the JSON object, and add a field
 		b = append(b[:len(b)-1], `,"certificate":"`...)
 		b = append(base64.StdEncoding.AppendEncode(b, r.Certificate), `"}`...)
 	}

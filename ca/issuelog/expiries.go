@@ -23,8 +23,8 @@ const (
 	unknownExpiry = math.MaxInt64
 )
 
-// expiries is the index that lets a search for valid certificates skip old bundles. It is immutable. The bundles are
-// the truth: without the index, a search reads them all.
+// expiries is the index that lets a search for valid certificates skip old bundles, the files of 256 entries each. It
+// is immutable. The index is only an optimization: without the index, a search reads them all.
 type expiries struct {
 	First int64   `json:"first"` // the first bundle that it covers
 	Unix  []int64 `json:"unix"`  // for each full bundle, a second by which all its intents have expired
@@ -34,6 +34,7 @@ type expiries struct {
 	Last []byte `json:"last"`
 }
 
+// end returns the number of the first bundle after those that the index covers.
 func (x *expiries) end() int64 { return x.First + int64(len(x.Unix)) }
 
 // Expired reports whether every intent in a bundle is known to have expired by t.
@@ -54,7 +55,7 @@ func (l *Log) loadExpiries() *expiries {
 	err := l.Load(expiriesFile, x)
 	if err == nil && x.end() <= l.tree.Size/TileWidth {
 		if _, _, hash := l.indexEntry(x.end() - 1); hash != nil && bytes.Equal(hash, x.Last) {
-			if len(x.Plain) != len(x.Unix) {
+			if len(x.Plain) != len(x.Unix) { // a file without Plain: any bundle may have renewals
 				x.Plain = make([]bool, len(x.Unix))
 			}
 			return x
@@ -100,7 +101,8 @@ func (l *Log) index(ctx context.Context) *expiries {
 	return &x
 }
 
-// indexEntry returns a full bundle's entry of the index, and its hash. It does not decode the entries.
+// indexEntry returns the latest expiry in a full bundle, whether it has no renewal by certificate, and its hash. It
+// searches the text, and does not decode the entries.
 func (l *Log) indexEntry(bundle int64) (last int64, plain bool, hash []byte) {
 	data, err := l.readBundle(bundle)
 	if err != nil {
@@ -109,12 +111,12 @@ func (l *Log) indexEntry(bundle int64) (last int64, plain bool, hash []byte) {
 	sum := sha256.Sum256(data)
 	plain = !audit.HasRenewal(data)
 	for range TileWidth {
-		entry, rest, whole := CutEntry(data)
+		entry, rest, complete := CutEntry(data)
 		data = rest
 		_, value, expires := bytes.Cut(entry, []byte(`"not_after":"`))
 		value, _, _ = bytes.Cut(value, []byte(`"`))
 		var expiry time.Time
-		if !whole || (expires && expiry.UnmarshalText(value) != nil) {
+		if !complete || (expires && expiry.UnmarshalText(value) != nil) {
 			return unknownExpiry, false, sum[:]
 		}
 		last = max(last, expiry.Unix())

@@ -35,7 +35,7 @@ func newFrame(spare []byte) *frame {
 	return &frame{data: append(spare[:0], make([]byte, headerBytes)...)}
 }
 
-// finish fills in the header.
+// finish fills in the header. first is the index in the log of the frame's first entry.
 func (f *frame) finish(first int64) {
 	h := f.data
 	copy(h, magic)
@@ -93,6 +93,8 @@ func ReadJournal(f io.ReadSeeker, each func(index int64, entry []byte) error) er
 	}
 }
 
+// readFrame reads one frame, and reuses spare for its payload. It returns io.EOF at the end of the journal, and ErrTorn
+// for any incomplete or invalid frame.
 func readFrame(r *bufio.Reader, spare []byte) (first int64, count uint32, payload []byte, err error) {
 	var h [headerBytes]byte
 	if n, err := io.ReadFull(r, h[:]); err == io.EOF && n == 0 {
@@ -121,7 +123,8 @@ func readFrame(r *bufio.Reader, spare []byte) (first int64, count uint32, payloa
 	return int64(binary.BigEndian.Uint64(h[12:])), binary.BigEndian.Uint32(h[20:]), payload, nil
 }
 
-// classifyTail distinguishes a tail that a crash truncated from corruption in the middle, which valid frames follow.
+// classifyTail explains an invalid frame at an offset. If a valid frame follows it, the journal is corrupt, and the
+// result is errDamaged. Otherwise a crash has truncated the journal, and the result is ErrTorn.
 func classifyTail(f io.ReadSeeker, offset int64) error {
 	if _, err := f.Seek(offset, io.SeekStart); err != nil {
 		return err

@@ -30,6 +30,7 @@ const (
 	lockFile       = "log.lock"
 )
 
+// JournalFiles names the two journals, which hold the entries that are not in the tree yet.
 var JournalFiles = [2]string{"journal.0", "journal.1"}
 
 // Create creates an empty log with a new key, and returns the public key. name is the log's origin. It returns
@@ -70,7 +71,8 @@ func Create(dir, name string) (publicKey string, err error) {
 
 // PublicKey reads the public key from a log directory's log.pub.
 func PublicKey(dir string) (string, error) {
-	key, err := readPublicKey(filepath.Join(dir, publicFile), ReadSmall) // any change to it is damage
+	// not ReadCopy: any change to this file is damage
+	key, err := readPublicKey(filepath.Join(dir, publicFile), ReadSmall)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return "", fmt.Errorf("%s is not an issuance log directory (issuanceLog in the server's config): %w", dir, err)
 	}
@@ -80,6 +82,7 @@ func PublicKey(dir string) (string, error) {
 // ReadPublicKey reads a copy of a log's public key; see ReadCopy.
 func ReadPublicKey(path string) (string, error) { return readPublicKey(path, ReadCopy) }
 
+// readPublicKey reads a key of the form NAME+HASH+KEY, and accepts only its canonical spelling.
 func readPublicKey(path string, read func(string) ([]byte, error)) (string, error) {
 	data, err := read(path)
 	if err != nil {
@@ -122,6 +125,7 @@ func parseSecret(text string) (note.Signer, string, error) {
 	return signer, public, err
 }
 
+// deriveSerialKey derives the key for serial numbers from the text of the log's secret key.
 func deriveSerialKey(secret []byte) [sha256.Size]byte {
 	mac := hmac.New(sha256.New, bytes.TrimSpace(secret))
 	mac.Write([]byte("chancery serial key 1"))
@@ -161,6 +165,7 @@ type Checkpoint struct {
 	Note   string // as signed
 }
 
+// writeCheckpoint signs the tree's size and root, replaces the checkpoint file, and returns its content.
 func writeCheckpoint(d *disk, signer note.Signer, t *TileTree) ([]byte, error) {
 	root := t.Root()
 	text := fmt.Sprintf("%s\n%d\n%s\n", signer.Name(), t.Size, base64.StdEncoding.EncodeToString(root[:]))

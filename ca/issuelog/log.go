@@ -26,6 +26,9 @@ import (
 	"github.com/chancery-project/chancery/internal/task"
 )
 
+// Write appends entries to one of two journals. Sequencing swaps the journals, moves the entries of the full one into
+// the Merkle tree, and signs a checkpoint. The tree is stored as tiles of 256 hashes and bundles of 256 entries.
+
 // sequenceEvery is the time from one checkpoint to the next while entries come in.
 const sequenceEvery = time.Second
 
@@ -44,14 +47,14 @@ type Log struct {
 	serialKey [sha256.Size]byte
 	expiries  atomic.Pointer[expiries]
 
-	mu           sync.Mutex       // guards all up to progress; held while writing to a journal
+	mu           sync.Mutex       // guards this group; held while writing to a journal
 	journals     [2]*durable.File // the first takes entries, those of the second go into the tree
 	bytes        [2]int64         // in each
 	next         int64            // index of the next entry
 	broken       error            // why nothing can be written until recover has run; nil if it can
 	closed       bool
-	spare        []byte
-	sequenceFail error // of the last sequence
+	spare        []byte // buffer for the next frame
+	sequenceFail error  // of the last sequence
 	progress     Progress
 
 	maintaining sync.Mutex           // guards this group; held by Maintain, Shrink and Usage
@@ -101,9 +104,9 @@ func Open(c Config) (_ *Log, err error) {
 	if err := sys.TryLock(l.lock.File); err != nil {
 		return nil, fmt.Errorf("another process is writing to it (%w)", err)
 	}
-	here := bootID()
-	there := l.bootOfLock()
-	l.restarted = here != "" && there != "" && here != there
+	thisBoot := bootID()
+	lastBoot := l.bootOfLock()
+	l.restarted = thisBoot != "" && lastBoot != "" && thisBoot != lastBoot
 	if err := l.Sequence(); err != nil {
 		return nil, err
 	}
@@ -112,7 +115,7 @@ func Open(c Config) (_ *Log, err error) {
 	if info, err := os.Stat(l.disk.path(CheckpointFile)); err == nil {
 		l.progress.Checkpoint = info.ModTime() // it may predate this process
 	}
-	return l, l.recordBoot(here, there)
+	return l, l.recordBoot(thisBoot, lastBoot)
 }
 
 // bootID identifies the machine's current boot, or returns "" if that is unknown. Tests replace it.
@@ -133,13 +136,13 @@ func (l *Log) bootOfLock() string {
 
 // recordBoot durably stores the current boot ID. Journals are not synced, so a reboot, and nothing else, can explain a
 // hole in one.
-func (l *Log) recordBoot(here, there string) error {
-	if here == "" || here == there {
+func (l *Log) recordBoot(thisBoot, lastBoot string) error {
+	if thisBoot == "" || thisBoot == lastBoot {
 		return nil
 	}
 	err := l.lock.Empty()
 	if err == nil {
-		_, err = l.lock.Write([]byte(here + "\n"))
+		_, err = l.lock.Write([]byte(thisBoot + "\n"))
 	}
 	if err == nil {
 		err = l.lock.Sync()
@@ -260,7 +263,7 @@ func (l *Log) Sequence() error {
 	return err
 }
 
-// sequence does the work. Caller holds sequencing.
+// sequence swaps the journals and drains the one that has entries, or recovers a broken log. Caller holds sequencing.
 func (l *Log) sequence() error {
 	l.mu.Lock()
 	if l.closed || l.broken != nil {
@@ -273,8 +276,8 @@ func (l *Log) sequence() error {
 	l.mu.Unlock()
 	for { // twice if an earlier sequence failed on the second journal: its entries come first
 		l.mu.Lock()
-		left := l.bytes[1] > 0
-		if !left {
+		leftOver := l.bytes[1] > 0
+		if !leftOver {
 			l.journals[0], l.journals[1] = l.journals[1], l.journals[0]
 			l.bytes[0], l.bytes[1] = 0, l.bytes[0]
 		}
@@ -290,7 +293,7 @@ func (l *Log) sequence() error {
 		l.mu.Lock()
 		l.bytes[1] = 0
 		l.mu.Unlock()
-		if !left {
+		if !leftOver {
 			return nil
 		}
 	}
@@ -317,6 +320,7 @@ func (l *Log) recover() error {
 	if err != nil {
 		return err
 	}
+	// The journal with the earlier entries is drained first.
 	order := l.journals
 	a := firstIndex(order[0])
 	b := firstIndex(order[1])
@@ -357,7 +361,8 @@ func (l *Log) load() (*TileTree, error) {
 	return t, nil
 }
 
-// loadTree reads the right edge of a tree of a size.
+// loadTree reads the right edge of a tree of a size: the partial tile of each level, and the partial bundle. It checks
+// the bundle's entries against their hashes.
 func loadTree(dir string, size int64) (*TileTree, error) {
 	t := &TileTree{Size: size}
 	for level := 0; size>>(8*level) > 0; level++ {
@@ -496,7 +501,7 @@ func (w *writer) writeEdge(t *TileTree) error {
 	return nil
 }
 
-// prune removes partial tiles that the checkpoint does not need any more, from the tree of an older size on.
+// prune removes the partial tiles and bundles that the checkpoint no longer needs. old is the tree's previous size.
 func (l *Log) prune(old int64) {
 	for level := 0; l.tree.Size>>(8*level) > 0; level++ {
 		l.pruneFrom(func(n int64) string { return TilePath(level, n, TileWidth) }, old>>(8*(level+1)),
@@ -552,7 +557,8 @@ func (l *Log) closeFiles() error {
 	return errors.Join(errs...)
 }
 
-// IDOf returns the log ID at the end of a public key's name, where `authority init` puts it.
+// IDOf returns the log ID at the end of a public key's name, where `authority init` puts it:
+// TRUST_DOMAIN/chancery/log/LOG_ID.
 func IDOf(publicKey string) (uint32, error) {
 	name, _, _ := strings.Cut(publicKey, "+")
 	id, err := strconv.ParseUint(name[strings.LastIndexByte(name, '/')+1:], 10, 31)

@@ -16,13 +16,13 @@ import (
 
 const prunedFile = "pruned"
 
-// Pruned records what retention has deleted. The log's key signs it, so that a verifier can tell pruning from loss.
-// All numbers count full bundles.
+// Pruned records what retention has deleted. The log's key signs it, so that a verifier can tell pruning from loss. All
+// numbers count full bundles, the files of 256 entries each.
 type Pruned struct {
 	Entries int64               `json:"entries"` // the bundles before this one are deleted, except for Kept
 	Hashes  int64               `json:"hashes"`  // likewise their leaf hashes, except those of archived checkpoints
 	Kept    map[int64]time.Time `json:"kept"`    // bundles with unexpired entries, and when the last expires
-	// Last lists the files that this record gave up. After a crash they may still exist.
+	// Last lists the files whose deletion this version of the record announced. After a crash they may still exist.
 	Last []string `json:"last,omitempty"`
 }
 
@@ -44,6 +44,7 @@ func ReadPruned(dir, publicKey string) (*Pruned, error) {
 // signedHeader is signed with a file's JSON. It keeps the file from being read as a checkpoint, or as another file.
 func signedHeader(name string) string { return "chancery " + name + " v1\n" }
 
+// readSigned verifies a file that Log.Save has written, and decodes its JSON into v.
 func readSigned(dir, name, publicKey string, v any) error {
 	path := filepath.Join(dir, name)
 	data, err := infile.Read(path, 64<<20)

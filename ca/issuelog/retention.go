@@ -18,6 +18,9 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
+// This file deletes the old parts of a log. A bundle is a file of 256 entries, and the tile with the same number has
+// their leaf hashes. Bundles are deleted first. Their tiles stay longer, because they prove earlier checkpoints.
+
 // ArchiveDir holds one checkpoint per day. Every checkpoint in it stays verifiable, whoever put it there.
 const ArchiveDir = "checkpoints"
 
@@ -64,6 +67,7 @@ func (l *Log) extent() (*Checkpoint, *Pruned, error) {
 	return head, p, err
 }
 
+// archive saves a checkpoint under today's date, such as checkpoints/2027-01-09, unless that file exists.
 func (l *Log) archive(checkpoint string, now time.Time) error {
 	name := filepath.Join(ArchiveDir, now.UTC().Format(time.DateOnly))
 	if _, err := os.Stat(l.disk.path(name)); err == nil {
@@ -72,7 +76,8 @@ func (l *Log) archive(checkpoint string, now time.Time) error {
 	return errors.Join(durable.MakeDirs(l.disk.path(ArchiveDir)), l.disk.replace(name, []byte(checkpoint)))
 }
 
-// archived returns the tiles that archived checkpoints need, and how many tiles were full before a time.
+// archived returns the numbers of the tiles that archived checkpoints need. full is the number of full tiles in the
+// newest daily checkpoint whose day ended before the given time.
 func (l *Log) archived(before time.Time) (needed map[int64]bool, full int64, err error) {
 	files, err := os.ReadDir(l.disk.path(ArchiveDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -96,15 +101,18 @@ func (l *Log) archived(before time.Time) (needed map[int64]bool, full int64, err
 	return needed, full, nil
 }
 
-// expire records what it gives up before deleting it. A crash in between leaves files that the next call deletes.
+// expire deletes what the retention no longer keeps of the bundles before end. It saves the list of files before it
+// deletes them, so a crash in between leaves files that the next call deletes. An unreadable bundle stops it: it then
+// deletes what precedes that bundle, and returns the error.
 func (l *Log) expire(ctx context.Context, p *Pruned, end int64, r Retention, now time.Time) (stuck error) {
-	needed, old, err := l.archived(now.Add(-r.Proofs))
+	needed, oldTiles, err := l.archived(now.Add(-r.Proofs))
 	if err := errors.Join(err, l.remove(p.Last)); err != nil {
 		return err
 	}
 	p.Last = nil
 	from := p.Entries
 	expired := now.Add(-min(r.Entries, expiryGrace))
+	// Bundles that are old enough move to Kept, and stay there until their certificates have expired.
 	for ; p.Entries < min(end, from+maxPruned) && ctx.Err() == nil; p.Entries++ {
 		var written, expiry time.Time
 		if written, expiry, stuck = l.ages(p.Entries); stuck != nil || now.Sub(written) < r.Entries {
@@ -126,7 +134,7 @@ func (l *Log) expire(ctx context.Context, p *Pruned, end int64, r Retention, now
 			}
 		}
 	}
-	for ; r.Proofs > 0 && p.Hashes < min(old, p.Entries) && len(p.Last) < maxPruned; p.Hashes++ {
+	for ; r.Proofs > 0 && p.Hashes < min(oldTiles, p.Entries) && len(p.Last) < maxPruned; p.Hashes++ {
 		dropHashes(p.Hashes)
 	}
 	if len(p.Last) == 0 && p.Entries == from {
@@ -138,6 +146,7 @@ func (l *Log) expire(ctx context.Context, p *Pruned, end int64, r Retention, now
 	return errors.Join(stuck, l.remove(p.Last))
 }
 
+// remove deletes files, compressed or not.
 func (l *Log) remove(names []string) error {
 	for _, name := range names {
 		path := l.disk.path(name)
@@ -146,6 +155,7 @@ func (l *Log) remove(names []string) error {
 				return err
 			}
 		}
+		// A file such as tile/entries/x001/999 is the last of its directory.
 		if strings.HasSuffix(name, "/999") && strings.Contains(name, "/x") {
 			defer sys.Remove(filepath.Dir(path)) // gets no more files; this fails unless it is empty
 		}

@@ -17,11 +17,11 @@ const samples = 32
 
 // Cut says what Shrink may delete. It never deletes the entry of an unexpired certificate.
 type Cut struct {
-	// Written excludes entries that were written later.
+	// Written is the latest time at which a deleted entry may have been written.
 	Written time.Time
-	// Recent includes certificates that have expired so recently that CRLs still list them.
+	// Recent also allows the entries of certificates that have expired so recently that CRLs still list them.
 	Recent bool
-	// Proofs includes the leaf hashes of deleted entries, after which only archived checkpoints can be verified.
+	// Proofs also allows the leaf hashes of deleted entries, after which only archived checkpoints can be verified.
 	Proofs bool
 }
 
@@ -63,6 +63,8 @@ func (l *Log) Shrink(ctx context.Context, bytes int64, c Cut, now time.Time) (fr
 			}
 		}
 	}
+	// The order is: bundles that were kept only for their unexpired certificates, then further bundles from the oldest
+	// on, and last the leaf hashes.
 	for _, n := range slices.Sorted(maps.Keys(p.Kept)) {
 		if more() {
 			dropExpired(n)
@@ -127,7 +129,9 @@ func (l *Log) Usage(now time.Time) (total, expired int64, err error) {
 		}
 	}
 	end := head.Size / TileWidth
-	step := int64(1) << bits.Len64(uint64(end-p.Entries)/samples) // so that the next call finds most of them decoded
+	// Every step-th bundle is sampled. The step is a power of two, so that the next call samples mostly the same
+	// bundles, whose ages are cached.
+	step := int64(1) << bits.Len64(uint64(end-p.Entries)/samples)
 	for n := (p.Entries + step - 1) / step * step; n < end; n += step {
 		if _, expiry, err := l.ages(n); err == nil && expiry.Before(now) {
 			expired += l.sizeOf(BundlePath(n, TileWidth)) * min(step, end-n)

@@ -39,6 +39,8 @@ func (t *TileTree) AddTile(h tlog.Hash, full FullTile) error {
 	return t.add(1, h, full)
 }
 
+// add appends a hash to a level. If that fills the level's tile, it calls full, and carries the tile's root to the next
+// level.
 func (t *TileTree) add(level int, h tlog.Hash, full FullTile) error {
 	for ; ; level++ {
 		if level == len(t.Levels) {
@@ -76,7 +78,7 @@ func (t *TileTree) Root() tlog.Hash {
 	have := false
 	for _, hs := range t.Levels {
 		for n := len(hs); n > 0; {
-			width := n & -n
+			width := n & -n // the lowest set bit: the size of the last perfect subtree
 			sub := perfect(hs[n-width : n])
 			if have {
 				root = tlog.NodeHash(sub, root)

@@ -20,8 +20,8 @@ type domain struct {
 }
 
 // boundLifetimes stores in each replica's entry when the certificates that it has signed so far have expired. Below
-// format 9, the entries do not have the replicas' longest lifetimes, so the loss of a log would otherwise stop counting
-// too early. That also applies to a live replica, which may never start again.
+// format 9, the entries do not have the replicas' longest lifetimes, so the certificates of a lost log would otherwise
+// be taken for expired too early. That also applies to a live replica, which may never start again.
 func boundLifetimes(doc object) error {
 	var domains map[string]domain
 	var logs []object
@@ -29,7 +29,7 @@ func boundLifetimes(doc object) error {
 		return err
 	}
 	for _, l := range logs {
-		stopped := time.Now()
+		stopped := time.Now() // stays for a replica that is not declared dead
 		err := l.get("declaredDead", &stopped)
 		if err != nil {
 			return err

@@ -27,8 +27,8 @@ import (
 const Target = 14
 
 const (
-	oldest        = 3 // that a release has written
-	withLifetimes = 9
+	oldest        = 3 // the oldest format that a release has written
+	withLifetimes = 9 // the first format that has each replica's longest lifetime
 )
 
 // object is a JSON object whose other fields pass through unchanged.

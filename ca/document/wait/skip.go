@@ -23,7 +23,8 @@ const gatePrefix, identityPrefix = "skip ", "id "
 
 const maxSkipLength = 410
 
-// validSkip admits only text that is safe to paste into a shell.
+// validSkip admits only text that is safe to paste into a shell, such as "node east/worker-1", "consumer
+// 00000000deadbeef" or "id /ns/shop/sa/cart".
 var validSkip = regexp.MustCompile(`^(exited|(node|machine) \w[\w./:@-]*|consumer [0-9a-f]{16}|id (/[\w.-]+)+)$`)
 
 // maxWorkload is the length at which agents cut the name of a workload.
@@ -46,7 +47,8 @@ func IdentityOf(workload string) Skip {
 // Consumer skips a client, an agent with all that it serves, or one consumer of an agent.
 func Consumer(id uint64) Skip { return Skip(fmt.Sprintf("consumer %016x", id)) }
 
-// Covering returns the skips that cover a whole agent or client. node is CLUSTER/NAME. It and machine may be empty.
+// Covering returns every skip that would cover a whole agent or client. node has the form CLUSTER/NAME, and can be
+// skipped with or without the cluster. node and machine may be empty.
 func Covering(consumer uint64, node, machine string) []Skip {
 	name := node[strings.LastIndex(node, "/")+1:]
 	return []Skip{Consumer(consumer), Skip("node " + node), Skip("node " + name), Skip("machine " + machine)}

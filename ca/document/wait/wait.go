@@ -1,20 +1,21 @@
-// Package wait has the values with which gates and ledgers describe what a rotation waits for. Apart from Reason
-// and Skip, they are only for display: no gate passes because of one.
+// Package wait has the values with which gates and ledgers (the servers' records of their consumers) describe what a
+// rotation waits for. Apart from Reason and Skip, they are only for display: no gate passes because of one.
 package wait
 
 import "time"
 
-// Wait is one thing that holds a rotation, now or in a later phase.
+// Wait is one thing that delays a rotation, now or in a later phase.
 type Wait struct {
 	Phase string `json:"phase"`
 	Gate  string `json:"gate"`
 	Who   string `json:"who"`
 	// Why completes a sentence about a consumer. For anything else, it is a whole sentence.
 	Why string `json:"why"`
-	// Expected is when it should end by itself, and Until when it does at the latest. Each is zero if it is unknown.
+	// Expected is when the wait should end by itself, and Until when it ends at the latest. Each is zero if it is
+	// unknown.
 	Expected time.Time `json:"expected,omitzero"`
 	Until    time.Time `json:"until,omitzero"`
-	Command  string    `json:"command,omitempty"` // ends it sooner
+	Command  string    `json:"command,omitempty"` // ends the wait sooner
 	// Remedy is what to do first, and breaks nothing. LastResort is what to do otherwise, with its cost.
 	Remedy     string `json:"remedy,omitempty"`
 	LastResort string `json:"lastResort,omitempty"`
@@ -65,11 +66,11 @@ func ForSilentReplica(name, why string) Wait {
 	}
 }
 
-// Prospect is what a server foresees of a rotation, apart from its consumers.
+// Prospect is a server's forecast of the rest of a rotation, apart from the waits for its consumers.
 type Prospect struct {
 	Phases      []string      // from the current one on
-	Later       []Wait        // of the phases after the current one
-	Step        time.Duration // of a phase in which nothing waits
+	Later       []Wait        // the waits of the phases after the current one
+	Step        time.Duration // the duration of a phase in which nothing waits
 	ReissueTime time.Duration // for agents that are told to renew at once
 	Polling     time.Duration // for programs that poll their files, unless the rotation is urgent; not part of Later
 }
@@ -79,16 +80,16 @@ const (
 	ByAgent  = "agent"   // its agent gives it roots at once, and a certificate at the next renewal
 	ByCalls  = "calls"   // it has no agent, so it needs one call to get either, and another to confirm that
 	AtOnce   = "at once" // it has just connected, left or got roots, so it probably follows or exits in seconds
-	ByExpiry = "expiry"  // it gets nothing more, and counts until its certificate expires
+	ByExpiry = "expiry"  // it gets nothing more, and is waited for until its certificate expires
 )
 
-// Course is what a ledger foresees of one consumer.
+// Course is a ledger's forecast of how and when one consumer gets past a gate.
 type Course struct {
-	Ends string // such as ByAgent; empty if it needs action
+	Ends string // how the wait ends, such as ByAgent; empty if the consumer needs action
 	// Renewals holds an agent's first and last scheduled renewal, or when it renewed, or a client's next call.
 	Renewals []time.Time
 	Interval time.Duration // between two renewals
 	Workload string        // its program and identity, if its agent has named them
-	Skip     Skip          // the one that suits it; empty if a skip is sure to break it
-	Remedy   string        // empty unless the ledger knows better than Ends does
+	Skip     Skip          // the skip to offer; empty if a skip is sure to break the consumer
+	Remedy   string        // empty unless the ledger has better advice than follows from Ends
 }

@@ -28,7 +28,7 @@ func serial(i int) []byte {
 	return append([]byte{1, 2, 3, 4}, sum[:16]...)
 }
 
-// Pair returns an intent and the certificate that follows it.
+// Pair returns the i-th pair of records: an intent, and the record of the certificate that follows it.
 func Pair(i int) (intent, issued audit.Record) {
 	type tbs struct {
 		Version int `asn1:"explicit,tag:0"`

@@ -19,15 +19,16 @@ import (
 // fact is what Log needs to know of an entry.
 type fact struct {
 	hash   tlog.Hash
-	hashed bool
+	hashed bool // false if the entry could not be cut from its bundle
 	event  audit.Event
 	serial string
-	// over the SPIFFE ID and the hash of the to-be-signed bytes: as the intent says, or of the certificate
+	// what is a hash over the hash of the to-be-signed bytes and the SPIFFE ID. An intent and its certificate must have
+	// the same.
 	what    [sha256.Size]byte
-	problem string // of the entry by itself
+	problem string // what is wrong with the entry, regardless of other entries
 }
 
-// factOf reads an entry.
+// factOf decodes an entry, and checks that its fields agree with its certificate.
 func factOf(data []byte) fact {
 	f := fact{hash: tlog.RecordHash(data), hashed: true}
 	e, err := issuelog.DecodeEntry(data)
@@ -103,6 +104,7 @@ func guessSerial(data []byte) string {
 // entries needs little memory. Keys and hashes are halves of SHA-256, for which finding a collision is impractical.
 type ledger map[[16]byte]standing
 
+// standing is the ledger's entry for one serial: the first half of its intent's fact.what, and its result so far.
 type standing struct {
 	what  [16]byte
 	state state
@@ -118,7 +120,7 @@ const (
 
 const noIntent = "no intent precedes it: it was signed without being logged, or the log was modified"
 
-// enter checks an entry against the earlier ones, and returns any problem.
+// enter checks an entry against the earlier ones, counts it in r, and returns any problem.
 func (l ledger) enter(f *fact, r *Report) (problem string) {
 	sum := sha256.Sum256([]byte(f.serial))
 	key := [16]byte(sum[:16])

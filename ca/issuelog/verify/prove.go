@@ -70,6 +70,7 @@ func (r *Reader) Search(ctx context.Context, q Query, each func(Found) error) er
 	})
 }
 
+// searchBundle returns the entries of bundle n that contain the text needle and match q.
 func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, err error) {
 	name := issuelog.BundlePath(n, r.width(n))
 	data, err := r.entries(n)
@@ -106,9 +107,9 @@ func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, 
 // IndexOf returns an index before which all entries are older than t, close to the first one that is not. Entries are
 // roughly in time order.
 //
-// Entries from a clock that was far behind only seem to be old. IndexOf therefore looks behind its result, at doubling
-// distances, and searches again if it finds a later entry. It can miss a run of later entries that is shorter than the
-// run of misdated ones after it, unless it is at the start of the log.
+// Entries from a clock that was far behind only seem to be old. IndexOf therefore also looks at bundles before its
+// result, at doubling distances, and searches again if it finds a later entry. It can miss a run of later entries that
+// is shorter than the run of misdated ones after it, unless it is at the start of the log.
 func (r *Reader) IndexOf(t time.Time) (int64, error) {
 	n, err := r.firstSince(t, r.bundles())
 	for probe, step := n-1, int64(1); err == nil && probe > 0; {
@@ -263,7 +264,7 @@ func (p *Proof) Check(publicKey string, certificate []byte) (*issuelog.Checkpoin
 	return c, all, matches(certificate, tbs)
 }
 
-// matches reports whether a certificate, if there is one, has to-be-signed bytes of the given hash.
+// matches returns an error unless der is nil, or its to-be-signed bytes have the SHA-256 hash want, in hex.
 func matches(der []byte, want string) error {
 	if der == nil {
 		return nil

@@ -11,6 +11,7 @@ import (
 // maxIntentDistance is how many entries may lie between a pruned intent and its result.
 const maxIntentDistance = 4 * issuelog.TileWidth
 
+// recordPruned counts the entries of a pruned bundle. The results that follow it closely may lack their intents.
 func (v *verifier) recordPruned(n int64) {
 	v.report.Pruned += int64(v.r.width(n))
 	v.orphansUntil = (n+1)*issuelog.TileWidth + maxIntentDistance

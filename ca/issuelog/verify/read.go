@@ -56,7 +56,8 @@ func OpenReader(dir, publicKey string) (*Reader, error) {
 	}
 }
 
-// readEdge reads what is not full, and reports whether all of it was there.
+// readEdge reads the checkpoint's partial tiles and bundle, and reports whether all were there. A running server
+// removes them when it signs the next checkpoint, in which case OpenReader starts again.
 func (r *Reader) readEdge() bool {
 	r.edge = map[string][]byte{}
 	size := r.Checkpoint.Size
@@ -78,6 +79,7 @@ func (r *Reader) readEdge() bool {
 	return complete
 }
 
+// read returns a file of the log, which may be compressed, or errMissing.
 func (r *Reader) read(name string) ([]byte, error) {
 	if data, ok := r.edge[name]; ok {
 		return data, nil
@@ -110,7 +112,8 @@ func (r *Reader) isPruned(is func(*issuelog.Pruned) bool) bool {
 	return r.pruned != nil && is(r.pruned.Load())
 }
 
-// readPrunable is read, but returns errPruned if the file is missing and the condition explains that.
+// readPrunable reads a file. If it is missing, and the condition on the record of pruning explains that, the error is
+// errPruned.
 func (r *Reader) readPrunable(name string, is func(*issuelog.Pruned) bool) ([]byte, error) {
 	data, err := r.read(name)
 	// A server may have pruned more since the record was read.
@@ -130,11 +133,12 @@ func (r *Reader) entries(n int64) ([]byte, error) {
 	return r.readPrunable(issuelog.BundlePath(n, r.width(n)), lacks)
 }
 
-// bundles returns the number of bundles, and width the number of entries in one of them.
+// bundles returns the number of bundles, including a partial one.
 func (r *Reader) bundles() int64 {
 	return (r.Checkpoint.Size + issuelog.TileWidth - 1) / issuelog.TileWidth
 }
 
+// width returns the number of entries in bundle n.
 func (r *Reader) width(n int64) int {
 	return int(min(issuelog.TileWidth, r.Checkpoint.Size-n*issuelog.TileWidth))
 }

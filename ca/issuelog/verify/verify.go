@@ -82,13 +82,13 @@ type verifier struct {
 	level1Name      string      // and its name
 }
 
-// difference is an entry whose hash is not the one in its tile.
+// difference is an entry whose hash is not the one in its tile, or that cannot be read.
 type difference struct {
 	index        int64
 	serial       string
 	bundle, tile string
-	problem      string // of the entry by itself
-	unread       bool   // it is not known: the tree of entries went on with the hash in the tile
+	problem      string // see fact.problem
+	unread       bool   // the entry cannot be read, so the tree of entries has the tile's hash
 }
 
 // Log verifies a whole log: the checkpoint's signature and root, every tile, consistency with an earlier checkpoint,
@@ -131,6 +131,7 @@ func Log(ctx context.Context, c Config) (*Report, error) {
 	return v.report, nil
 }
 
+// find adds a finding to the report, or only counts it beyond maxFindings.
 func (v *verifier) find(f Finding) {
 	if len(v.report.Findings) == maxFindings {
 		v.report.More++
@@ -195,35 +196,35 @@ func (v *verifier) take(n int64, b bundle) {
 	if b.pruned {
 		v.recordPruned(n)
 	}
-	var upperE, upperH []upper
+	var entryTiles, hashTiles []upper
 	for i := range v.r.width(n) {
 		index := n*issuelog.TileWidth + int64(i)
 		var f fact
-		known := i < len(b.facts) && b.facts[i].hashed
+		readable := i < len(b.facts) && b.facts[i].hashed
 		if i < len(b.facts) {
 			f = b.facts[i]
 		}
-		var h tlog.Hash
+		var tileHash tlog.Hash
 		switch {
 		case b.hashes != nil:
-			h = b.hashes[i]
-		case known:
-			h = f.hash
+			tileHash = b.hashes[i]
+		case readable:
+			tileHash = f.hash
 		}
-		if !known {
-			f.hash = h // go on with what the tile says
+		if !readable {
+			f.hash = tileHash // go on with what the tile says
 		}
-		if i < len(b.facts) && (!known || f.hash != h) {
-			v.differing = append(v.differing, difference{index, f.serial, b.file, b.tile, f.problem, !known})
+		if i < len(b.facts) && (!readable || f.hash != tileHash) {
+			v.differing = append(v.differing, difference{index, f.serial, b.file, b.tile, f.problem, !readable})
 		}
-		if known {
+		if readable {
 			v.judge(index, b.file, &f)
 		}
-		v.entries.Add(f.hash, collect(&upperE))
-		v.hashes.Add(h, collect(&upperH))
+		v.entries.Add(f.hash, collect(&entryTiles))
+		v.hashes.Add(tileHash, collect(&hashTiles))
 		v.recordEarlier()
 	}
-	v.checkUpper(upperE, upperH)
+	v.checkUpper(entryTiles, hashTiles)
 }
 
 // judge checks an entry against the earlier ones.
@@ -247,6 +248,7 @@ type upper struct {
 	hashes []tlog.Hash
 }
 
+// collect returns a callback that appends the full tiles above level 0 to a list.
 func collect(into *[]upper) issuelog.FullTile {
 	return func(level int, n int64, hashes []tlog.Hash) error {
 		if level > 0 {
@@ -256,7 +258,8 @@ func collect(into *[]upper) issuelog.FullTile {
 	}
 }
 
-// checkUpper compares tiles above level 0 with what both trees say that they hold.
+// checkUpper compares the stored tiles above level 0 with those that the two trees have computed. A hash that matches
+// either tree is accepted, because checkRoot reports the differences between the trees.
 func (v *verifier) checkUpper(entries, hashes []upper) {
 	for i, e := range entries {
 		name := issuelog.TilePath(e.level, e.n, len(e.hashes))
@@ -297,7 +300,8 @@ func (v *verifier) checkRoot() {
 	want := v.r.Checkpoint.Root
 	entriesRight := v.entries.Root() == want
 	hashesRight := v.hashes.Root() == want
-	others := v.report.Findings // may follow from these
+	// The differences are listed first, because the other findings may follow from them.
+	others := v.report.Findings
 	v.report.Findings = []Finding{}
 	for _, d := range v.differing {
 		f := Finding{File: d.bundle, Index: d.index, Serial: d.serial}
@@ -371,6 +375,7 @@ func (v *verifier) checkJournals() {
 	}
 }
 
+// pending returns the number of entries in a journal that the checkpoint does not cover.
 func (v *verifier) pending(path string) (pending int64, err error) {
 	f, err := infile.Open(path)
 	if errors.Is(err, os.ErrNotExist) {

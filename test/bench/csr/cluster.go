@@ -22,17 +22,22 @@ import (
 
 const clusterConfig = `{trustDomain: cluster.local, listen: "127.0.0.1:0", metrics: "127.0.0.1:0",
   addrFile: server.addr, serverNames: [localhost], state: {sqlite: state.db}, auditLog: audit.jsonl, issuanceLog: log,
-  clusters: [{name: Kubernetes, issuer: %q, audiences: [istio-ca], kubeconfig: %q}]}`
+  clusters: [{name: Kubernetes, issuer: %q, audiences: [istio-ca], kubeconfig: %q, nodeAgents: [default/agent]}]}`
 
 // runCluster compares Chancery with the floor and with istiod, on kept connections and on a new one for each call. The
-// tokens are those of pods in a real API server. Each of the two runs takes half of the duration.
+// tokens are those of pods in a real API server. Each of the two runs takes half of the duration. A third run sets the
+// batches of node agents beside istiod, which has no such call.
 func runCluster(ctx context.Context, w io.Writer, c config, dir string) error {
 	tools := cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools")))
 	api := parts.Must(apiserver.Launch(apiserver.Config{
 		Dir: filepath.Join(dir, "api"), APIServer: tools + "/kube-apiserver", Etcd: tools + "/etcd",
 	}))
 	defer api.Stop()
-	requests := parts.Must(newRequests(createPods(ctx, api, c.tokens), c.csrs))
+	pods := createPods(ctx, api, max(c.tokens, podsPerNode))
+	requests := parts.Must(newRequests(pods, c.csrs))
+	batches := newBatches(pods, func(n int) parts.Workload {
+		return parts.Must(createPod(ctx, api, fmt.Sprint("agent-", n), "agent", n))
+	})
 	keys := parts.Must(api.Client.RESTClient().Get().AbsPath("/openid/v1/jwks").DoRaw(ctx))
 	parts.Check(os.WriteFile(filepath.Join(dir, jwksFile), keys, 0o600))
 	floor := parts.Must(startFloor(ctx, dir, c.conns))
@@ -74,6 +79,21 @@ func runCluster(ctx context.Context, w io.Writer, c config, dir string) error {
 			l.profile(ctx, new(native), filepath.Join(c.profile, mode.name+"-native.pprof"))
 		}
 	}
+	batched := new(native)
+	batched.load = &load{requests: batches, callers: len(batches)}
+	return compareBatches(ctx, w, c.duration/4, &load{requests: requests, callers: c.callers, api: api}, batched, new(*istiod))
+}
+
+// compareBatches prints the rates and CPU times of certificates, not of calls.
+func compareBatches(ctx context.Context, w io.Writer, duration time.Duration, l *load, batched, istiod *target) error {
+	if err := errors.Join(l.alternate(ctx, duration, batched, istiod), l.err(), batched.load.err()); err != nil {
+		return err
+	}
+	for _, t := range []*target{batched, istiod} {
+		n := len(t.latencies) * cmp.Or(t.load, l).requests[0].certificates()
+		fmt.Fprintf(w, "batch server=%s rate=%.0f/s certificate=%dus\n", t.name,
+			float64(n)/t.elapsed.Seconds(), (t.cpu / time.Duration(n)).Microseconds())
+	}
 	return nil
 }
 
@@ -83,24 +103,27 @@ func createPods(ctx context.Context, api *apiserver.Server, n int) []parts.Workl
 	var g errgroup.Group
 	g.SetLimit(8)
 	for i := range all {
-		g.Go(func() error {
-			name := fmt.Sprint("app-", i)
-			p, err := api.CreatePod(ctx, apiserver.NewPod(name, name, fmt.Sprint("node-", i%10)))
-			if err != nil {
-				return err
-			}
-			all[i].ID = fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", parts.TrustDomain, p.Namespace, name)
-			all[i].Token, err = api.RequestToken(ctx, p.Namespace, name, authenticationv1.TokenRequestSpec{
-				Audiences: []string{parts.TokenAudience},
-				BoundObjectRef: &authenticationv1.BoundObjectReference{
-					APIVersion: "v1", Kind: "Pod", Name: p.Name, UID: p.UID,
-				},
-			})
+		g.Go(func() (err error) {
+			all[i], err = createPod(ctx, api, fmt.Sprint("app-", i), fmt.Sprint("app-", i), i/podsPerNode)
 			return err
 		})
 	}
 	parts.Check(g.Wait())
 	return all
+}
+
+func createPod(ctx context.Context, api *apiserver.Server, name, account string, node int) (w parts.Workload, _ error) {
+	p, err := api.CreatePod(ctx, apiserver.NewPod(name, account, fmt.Sprint("node-", node)))
+	if err != nil {
+		return w, err
+	}
+	w.ID = fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", parts.TrustDomain, p.Namespace, account)
+	w.PodUID = string(p.UID)
+	w.Token, err = api.RequestToken(ctx, p.Namespace, account, authenticationv1.TokenRequestSpec{
+		Audiences:      []string{parts.TokenAudience},
+		BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: p.Name, UID: p.UID},
+	})
+	return w, err
 }
 
 // profile writes a CPU profile of a server under load.

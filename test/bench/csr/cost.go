@@ -59,7 +59,7 @@ func runCost(ctx context.Context, w io.Writer, c config, dir string) error {
 		pods[i] = cluster.add(fmt.Sprintf("app-%d-5d9c7b6f4-x2x7k", i), fmt.Sprint("app-", i), i/podsPerNode)
 	}
 	single := parts.Must(newRequests(pods, c.csrs))
-	batches := newBatches(cluster, pods)
+	batches := newBatches(pods, func(n int) parts.Workload { return cluster.add(fmt.Sprint("agent-", n), "agent", n) })
 	defer cluster.serve(kubeconfig)()
 	text := fmt.Appendf(nil, parts.ServerConfig+costConfig, "sqlite: state.db", keys, kubeconfig)
 	binaries := append([]string{parts.Must(parts.Binary(ctx, dir))}, c.others...)
@@ -180,10 +180,9 @@ func ownCPU() time.Duration {
 }
 
 // newBatches adds an agent's pod on each full node, and returns the calls in which they renew their pods' SVIDs.
-func newBatches(cluster *staticCluster, pods []parts.Workload) (batches []request) {
+func newBatches(pods []parts.Workload, addAgent func(node int) parts.Workload) (batches []request) {
 	for ; len(pods) >= podsPerNode; pods = pods[podsPerNode:] {
-		n := len(batches)
-		agent := cluster.add(fmt.Sprint("agent-", n), "agent", n)
+		agent := addAgent(len(batches))
 		b := request{
 			metadata: metadata.Pairs("authorization", "Bearer "+agent.Token, "clusterid", parts.ClusterName),
 			native:   &chanceryv1.IssueRequest{Agent: []byte(rand.Text())[:evidence.AgentID]},

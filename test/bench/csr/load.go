@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/pem"
@@ -40,7 +41,7 @@ type load struct {
 func (l *load) alternate(ctx context.Context, duration time.Duration, all ...*target) error {
 	slice := duration / time.Duration(rounds*len(all))
 	for _, t := range all {
-		if _, err := l.slice(ctx, slice, t); err != nil {
+		if _, err := cmp.Or(t.load, l).slice(ctx, slice, t); err != nil {
 			return err
 		}
 	}
@@ -54,7 +55,7 @@ func (l *load) alternate(ctx context.Context, duration time.Duration, all ...*ta
 			return err
 		}
 		ownBefore, apiBefore := l.othersCPU()
-		result, err := l.slice(ctx, slice, t)
+		result, err := cmp.Or(t.load, l).slice(ctx, slice, t)
 		if err != nil {
 			return err
 		}

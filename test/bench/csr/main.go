@@ -24,7 +24,7 @@
 //	go run ./test/bench/csr                 # builds cmd/chancery, or takes CHANCERY_BIN
 //	go run ./test/bench/csr -floor-only     # the floor alone
 //	go run ./test/bench/csr -two-servers    # two servers on one PostgreSQL against one of them
-//	go run ./test/bench/csr -cluster        # a real API server; also istiod, the native API and new connections
+//	go run ./test/bench/csr -cluster        # a real API server; also istiod, the native API, batches and new connections
 //	go run ./test/bench/csr -cost           # CPU time for a certificate, against the cryptography alone
 //
 // With -cost, a server with both logs answers the Istio API on kept connections, and another one the batches of node

@@ -29,6 +29,7 @@ addrFile: agent.addr
 
 // target is a running server with the connections to it and what was measured.
 type target struct {
+	load    *load // replaces the common one in alternate; may be nil
 	name    string
 	process *parts.Process
 	second  *parts.Process // where two servers share the load; else nil

@@ -116,11 +116,11 @@ func (d *Distributor) siblingProblems() (out []health.Finding) {
 	now := time.Now()
 	s := d.selection()
 	for _, l := range s.Lost {
-		id := "sibling.lost"
 		if len(s.CRLs) > 0 && !l.Expired {
-			id = "sibling.rejected"
+			addProblem("sibling.rejected", "sibling "+l.Name, "has no usable CRLs: "+l.Why)
+		} else {
+			addProblem("sibling.lost", "sibling "+l.Name, "has no usable CRLs: "+l.Why)
 		}
-		addProblem(id, "sibling "+l.Name, "has no usable CRLs: "+l.Why)
 	}
 	out = append(out, health.List("crl.file", health.CriticalIf(s.FileUnenforced()), "ca-crl.pem",
 		"is not fully in effect", s.FileProblems()...)...)

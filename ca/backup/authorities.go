@@ -20,8 +20,8 @@ import (
 // they are from before a recovery, or restoring them would undo a part of a rotation for a compromised key. A taint
 // alone is not enough, because a tainted root is trusted, and a tainted issuer signs, until they are replaced.
 func takeCompromised(p *pair) {
-	revives := revived(p.s, p.theirs)
-	if p.reversed || p.stolen || (len(revives) == 0 && !p.recovered) {
+	reused := revived(p.s, p.theirs)
+	if p.reversed || p.stolen || (len(reused) == 0 && !p.recovered) {
 		return
 	}
 	own := *p.s
@@ -34,8 +34,8 @@ func takeCompromised(p *pair) {
 		return
 	}
 	uses := fmt.Sprintf("the backup uses keys from before the theft that %s has recovered from", p.other.Name)
-	if len(revives) > 0 {
-		uses = fmt.Sprintf("the backup uses %s %s, which %s has tainted", revives[0].Kind, revives[0].ID, p.other.Name)
+	if len(reused) > 0 {
+		uses = fmt.Sprintf("the backup uses %s %s, which %s has tainted", reused[0].Kind, reused[0].ID, p.other.Name)
 		if also := revived(p.theirs, &own); len(also) > 0 {
 			p.err = fmt.Errorf("%s, and that state uses %s %s, which the backup has tainted; restore a backup that "+
 				"has neither", uses, also[0].Kind, also[0].ID)
@@ -62,7 +62,7 @@ func takeCompromised(p *pair) {
 			r.keep(&reverse)
 		}
 	}
-	for _, a := range revives {
+	for _, a := range reused {
 		p.keep("the taint of %s %s, set at %s", a.Kind, a.ID, text.Time(*tainted[a.TaintKey()]))
 	}
 	p.keep("the roots, issuers, JWT keys and rotations of %s, because those of the backup are compromised",

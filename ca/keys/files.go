@@ -73,7 +73,7 @@ func (f *Files) passphrase() (string, error) {
 	return p, err
 }
 
-// Generate implements Store.
+// Generate creates a key, writes it encrypted to a file, and returns a reference of the form file:KEY-ID.
 func (f *Files) Generate(_ context.Context, kt ca.KeyType) (string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -131,7 +131,7 @@ func (f *Files) write(name string, data []byte) error {
 	return durable.Replace(filepath.Join(f.config.Dir, name), data, 0o600)
 }
 
-// Open implements Store.
+// Open returns a signer for a key. It decrypts the key's file only on the first call.
 func (f *Files) Open(_ context.Context, ref string) (crypto.Signer, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -152,6 +152,7 @@ func (f *Files) Open(_ context.Context, ref string) (crypto.Signer, error) {
 	return signer{key, f.usable}, nil
 }
 
+// read decrypts a key's file, and checks that it holds the key with this ID.
 func (f *Files) read(id string) (crypto.Signer, error) {
 	path := filepath.Join(f.config.Dir, id+".age")
 	file, err := infile.Open(path)
@@ -188,7 +189,7 @@ func (f *Files) read(id string) (crypto.Signer, error) {
 	return key, nil
 }
 
-// Delete implements Store.
+// Delete removes a key's file. A missing file is no error.
 func (f *Files) Delete(_ context.Context, ref string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

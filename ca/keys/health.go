@@ -49,7 +49,7 @@ type Health struct {
 	keys map[string]*verdict
 }
 
-// verdict is a key's health.
+// verdict is the state of one key's checks. Health.mu guards it.
 type verdict struct {
 	running time.Time // when the check that is under way began; zero if none is
 	checked time.Time // when the last check ended; zero before
@@ -83,7 +83,7 @@ func (h *Health) Err(name string) error {
 	return nil
 }
 
-// Verdict is a key's health.
+// Verdict is a snapshot of a key's health.
 type Verdict struct {
 	Name    string
 	Checked time.Time     // when the last check ended; zero before the first
@@ -121,6 +121,7 @@ func (h *Health) Run(ctx context.Context) error {
 	})
 }
 
+// wait returns the time until the next round, which is short while a key fails or a check is running.
 func (h *Health) wait() time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -160,6 +161,7 @@ func (h *Health) round(ctx context.Context) {
 	}
 }
 
+// check opens a key, signs with it, and records the result in v. It runs in its own goroutine.
 func (h *Health) check(ctx context.Context, k Watched, v *verdict) {
 	began := time.Now()
 	key, err := k.Open(ctx)

@@ -45,7 +45,7 @@ var (
 // signer wraps an in-memory key so that it cannot be encoded or extracted. Closing its store disables it.
 type signer struct {
 	key  crypto.Signer
-	open func() error
+	open func() error // returns an error once the store is closed
 }
 
 // Hide returns a signer for an in-memory key that works while usable returns nil and never exposes the key. It is for
@@ -124,6 +124,7 @@ func ReadSecret(what, path string) (string, error) {
 	return singleLine(what, path, infile.Text(data))
 }
 
+// singleLine strips the line ending from a secret, and rejects one that is empty or has several lines.
 func singleLine(what, path, text string) (string, error) {
 	secret := strings.TrimRight(text, "\r\n")
 	if secret == "" || strings.ContainsAny(secret, "\r\n") {
@@ -159,7 +160,8 @@ func readPrivate(what, path string) ([]byte, error) {
 	return data, nil
 }
 
-// DropUnneeded deletes keys that are no longer needed. A failure is logged and leaves the key unused in the store.
+// DropUnneeded deletes the keys whose references are in have and not in needed. A failure is logged and leaves the key
+// unused in the store.
 func DropUnneeded(ctx context.Context, s Store, have, needed map[string]bool, logger *slog.Logger) {
 	for ref := range have {
 		if needed[ref] {

@@ -21,8 +21,8 @@ type CRL struct {
 	IssuerName, IssuerSKI []byte
 	IssuerNotAfter        time.Time
 
-	Number  *big.Int // as asked for
-	Entries int      // how many
+	Number  *big.Int // the requested CRL number
+	Entries int      // the requested number of entries
 }
 
 // Run returns the first rule that the CRL breaks.
@@ -63,6 +63,7 @@ func (l *CRL) Run() error {
 		case e.RevocationTime.After(l.Now): // thisUpdate itself may be backdated
 			return fail("crl_entry", "RFC 5280 5.3", "entry %d: revoked at %s, in the future", n,
 				text.Time(e.RevocationTime))
+		// Code 7 is unassigned, and 8 (removeFromCRL) is only for delta CRLs.
 		case e.ReasonCode < 0 || e.ReasonCode > 10 || e.ReasonCode == 7 || e.ReasonCode == 8:
 			return fail("crl_entry", "RFC 5280 5.3.1", "entry %d: reason %d is invalid in a full CRL", n, e.ReasonCode)
 		}

@@ -40,7 +40,7 @@ type Subject struct {
 	IssuerName, IssuerSKI []byte
 	IssuerAlgorithm       []byte    // DER, with which it signs
 	IssuerNotAfter        time.Time // the earliest expiry in its chain
-	IssuerPathLen         int       // below 0: no bound
+	IssuerPathLen         int       // negative for no limit
 
 	// As asked for.
 	RequestedID                string            // the URI: of a workload, or of the trust domain
@@ -49,7 +49,7 @@ type Subject struct {
 	RequestedFirstDNS          string            // the DNS identity, which must be the first SAN; empty for none
 	RequestedDNSNames          []string          // the other DNS names; nil checks only their number
 	RequestedCommonName        string            // of a leaf, which has no other subject; empty for none
-	Existing                   *x509.Certificate // that this one is a cross-certificate of; nil for others
+	Existing                   *x509.Certificate // the certificate that is cross-signed; otherwise nil
 }
 
 // Lints holds every MUST on the contents of a certificate in X509-SVID sections 2 to 4, the rules of RFC 5280 that
@@ -174,7 +174,7 @@ var Lints = []Lint{
 	{"path_length", "RFC 5280 4.2.1.9", func(s *Subject) error {
 		most := s.IssuerPathLen
 		switch {
-		case !s.CA || most < 0 || bytes.Equal(s.SKI, s.IssuerSKI):
+		case !s.CA || most < 0 || bytes.Equal(s.SKI, s.IssuerSKI): // a leaf, no limit, or self-signed
 			return nil
 		case most == 0:
 			return errors.New("the issuer's path length is 0: it may sign leaves only")
@@ -233,7 +233,8 @@ var Lints = []Lint{
 	}},
 }
 
-// hasOnlyCommonName reports whether a name in DER consists of a common name, or is empty if that is.
+// hasOnlyCommonName reports whether a name in DER consists of just the given common name. If commonName is empty, the
+// name must be empty.
 func hasOnlyCommonName(der []byte, commonName string) bool {
 	if commonName == "" {
 		return bytes.Equal(der, tbs.EmptyName)

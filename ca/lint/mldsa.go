@@ -14,6 +14,7 @@ import (
 // mldsaArc is the OID 2.16.840.1.101.3.4.3 in DER. One more octet selects the parameter set.
 var mldsaArc = []byte{0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x03}
 
+// mldsaKeySizes holds the size of a public key, by the last octet of its OID.
 var mldsaKeySizes = map[string]int{
 	"\x11": mldsa.MLDSA44PublicKeySize, "\x12": mldsa.MLDSA65PublicKeySize, "\x13": mldsa.MLDSA87PublicKeySize,
 }

@@ -121,7 +121,8 @@ func (c *Contents) readExtension(list *cryptobyte.String) error {
 		!entry.ReadASN1((*cryptobyte.String)(&e.OID), cbasn1.OBJECT_IDENTIFIER) {
 		return fmt.Errorf("extension %d does not parse", n)
 	}
-	// DER leaves FALSE out. It is read all the same, for the lints to say what is wrong with it.
+	// DER omits a critical flag that is FALSE. An explicit FALSE is still read, so that the lints can say what is
+	// wrong.
 	if entry.PeekASN1Tag(cbasn1.BOOLEAN) && !entry.ReadASN1Boolean(&e.Critical) {
 		return fmt.Errorf("extension %d does not parse", n)
 	}

@@ -47,7 +47,7 @@ func lintCertificate(der []byte) error {
 	return zlintFindings(zlint.LintCertificateEx(cert, registry))
 }
 
-// ZlintCRL does the same for a CRL.
+// ZlintCRL returns an error that names each RFC lint that a CRL in DER fails or is warned of.
 func ZlintCRL(der []byte) error {
 	registry, err := rfcLints()
 	if err != nil {

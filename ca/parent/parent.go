@@ -34,7 +34,8 @@ func Request(td trust.Domain, key crypto.Signer) ([]byte, error) {
 	return request(td, key, caForLeaves)
 }
 
-// RequestIntermediate is Request for an issuer that also signs those of downstream clusters.
+// RequestIntermediate returns a request that asks for a path length of 1, for an issuer that also signs the issuers of
+// downstream clusters.
 func RequestIntermediate(td trust.Domain, key crypto.Signer) ([]byte, error) {
 	return request(td, key, caForIssuers)
 }

@@ -35,6 +35,7 @@ func Create(key crypto.Signer, uri string) ([]byte, error) {
 	return tbs.Assemble(info, algorithm.ID, signature)
 }
 
+// element returns a DER element with a tag, whose content is the concatenation of contents.
 func element(tag cbasn1.Tag, contents ...[]byte) []byte {
 	var b cryptobyte.Builder
 	b.AddASN1(tag, func(b *cryptobyte.Builder) {

@@ -115,6 +115,7 @@ func (r *Request) readInfo(message cryptobyte.String) error {
 	return r.readAttributes(attributes)
 }
 
+// parseKey parses a SubjectPublicKeyInfo, with a fast path for P-256.
 func parseKey(spki []byte) (crypto.PublicKey, error) {
 	if point, ok := bytes.CutPrefix(spki, tbs.P256Prefix); ok {
 		return ecdsa.ParseUncompressedPublicKey(elliptic.P256(), point)
@@ -223,6 +224,7 @@ var algorithms = map[string]x509.SignatureAlgorithm{
 	mldsaWith(19):                  x509.MLDSA87,
 }
 
+// mldsaWith, ecdsaWith and rsaWith return an AlgorithmIdentifier in DER, given the last arc of its OID.
 func mldsaWith(last byte) string {
 	return "\x30\x0b\x06\x09\x60\x86\x48\x01\x65\x03\x04\x03" + string(rune(last))
 }

@@ -161,9 +161,9 @@ func certificatesIn(data []byte) ([]*x509.Certificate, error) {
 	return trust.ParseCertificates(kept)
 }
 
-// arrange keeps one certificate for each root, finds the path to each, and selects that to the nearest. Intermediates
-// and cross-certificates in the root file count as part of the chain, so that leaves also verify for peers that have
-// only the root.
+// arrange sets Roots, Chain and Cross from the certificates in the files. It keeps one certificate for each root, finds
+// the issuer's path to each root, and selects the path to the nearest. Intermediates and cross-certificates in the root
+// file count as part of the chain, so that leaves also verify for peers that have only the root.
 func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 	if s.RootsImplied {
 		roots = pki.SelfSignedOf(chain)
@@ -176,6 +176,7 @@ func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 			chain = append(chain, r)
 		case i < 0:
 			s.Roots = append(s.Roots, r)
+		// of two certificates of one root, keep the later valid one
 		case pki.Renews(r, s.Roots[i], now) || now.Before(s.Roots[i].NotBefore):
 			s.Roots[i] = r
 		}
@@ -185,7 +186,8 @@ func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 	}
 	s.paths = map[string]rootPath{}
 	for i, r := range s.Roots {
-		if pki.Twins(r, chain[0]) && pki.HasID(s.Roots, pki.KeyID(chain[0])) { // the root that signs is not under its twin
+		// A root that issues directly is not under its twin, which has the same key and another key identifier.
+		if pki.Twins(r, chain[0]) && pki.HasID(s.Roots, pki.KeyID(chain[0])) {
 			continue
 		}
 		if path, err := pki.Verify(chain, s.Roots[i:i+1], pki.Names{}, now); err == nil {
@@ -217,7 +219,8 @@ func NewPoller(dir string, l Layout, logger *slog.Logger) *task.Poller[*Set] {
 	}
 }
 
-// equal also compares the certificates, because the same files give another set once a renewed one becomes valid.
+// equal reports whether two sets have the same files. It also compares the selected certificates, because the same
+// files give another set once a renewed one becomes valid.
 func (s *Set) equal(o *Set) bool {
 	same := func(a, b []*x509.Certificate) bool { return slices.EqualFunc(a, b, (*x509.Certificate).Equal) }
 	return s.digest == o.digest && same(s.Served(), o.Served()) && same(s.Roots, o.Roots)

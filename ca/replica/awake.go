@@ -28,10 +28,11 @@ func (h *Replica) keepPulse(ctx context.Context) {
 	task.Loop{Every: pulseEvery}.Run(ctx, task.Do(func() { h.pulse(time.Now()) }))
 }
 
+// pulse records that the process runs now. A gap of more than doze since the last pulse means that it was suspended.
 func (h *Replica) pulse(now time.Time) {
 	at := now.UnixNano()
 	if last := h.lastRun.Load(); last != 0 && at-last > int64(doze) {
-		h.woke.Store(at) // before beat, so that awake cannot succeed in between
+		h.woke.Store(at) // before lastRun, so that awake cannot succeed in between
 		h.config.Logger.Warn("this process was suspended; signing is paused until it has checked the store",
 			"since", time.Unix(0, last).UTC())
 		h.Wake()
@@ -39,8 +40,8 @@ func (h *Replica) pulse(now time.Time) {
 	h.lastRun.Store(at)
 }
 
-// clearSuspension clears a suspension once the store has been queried after it, whatever the result, or once the clock
-// was set back to before it.
+// clearSuspension lets signing resume if a store call that started at begun came after the suspension, whatever its
+// result. It also does so if the clock was set back to before the process resumed.
 func (h *Replica) clearSuspension(begun time.Time) {
 	if woke := h.woke.Load(); woke != 0 && (begun.UnixNano() >= woke || time.Now().UnixNano() < woke) {
 		h.woke.CompareAndSwap(woke, 0)

@@ -45,7 +45,7 @@ func (h *Replica) Confirm(ctx context.Context) error {
 	return h.reload(ctx)
 }
 
-// prepare calls the follower, if there is one.
+// prepare has the follower, if there is one, load its state for a document.
 func (h *Replica) prepare(ctx context.Context, d *document.Document) (adopt func(), err error) {
 	if h.follower == nil {
 		return func() {}, nil
@@ -56,9 +56,11 @@ func (h *Replica) prepare(ctx context.Context, d *document.Document) (adopt func
 // errOutpaced means that other replicas changed the state faster than this one could read it.
 var errOutpaced = errors.New("the state changed during every attempt to read it")
 
-// reload adopts the stored document if it is newer. Caller holds the lock or has exclusive access.
+// reload adopts the stored document if it is newer. Caller holds the lock or has exclusive access. The follower's state
+// may already belong to a later document than the one just read. After such a mismatch, reload reads the store again,
+// and fails only if the version is still the same.
 func (h *Replica) reload(ctx context.Context) error {
-	var mismatch error // of the follower's state with the version tried
+	var mismatch error // between the follower's state and version tried
 	var tried uint64
 	for n := 0; ; n++ {
 		begun := time.Now()
@@ -66,7 +68,7 @@ func (h *Replica) reload(ctx context.Context) error {
 		data, version, err := h.config.Store.Load(timed)
 		cancel()
 		var next *document.Document
-		answered := err == nil
+		answered := err == nil // if so, an error is a rejected document and not an outage
 		switch {
 		case !answered:
 		case mismatch != nil && version == tried:

@@ -25,7 +25,8 @@ func (h *Replica) Forget(ctx context.Context, actor, name string) error {
 	return h.Change(ctx, func(next *document.Document) error { return forget(next, name) })
 }
 
-// Forget is like Replica.Forget, for use without a running server. It can forget any replica.
+// Forget writes the actor to the audit log and declares a replica dead, without a running server. It can forget any
+// replica.
 func Forget(ctx context.Context, st store.Store, s *keys.Sealer, log *audit.Log, actor, name string) error {
 	if err := auditForget(ctx, log, actor, name); err != nil {
 		return err
@@ -50,6 +51,7 @@ func forget(next *document.Document, name string) error {
 // it.
 func (h *Replica) DropDead(ctx context.Context, now time.Time) {
 	doc := h.Document()
+	// A trial on a copy avoids a write if there is nothing to remove.
 	if probe := (&document.Document{Logs: doc.Logs}); len(probe.DropDead(now)) == 0 &&
 		len(probe.Logs) == len(doc.Logs) {
 		return

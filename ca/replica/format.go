@@ -30,8 +30,8 @@ var ErrOldReplica = errors.New("they cannot run together")
 // formatGate takes one change through the checks for a higher stored format, in all its attempts.
 type formatGate struct {
 	config  Config
-	atStart bool
-	audited string
+	atStart bool   // the change is made while the replica opens
+	audited string // the detail of the last audit record, so that a retry does not repeat it
 }
 
 // pass checks the other replicas and writes the audit record, if storing next raises the stored format.
@@ -111,8 +111,8 @@ func (c Config) checkReplicas(ctx context.Context, d *document.Document, format 
 	return err
 }
 
-// statusOfOthers reads the status record of each other live replica from the store. That of a replica without one has
-// only its name.
+// statusOfOthers reads the status record of each other live replica from the store. For a replica without a record, it
+// returns one that has only the name.
 func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (others []statusrecord.Record, err error) {
 	own := d.Own(c.Name, c.Issuance.Key) // a host that was renamed has an entry with another name
 	for _, l := range d.Live() {
@@ -123,7 +123,8 @@ func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (other
 	if len(others) == 0 {
 		return nil, nil
 	}
-	for line := range d.Domains { // an offline command names none, and a record opens only under its own
+	// A record opens only under its own trust domain, and an offline command names none, so each is tried.
+	for line := range d.Domains {
 		td, _ := trust.ParseDomain(line)
 		records := statusrecord.Open(statusrecord.Config{
 			Store: c.Store, Sealer: c.Sealer, Domain: td, Replica: c.Name, Logger: slog.New(slog.DiscardHandler),

@@ -19,7 +19,7 @@ import (
 
 // High-water marks detect a rollback of the store. Each replica keeps one in a file, and agents carry an opaque one
 // from server to server. The file is written before the document lists the replica, so a missing file is always an
-// error. It has version 0 until the replica first serves.
+// error. The mark has version 0 until the replica first serves.
 
 // Mark is the highest document version seen.
 type Mark struct {
@@ -38,14 +38,15 @@ type markFile struct {
 
 const maxMarkFile = 64 << 10
 
+// text returns the input of the file's MAC.
 func (m *markFile) text() []byte {
 	return fmt.Appendf(nil, "chancery mark file v1\n%s\n%d\n%s\n", m.TrustDomain, m.Version, m.Hash)
 }
 
 // ReadHighWaterMark reads a mark. It returns fs.ErrNotExist if there is none.
 //
-// The mark of a document may name another trust domain, because its hash identifies the CA. A start with a wrong
-// trustDomain may have left such a mark.
+// A mark above version 0 is accepted even if it names another trust domain, because its hash identifies the CA. A start
+// with a wrong trustDomain may have left such a mark.
 func ReadHighWaterMark(path string, td trust.Domain, s *keys.Sealer) (Mark, error) {
 	m, err := readMark(path, td, s)
 	if err != nil {
@@ -117,7 +118,8 @@ func WriteHighWaterMark(path string, td trust.Domain, s *keys.Sealer, m Mark) er
 	return nil
 }
 
-// checkMark checks the document loaded at startup against the mark.
+// checkMark returns an error if the document loaded at startup is older than the mark, or from another history.
+// Otherwise it sets marked and first.
 func (h *Replica) checkMark(d *document.Document, data []byte) error {
 	c := h.config
 	if c.MarkFile == "" {
@@ -125,6 +127,8 @@ func (h *Replica) checkMark(d *document.Document, data []byte) error {
 	}
 	m, err := readMark(c.MarkFile, c.Domain, c.Sealer)
 	misnamed := err == nil && m.TrustDomain != c.Domain.String()
+	// A mark with another trust domain's name is accepted only if the document is, or may descend from, the marked
+	// version.
 	hasMarked := func() bool {
 		return d.Follows(m.Version, m.Hash) || (d.Version == m.Version && document.Hash(data) == m.Hash)
 	}
@@ -142,14 +146,14 @@ func (h *Replica) checkMark(d *document.Document, data []byte) error {
 				"remove the file and run `chancery replica forget %s` so that this replica registers again",
 			err, c.Name)
 	}
-	const has = "the store has %s, but this replica has seen version %d, according to %s"
+	const format = "the store has %s, but this replica has seen version %d, according to %s"
 	switch {
 	case d.Version < m.Version:
-		return rolledBack(has, fmt.Sprintf("version %d", d.Version), m.Version, c.MarkFile)
+		return rolledBack(format, fmt.Sprintf("version %d", d.Version), m.Version, c.MarkFile)
 	case d.Version == m.Version && document.Hash(data) != m.Hash:
-		return rolledBack(has, fmt.Sprintf("a different version %d", d.Version), m.Version, c.MarkFile)
+		return rolledBack(format, fmt.Sprintf("a different version %d", d.Version), m.Version, c.MarkFile)
 	case m.Version > 0 && d.Version > m.Version && !d.Follows(m.Version, m.Hash):
-		return rolledBack(has, fmt.Sprintf("a version %d from a different history", d.Version), m.Version, c.MarkFile)
+		return rolledBack(format, fmt.Sprintf("a version %d from a different history", d.Version), m.Version, c.MarkFile)
 	}
 	if !misnamed { // otherwise putMark corrects the name
 		h.marked = m.Version
@@ -158,7 +162,9 @@ func (h *Replica) checkMark(d *document.Document, data []byte) error {
 	return nil
 }
 
-// mayLackMark returns an error if there should be a mark: once the document lists a replica, it has seen that document.
+// mayLackMark returns an error unless a missing mark file is harmless. It is for a replica that is new or was
+// forgotten, and for the unnamed entry of a document that no server has registered in. Any other listed replica has
+// written a mark.
 func (h *Replica) mayLackMark(d *document.Document) error {
 	c := h.config
 	own := d.Own(c.Name, c.Issuance.Key)
@@ -211,7 +217,7 @@ func (h *Replica) Serve(ctx context.Context) error {
 type reportedVersions struct {
 	version uint64
 	tainted uint64    // version that tainted an authority
-	since   time.Time // since when this replica is behind without progress
+	since   time.Time // since when this replica is behind without progress; see caughtUp
 }
 
 // behindFor is how long a replica whose store answers may lack a version that an agent has seen. A healthy store
@@ -256,21 +262,21 @@ func (h *Replica) CheckHighWaterMark(version, tainted uint64, mac []byte) error 
 	for {
 		have := h.Document().Version
 		old := h.reportedVersions.Load()
-		was := reportedVersions{}
+		known := reportedVersions{}
 		if old != nil {
-			was = *old
+			known = *old
 		}
-		if version <= max(have, was.version) && tainted <= max(have, was.tainted) {
+		if version <= max(have, known.version) && tainted <= max(have, known.tainted) {
 			return nil
 		}
-		now := &reportedVersions{max(version, was.version), max(tainted, was.tainted), time.Now()}
-		if was.version > have {
-			now.since = was.since
+		updated := &reportedVersions{max(version, known.version), max(tainted, known.tainted), time.Now()}
+		if known.version > have {
+			updated.since = known.since
 		}
-		if !h.reportedVersions.CompareAndSwap(old, now) {
+		if !h.reportedVersions.CompareAndSwap(old, updated) {
 			continue
 		}
-		if tainted > max(have, was.tainted) {
+		if tainted > max(have, known.tainted) {
 			h.config.Logger.Error(
 				"an agent reports that an authority was tainted; signing is paused until this server has loaded that "+
 					"document version", "version", have, "tainted", tainted)
@@ -283,9 +289,11 @@ func (h *Replica) CheckHighWaterMark(version, tainted uint64, mac []byte) error 
 // ErrTainted means that another replica tainted an authority in a document version that this one has not loaded.
 var ErrTainted = errors.New("an authority was tainted, and this server does not know yet which one")
 
-// MaySign returns an error while this replica lacks a document version with a reported taint, because its own issuer
-// may be the tainted one, and while it cannot load any other version that an agent has seen, which may have revoked
-// the caller. It also fails after a suspension, until the store has been checked.
+// MaySign returns an error while this replica must not sign:
+//
+//   - Its clock is wrong, or it was suspended and has not checked the store since.
+//   - An agent has reported a taint in a document version that it lacks. Its own issuer may be the tainted one.
+//   - It cannot load another version that an agent has seen. That version may have revoked the caller.
 func (h *Replica) MaySign() error {
 	if err := h.awake(time.Now()); err != nil {
 		return err
@@ -303,10 +311,11 @@ func (h *Replica) MaySign() error {
 	return h.behind(time.Now())
 }
 
-// caughtUp gives a replica that makes progress more time to load the rest.
+// caughtUp restarts the period behindFor when the replica adopts a document that is still older than the reported
+// version.
 func (h *Replica) caughtUp() {
-	if was := h.reportedVersions.Load(); was != nil && was.version > h.Document().Version {
-		h.reportedVersions.CompareAndSwap(was, &reportedVersions{was.version, was.tainted, time.Now()})
+	if reported := h.reportedVersions.Load(); reported != nil && reported.version > h.Document().Version {
+		h.reportedVersions.CompareAndSwap(reported, &reportedVersions{reported.version, reported.tainted, time.Now()})
 	}
 }
 

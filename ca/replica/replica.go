@@ -76,9 +76,9 @@ type Replica struct {
 	snapshot         atomic.Pointer[document.Document]
 	fresh            atomic.Pointer[freshness]
 	reportedVersions atomic.Pointer[reportedVersions]
-	stamp            atomic.Pointer[stamp] // see Mark
+	stamp            atomic.Pointer[stamp] // the cached result of HighWaterMark
 	lease            atomic.Pointer[lease]
-	holder           atomic.Value // see LeaseHolder
+	holder           atomic.Value // name of the replica with the lease; see LeaseHolder
 	logID            atomic.Uint32
 	size             atomic.Int64  // of data
 	lastRun          atomic.Int64  // when this process last ran, in Unix nanoseconds
@@ -101,9 +101,10 @@ type Replica struct {
 	marked uint64 // version that the mark has
 	first  bool   // see First; not changed after Open
 	opened bool   // Open has returned
-	unused bool   // no process of this replica has served yet, so the mark stays at version 0
-	take   func(context.Context, *document.Document)
-	wrote  func(ctx context.Context, before, after *document.Document)
+	// no process of this replica has served yet, so the mark stays at version 0
+	unused bool
+	take   func(context.Context, *document.Document)                   // see OnTake
+	wrote  func(ctx context.Context, before, after *document.Document) // see OnWrite
 
 	follower Follower // see Attach
 }
@@ -191,6 +192,7 @@ func (h *Replica) Document() *document.Document { return h.snapshot.Load() }
 // Size returns the document's size in the store and its limit, in bytes. It does not call the store.
 func (h *Replica) Size() (used, limit int64) {
 	if packing, ok := h.config.Store.(interface{ PackedSize() (used, limit int64) }); ok {
+		// Of the packed and the plain size, report the one that is closer to its limit.
 		if used, limit = packing.PackedSize(); used*store.MaxDocument > h.size.Load()*limit {
 			return used, limit
 		}
@@ -286,7 +288,8 @@ func (h *Replica) Change(ctx context.Context, f func(next *document.Document) er
 	return h.change(ctx, false, f)
 }
 
-// ChangeQuietly is Change for bookkeeping. It does not signal Changed, and ErrUnchanged succeeds without the store.
+// ChangeQuietly stores a change that is only bookkeeping. Unlike Change, it does not signal Changed, and ErrUnchanged
+// succeeds without the store.
 func (h *Replica) ChangeQuietly(ctx context.Context, f func(next *document.Document) error) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
@@ -307,7 +310,8 @@ func (h *Replica) acquire(ctx context.Context) error {
 
 func (h *Replica) release() { <-h.lock }
 
-// change is Change for a caller that holds the lock or has exclusive access.
+// change applies f and stores the result, with retries after a conflict. If f fails or changes nothing, change reloads
+// the document, because f may have judged an outdated one. The caller holds the lock or has exclusive access.
 func (h *Replica) change(ctx context.Context, quiet bool, f func(next *document.Document) error) error {
 	retry := backoff.Backoff{Initial: firstPause / 2, Max: maxPause / 2, Jitter: 1} // uniform between 0 and the pause
 	gate := formatGate{config: h.config, atStart: !h.opened}
@@ -353,13 +357,13 @@ func (h *Replica) change(ctx context.Context, quiet bool, f func(next *document.
 	}
 }
 
-// Change is like Replica.Change without a Replica. It checks no high-water mark and registers no replica. It never
-// raises the stored format, because it cannot write an audit record.
+// Change applies f to the stored document and stores the result, for commands that have no Replica. It checks no
+// high-water mark and registers no replica. It never raises the stored format, because it cannot write an audit record.
 func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *document.Document) error) error {
 	return Config{Store: st, Sealer: s}.change(ctx, f)
 }
 
-// change is the function Change. With an audit log, it also stores a migration.
+// change implements the function Change. If c has an audit log, it may also raise the stored format.
 func (c Config) change(ctx context.Context, f func(next *document.Document) error) error {
 	gate := formatGate{config: c}
 	for n := 1; ; n++ {
@@ -399,8 +403,8 @@ func (c Config) change(ctx context.Context, f func(next *document.Document) erro
 }
 
 // lasting returns a context that times out after long, or stopTime after parent is canceled.
-func lasting(parent context.Context, long time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(parent), long)
+func lasting(parent context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(parent), timeout)
 	stop := context.AfterFunc(parent, func() {
 		timer := time.AfterFunc(stopTime, cancel)
 		context.AfterFunc(ctx, func() { timer.Stop() })
@@ -445,6 +449,7 @@ func (h *Replica) write(ctx context.Context, next *document.Document, quiet bool
 	if failed := h.reload(lasts); failed != nil {
 		return fmt.Errorf("%w; the outcome of the write is unknown: %w", hidden{err}, failed)
 	}
+	// The write has happened despite the error if the stored document is this one, or descends from it.
 	if bytes.Equal(h.data, data) || h.snapshot.Load().Has(next.Version, document.Hash(data)) {
 		return nil
 	}
@@ -510,32 +515,33 @@ func rolledBack(format string, args ...any) error {
 		ErrRolledBack, fmt.Sprintf(format, args...))
 }
 
-// confirm records the result of a store call that started at begun. A brief outage is a warning, because it needs no
-// action. A long outage or a rejected document is an error.
+// confirm records the result of a store call that started at begun. answered is set if the store responded, so that err
+// is a rejection of its document. A brief outage is a warning, because it needs no action. A long outage or a rejected
+// document is an error.
 func (h *Replica) confirm(begun time.Time, err error, answered bool) {
 	defer h.clearSuspension(begun) // last, so that signing resumes with the new state
-	was := h.fresh.Load()
-	now := &freshness{confirmed: was.confirmed, why: err, back: was.back, loud: was.loud && err != nil}
+	before := h.fresh.Load()
+	after := &freshness{confirmed: before.confirmed, why: err, back: before.back, loud: before.loud && err != nil}
 	level := slog.LevelWarn
 	if errors.Is(err, ErrRolledBack) {
-		now.back = err
+		after.back = err
 	}
 	if err == nil {
-		now.confirmed = begun
-		now.back = nil
-	} else if answered || time.Since(now.confirmed) > downAfter {
+		after.confirmed = begun
+		after.back = nil
+	} else if answered || time.Since(after.confirmed) > downAfter {
 		level = slog.LevelError
 	}
-	escalated := level == slog.LevelError && !was.loud
+	escalated := level == slog.LevelError && !before.loud
 	switch {
-	case err != nil && (was.why == nil || escalated):
-		now.loud = level == slog.LevelError
+	case err != nil && (before.why == nil || escalated):
+		after.loud = level == slog.LevelError
 		h.config.Logger.Log(context.Background(), level,
 			"cannot confirm the authority document with the store; issuing continues with the last known version, "+
 				"and changes are blocked",
-			"confirmed", now.confirmed.UTC(), "reason", err.Error())
-	case err == nil && was.why != nil:
+			"confirmed", after.confirmed.UTC(), "reason", err.Error())
+	case err == nil && before.why != nil:
 		h.config.Logger.Info("the store confirms the authority document again", "version", h.snapshot.Load().Version)
 	}
-	h.fresh.Store(now)
+	h.fresh.Store(after)
 }

@@ -73,8 +73,8 @@ func (h *Replica) hasOwnChange(ctx context.Context) bool {
 	return ok && w.OwnChange() == h.Document().Version
 }
 
-// Watch makes Run follow the store's changes, and calls notes after each change of the status records. notes must not
-// block. It returns like store.Store.Watch.
+// Watch makes Run follow the store's changes, and calls records after each change of the status records. records must
+// not block. It returns like store.Store.Watch.
 func (h *Replica) Watch(ctx context.Context, records func()) error {
 	if w, ok := h.config.Store.(store.Watcher); ok {
 		return w.WatchEach(ctx, func() { notify.Wake(h.reported) }, records)
@@ -97,10 +97,10 @@ func (h *Replica) Refresh(ctx context.Context) {
 		return
 	}
 	defer h.release()
-	was := h.snapshot.Load()
+	before := h.snapshot.Load()
 	failed := h.reload(ctx)
-	if h.snapshot.Load() == was && h.take != nil {
-		h.take(ctx, was) // retry what failed earlier, even if the store is down
+	if h.snapshot.Load() == before && h.take != nil {
+		h.take(ctx, before) // retry what failed earlier, even if the store is down
 	}
 	if failed != nil {
 		return
@@ -122,6 +122,8 @@ func (h *Replica) Elected() <-chan struct{} { return h.elected }
 // IsLeader reports whether this replica is the leader. ChangeAsLeader checks that again for each change.
 func (h *Replica) IsLeader() bool { return h.checkLeader(h.Document()) == nil }
 
+// checkLeader returns ErrNotLeader unless this replica has an unexpired lease, d names it as leader in its current
+// term, and its clock can be trusted.
 func (h *Replica) checkLeader(d *document.Document) error {
 	l := h.lease.Load()
 	switch {
@@ -138,7 +140,7 @@ func (h *Replica) checkLeader(d *document.Document) error {
 	return nil
 }
 
-// ChangeAsLeader is like Change, for changes that only the leader may make. It returns ErrNotLeader unless this replica has the
+// ChangeAsLeader stores a change that only the leader may make. It returns ErrNotLeader unless this replica has the
 // lease and the document names it as leader.
 func (h *Replica) ChangeAsLeader(ctx context.Context, f func(next *document.Document) error) error {
 	return h.Change(ctx, func(next *document.Document) error {
@@ -164,9 +166,10 @@ func (h *Replica) SetLeaderCheck(unfit func() error) { h.unfit = unfit }
 // TakeLease tries once to acquire or renew the lease, and reports whether this replica is the leader. Run calls it
 // periodically.
 func (h *Replica) TakeLease(ctx context.Context) bool {
-	var by string
-	defer func() { h.holder.Store(by) }()
-	if h.Err() != nil || h.clock.MayLead() != nil || h.outOfTouch(ctx) { // it could change nothing, and others may
+	var holder string
+	defer func() { h.holder.Store(holder) }()
+	// it could not change the document, so another replica should lead
+	if h.Err() != nil || h.clock.MayLead() != nil || h.outOfTouch(ctx) {
 		h.giveUp(ctx)
 		return false
 	}
@@ -176,39 +179,40 @@ func (h *Replica) TakeLease(ctx context.Context) bool {
 	timed, cancel := context.WithTimeout(ctx, leaseEvery)
 	defer cancel()
 	begun := time.Now()
-	held, by, err := h.config.Store.Acquire(timed, h.config.Name, leaseDuration)
-	if held {
-		by = h.config.Name
+	acquired, holder, err := h.config.Store.Acquire(timed, h.config.Name, leaseDuration)
+	if acquired {
+		holder = h.config.Name
 	}
-	was := h.lease.Load()
+	oldLease := h.lease.Load()
 	switch {
 	case err != nil: // the lease expires on its own
 		h.config.Logger.Debug("failed to acquire the lease", "reason", err.Error())
 		return h.IsLeader()
-	case !held:
+	case !acquired:
 		h.lease.Store(nil)
-		if was != nil {
-			h.config.Logger.Info("another replica is the leader", "replica", by)
+		if oldLease != nil {
+			h.config.Logger.Info("another replica is the leader", "replica", holder)
 		}
 		return false
 	}
-	now := &lease{until: begun.Add(leaseDuration)}
+	newLease := &lease{until: begun.Add(leaseDuration)}
+	// If the document still names this replica, its term continues. A later term under this name is another process's.
 	if d := h.Document().Leader; d != nil && d.Replica == h.config.Name && h.term != 0 && d.Term >= h.term {
 		if d.Term > h.term {
 			h.leaveToTwin()
 			return false
 		}
-		now.term = h.term // no other leader has started a term since
+		newLease.term = h.term // no other leader has started a term since
 	}
-	h.lease.Store(now)
+	h.lease.Store(newLease)
 	if h.IsLeader() {
-		if was == nil {
+		if oldLease == nil {
 			notify.Wake(h.elected)
 		}
 		return true
 	}
 	h.term = 0
-	if err := h.beginTerm(ctx, now.until); err != nil {
+	if err := h.beginTerm(ctx, newLease.until); err != nil {
 		h.config.Logger.Warn("releasing the lease: this replica could not start its term as leader",
 			"reason", err.Error())
 		h.giveUp(ctx)
@@ -222,7 +226,8 @@ func (h *Replica) LeaseHolder() string {
 	return name
 }
 
-// mayTry reports whether this replica should compete for the lease now.
+// mayTry reports whether this replica should compete for the lease now. A leader that fails its leader check releases
+// the lease and stands back, unless it is the only replica.
 func (h *Replica) mayTry(ctx context.Context) bool {
 	if time.Now().Before(h.rest) {
 		return false

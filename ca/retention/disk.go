@@ -21,7 +21,7 @@ const (
 // disk is one file system that the server writes to.
 type disk struct {
 	dir      string
-	reserve  uint64 // bytes
+	reserve  uint64 // size of the reserve file, in bytes
 	full     bool
 	adjusted bool     // the reserve file matches full
 	samples  []sample // one per minute, for a day
@@ -44,7 +44,7 @@ type sample struct {
 	free uint64
 }
 
-// disksOf returns the file systems of the state and the two logs. A directory may be empty.
+// disksOf returns the file systems of the state and the two logs. It skips a directory whose name is empty.
 func disksOf(state, audit, issuance string) (disks []*disk) {
 	byDevice := map[uint64]*disk{}
 	for _, dir := range []string{state, audit, issuance} {
@@ -64,7 +64,8 @@ func disksOf(state, audit, issuance string) (disks []*disk) {
 	return disks
 }
 
-// measure returns nil if the file system does not report its size.
+// measure reads the file system's free space, and returns its status. It returns nil if the file system does not report
+// its size.
 func (d *disk) measure(now time.Time) *usage.Disk {
 	space, err := sys.DiskOf(d.dir)
 	if err != nil || space.Size == 0 {
@@ -76,6 +77,7 @@ func (d *disk) measure(now time.Time) *usage.Disk {
 	return status
 }
 
+// observe decides whether the disk is full, and estimates from a day's samples of free space how long it will last.
 func (d *disk) observe(now time.Time, free uint64) *usage.Disk {
 	limit := d.reserve
 	if d.full {
@@ -112,6 +114,7 @@ func (d *disk) observe(now time.Time, free uint64) *usage.Disk {
 	return s
 }
 
+// adjustReserve deletes the reserve file when the disk becomes full, and allocates it when the disk is not.
 func (d *disk) adjustReserve(logger *slog.Logger) {
 	if d.adjusted || d.reserve == 0 {
 		return

@@ -108,6 +108,7 @@ func every(ctx context.Context, interval time.Duration, f func(time.Time)) {
 	task.Loop{Every: interval, Delayed: true}.Run(ctx, task.Do(func() { f(time.Now()) }))
 }
 
+// maintain prunes both logs by age, and then each disk by size.
 func (m *Manager) maintain(ctx context.Context, now time.Time) {
 	var err error
 	retention := m.retention
@@ -118,6 +119,7 @@ func (m *Manager) maintain(ctx context.Context, now time.Time) {
 		err = m.env.Issuance.Maintain(ctx, retention, now)
 	}
 	keep := retention.Entries
+	// Audit records stay at least as long as their certificates can be valid.
 	if keep > 0 {
 		keep = max(keep, m.env.MaxTTL)
 	}
@@ -134,7 +136,8 @@ func (m *Manager) maintain(ctx context.Context, now time.Time) {
 	m.failure.Record(ctx, err)
 }
 
-// checkDisks stops issuance before it frees a reserve, so that only admin actions, CRLs and CA certificates use it.
+// checkDisks measures the disks, and stops issuance while one is full. It does that before it frees the disk's reserve,
+// so that only admin actions, CRLs and CA certificates use the freed space.
 func (m *Manager) checkDisks(now time.Time) {
 	status := []usage.Disk{}
 	for _, d := range m.disks {

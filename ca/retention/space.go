@@ -9,8 +9,10 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
+// This file prunes the logs by size, so that a disk stays below its configured percentage.
+
 const (
-	// Pruning starts one margin below the configured share of a disk, and frees one more. In percent of the disk.
+	// margin is in percent of the disk. With a limit of 80%, pruning starts at 75% and frees space down to 70%.
 	margin = 5
 	// ownShare is the percentage of a disk that the logs keep, however full others make it. Deleting small logs would
 	// destroy records without solving the problem.
@@ -93,6 +95,7 @@ func (m *Manager) bound(ctx context.Context, d *disk, now time.Time) error {
 	return err
 }
 
+// measureLogs takes a new survey of the logs on a disk.
 func (m *Manager) measureLogs(d *disk, now time.Time) (*survey, error) {
 	s := &survey{at: now}
 	if d.issuance {
@@ -128,7 +131,8 @@ func (m *Manager) spares(rotated, now time.Time) bool {
 	return m.env.Issuance != nil || now.Sub(rotated) > m.env.MaxTTL
 }
 
-// free deletes the oldest entries of both logs until it has freed want bytes. It gives up proofs only to reach must.
+// free deletes the oldest entries of both logs until it has freed want bytes. It deletes the hashes that prove old
+// checkpoints only as far as needed to free must bytes.
 func (m *Manager) free(ctx context.Context, d *disk, want, must int64, now time.Time) (freed int64, err error) {
 	shrink := func(bytes int64, c issuelog.Cut) {
 		if d.issuance && freed < bytes {

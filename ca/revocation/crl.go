@@ -21,6 +21,9 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// This file signs one CRL for each issuer, from the current listing. A CRL with many entries exists in up to four sizes
+// (tiny, small, normal and full), because its destinations have different limits.
+
 const (
 	// crlLifetime is how long a CRL is valid. It exceeds any tolerable server outage.
 	crlLifetime = 7 * 24 * time.Hour
@@ -47,10 +50,10 @@ const (
 type signed struct {
 	der        []byte
 	full       []byte    // the same with the entries beyond MaxEntries; nil if the issuer has none
-	small      []byte    // the same with only its part of smallEntries; nil if that is all
+	small      []byte    // the same with only its part of smallEntries; nil if no entry is left out
 	tiny       []byte    // likewise for tinyEntries
-	number     uint64    // of the document's CRLs
-	nextUpdate time.Time // nextUpdate
+	number     uint64    // the CRL number, which all issuers share
+	nextUpdate time.Time // of the CRL
 	final      bool      // it expires with its issuer, so no later CRL can last longer
 }
 
@@ -58,12 +61,12 @@ type signed struct {
 type round struct {
 	now     time.Time
 	last    map[string]signed // by keyOf
-	keep    map[string][]byte // see authority.CRLSigner.KeepCRL
-	lists   [][]byte
-	off     []string // issuers that cannot have a CRL
-	stale   []string // issuers whose stored CRL lacks entries
-	failed  []error  // signing errors of issuers whose previous CRL is still valid
-	missing []error  // signing errors of issuers without a valid CRL
+	keep    map[string][]byte // the CRLs to store in the document, by issuer ID
+	lists   [][]byte          // the CRLs to publish
+	off     []string          // issuers that cannot have a CRL
+	stale   []string          // issuers whose stored CRL lacks entries
+	failed  []error           // signing errors of issuers whose previous CRL is still valid
+	missing []error           // signing errors of issuers without a valid CRL
 }
 
 // keyOf identifies an issuer as verifiers do: by name and key.
@@ -74,8 +77,9 @@ func signerExpired(s *authority.CRLSigner, now time.Time) bool {
 	return s.Issuer != nil && now.After(s.Issuer.NotAfter())
 }
 
-// crls returns the CRL of each signer, or in off why there are none. It signs those that are behind the current number.
-// If one issuer fails, its last CRL stays in effect, late explains why, and the others proceed. Caller holds mu.
+// crls returns the CRL of each signer, and signs those that do not have the current number yet. If an issuer cannot
+// have a CRL at all, crls returns none, and off says why. If signing fails for an issuer whose last CRL is still valid,
+// that CRL stays in effect, late explains why, and the other issuers proceed. Caller holds mu.
 func (m *Manager) crls(
 	ctx context.Context, signers []authority.CRLSigner, now time.Time,
 ) (lists [][]byte, off []string, late, err error) {
@@ -96,13 +100,13 @@ func (m *Manager) crls(
 		return nil, nil, nil, fmt.Errorf("storing CRLs: %w", err)
 	}
 	if len(r.missing) == 0 {
-		m.without = time.Time{}
+		m.missingSince = time.Time{}
 	} else {
-		if m.without.IsZero() {
-			m.without = now
+		if m.missingSince.IsZero() {
+			m.missingSince = now
 		}
 		why := errors.Join(r.missing...)
-		if now.Sub(m.without) < missingCRLTimeout { // agents keep their CRLs
+		if now.Sub(m.missingSince) < missingCRLTimeout { // agents keep their CRLs
 			return nil, nil, nil, why
 		}
 		r.off = append(r.off, fmt.Sprintf(
@@ -124,12 +128,14 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 		r.last[key] = x
 		r.lists = append(r.lists, x.der)
 	}
-	if ok && have.number == m.at.Number {
+	if ok && have.number == m.listing.Number {
 		use(have)
 		return
 	}
+	// Without the issuer's key, its CRL in the document may do. If that lacks entries and the key may open later, this
+	// counts as a signing failure below.
 	if s.Issuer == nil {
-		x, lacks, found := stored(s, entriesOf(s.ID, m.at.entries, m.at.more), r.now)
+		x, lacks, found := stored(s, entriesOf(s.ID, m.listing.entries, m.listing.more), r.now)
 		if found && (!ok || have.number <= x.number) { // another replica may have signed it
 			have = x
 			ok = true
@@ -172,8 +178,8 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 		err, text.Time(have.nextUpdate)))
 }
 
-// storable returns the form of a CRL that the document has room for. Workloads choose how many certificates they have,
-// and a document that is full of those would take no further revocation.
+// storable returns the form of a CRL that the document has room for. Workloads decide how many certificates they have,
+// and a document that is filled with their entries would take no further revocation.
 func (m *Manager) storable(x signed) []byte {
 	if _, limit := m.config.Authority.Size(); x.small != nil && int64(len(x.der)) > limit/4 {
 		return x.small
@@ -181,7 +187,8 @@ func (m *Manager) storable(x signed) []byte {
 	return x.der
 }
 
-// stored returns the stored CRL of an issuer whose key is gone, and how many of the entries it lacks.
+// stored returns the stored CRL of an issuer whose key is gone, and how many of the entries it lacks. ok is false
+// unless that CRL is the issuer's own, and valid now.
 func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, lacks int, ok bool) {
 	if s.CRL == nil || !pki.Allows(s.Chain[0], x509.KeyUsageCRLSign) {
 		return signed{}, 0, false
@@ -202,9 +209,9 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 // sign signs an issuer's CRL for the current listing, through the same steps as a certificate. All inputs come from the
 // document and the status records, so every replica produces the same content.
 func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, error) {
-	entries := entriesOf(s.ID, m.at.entries)
+	entries := entriesOf(s.ID, m.listing.entries)
 	x, err := m.signEntries(ctx, s, entries)
-	if all := entriesOf(s.ID, m.at.entries, m.at.more); err == nil && len(all) > len(entries) {
+	if all := entriesOf(s.ID, m.listing.entries, m.listing.more); err == nil && len(all) > len(entries) {
 		slices.SortFunc(all, func(a, b entry) int { return strings.Compare(a.serial, b.serial) })
 		var full signed
 		full, err = m.signEntries(ctx, s, all)
@@ -212,7 +219,7 @@ func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, err
 	}
 	shorter := func(n int) []byte {
 		var short signed
-		if few := entriesOf(s.ID, fewer(m.at.entries, n)); err == nil && len(few) < len(entries) {
+		if few := entriesOf(s.ID, fewer(m.listing.entries, n)); err == nil && len(few) < len(entries) {
 			short, err = m.signEntries(ctx, s, few)
 		}
 		return short.der
@@ -232,8 +239,9 @@ func (l *listing) request(issuer *ca.Issuer) ca.CRLRequest {
 	return r
 }
 
+// signEntries signs a CRL of the current listing's number with the given entries.
 func (m *Manager) signEntries(ctx context.Context, s *authority.CRLSigner, entries []entry) (signed, error) {
-	r := m.at.request(s.Issuer)
+	r := m.listing.request(s.Issuer)
 	r.Revoked = make([]x509.RevocationListEntry, 0, len(entries))
 	for _, e := range entries {
 		serial, err := hex.DecodeString(e.serial)

@@ -46,7 +46,7 @@ func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 	if err := w.manager.Refresh(t.Context()); err == nil || w.authority.Document().Version != version {
 		t.Errorf("another try with nothing new to sign: %v, document %d -> %d", err, version, w.authority.Document().Version)
 	}
-	w.manager.without = time.Now().Add(-missingCRLTimeout)
+	w.manager.missingSince = time.Now().Add(-missingCRLTimeout)
 	if err := w.manager.Refresh(t.Context()); err == nil || len(w.last().CRLs) > 0 {
 		t.Errorf("after %s: %v, %d CRLs", missingCRLTimeout, err, len(w.last().CRLs))
 	}
@@ -76,7 +76,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	before := w.crls()
 	w.manager.mu.Lock()
 	defer w.manager.mu.Unlock()
-	w.manager.at.Number++ // forces every CRL to be signed again
+	w.manager.listing.Number++ // forces every CRL to be signed again
 	lists, off, late, err := w.manager.crls(t.Context(), signers, time.Now())
 	if err != nil || late == nil || !strings.Contains(late.Error(), first) || !strings.Contains(late.Error(), "its last CRL stays in effect until") || len(off) > 0 || len(lists) != 2 {
 		t.Fatalf("%d CRLs, off %v, late %v, error %v", len(lists), off, late, err)
@@ -123,8 +123,8 @@ func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
 	// Expiry alone does not trigger a new CRL.
 	n := len(w.published)
 	version := w.authority.Document().Version
-	w.manager.at.Time = bad.NotAfter.Add(2 * expiryGrace)
-	w.manager.prune(w.manager.at.Time)
+	w.manager.listing.Time = bad.NotAfter.Add(2 * expiryGrace)
+	w.manager.prune(w.manager.listing.Time)
 	if len(w.manager.found) != 0 {
 		t.Error("it is kept for ever")
 	}

@@ -29,6 +29,7 @@ type holder struct {
 	identity   string // empty if only another replica knows it
 }
 
+// gap is a number of certificates that are on no CRL.
 type gap struct {
 	count int
 	until time.Time // the latest expiry
@@ -36,6 +37,7 @@ type gap struct {
 
 func (g gap) plus(o gap) gap { return gap{g.count + o.count, clock.Later(g.until, o.until)} }
 
+// open reports whether a verifier may still accept one of the certificates.
 func (g gap) open(now time.Time) bool { return !now.After(g.until.Add(expiryGrace)) }
 
 // add counts certificates, and returns the map, which it creates if necessary.
@@ -65,12 +67,12 @@ func (g gaps) count(now time.Time) (n int) {
 func (m *Manager) unlisted(doc *document.Document) (out []string) {
 	now := time.Now()
 	all := []gaps{m.dropped, m.own.unshared}
-	if m.at != nil && m.at.predicates == m.predicates { // otherwise its indexes mean other revocations
-		all = append(all, m.at.overflow)
+	if m.listing != nil && m.listing.predicates == m.predicates { // otherwise its indexes mean other revocations
+		all = append(all, m.listing.overflow)
 	}
 	byHolder := gaps{}
 	byRevocation := map[int]gap{}
-	largest := map[int]holder{}
+	largest := map[int]holder{} // by revocation, the identity that has more than half of its gap
 	for _, g := range all {
 		for h, x := range g {
 			if x.open(now) {

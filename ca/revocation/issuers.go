@@ -20,6 +20,7 @@ type issuerSet struct {
 	rootsSince time.Time       // see oldestRoot; set only with restore
 }
 
+// issuersOf returns the issuerSet of a state. restore is the document's last restore, or nil.
 func issuersOf(state *document.DomainState, restore *document.Import) (s issuerSet) {
 	if state == nil {
 		return s
@@ -58,7 +59,8 @@ func (s *issuerSet) removed(issuer string) bool {
 
 // underRetiringRoot reports whether a certificate is known to be under the root that the running rotation has removed.
 // The document no longer has that root's issuers, but the rotation names the last one, and the new root signed nothing
-// before the start. After a rollback, the root that stays is the one that did.
+// before the rotation started. That rule does not hold after a rollback, because the root that stays is then the one
+// that signed before the start.
 func (s *issuerSet) underRetiringRoot(issuer string, issued time.Time) bool {
 	r := s.retiring
 	if r == nil {
@@ -75,7 +77,9 @@ func (s *issuerSet) underRemovedRoot(issuer string, issued time.Time) bool {
 }
 
 // mayBeLost reports whether the last restore may have dropped a certificate's issuer, although its root is trusted.
-// A CA that is restored to before the end of a rotation goes through it again, and ends under the same root.
+// That is possible if the certificate was issued between the export and the restore, when a present root could already
+// sign. For example, a CA that is restored to before the end of a rotation goes through it again, and ends under the
+// same root with another issuer.
 func (s *issuerSet) mayBeLost(issued time.Time) bool {
 	undone := !issued.Before(s.restore.Exported) && !issued.After(s.restore.Time)
 	return undone && !issued.Before(s.rootsSince)

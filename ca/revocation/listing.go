@@ -19,8 +19,8 @@ type listing struct {
 	document.CRL
 	entries []entry // by serial
 	more    []entry // by serial: those beyond MaxEntries, which only the full CRLs list
-	sum     string
-	union   uint64 // the Manager.unions that it was computed from
+	sum     string  // hash of the entries; see document.CRL.Content
+	union   uint64  // the Manager.unions that it was computed from
 
 	overflow   gaps        // revoked certificates that do not fit
 	predicates *Predicates // that overflow refers to
@@ -47,7 +47,7 @@ func entriesOf(issuer string, lists ...[]entry) (out []entry) {
 	return out
 }
 
-// fewer returns at most n entries, for which the revocations take turns. It keeps them sorted by serial.
+// fewer returns at most n entries, with an equal share for each revocation. It keeps them sorted by serial.
 func fewer(entries []entry, n int) []entry {
 	if len(entries) <= n {
 		return entries
@@ -131,8 +131,8 @@ func (l *listing) refillable(now time.Time) bool {
 	return len(l.overflow) > 0 && now.After(l.frees) && now.Sub(l.Time) >= refillEvery
 }
 
-// misdates reports whether an entry would get a later time from a new number. That matters only beside a held
-// revocation, because the times of the entries tell other CAs whether all of them are held.
+// misdates reports whether an entry would get a later revocation time from a new number, and some revocation is held
+// (see document.Revocation.Held). The times matter only then, because they tell other CAs whether all entries are held.
 func (l *listing) misdates(now time.Time) bool {
 	all := l.predicates.All
 	return slices.ContainsFunc(l.entries, func(e entry) bool {

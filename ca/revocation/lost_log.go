@@ -13,7 +13,7 @@ import (
 )
 
 // mayBeValid reports whether a replica's log may hold a valid certificate. For a replica that was declared dead, until
-// completes a message with the time at which that ends. Caller holds mu.
+// is a clause for messages that says when its certificates expire. Caller holds mu.
 func (m *Manager) mayBeValid(doc *document.Document, l *document.LogState) (until string, valid bool) {
 	if l.DeclaredDead == nil {
 		return "", true
@@ -27,7 +27,7 @@ func (m *Manager) mayBeValid(doc *document.Document, l *document.LogState) (unti
 }
 
 // searchClosedLogs calls each for the revoked certificates in the logs that this server set aside after a recovery, as
-// DIR.before-TIME. They still count as missing, because a thief may have continued a copy. Caller holds mu.
+// DIR.before-TIME. Those logs still count as missing, because a thief may have continued a copy. Caller holds mu.
 func (m *Manager) searchClosedLogs(ctx context.Context, since time.Time, each func(Certificate)) {
 	doc := m.config.Authority.Document()
 	if m.config.Issuance == nil || doc.Of(m.config.Domain).Recovered == nil {

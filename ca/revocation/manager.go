@@ -51,8 +51,8 @@ type Lists struct {
 	FullCRLs [][]byte
 	// SmallCRLs is empty, or has a replacement for each of CRLs, for destinations that hold only 10,000 entries.
 	SmallCRLs [][]byte
-	// ShorterCRLs has only the CRLs that differ in 10,000 entries, and then those that differ in 1,000, also for
-	// PartialCRLs. See trust.CRLs.WithShorter.
+	// ShorterCRLs holds the forms of CRLs or PartialCRLs with at most 10,000 entries in all, and then those with at
+	// most 1,000. It omits a CRL that loses no entry. See trust.CRLs.WithShorter.
 	ShorterCRLs [2][][]byte
 	// RootCRLs are those of the roots whose keys this CA has. They are not for proxies.
 	RootCRLs [][]byte
@@ -73,32 +73,32 @@ type Manager struct {
 	set       atomic.Pointer[Set]
 	state     atomic.Pointer[State]
 	refreshed chan struct{} // closed after the first Refresh
-	once      sync.Once     // of refreshed
+	once      sync.Once     // closes refreshed
 
 	maxSmall, maxEntries, maxFull int // see smallEntries, MaxEntries and MaxFullEntries
 
-	mu         notify.Mutex // guards all below; held while CRLs are made
-	version    uint64       // of the last loaded document; 0 before the first
-	predicates *Predicates
-	issuers    issuerSet
-	found      map[string]Certificate // in this replica's log, by serial
-	dropped    gaps                   // further matches in that log; see bound
-	covered    coverage
-	pruned     time.Time          // certificates that had left the CRLs by then were dropped from found
-	dirty      bool               // an input of the CRLs changed
-	due        time.Time          // when to review the CRLs regardless
-	at         *listing           // what our CRLs list; nil before the first
-	last       map[string]signed  // by keyOf
-	roots      map[string]rootCRL // by ID
-	rootWait   time.Duration      // see the constant
-	failing    time.Time          // see State
-	without    time.Time          // since when an issuer lacks a required CRL; zero if none does
-	published  *Lists
-	off, stale []string // see State
+	mu           notify.Mutex // guards all below; held while CRLs are made
+	version      uint64       // of the last loaded document; 0 before the first
+	predicates   *Predicates
+	issuers      issuerSet
+	found        map[string]Certificate // in this replica's log, by serial
+	dropped      gaps                   // further matches in that log; see bound
+	covered      coverage               // how far that log has been searched
+	pruned       time.Time              // certificates that had left the CRLs by then were dropped from found
+	dirty        bool                   // an input of the CRLs changed
+	due          time.Time              // when to review the CRLs regardless
+	listing      *listing               // what our CRLs list; nil before the first
+	last         map[string]signed      // by keyOf
+	roots        map[string]rootCRL     // by ID
+	rootWait     time.Duration          // the constant rootWait, which tests shorten
+	failing      time.Time              // since when Refresh fails; zero after a success
+	missingSince time.Time              // since when an issuer lacks a required CRL; zero if none does
+	published    *Lists
+	off, stale   []string // State.Off and State.Stale
 
 	ancestors    ancestors // the revoked serials and their renewals, as far as any replica has found them; immutable
-	newAncestors bool      // since the log was searched for renewals
-	lastRenewal  time.Time // when ancestors last gained one that no revocation names
+	newAncestors bool      // ancestors has grown since the log was searched for renewals
+	lastRenewal  time.Time // when ancestors last gained a renewal
 
 	positions        logPositions
 	positionsChanged bool // since they were saved
@@ -115,7 +115,7 @@ type State struct {
 	Off         []string  // why there are no CRLs; empty if there are
 	Stale       []string  // issuers whose CRL cannot be updated, and what it lacks
 	NextUpdate  time.Time // earliest nextUpdate of the CRLs
-	Due         time.Time // the same, of those that their issuer outlives and that must therefore be renewed
+	Due         time.Time // the same, without the CRLs that expire with their issuer
 	Err         error     // error of the last refresh
 	Failing     time.Time // since when refreshes fail; zero after a success
 
@@ -161,7 +161,8 @@ func (m *Manager) Set() *Set {
 	}
 }
 
-// State returns the current status. Like Set, it has revocations that Refresh has not finished with.
+// State returns the current status. It includes the document's newest revocations, even if Refresh has not processed
+// them yet.
 func (m *Manager) State() *State {
 	s := m.state.Load()
 	all := m.config.Authority.Document().Revocations(m.config.Domain)
@@ -209,12 +210,13 @@ func (m *Manager) stateOf(doc *document.Document) *document.DomainState {
 	return doc.Domains[m.config.Domain.String()]
 }
 
-// loadDocument loads the document's revocations. Caller holds mu.
+// loadDocument loads a new version of the document, and discards the search results and caches that it invalidates.
+// Caller holds mu.
 func (m *Manager) loadDocument(doc *document.Document) {
 	if m.version == doc.Version {
 		return
 	}
-	// issuers and replicas may have changed
+	// Issuers and replicas may have changed.
 	m.version = doc.Version
 	m.dirty = true
 	m.peers.demands = nil
@@ -226,7 +228,7 @@ func (m *Manager) loadDocument(doc *document.Document) {
 		m.logs = logs
 		m.all = nil
 	}
-	// these CRLs list certificates that were pruned
+	// CRLs that are dated before the last pruning list certificates that found no longer has.
 	if state := m.stateOf(doc); state != nil && state.LastCRL().Time.Before(m.pruned) {
 		m.forget()
 	}
@@ -238,6 +240,7 @@ func (m *Manager) loadDocument(doc *document.Document) {
 	all := doc.Revocations(m.config.Domain)
 	names := doc.Names(m.config.Domain)
 	old := m.predicates
+	// extends is set if revocations were only appended.
 	extends := old != nil && old.Of(names) && len(all) >= len(old.All) && sameRevocations(all[:len(old.All)], old.All)
 	if extends && len(all) == len(old.All) {
 		return
@@ -249,13 +252,13 @@ func (m *Manager) loadDocument(doc *document.Document) {
 	}
 	m.predicates = NewPredicates(names, all)
 	m.covered.current = false
-	if !extends || !old.matchLater() {
+	if !extends || !old.mayMatchFuture() {
 		m.forget()
 	}
 	m.storeSet(false)
 }
 
-// forget forces a new search of the log. Caller holds mu.
+// forget discards all search results, so that the log is searched again from the start. Caller holds mu.
 func (m *Manager) forget() {
 	m.found = map[string]Certificate{}
 	m.dropped = nil
@@ -266,7 +269,8 @@ func (m *Manager) forget() {
 	m.pruned = time.Time{}
 }
 
-// storeSet makes a new Set. Caller holds mu.
+// storeSet publishes a new Set. resolved says that this replica's log has been searched for all revocations. Caller
+// holds mu.
 func (m *Manager) storeSet(resolved bool) {
 	m.loadAncestors()
 	s := &Set{version: m.version, serials: map[string]bool{}, behind: m.behind(), ancestors: m.ancestors}
@@ -346,6 +350,7 @@ func (m *Manager) news() <-chan struct{} {
 	return m.peers.changed
 }
 
+// isWaiting reports whether the next CRL number waits for other replicas to search their logs.
 func (m *Manager) isWaiting() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -376,6 +381,8 @@ func (m *Manager) Refresh(ctx context.Context) error {
 	return err
 }
 
+// refresh searches the log, shares the result, agrees on a CRL number, signs and publishes the CRLs, and acknowledges
+// the document. Caller holds mu.
 func (m *Manager) refresh(ctx context.Context) error {
 	doc := m.config.Authority.Document()
 	m.loadDocument(doc)
@@ -398,8 +405,9 @@ func (m *Manager) refresh(ctx context.Context) error {
 		lifetime = max(lifetime, 2*s.MaxTTL) // so that half of a CRL's lifetime outlasts every leaf
 	}
 	m.recordRecertified(signers)
+	// late collects the errors after which the previous CRLs stay in effect, so that publishing continues.
 	late := m.syncListing(ctx, now, lifetime)
-	if m.at == nil {
+	if m.listing == nil {
 		return late
 	}
 	crls, off, failed, err := m.crls(ctx, signers, now)
@@ -445,7 +453,8 @@ func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []stri
 	}
 }
 
-// addForms adds one issuer's CRL to the lists other than CRLs, which must be set.
+// addForms adds the other sizes of one issuer's CRL to FullCRLs, SmallCRLs and ShorterCRLs. If CRLs is empty, it adds
+// the CRL to PartialCRLs. l.CRLs must already be set.
 func (l *Lists) addForms(x signed) {
 	if len(l.CRLs) == 0 {
 		l.PartialCRLs = append(l.PartialCRLs, x.der)
@@ -480,6 +489,7 @@ func certificatesOf(signers []authority.CRLSigner) (all [][]byte) {
 	return all
 }
 
+// same reports whether publishing l after o, which may be nil, would change nothing.
 func (l *Lists) same(o *Lists) bool {
 	equal := func(a, b [][]byte) bool { return slices.EqualFunc(a, b, bytes.Equal) }
 	return o != nil && l.Bundle.SameRoots(o.Bundle) && l.Bundle.Generation() == o.Bundle.Generation() &&

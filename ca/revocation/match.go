@@ -16,13 +16,13 @@ import (
 // Predicates indexes revocations for matching against log entries. CA and server certificates match only by serial.
 type Predicates struct {
 	All     []document.Revocation // in the order of the document
-	ByID    map[string]int
-	Serials map[string]int // of those by serial
+	ByID    map[string]int        // indexes into All, like the other values below
+	Serials map[string]int        // the revocations by serial
 	lineage []trust.Domain
-	ids     map[string][]int // by path
-	nodes   map[[2]string][]int
-	names   map[string]bool // of the nodes
-	before  []int           // those by time alone: first those that close connections, then by the latest cutoff
+	ids     map[string][]int    // the revocations of identities, by path
+	nodes   map[[2]string][]int // the revocations of nodes, by cluster and node
+	names   map[string]bool     // the names of those nodes, for MayMatch
+	before  []int               // those by time alone: first those that close connections, then by the latest cutoff
 
 	ancestors ancestors // the serials whose renewals are revoked with them
 }
@@ -65,11 +65,11 @@ func (p *Predicates) Of(line []trust.Domain) bool { return slices.Equal(p.lineag
 // NeedLog reports whether any revocation needs the issuance log to recognize its certificates.
 func (p *Predicates) NeedLog() bool { return len(p.ids)+len(p.nodes)+len(p.before) > 0 }
 
-// matchLater reports whether a revocation can match a certificate that is yet to be logged. A serial is issued only
-// once, but can be renewed.
-func (p *Predicates) matchLater() bool { return p.NeedLog() || len(p.ancestors) > 0 }
+// mayMatchFuture reports whether a revocation can match a certificate that is yet to be logged. A serial is issued only
+// once, so a revocation by serial can do so only if it covers renewals.
+func (p *Predicates) mayMatchFuture() bool { return p.NeedLog() || len(p.ancestors) > 0 }
 
-// coversRenewals is the function of that name for the revocation with an index, which may be -1.
+// coversRenewals reports whether the revocation with index i also covers renewals. It is false for -1.
 func (p *Predicates) coversRenewals(i int) bool { return i >= 0 && coversRenewals(&p.All[i]) }
 
 // Match returns the index of the first predicate that matches an intent's certificate, or -1. A node matches only what
@@ -78,8 +78,9 @@ func (p *Predicates) Match(e *audit.Record) int {
 	return p.match(e, func(r *document.Revocation) bool { return r.Covers(e.Time) })
 }
 
-// Covering returns the indexes of all revocations that cover each intent's certificate. It follows renewals through the
-// intents, which must be in the order of issuance. Unlike a server's search, it compares only times.
+// Covering returns the indexes of all revocations that cover each intent's certificate. An intent is the log entry that
+// precedes a signature. Covering follows renewals through the intents, which must be in the order of issuance. Unlike a
+// server's search, it compares only times.
 func (p *Predicates) Covering(intents []*audit.Record) [][]int {
 	all := make([][]int, len(intents))
 	revoked := maps.Clone(p.ancestors)
@@ -91,7 +92,8 @@ func (p *Predicates) Covering(intents []*audit.Record) [][]int {
 			all[n] = append(all[n], i)
 			revoked[ca.MarkOf(e.Serial)] = i
 		}
-		p.matchAmong(e, func(r *document.Revocation) bool {
+		// The callback never accepts a revocation, so it is called for every candidate.
+		p.matchNonSerial(e, func(r *document.Revocation) bool {
 			if r.Covers(e.Time) {
 				all[n] = append(all[n], p.ByID[r.ID])
 			}
@@ -101,29 +103,34 @@ func (p *Predicates) Covering(intents []*audit.Record) [][]int {
 	return all
 }
 
-// match is Match with another way to tell whether the certificate is within a revocation's cutoff.
+// match returns the index of the first revocation that matches an intent's certificate, or -1. covers says whether the
+// certificate is within a revocation's cutoff.
 func (p *Predicates) match(e *audit.Record, covers func(*document.Revocation) bool) int {
 	i, named := p.Serials[e.Serial]
 	if !named {
-		i = p.matchAmong(e, covers)
+		i = p.matchNonSerial(e, covers)
 	}
-	if i >= 0 && p.All[i].Held() { // only the entry of another revocation turns on the proxies' CRLs
-		if other := p.matchAmong(e, func(r *document.Revocation) bool { return covers(r) && !r.Held() }); other >= 0 {
+	// A held revocation does not turn on the proxies' CRLs, so any other one that matches is preferred.
+	if i >= 0 && p.All[i].Held() {
+		if other := p.matchNonSerial(e, func(r *document.Revocation) bool { return covers(r) && !r.Held() }); other >= 0 {
 			return other
 		}
 	}
 	return i
 }
 
-// matchAmong is match for the revocations that are not by serial.
-func (p *Predicates) matchAmong(e *audit.Record, covers func(*document.Revocation) bool) int {
+// matchNonSerial returns the first revocation that is not by serial, selects an intent's certificate and satisfies
+// covers, or -1. It tries those of the identity, of the requester's service account, of the node, and then those by
+// time alone.
+func (p *Predicates) matchNonSerial(e *audit.Record, covers func(*document.Revocation) bool) int {
 	id, err := trust.ParseID(e.SPIFFEID)
-	// a signing certificate, or the server's own
+	// CA certificates and the server's own match only by serial.
 	if err != nil || id.Reserved() || !slices.Contains(p.lineage, id.Domain()) {
 		return -1
 	}
 	var byAccount []int
-	if e.Requester.Node != "" { // a pod's registration falls with its service account
+	// A pod can get another identity through a registration. Revoking the pod's service account revokes that SVID too.
+	if e.Requester.Node != "" {
 		byAccount = p.ids[e.Requester.User]
 	}
 	byNode := p.nodes[[2]string{e.Requester.Cluster, e.Requester.Node}]
@@ -171,7 +178,7 @@ func (p *Predicates) MayMatch(raw []byte, now time.Time) bool {
 	if !bytes.Contains(raw, intentMark) {
 		return false
 	}
-	// even if expired, or it would count as missing from all logs
+	// A revoked serial matches even after its expiry. Otherwise it would count as missing from all logs.
 	if _, ok := p.Serials[string(textAfter(raw, serialMark))]; ok {
 		return true
 	}
@@ -182,6 +189,7 @@ func (p *Predicates) MayMatch(raw []byte, now time.Time) bool {
 		return true
 	}
 	node := textAfter(raw, nodeMark)
+	// A node name with a JSON escape cannot be compared as text, so it may match.
 	return p.ids[document.IdentityPath(string(textAfter(raw, idMark)))] != nil || p.names[string(node)] ||
 		bytes.IndexByte(node, '\\') >= 0 || p.ids[string(textAfter(raw, userMark))] != nil
 }

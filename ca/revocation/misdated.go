@@ -14,7 +14,7 @@ import (
 
 // A cutoff at the present time is meant to cover everything issued so far. It misses the certificates that the log
 // dates in the future, because the clock is behind, or was ahead. positions.go finds those by their order. This file
-// also revokes them by serial, so that they stay revoked where only the times are known.
+// also revokes such misdated certificates by serial, so that they stay revoked where only the times are known.
 
 const (
 	// maxMisdated limits the revocations by serial that one command adds.
@@ -29,8 +29,10 @@ func cutsOffNow(r document.Revocation) bool {
 	return byTime && (r.IssuedBefore == nil || !clock.Future(r.Time, *r.IssuedBefore))
 }
 
-// backdate keeps the cutoff for a node out of the future, after the clock has jumped forward. It revokes by serial what
-// was issued since the earliest time that it may really be, and moves the cutoff there only if that succeeds.
+// backdate keeps the cutoff of a node's revocation out of the future, after the clock has jumped forward. Suppose that
+// the clock shows 15:00, and the true time may be as early as 14:00. backdate then revokes by serial the node's
+// certificates that are dated after 14:00, and moves the cutoff to 14:00 if that succeeds. It returns those
+// certificates. It does nothing if other replicas have logs, which it could not search.
 func (m *Manager) backdate(ctx context.Context, r *document.Revocation) []Certificate {
 	monitor := m.config.Authority.Clock()
 	mayBeAhead := monitor.Doubt().Jumped && monitor.MaySign() == nil
@@ -46,7 +48,8 @@ func (m *Manager) backdate(ctx context.Context, r *document.Revocation) []Certif
 	return revoked
 }
 
-// revokeMisdated revokes the certificates in this replica's log that r selects apart from their date after now.
+// revokeMisdated revokes by serial the certificates in this replica's log that are dated after now, and that r would
+// select if it had no cutoff.
 func (m *Manager) revokeMisdated(
 	ctx context.Context, r document.Revocation, now time.Time,
 ) (revoked []Certificate, _ error) {
@@ -62,7 +65,7 @@ func (m *Manager) revokeMisdated(
 	if err != nil {
 		return nil, err
 	}
-	r.IssuedBefore = new(r.Time.Add(100 * ca.LeafTTLLimit))
+	r.IssuedBefore = new(r.Time.Add(100 * ca.LeafTTLLimit)) // in effect, no cutoff
 	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []document.Revocation{r})
 	var misdated []Certificate
 	_, err = m.scan(ctx, p, from, now, func(c Certificate) error {
@@ -90,7 +93,8 @@ func (m *Manager) revokeMisdated(
 	return revoked, nil
 }
 
-// keepMisdatedRevoked prepares the end of an identity's revocation, which is also a cutoff.
+// keepMisdatedRevoked runs before an identity is restored. The restoration is a cutoff too, so the identity's
+// certificates with a future date are first revoked by serial.
 func (m *Manager) keepMisdatedRevoked(ctx context.Context, actor string, id trust.ID) error {
 	_ = m.sequence() // the log reports its own failure
 	for _, r := range m.config.Authority.Document().Revocations(m.config.Domain) {

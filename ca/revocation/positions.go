@@ -17,8 +17,8 @@ import (
 //   - An entry that is dated after the replica learned of the cutoff, although it was already logged, is revoked.
 //   - An entry that is logged while the cutoff lies in the future is not revoked.
 //
-// Without the notes, times decide, and the notes are taken again. Those of the first kind of entry are also revoked
-// by serial, for that case; see misdated.go.
+// If the file with these positions is lost, the times decide, and the positions are noted again. For that case, entries
+// of the first kind are also revoked by serial; see misdated.go.
 
 // positionsFile is in the log's directory, and signed with its key.
 const positionsFile = "revocations"
@@ -28,8 +28,8 @@ type logPositions map[string]logPosition
 
 // logPosition is where a revocation falls in this replica's log.
 type logPosition struct {
-	Cutoff  time.Time `json:"cutoff,omitzero"`  // that the next three fields are about
-	Learned time.Time `json:"learned,omitzero"` // by this replica's clock
+	Cutoff  time.Time `json:"cutoff,omitzero"`  // the cutoff that the next three fields describe
+	Learned time.Time `json:"learned,omitzero"` // when this replica learned of it, by its own clock
 	Logged  int64     `json:"logged,omitempty"` // the log's size at that time
 	End     *int64    `json:"end,omitempty"`    // its size when the cutoff was first seen to be in the future
 	// Entry is the index of the certificate that a revocation by serial names. A search reads it even after its expiry,
@@ -47,7 +47,7 @@ func (p logPositions) covers(r *document.Revocation, index int64, issued time.Ti
 		return false
 	}
 	misdated := index < at.Logged && issued.After(at.Learned)
-	meansSoFar := r.SPIFFEID != "" || cutsOffNow(*r)
+	meansSoFar := r.SPIFFEID != "" || cutsOffNow(*r) // the cutoff was meant to cover everything issued until then
 	return r.Covers(issued) || (misdated && meansSoFar)
 }
 
@@ -94,7 +94,8 @@ func (m *Manager) setPosition(id string, at logPosition) {
 	m.positionsChanged = true
 }
 
-// savePositions is repeated until it succeeds. A full disk must not delay a revocation. Caller holds mu.
+// savePositions writes the positions if they have changed. After a failure the next call tries again, because a full
+// disk must not delay a revocation. Caller holds mu.
 func (m *Manager) savePositions() {
 	if m.positionsChanged {
 		maps.DeleteFunc(m.positions, func(id string, _ logPosition) bool { _, ok := m.predicates.ByID[id]; return !ok })

@@ -21,11 +21,12 @@ const (
 	maxClosing = 10_000
 )
 
-// coversRenewals reports whether a revocation also covers what was renewed from its certificate. That of a superseded
-// one does not, because a renewal may be what has superseded it.
+// coversRenewals reports whether a revocation also covers what was renewed from its certificate. A revocation with the
+// reason superseded does not, because a renewal may be what has superseded the certificate.
 func coversRenewals(r *document.Revocation) bool { return r.Serial != "" && r.Closes() }
 
-// ancestors has the certificates whose renewals are revoked, each with the index of its revocation.
+// ancestors has the certificates whose renewals are revoked, each with the index of its revocation. The keys are the
+// short forms of serials with which a renewal names its ancestors.
 type ancestors map[ca.Mark]int
 
 // match returns the revocation of the nearest ancestor that has one, or -1.
@@ -95,7 +96,7 @@ func (m *Manager) isFollowing() bool {
 	return len(m.peers.records) > 0 && time.Since(m.lastRenewal).Abs() < m.numbers.gather
 }
 
-// closing returns Lists.Closing. If there are too many, the revocations take turns. Caller holds mu.
+// closing returns Lists.Closing. If there are too many serials, each revocation gets an equal share. Caller holds mu.
 func (m *Manager) closing() []string {
 	serials := map[string]bool{}
 	for _, i := range m.predicates.ancestors {
@@ -110,7 +111,8 @@ func (m *Manager) closing() []string {
 	return slices.Sorted(maps.Keys(serials))
 }
 
-// renewalSpan returns the longest time from a token to the expiry of a certificate that rests on it.
+// renewalSpan returns the longest time from a token to the expiry of a certificate that was renewed from it, directly
+// or not.
 func (m *Manager) renewalSpan(now time.Time) time.Duration {
 	last := now.Add(ca.DefaultMaxTTL)
 	for _, l := range m.config.Authority.Document().Logs {

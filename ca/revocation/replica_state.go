@@ -44,7 +44,8 @@ func (p *peerRecords) load(b *statusrecord.Store) (differ bool) {
 	})
 }
 
-// statusOf returns a replica's latest status record, or nil. It matches by log ID, because names change.
+// statusOf returns a replica's latest status record, or nil. It matches by log ID, because names change. Of several
+// records for one log, it prefers the one under the replica's present name, and else the one with the latest search.
 func (p *peerRecords) statusOf(l *document.LogState) *statusrecord.Record {
 	var best *statusrecord.Record
 	for i := range p.records {
@@ -64,13 +65,13 @@ type ownRecord struct {
 	shared   *statusrecord.Shared // the record's entries; nil to rebuild from Manager.found
 	unshared gaps                 // the certificates in Manager.found that are not in shared
 	full     bool                 // the size of the status record limits shared
-	refilled time.Time            // see refill
+	refilled time.Time            // when shared was last rebuilt or reviewed; see refill
 }
 
 // numbering decides when this replica may allocate the next CRL number.
 type numbering struct {
 	started   time.Time     // when the Manager was created
-	gather    time.Duration // see the constant
+	gather    time.Duration // the constant gather, which tests shorten
 	differs   time.Time     // since when the CRLs are out of date; zero if they are current
 	waiting   bool          // for other replicas to search their logs
 	corrected time.Time     // when this replica last replaced a number that is dated in the future

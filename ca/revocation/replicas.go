@@ -123,7 +123,7 @@ func (m *Manager) union(doc *document.Document) map[string]Certificate {
 		}
 	}
 	for serial, i := range m.predicates.Serials {
-		// it may have been signed without being logged
+		// A revoked serial that is in no log is listed too, because it may have been signed without being logged.
 		if _, ok := all[serial]; !ok && m.predicates.All[i].Until != nil {
 			all[serial] = Certificate{Serial: serial, NotAfter: *m.predicates.All[i].Until, Revocation: i}
 		}
@@ -133,14 +133,15 @@ func (m *Manager) union(doc *document.Document) map[string]Certificate {
 	return all
 }
 
-// before orders conflicting reports of one serial.
+// before reports whether a takes precedence over b, if both report one serial. The earlier revocation wins, then the
+// higher issuer ID (so any known one), and then the later expiry. Every replica must choose alike.
 func before(a, b *Certificate) bool {
 	return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), -strings.Compare(a.Issuer, b.Issuer),
 		-a.NotAfter.Compare(b.NotAfter)) < 0
 }
 
-// syncListing sets m.at to the document's latest CRL number, and first allocates a new one if the content is out of
-// date. After an error the previous listing stays in effect. Caller holds mu.
+// syncListing sets m.listing to the document's latest CRL number, and first allocates a new one if the content is out
+// of date. After an error the previous listing stays in effect. Caller holds mu.
 func (m *Manager) syncListing(ctx context.Context, now time.Time, lifetime time.Duration) error {
 	m.numbers.waiting = false
 	for range maxAttempts {
@@ -159,9 +160,10 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, lifetime time.
 					"behind. The previous CRLs stay in effect", last.Number,
 				last.Time.Format(time.RFC3339))
 		}
+		// current reports whether the latest number can stay, and adopts it if this replica can reproduce its content.
 		current := func() bool {
-			return !ahead && m.adoptListing(doc, last) && !due(last, now, lifetime) && !m.at.refillable(now) &&
-				!m.at.misdates(now) && last.Number != m.numbers.cutShort
+			return !ahead && m.adoptListing(doc, last) && !due(last, now, lifetime) && !m.listing.refillable(now) &&
+				!m.listing.misdates(now) && last.Number != m.numbers.cutShort
 		}
 		if current() {
 			return nil
@@ -192,8 +194,9 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, lifetime time.
 	return errors.New("allocating a CRL number: the authority document keeps changing")
 }
 
-// isAhead reports whether a CRL number's date is too far in the future to keep. Less suffices if a revocation's is too,
-// because no CRL may have an entry with a future date.
+// isAhead reports whether a CRL number's date is too far in the future to keep. That is more than maxSkew ahead. If a
+// revocation is dated in the future too, any future date is too far, because no CRL may have an entry with a future
+// date.
 func (m *Manager) isAhead(last document.CRL, now time.Time) bool {
 	inFuture := func(r document.Revocation) bool { return clock.Future(r.Time, now) }
 	unsignable := clock.Future(last.Time, now) && slices.ContainsFunc(m.predicates.All, inFuture)
@@ -205,17 +208,17 @@ func (m *Manager) adoptListing(doc *document.Document, last document.CRL) bool {
 	if last.Content == "" {
 		return false
 	}
-	l := m.at
+	l := m.listing
 	if l == nil || m.all == nil || l.union != m.unions || l.Number != last.Number || l.sum != last.Content {
 		l = m.listingOf(doc, last)
 	}
 	if l.sum != last.Content {
 		return false
 	}
-	if m.at == nil || m.at.Number != last.Number || m.at.sum != l.sum {
+	if m.listing == nil || m.listing.Number != last.Number || m.listing.sum != l.sum {
 		m.prune(last.Time)
 	}
-	m.at = l
+	m.listing = l
 	m.numbers.differs = time.Time{}
 	return true
 }
@@ -239,8 +242,8 @@ func (m *Manager) prune(at time.Time) {
 // due reports whether unchanged CRLs must be signed again: at half of their lifetime, or if it is too short for the
 // current leaf lifetimes.
 func due(last document.CRL, now time.Time, lifetime time.Duration) bool {
-	whole := last.Until.Sub(last.Time)
-	return !now.Before(last.Time.Add(whole/2)) || whole < lifetime
+	validity := last.Until.Sub(last.Time)
+	return !now.Before(last.Time.Add(validity/2)) || validity < lifetime
 }
 
 // prepareAllocation runs before a CRL number is allocated. It gives other replicas time to report, writes this
@@ -266,10 +269,10 @@ func (m *Manager) prepareAllocation(
 		return fmt.Errorf("reading the revoked certificates of other replicas: %w", err)
 	}
 	m.loadStatus()
-	if m.at != nil || last.Content == "" {
+	if m.listing != nil || last.Content == "" {
 		return nil
 	}
-	for _, l := range m.others(doc) { // just started: entries that this replica has not seen would be dropped
+	for _, l := range m.others(doc) { // after a start, a new number would drop the entries of unread records
 		until := m.numbers.started.Add(recordWait(doc, l))
 		awaited := l.Key != "" && m.peers.statusOf(l) == nil && now.Before(until)
 		if awaited && m.listingOf(doc, last).sum != last.Content {
@@ -281,8 +284,8 @@ func (m *Manager) prepareAllocation(
 	return nil
 }
 
-// recordWait returns how long a server that has just started waits for a replica's missing status record. That of a
-// dead replica returns only if another server restores it, which a running one does at its next read.
+// recordWait returns how long a server that has just started waits for a replica's missing status record. The record of
+// a dead replica returns only if another server restores it, which a running server does at its next read.
 func recordWait(doc *document.Document, l *document.LogState) time.Duration {
 	switch {
 	case l.DeclaredDead == nil:

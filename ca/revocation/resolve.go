@@ -18,7 +18,8 @@ type Certificate struct {
 	issued int64 // Unix nanoseconds; 0 unless it is from this replica's log
 }
 
-// interned shares the strings that repeat, since hundreds of thousands may be kept.
+// interned returns a copy whose repeating strings share memory, since hundreds of thousands of certificates may be
+// kept.
 func (c Certificate) interned() Certificate {
 	for _, s := range []*string{&c.SPIFFEID, &c.Cluster, &c.Node, &c.Issuer} {
 		*s = unique.Make(*s).Value()
@@ -29,8 +30,9 @@ func (c Certificate) interned() Certificate {
 // gone reports whether a certificate has expired even by a slow clock.
 func (c *Certificate) gone(now time.Time) bool { return now.After(c.NotAfter.Add(expiryGrace)) }
 
-// coverage is how far this replica's log has been searched. Manager.found has every match of the first revocations
-// among the first entries. Both lists only grow, and Manager.forget starts over after any other change.
+// coverage is how far this replica's log has been searched. Manager.found has every match of the first `revocations`
+// revocations among the first `entries` entries of the log. Revocations and entries are only appended, and
+// Manager.forget starts over after any other change.
 type coverage struct {
 	revocations int
 	entries     int64
@@ -43,7 +45,8 @@ type coverage struct {
 //	old revocations   -                 step 3
 //	new revocations   step 1            step 3
 //
-// Step 2 searches the logs that a recovery has closed. Steps 1 and 2 also run for new ancestors. Caller holds mu.
+// Step 2 searches the logs that a recovery has closed. Steps 1 and 2 also run when there are new ancestors, which are
+// revoked certificates whose renewals must be found. Caller holds mu.
 func (m *Manager) resolve(ctx context.Context) error {
 	m.recordPositions()
 	defer m.savePositions()
@@ -54,6 +57,7 @@ func (m *Manager) resolve(ctx context.Context) error {
 	return err
 }
 
+// resolveOnce searches what is not covered, adds the matches to found, and advances covered. Caller holds mu.
 func (m *Manager) resolveOnce(ctx context.Context) error {
 	if m.covered.current && !m.newAncestors && !m.hasNewEntries() {
 		return nil
@@ -86,7 +90,7 @@ func (m *Manager) resolveOnce(ctx context.Context) error {
 // hasNewEntries reports whether the log has grown, and a revocation could match that.
 func (m *Manager) hasNewEntries() bool {
 	log := m.config.Issuance
-	return log != nil && m.predicates.matchLater() && log.Size() != m.covered.entries
+	return log != nil && m.predicates.mayMatchFuture() && log.Size() != m.covered.entries
 }
 
 // searchUncovered takes the steps of resolve, and returns how many entries they have covered.
@@ -101,10 +105,11 @@ func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (
 		keep(c)
 		return nil
 	}
-	needsSearch := (!covered.current && all.matchLater()) || m.newAncestors
+	needsSearch := (!covered.current && all.mayMatchFuture()) || m.newAncestors
 	if needsSearch { // confirming a revocation covers what this replica issued a moment ago
 		_ = m.sequence() // the log reports its own failure, and the entries are found once it recovers
 	}
+	// Step 1. It keeps only what step 3 will not see, and no earlier search has found.
 	if covered.entries > 0 && (covered.revocations < len(all.All) || m.newAncestors) {
 		added := NewPredicates(all.lineage, all.All[covered.revocations:])
 		keepNew := func(index int64, c Certificate) error {
@@ -121,9 +126,11 @@ func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (
 			return 0, err
 		}
 	}
+	// Step 2.
 	if needsSearch {
 		m.searchClosedLogs(ctx, since, keep)
 	}
+	// Step 3.
 	return m.searchOwnLog(ctx, search{
 		all: all, wanted: all, from: covered.entries, since: since, positions: m.positions, each: keepOwn,
 		ancestors: m.ancestors, renewals: true,

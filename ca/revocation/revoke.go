@@ -53,7 +53,7 @@ func (m *Manager) Revoke(ctx context.Context, r document.Revocation, dryRun bool
 		if err != nil {
 			return nil, err
 		}
-		if coversRenewals(&r) { // other replicas may have some, and one that is cut off may still issue some
+		if coversRenewals(&r) { // other replicas may have issued renewals, and one that is cut off still may
 			expiry = clock.Later(expiry, r.Time.Add(m.renewalSpan(r.Time)))
 		}
 		r.Until = &expiry
@@ -67,6 +67,7 @@ func (m *Manager) Revoke(ctx context.Context, r document.Revocation, dryRun bool
 		return nil, err
 	}
 	result.Revocation = stored.ID
+	// The search may outlast this call, so it fills a copy of the result.
 	settled := *result
 	if !m.finishes(func() {
 		if cutsOffNow(r) {
@@ -158,7 +159,8 @@ func (m *Manager) preview(ctx context.Context, r document.Revocation, out *Resul
 	if err != nil || r.Serial == "" || out.Count > 0 {
 		return expiry, err
 	}
-	// it may have been signed without being logged: list it until all issuers expire
+	// The serial is not in the log. It may have been signed without being logged, so it is listed until all issuers
+	// expire.
 	signers, err := m.config.Authority.CRLSigners(ctx)
 	for _, s := range signers {
 		expiry = clock.Later(expiry, s.NotAfter)
@@ -184,8 +186,8 @@ func (m *Manager) awaitReplicas(ctx context.Context) error {
 	}
 }
 
-// count sets a stored revocation's matches: those in this replica's log, even if another revocation has them too, and
-// those that other replicas have shared.
+// count sets the certificates of a result to the matches of its stored revocation: those in this replica's log, even if
+// another revocation has them too, and those that other replicas have shared.
 func (m *Manager) count(r *Result) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

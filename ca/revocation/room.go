@@ -11,15 +11,17 @@ import (
 )
 
 // A revocation is stored however many certificates it matches, so the room for them has to be shared. Replicas divide
-// the CRLs' limit among themselves, and each fills its part with its identities in turns. Status records have no
-// identities, so the CRLs then take the revocations in turns. Either way only the largest lose entries.
+// the CRLs' limit among themselves, and each fills its part round-robin over its identities. Status records do not name
+// identities, so the CRLs are then filled round-robin over the revocations. Either way, only those with the most
+// certificates lose entries.
 
 // refillEvery is how often room that has become free is given to certificates that did not fit. Each time may send
 // megabytes to every agent.
 const refillEvery = 10 * time.Minute
 
-// inFairOrder returns the certificates in an order of which every prefix is a fair selection: one of each revocation
-// and identity in each round, and of each those that expire last first. It reorders its argument.
+// inFairOrder returns the certificates in an order of which every prefix is a fair selection: each round takes one
+// certificate for each pair of revocation and identity, starting with the one that expires last. It reorders its
+// argument.
 func inFairOrder(all []Certificate) []Certificate {
 	slices.SortFunc(all, func(a, b Certificate) int {
 		if c := cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.SPIFFEID, b.SPIFFEID),
@@ -141,7 +143,8 @@ func (m *Manager) sharedRevoked(doc *document.Document) *statusrecord.Shared {
 	if len(shared.Revoked) < len(list) {
 		list = inFairOrder(slices.DeleteFunc(list, func(c Certificate) bool { return c.gone(now) }))
 		n := min(len(list), quota)
-		for shared = pack(list[:n]); shared.Omitted > 0; shared = pack(list[:n]) { // Pack omits arbitrary ones
+		// Pack omits arbitrary certificates, so the list is shortened in the fair order until all of it fits.
+		for shared = pack(list[:n]); shared.Omitted > 0; shared = pack(list[:n]) {
 			n = len(shared.Revoked) * 99 / 100
 			m.own.full = true
 		}

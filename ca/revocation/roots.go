@@ -48,16 +48,18 @@ func (m *Manager) rootCRLs(
 			continue
 		}
 		cert, err := a.X509()
+		// Skip a root that cannot sign a CRL, and one that issues directly, which has an issuer's CRL.
 		if err != nil || !pki.Current(cert, now) || !pki.Allows(cert, x509.KeyUsageCRLSign) ||
 			slices.ContainsFunc(issuers, func(s authority.CRLSigner) bool { return pki.SameCA(s.Chain[0], cert) }) {
 			continue
 		}
 		r := m.roots[a.ID]
-		if r.nextUpdate.After(m.at.Until) && r.number != m.at.Number { // it may be dated in the future
+		if r.nextUpdate.After(m.listing.Until) && r.number != m.listing.Number { // it may be dated in the future
 			r.signed = signed{}
 		}
-		due := r.number != m.at.Number && r.nextUpdate.Before(cert.NotAfter) &&
-			r.nextUpdate.Sub(now) < m.at.Until.Sub(m.at.Time)/2
+		// A new CRL needs a new number, must be able to last longer, and is due once half of the lifetime is left.
+		due := r.number != m.listing.Number && r.nextUpdate.Before(cert.NotAfter) &&
+			r.nextUpdate.Sub(now) < m.listing.Until.Sub(m.listing.Time)/2
 		if due && r.attempt == nil && now.Sub(r.failed) >= reviewEvery {
 			r.attempt = m.signRoot(ctx, doc, a.ID)
 			r.slow = r.slow || !r.attempt.wait(ctx, m.rootWait)
@@ -78,7 +80,7 @@ func (m *Manager) rootCRLs(
 // Caller holds mu.
 func (m *Manager) signRoot(ctx context.Context, doc *document.Document, id string) *rootAttempt {
 	a := &rootAttempt{done: make(chan struct{})}
-	at := m.at
+	at := m.listing
 	go func() {
 		defer close(a.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rootOpenTimeout)

@@ -44,7 +44,7 @@ func TestRootCRL(t *testing.T) {
 	crl := must(x509.ParseRevocationList(first.RootCRLs[0]))
 	issuers := must(x509.ParseRevocationList(first.CRLs[0]))
 	if err := crl.CheckSignatureFrom(must(root.X509())); err != nil || crl.Number.Cmp(issuers.Number) != 0 ||
-		crl.NextUpdate.Unix() != w.manager.at.Until.Unix() { // the issuer's own end may cut its CRL shorter
+		crl.NextUpdate.Unix() != w.manager.listing.Until.Unix() { // the issuer's own end may cut its CRL shorter
 		t.Errorf("CRL %s until %s: %v", crl.Number, crl.NextUpdate, err)
 	}
 	if !bytes.Contains(must(os.ReadFile(filepath.Join(w.dir, "audit.jsonl"))), []byte(`"issuer":"`+root.ID+`"`)) {

@@ -35,6 +35,7 @@ type search struct {
 	each      func(index int64, c Certificate) error
 }
 
+// readsRenewals reports whether the search decodes every renewal by certificate.
 func (s *search) readsRenewals() bool { return s.renewals && len(s.ancestors) > 0 }
 
 // scan calls each for the matching certificates in this replica's log, from an index on. It compares only times.
@@ -47,7 +48,8 @@ func (m *Manager) scan(
 	})
 }
 
-// searchOwnLog is searchLog for this replica's log, if it has one. It skips the bundles that have expired.
+// searchOwnLog searches this replica's log, if it has one, and returns its size. It skips the bundles (files of 256
+// entries) whose certificates have expired, unless they hold a revoked serial or may hold a needed renewal.
 func (m *Manager) searchOwnLog(ctx context.Context, s search) (int64, error) {
 	log := m.config.Issuance
 	if log == nil || len(s.all.All) == 0 {
@@ -70,9 +72,11 @@ func (m *Manager) searchOwnLog(ctx context.Context, s search) (int64, error) {
 }
 
 // keptDivisor limits the part of a CRL's room that goes to the certificates of issuers that are kept for an undo. Other
-// replicas need them if this one is absent then, but replacing the root must still make room on full CRLs.
+// replicas need those entries if this one is absent during an undo, but replacing the root must still make room on full
+// CRLs.
 const keptDivisor = 10
 
+// keptForUndo reports whether an issuer of a removed root is kept, so that an undo may bring it back.
 func keptForUndo(s *document.DomainState, issuer string) bool {
 	is := func(a document.Authority) bool { return a.ID == issuer }
 	return s.Undo != nil && slices.ContainsFunc(s.Undo.Authorities, is)
@@ -92,7 +96,7 @@ func (m *Manager) searchLog(ctx context.Context, dir, key string, s search) (int
 	q := verify.Query{From: s.from, Skip: s.skip, Keep: func(raw []byte) bool {
 		return s.wanted.MayMatch(raw, alive) || (s.readsRenewals() && audit.HasRenewal(raw) && !expiredBy(raw, renewed))
 	}}
-	descendants := ancestors{} // that this pass has found; a renewal comes after its parent
+	descendants := ancestors{} // the renewals found in this pass; each is logged after its parent
 	doc := m.config.Authority.Document()
 	state := doc.Of(m.config.Domain)
 	issuers := issuersOf(state, doc.Imported)
@@ -112,7 +116,8 @@ func (m *Manager) searchLog(ctx context.Context, dir, key string, s search) (int
 		if i < 0 || (s.all.All[i].Serial == "" && !e.NotAfter.After(alive)) {
 			return nil
 		}
-		// An issuer that is missing since later may have been lost in a restore, and its root is still trusted.
+		// Certificates under a removed root need no entry, except some for an undo. An issuer that went missing later
+		// does not count as removed: it may have been lost in a restore, and its root is still trusted.
 		if s.all.All[i].Serial == "" && issuers.underRemovedRoot(e.Issuer, e.Time) {
 			if spare == 0 || !keptForUndo(state, e.Issuer) {
 				return nil

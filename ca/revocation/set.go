@@ -90,10 +90,11 @@ func (s *Set) Serial(serial *big.Int) (is, sure bool) {
 	return is || s.serials[text], s.complete
 }
 
-// Certificate is like Serial, but also handles certificates from a log that was not searched, such as that of a replica
-// that is down. It matches their identity, node and NotBefore against the predicates. Using NotBefore errs toward
-// revoked, by at most the backdate. While the log is searched, it is sure of certificates that no predicate can match.
-// It recognizes the renewals of a revoked serial by their ancestry, before any replica has found them.
+// Certificate reports whether a certificate is revoked, and whether that answer is certain. Unlike Serial, it also
+// handles certificates from a log that was not searched, such as that of a replica that is down. It matches their
+// identity, node and NotBefore against the predicates. Using NotBefore errs toward revoked, by at most the backdate.
+// While the log is searched, it is sure of certificates that no predicate can match. It recognizes the renewals of a
+// revoked serial by their ancestry, before any replica has found them.
 func (s *Set) Certificate(c *x509.Certificate) (is, sure bool) {
 	if s != nil && s.others != nil && s.others(c) {
 		return true, true
@@ -115,8 +116,10 @@ func (s *Set) Certificate(c *x509.Certificate) (is, sure bool) {
 		e.Requester.Cluster = at.Cluster
 		e.Requester.Node = at.Node
 	}
+	// A match counts as revoked only if the certificate's log is behind. Otherwise the search will decide.
 	if s.predicates.Match(&e) >= 0 {
 		return behind, sure
 	}
+	// Without a node in the certificate, a revocation by node could still turn out to cover it.
 	return false, sure || e.Requester.Node != "" || len(s.predicates.nodes) == 0
 }

@@ -35,7 +35,8 @@ func withoutSigner(all []Certificate, signers []authority.CRLSigner, issuers iss
 	return out
 }
 
-// orphans is withoutSigner for all that is revoked. Caller holds mu.
+// orphans describes the revoked certificates that no CRL can list, because their issuer is not among the signers.
+// Caller holds mu.
 func (m *Manager) orphans(signers []authority.CRLSigner, now time.Time) []string {
 	var all []Certificate
 	for serial, c := range m.union(m.config.Authority.Document()) {

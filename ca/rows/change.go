@@ -14,6 +14,9 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
+// A change stores its entries in the document first: in its maps while there are few (inline), and otherwise as pending
+// changes. The leader later flushes the pending changes to the store's shards.
+
 const (
 	// MaxBytes limits all entries together. The shards have a fifth more room, for Tx.Share and for their gaps.
 	MaxBytes = 80 << 20
@@ -95,7 +98,7 @@ func (t *Table) Change(ctx context.Context, f func(*Tx) error) error {
 // errTried abandons a change that would have been stored.
 var errTried = errors.New("the change was only tried")
 
-// Try is like Change, with the same limits, but stores nothing.
+// Try runs f and checks its writes against the same limits as Change, but stores nothing.
 func (t *Table) Try(ctx context.Context, f func(*Tx) error) error {
 	err := t.config.Replica.Change(ctx, func(next *document.Document) error {
 		return cmp.Or(t.apply(ctx, next, f), errTried)
@@ -164,6 +167,7 @@ func (t *Table) commit(ctx context.Context, tx *Tx) error {
 	case next.Rows != nil:
 		return record(next, t.state.shards, t.state.byKey, changes)
 	}
+	// The entries are inline. They move to rows once there are many, if the store can hold rows.
 	for _, c := range changes {
 		if err := next.SetInline(c); err != nil {
 			return err
@@ -202,11 +206,12 @@ func record(d *document.Document, shards map[int]shard, byKey map[string]*row, c
 		sizes[number] = s.size
 	}
 	byShard := map[int][]store.Row{}
-	current := 0
+	current := 0 // the shard that got the last row
 	if n := len(d.Rows.Pending); n > 0 {
 		current = d.Rows.Pending[n-1].Shard
 	}
 	for _, c := range changes {
+		// A row stays in its shard if it still fits. Otherwise it is deleted there, and placed like a new row.
 		if old := byKey[c.Key]; old != nil {
 			number := int(old.shard)
 			sizes[number] -= old.Size()

@@ -81,7 +81,9 @@ func (t *Table) Flush(ctx context.Context) error {
 	return t.write(ctx, slices.Sorted(maps.Keys(pendingOf(t.Document()))), false)
 }
 
-// write stores shards and removes their pending changes. The order of its steps makes it safe; see the package comment.
+// write stores shards and removes their pending changes. With whole, it rewrites each shard in full. It reads the
+// shards' stamps, then confirms that its document is the newest, and then writes only where a stamp is unchanged. That
+// order keeps a paused writer from replacing a shard with an older one.
 func (t *Table) write(ctx context.Context, numbers []int, whole bool) error {
 	stamps, err := readStamps(ctx, t.loader.store, numbers)
 	if err == nil {
@@ -99,6 +101,7 @@ func (t *Table) write(ctx context.Context, numbers []int, whole bool) error {
 			continue
 		}
 		w := store.ShardWrite{Shard: number, Stamp: stamps[number], Rows: s.plain()}
+		// If the store has the shard as the document last recorded it, the pending changes are enough.
 		if !whole && w.Stamp != "" && w.Stamp == d.Rows.Shards[number].Stamp {
 			w.Changes = pending[number]
 		}
@@ -119,7 +122,8 @@ func readStamps(ctx context.Context, rows store.Rows, numbers []int) (stamps map
 	return stamps, nil
 }
 
-// trim records in next that shards were written as of the document d, with these stamps.
+// trim records in next that shards were written as of the document d, with these stamps. It removes the pending changes
+// that those writes included, and the shards that are now empty.
 func trim(next, d *document.Document, stamps map[int]string) error {
 	if next.Rows == nil || !document.SameEpoch(next.Version, d.Version) {
 		return replica.ErrUnchanged

@@ -27,7 +27,7 @@ type attributes struct {
 	uid     string // of a machine
 	seen    int64  // of a machine, in Unix seconds
 
-	ambiguous string // the path of its ID, only if idpath.Ambiguous holds
+	ambiguous string // the path of its SPIFFE ID if idpath.Ambiguous reports it, else empty
 }
 
 func ifAmbiguous(path string) string {
@@ -108,6 +108,7 @@ var (
 	}}
 )
 
+// indexers holds the function that computes a row's attributes, by the prefix of its key.
 var indexers = map[string]func([]byte) (attributes, error){
 	Machines.prefix: Machines.attributes, JoinTokens.prefix: JoinTokens.attributes,
 	UsedTokens.prefix: UsedTokens.attributes, Evictions.prefix: Evictions.attributes,
@@ -121,9 +122,11 @@ func expiry(t time.Time) int64 {
 	return t.UnixMilli()
 }
 
+// prefixOf returns the kind's part of a key: "machine/" for "machine/web-1".
 func prefixOf(key string) string { return key[:strings.IndexByte(key, '/')+1] }
 
-// attributes rejects unknown fields, so that an older binary never ignores what a newer one wrote.
+// attributes decodes a row's value and indexes it. It rejects unknown fields, so that an older binary never ignores
+// what a newer one wrote.
 func (k Kind[T]) attributes(value []byte) (attributes, error) {
 	entry := new(T)
 	if err := strictjson.Unmarshal(value, entry); err != nil {
@@ -132,7 +135,7 @@ func (k Kind[T]) attributes(value []byte) (attributes, error) {
 	return k.index(entry), nil
 }
 
-// decode cannot fail: the row was decoded when it was indexed, or encoded by Put.
+// decode returns a row's entry. It cannot fail: the row was decoded when it was indexed, or encoded by Put.
 func (k Kind[T]) decode(r *row) *T {
 	entry := new(T)
 	_ = json.Unmarshal(r.Value, entry)
@@ -242,6 +245,7 @@ func (k Kind[T]) Page(v View, token string, size int, tags ...Tag) (page []Entry
 	after := new(row)
 	now := time.Now().UnixMilli()
 	if token != "" {
+		// A token is the order and the key of the last row of the previous page, such as "0 machine/web-1".
 		order, key, _ := strings.Cut(token, " ")
 		if _, err := fmt.Sscan(order, &after.order); err != nil || prefixOf(key) != k.prefix {
 			return nil, "", fmt.Errorf("invalid page token %.80q", token)
@@ -268,7 +272,8 @@ func inOrder(a, b *row) int {
 	return cmp.Or(cmp.Compare(a.order, b.order), strings.Compare(a.Key, b.Key))
 }
 
-// sorted returns the first rows that keep accepts, or all of them if most is 0. It sorts little more than it returns.
+// sorted returns in order the first most rows that keep accepts, or all of them if most is 0. It holds at most twice
+// that many at a time.
 func (k Kind[T]) sorted(v View, tags []Tag, most int, keep func(*row) bool) (all []*row) {
 	var last *row // no later row can be in the result
 	trim := func() {

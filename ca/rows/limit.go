@@ -73,6 +73,7 @@ func (v limited) each(prefix string, tags []Tag, visit func(*row)) {
 	})
 }
 
+// shows reports whether the limit lets the caller read a row. It first rules rows out by name, which needs no decoding.
 func (v limited) shows(r *row) bool {
 	prefix := prefixOf(r.Key)
 	name := r.Key[len(prefix):]
@@ -90,7 +91,8 @@ func (v limited) shows(r *row) bool {
 	return possible && v.limit.Shows(name, entryOf(r))
 }
 
-// entryOf decodes a row, which may be nil. A kind that is missing here stays a row, which no Limit knows.
+// entryOf decodes a row, which may be nil. A kind that is missing here is returned as a *row, a type that no Limit
+// recognizes.
 func entryOf(r *row) any {
 	if r == nil {
 		return nil
@@ -110,7 +112,7 @@ func entryOf(r *row) any {
 	return r
 }
 
-// commitWithin is commit under a limit.
+// commitWithin commits a transaction if the limit allows all of its writes.
 func (t *Table) commitWithin(ctx context.Context, tx *Tx, l Limit) error {
 	var writes []Write
 	for _, key := range slices.Sorted(maps.Keys(tx.writes)) {

@@ -35,7 +35,8 @@ func Load(ctx context.Context, st store.Document, s *keys.Sealer) (*Stored, erro
 	return LoadFor(ctx, st, s, data, d)
 }
 
-// LoadFor is like Load for a caller that has read the document already. The result may have a newer one.
+// LoadFor reads and authenticates the entries of a document that the caller has read already. If a server changes them
+// meanwhile, the result has a newer document.
 func LoadFor(
 	ctx context.Context, st store.Document, s *keys.Sealer, data []byte, d *document.Document,
 ) (*Stored, error) {
@@ -98,9 +99,9 @@ func (t *Table) Export(s *keys.Sealer, source document.ExportSource, now time.Ti
 	return out, err
 }
 
-// Stage prepares a restore of next, whose entries are inline, over present, the stored document or nil. It returns the
-// document to store by compare-and-swap. Entries stay inline if they fit, which needs no rows in the store.
-// Otherwise Stage writes them to shards that present does not use, which leaves the stored state intact.
+// Stage prepares a restore of next, whose entries are inline, over current, the stored document or nil. It returns the
+// document to store by compare-and-swap. Entries stay inline if they fit, which needs no rows in the store. Otherwise
+// Stage writes them to shards that current does not use, which leaves the stored state intact.
 func Stage(ctx context.Context, st store.Document, next, current *document.Document) (*document.Document, error) {
 	parts, numbers, err := plan(st, next, current)
 	if parts == nil {
@@ -114,6 +115,7 @@ func Stage(ctx context.Context, st store.Document, next, current *document.Docum
 	if err != nil {
 		return nil, err
 	}
+	// As in a flush, the stored document is confirmed after the stamps are read and before any shard is written.
 	switch _, version, err := st.Load(ctx); {
 	case err != nil && (current != nil || !errors.Is(err, store.ErrMissing)):
 		return nil, err
@@ -148,7 +150,7 @@ func plan(st store.Document, next, current *document.Document) (parts [][]store.
 	}
 	sortRows(all)
 	total := 0
-	size := fillTo
+	size := fillTo // so that the first row starts a part
 	for _, r := range all {
 		if size+r.Size() > fillTo {
 			parts = append(parts, nil)

@@ -11,7 +11,7 @@ type filtered struct {
 	keep func(*row) bool
 }
 
-// each calls keep outside of the table's lock, because it may decode every row.
+// each visits the rows that keep accepts. It calls keep outside of the table's lock, because it may decode every row.
 func (v filtered) each(prefix string, tags []Tag, visit func(*row)) {
 	var all []*row
 	v.View.each(prefix, tags, func(r *row) { all = append(all, r) })
@@ -31,8 +31,8 @@ func (k Kind[T]) Where(v View, text string, keep func(name string, entry *T) boo
 	}}
 }
 
-// Window is like Page, but selects the page by position, and counts the entries before and after it. If skip is beyond
-// the end, it returns the last page. The size must be positive.
+// Window returns a page of unexpired entries, selected by its position, and counts the entries before and after it. If
+// skip is beyond the end, it returns the last page. The size must be positive.
 func (k Kind[T]) Window(v View, skip, size int, tags ...Tag) (page []Entry[T], before, after int) {
 	now := time.Now().UnixMilli()
 	total := 0

@@ -27,6 +27,7 @@ type row struct {
 	indexed bool // attributes is set
 }
 
+// newRow returns a row whose sum covers its key and value.
 func newRow(shard int, r store.Row) *row {
 	text := binary.AppendUvarint(make([]byte, 0, r.Size()), uint64(len(r.Key)))
 	return &row{Row: r, shard: int16(shard), sum: sha256.Sum256(append(append(text, r.Key...), r.Value...))}
@@ -70,7 +71,8 @@ func sortRows(rows []store.Row) {
 	slices.SortFunc(rows, func(a, b store.Row) int { return strings.Compare(a.Key, b.Key) })
 }
 
-// with returns the shard after changes, which it sorts.
+// with returns a copy of the shard with the changes applied. A change without a value deletes its row. It sorts changes
+// in place.
 func (s shard) with(number int, changes []store.Row) shard {
 	sortRows(changes)
 	rows := make([]*row, 0, len(s.rows)+len(changes))
@@ -88,7 +90,8 @@ func (s shard) with(number int, changes []store.Row) shard {
 	return newShard(append(rows, s.rows[done:]...))
 }
 
-// replaced returns a shard with other rows, which it sorts.
+// replaced returns a shard that has exactly the given rows, and reuses those of s that are equal. It sorts all in
+// place.
 func (s shard) replaced(number int, all []store.Row) shard {
 	sortRows(all)
 	return newShard(collect.Map(all, func(r store.Row) *row { return s.rowFor(number, r) }))
@@ -175,6 +178,7 @@ func (l *loader) load(ctx context.Context, d *document.Document, current map[int
 	var mismatch error
 	for number, want := range d.Rows.Shards {
 		var s shard
+		// A shard in memory may already match, as it is or with the pending changes applied.
 		for _, candidate := range []shard{current[number], l.known[number]} {
 			if s = candidate; !s.matches(want) {
 				s = s.with(number, pending[number])

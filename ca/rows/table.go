@@ -65,7 +65,8 @@ func Open(ctx context.Context, c Config) (*Table, error) {
 	return t, nil
 }
 
-// prepare implements replica.Follower.
+// prepare loads and indexes the shards of a document. It returns the function that puts them to use and tells the
+// watchers, as replica.Follower requires.
 func (t *Table) prepare(ctx context.Context, d *document.Document) (adopt func(), err error) {
 	shards, err := t.loader.load(ctx, d, t.state.shards)
 	if err != nil {
@@ -102,7 +103,7 @@ func (t *Table) prepare(ctx context.Context, d *document.Document) (adopt func()
 	}, nil
 }
 
-// appendMissing appends the rows of a that b does not share.
+// appendMissing appends the rows of a that b does not share. It compares pointers, because an unchanged row is reused.
 func appendMissing(to []*row, a, b shard) []*row {
 	if len(a.rows) == len(b.rows) && (len(a.rows) == 0 || &a.rows[0] == &b.rows[0]) {
 		return to
@@ -121,6 +122,7 @@ func appendMissing(to []*row, a, b shard) []*row {
 	return to
 }
 
+// update applies removed and added rows to the indexes.
 func (s *state) update(removed, added []*row) {
 	gone := map[Tag][]*row{}
 	for _, r := range removed {
@@ -133,7 +135,7 @@ func (s *state) update(removed, added []*row) {
 	}
 	for tag, rows := range gone {
 		isGone := func(r *row) bool { return slices.Contains(rows, r) }
-		if len(rows) > 32 {
+		if len(rows) > 32 { // a lookup is then faster than a scan
 			isGone = func(r *row) bool { return s.byKey[r.Key] == nil }
 		}
 		s.byTag[tag] = slices.DeleteFunc(s.byTag[tag], isGone)
@@ -182,7 +184,7 @@ func (t *Table) Read(f func(View)) {
 	f(&t.state)
 }
 
-// Document implements View.
+// Document returns the document that the entries in use belong to.
 func (t *Table) Document() *document.Document {
 	d, _ := t.snapshot()
 	return d

@@ -17,7 +17,8 @@ import (
 // Size is the length of a value.
 const Size = aes.BlockSize
 
-// maxIndex is beyond any counter, and below the decryption of nearly every random value.
+// maxIndex is higher than any counter gets. A value from another key almost always decrypts to a higher index, which is
+// how Locate recognizes it.
 const maxIndex = 1 << 40
 
 // Key is the secret of a sequence.

@@ -17,6 +17,10 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
+// A rotation's gates wait until every consumer has reached the goal of the phase: it trusts the new roots, or has
+// replaced its certificates from the old issuers. Each replica reports its evidence for that in its status record. This
+// file defines the evidence and its binary encoding.
+
 // Evidence is what a replica knows of the consumers that it serves: agents and direct clients. It lists the consumers
 // that have not reached the goal, not a count of those that have, because sets from two replicas can be merged and
 // counts cannot.
@@ -43,17 +47,18 @@ type Evidence struct {
 	// Verifiers counts all consumers by their programs, sorted by Verifier. Unlike the sets, it does not depend on the
 	// goal, and does not cover later consumers. It is empty if the replica does not report it.
 	Verifiers []VerifierCount
-	// SiblingCRLs stands for the issuers of other CAs whose CRLs the replica has sent to its agents, in at most MaxWhy
+	// SiblingCRLs identifies the issuers of other CAs whose CRLs the replica has sent to its agents, in at most MaxWhy
 	// bytes of text. It does not depend on the goal.
 	SiblingCRLs string
-	// Failure is the last failure of a program to begin, among those of the connected agents: its start in Unix
-	// seconds, a space, and its description. It is empty between rotations.
+	// Failure is the most recently begun failure of a program on a connected agent: its start in Unix seconds, a space,
+	// and its description. It is empty between rotations.
 	Failure string
 	// NextBundleKey says whether the replica is ready for the next bundle key, in at most MaxWhy bytes of text. It is
 	// empty unless that key is being rotated.
 	NextBundleKey string
-	// Stale and Unverified are the replica's part of RootUse; see Tally.Record. Stale is empty if there can be none, and
-	// Unverified if the replica does not know. A change of Unverified's count alone waits for the next heartbeat.
+	// Stale and Unverified are the replica's part of RootUse, in the form of Tally.Record. Stale is empty if no
+	// consumer can be stale, and Unverified if the replica does not know. A change of only the count in Unverified
+	// waits for the next heartbeat.
 	Stale, Unverified string
 	// Files describes the files whose use nothing confirms; see HasFiles.
 	Files string
@@ -87,7 +92,7 @@ type Laggard struct {
 // stored, so it must not be reworded.
 const NeedsAction = "needs action: "
 
-// Cause returns the consumer's Reason, or else the one that its sentence has.
+// Cause returns the consumer's Reason, or derives one from Why if Reason is 0.
 func (l Laggard) Cause() wait.Reason {
 	switch {
 	case l.Reason != 0:
@@ -135,12 +140,15 @@ func (e *Evidence) sameLaggards(o *Evidence) bool {
 // EvidenceLimit returns how many consumers fit into Behind and into Settled, beside this replica's revoked
 // certificates.
 func (b *Store) EvidenceLimit() (behind, settled int) {
+	// Each set gets half of the room that is left. An entry takes up to 14 bytes in Behind, and 8 in Settled.
 	half := max(0, b.Limit()-b.Mine().sharedBytes-MaxSample*(12+MaxName+MaxWhy)) / 2
 	return min(MaxBehind, half/14), min(MaxBehind, half/8)
 }
 
-// trim shrinks the evidence to fit into room bytes. That is safe, because Lost covers the omitted consumers.
+// trim shrinks the evidence to fit into room bytes. It drops what is only displayed first, and Behind last. That is
+// safe, because Lost covers the omitted consumers.
 func (e Evidence) trim(room int) Evidence {
+	// over returns an upper bound on the excess in bytes. An entry takes up to 14 bytes in Behind, and 8 in Settled.
 	over := func() int {
 		fields, _ := e.appendFields(nil) // encoding reports an error
 		texts := len(e.Sample)*(14+MaxName+MaxWhy) + len(fields)
@@ -170,7 +178,7 @@ func (e Evidence) trim(room int) Evidence {
 	return e
 }
 
-// cut keeps the first n consumers of Behind.
+// cut keeps the first n consumers of Behind, and extends Lost to cover the others.
 func (e Evidence) cut(n int) Evidence {
 	for _, b := range e.Behind[n:] {
 		e.Lost = clock.Later(e.Lost, b.Until)
@@ -279,7 +287,7 @@ func (e *Evidence) first() int64 {
 	return least
 }
 
-// seconds writes a time, rounded up; zero is 0.
+// seconds returns a time in Unix seconds, rounded up, or 0 for the zero time.
 func seconds(t time.Time) uint64 {
 	if t.IsZero() {
 		return 0
@@ -292,7 +300,7 @@ func roundUp(t time.Time) time.Time {
 	return t.Add(time.Second - 1).Truncate(time.Second).UTC()
 }
 
-// moment reads what seconds wrote.
+// moment reads a time that was stored as the result of seconds.
 func (r *reader) moment() time.Time {
 	s := r.number(maxTime)
 	if s == 0 {
@@ -301,7 +309,8 @@ func (r *reader) moment() time.Time {
 	return time.Unix(int64(s), 0).UTC()
 }
 
-// evidence reads what append wrote. Unless named is set, it has the form that package migrate describes.
+// evidence reads what append wrote. named is set for a record of the current version, which has named fields. Earlier
+// versions have the form that package migrate describes.
 func (r *reader) evidence(named bool) (e Evidence) {
 	e.Goal.Generation = r.number(math.MaxUint64)
 	for n := r.number(MaxLeave); n > 0 && !r.bad; n-- {
@@ -346,7 +355,7 @@ func (r *reader) evidence(named bool) (e Evidence) {
 	return e
 }
 
-// migrateSample moves the fields and the reasons out of a sample that holds them.
+// migrateSample moves the fields and the reasons out of the sample, where earlier versions of the record stored them.
 func (r *reader) migrateSample(e *Evidence) {
 	stored := e.Sample
 	e.Sample = nil
@@ -363,6 +372,7 @@ func (r *reader) migrateSample(e *Evidence) {
 	r.bad = r.bad || !e.setFields(fields)
 }
 
+// behind reads Evidence.Behind. Each entry takes at least 9 bytes.
 func (r *reader) behind() (all []Behind) {
 	n := int(r.number(MaxBehind))
 	if n == 0 || r.bad || 9*n > len(r.rest) {
@@ -391,6 +401,7 @@ func (r *reader) behind() (all []Behind) {
 	return all
 }
 
+// text reads a length of at most limit, and that many bytes of UTF-8.
 func (r *reader) text(limit uint64) string {
 	s := string(r.take(int(r.number(limit))))
 	if !utf8.ValidString(s) {

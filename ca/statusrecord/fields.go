@@ -29,7 +29,7 @@ type textField struct {
 	value *string
 }
 
-// textFields lists them.
+// textFields returns the text fields with their stored names.
 func (e *Evidence) textFields() []textField {
 	return []textField{
 		{"files", &e.Files},
@@ -61,6 +61,7 @@ func (e *Evidence) fields() []field {
 	return all
 }
 
+// field returns the stored form: the count, and then as many names as fit, one on each line.
 func (c VerifierCount) field() field {
 	value := strconv.FormatUint(c.Count, 10)
 	for _, name := range c.Names {
@@ -71,6 +72,7 @@ func (c VerifierCount) field() field {
 	return field{programPrefix + c.Verifier, value}
 }
 
+// appendText appends each text with its length before it.
 func appendText(b []byte, texts ...string) []byte {
 	for _, s := range texts {
 		b = append(binary.AppendUvarint(b, uint64(len(s))), s...)
@@ -78,7 +80,8 @@ func appendText(b []byte, texts ...string) []byte {
 	return b
 }
 
-// appendFields writes the count, and each name and value. It refuses what a reader would.
+// appendFields writes the count, and each name and value. It reads the result back, so that it never writes what a
+// reader would reject.
 func (e *Evidence) appendFields(b []byte) ([]byte, error) {
 	all := e.fields()
 	start := len(b)
@@ -102,7 +105,8 @@ func (r *reader) fields(e *Evidence) {
 	r.bad = r.bad || !e.setFields(all)
 }
 
-// setFields reverses fields, and reports whether they are valid.
+// setFields stores decoded fields in the evidence. It reports whether they are valid: sorted by name, not empty, and
+// within their limits.
 func (e *Evidence) setFields(all []field) bool {
 	known := e.textFields()
 	last := ""

@@ -18,6 +18,10 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
+// A long list of revoked certificates is packed. A replica's serials are encrypted counters (package serials), so the
+// record stores the sealed key and each serial's counter, its position. Counters that are close together compress to
+// about a byte each. A reader encrypts them again to get the serials.
+
 const (
 	// MaxPacked limits the revoked certificates of a record with a packed list.
 	MaxPacked = 300_000
@@ -54,7 +58,7 @@ type packing struct {
 	sum   [sha256.Size]byte // of a list that was read: identifies its stored form
 }
 
-// packing returns nil unless the record's list is packed.
+// packing returns the packed form of Revoked, or nil if there is none or Revoked was replaced since.
 func (n *Record) packing() *packing {
 	if n.packed != nil && identical(n.packed.all, n.Revoked) {
 		return n.packed
@@ -62,13 +66,14 @@ func (n *Record) packing() *packing {
 	return nil
 }
 
+// identical reports whether two slices are the same memory.
 func identical(a, b []Revoked) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
 // Limit returns the bytes that a record in this store has for revoked certificates and consumers together.
 func (b *Store) Limit() int { return store.StatusRecordLimit(b.config.Store) - restOfRecord }
 
-// Pack is like Fit. If the list is long and key is not nil, it stores the serials that were generated with that key in
-// about a byte each.
+// Pack sorts and deduplicates certificates, and returns those that fit in a record. If the list is long and key is not
+// nil, it stores the serials that were generated with that key in about a byte each.
 func (b *Store) Pack(all []Revoked, key *[32]byte) Shared {
 	slices.SortStableFunc(all, compare)
 	all = slices.CompactFunc(all, func(a, b Revoked) bool { return compare(a, b) == 0 })
@@ -91,12 +96,14 @@ type located struct {
 	serials.Position
 }
 
+// compareGroup orders certificates by the fields that a group of encodeLocated shares.
 func (l *located) compareGroup(o *located) int {
 	return cmp.Or(cmp.Compare(l.Revocation, o.Revocation), cmp.Compare(l.Issuer, o.Issuer),
 		cmp.Compare(l.logID, o.logID), cmp.Compare(l.Run, o.Run))
 }
 
-// pack returns no packing if the key has generated none of the serials.
+// pack packs as many of the sorted certificates as fit into room bytes. Those whose serials the key did not generate
+// stay plain, and get the room that is left. The result is empty if the key has generated none of the serials.
 func pack(all []Revoked, key serials.Key, room int) Shared {
 	p := &packing{key: key}
 	cipher := key.Cipher()
@@ -116,6 +123,7 @@ func pack(all []Revoked, key serials.Key, room int) Shared {
 	slices.SortFunc(found, func(a, b located) int { return cmp.Or(a.compareGroup(&b), cmp.Compare(a.Index, b.Index)) })
 	found = found[:min(len(found), MaxPacked)]
 	room -= packedOverhead
+	// Shorten the list in proportion to the excess until it fits.
 	for ; ; found = found[:len(found)*room/len(p.data)*99/100] {
 		var err error
 		p.data, err = encodeLocated(found)
@@ -234,7 +242,7 @@ func (r *reader) located(all []Revoked, cipher serials.Cipher) []Revoked {
 	}
 	expiry := int64(0)
 	for i := range count {
-		zigzag := r.number(2*maxTime + 1)
+		zigzag := r.number(2*maxTime + 1) // a signed difference, as binary.AppendVarint writes it
 		if expiry += int64(zigzag>>1) ^ -int64(zigzag&1); expiry < 0 || expiry > maxTime {
 			r.bad = true
 		}

@@ -85,12 +85,12 @@ func compare(a, b Revoked) int {
 
 // sameContent reports whether two records are equal, apart from when they were written.
 func (n *Record) sameContent(o *Record) bool {
-	return n.Checkpoint == o.Checkpoint && n.means(o) && n.Evidence.equal(&o.Evidence)
+	return n.Checkpoint == o.Checkpoint && n.sameEssentials(o) && n.Evidence.equal(&o.Evidence)
 }
 
-// means is like sameContent, but ignores what changes every second on a busy server: the checkpoint and the consumer
-// sets.
-func (n *Record) means(o *Record) bool {
+// sameEssentials reports whether two records are equal in the fields whose changes are written promptly. It ignores
+// what changes every second on a busy server: the checkpoint, and the evidence apart from its goal.
+func (n *Record) sameEssentials(o *Record) bool {
 	sameHeader := n.Format == o.Format && n.LogID == o.LogID && n.Acknowledged == o.Acknowledged
 	sameSearch := n.Resolved == o.Resolved && n.Omitted == o.Omitted
 	samePacking := (n.packing() == nil) == (o.packing() == nil)
@@ -175,6 +175,7 @@ func (b *Store) Fit(all []Revoked) (fit []Revoked, omitted int) {
 	return fitInto(all, store.StatusRecordLimit(b.config.Store))
 }
 
+// fitInto does the work of Fit for a record of at most room bytes.
 func fitInto(all []Revoked, room int) (fit []Revoked, omitted int) {
 	slices.SortStableFunc(all, compare)
 	fit = slices.CompactFunc(all, func(a, b Revoked) bool { return compare(a, b) == 0 })
@@ -206,6 +207,7 @@ func base(all []Revoked) int64 {
 	return least
 }
 
+// appendRevoked writes a sorted list in groups. Expiries are stored as offsets from base.
 func appendRevoked(b []byte, all []Revoked, base int64) (_ []byte, err error) {
 	for len(all) > 0 {
 		if b, all, err = appendGroup(b, all, base); err != nil {
@@ -237,8 +239,10 @@ func appendGroup(b []byte, all []Revoked, base int64) (_ []byte, rest []Revoked,
 			return nil, nil, fmt.Errorf("serial %.50q must be 1 to %d bytes of hex", r.Serial, maxSerial)
 		}
 		same := shared(last, serial)
+		// One byte has the length of the prefix shared with the previous serial in its top 3 bits, and the number of
+		// other bytes in its low 5. A prefix of 7 or more bytes needs a second byte.
 		b = append(b, byte(min(same, 7)<<5|(len(serial)-same)))
-		if same >= 7 { // it rarely needs more than three bits
+		if same >= 7 { // rare
 			b = append(b, byte(same-7))
 		}
 		b = append(b, serial[same:]...)
@@ -275,7 +279,8 @@ func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Reco
 	return decodeAfter(nil, data, s, td, replica)
 }
 
-// decodeAfter is decode for a replica's next record. It shares an unchanged packed list with the previous one, if any.
+// decodeAfter authenticates and decodes a replica's record. It reuses the packed list of the previous record, which may
+// be nil, if that list is unchanged.
 func decodeAfter(previous *Record, data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Record, error) {
 	if len(data) > store.MaxStatusRecord || len(data) < 1+macBytes {
 		return nil, fmt.Errorf("it has %d bytes; expected %d to %d", len(data), 1+macBytes, store.MaxStatusRecord)
@@ -341,6 +346,7 @@ type reader struct {
 	bad  bool
 }
 
+// take reads n bytes.
 func (r *reader) take(n int) []byte {
 	if r.bad || n > len(r.rest) {
 		r.bad = true
@@ -371,7 +377,8 @@ func (r *reader) head() Revoked {
 	return Revoked{Revocation: hex.EncodeToString(revocation), Issuer: hex.EncodeToString(r.take(issuer))}
 }
 
-// group reads one group of certificates; see appendGroup.
+// group reads one group of certificates; see appendGroup. It lowers *least to the earliest expiry. Each certificate
+// takes at least 3 bytes.
 func (r *reader) group(all []Revoked, base int64, least *int64) []Revoked {
 	head := r.head()
 	count := int(r.number(MaxRevoked))
@@ -403,7 +410,7 @@ func (r *reader) group(all []Revoked, base int64, least *int64) []Revoked {
 	return all
 }
 
-// serial reads the serial that follows another.
+// serial reads the serial that follows last; see appendGroup.
 func (r *reader) serial(last []byte) []byte {
 	mark := r.take(1)[0]
 	same := int(mark >> 5)

@@ -22,6 +22,7 @@ func (b *Store) KeepRevoked(ctx context.Context, former *keys.Sealer, d *documen
 	r := d.Of(c.Domain).Recovered
 	for _, l := range d.Logs {
 		heir := HeirName(l.Replica, l.ID)
+		// Skip a log whose certificates were already kept, and one that the recovery did not close.
 		if _, err := decode(all[heir], c.Sealer, c.Domain, heir); err == nil || !slices.Contains(r.Logs, l.Key) {
 			continue
 		}

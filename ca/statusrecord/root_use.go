@@ -11,6 +11,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
+// This file counts, across all replicas, the consumers that may not use the newest roots.
+
 const (
 	maxTallyNames = 3
 	maxTallyAge   = 3 * HeartbeatInterval // an older record no longer describes its replica's consumers
@@ -52,6 +54,7 @@ func (t Tally) Record() string {
 	return record
 }
 
+// addRecord adds a tally in the form of Record, such as "5\nweb\ndb".
 func (t *Tally) addRecord(record string) {
 	lines := strings.Split(record, "\n")
 	n, _ := strconv.Atoi(lines[0]) // 0 for an empty record
@@ -66,7 +69,7 @@ func (t *Tally) addRecord(record string) {
 // RootUse says which consumers may not use the newest roots. One that several replicas have served may count at each.
 type RootUse struct {
 	Stale      Tally    // known to keep their old roots
-	Unverified Tally    // neither proven, nor a proxy that has acknowledged over SDS; includes Stale
+	Unverified Tally    // neither proven to use them, nor a proxy that has acknowledged over SDS; includes Stale
 	Unknown    []string // the live replicas whose consumers may be missing from both
 	// MayBeStale is set with Stale, and while the unexpired last report of an absent agent names such a consumer.
 	MayBeStale bool

@@ -12,7 +12,7 @@ func (b *Store) SetAddresses(all []string) {
 	b.address = strings.Join(all, " ")
 }
 
-// Addresses returns those that the replica has published.
+// Addresses returns the addresses that the replica has published.
 func (n *Record) Addresses() []string { return strings.Fields(n.Evidence.addresses) }
 
 // SetConfig publishes digests of the settings that all replicas should share. None may contain a space.
@@ -23,7 +23,7 @@ func (b *Store) SetConfig(digests []string) {
 	b.Hurry()
 }
 
-// Config returns those digests, if the replica has published them.
+// Config returns the digests of the replica's settings, if it has published them.
 func (n *Record) Config() []string { return strings.Fields(n.Evidence.config) }
 
 // SetFacts publishes text for the findings of other replicas. Text above MaxWhy bytes is ignored.
@@ -39,5 +39,5 @@ func (b *Store) SetFacts(text string) {
 	}
 }
 
-// Facts returns that text, if the replica has published it.
+// Facts returns the text that the replica has published with SetFacts, if any.
 func (n *Record) Facts() string { return n.Evidence.facts }

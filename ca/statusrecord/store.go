@@ -29,8 +29,7 @@ import (
 )
 
 const (
-	// HeartbeatInterval is the heartbeat interval: how often an unchanged record is rewritten to show that its replica is
-	// alive.
+	// HeartbeatInterval is how often an unchanged record is rewritten to show that its replica is alive.
 	HeartbeatInterval = time.Minute
 	// writeEvery is the minimum time between writes.
 	writeEvery = time.Second
@@ -72,15 +71,15 @@ type Store struct {
 	mu        sync.Mutex        // guards all below
 	own       Record            // what this replica's record should contain
 	ready     bool              // Own was called
-	stored    *Record           // the last record written; nil if the store no longer has it
+	stored    *Record           // the last record written, before trimming; nil if the store no longer has it
 	written   Record            // the last record written, as trimmed to fit
 	raw       []byte            // its bytes
 	wrote     time.Time         // when it was written
 	paced     time.Time         // when a write of a burst may follow; see writeBurst
 	news      bool              // Wake was called
 	others    map[string]*other // by replica
-	list      []Record          // of others
-	listed    func(string) bool // see Keep; nil: not known yet
+	list      []Record          // the records in others, sorted by name
+	listed    func(string) bool // whether the document lists a replica; nil until Keep is called
 	changed   notify.Guarded    // see Changed
 	read      time.Time         // when all records were read last; zero: never
 	readAt    time.Time         // when that read began
@@ -91,7 +90,7 @@ type Store struct {
 	former    *Record           // the previous process's record; see Former
 	hasFormer bool              // former was loaded
 	hurry     bool              // the next write need not wait for evidenceEvery
-	last      func()            // see Last
+	last      func()            // called before the final write
 	stopped   string            // for Evidence.stopped
 	address   string            // for Evidence.addresses
 	digests   string            // for Evidence.config
@@ -270,20 +269,20 @@ func (b *Store) Keep(listed func(replica string) bool) {
 // mend restores missing records and deletes obsolete ones.
 func (b *Store) mend(ctx context.Context) error {
 	lost := map[string][]byte{}
-	var over []string
+	var obsolete []string
 	earliest := b.config.Clock.Earliest(time.Now())
 	b.mu.Lock()
 	for name, o := range b.others {
 		if n := o.record; n != nil && b.listed != nil && !b.listed(name) && name != b.config.Replica &&
 			earliest.Sub(n.Seen) > ca.LeafTTLLimit+time.Hour {
-			over = append(over, name) // the name is unused, and all of its certificates have expired
+			obsolete = append(obsolete, name) // the name is unused, and all of its certificates have expired
 		}
 		if o.record != nil && o.sum == [sha256.Size]byte{} && b.listed != nil && b.listed(name) {
 			lost[name] = o.raw
 		}
 	}
 	b.mu.Unlock()
-	for _, name := range over {
+	for _, name := range obsolete {
 		if err := b.config.Store.DeleteStatusRecord(ctx, name); err != nil {
 			return err
 		}
@@ -326,8 +325,8 @@ func (b *Store) remember(raw []byte) {
 	}
 }
 
-// bequeath preserves the record under this replica's name if it is about a previous log, so that its certificates stay
-// revoked.
+// bequeath runs before the first write. If the stored record is about a previous log of this replica, it copies the
+// record to its HeirName, so that its certificates stay revoked.
 func (b *Store) bequeath(ctx context.Context, logID uint32) error {
 	all, err := b.config.Store.StatusRecords(ctx)
 	if err != nil {
@@ -392,10 +391,10 @@ func (b *Store) take(all map[string][]byte, asked time.Time) {
 	b.read = now
 	b.readAt = asked
 	b.remember(all[b.config.Replica])
-	anew := false
+	changed := false
 	for name, raw := range all {
 		if name == b.config.Replica {
-			anew = b.checkOwn(raw) || anew
+			changed = b.checkOwn(raw) || changed
 			continue
 		}
 		o := b.others[name]
@@ -408,14 +407,14 @@ func (b *Store) take(all map[string][]byte, asked time.Time) {
 			before := o.record
 			b.adopt(name, o, raw)
 			b.witness(before, o.record, prompt)
-			anew = true
+			changed = true
 		}
 	}
-	if _, there := all[b.config.Replica]; !there {
+	if _, present := all[b.config.Replica]; !present {
 		b.stored = nil // it is to be written again
 	}
 	for name, o := range b.others {
-		if _, there := all[name]; there {
+		if _, present := all[name]; present {
 			continue
 		}
 		if o.record == nil {
@@ -424,15 +423,16 @@ func (b *Store) take(all map[string][]byte, asked time.Time) {
 		if o.sum != [sha256.Size]byte{} {
 			o.sum = [sha256.Size]byte{}
 			o.rejection = "it is missing from the store"
-			anew = true
+			changed = true
 		}
 	}
-	if anew {
+	if changed {
 		b.publish()
 	}
 }
 
-// witness passes the time in a replica's new record to the clock monitor.
+// witness passes the time in a replica's new record to the clock monitor. With prompt, the record was written since a
+// read a moment ago, so it shows the writer's present time. Otherwise its age is unknown.
 func (b *Store) witness(before, n *Record, prompt bool) {
 	if n == nil {
 		return
@@ -497,6 +497,7 @@ func (b *Store) checkOwn(raw []byte) bool {
 // Write writes this replica's record now, unless the store is up to date.
 func (b *Store) Write(ctx context.Context) error { return b.write(ctx, false) }
 
+// write writes this replica's record if it has changed or, with beat, as a heartbeat.
 func (b *Store) write(ctx context.Context, beat bool) error {
 	b.calls.Lock()
 	defer b.calls.Unlock()
@@ -541,6 +542,7 @@ func (b *Store) write(ctx context.Context, beat bool) error {
 		b.wrote = time.Now()
 		b.heartbeat = HeartbeatInterval - random.N(HeartbeatInterval/10)
 		b.raw = data
+		// Time without writes is saved up, so that up to writeBurst pressing writes may follow without a pause.
 		unused := min(max(b.wrote.Sub(b.paced), 0), writeBurst*writeEvery)
 		b.paced = b.wrote.Add(writeEvery - unused)
 		b.announced.Store(int64(seconds(n.Evidence.MaxNotAfter)))
@@ -552,19 +554,19 @@ func (b *Store) write(ctx context.Context, beat bool) error {
 
 // encode returns a record's bytes and the record that they hold, with the evidence trimmed to fit.
 func (b *Store) encode(n *Record) (data []byte, shown *Record, err error) {
-	most := store.StatusRecordLimit(b.config.Store)
-	if data, err = n.encode(b.config.Sealer, b.config.Domain); err != nil || len(data) <= most {
+	limit := store.StatusRecordLimit(b.config.Store)
+	if data, err = n.encode(b.config.Sealer, b.config.Domain); err != nil || len(data) <= limit {
 		return data, n, err
 	}
-	less := *n
-	none := *n
-	none.Evidence = Evidence{}
-	if data, err = none.encode(b.config.Sealer, b.config.Domain); err != nil {
+	trimmed := *n
+	withoutEvidence := *n
+	withoutEvidence.Evidence = Evidence{}
+	if data, err = withoutEvidence.encode(b.config.Sealer, b.config.Domain); err != nil {
 		return nil, nil, err
 	}
-	less.Evidence = n.Evidence.trim(most - len(data))
-	data, err = less.encode(b.config.Sealer, b.config.Domain)
-	return data, &less, err
+	trimmed.Evidence = n.Evidence.trim(limit - len(data))
+	data, err = trimmed.encode(b.config.Sealer, b.config.Domain)
+	return data, &trimmed, err
 }
 
 // downAfter is how long a failure is only a warning, because a brief store outage needs no action.
@@ -662,13 +664,14 @@ func (b *Store) due(now time.Time) (write, read time.Time) {
 		write = now.Add(time.Hour) // Own wakes us
 	case b.pressing():
 		write = b.paced
-	case b.stored == nil || !b.own.means(b.stored):
+	case b.stored == nil || !b.own.sameEssentials(b.stored):
 		write = b.wrote.Add(writeEvery) // long ago, before the first
 	case b.hurry || clock.Jumped(b.wrote, now): // the others compare their clocks with the record's time
 		write = b.wrote.Add(writeEvery)
 	case !b.own.Evidence.sameLaggards(&b.stored.Evidence):
 		write = b.wrote.Add(evidenceEvery)
-	// else it goes with the next beat
+	// A new checkpoint is written early only if other replicas exist and the record is small. Otherwise it goes with
+	// the next heartbeat.
 	case b.own.Checkpoint != b.stored.Checkpoint && len(b.list) > 0 && len(b.own.Revoked) < 1000:
 		write = b.wrote.Add(checkpointEvery)
 	default:

@@ -12,7 +12,7 @@ import (
 func CloseAllSessions(t testing.TB, module string) {
 	t.Helper()
 	lib := p11.New(module)
-	lib.Initialize() // it is already
+	lib.Initialize() // fails harmlessly, because the module is already initialized
 	slots, err := lib.GetSlotList(true)
 	if err != nil {
 		t.Fatal(err)

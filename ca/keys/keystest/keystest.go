@@ -30,13 +30,13 @@ type Store interface {
 	io.Closer
 }
 
-// Config says what the suite may expect.
+// Config describes the store under test.
 type Config struct {
 	// Open opens the same store each time; what was made in it before is still there.
 	Open func(*testing.T) Store
 	// Types are the key types that the store can make.
 	Types []ca.KeyType
-	// Forgets is set for a store whose keys end with it.
+	// Forgets is set for a store that loses its keys when it is closed.
 	Forgets bool
 }
 
@@ -87,7 +87,7 @@ func generate(t *testing.T, c Config) {
 		if err := keys.Check(key); err != nil {
 			t.Errorf("%s: %v", kt, err)
 		}
-		// As ca uses it: the same type signs a certificate request that crypto/x509 verifies.
+		// The key must also sign a certificate request that crypto/x509 verifies.
 		der, err := x509.CreateCertificateRequest(nil, &x509.CertificateRequest{}, key)
 		if err != nil {
 			t.Errorf("%s: %v", kt, err)
@@ -129,6 +129,7 @@ func reopen(t *testing.T, c Config) {
 	}
 }
 
+// unknown checks that deleted and malformed references give keys.ErrNotFound.
 func unknown(t *testing.T, c Config) {
 	s := open(t, c)
 	ref, _ := New(t, s, c.Types[0])
@@ -146,7 +147,7 @@ func remove(t *testing.T, c Config) {
 	s := open(t, c)
 	gone, _ := New(t, s, c.Types[0])
 	kept, key := New(t, s, c.Types[0])
-	for range 2 { // also where it is not there any more
+	for range 2 { // the second call deletes a missing key
 		if err := s.Delete(t.Context(), gone); err != nil {
 			t.Errorf("deleting %s: %v", gone, err)
 		}
@@ -223,6 +224,7 @@ func concurrent(t *testing.T, c Config) {
 	wg.Wait()
 }
 
+// closed checks that a closed store and its signers return keys.ErrClosed.
 func closed(t *testing.T, c Config) {
 	s := open(t, c)
 	ref, key := New(t, s, c.Types[0])

@@ -14,7 +14,7 @@ import (
 
 // LocalKMS is a server that speaks the protocol of AWS KMS, github.com/nsmithuk/local-kms.
 type LocalKMS struct {
-	Endpoint string // its URL, the same over all starts
+	Endpoint string // its URL, which stays the same across restarts
 
 	path, port, dir string
 	cmd             *exec.Cmd
@@ -36,7 +36,7 @@ func StartLocalKMS(t testing.TB) *LocalKMS {
 	return k
 }
 
-// Start starts it again after a Kill, with the keys that it had.
+// Start starts the server and waits until it answers. After a Kill, the server still has its keys.
 func (k *LocalKMS) Start(t testing.TB) {
 	t.Helper()
 	log := filepath.Join(k.dir, "log")
@@ -65,7 +65,8 @@ func (k *LocalKMS) Start(t testing.TB) {
 	}
 }
 
-// Use makes the AWS library of this process talk to it until the test ends, as an operator would: by environment.
+// Use points the AWS SDK of this process at the server until the test ends. It sets environment variables, as an
+// operator would.
 func (k *LocalKMS) Use(t testing.TB) {
 	t.Helper()
 	for name, value := range map[string]string{
@@ -76,7 +77,7 @@ func (k *LocalKMS) Use(t testing.TB) {
 	}
 }
 
-// Kill ends it at once.
+// Kill kills the server and waits for it to exit.
 func (k *LocalKMS) Kill() {
 	k.cmd.Process.Kill()
 	k.cmd.Wait()

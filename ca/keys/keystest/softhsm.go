@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// PIN is that of the tokens that SoftHSM makes.
+// PIN is the user PIN of the tokens that SoftHSM creates.
 const PIN = "48151623"
 
 // Token is a SoftHSM token in a temporary directory.
@@ -16,10 +16,10 @@ type Token struct {
 	URI     string // with module-path, token and pin-source
 	Module  string // the library
 	PINFile string
-	Dir     string // where the token's objects lie
+	Dir     string // where the token's objects are stored
 }
 
-// SoftHSM makes a token, with the pinned tool softhsm2. Without that the test is skipped, or fails in `.ci/run`.
+// SoftHSM makes a token, with the pinned tool softhsm2. Without that tool the test is skipped, or fails in `.ci/run`.
 func SoftHSM(t testing.TB) Token {
 	t.Helper()
 	util := tool(t, "softhsm2")

@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/internal/testenv"
 )
 
-// tool returns the path of a pinned tool in .tools (or in $CHANCERY_TOOLS). Where it is missing, the test ends.
+// tool returns the path of a pinned tool in .tools (or in $CHANCERY_TOOLS). If the tool is missing, the test is
+// skipped, or fails in `.ci/run`.
 func tool(t testing.TB, name string) string {
 	t.Helper()
 	tools := os.Getenv("CHANCERY_TOOLS")

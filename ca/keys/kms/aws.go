@@ -25,6 +25,7 @@ import (
 // awsPendingDays is the shortest wait before AWS deletes a key.
 const awsPendingDays = 7
 
+// awsService is the service for AWS KMS.
 type awsService struct {
 	client *kms.Client
 	role   string // the ARN that new keys are granted to; empty if IAM policies grant them by a tag
@@ -49,7 +50,8 @@ func (s awsService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 	spec := map[ca.KeyType]types.KeySpec{ca.P256: types.KeySpecEccNistP256, ca.P384: types.KeySpecEccNistP384, ca.RSA: types.KeySpecRsa3072}[kt]
 	in := &kms.CreateKeyInput{KeySpec: spec, KeyUsage: types.KeyUsageTypeSignVerify, Description: aws.String(newName())}
 	if s.role != "" {
-		// The check wants the caller to be able to change the policy. The account's admins can, and the server must not.
+		// AWS's lockout check requires that the caller can change the policy later. The server must not be able to, and
+		// the account's admins still can.
 		in.Policy = aws.String(awsKeyPolicy(s.role))
 		in.BypassPolicyLockoutSafetyCheck = true
 	} else {
@@ -65,7 +67,7 @@ func (s awsService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 // awsKeyPolicy lets only a role sign with a key. The account's IAM policies can grant its administration, but no use.
 func awsKeyPolicy(role string) string {
 	const statement = `{"Effect":"Allow","Principal":{"AWS":%q},"Resource":"*","Action":[%s]}`
-	account := roleForm.FindStringSubmatch(role)[1] + "root"
+	account := roleForm.FindStringSubmatch(role)[1] + "root" // such as arn:aws:iam::111122223333:root
 	admins := fmt.Sprintf(statement, account, `"kms:Describe*","kms:Get*","kms:List*","kms:Put*","kms:Update*",`+
 		`"kms:Enable*","kms:Disable*","kms:TagResource","kms:UntagResource","kms:ScheduleKeyDeletion","kms:CancelKeyDeletion"`)
 	server := fmt.Sprintf(statement, role, `"kms:GetPublicKey","kms:Sign","kms:ScheduleKeyDeletion"`)
@@ -81,6 +83,7 @@ func (awsService) throttled(err error) bool {
 	return sdkGaveUp || (refused && refusal.ErrorCode() == "ThrottlingException")
 }
 
+// awsRef matches a reference such as awskms:key-id=1234abcd-12ab-34cd-56ef-1234567890ab.
 var awsRef = text.NewPattern(`^awskms:key-id=([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
 
 func awsKeyID(ref string) (string, error) {

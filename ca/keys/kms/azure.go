@@ -28,7 +28,8 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// azureService makes and finds keys by go.step.sm/crypto. It signs and deletes by a client of its own.
+// azureService is the service for Azure Key Vault. It creates and finds keys with go.step.sm/crypto, and signs and
+// deletes with the Azure SDK directly.
 type azureService struct {
 	vault  *azurekms.KeyVault
 	client *azkeys.Client
@@ -75,9 +76,10 @@ func (s azureService) create(_ context.Context, kt ca.KeyType) (string, error) {
 	return made.Name, err
 }
 
-// azureRef is what go.step.sm/crypto calls a key.
+// azureRef matches the name that go.step.sm/crypto gives a key: azurekms:name=chancery-HEX;vault=VAULT?version=HEX.
 var azureRef = text.NewPattern(`^azurekms:name=(chancery-[0-9a-f]{32});vault=([A-Za-z0-9-]{3,24})\?version=[0-9a-f]{32}$`)
 
+// keyName returns the key's name in a reference, which must be for this service's vault.
 func (s azureService) keyName(ref string) (string, error) {
 	m := azureRef.FindStringSubmatch(ref)
 	if m == nil || !strings.EqualFold(m[2], s.name) {
@@ -99,13 +101,15 @@ func (s azureService) open(_ context.Context, ref string) (crypto.Signer, error)
 	return azureSigner{key, s.client, name, version}, nil
 }
 
-// azureSigner leaves throttled requests to the pacer. The libraries would repeat them until the health check fails.
+// azureSigner signs without retrying a throttled request (HTTP 429), which it leaves to the pacer. The libraries would
+// repeat such a request until the health check fails.
 type azureSigner struct {
 	crypto.Signer
 	client        *azkeys.Client
 	name, version string
 }
 
+// Sign signs a digest in the vault. It converts an ECDSA signature from the JWS form to ASN.1.
 func (s azureSigner) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
 	family := "RS"
 	if _, is := s.Public().(*ecdsa.PublicKey); is {
@@ -137,6 +141,7 @@ func (s azureService) destroy(ctx context.Context, ref string) error {
 	return azureGone(err)
 }
 
+// azureGone marks the error for a missing key as keys.ErrNotFound.
 func azureGone(err error) error {
 	if answer, ok := errors.AsType[*azcore.ResponseError](err); ok && answer.StatusCode == http.StatusNotFound {
 		return fmt.Errorf("%w: %w", keys.ErrNotFound, err)

@@ -25,6 +25,7 @@ import (
 // gcpPoll is the polling interval while a key is being generated.
 const gcpPoll = 500 * time.Millisecond
 
+// gcpService is the service for one key ring in Google Cloud KMS.
 type gcpService struct {
 	client *cloud.KeyManagementClient
 	ring   string
@@ -78,8 +79,10 @@ func (s gcpService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 	}
 }
 
+// gcpRef matches the part of a reference after the key ring, such as /cryptoKeys/NAME/cryptoKeyVersions/1.
 var gcpRef = text.NewPattern(`^/cryptoKeys/[a-zA-Z0-9_-]{1,63}/cryptoKeyVersions/[0-9]{1,9}$`)
 
+// version returns the resource name of the key version in a reference, which must be in this service's key ring.
 func (s gcpService) version(ref string) (string, error) {
 	name, _ := strings.CutPrefix(ref, "gcpkms:")
 	rest, ok := strings.CutPrefix(name, s.ring)

@@ -35,7 +35,7 @@ type pacer struct {
 	signed   []time.Time // in the last second
 	refused  time.Time   // when the pacer last slowed down
 	gaveUp   time.Time   // when a signature last found no turn
-	slowed   float64     // the rate at refused
+	slowed   float64     // the rate to which it slowed down then
 }
 
 func newPacer(budget float64) *pacer {
@@ -76,7 +76,8 @@ func (p *pacer) adjust() *rate.Limiter {
 	return p.limiter
 }
 
-// limit returns the most signatures per second. The caller holds mu.
+// limit returns the allowed signatures per second: this replica's share of the budget, or less while it recovers from a
+// refusal. The caller holds mu.
 func (p *pacer) limit() float64 {
 	share := p.budget / float64(max(p.replicas(), 1))
 	if !p.recentlyRefused() {
@@ -89,6 +90,7 @@ func (p *pacer) recentlyRefused() bool {
 	return !p.refused.IsZero() && time.Since(p.refused).Abs() < throttledFor
 }
 
+// record notes the outcome of a call, and slows down if the service has throttled it.
 func (p *pacer) record(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -103,7 +105,7 @@ func (p *pacer) record(err error) {
 		// An idle server has achieved little, which says little about the quota.
 		achieved := max(float64(len(p.signed)), p.limit()/4)
 		p.slowed = max(1, slowDown*min(achieved, p.limit()))
-		p.refused = now // only now, because limit reads it
+		p.refused = now // set last, because limit reads it
 	}
 }
 
@@ -126,7 +128,8 @@ func (s *Store) Rate() (perSecond float64, throttled bool) {
 	return p.limit(), time.Since(p.gaveUp).Abs() < throttledFor
 }
 
-// budget returns the attribute quota. Its default leaves a part of the service's default quota to other programs.
+// budget returns the signatures per second for all replicas together: the URI's attribute quota, if it is set. The
+// default leaves 40% of the service's default quota to other programs.
 func (u *URI) budget(kt ca.KeyType) float64 {
 	if n, err := strconv.Atoi(u.attrs["quota"]); err == nil {
 		return float64(n)

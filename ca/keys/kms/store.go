@@ -22,7 +22,7 @@ const callTimeout = 30 * time.Second
 // settleTimeout limits the wait for a new key. AWS takes up to five minutes to authorize calls by a new key's tags.
 const settleTimeout = 6 * time.Minute
 
-// errUnsettled marks a refusal that a new key may outgrow.
+// errUnsettled marks a refusal that may be temporary for a new key, whose state and permissions take time to propagate.
 var errUnsettled = errors.New("the key's permissions or state do not allow this")
 
 // service is one cloud's KMS. It defines its own references, and returns keys.ErrNotFound for those that name no
@@ -73,7 +73,7 @@ func notBuilt(tag string) error {
 	return fmt.Errorf("this binary was built without support for this KMS; rebuild with `make build TAGS=%s`", tag)
 }
 
-// Generate implements keys.Store. The service makes the key.
+// Generate has the service create a key, and waits until that key signs. If it never does, Generate deletes it.
 func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	if s.closed.Load() {
 		return "", keys.ErrClosed
@@ -101,7 +101,7 @@ func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	return ref, nil
 }
 
-// Open implements keys.Store.
+// Open returns a signer whose calls are paced to stay within the quota.
 func (s *Store) Open(ctx context.Context, ref string) (crypto.Signer, error) {
 	if s.closed.Load() {
 		return nil, keys.ErrClosed
@@ -115,7 +115,7 @@ func (s *Store) Open(ctx context.Context, ref string) (crypto.Signer, error) {
 	return &signer{s, ref, key}, nil
 }
 
-// signer finds a key, in the service for the first time.
+// signer returns the service's signer for a key. Only the first call for a key contacts the service.
 func (s *Store) signer(ctx context.Context, ref string) (crypto.Signer, error) {
 	s.mu.Lock()
 	key := s.opened[ref]

@@ -21,7 +21,7 @@ type URI struct {
 type attribute struct {
 	form     text.Pattern
 	required bool
-	like     string
+	like     string // describes a valid value, for errors
 }
 
 // accepts reports whether a value has the attribute's form. An attribute without a form names a file.
@@ -60,8 +60,10 @@ var schemes = map[string]map[string]attribute{
 	},
 }
 
+// roleForm matches an IAM role such as arn:aws:iam::111122223333:role/chancery, and captures the part before "role/".
 var roleForm = text.NewPattern(`^(arn:aws[a-z-]{0,20}:iam::[0-9]{12}:)role/[A-Za-z0-9+=,.@_/-]{1,576}$`)
 
+// ringForm matches projects/PROJECT/locations/LOCATION/keyRings/RING.
 var ringForm = text.NewPattern(`^projects/[a-z0-9:.-]{4,63}/locations/[a-zA-Z0-9_-]{1,63}/keyRings/[a-zA-Z0-9_-]{1,63}$`)
 
 const examples = "awskms:region=eu-central-1, gcpkms:ring=projects/P/locations/L/keyRings/R or azurekms:vault=NAME"

@@ -44,7 +44,7 @@ func (s *signer) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) (
 	return nil, fmt.Errorf("signing with key %s in token: %w", s.ref, err)
 }
 
-// current returns the key as the given connection knows it.
+// current returns the key's handle in the given connection. After a reconnection, it looks the key up again.
 func (s *signer) current(conn *kms.PKCS11, epoch uint64) (crypto.Signer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +63,7 @@ func (s *signer) find(conn *kms.PKCS11, epoch uint64) error {
 	return s.locate(conn, epoch)
 }
 
-// locate looks the key up. Caller holds mu.
+// locate looks the key up in a connection, and refuses one whose public key has changed. Caller holds mu.
 func (s *signer) locate(conn *kms.PKCS11, epoch uint64) error {
 	key, err := s.token.lookUp(conn, s.ref)
 	if err != nil {

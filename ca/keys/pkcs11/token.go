@@ -43,11 +43,11 @@ type token struct {
 
 	mu      sync.Mutex // guards all below; held while the token is opened, not while it signs
 	conn    *kms.PKCS11
-	epoch   uint64 // counts connections
-	failed  error  // why the last attempt to open failed
-	retry   time.Time
-	refused pinFile // the state of the PIN file when the token rejected the PIN
-	logins  int
+	epoch   uint64    // counts connections
+	failed  error     // why the last attempt to open failed
+	retry   time.Time // no attempt to open before this time
+	refused pinFile   // the state of the PIN file when the token rejected the PIN
+	logins  int       // counts the attempts to log in
 }
 
 // pinFile identifies a version of the PIN file.
@@ -121,6 +121,7 @@ func (t *token) open() (*kms.PKCS11, error) {
 	return nil, err
 }
 
+// isPIN reports whether an error code means that the token has rejected the PIN.
 func isPIN(code p11.Error) bool {
 	switch code {
 	case p11.CKR_PIN_INCORRECT, p11.CKR_PIN_INVALID, p11.CKR_PIN_LEN_RANGE, p11.CKR_PIN_EXPIRED, p11.CKR_PIN_LOCKED, p11.CKR_USER_PIN_NOT_INITIALIZED:
@@ -175,9 +176,9 @@ func (t *token) with(f func(*kms.PKCS11, uint64) error) error {
 	return f(conn, epoch)
 }
 
-// withKey is like with, for operations on a key. It reports a key as missing only after a fresh login, once per key: a
-// token forgets the login when its last session closes, and later sessions silently see no private objects (PKCS#11,
-// C_CloseAllSessions and C_FindObjectsInit).
+// withKey calls f as with does, for an operation on a key. If the key seems to be missing, it logs in again and repeats
+// f, but only once per key. The reason is that a token forgets the login when its last session closes, and later
+// sessions silently see no private objects (PKCS#11, C_CloseAllSessions and C_FindObjectsInit).
 func (t *token) withKey(ref string, f func(*kms.PKCS11, uint64) error) error {
 	var used uint64
 	err := t.with(func(conn *kms.PKCS11, epoch uint64) error {
@@ -226,6 +227,7 @@ func (t *token) Generate(_ context.Context, kt ca.KeyType) (string, error) {
 	return request.Name, nil
 }
 
+// refForm matches the references that Generate returns. The object's name repeats the first 8 digits of the ID.
 var refForm = regexp.MustCompile(`^pkcs11:id=([0-9a-f]{32});object=chancery-([0-9a-f]{8})$`)
 
 func checkRef(ref string) error {
@@ -237,7 +239,7 @@ func checkRef(ref string) error {
 	return nil
 }
 
-// Open implements keys.Store.
+// Open looks a key up in the token, and returns a signer that survives a reconnection.
 func (t *token) Open(_ context.Context, ref string) (crypto.Signer, error) {
 	if t.closed.Load() {
 		return nil, keys.ErrClosed
@@ -276,7 +278,7 @@ func (t *token) Delete(_ context.Context, ref string) error {
 	return nil
 }
 
-// lookUp returns a key as a connection knows it, or keys.ErrNotFound if that sees none.
+// lookUp returns a key's signer in a connection, or keys.ErrNotFound if the connection does not see the key.
 func (t *token) lookUp(conn *kms.PKCS11, ref string) (crypto.Signer, error) {
 	t.objects.Lock()
 	defer t.objects.Unlock()

@@ -122,7 +122,7 @@ func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	return refPrefix + id, nil
 }
 
-// Open implements keys.Store.
+// Open returns a signer for a key. It fetches the key's Secret only on the first call.
 func (s *Store) Open(ctx context.Context, ref string) (crypto.Signer, error) {
 	if err := s.usable(); err != nil {
 		return nil, err
@@ -145,7 +145,7 @@ func (s *Store) Open(ctx context.Context, ref string) (crypto.Signer, error) {
 	return keys.Hide(key, s.usable), nil
 }
 
-// Delete implements keys.Store.
+// Delete deletes a key's Secret. A missing Secret is no error.
 func (s *Store) Delete(ctx context.Context, ref string) error {
 	if err := s.usable(); err != nil {
 		return err

@@ -114,6 +114,7 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	}
 }
 
+// nameOf returns the name of the CertificateRequest for a CSR. It depends only on the key.
 func nameOf(csr *x509.CertificateRequest) string {
 	sum := sha256.Sum256(csr.RawSubjectPublicKeyInfo)
 	return "chancery-issuer-" + hex.EncodeToString(sum[:10])
@@ -131,7 +132,8 @@ func (p *Parent) Abandon(ctx context.Context, der []byte) error {
 	return nil
 }
 
-// failed names what went wrong, and what was known before.
+// failed returns the error for a step that failed. If ctx has ended, it reports last instead, which is why the request
+// was still pending.
 func (p *Parent) failed(ctx context.Context, where, doing string, err, last error) error {
 	if last != nil && ctx.Err() != nil {
 		return fmt.Errorf("%s: %w; the request was left unchanged", where, last)
@@ -162,7 +164,8 @@ func (p *Parent) decide(ctx context.Context, o *unstructured.Unstructured, csr *
 	return chain, err
 }
 
-// signed reads status.certificate, the issuer's and those above it, and status.ca, the topmost that the signer knows.
+// signed returns the chain of a signed request. status.certificate has the issuer's certificate and those above it, and
+// the optional status.ca has the topmost one that the signer knows.
 func signed(o *unstructured.Unstructured) ([]*x509.Certificate, error) {
 	var chain []*x509.Certificate
 	for _, field := range []string{"certificate", "ca"} {
@@ -200,6 +203,7 @@ func (p *Parent) remove(ctx context.Context, o *unstructured.Unstructured) error
 	return nil
 }
 
+// object returns the CertificateRequest for a CSR.
 func (p *Parent) object(name string, der []byte) *unstructured.Unstructured {
 	request := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
 	return &unstructured.Unstructured{Object: map[string]any{
@@ -270,6 +274,7 @@ func (c conditionsByType) bad() (what, why string) {
 	return "", ""
 }
 
+// waitsFor describes why a request is still pending.
 func (c conditionsByType) waitsFor() string {
 	switch {
 	case c["Ready"].message != "":
@@ -283,7 +288,7 @@ func (c conditionsByType) waitsFor() string {
 // bounded limits the size of API server responses.
 type bounded struct{ next http.RoundTripper }
 
-// RoundTrip implements http.RoundTripper.
+// RoundTrip sends a request, and limits the response's body to maxAnswer bytes.
 func (b bounded) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := b.next.RoundTrip(r)
 	if err == nil {
@@ -297,7 +302,7 @@ type limited struct {
 	left int
 }
 
-// Read implements io.Reader.
+// Read fails once more than the limit has been read.
 func (l *limited) Read(b []byte) (int, error) {
 	n, err := l.ReadCloser.Read(b)
 	l.left -= n

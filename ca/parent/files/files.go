@@ -27,7 +27,7 @@ type Config struct {
 	Domain trust.Domain
 	TTL    time.Duration
 	Log    *audit.Log
-	LogID  func() uint32 // that leads serials
+	LogID  func() uint32 // returns the prefix of the serials
 }
 
 // Parent is a CA in files.
@@ -57,7 +57,9 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 		return nil, fmt.Errorf("directory %s: %w", c.Dir, err)
 	}
 	terms := ca.IssuerTerms{TTL: c.TTL}
-	if pki.CheckPathLength(signer.Path(), 2, c.Domain.String()) == nil { // otherwise the caller names what the chain lacks
+	// A request for an intermediate is granted only if the chain allows two more CAs. Otherwise the result has path
+	// length 0, and the caller's check names what the chain lacks.
+	if pki.CheckPathLength(signer.Path(), 2, c.Domain.String()) == nil {
 		terms.PathLen = parent.PathLen(csr)
 	}
 	who := audit.Requester{Method: "issuer renewal by parent files"}
@@ -65,5 +67,6 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	if err != nil {
 		return nil, fmt.Errorf("directory %s: %w", c.Dir, err)
 	}
-	return slices.Concat([]*x509.Certificate{cert}, signer.Chain(), set.Cross, set.Roots), nil // a root may be renewed
+	// the roots too, because one may have been renewed
+	return slices.Concat([]*x509.Certificate{cert}, signer.Chain(), set.Cross, set.Roots), nil
 }

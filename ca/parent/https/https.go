@@ -75,7 +75,8 @@ func (e *Endpoint) With(o Options) (*Endpoint, error) {
 	return &Endpoint{e.base, e.roots, &o}, nil
 }
 
-// oneHost matches a name or an IP address with an optional port, and no wildcard or list.
+// oneHost matches a name or an IP address with an optional port, and no wildcard or list: vault-1.example:8200,
+// 10.0.0.1 or [::1]:8200.
 var oneHost = regexp.MustCompile(`^([\w.-]+|\[[0-9A-Fa-f:.]+\])(:[1-6]?\d{1,4})?$`)
 
 func hostPort(u *url.URL, defaultPort string) string {
@@ -125,11 +126,12 @@ func (e *Endpoint) Post(ctx context.Context, c Call, out any) error {
 	return e.call(ctx, http.MethodPost, c, out)
 }
 
-// Get is like Post, without a body.
+// Get makes a call without a body, and handles the response as Post does.
 func (e *Endpoint) Get(ctx context.Context, c Call, out any) error {
 	return e.call(ctx, http.MethodGet, c, out)
 }
 
+// call sends a request, and redacts the call's secrets from any error other than a *StatusError, whose text has none.
 func (e *Endpoint) call(ctx context.Context, method string, c Call, out any) error {
 	err := e.send(ctx, method, c, out)
 	if _, ok := errors.AsType[*StatusError](err); ok || err == nil {
@@ -207,6 +209,7 @@ func (e *Endpoint) client() (*http.Client, error) {
 	return &http.Client{Transport: t, CheckRedirect: e.checkRedirect}, nil
 }
 
+// checkRedirect allows only a few redirects, to listed hosts over HTTPS, that keep the method.
 func (e *Endpoint) checkRedirect(r *http.Request, via []*http.Request) error {
 	var why string
 	switch {

@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// newRoot moves the parent to another root. That adds no root, and only a rotation to it takes the parent's issuer.
+// newRoot makes the parent sign under another root. That must not add a root to the bundle, and the parent's issuer
+// must be accepted only once a rotation leads to that root.
 func newRoot(t *testing.T, c Config) {
 	w, p, r := start(t, c)
 	if err := r.Renew(t.Context()); err != nil {

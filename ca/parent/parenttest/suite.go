@@ -13,11 +13,12 @@ import (
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 )
 
-// Config says what the suite may expect.
+// Config describes the kind of parent under test.
 type Config struct {
-	// Start serves the protocol on behalf of a peer and returns the parent that calls it. It calls Switch.
+	// Start starts a server of the parent's protocol that answers as the peer says, and returns the client for it. It
+	// must call Peer.Switch.
 	Start func(*testing.T, *Peer) renewal.Parent
-	// Secrets are what must be in no error and no log.
+	// Secrets lists the texts that must not appear in any error or log.
 	Secrets []string
 }
 
@@ -48,6 +49,7 @@ func start(t *testing.T, c Config) (*World, *Peer, *renewal.Renewer) {
 	return w, p, w.Renewer(parent)
 }
 
+// good checks three successful renewals, their metrics, and that the issuer survives a restart.
 func good(t *testing.T, c Config) {
 	w, p, r := start(t, c)
 	for n := 1; n <= 3; n++ {
@@ -82,7 +84,7 @@ func good(t *testing.T, c Config) {
 	}
 }
 
-// list has the troubles; inUse ends when the issuer in use does.
+// list returns the ways in which a parent can fail. inUse is when the active issuer expires.
 func list(t *testing.T, w *World, inUse time.Time) []failure {
 	stranger := NewCA(t, "above", NewCA(t, "root", nil, nil), nil) // of the same names
 	narrow := NewCA(t, "narrow", w.Root, func(c *x509.Certificate) {
@@ -123,9 +125,10 @@ func list(t *testing.T, w *World, inUse time.Time) []failure {
 	}
 }
 
+// failures checks that each failure is reported and counted, reveals no secret, and leaves the active issuer in use.
 func failures(t *testing.T, c Config) {
 	w, p, r := start(t, c)
-	// The first issuer: refused if it is too short for what it will sign.
+	// The first issuer is refused if it expires sooner than the certificates that it will sign.
 	p.set(issues(w.Above, 10*time.Minute, nil), "")
 	if err := r.Renew(t.Context()); err == nil || !strings.Contains(err.Error(), "must be valid for at least 1h,") {
 		t.Fatalf("a first issuer of 10 minutes: %v", err)
@@ -185,7 +188,8 @@ func failures(t *testing.T, c Config) {
 	w.Issue(t)
 }
 
-// hanging: a parent that does not answer holds up its own renewal, ends with it, and nothing else.
+// hanging checks that a parent that does not answer blocks only the renewal, and that the renewal ends with its
+// context.
 func hanging(t *testing.T, c Config) {
 	w, p, r := start(t, c)
 	if err := r.Renew(t.Context()); err != nil {

@@ -37,13 +37,13 @@ import (
 // Lifetime is what parents in the suite are to ask for.
 const Lifetime = 24 * time.Hour
 
-// CA is a certificate authority of a test's, made by crypto/x509.
+// CA is a certificate authority for tests, created with crypto/x509.
 type CA struct {
 	Cert *x509.Certificate
 	Key  crypto.Signer
 }
 
-// NewCA makes a CA under another one, or, under none, a root. Change may change its template.
+// NewCA creates a CA under another one, or a root if under is nil. change, if it is not nil, edits the template first.
 func NewCA(t testing.TB, name string, under *CA, change func(*x509.Certificate)) *CA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -65,7 +65,7 @@ func NewCA(t testing.TB, name string, under *CA, change func(*x509.Certificate))
 	return made
 }
 
-// Template returns that of a CA that may do all that an issuer or its parent should.
+// Template returns the template of a CA certificate without a path length limit, which suits an issuer and its parent.
 func Template(name string, lifetime time.Duration) *x509.Certificate {
 	serial := make([]byte, 16)
 	rand.Read(serial)
@@ -86,7 +86,7 @@ func (c *CA) Sign(template *x509.Certificate, pub crypto.PublicKey) (*x509.Certi
 	return x509.ParseCertificate(der)
 }
 
-// World is the authority of a server under a root that is kept elsewhere, and the root with a CA below it.
+// World is a server's authority under an external root, together with that root and an intermediate that signs issuers.
 type World struct {
 	Domain    trust.Domain
 	Root      *CA // pinned
@@ -99,7 +99,7 @@ type World struct {
 
 	config  authority.Config
 	profile *ca.Profile
-	stop    func() // the server's hold on the lease
+	stop    func() // stops renewing the server's lease
 }
 
 // Text is a log in memory.
@@ -115,7 +115,7 @@ func (l *Text) Write(b []byte) (int, error) {
 	return l.b.Write(b)
 }
 
-// String returns all of it.
+// String returns everything that was written.
 func (l *Text) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,7 +128,7 @@ func NewWorld(t testing.TB) *World {
 	return NewWorldWithKeyStore(t, nil)
 }
 
-// NewWorldWithKeyStore is NewWorld with keys in a store.
+// NewWorldWithKeyStore creates a world whose server has no issuer yet, and keeps its keys in a store.
 func NewWorldWithKeyStore(t testing.TB, keyStore keys.Store) *World {
 	t.Helper()
 	td, err := trust.ParseDomain("cluster.local")
@@ -197,7 +197,7 @@ func (w *World) Open(t testing.TB) {
 	w.stop = func() { cancel(); wg.Wait() }
 }
 
-// Renewer returns one for a parent, with fresh metrics.
+// Renewer returns a renewer that asks the given parent. It replaces the world's metrics registry.
 func (w *World) Renewer(p renewal.Parent) *renewal.Renewer {
 	w.Registry = prometheus.NewRegistry()
 	return renewal.New(renewal.Config{
@@ -272,7 +272,7 @@ func (w *World) Issue(t testing.TB) *x509.Certificate {
 	return leaf
 }
 
-// Fault is how the other side misbehaves below its protocol.
+// Fault is a way in which the parent's server misbehaves at the transport level.
 type Fault string
 
 // The faults.
@@ -282,7 +282,8 @@ const (
 	Hanging   Fault = "hanging"   // it does not answer
 )
 
-// Peer is the other side of a parent: the server of its protocol, which a test provides, asks it what to do.
+// Peer scripts the parent's server. A test provides the server for its protocol, and that server asks the Peer how to
+// answer.
 type Peer struct {
 	World *World
 
@@ -310,7 +311,7 @@ func (p *Peer) Sign(der []byte) ([]*x509.Certificate, error) {
 	return sign(csr)
 }
 
-// Fault returns how to misbehave now; empty: not at all.
+// Fault returns how the server must misbehave now, or "" if it must behave.
 func (p *Peer) Fault() Fault {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -320,16 +321,16 @@ func (p *Peer) Fault() Fault {
 	return p.fault
 }
 
-// Closed is closed when the test ends: who hangs should end then.
+// Closed returns a channel that is closed when the test ends. A handler that hangs should return then.
 func (p *Peer) Closed() <-chan struct{} { return p.closed }
 
-// Switch says how the other side is taken down and up again.
+// Switch sets the functions that stop the parent's server and start it again.
 func (p *Peer) Switch(down, up func()) {
 	p.down = down
 	p.up = up
 }
 
-// Handler lets a server over HTTP misbehave.
+// Handler wraps an HTTP handler, so that it shows the current Fault.
 func (p *Peer) Handler(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch p.Fault() {
@@ -360,7 +361,8 @@ func (p *Peer) set(sign func(*x509.CertificateRequest) ([]*x509.Certificate, err
 	p.fault = fault
 }
 
-// issues returns what signs requests by a CA, after the template was changed; the chain is the CA's own.
+// issues returns a function that signs requests with a CA, and returns the new certificate followed by the CA's.
+// change, if it is not nil, edits the template first.
 func issues(by *CA, lifetime time.Duration, change func(*x509.Certificate)) func(*x509.CertificateRequest) ([]*x509.Certificate, error) {
 	return func(csr *x509.CertificateRequest) ([]*x509.Certificate, error) {
 		template := Template("", lifetime)
@@ -378,14 +380,14 @@ func issues(by *CA, lifetime time.Duration, change func(*x509.Certificate)) func
 
 var errRefused = errors.New("the policy says no")
 
-// NewPeer returns a peer of a world that signs well, for tests beside the suite.
+// NewPeer returns a peer that signs valid issuers with the world's intermediate. Tests outside the suite use it too.
 func NewPeer(w *World) *Peer {
 	p := &Peer{World: w, closed: make(chan struct{}), hung: make(chan struct{}, 1)}
 	p.set(issues(w.Above, Lifetime, nil), "")
 	return p
 }
 
-// Listen opens an address again that was closed a moment ago.
+// Listen listens on an address that was closed a moment ago, and retries until it is free.
 func Listen(t testing.TB, addr string) net.Listener {
 	t.Helper()
 	l, err := net.Listen("tcp", addr)

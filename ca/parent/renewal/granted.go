@@ -8,8 +8,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// chosenByParent reports whether a followed parent has chosen the lifetime of a chain's issuer, rather than cut it at
-// the end of its own chain. Its admin may have shortened that lifetime, so the issuer need not outlive the active one.
+// chosenByParent reports whether this CA follows a parent, and the chain's issuer expires before every certificate
+// above it. The parent has then chosen that lifetime, and not cut it at the expiry of its own chain. The parent's admin
+// may have shortened the lifetime, so the issuer need not outlive the active one.
 func (r *Renewer) chosenByParent(b *trust.Bundle, chain []*x509.Certificate, now time.Time) bool {
 	path, err := b.PathTo(chain, now)
 	if err != nil || r.state().Parent == nil {

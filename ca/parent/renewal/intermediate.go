@@ -14,15 +14,15 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// Under an external root, the issuer of a fleet's parent is the intermediate that signs those of the clusters. This
-// file has what that changes in the schedule of both.
+// Under an external root, the issuer of a fleet's parent is the intermediate that signs the issuers of the clusters.
+// This file has the effects of that on the renewal schedules of the parent and of the clusters.
 
 // maxEarly is the number of unexpired issuers from which a cluster no longer renews early. Its parent accepts the CRLs
-// of twice as many.
+// of twice as many issuers.
 const maxEarly = 8
 
 // Intermediate returns the parent's last response, and whether that request was for an intermediate. If ask is set, it
-// first sends such a request, for a key that is discarded. After an error, it returns the response before.
+// first sends such a request, for a key that is discarded. After an error, it returns the previous response.
 func (r *Renewer) Intermediate(
 	ctx context.Context, td trust.Domain, ask bool,
 ) (chain []*x509.Certificate, requested bool, err error) {
@@ -33,13 +33,13 @@ func (r *Renewer) Intermediate(
 	return offer.Chain, offer.intermediate, err
 }
 
-// unfit reports whether clusters need an intermediate, and the newest issuer under a root is none.
+// unfit reports whether clusters need an intermediate, and the newest issuer under a root cannot sign their issuers.
 func (r *Renewer) unfit(root authority.ExternalRoot, now time.Time) bool {
 	return root.Issuer != nil && r.state().NeedsIntermediate(now) &&
 		r.config.Authority.Document().CheckIntermediate(r.config.Domain, root.Issuer) != nil
 }
 
-// followed returns a root as the parent that this CA follows lists it. It is empty if there is none.
+// followed returns the entry for a root in the state of the parent that this CA follows. It is zero if there is none.
 func (r *Renewer) followed(root authority.ExternalRoot) document.ParentRoot {
 	if p := r.state().Parent; p != nil {
 		if listed := p.Root(pki.ID(root.Certificate)); listed != nil {
@@ -49,7 +49,8 @@ func (r *Renewer) followed(root authority.ExternalRoot) document.ParentRoot {
 	return document.ParentRoot{}
 }
 
-// dueInFleet returns when to ask for an issuer under a root, if the fleet decides that and not the usual schedule.
+// dueInFleet returns when to ask for an issuer under a root, in the cases where intermediates override the usual
+// schedule. Otherwise decides is false.
 func (r *Renewer) dueInFleet(root authority.ExternalRoot, now time.Time) (_ time.Time, decides bool) {
 	above := r.followed(root)
 	newest := root.Issuer
@@ -63,7 +64,8 @@ func (r *Renewer) dueInFleet(root authority.ExternalRoot, now time.Time) (_ time
 	if err != nil || above.Signer == "" || newest.Postdated(now) || above.SignerExpiry.After(cert.NotAfter) {
 		return now, false
 	}
-	// A renewal would gain nothing before the parent's. Only a late one is tried, so that its failure is reported.
+	// The issuer expires with the parent's intermediate, so a renewal gains nothing until the parent has a new one.
+	// Only a late renewal is tried, so that its failure is reported.
 	return newest.Created.Add(time.Duration(float64(cert.NotAfter.Sub(newest.Created)) * unusedPart)), true
 }
 

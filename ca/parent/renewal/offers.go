@@ -39,7 +39,7 @@ type Offer struct {
 	Chain []*x509.Certificate // the last response; nil if there was none
 	Err   error               // of the last probe
 
-	intermediate bool // Chain answers a request for one
+	intermediate bool // Chain answers a request for an intermediate
 }
 
 // Under reports whether the parent's last response verifies against a root.
@@ -52,6 +52,7 @@ func (r *Renewer) Offer() Offer {
 	return r.offer
 }
 
+// recordResponse stores the parent's response to a request as the current offer.
 func (r *Renewer) recordResponse(chain []*x509.Certificate, request []byte) {
 	csr, err := x509.ParseCertificateRequest(request)
 	intermediate := err == nil && parent.PathLen(csr) > 0
@@ -75,6 +76,7 @@ func (r *Renewer) Probe(ctx context.Context, td trust.Domain) Offer {
 	return r.Offer()
 }
 
+// probe requests an issuer for a throwaway key, and records the response.
 func (r *Renewer) probe(ctx context.Context, td trust.Domain, intermediate bool) error {
 	key, err := ca.GenerateKey(ca.P256)
 	if err != nil {
@@ -154,7 +156,7 @@ func (r *Renewer) abandon(ctx context.Context, from Parent, der []byte) {
 	}
 }
 
-// probeIfDue keeps the offer current where no renewal by this replica does.
+// probeIfDue probes the parent if the offer is old, and no renewal by this replica will update it.
 func (r *Renewer) probeIfDue(ctx context.Context) {
 	a := r.config.Authority
 	every := probeIdle
@@ -164,14 +166,14 @@ func (r *Renewer) probeIfDue(ctx context.Context) {
 	r.mu.Unlock()
 	renews := len(a.ExternalRoots()) > 0
 	state := r.state()
-	switch open := cmp.Or(state.Requested, state.RequestedNext); {
-	case renews && open != nil && open.ByAdmin:
+	switch pending := cmp.Or(state.Requested, state.RequestedNext); {
+	case renews && pending != nil && pending.ByAdmin: // the admin has it signed
 		return
-	case renews && open != nil && a.IsLeader():
+	case renews && pending != nil && a.IsLeader(): // this replica's renewal asks the parent
 		return
-	case renews && open != nil && time.Since(open.Created) >= stuckAfter:
+	case renews && pending != nil && time.Since(pending.Created) >= stuckAfter:
 		every = probeStuck
-	case renews && r.config.Previous == nil:
+	case renews && r.config.Previous == nil: // every renewal asks this parent
 		return
 	case failed:
 		every = probeRetry
@@ -183,6 +185,7 @@ func (r *Renewer) probeIfDue(ctx context.Context) {
 
 var errNoCertificate = errors.New("response contains no certificate")
 
+// sign submits a request to a parent with a timeout, and rejects an empty response.
 func sign(ctx context.Context, p Parent, der []byte) ([]*x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, SignTimeout)
 	defer cancel()

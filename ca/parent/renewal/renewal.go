@@ -111,7 +111,7 @@ type Renewer struct {
 // schedule determines when an issuer is renewed.
 type schedule struct {
 	expiry time.Time // of its chain
-	draw   float64   // from [0, 1)
+	draw   float64   // random in [0, 1); places the renewal within the window of spread
 }
 
 // New returns a renewer and registers its metrics.
@@ -206,6 +206,8 @@ func (r *Renewer) observeIdle() {
 	}
 }
 
+// rootIDs returns a text for each root that needs issuers. It has the root's ID, and the facts that can make a renewal
+// due at once, so that rest notices when they change.
 func (r *Renewer) rootIDs() (ids []string) {
 	for _, root := range r.config.Authority.ExternalRoots() {
 		ids = append(ids, fmt.Sprint(pki.ID(root.Certificate), root.Issuer == nil, r.followed(root).Signer, r.unfit(root, time.Now())))
@@ -213,8 +215,8 @@ func (r *Renewer) rootIDs() (ids []string) {
 	return ids
 }
 
-// wanted returns the roots for which a parent is asked. An admin's request for a new root is left to that admin, unless
-// the parent has been seen to sign under that root.
+// wanted returns the roots for which a parent is asked. It omits a rotation's new root if an admin has made the request
+// for it, and the parent was last seen to sign under another root.
 func (r *Renewer) wanted() []authority.ExternalRoot {
 	next := r.state().RequestedNext
 	return slices.DeleteFunc(r.config.Authority.ExternalRoots(), func(root authority.ExternalRoot) bool {
@@ -331,7 +333,7 @@ const maxReason = 1000
 // Shorten returns a parent's error text, truncated.
 func Shorten(err error) string { return text.Shorten(err.Error(), maxReason) }
 
-// Renew asks once for each issuer that is due, or else for the active root's. An error changes nothing.
+// Renew asks once for each issuer that is due, or for the active root's if none is due. An error changes nothing.
 func (r *Renewer) Renew(ctx context.Context) error {
 	all := r.wanted()
 	now := time.Now()
@@ -355,12 +357,14 @@ func (r *Renewer) Renew(ctx context.Context) error {
 	return first
 }
 
+// record sets the error that Err returns.
 func (r *Renewer) record(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.err = err
 }
 
+// count updates the metrics of the named parent with the outcome of a request. Local failures are not counted.
 func (r *Renewer) count(name string, err error) {
 	outcome := "ok"
 	if _, ours := errors.AsType[errOurs](err); ours {
@@ -377,7 +381,9 @@ func (r *Renewer) count(name string, err error) {
 // renewUnder gets an issuer under a root from the first parent that signs under it. It returns that parent's name, or
 // the name and the error of the likeliest one.
 func (r *Renewer) renewUnder(ctx context.Context, root authority.ExternalRoot) (name string, err error) {
-	order := []bool{false} // whether to ask Previous
+	// Each element says whether to ask Previous instead of Parent. Previous goes first for an active root that Parent
+	// was seen not to sign under.
+	order := []bool{false}
 	if offer := r.Offer(); r.config.Previous != nil {
 		order = []bool{false, true}
 		if !root.Successor && offer.Chain != nil && !offer.Under(root.Certificate) {
@@ -460,6 +466,7 @@ func (r *Renewer) worthTaking(root authority.ExternalRoot, chain []*x509.Certifi
 	if err != nil {
 		return err
 	}
+	// The chain may bring a renewed root, whose later expiry then counts.
 	if doc := r.config.Authority.Document().Clone(); doc.State(bundle.Domain()).RenewRoots(pki.SelfSignedOf(chain), now) {
 		if bundle, err = doc.Bundle(bundle.Domain()); err != nil {
 			return err
@@ -473,6 +480,7 @@ func (r *Renewer) worthTaking(root authority.ExternalRoot, chain []*x509.Certifi
 	left := first.NotAfter.Sub(now).Truncate(time.Second)
 	current, err := r.currentExpiry(root)
 	switch {
+	// err is nil if there is a usable issuer to compare with.
 	case err == nil && !end.After(current) && !r.mustReplace(root, now):
 		return fmt.Errorf(
 			"chain expires at %s (%q) and the active issuer's chain at %s: renewal would not extend the lifetime",
@@ -522,8 +530,8 @@ func (r *Renewer) pause(err error, delay time.Duration) time.Duration {
 
 func (r *Renewer) logFailure(err error, wait time.Duration) {
 	args := []any{"parent", r.config.Name, "reason", Shorten(err), "retry_in", wait.Round(time.Millisecond).String()}
-	in, none := r.config.Authority.Issuer()
-	if none != nil {
+	in, noIssuer := r.config.Authority.Issuer()
+	if noIssuer != nil {
 		r.config.Logger.Error("cannot issue certificates: no active issuer, and the parent CA did not provide one",
 			args...)
 		return

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	checkEvery  = 10 * time.Second // at the credential's files, and at a Vault that did not answer
+	checkEvery  = 10 * time.Second // of the credential's files, and of a Vault that did not answer
 	renewEvery  = 10 * time.Minute // at the latest, so that a revoked token is noticed
 	callTimeout = 20 * time.Second
 	// A credential is reported in the last tenth of its lifetime, or its last week. Vault Agent replaces its token
@@ -38,14 +38,15 @@ func (p *Parent) Maintain(ctx context.Context, report func(error)) {
 // lease is what Vault has said about a token.
 type lease struct {
 	token   string
-	expiry  time.Time     // zero if it never does, or is unknown
+	expiry  time.Time     // zero if it never expires, or that is unknown
 	full    time.Duration // its lifetime when it was created
 	due     time.Time     // of the next renewal
-	refusal error
+	refusal error         // set if Vault has refused to look the token up
 	// limited is set if the token has a limit on its uses. Each call here would spend one, so no more are made.
 	limited bool
 }
 
+// maintain checks the credentials once, and renews the token if that is due. It returns what an admin must correct.
 func (p *Parent) maintain(ctx context.Context, l *lease, now time.Time) error {
 	own, err := p.endpoint.ClientCertificate()
 	if err != nil {
@@ -80,7 +81,8 @@ func (p *Parent) maintain(ctx context.Context, l *lease, now time.Time) error {
 	return errors.Join(expiresSoon(what, l.expiry, l.full, now), ending)
 }
 
-// renew updates a lease. After a failure, it stays due.
+// renew looks the token up, renews it if Vault allows that, and updates the lease. After a failure, the lease stays
+// due.
 func (p *Parent) renew(ctx context.Context, l *lease, now time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -124,6 +126,7 @@ func (p *Parent) renew(ctx context.Context, l *lease, now time.Time) {
 	l.due = now.Add(min(max(left/3, time.Second), renewEvery))
 }
 
+// expiresSoon returns an error if a credential has expired, or is within the warning period before its expiry.
 func expiresSoon(what string, expiry time.Time, lifetime time.Duration, now time.Time) error {
 	switch {
 	case expiry.IsZero() || expiry.Sub(now) > min(lifetime/warnDivisor, warnLongest):

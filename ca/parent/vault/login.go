@@ -86,7 +86,7 @@ func (p *Parent) credentials() (login, error) {
 	return login{k.Mount, map[string]string{"role": k.Role, "jwt": jwt}, " as role " + k.Role, jwt}, err
 }
 
-// readSecret also drops spaces, which no token or secret ID begins or ends with.
+// readSecret reads a private file, and trims spaces, with which no token or secret ID begins or ends.
 func readSecret(what, path string) (string, error) {
 	secret, err := keys.ReadSecret(what, path)
 	return strings.TrimSpace(secret), err

@@ -134,7 +134,7 @@ type answer struct {
 	} `json:"data"`
 }
 
-// Sign has the engine sign.
+// Sign logs in if necessary, submits a CSR in DER to sign-intermediate, and returns the issuer's chain.
 func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {

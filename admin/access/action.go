@@ -17,7 +17,11 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// Perform runs a change that is no RPC. The records that do announces describe it, and another gives its outcome.
+// This file audits changes. The code that makes a change first announces its intent in the audit log. The
+// audit.AdminRequest in the context adds a description to that record, and writes the outcome in a second one.
+
+// Perform runs a change that is not an RPC, and audits its outcome. The audit records that do announces carry name,
+// target and change.
 func Perform(ctx context.Context, name, target, change string, do func(context.Context) error) error {
 	d := audit.Description{Action: name, Target: target, Change: change, Outcome: audit.OutcomePending}
 	request := &audit.AdminRequest{Describe: func() audit.Description { return d }}
@@ -26,11 +30,14 @@ func Perform(ctx context.Context, name, target, change string, do func(context.C
 	return err
 }
 
-// requestKey is the context key of the variable that receives a unary call's request, which the guard precedes.
+// requestKey is the context key of a *any that receives a unary call's request. The guard runs before the request is
+// decoded, so confining.RegisterService stores it there later.
 type requestKey struct{}
 
-// perform is Perform for an RPC, whose request is in message once the handler has read it. A change that is refused
-// before its intent gets one record. That omits the request, which may be a secret in the wrong place.
+// perform runs the handler of an RPC and audits its outcome. *message is the request, once the handler has read it.
+//
+// A change that fails before it has announced its intent gets a single record. That record omits the request, which may
+// contain a secret that was put in the wrong field.
 func (g *Guard) perform(ctx context.Context, method string, message *any, do func(context.Context) error) error {
 	request := &audit.AdminRequest{Describe: func() audit.Description { return describe(method, *message) }}
 	err := do(audit.WithRequest(ctx, request))
@@ -45,6 +52,8 @@ func (g *Guard) perform(ctx context.Context, method string, message *any, do fun
 	return err
 }
 
+// conclude records the outcome that err implies, and reports whether the request had announced an intent. After a
+// timeout or a similar error the change may still have been stored, so its outcome is unknown.
 func conclude(request *audit.AdminRequest, err error) (announced bool) {
 	switch s := status.Convert(err); s.Code() {
 	case codes.OK:
@@ -56,16 +65,16 @@ func conclude(request *audit.AdminRequest, err error) (announced bool) {
 	}
 }
 
-// targetFields are the fields that may name what a request is about. The first one that is set counts.
+// targetFields are the fields that may name what a request is about. The first one that is set is used.
 var targetFields = []string{"name", "spiffe_id", "id", "identity", "serial", "node", "trust_domain", "to_domain"}
 
-// userInfo matches the part of a URL that may be a password.
+// userInfo matches the part of a URL that may hold a password, such as "://user:secret@".
 var userInfo = text.NewPattern(`://[^/"]*@`)
 
 // describe returns the audit fields of an RPC. Its change is the request as JSON, without files such as CSRs.
 func describe(method string, request any) audit.Description {
 	r := audit.Description{Action: path.Base(method), Outcome: audit.OutcomeRead}
-	if need, _ := roles.RoleFor(method); need < roles.Admin {
+	if need, _ := roles.RoleFor(method); need < roles.Admin { // only admins may make changes, so this is a read
 		return r
 	}
 	r.Outcome = audit.OutcomePending

@@ -24,10 +24,12 @@ func newReadBudget(log *audit.Log) *limits.Rate[string] {
 	})
 }
 
-// budgetKey is the context key of the budget of a viewer's call.
+// budgetKey is the context key of the rate limit on viewers' audit records. The guard sets it only for reads by callers
+// who are not admins.
 type budgetKey struct{}
 
-// overBudget counts a viewer's record, and reports whether it is one too many.
+// overBudget charges one audit record to a viewer's budget, and reports whether the budget was already used up. Admins
+// have no budget.
 func overBudget(ctx context.Context, actor string) bool {
 	reads, viewer := ctx.Value(budgetKey{}).(*limits.Rate[string])
 	if !viewer {
@@ -48,8 +50,8 @@ const maxReads = 4096
 type ReadLog struct {
 	log *audit.Log
 
-	mu       sync.Mutex // guards recorded
-	recorded map[[2]string]time.Time
+	mu       sync.Mutex              // guards recorded
+	recorded map[[2]string]time.Time // the time of the last record, by actor and read
 }
 
 // NewReadLog returns a ReadLog that appends to log.
@@ -66,8 +68,8 @@ func (n *ReadLog) Record(actor, what string) {
 	}
 }
 
-// due reports whether a read should be recorded, and remembers it. When the map is full it forgets everything, which
-// only causes earlier records.
+// due reports whether a read should be recorded, and remembers it. When the map is full it forgets everything, so that
+// some reads are merely recorded again early.
 func (n *ReadLog) due(actor, what string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

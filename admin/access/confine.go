@@ -10,19 +10,19 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Scopes confines the calls for which a caller's role is not enough to the caller's scopes.
+// Scopes lets a caller that lacks the role for an RPC call it anyway, confined to the scopes that the caller manages.
 type Scopes interface {
 	// Covers reports whether a unary RPC can be confined.
 	Covers(method string) bool
-	// Call runs such an RPC. It refuses with the code PermissionDenied.
+	// Call runs an RPC that Covers accepts, within the caller's scopes. It refuses with the code PermissionDenied.
 	Call(ctx context.Context, method string, request any, handle grpc.UnaryHandler) (any, error)
 }
 
-// confineKey is the context key of a call's second interceptor. The guard runs before the request is read, and scopes
-// need the request.
+// confineKey is the context key of an interceptor that runs after the request is decoded. Scopes need the request, but
+// the guard's own interceptor runs before it is read.
 type confineKey struct{}
 
-// confine is that second interceptor.
+// confine is the interceptor under confineKey. It passes the call to the scopes, and audits a refusal.
 func (g *Guard) confine(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
 ) (any, error) {
@@ -35,10 +35,11 @@ func (g *Guard) confine(
 	return response, err
 }
 
-// confining registers services so that each unary call runs its second interceptor, if it has one, and so
-// that the guard learns of its request.
+// confining is a grpc.ServiceRegistrar that connects the handlers of unary RPCs to the guard.
 type confining struct{ server grpc.ServiceRegistrar }
 
+// RegisterService wraps each unary handler, so that it stores its request under requestKey, and runs the interceptor
+// under confineKey if the guard has set one.
 func (r confining) RegisterService(desc *grpc.ServiceDesc, implementation any) {
 	wrapped := *desc
 	wrapped.Methods = slices.Clone(desc.Methods)

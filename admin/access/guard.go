@@ -81,6 +81,7 @@ func (g *Guard) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(g.unary), grpc.ChainStreamInterceptor(g.stream)}
 }
 
+// unary admits a unary call, runs it and audits its outcome. Notices for the user go into the call's trailer.
 func (g *Guard) unary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
 ) (response any, err error) {
@@ -89,6 +90,7 @@ func (g *Guard) unary(
 		return nil, err
 	}
 	caller, _ := CallerOf(ctx)
+	// A caller that lacks the role was admitted only because it has a scope.
 	if need, _ := roles.RoleFor(info.FullMethod); caller.Role < need {
 		ctx = context.WithValue(ctx, confineKey{}, grpc.UnaryServerInterceptor(g.confine))
 	}
@@ -100,7 +102,8 @@ func (g *Guard) unary(
 		response, err = handle(ctx, request)
 		return err
 	})
-	if g.replica != nil && info.FullMethod != chanceryv1.Admin_GetStatus_FullMethodName { // which has a finding
+	// GetStatus needs no notice, because it reports an outdated state as a finding.
+	if g.replica != nil && info.FullMethod != chanceryv1.Admin_GetStatus_FullMethodName {
 		if confirmed, err := g.replica.Fresh(); err != nil {
 			tell(fmt.Sprintf("The answers of replica %s may be outdated: the store last confirmed its state at %s.",
 				g.replica.ReplicaName(), text.Time(confirmed)))
@@ -109,7 +112,8 @@ func (g *Guard) unary(
 	return response, err
 }
 
-// recovered must be deferred directly. Without it, a bug in a handler would let a viewer stop the server.
+// recovered turns a panic into an Internal error, and must be deferred directly. Without it, a bug in a handler would
+// let a viewer stop the server.
 func (g *Guard) recovered(method string, err *error) {
 	if p := recover(); p != nil {
 		g.logger.Error("admin request handler panicked",
@@ -118,7 +122,8 @@ func (g *Guard) recovered(method string, err *error) {
 	}
 }
 
-// admit checks a caller's role. If the RPC is confinable, having a scope is enough.
+// admit authenticates a caller, checks its role, and returns a context that carries the caller. It audits a refusal. If
+// the RPC is confinable, a caller that has a scope needs no further role.
 func (g *Guard) admit(ctx context.Context, method string, confinable bool) (context.Context, error) {
 	from, ok := peer.FromContext(ctx)
 	if !ok {
@@ -138,7 +143,7 @@ func (g *Guard) admit(ctx context.Context, method string, confinable bool) (cont
 		code = codes.Unavailable
 	case refusal != nil && refusal.Reason != ReasonUnixUser:
 		code = codes.Unauthenticated
-	case refusal != nil:
+	case refusal != nil: // a Unix user who is identified, but may not use the socket
 	case caller.Role < roles.Scoped:
 		refusal = &Refusal{Reason: ReasonNoRole, Actor: caller.Name, Message: caller.Name +
 			" is neither an admin nor a viewer of this server; ask an admin for a role (docs/operate/admin.md)"}
@@ -150,7 +155,8 @@ func (g *Guard) admit(ctx context.Context, method string, confinable bool) (cont
 	case !allowed:
 		refusal = &Refusal{Reason: ReasonViewer, Actor: caller.Name, Message: fmt.Sprintf(
 			"%s is a %s, and %s needs the role %s", caller.Name, caller.Role, path.Base(method), need)}
-	case caller.Role < roles.Admin && need == roles.Viewer: // every change is recorded
+	// The audit records of such reads have a budget. Changes have none, because each one must be recorded.
+	case caller.Role < roles.Admin && need == roles.Viewer:
 		return WithCaller(context.WithValue(ctx, budgetKey{}, g.reads), caller), nil
 	default:
 		return WithCaller(ctx, caller), nil
@@ -161,6 +167,8 @@ func (g *Guard) admit(ctx context.Context, method string, confinable bool) (cont
 	return nil, status.Error(code, refusal.Message)
 }
 
+// identify returns the caller that a relaying replica has named, the Unix user on the socket, or the result of the
+// first Authenticator that finds its kind of credential.
 func (g *Guard) identify(ctx context.Context, from *peer.Peer) (Caller, *Refusal) {
 	if caller, ok := ctx.Value(relayedKey{}).(Caller); ok {
 		return caller, nil

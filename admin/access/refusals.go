@@ -39,7 +39,8 @@ func newRefusalLog(log *audit.Log, metrics prometheus.Registerer) *refusalLog {
 	return &refusalLog{log, total, limits.NewWindowRate(refusalWindow, refusalsPerWindow, report)}
 }
 
-// record does not wait for the disk, since nothing was done. The audit log reports its own write errors.
+// record counts a refusal, and audits it if its reason is within the budget. It does not wait for the disk, since a
+// refused call changes nothing. The audit log reports its own write errors.
 func (l *refusalLog) record(r *Refusal, method string, from net.Addr) {
 	l.total.WithLabelValues(r.Reason).Inc()
 	if _, ok := l.budget.Allow(r.Reason); !ok {

@@ -27,7 +27,8 @@ func NewRelayed(g *Guard, admin chanceryv1.AdminServer) *Relayed {
 	return r
 }
 
-// RegisterService implements grpc.ServiceRegistrar.
+// RegisterService stores a handler for each RPC of a service. The handler runs the RPC behind the guard, and treats a
+// unary RPC as a stream with one request and one response.
 func (r *Relayed) RegisterService(desc *grpc.ServiceDesc, service any) {
 	for _, m := range desc.Methods {
 		info := &grpc.UnaryServerInfo{FullMethod: "/" + desc.ServiceName + "/" + m.MethodName}

@@ -40,6 +40,7 @@ func NewServer(admin chanceryv1.AdminServer, options ...grpc.ServerOption) *limi
 	return g
 }
 
+// register registers the Admin service, and each further service that admin offers through an optional interface.
 func register(g grpc.ServiceRegistrar, admin chanceryv1.AdminServer) {
 	chanceryv1.RegisterAdminServer(g, admin)
 	if mesh, ok := admin.(interface{ MeshServer() chanceryv1.MeshServer }); ok {

@@ -16,8 +16,8 @@ const (
 	recheckTimeout  = 2 * time.Second
 )
 
-// stream runs the handler on another goroutine, because only returning from here ends a stream whose handler is blocked
-// on a client that neither sends nor reads.
+// stream admits a streaming call, and ends it when its caller loses access. It runs the handler on another goroutine,
+// because only returning from here ends a stream whose handler is blocked on a client that neither sends nor reads.
 func (g *Guard) stream(
 	service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
 ) (err error) {
@@ -36,8 +36,10 @@ func (g *Guard) stream(
 		if err != nil {
 			return err
 		}
-		if now, _ := CallerOf(admitted); now.Role < first.Role { // another replica may be serving the first role
-			return status.Errorf(codes.PermissionDenied, "%s has lost the role %s", now.Name, first.Role)
+		// A lower role ends the stream even if it suffices for the RPC: a relayed call may be running at another
+		// replica with the first role.
+		if current, _ := CallerOf(admitted); current.Role < first.Role {
+			return status.Errorf(codes.PermissionDenied, "%s has lost the role %s", current.Name, first.Role)
 		}
 		return nil
 	}
@@ -72,12 +74,12 @@ type admittedStream struct {
 	grpc.ServerStream
 	ctx     context.Context
 	recheck func() error
-	request *any // receives the first one
+	request *any // receives the first request, for the audit log
 }
 
 func (s admittedStream) Context() context.Context { return s.ctx }
 
-// RecvMsg checks the caller again, because it chooses when its request arrives.
+// RecvMsg checks the caller again, because a caller could hold back its request until after it has lost access.
 func (s admittedStream) RecvMsg(m any) error {
 	if err := s.ServerStream.RecvMsg(m); err != nil {
 		return err

@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// agent is a credential from the Workload API. It stays subscribed, because a rotation would wait for a process that
-// fetched an SVID only once, such as the one that watches that rotation.
+// agent is a source that gets the credential from the Workload API. It stays subscribed, because a CA rotation waits
+// for every process that has fetched an SVID only once. A command that watches a rotation would otherwise block it.
 type agent struct {
 	address string
 	stop    func()
@@ -63,6 +63,8 @@ func (a *agent) OnX509ContextWatchError(err error) {
 	a.once.Do(func() { close(a.first) })
 }
 
+// load waits for the agent's first answer. It returns the SVID that the variable EnvID names by ID or path, or else the
+// first SVID.
 func (a *agent) load(ctx context.Context) (*credential, error) {
 	if !clock.Await(ctx, a.first) {
 		return nil, fmt.Errorf("%s has no identity yet; see its log: %w", a, ctx.Err())

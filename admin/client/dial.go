@@ -31,7 +31,7 @@ type Conn struct {
 	// Relayed is set if another replica passes the calls on. Only read-only calls then work.
 	Relayed bool
 
-	described atomic.Pointer[adminv1.ServerDescription] // by Identify
+	described atomic.Pointer[adminv1.ServerDescription] // cached by Identify; nil before its first success
 }
 
 // NewConn returns a connection to a gRPC target, with the options that every admin connection needs.
@@ -130,7 +130,8 @@ func DialAll(ctx context.Context, address string) ([]*Conn, error) {
 	return dialExcept(ctx, address, nil)
 }
 
-// dialExcept is DialAll for a caller that has one of the connections already, unless open is nil.
+// dialExcept does the work of DialAll. open is a connection that the caller already has, or nil. Its server is not
+// dialed again, and it is not part of the result.
 func dialExcept(ctx context.Context, address string, open *Conn) ([]*Conn, error) {
 	all, err := resolve(ctx, address)
 	if err != nil {

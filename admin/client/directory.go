@@ -40,6 +40,7 @@ func (d Directory) files() files {
 // KeyFile is the path of the private key.
 func (d Directory) KeyFile() string { return d.path("svid_key.pem") }
 
+// managed reports whether `chancery admin-cert create` made the directory, so that commands must keep it up to date.
 func (d Directory) managed() bool {
 	_, err := os.Stat(d.path(markerFile))
 	return err == nil
@@ -50,7 +51,7 @@ func (d Directory) managed() bool {
 func (d Directory) Prepare() (leaf *x509.Certificate, key crypto.Signer, err error) {
 	chain, err := ReadFile(d.files().cert, trust.ParseCertificates)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, fs.ErrNotExist): // no certificate yet
 	case err != nil:
 		return nil, nil, err
 	case !d.managed():
@@ -98,7 +99,8 @@ func (d Directory) Write(c *adminv1.AdminCertificate, key crypto.PublicKey) (*x5
 		return nil, errors.New("the server sent no certificate for the key")
 	}
 	all := func(trust.Domain) []*x509.Certificate { return roots }
-	if _, _, err := trust.Verify(chain, lookup(all), chain[0].NotAfter); err != nil { // whatever this clock says
+	// The chain is verified at the leaf's expiry, so that the result does not depend on this host's clock.
+	if _, _, err := trust.Verify(chain, lookup(all), chain[0].NotAfter); err != nil {
 		return nil, fmt.Errorf("invalid certificate from the server: %w", err)
 	}
 	if err := replace(d.files().bundle, trust.EncodeCertificates(roots...)); err != nil {
@@ -141,7 +143,9 @@ func (d Directory) refresh(ctx context.Context, conn *grpc.ClientConn, key crypt
 	if err != nil {
 		return false, nil
 	}
-	if len(response.GetChain()) == 0 { // the pin comes and goes with the state's format, without a rotation
+	// The certificate is still current. The pin can appear or disappear without a rotation, when the format of the CA's
+	// state changes.
+	if len(response.GetChain()) == 0 {
 		return false, d.writePin(response.GetPin())
 	}
 	_, err = d.Write(response, key)

@@ -2,8 +2,8 @@
 // the form SCHEME://..., such as tls://HOST:PORT, and may then reach several replicas.
 //
 // A command that needs what only one replica knows, such as its agents or its log, must ask all of them and name those
-// that it could not reach. It asks those that the address omits through one that it names. An agent counts as missing
-// only if every replica has reported and none has its stream.
+// that it could not reach. A replica that the address omits is asked through a server that the address names. An agent
+// counts as missing only if every replica has reported and none has its stream.
 //
 // Identify refuses an unsupported server before a command's first request, so no command needs to test for one.
 //

@@ -53,6 +53,8 @@ func (e unanswered) Error() string {
 
 func (e unanswered) Unwrap() error { return e.cause }
 
+// explainUnavailable explains the code Unavailable. Only the text of gRPC's message tells a failed connection from a
+// broken one, and both from an answer of the server.
 func explainUnavailable(address, message string, err error) error {
 	remote := IsRemote(address)
 	unconnected := strings.Contains(message, "connection error:")

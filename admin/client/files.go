@@ -58,7 +58,8 @@ func (f files) read() (c *credential, err error) {
 }
 
 // rootsFor drops the roots that name another trust domain from a file that mixes several, so that a federated CA cannot
-// impersonate the server. If all do, the file is not a mix: an external root may have any name.
+// impersonate the server. If every root names another domain, all are kept: the file is then not a mix, and an external
+// root may have any name.
 func rootsFor(d trust.Domain, roots []*x509.Certificate) []*x509.Certificate {
 	own := slices.DeleteFunc(slices.Clone(roots), func(c *x509.Certificate) bool {
 		return len(c.URIs) == 1 && c.URIs[0].Scheme == "spiffe" && c.URIs[0].Host != d.String()

@@ -13,7 +13,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Lineage lists a CA's current trust domain, and then its others. A path is the same identity in all of them.
+// Lineage lists a CA's current trust domain, and then the others that it has through migrations. A path is the same
+// identity in all of them.
 type Lineage []trust.Domain
 
 // FetchLineage asks a server for its trust domains. A scoped admin learns only the current one.

@@ -17,11 +17,12 @@ import (
 	"github.com/chancery-project/chancery/internal/notice"
 )
 
-// relayTimeout bounds each of the two steps that find the other replicas.
+// relayTimeout bounds asking a server for its list of replicas, and then separately connecting to them through it.
 const relayTimeout = 3 * time.Second
 
-// dialRelayed connects through a server to the live replicas that the direct connections do not reach. One that does not
-// answer is no failure of the address: the user is told why, and the command names it as not asked.
+// dialRelayed connects through a server to the live replicas that the direct connections do not reach. A replica that
+// does not answer causes no error: the user gets a notice with the reason, and the command lists that replica as not
+// asked.
 func dialRelayed(ctx context.Context, through Target, direct []*Conn) (relayed []*Conn) {
 	var reached []*Replica
 	for _, conn := range direct {
@@ -50,7 +51,7 @@ func dialRelayed(ctx context.Context, through Target, direct []*Conn) (relayed [
 	return relayed
 }
 
-// relayTo returns a connection whose calls a server passes to a replica, once that has answered.
+// relayTo returns a connection whose calls a server passes to a replica. It fails unless the replica answers.
 func relayTo(ctx context.Context, through Target, replica string) (*Conn, error) {
 	carrier, err := through.Dial(ctx)
 	if err != nil {
@@ -67,7 +68,7 @@ func relayTo(ctx context.Context, through Target, replica string) (*Conn, error)
 		options ...grpc.CallOption) (grpc.ClientStream, error) {
 		return carrier.NewStream(addressed(ctx, method), desc, adminv1.Relay_Call_FullMethodName, options...)
 	}
-	// This connection never connects, like that of a session.
+	// This connection never connects: its interceptors send each call over carrier, as a Relay.Call.
 	conn, err := NewConn(replica, "passthrough:///relayed", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(unary), grpc.WithStreamInterceptor(stream))
 	if err != nil {

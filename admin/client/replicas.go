@@ -22,7 +22,8 @@ type Replica struct {
 	Conn *Conn
 }
 
-// Is reports whether a replica in the authority document is this one.
+// Is reports whether a replica in the authority document is this one. The key of the issuance log identifies a replica.
+// The name decides only if there is no such key.
 func (r *Replica) Is(l *adminv1.ListedReplica) bool {
 	return r.GetLogKey() == l.GetLogKey() && (l.GetLogKey() != "" || r.GetReplica() == l.GetName())
 }
@@ -33,7 +34,7 @@ type Replicas struct {
 	Reached []*Replica // each once, in the address's order of preference
 	Failure error      // why some servers of the address were not reached
 
-	borrowed *Replica // whose connection the caller closes; may be nil
+	borrowed *Replica // the entry of Reached whose connection the caller closes; may be nil
 }
 
 // DialReplicas connects to every server of an address. It fails only if none answers.
@@ -45,7 +46,7 @@ func DialReplicas(ctx context.Context, address string) (*Replicas, error) {
 	return all, nil
 }
 
-// FindReplicas is DialReplicas for an address that may not be known, such as the one that a command's flags select.
+// FindReplicas gets an address from find, such as the one that a command's flags select, and calls DialReplicas.
 func FindReplicas(ctx context.Context, find func(context.Context) (string, error)) (*Replicas, error) {
 	address, err := find(ctx)
 	if err != nil {
@@ -54,8 +55,8 @@ func FindReplicas(ctx context.Context, find func(context.Context) (string, error
 	return DialReplicas(ctx, address)
 }
 
-// DialPeers is DialReplicas for a caller that is connected to one replica already. Close leaves that connection open.
-// first may be nil.
+// DialPeers connects to every replica of an address, and puts any errors in the result's Failure. first is a replica to
+// which the caller is already connected, or nil. It leads Reached, and Close leaves its connection open.
 func DialPeers(ctx context.Context, address string, first *Replica) *Replicas {
 	dialing, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
@@ -71,7 +72,7 @@ func DialPeers(ctx context.Context, address string, first *Replica) *Replicas {
 	}
 	for i, r := range described {
 		switch {
-		case errs[i] != nil && len(conns) == 1 && first == nil:
+		case errs[i] != nil && len(conns) == 1 && first == nil: // the only server needs no name
 			all.Failure = errors.Join(all.Failure, Explain(address, errs[i]))
 		case errs[i] != nil:
 			all.Failure = errors.Join(all.Failure, naming(Target{Name: conns[i].Name}, Explain(address, errs[i])))
@@ -184,7 +185,8 @@ func didNotAnswer(replica string, err error) string {
 	return fmt.Sprintf("replica %s, which did not answer: %s", replica, strings.ReplaceAll(err.Error(), "\n", "; "))
 }
 
-// Lines joins a list that each replica has. A line that not all of them have names those that do.
+// Lines merges the lists of lines that the function of takes from each answer. A line that only some replicas report
+// gets their names as a prefix, as in "replica a, b: LINE".
 func Lines[T any](answers []Answer[T], of func(T) []string) (all []string) {
 	reporters := map[string][]string{}
 	for _, a := range answers {

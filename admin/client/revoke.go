@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file revokes at one replica, and finds out from all of them how far the revocations have come.
+// This file revokes at one replica, and then asks all replicas whether their agents have received the CRLs.
 //
 // The replica that stores a revocation knows which others have applied it, but not whether their agents have the CRLs.
 // A CRL number has the same entries at every replica. So each of the others is asked to wait until it has published the
@@ -35,15 +35,15 @@ const (
 	listTimeout = 75 * time.Second
 )
 
-// Delivery is how far the revocations have come, at the replicas that answered. Its JSON is part of the output of
-// `chancery revoke`.
+// Delivery describes how far the revocations have been delivered, at the replicas that answered. Its JSON is part of
+// the output of `chancery revoke`.
 type Delivery struct {
-	Agents       uint32   `json:"agents"`
-	Acknowledged uint32   `json:"acknowledged"`
+	Agents       uint32   `json:"agents"`       // that are connected
+	Acknowledged uint32   `json:"acknowledged"` // agents that have confirmed the CRLs
 	NotEnforcing []string `json:"notEnforcing"`
-	MissingLogs  []string `json:"missingLogs"`
+	MissingLogs  []string `json:"missingLogs"`           // issuance logs whose certificates the CRLs may lack
 	Unconfirmed  []string `json:"unconfirmed,omitempty"` // replicas that may still issue what is revoked
-	Delayed      string   `json:"delayed,omitempty"`
+	Delayed      string   `json:"delayed,omitempty"`     // why stored revocations are not in effect yet
 	Replicas     []string `json:"replicas,omitempty"`    // whose agents are counted, if there are several
 	Undelivered  []string `json:"undelivered,omitempty"` // agents that lack the CRLs, or whose replica did not answer
 	Unknown      []string `json:"unknown,omitempty"`     // what could not be asked
@@ -132,6 +132,7 @@ func ListRevocations(ctx context.Context, address string) (*chanceryv1.ListRevoc
 // DescribeCount puts the count of one of the listed revocations into words. A certificate counts for only one of the
 // revocations that cover it, so a count of 0 does not show that none is left.
 func DescribeCount(r *chanceryv1.Revocation, all []*chanceryv1.Revocation) string {
+	// Two revocations can cover the same certificate unless they name different identities.
 	mayHaveTaken := func(other *chanceryv1.Revocation) bool {
 		a := document.IdentityPath(r.GetPredicate().GetSpiffeId())
 		b := document.IdentityPath(other.GetPredicate().GetSpiffeId())
@@ -146,8 +147,8 @@ func DescribeCount(r *chanceryv1.Revocation, all []*chanceryv1.Revocation) strin
 	return "no unexpired certificates"
 }
 
-// awaitDelivery calls one replica, and then asks the others for its CRLs. call also reports whether anything is
-// revoked.
+// awaitDelivery runs call at the first reachable replica, and then asks the other replicas whether they have delivered
+// that replica's CRLs. The boolean result of call is true if anything is revoked.
 func awaitDelivery[R revocationReport](
 	ctx context.Context, address string, wait *durationpb.Duration,
 	call func(context.Context, chanceryv1.AdminClient) (R, bool, error),
@@ -188,6 +189,7 @@ func awaitDeliveryAt[R revocationReport](
 		d.Undelivered = append(d.Undelivered,
 			fmt.Sprintf("other replicas could not be asked: %v", Explain(address, err)))
 	}
+	// Missing confirmations are no failure if the user chose not to wait, or if there is nothing to deliver.
 	if waived := wait.AsDuration() == 0; waived || !revoked {
 		d.Unknown = append(d.Undelivered, d.Unknown...)
 		d.Undelivered = nil
@@ -195,6 +197,7 @@ func awaitDeliveryAt[R revocationReport](
 	return resp, d, nil
 }
 
+// hasPeers reports whether the CA has another replica that is not declared dead.
 func hasPeers(r *Replica) bool {
 	return slices.ContainsFunc(r.GetReplicas(), func(l *adminv1.ListedReplica) bool {
 		return !l.GetDead() && !r.Is(l)
@@ -210,7 +213,7 @@ func lagging(r revocationReport) string {
 		text.Count(r.GetAgents(), "connected agent"))
 }
 
-// addPeers adds the agents of the other replicas.
+// addPeers waits for the other replicas to publish the first replica's CRL number, and adds their agents and problems.
 func (d *Delivery) addPeers(ctx context.Context, address string, first revocationAnswer,
 	wait *durationpb.Duration) error {
 	all := DialPeers(ctx, address, first.Replica)
@@ -241,7 +244,8 @@ func (d *Delivery) addPeers(ctx context.Context, address string, first revocatio
 	return nil
 }
 
-// compare records what a replica's CRLs lack of those that the first one has published.
+// compare records how a replica's CRLs fall short of want, the CRLs of the first replica. Acknowledgments of an older
+// CRL number are subtracted again, so count must have run before.
 func (d *Delivery) compare(a revocationAnswer, want *chanceryv1.PublishedCRLs) {
 	name := a.GetReplica()
 	has := a.Value.GetPublished()
@@ -260,7 +264,7 @@ func (d *Delivery) compare(a revocationAnswer, want *chanceryv1.PublishedCRLs) {
 	}
 }
 
-// count replaces one replica's agents with those of all.
+// count sets the counts of agents and NotEnforcing from the answers of all replicas.
 func (d *Delivery) count(answers []revocationAnswer) {
 	d.Agents = 0
 	d.Acknowledged = 0

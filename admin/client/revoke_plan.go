@@ -14,7 +14,8 @@ import (
 const (
 	// maxListed is how many certificates a response lists.
 	maxListed = 1000
-	// notSearched is in the line with which a replica names each other replica's log after a dry run.
+	// notSearched is part of the line in MissingLogs with which a replica names another replica's log: "log KEY of
+	// replica NAME: a dry run searches only the log of the server that handles it".
 	notSearched = ": a dry run searches only the log"
 )
 
@@ -29,7 +30,8 @@ func PlanRevocation(
 	defer all.Close()
 	plans, silent, err := CallAll(ctx, all, RevokeTimeout,
 		func(ctx context.Context, r *Replica) (*chanceryv1.RevokeResponse, error) {
-			if IsRemote(address) || r.Conn.Relayed { // a viewer may call this one
+			// A viewer may call PlanRevocation, but not Revoke.
+			if IsRemote(address) || r.Conn.Relayed {
 				return adminv1.NewOperatorClient(r.Conn).PlanRevocation(ctx, q)
 			}
 			return chanceryv1.NewAdminClient(r.Conn).Revoke(ctx, q)
@@ -48,6 +50,7 @@ func PlanRevocation(
 		sum.MissingLogs = collect.AppendNew(sum.MissingLogs, p.Value.GetMissingLogs()...)
 	}
 	sum.Certificates = sum.Certificates[:min(len(sum.Certificates), maxListed)]
+	// A log is not missing if its own replica has answered, or if the one serial that was sought has been found.
 	foundSerial := q.GetPredicate().GetSerial() != "" && sum.Count > 0
 	sum.MissingLogs = slices.DeleteFunc(sum.MissingLogs, func(line string) bool {
 		searched := slices.ContainsFunc(answers, func(a revocationAnswer) bool {

@@ -30,15 +30,16 @@ type session struct {
 	options Options
 	source  source
 
-	closed context.Context
+	closed context.Context // canceled by close
 	cancel func()
 
 	mu        sync.Mutex // guards the rest
 	conn      *grpc.ClientConn
-	shown     *credential // on conn
-	refreshed time.Time
+	shown     *credential // the credential that conn has presented
+	refreshed time.Time   // when a managed Directory was last checked
 }
 
+// dialSession connects to a server at HOST:PORT, and returns a Conn whose calls go through a session.
 func dialSession(ctx context.Context, server string, o Options) (*Conn, error) {
 	from, err := openSource(o)
 	if err != nil {
@@ -71,7 +72,8 @@ func (s *session) close() {
 	}
 }
 
-// current returns a connection with the current certificate.
+// current returns a connection with the current certificate. If the credential is in a managed Directory, it first has
+// the server refresh the files, at most once in refreshEvery.
 func (s *session) current(ctx context.Context) (*grpc.ClientConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -66,6 +66,7 @@ func serverID(o Options, c *credential) (trust.ID, error) {
 	return id, nil
 }
 
+// lookup adapts a function that returns roots to the bundle lookup that trust.Verify takes.
 func lookup(rootsOf func(trust.Domain) []*x509.Certificate) func(trust.Domain) *trust.Bundle {
 	return func(d trust.Domain) *trust.Bundle {
 		var roots []*x509.Certificate
@@ -132,9 +133,10 @@ func verifyCA(s tls.ConnectionState, pin string, c *credential, o Options) error
 	return endorsement.Verify(endorsement.ServerOf(s), pin)
 }
 
-// endorsedServer reports whether the pinned key has endorsed a server of any trust domain. That is enough for a
-// directory from `admin-cert create` that has missed a rotation or a migration, as it is for an agent. Its first call
-// gets the new roots.
+// endorsedServer reports whether the key of the CA pin has endorsed the peer, and the peer has a current server
+// certificate of any trust domain. It applies only to a directory from `admin-cert create`, whose roots are outdated if
+// it has missed a rotation or a migration. An agent accepts the same proof. The session's first call then fetches the
+// new roots.
 func endorsedServer(s tls.ConnectionState, pin string, o Options, from source) bool {
 	if f, _ := from.(files); f.managed == "" || pin == "" || endorsement.Verify(endorsement.ServerOf(s), pin) != nil {
 		return false

@@ -45,7 +45,7 @@ func With(ctx context.Context, path string, timeout time.Duration,
 	})
 }
 
-// Call is WithConn for one call.
+// Call connects to a server, calls one method of the client that newClient makes, and explains any error.
 func Call[Client, Request, Response any](
 	ctx context.Context, path string, timeout time.Duration, newClient func(grpc.ClientConnInterface) Client,
 	method func(Client, context.Context, Request, ...grpc.CallOption) (Response, error), request Request,
@@ -57,7 +57,8 @@ func Call[Client, Request, Response any](
 	return response, err
 }
 
-// WithConn is With for any service on the socket.
+// WithConn calls f with a connection to a running, supported server, and makes gRPC errors readable. The timeout covers
+// both the connection and f.
 func WithConn(ctx context.Context, path string, timeout time.Duration,
 	f func(context.Context, *grpc.ClientConn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)

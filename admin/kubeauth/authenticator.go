@@ -27,8 +27,10 @@ const (
 	maxSessions             = 1024
 )
 
+// sessionName matches the name of a session's CertificateSigningRequest: the prefix and 16 random bytes in hex.
 var sessionName = regexp.MustCompile("^" + roles.SessionPrefix + "[0-9a-f]{32}$")
 
+// verbs has the RBAC verb that grants each role.
 var verbs = map[roles.Role]string{roles.Viewer: roles.VerbView, roles.Admin: roles.VerbAdmin}
 
 // user is a verified session.
@@ -94,6 +96,7 @@ func (a *Authenticator) verify(ctx context.Context, name string, leaf *x509.Cert
 			}
 		}
 		u, err := a.lookup(context.WithoutCancel(ctx), name, leaf, now)
+		// A temporary failure says nothing about the session, so its entry stays as it is.
 		if r, refused := errors.AsType[*access.Refusal](err); !refused || !r.Temporary {
 			a.remember(id, u, now)
 		}
@@ -107,6 +110,8 @@ func (a *Authenticator) verify(ctx context.Context, name string, leaf *x509.Cert
 	}
 }
 
+// lookup reads a session from the API server, and finds the highest role that RBAC gives its user. The user's scopes
+// apply only if RBAC also grants the verb manage.
 func (a *Authenticator) lookup(ctx context.Context, name string, leaf *x509.Certificate, now time.Time) (user, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()

@@ -31,7 +31,8 @@ func (all Protections) Add(workload uint64, p Protection) {
 	all[workload] = p
 }
 
-// evaluated is what decides whether a pod has the policies of its workload's previous pod.
+// evaluated holds the inputs with which a workload's coverage was last computed. A further pod of the workload with the
+// same inputs has the same policies, and is skipped.
 type evaluated struct {
 	cluster string
 	pod     *policy.Pod // its ports and annotations
@@ -39,9 +40,11 @@ type evaluated struct {
 
 func notEnforced(n enforcement.Notice) bool { return n.Outcome == enforcement.NotEnforced }
 
-// CoverWorkloads answers a query with want_coverage. It calls setOf for each pod whose policies may differ from those
-// of the workload's previous pod, and noticesOf for every pod. Sending the pods instead would take the console about
-// three times as long.
+// CoverWorkloads answers a query with want_coverage: it groups the workloads by namespace and protection, and lists the
+// pods with a policy that no proxy enforces. objects are the policy objects, in JSON.
+//
+// It calls setOf for each pod whose policies may differ from those of the workload's previous pod, and noticesOf for
+// every pod. Sending the pods instead would take the console about three times as long.
 func CoverWorkloads(
 	pods iter.Seq[policy.Workload], objects [][]byte, setOf func(policy.Workload) *policy.Set,
 	noticesOf func(cluster, namespace, pod string) []enforcement.Notice,
@@ -56,7 +59,9 @@ func CoverWorkloads(
 		pod := Fingerprint([]byte(p.Cluster + "/" + p.String()))
 		if slices.ContainsFunc(noticesOf(p.Cluster, p.Namespace, p.Name), notEnforced) {
 			sum.Unenforced[pod] = workload
-		} else if !dataplane.OfPod(p.Labels, nil).HasAgent() { // every replica sees a label's Envoy
+		} else if !dataplane.OfPod(p.Labels, nil).HasAgent() {
+			// Another replica may list this pod as unenforced. A pod whose label gives it an Envoy is left out, because
+			// every replica sees that label.
 			sum.OtherPods = append(sum.OtherPods, pod)
 		}
 		if before, ok := last[workload]; ok && before.cluster == p.Cluster && reflect.DeepEqual(before.pod, p.Pod) {

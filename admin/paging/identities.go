@@ -13,7 +13,11 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// maxRows limits a page, and the bounds of a histogram.
+// This file pages the certificates in use. The holder of a certificate is the pod or program that uses it. Several
+// replicas may list one holder. The client then finds the outdated entries with Superseded, and repeats its query so
+// that each replica leaves them out.
+
+// maxRows limits the rows of a page, and the number of bounds in the histogram of expiries.
 const maxRows = 1000
 
 // Compare returns the order of a query's rows. The rows of different holders are never equal, so a page can start at
@@ -40,7 +44,7 @@ type Selector struct {
 	query      *adminv1.IdentityQuery
 	search     *Search
 	compare    func(a, b *adminv1.IdentityInUse) int
-	superseded []uint64 // sorted
+	superseded []uint64 // the holders to leave out, sorted
 	key        []byte   // reused for each row
 
 	rows   []*adminv1.IdentityInUse // the nearest to the cursor first
@@ -64,7 +68,9 @@ func NewSelector(q *adminv1.IdentityQuery) (*Selector, error) {
 	return s, nil
 }
 
-// Add counts a certificate, and copies it if it is on the page so far.
+// Add counts a certificate, and copies it if it is on the page so far. Each count includes the rows that have passed
+// the filters before it: InUse all that are not superseded, ByExpiry those that match the node and the search, and
+// Matching those that are also in the range of expiries.
 func (s *Selector) Add(x *adminv1.IdentityInUse) {
 	q := s.query
 	c := s.counts
@@ -99,6 +105,7 @@ func (s *Selector) Add(x *adminv1.IdentityInUse) {
 	c.Matching++
 	if q.GetCursor() != nil {
 		order := s.compare(x, q.GetCursor())
+		// The cursor's own row is on no page: it counts as being on the side that the page does not come from.
 		before := order < 0 || (order == 0 && !q.GetBackward())
 		if before {
 			c.BeforeCursor++
@@ -122,6 +129,7 @@ func (s *Selector) holderOf(x *adminv1.IdentityInUse) uint64 {
 	return Fingerprint(s.key)
 }
 
+// keep inserts a copy of a row into the page. If the page is full, the row that is farthest from the cursor is dropped.
 func (s *Selector) keep(x *adminv1.IdentityInUse) {
 	distance := func(a, b *adminv1.IdentityInUse) int {
 		if s.query.GetBackward() {
@@ -144,8 +152,9 @@ func (s *Selector) Result() ([]*adminv1.IdentityInUse, *adminv1.IdentityCounts) 
 	return slices.SortedFunc(slices.Values(s.rows), s.compare), s.counts
 }
 
-// Superseded compares the holders of several replicas. It returns for each replica those whose last certificate to
-// expire is at another one, or at an earlier one in the list if they expire together. A replica's counts may be nil.
+// Superseded compares the holders of several replicas. A holder belongs to the replica that has its last certificate to
+// expire, or on a tie to the first such replica in the list. The result has, for each replica, the holders that belong
+// to another one. A replica's counts may be nil.
 func Superseded(replicas []*adminv1.IdentityCounts) [][]uint64 {
 	type latest struct {
 		replica int

@@ -46,7 +46,8 @@ func (s *Search) MatchesRegistration(r *adminv1.RegistrationInfo) bool {
 		strings.Join(r.GetSelectors(), " "), strings.Join(r.GetDnsNames(), " "))
 }
 
-// matches also searches the hex form of the raw fields.
+// matches reports whether each word is in one of the fields, or in the hex form of a raw field. Unless the search is
+// empty, it leaves the searched text in s.text.
 func (s *Search) matches(fields []string, raw ...[]byte) bool {
 	if len(s.words) == 0 {
 		return true
@@ -65,6 +66,7 @@ func (s *Search) textMatches() bool {
 	return !slices.ContainsFunc(s.words, func(word []byte) bool { return !bytes.Contains(s.text, word) })
 }
 
+// appendLower appends s in lower case. It allocates no string if s is ASCII.
 func appendLower(to []byte, s string) []byte {
 	for i := range len(s) {
 		switch c := s[i]; {

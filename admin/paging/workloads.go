@@ -14,6 +14,10 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
+// This file pages workloads. A workload is the set of pods with the same name of their workload, service account and
+// labels. Volatile labels, such as pod-template-hash, differ between the pods of one workload, and are ignored unless a
+// policy mentions them. The parameter volatile always lists those that a policy mentions.
+
 // SelectWorkloads returns the pods of the workloads that q selects. The policy objects, in JSON, decide which labels
 // distinguish workloads. It keeps only the pods of the page, because a request that allocates much is slow while the
 // server collects garbage.
@@ -40,6 +44,7 @@ func SelectWorkloads(
 			continue
 		}
 		key := WorkloadKey(name, &p, volatile)
+		// The cursor's own workload is on no page: it counts as being on the side that the page does not come from.
 		before := key < q.Cursor || (key == q.Cursor && !q.Backward)
 		if fingerprint := Fingerprint([]byte(key)); before {
 			sum.Before = append(sum.Before, fingerprint)
@@ -57,7 +62,7 @@ func SelectWorkloads(
 }
 
 // WorkloadKey identifies and orders a workload: its NAMESPACE/NAME, a space, and a hash of its service account and
-// labels. Only the listed volatile labels count. It is part of the admin API.
+// labels. Of the volatile labels, only the listed ones are hashed. It is part of the admin API.
 func WorkloadKey(name string, p *policy.Workload, volatile []string) string {
 	buffer := make([]byte, 0, 256)
 	sum := Fingerprint(append(buffer, p.ServiceAccount...))
@@ -129,6 +134,7 @@ func (s *Search) matchesPod(workload string, p *policy.Workload, volatile []stri
 	if s.Matches(workload, p.ServiceAccount) {
 		return true
 	}
+	// Matches has left the name and the service account in s.text, so one search can have words of both kinds.
 	for key, value := range p.Labels {
 		if distinguishes(key, volatile) {
 			s.text = append(appendLower(s.text, key), '=')
@@ -138,6 +144,7 @@ func (s *Search) matchesPod(workload string, p *policy.Workload, volatile []stri
 	return s.textMatches()
 }
 
+// volatileIn returns the volatile labels that any of the policy objects mentions.
 func volatileIn(objects [][]byte) (keys []string) {
 	for _, o := range objects {
 		keys = append(keys, workloads.VolatileIn(o)...)

@@ -41,9 +41,9 @@ type cluster struct {
 	config    *rest.Config
 	client    *rest.RESTClient
 	namespace string
-	rootsMap  string
-	release   string // Helm's name for it; empty if Helm did not install it
-	injects   bool   // it has the injection webhook
+	rootsMap  string // the name of the ConfigMap with the published roots
+	release   string // the name of the Helm release; empty if Helm did not install it
+	injects   bool   // the release has the injection webhook
 }
 
 // openCluster loads the kubeconfig as kubectl does, and finds the release.
@@ -69,6 +69,7 @@ func (c *cluster) get(ctx context.Context, into any, path ...string) error {
 	return decode(c.client.Get().AbsPath(path...).Do(ctx), into)
 }
 
+// create posts an object, and overwrites it with the API server's response.
 func (c *cluster) create(ctx context.Context, object any, path string, dryRun ...string) error {
 	body, err := json.Marshal(object)
 	if err != nil {
@@ -157,6 +158,7 @@ func (c *cluster) pods(ctx context.Context, names []string) []pod {
 	return append(ready, slices.DeleteFunc(pods, func(p pod) bool { return p.ready })...)
 }
 
+// pod reads one server's pod. Any failure is in the result's err.
 func (c *cluster) pod(ctx context.Context, name string) pod {
 	var object corev1.Pod
 	if err := c.get(ctx, &object, "/api/v1/namespaces", c.namespace, "pods", name); apierrors.IsNotFound(err) {

@@ -44,6 +44,7 @@ type sharedClient struct {
 // clients holds a *sharedClient for each Address, because commands that watch dial again for each poll.
 var clients sync.Map
 
+// open returns the shared client of an address, and creates it on first use.
 func open(ctx context.Context, address string) (*sharedClient, error) {
 	a, err := Parse(address)
 	if err != nil {
@@ -89,7 +90,7 @@ func resolve(ctx context.Context, address string) ([]client.Target, error) {
 	}
 	pods := c.cluster.pods(ctx, names)
 	var roots []*x509.Certificate
-	if slices.ContainsFunc(pods, func(p pod) bool { return p.err == nil }) { // else their errors say more
+	if slices.ContainsFunc(pods, func(p pod) bool { return p.err == nil }) { // else the pods' errors say more
 		if roots, err = c.cluster.roots(ctx); err != nil {
 			return nil, err
 		}
@@ -156,6 +157,7 @@ func (c *sharedClient) connect(ctx context.Context, p pod, roots []*x509.Certifi
 	}
 }
 
+// handshake opens a tunnel to a pod and runs TLS over it. It presents the session's key, and verifies the server.
 func (c *sharedClient) handshake(ctx context.Context, p pod, roots []*x509.Certificate) (net.Conn, error) {
 	if p.err != nil {
 		return nil, p.err

@@ -83,6 +83,7 @@ func (c *cluster) upgrade(name string) (httpstream.Connection, error) {
 	return conn, err
 }
 
+// openTunnel opens the two streams of a forwarded port: one for the kubelet's errors, and one for the data.
 func (c *cluster) openTunnel(p pod) (net.Conn, error) {
 	conn, err := c.upgrade(p.name)
 	if err != nil {
@@ -106,10 +107,12 @@ func (c *cluster) openTunnel(p pod) (net.Conn, error) {
 // tunnel is a forwarded connection. It passes the data through a net.Pipe, because streams have no deadlines.
 type tunnel struct {
 	net.Conn
-	failed chan struct{} // closed when reason is set
-	reason string
+	failed chan struct{} // closed when the error stream has ended, after reason is set
+	reason string        // the kubelet's error message; empty if it sent none
 }
 
+// newTunnel starts three goroutines: one reads the kubelet's error, and two copy the data between the stream and the
+// far end of the pipe. The last one closes conn, once the error has arrived or errorWait has passed.
 func newTunnel(conn io.Closer, errs io.Reader, data httpstream.Stream) *tunnel {
 	near, far := net.Pipe()
 	t := &tunnel{Conn: near, failed: make(chan struct{})}

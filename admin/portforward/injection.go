@@ -46,6 +46,7 @@ func ProbeInjection(ctx context.Context, address string) error {
 	return err
 }
 
+// admitPod creates a pod with the injection label in a dry run. The error wraps ErrInjection if the webhook failed.
 func (c *cluster) admitPod(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

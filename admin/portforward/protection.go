@@ -15,7 +15,7 @@ import (
 // Protection is what keeps a release from losing its CA.
 type Protection struct {
 	LastBackup time.Time // the last success of the chart's CronJob, or zero
-	Namespaces bool      // an admission policy refuses their deletion
+	Namespaces bool      // an admission policy refuses the deletion of the release's namespaces
 	OnlyNode   string    // the node of all servers, if there are several
 }
 

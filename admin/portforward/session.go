@@ -38,6 +38,8 @@ type session struct {
 	created time.Time // by the wall clock, which keeps running while a laptop sleeps
 }
 
+// openSession takes the key from the cache or generates one, and self-signs a client certificate for it. The request in
+// the cluster is created only by the first call; see current.
 func openSession(ctx context.Context, c *cluster) (_ *session, err error) {
 	s := &session{cluster: c}
 	s.cache, err = openCache(ctx, c)
@@ -63,12 +65,15 @@ func openSession(ctx context.Context, c *cluster) (_ *session, err error) {
 	return s, err
 }
 
+// fresh reports whether the session exists and is not due for renewal. A negative age means that the clock was set
+// back.
 func (s *session) fresh() bool {
 	age := time.Since(s.created)
 	return s.name != "" && age >= 0 && age < renewAfter
 }
 
-// current returns the name of a session that is neither old nor the refused one.
+// current returns the session's name. It first creates a new session if the present one is not fresh, or is the one
+// named refused, which a server has just rejected.
 func (s *session) current(ctx context.Context, refused string) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,6 +154,7 @@ func (s *session) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.
 	}))...)
 }
 
+// discard forgets the named session, also in the cache, unless it has already been replaced.
 func (s *session) discard(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,6 +164,7 @@ func (s *session) discard(name string) {
 	}
 }
 
+// named returns a context whose calls carry a session's name.
 func named(ctx context.Context, name string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, roles.SessionHeader, name)
 }

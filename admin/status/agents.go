@@ -16,6 +16,10 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// This file joins the replicas' surveys of agents. An agent's key identifies it across replicas; that of a sidecar is
+// "pod " and its pod in hex. A problem is unsettled while it may still be part of a normal start. It is then reported
+// as unknown, not as a finding.
+
 const (
 	// minRejections ignores an agent that rejects the server once and then fetches the new roots.
 	minRejections = 3
@@ -23,7 +27,7 @@ const (
 	recoveredAfter = 10 * time.Second
 	// maxNamed limits the agents that one line names.
 	maxNamed = 5
-	// shortPodKey is the length of an absent pod's key.
+	// shortPodKey is the length to which a survey cuts a pod's key in its lists of absent and returning agents.
 	shortPodKey = len("pod ") + 16
 )
 
@@ -49,7 +53,8 @@ type AgentSummary struct {
 func (in *Installation) assessAgents(answers []*Answer) {
 	sum := &in.Agents
 	sum.Complete = len(answers) == len(in.Replicas)
-	// An agent that is moving can have a stream at two replicas, while those with one key at one replica are distinct.
+	// An agent that is moving can have a stream at two replicas, while agents with one key at one replica are distinct.
+	// So for each key, the longest list of any replica is kept.
 	connected := map[string][]*adminv1.SurveyedAgent{}
 	for _, a := range answers {
 		if a.Agents == nil {
@@ -110,6 +115,7 @@ func (in *Installation) judgeAbsent(answers []*Answer, connected map[string][]*a
 	}
 }
 
+// judgeConnected counts the connected agents, and reports those that cannot get or renew an SVID, or reject the roots.
 func (in *Installation) judgeConnected(agents []*adminv1.SurveyedAgent) {
 	var without, overdue, rejecting, unsettled []string
 	for _, a := range agents {
@@ -117,6 +123,7 @@ func (in *Installation) judgeConnected(agents []*adminv1.SurveyedAgent) {
 		if !a.GetPending() && a.GetRejection() == "" {
 			in.Agents.UpToDate++
 		}
+		// A failure that a pod's own annotation causes is reported by judgeAnnotations.
 		fails := a.GetFailure() != "" && !slices.Contains(a.GetMisannotated(), a.GetFailure())
 		lasts := a.GetRejectingFor().AsDuration() >= health.Grace("agent.rejects-ca")
 		rejects := a.GetRejection() != "" && (fails || lasts)
@@ -167,13 +174,15 @@ func (in *Installation) judgeHandshakes(answers []*Answer, agents []*adminv1.Sur
 	return len(hosts) > 0
 }
 
-// judgeExpected reports the nodes and pods whose agent is connected to no replica. While some host rejects the server,
-// a missing node agent is not assumed to be starting.
+// judgeExpected reports the nodes and pods whose agent is connected to no replica. rejected is set if some host keeps
+// rejecting the server's certificate. A missing node agent is then not assumed to be starting.
 func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]*adminv1.SurveyedAgent, rejected bool) {
 	expected := map[string]*adminv1.ExpectedAgent{}
 	absence := map[string]time.Duration{}
-	informed := map[string]bool{}
-	returning := map[string]bool{} // the others cannot know how long these were at the replica that has restarted
+	informed := map[string]bool{} // the absence comes from a replica that has not just started
+	// returning has the agents that a restarted replica served before. The other replicas cannot know for how long
+	// these were connected there, so their absence is not settled.
+	returning := map[string]bool{}
 	unsynced := map[string]int{}
 	surveys := 0
 	for _, a := range answers {
@@ -203,36 +212,36 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 			in.unknown("the nodes of cluster %s, whose pod watch is not synced", cluster)
 		}
 	}
-	var broken, bare, sidecars, unsettled []string
+	var broken, withoutAgentPod, sidecars, unsettled []string
 	for key, e := range expected {
 		grace := health.Grace("agent.disconnected")
 		if e.GetNode() {
 			in.Agents.Nodes++
 			grace = health.Grace("node.no-agent")
 		}
-		recorded := key
+		shortKey := key
 		if !e.GetNode() {
-			recorded = key[:min(len(key), shortPodKey)]
+			shortKey = key[:min(len(key), shortPodKey)]
 		}
-		switch settled := absence[key] >= grace && !returning[recorded]; {
+		switch settled := absence[key] >= grace && !returning[shortKey]; {
 		case connected[key] != nil && e.GetNode():
 			in.Agents.NodesConnected++
-		case connected[key] != nil:
-		case !in.Agents.Complete:
+		case connected[key] != nil: // a connected sidecar
+		case !in.Agents.Complete: // it may be at a replica that did not report
 			unsettled = append(unsettled, e.GetName())
 		case e.GetAgentPod() != "" && (settled || rejected):
 			broken = append(broken, fmt.Sprintf("%s (agent pod %s)", e.GetName(), e.GetAgentPod()))
 		case !settled:
 			unsettled = append(unsettled, e.GetName())
 		case e.GetNode():
-			bare = append(bare, e.GetName())
+			withoutAgentPod = append(withoutAgentPod, e.GetName())
 		default:
 			sidecars = append(sidecars, e.GetName())
 		}
 	}
 	in.found("node.no-agent", health.Critical, broken, "node",
 		"cannot give new pods an identity, or proxies new endpoints, because the agent is connected to no replica")
-	in.found("node.no-agent", health.Warning, bare, "node", "with pods but no agent pod")
+	in.found("node.no-agent", health.Warning, withoutAgentPod, "node", "with pods but no agent pod")
 	in.found("agent.disconnected", health.Warning, sidecars, "running pod", "lost the connection to all replicas")
 	if len(unsettled) > 0 && in.Agents.Complete {
 		in.unknown("%s not connected yet, and may be starting: %s", count(unsettled, "agent"), some(unsettled))

@@ -53,7 +53,7 @@ func describeClaimants(all []claimant) string {
 	return text.Sample(groups, len(groups)+len(all)-len(named))
 }
 
-// Deadline returns a clause with the time at which an agent's finding begins to hurt, or "" if there is none.
+// Deadline returns a clause with the time from which an agent's finding makes requests fail, or "" if there is none.
 func Deadline(hurts *timestamppb.Timestamp) string {
 	if hurts == nil {
 		return ""
@@ -79,6 +79,7 @@ func (in *Installation) judgeAnnotations(agents []*adminv1.SurveyedAgent) {
 // fairSample returns the items to name in one line. Nodes and machines come first, and then the namespaces take turns,
 // so that one team's pods cannot crowd out the others. Otherwise the order is kept.
 func fairSample[T any](all []T, name func(T) string) []T {
+	// turns[0] has the nodes and machines, and turns[n] the nth item of each namespace.
 	var turns [maxNamed + 1][]T
 	taken := map[string]int{}
 	for _, x := range all {

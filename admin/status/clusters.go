@@ -23,22 +23,22 @@ import (
 // The states of a downstream cluster.
 const (
 	ClusterCritical     = "critical" // it reports a critical finding, has an expired issuer, or keeps a stolen root
-	ClusterSilent       = "silent"
-	ClusterWarning      = "warning"
-	ClusterUnknown      = "unknown" // no replica that was asked is in contact with it
-	ClusterBehind       = "behind"  // it has not confirmed the parent's roots, phase, revocations or CRLs
+	ClusterSilent       = "silent"   // it has not reported for document.SilentAfter
+	ClusterWarning      = "warning"  // it reports findings, or one of its CRLs was refused
+	ClusterUnknown      = "unknown"  // no replica that was asked is in contact with it
+	ClusterBehind       = "behind"   // it has not confirmed the parent's roots, phase, revocations or CRLs
 	ClusterHealthy      = "healthy"
 	ClusterNotFollowing = "not following"
 	ClusterForgotten    = "forgotten"
 )
 
-// clusterStates is the order of a list.
+// clusterStates has the states in the order in which clusters are listed.
 var clusterStates = []string{
 	ClusterCritical, ClusterSilent, ClusterWarning, ClusterUnknown, ClusterBehind, ClusterHealthy, ClusterNotFollowing,
 	ClusterForgotten,
 }
 
-// maxContactAge is three of a cluster's heartbeats.
+// maxContactAge is the silence after which a cluster's state is unknown: three of its heartbeat intervals.
 const maxContactAge = 90 * time.Second
 
 // Cluster is a downstream server, as its parent knows it. Its JSON is part of the output of status, rotate status and
@@ -159,8 +159,9 @@ func MergeClusters(lists [][]*adminv1.DownstreamCluster, complete bool, now time
 	return all
 }
 
-// isNewer compares what two replicas say of a cluster. One that is cut off from the store may have the cluster's last
-// contact, and not know that it has been forgotten or allowed since.
+// isNewer reports whether x is the more recent of two replicas' entries for a cluster. Normally the later contact wins.
+// But a replica that is cut off from the store may have the last contact, and not know that the cluster has since been
+// forgotten or allowed again. If the entries differ on that, the higher document version wins.
 func isNewer(x, than *adminv1.DownstreamCluster) bool {
 	disagree := (x.GetForgotten() == nil) != (than.GetForgotten() == nil)
 	if disagree && x.GetDocumentVersion() != than.GetDocumentVersion() {

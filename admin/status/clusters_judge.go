@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// Lag is what a cluster has not followed, although it has had time to.
+// Lag describes a change at the parent that a cluster has not applied, although it has had time to.
 type Lag struct {
 	Problem  string `json:"problem"` // continues a sentence about the cluster
 	Critical bool   `json:"critical"`
@@ -21,7 +21,9 @@ func (l Lag) Severity() health.Severity { return health.CriticalIf(l.Critical) }
 // JudgeClusters returns a parent's findings about its downstream clusters. Clusters with the same kind of problem
 // share a finding, so that the number of findings does not grow with the fleet.
 func JudgeClusters(all []Cluster, now time.Time) (findings []health.Finding) {
-	// judge returns the problem of a cluster, or "", and whether it is critical.
+	// addProblem adds up to two findings with an ID: one for the clusters whose problem is critical, and one for the
+	// rest. judge returns the problem of a cluster, or "", and whether it is critical. many is the predicate for
+	// several clusters.
 	addProblem := func(id, many string, judge func(Cluster) (string, bool)) {
 		for _, critical := range []bool{true, false} {
 			some := collect.Filter(all, func(c Cluster) bool {
@@ -55,6 +57,8 @@ func JudgeClusters(all []Cluster, now time.Time) (findings []health.Finding) {
 	return findings
 }
 
+// silence describes why a cluster is silent, or returns "" if it is not. The silence is critical once the cluster's
+// issuer has expired.
 func (c Cluster) silence(now time.Time) (problem string, critical bool) {
 	switch {
 	case c.State != ClusterSilent:
@@ -70,9 +74,11 @@ func (c Cluster) silence(now time.Time) (problem string, critical bool) {
 	return "has not reported since " + text.Time(c.LastContact), false
 }
 
-// ownProblem quotes a cluster's worst finding, so that its text cannot pass for the parent's.
+// ownProblem describes the worst problem that a cluster reports about itself, or returns "". It quotes a finding, so
+// that the cluster's text cannot pass for the parent's.
 func (c Cluster) ownProblem(now time.Time) (problem string, critical bool) {
 	switch {
+	// For a silent cluster, silence reports the expiry.
 	case c.expired(now) && !c.isCritical() && c.State != ClusterSilent:
 		return "reports an issuer that expired at " + text.Time(c.IssuerExpiry), true
 	case len(c.Findings) > 0:

@@ -50,6 +50,7 @@ func ClusterTable(all []Cluster, limit int, now time.Time) (lines []string) {
 	return lines
 }
 
+// cells returns a cluster's row, in the order of ClusterTable's header.
 func (c Cluster) cells(now time.Time) []string {
 	contact := ""
 	issuer := ""
@@ -74,6 +75,7 @@ func (c Cluster) cells(now time.Time) []string {
 	}
 	shown := c.Roots[:min(len(c.Roots), maxRoots)]
 	roots := collect.Map(shown, func(id string) string { return text.Clip(id, shortRoot) })
+	// The cell names the worst finding and counts the others. A lag is a finding in addition to the cluster's own.
 	finding := ""
 	others := len(c.Findings) + c.MoreFindings()
 	switch lags := c.Lag.Problem != ""; {

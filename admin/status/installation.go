@@ -74,6 +74,7 @@ type Presence struct {
 // String returns a phrase such as "1 of 3".
 func (p Presence) String() string { return fmt.Sprintf("%d of %d", p.Answering, p.Expected) }
 
+// count sets the Presence of a kind, unless nothing of that kind is expected.
 func (in *Installation) count(kind string, answering, expected int) {
 	if in.Presence == nil {
 		in.Presence = map[string]Presence{}
@@ -164,6 +165,7 @@ func (in *Installation) addRequests(r *health.Requests) {
 	}
 }
 
+// unknown adds a line to Unknown.
 func (in *Installation) unknown(format string, args ...any) {
 	in.Unknown = append(in.Unknown, health.OneLine(fmt.Sprintf(format, args...)))
 }
@@ -187,7 +189,7 @@ func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 			}
 		}
 	}
-	var missed []string
+	var unreachable []string
 	for _, name := range slices.Sorted(maps.Keys(silence)) {
 		in.Replicas = append(in.Replicas, ReplicaSummary{Name: name, Release: syncwire.UnknownRelease})
 		age := silence[name]
@@ -196,17 +198,20 @@ func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 			record = "has never reported"
 		}
 		in.unknown("the health and the agents of replica %s, which %s", name, record)
-		gone := age > health.Grace("replica.gone") // that finding says as much, unless there is an error to show
+		// A replica that is gone has the finding replica.gone. A second finding helps only if there is an error to
+		// show.
+		gone := age > health.Grace("replica.gone")
 		if age > health.Grace("replica.unreachable") && age != never && (!gone || len(failures) > 0) {
-			missed = append(missed, name)
+			unreachable = append(unreachable, name)
 		}
 	}
 	why := cmp.Or(errors.Join(failures...), errors.New("its heartbeat has stopped too"))
 	switch {
-	case len(missed) > 0:
+	case len(unreachable) > 0:
 		in.Findings = append(in.Findings, health.Found("replica.unreachable", health.Warning,
-			"replica "+strings.Join(missed, ", "), "did not answer: %v", why))
-	case len(failures) == 0:
+			"replica "+strings.Join(unreachable, ", "), "did not answer: %v", why))
+	case len(failures) == 0: // every server that was asked has answered
+	// Every registered replica has answered, so the server that failed is none of them.
 	case len(silence) == 0 && timeToJoin(answers, why) >= health.Grace("replica.unregistered"):
 		in.Findings = append(in.Findings, health.Found("replica.unregistered", health.Warning, "a server",
 			"does not answer, and is none of the registered replicas: %v", why))
@@ -215,8 +220,8 @@ func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 	}
 }
 
-// timeToJoin returns for how long a failing server has had time to register: since its pod's creation, and since the
-// latest start of a replica, which an installation or a rollout causes.
+// timeToJoin returns how long a failing server has had to register. That is the age of its pod, or the shortest uptime
+// of a replica if that is less, because a recent start suggests an installation or a rollout.
 func timeToJoin(answers []*Answer, failure error) time.Duration {
 	shortest := never
 	pod, isPod := errors.AsType[*client.PodError](failure)

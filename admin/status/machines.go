@@ -35,7 +35,8 @@ func (in *Installation) AssessMachines(answers []*Answer) {
 	complete := len(answers) == len(in.Replicas)
 	enrolled := int(survey.GetEnrolled())
 	in.count(Machines, enrolled-len(absent), enrolled)
-	// As for a purge, a whole fleet is more likely to be cut off than to be gone.
+	// With machines.purgeAfter, machines are expected to come and go. But if the whole fleet is absent, it is more
+	// likely to be cut off than to be gone. A purge makes the same exception.
 	cutOff := complete && enrolled > 1 && len(absent) == enrolled
 	limit, limited := absenceLimit(answers, complete)
 	var missed, gone, unsettled []AbsentMachine
@@ -45,7 +46,7 @@ func (in *Installation) AssessMachines(answers []*Answer) {
 		switch {
 		case m.MissedRecovery:
 			missed = append(missed, m)
-		case m.Transient:
+		case m.Transient: // its absence is normal
 		case overdue:
 			gone = append(gone, m)
 		default:
@@ -73,8 +74,8 @@ func (in *Installation) AssessMachines(answers []*Answer) {
 	}
 }
 
-// judgeCopies reports the enrollments that are in use at several replicas. Each replica reports those among its own
-// agents.
+// judgeCopies reports the enrollments that are in use at several replicas. A replica itself reports the copies among
+// its own agents, so the hosts of an answer are recorded only after it has been checked.
 func (in *Installation) judgeCopies(answers []*Answer) {
 	var copies []string
 	hosts := map[string]string{}
@@ -94,17 +95,18 @@ func (in *Installation) judgeCopies(answers []*Answer) {
 	}
 }
 
-// unconnectedEverywhere returns the machines that every answer lists, with the latest contact that any has, by name.
+// unconnectedEverywhere returns the machines that every answer lists as unconnected, sorted by name. Each has the
+// latest contact that any replica knows.
 func unconnectedEverywhere(answers []*Answer, now time.Time) (all []AbsentMachine) {
 	type tally struct {
-		answers, missed int
-		unseen          int64
+		answers, missed int   // the answers that list the machine, and those with MissedRecovery
+		unseen          int64 // the shortest time since a contact, in seconds
 	}
 	tallies := map[string]tally{}
 	for i, a := range answers {
 		for _, m := range a.Agents.GetMachines().GetUnconnected() {
 			t := tallies[m.GetName()]
-			if t.answers != i {
+			if t.answers != i { // an earlier answer does not list it
 				continue
 			}
 			t.answers++
@@ -127,8 +129,11 @@ func unconnectedEverywhere(answers []*Answer, now time.Time) (all []AbsentMachin
 	return all
 }
 
-// absenceLimit returns the age of a last contact that proves a machine to be absent, if any does. The contacts of a
-// replica that has not answered or has just started are known only from the store, which lags.
+// absenceLimit returns how old a machine's last contact must be to prove it absent. ok is false if no age proves that.
+//
+// The grace period is enough if every replica has answered, and has run for that long. The contacts of any other
+// replica are known only from the store, so the store's lag is added. That needs contacts to be stored, and one replica
+// that has run for the grace period.
 func absenceLimit(answers []*Answer, complete bool) (_ time.Duration, ok bool) {
 	survey := answers[0].Agents.GetMachines()
 	settled := 0

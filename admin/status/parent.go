@@ -17,7 +17,8 @@ type Parent struct {
 	LastContact time.Time `json:"lastContact,omitzero"` // when the leader last received the parent's state
 }
 
-// addParent takes over a replica's answer, which may be nil. The leader's wins.
+// addParent sets Parent from a replica's answer, which may be nil. The leader's answer replaces any other, because only
+// the leader has a stream to the parent.
 func (in *Installation) addParent(c *adminv1.ParentConnection) {
 	if c == nil || (in.Parent != nil && !c.GetLeader()) {
 		return

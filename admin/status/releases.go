@@ -82,8 +82,9 @@ func (in *Installation) countReleases(agents []*adminv1.SurveyedAgent) {
 	in.Releases = Releases{Servers: servers, Agents: connected.bounded()}
 }
 
-// excuseUpgrade makes config.unapplied unknown at a replica that awaits its turn in an upgrade, and so already sees the
-// config of another release. The servers' releases then differ, or one is restarting.
+// excuseUpgrade turns the finding config.unapplied into an unknown during a rolling upgrade. A replica that has not
+// been replaced yet already sees the new release's config. The sign of that is a replica whose release is not this
+// program's, while the servers' releases differ or one is unknown because it is restarting.
 func (in *Installation) excuseUpgrade(answers []*Answer) {
 	unapplied := func(f health.Finding) bool { return f.ID == "config.unapplied" }
 	for _, a := range answers {

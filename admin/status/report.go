@@ -79,7 +79,8 @@ func mergeFindings(answers []*Answer) []health.Finding {
 	if len(answers) == 1 {
 		return answers[0].Findings
 	}
-	var all []health.Finding // without their problems
+	// all and the keys of problems are findings with an empty Problem. The keys of reporters include it.
+	var all []health.Finding
 	problems := map[health.Finding][]string{}
 	reporters := map[health.Finding][]string{}
 	for _, a := range answers {

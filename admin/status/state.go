@@ -210,10 +210,10 @@ func storageOf(r *chanceryv1.GetStatusResponse) *usage.Status {
 	return s
 }
 
-// Phases returns the phases of a rotation of a kind, or of a migration, in order.
+// Phases returns the phases of a rotation of a kind, in order. shared is set for a migration or a partial rotation.
 func Phases(kind string, shared bool) []string {
 	switch {
-	case shared: // a migration or a partial rotation
+	case shared:
 		return []string{"prepare", "distribute", "issue", "activate", "reissue", "retire"}
 	case kind == "issuer": // the root stays, so nothing leaves the bundle
 		return []string{"prepare", "distribute", "activate", "reissue"}

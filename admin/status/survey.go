@@ -51,6 +51,8 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	return r, nil
 }
 
+// ask collects one replica's answer. If only the survey of its agents, clusters or workloads fails, that error is part
+// of the answer.
 func ask(ctx context.Context, address string, conn *client.Conn, examine Examiner) (*Answer, error) {
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -69,7 +71,8 @@ func ask(ctx context.Context, address string, conn *client.Conn, examine Examine
 	return a, err
 }
 
-// dialAll connects to the servers of an address, and returns the distinct errors of the others.
+// dialAll connects to the servers of an address, and returns the errors of those that fail. If all fail, errors with
+// the same cause are listed once, except that each unreachable server is named.
 func dialAll(ctx context.Context, address string) (conns []*client.Conn, failures []error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -42,8 +42,9 @@ func ListSVIDs(ctx context.Context, all *client.Replicas) (svids []*adminv1.List
 	return withoutReplaced(slices.Collect(maps.Values(bySerial))), missing, err
 }
 
-// withoutReplaced sorts SVIDs by expiry, and drops those whose holder has another. An agent reports what it serves. Of
-// any other holder, only the last to expire is known to matter.
+// withoutReplaced sorts SVIDs by expiry, and drops those whose holder has another. Every SVID that an agent serves is
+// kept, because the agent reports that it is in use. Any other holder keeps only its last SVID to expire, and one in
+// use (with a Via) is preferred.
 func withoutReplaced(all []*adminv1.ListedSVID) []*adminv1.ListedSVID {
 	slices.SortFunc(all, func(a, b *adminv1.ListedSVID) int {
 		return cmp.Or(cmp.Compare(a.NotAfter.GetSeconds(), b.NotAfter.GetSeconds()),

@@ -19,7 +19,9 @@ import (
 )
 
 // This file is the check of workloads. It judges what they were delivered, whatever the cause. `status`, `why`, the
-// console and the metrics all join the replicas' surveys here.
+// console and the metrics all join the replicas' surveys here. A holder is an agent, or another client, that gets SVIDs
+// for workloads. Its key identifies it across replicas. Its age is the time since its last report or certificate, in
+// milliseconds, and 0 for a connected agent. Its Others are its workloads that are not current, grouped by state.
 
 // Workloads counts the running workloads that depend on renewals.
 type Workloads struct {
@@ -33,7 +35,7 @@ type Workloads struct {
 	Complete bool `json:"complete"`
 }
 
-// String says what a verdict rests on.
+// String returns a sentence that counts the current workloads, and says which ones the count may lack.
 func (w Workloads) String() string {
 	s := text.Phrase(w.Current, "workload holds", "workloads hold") + " a current SVID"
 	if !w.Complete {
@@ -112,6 +114,7 @@ type located struct {
 func CheckWorkloads(answers []*WorkloadsAnswer, answeredAll bool) *WorkloadsResult {
 	r := new(WorkloadsResult)
 	r.Complete = answeredAll
+	// A replica may lack the records of renewals that are older than some age. unrecorded is the smallest such age.
 	var unrecorded *time.Duration
 	for _, a := range answers {
 		if a.Survey == nil {
@@ -126,6 +129,7 @@ func CheckWorkloads(answers []*WorkloadsAnswer, answeredAll bool) *WorkloadsResu
 	failing := map[adminv1.WorkloadState][]located{}
 	for _, h := range latestHolders(answers) {
 		r.Current += int(h.GetCurrent())
+		// A holder that is not connected may have renewed at a replica that did not answer, or without a record.
 		mayHaveRenewed := h.GetAge() > 0 && (!r.Complete || mayBeUnrecorded(h.Holder, unrecorded))
 		for _, g := range h.GetOthers() {
 			state := g.GetState()
@@ -154,14 +158,15 @@ func CheckWorkloads(answers []*WorkloadsAnswer, answeredAll bool) *WorkloadsResu
 }
 
 // mayBeUnrecorded reports whether a holder may have renewed since its last known contact, without a record, and need
-// not have renewed again yet.
+// not have renewed again yet. Records may be missing for renewals that are older than before.
 func mayBeUnrecorded(h *adminv1.Holder, before *time.Duration) bool {
 	lifetime := time.Duration(h.GetLifetime()) * time.Second
 	return before != nil && h.GetAge() > before.Milliseconds() && *before < lifetime
 }
 
-// latestHolders returns, of the holders with one key, the one with the latest contact. Agents with one key that are
-// connected to one replica are distinct. An agent that is moving can have a stream at two, and then counts once.
+// latestHolders returns for each key the holder with the latest contact, or on a tie the one with more groups of
+// workloads that are not current. Agents with one key that are connected to one replica are distinct. An agent that is
+// moving can have a stream at two, and then counts once.
 func latestHolders(answers []*WorkloadsAnswer) (all []located) {
 	size := 0
 	for _, a := range answers {
@@ -181,6 +186,7 @@ func latestHolders(answers []*WorkloadsAnswer) (all []located) {
 	for _, a := range answers {
 		for _, h := range a.Survey.GetHolders() {
 			best := latest[h.GetKey()]
+			// Further connected holders are kept if they are at the same replica as the best one, or have no key.
 			if best.Holder == h || (h.GetAge() == 0 && (best.at == a || h.GetKey() == 0)) {
 				all = append(all, located{h, a})
 			}

@@ -26,7 +26,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// addADS adds the ADS service to a socket whose callers are already attested by c.Attest.
+// addADS adds the ADS service to the socket that c configures, and returns it. The ADS server takes over the services
+// that were in c.Also. It attests a caller with c.Attest, and refuses one whose workload is not in the mesh.
 func (s *Settings) addADS(
 	c *sds.Config, m mode, table *meshTable, toClose *closures.Tracker, reg prometheus.Registerer, logger *slog.Logger,
 ) *ads.Server {
@@ -69,7 +70,8 @@ func (s *sidecar) rulesOf(peer socket.Peer) (*Rules, error) { return s.policies.
 
 func (n *node) rulesOf(peer socket.Peer) (*Rules, error) { return n.policies.rulesOf(peer) }
 
-// withProxiesPage adds /proxies, unless any pod or host could read it about other workloads.
+// withProxiesPage adds the page /proxies. A node or machine agent adds it only on a loopback address, because any pod
+// or host could otherwise read about other workloads.
 func (s *Settings) withProxiesPage(pages map[string]func() string, server *ads.Server) map[string]func() string {
 	sidecar := s.Node == nil && s.Machine == nil
 	if addr, err := netip.ParseAddrPort(s.Metrics); sidecar || (err == nil && addr.Addr().IsLoopback()) {
@@ -117,7 +119,7 @@ func trustOf(bundles []*trust.Bundle) *ads.Trust {
 	return t
 }
 
-// unreadableFiles returns a notice if a proxy cannot load the files of a TLS rule. One proxy stands for all.
+// unreadableFiles returns a notice if a proxy cannot load the files of a TLS rule. It names only the first such proxy.
 func unreadableFiles(streams []sds.StreamStatus) []string {
 	for _, st := range streams {
 		if nack := st.LastNACK; nack != nil && len(nack.Names) > 0 && xds.ProxyFilesSecret(nack.Names[0]) != nil {

@@ -34,8 +34,11 @@ type mode interface {
 	rulesSource
 	// revocationOf returns a function that reports whether a proxy's identity is revoked, until ctx is canceled.
 	revocationOf(context.Context, socket.Peer) func() bool
+	// managers returns the managers of the agent's identities.
 	managers() []*IdentityManager
+	// workloads returns each identity with the listeners that its pod or registration declares.
 	workloads() []workload
+	// ready returns why the agent cannot serve its workloads, or nil.
 	ready() error
 	// pages are plain-text pages of the metrics endpoint, by path.
 	pages() map[string]func() string
@@ -51,7 +54,7 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	return Run(ctx, s, logger)
 }
 
-// Run is like Serve, but leaves the settings of the process alone.
+// Run runs an agent until ctx is canceled. Unlike Serve, it does not change the process's garbage collection.
 func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	if s.Machine != nil {
 		if _, err := s.LoadEnrollment(); err != nil {
@@ -83,7 +86,8 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	return a.serve(ctx, l)
 }
 
-// daemon is what an agent has in addition if it is the main job of its process.
+// daemon adds to an assembly the parts that an embedded agent lacks: a socket of its own, the metrics endpoint and the
+// findings.
 type daemon struct {
 	*assembly
 	socket   *keptSocket
@@ -107,7 +111,8 @@ func (d *daemon) notifySystemd(ctx context.Context) error {
 	return nil
 }
 
-// listen opens the metrics listener and the socket, and writes the address file.
+// listen opens the metrics listener and the socket, and writes the address file. A fault of the disk is not an error,
+// because the agent can serve without its files.
 func (s *Settings) listen() (metrics net.Listener, workloads *keptSocket, err error) {
 	defer func() {
 		if err != nil && metrics != nil {

@@ -27,16 +27,16 @@ type Credentials struct {
 	Token func(context.Context) (string, error) // authenticates the agent
 }
 
-// assembly is the connected parts of an agent.
+// assembly holds the parts of an agent, wired together. An embedded agent and one with its own process both have one.
 type assembly struct {
 	settings      *Settings
 	mode          mode
-	naming        *client.NamingTable
-	table         *consumers.Table
+	naming        *client.NamingTable // the identities that may serve each service
+	table         *consumers.Table    // the processes that have received SVIDs
 	clientMetrics *client.Metrics
 	programs      *programs
-	server        *sds.Server
-	proxies       *ads.Server
+	server        *sds.Server     // serves the socket
+	proxies       *ads.Server     // serves the proxies' configuration
 	brokers       *brokerEndpoint // nil if none is configured
 	refusals      refusalLog
 	daemon        *daemon // nil if the agent is embedded
@@ -126,21 +126,23 @@ func (s *Settings) newMode(c IdentityConfig, reg prometheus.Registerer) (mode, e
 	return newSidecar(s, c, reg)
 }
 
-// open loads the state that persists across restarts.
+// open loads the state that persists across restarts: the consumer table, and the pinned bundle key with the latest
+// bundle.
 func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.PinnedTrust, error) {
-	kept := client.OpenPinnedTrust(client.PinnedTrustConfig{
+	pinned := client.OpenPinnedTrust(client.PinnedTrustConfig{
 		File: s.Bundle, Domain: s.domain, Logger: logger, RootsFile: s.ServerRoots,
 	})
 	table, err := consumers.Open(consumers.Config{File: s.Consumers, Logger: logger})
 	if err != nil {
 		return nil, nil, s.configError(fmt.Errorf("consumers: %w", err))
 	}
-	return table, kept, nil
+	return table, pinned, nil
 }
 
 // component runs until ctx is canceled. An error stops the agent.
 type component = func(context.Context) error
 
+// runAll runs components concurrently, and waits for all. The first error cancels the others.
 func runAll(ctx context.Context, all ...component) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range all {

@@ -28,7 +28,14 @@ const (
 // Attestor maps processes to pods.
 type Attestor struct{ pattern *regexp.Regexp }
 
-// The parts of a pod's cgroup path.
+// The parts of a pod's cgroup path. These are examples, for the kubelet's two cgroup drivers and two special cases:
+//
+//	/kubepods/burstable/podUID/CONTAINER                                               (cgroupfs)
+//	/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-podUID.slice/CONTAINER (systemd)
+//	/../../kubepods-burstable-podUID.slice/CONTAINER                                   (cgroupUp)
+//	/system.slice/containerd.service/kubepods-burstable-podUID.slice:RUNTIME:CONTAINER (cgroupMixed)
+//
+// systemd writes the UID with underscores. A pod of the class Guaranteed has no QoS part.
 const (
 	cgroupPodUID   = `([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12})`
 	cgroupQoS      = `(?:burstable|besteffort)`
@@ -53,6 +60,8 @@ func NewAttestor(cgroupRoot string) *Attestor {
 	return newAttestor(cgroupRoot, string(own))
 }
 
+// newAttestor builds the pattern of a pod's cgroup path. ownCgroups is the content of /proc/self/cgroup. Each of the
+// pattern's groups captures the pod's UID in one form of the path.
 func newAttestor(cgroupRoot, ownCgroups string) *Attestor {
 	root := regexp.QuoteMeta(strings.TrimSuffix(cgroupRoot, "/"))
 	if cgroupRoot == "" {
@@ -87,9 +96,10 @@ func (a *Attestor) PodUID(p socket.Peer) (string, error) {
 	return uid, nil
 }
 
-// sibling matches the cgroup of another container of this process's pod, as seen from a cgroup namespace. That path
-// does not name the pod. crun puts a container one level below its scope. A pod's own cgroup is never a scope, so
-// that form cannot lead into another pod. With mixed drivers, a name with colons is that of any pod's container.
+// sibling matches the cgroup of another container of this process's pod, as seen from a cgroup namespace, such as
+// "0::/../cri-containerd-9bca.scope". That path does not name the pod. crun puts a container one level below its scope.
+// A pod's own cgroup is never a scope, so that form cannot lead into another pod. With mixed drivers, a name with
+// colons is that of any pod's container.
 var sibling = regexp.MustCompile(
 	`(?m)^[^:\n]*:[^:\n]*:/\.\./(?:[^./:\n][^/:\n]*|\.\./[a-z][a-z0-9-]*-[0-9a-f]+\.scope/container)$`)
 
@@ -99,6 +109,7 @@ func IsSibling(p socket.Peer) bool {
 	return p.UID == 0 && p.PodUID == "" && sibling.MatchString(cgroups)
 }
 
+// cgroupsOf returns the content of a peer's /proc/PID/cgroup. The error is an *sds.Refused.
 func cgroupsOf(p socket.Peer) (string, error) {
 	if p.PID <= 0 {
 		return "", &sds.Refused{Reason: ReasonNotVisible,
@@ -114,7 +125,8 @@ func cgroupsOf(p socket.Peer) (string, error) {
 	return string(cgroups), nil
 }
 
-// parse reads /proc/PID/cgroup. With cgroup v1, all hierarchies that name a pod must agree.
+// parse returns the pod's UID from the content of /proc/PID/cgroup, whose lines are ID:CONTROLLERS:PATH. With cgroup
+// v1, all hierarchies that name a pod must agree.
 func (a *Attestor) parse(cgroups string) (string, error) {
 	found := ""
 	for line := range strings.Lines(cgroups) {

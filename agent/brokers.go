@@ -102,6 +102,7 @@ func notReady(err error) error {
 // nodeHost implements broker.Host for the pods of a node.
 type nodeHost struct{ node *node }
 
+// Own returns the SVID of the agent's own pod, or nil if it has none yet.
 func (h *nodeHost) Own() *trust.Identity {
 	if k := h.node.managerOf(socket.Peer{PodUID: h.node.ownPodUID()}); k != nil {
 		return k.identity()
@@ -109,8 +110,9 @@ func (h *nodeHost) Own() *trust.Identity {
 	return nil
 }
 
-// ownPodUID reads the agent's own token, which a server has to verify before it lists any pod. If that fails, it
-// returns "". The agent then cannot authenticate either, which it reports.
+// ownPodUID returns the UID of the agent's pod, from the claims of the agent's token. It need not verify the token,
+// because a server does so before it lists any pod. It returns "" if the token cannot be read. The agent then cannot
+// authenticate either, and reports that.
 func (n *node) ownPodUID() string {
 	if uid := n.ownUID.Load(); uid != nil {
 		return *uid
@@ -129,10 +131,12 @@ func (n *node) ownPodUID() string {
 	return claims.Kubernetes.Pod.UID
 }
 
+// brokered describes the pod to the broker endpoint.
 func (p *pod) brokered() *broker.Workload {
 	return &broker.Workload{Views: p.current, PodUID: p.uid, Gone: p.views.evicted, Revoked: p.revoked}
 }
 
+// Process returns the pod in which a process runs.
 func (h *nodeHost) Process(ctx context.Context, peer socket.Peer) (*broker.Workload, error) {
 	p, err := h.node.podOf(ctx, peer)
 	if err != nil {
@@ -141,6 +145,7 @@ func (h *nodeHost) Process(ctx context.Context, peer socket.Peer) (*broker.Workl
 	return p.brokered(), nil
 }
 
+// Pod returns the pod with a name, a UID or both. It waits briefly for a server to list a new pod.
 func (h *nodeHost) Pod(ctx context.Context, namespace, name, uid string) (*broker.Workload, error) {
 	found, listErr := h.node.awaitPod(ctx, func() *pod { return h.find(namespace, name, uid) })
 	switch {
@@ -175,6 +180,7 @@ func (h *nodeHost) find(namespace, name, uid string) *pod {
 // machineHost implements broker.Host for the processes of a machine.
 type machineHost struct{ machine *machine }
 
+// Own returns the SVID of the machine's own identity, or nil if it has none yet.
 func (h machineHost) Own() *trust.Identity {
 	for _, r := range h.machine.current().all {
 		if r.spec.ID == ownRegistration {

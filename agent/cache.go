@@ -44,7 +44,8 @@ const (
 // without a server. A cache that cannot be used is ignored. Without a sealer, it keeps only the roots and CRLs.
 type svidCache struct {
 	file *client.CacheFile
-	// full holds the update's full CRLs, which are signed, and too large to write with each SVID.
+	// full is a second file, for the update's full CRLs. They are too large to write again with each new SVID. They are
+	// signed, so the file is not encrypted.
 	full   *client.CacheFile
 	sealer *keys.Sealer
 	source cacheSource
@@ -60,12 +61,15 @@ type cacheSource interface {
 	cacheEntries() ([]cacheEntry, <-chan struct{})
 }
 
+// cacheContent is the JSON of the cache file, before encryption.
 type cacheContent struct {
 	Update  []byte       `json:"update"`
 	Entries []cacheEntry `json:"entries"`
 	FullSum []byte       `json:"fullCRLs,omitempty"`
 }
 
+// cacheEntry is one identity with its SVID, if it has one. A machine's entries have Registration, and a node's have
+// Pod.
 type cacheEntry struct {
 	Registration *registrationSpec `json:"registration,omitempty"`
 	Pod          *podSpec          `json:"pod,omitempty"`
@@ -78,8 +82,8 @@ type cacheEntry struct {
 	id *trust.Identity // the source of Chain, Key and Received when saving; may be nil
 }
 
-// openCache returns the configured cache. Without one, it keeps the CRLs beside the bundle file: a restarted agent
-// may reach a replica that has missed a revocation.
+// openCache returns the configured cache. If none is configured, the result stores only the roots and CRLs, beside the
+// bundle file: a restarted agent may reach a replica that has missed a revocation.
 func openCache(s *Settings, source cacheSource, logger *slog.Logger) (_ *svidCache, err error) {
 	c := &svidCache{source: source}
 	path := s.Bundle + suffixUpdate
@@ -106,6 +110,7 @@ func cacheSealer(c *CacheConfig) (*keys.Sealer, error) {
 	sealer, err := keys.LoadSealer(c.KeyFile)
 	info, statErr := os.Stat(c.KeyFile)
 	regular := statErr == nil && info.Mode().IsRegular() && !errors.Is(err, fs.ErrPermission)
+	// The file counts as a damaged key if it is empty, or if it is private like a key file and still does not load.
 	damaged := err != nil && regular && (info.Size() == 0 || keys.Private(info))
 	if !damaged && !errors.Is(err, fs.ErrNotExist) {
 		return sealer, err
@@ -158,6 +163,7 @@ func (c *svidCache) load(verifier *client.Client) (bundle *trust.Bundle, entries
 	return bundle, entries
 }
 
+// sumOf returns the SHA-256 hash of a list of CRLs, or nil if the list is empty.
 func sumOf(crls [][]byte) []byte {
 	if len(crls) == 0 {
 		return nil
@@ -248,6 +254,7 @@ func (e *cacheEntry) fill() (err error) {
 	return err
 }
 
+// encode returns the content of the cache file. Without a sealer, it leaves out the entries, which hold private keys.
 func (c *svidCache) encode(entries []cacheEntry) ([]byte, error) {
 	if c.sealer == nil {
 		return json.Marshal(cacheContent{Update: c.update, FullSum: c.fullSum})

@@ -246,6 +246,7 @@ func (s *Settings) configError(err error) error {
 	return fmt.Errorf("config %s: %w", s.file, err)
 }
 
+// checkPresent checks that the keys that the mode requires are set, and that no two files have the same path.
 func (s *Settings) checkPresent() error {
 	if s.Server != "" && len(s.Servers) > 0 {
 		return errors.New("server and servers are both set; list all addresses in servers")
@@ -260,6 +261,7 @@ func (s *Settings) checkPresent() error {
 		{"tokenFile", s.TokenFile, "set it to the service-account token file"},
 		{"identity", s.Identity, "set it to a SPIFFE ID such as spiffe://cluster.local/ns/NS/sa/SA"},
 	} {
+		// A machine needs none of these keys, because it has its enrollment. A node agent needs all but identity.
 		if f.value == "" && s.Machine == nil && (f.name != "identity" || s.Node == nil) {
 			return fmt.Errorf("%s is missing; %s", f.name, f.like)
 		}
@@ -284,6 +286,7 @@ func (s *Settings) checkPresent() error {
 	return nil
 }
 
+// parse validates the addresses, and parses svidTTL.
 func (s *Settings) parse() (err error) {
 	if s.Server != "" {
 		if err := config.CheckAddress("server", s.Server); err != nil {
@@ -305,6 +308,7 @@ func (s *Settings) parse() (err error) {
 	return err
 }
 
+// parseIdentity sets the SPIFFE ID and the trust domain of an agent in sidecar mode.
 func (s *Settings) parseIdentity() (err error) {
 	if s.Node != nil || s.Machine != nil {
 		return nil

@@ -14,7 +14,7 @@ import (
 )
 
 // Check says whether an agent would start with data as its config file. It changes nothing. With textOnly, the config
-// is for another host.
+// is for another host, so this host's files and ports are not examined.
 func Check(data []byte, file string, textOnly bool) *config.Check {
 	s := &Settings{file: file}
 	if err := config.Decode(data, &s.Config); err != nil {
@@ -29,7 +29,9 @@ func Check(data []byte, file string, textOnly bool) *config.Check {
 	if !textOnly {
 		c.FindHost(own...)
 	}
-	if _, unread := errors.AsType[*fs.PathError](err); unread && s.LabelsFile != "" { // the one file that complete reads
+	// labelsFile is the only file that complete reads. Its failure concerns the host, so the rest of the config is
+	// checked again with empty labels.
+	if _, unread := errors.AsType[*fs.PathError](err); unread && s.LabelsFile != "" {
 		c.Host("labelsFile", func() error { _, err := ReadLabels(s.LabelsFile); return err })
 		s.LabelsFile = ""
 		s.Labels = map[string]string{}
@@ -47,6 +49,7 @@ func Check(data []byte, file string, textOnly bool) *config.Check {
 	return c
 }
 
+// checkListeners checks that the metrics address, the sockets and their aliases are available.
 func (s *Settings) checkListeners(c *config.Check) {
 	c.Host("metrics", func() error { return config.CanListen(s.Metrics, true) })
 	c.Host("socket", func() error { return config.CanServeSocket(s.Socket) })
@@ -56,6 +59,7 @@ func (s *Settings) checkListeners(c *config.Check) {
 	dir, target := filepath.Split(s.Socket)
 	for _, name := range s.SocketAliases {
 		c.Host("socketAliases", func() error {
+			// EINVAL means that the file exists and is not a link.
 			if have, err := os.Readlink(dir + name); have != target && (err == nil || errors.Is(err, syscall.EINVAL)) {
 				return fmt.Errorf("%s exists and is not a link to %s", dir+name, target)
 			}
@@ -64,7 +68,8 @@ func (s *Settings) checkListeners(c *config.Check) {
 	}
 }
 
-// checkOwnFiles refuses only a damaged enrollment. An agent creates some directories, and survives some disk faults.
+// checkOwnFiles checks the files that the agent writes. Only a damaged enrollment fails the check. Other problems are
+// inconclusive, because an agent creates some directories, and survives some disk faults.
 func (s *Settings) checkOwnFiles(c *config.Check) {
 	c.Host("consumers", func() error { return config.Inconclusive(config.CanReplace(s.Consumers)) })
 	if s.AddrFile != "" {

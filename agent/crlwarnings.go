@@ -15,23 +15,24 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 		pid  int32
 		node string
 	}
+	// served: the process gets an SVID from this agent. validates: it also gets its roots here.
 	type state struct{ served, validates bool }
-	all := 0
-	workloads := 0
+	toAll := 0
+	workloadStreams := 0
 	proxies := map[process]state{} // across all its streams: Envoy opens one per secret
 	for _, st := range streams {
 		if st.API == sds.APIX509SVID || st.API == sds.APIX509Bundles {
-			workloads++
+			workloadStreams++
 			continue
 		}
 		by := process{st.Peer.PID, st.Node}
 		p := proxies[by]
 		for _, r := range st.Resources {
 			switch {
-			case r.Unknown:
+			case r.Unknown: // the agent serves nothing under this name
 			case r.AllBundles():
-				all++
-				p.validates = true // already counted
+				toAll++
+				p.validates = true // so that otherRoots does not count it again
 			case carriesCRLs(r.Name):
 				p.validates = true
 			case r.Name == sds.NameDefault || strings.HasPrefix(r.Name, "spiffe://"):
@@ -40,10 +41,10 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 		}
 		proxies[by] = p
 	}
-	elsewhere := 0
+	otherRoots := 0
 	for _, p := range proxies {
 		if p.served && !p.validates {
-			elsewhere++
+			otherRoots++
 		}
 	}
 	var out []string
@@ -51,9 +52,9 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 		n          int
 		noun, rest string
 	}{
-		{all, "subscription", " to ALL: Envoy's SPIFFE validator ignores CRLs"},
-		{elsewhere, "proxy", " with an SVID from this agent and roots from another source: CRLs come only with roots"},
-		{workloads, "Workload API stream", ": the client may ignore the CRLs that it receives, as go-spiffe does"},
+		{toAll, "subscription", " to ALL: Envoy's SPIFFE validator ignores CRLs"},
+		{otherRoots, "proxy", " with an SVID from this agent and roots from another source: CRLs come only with roots"},
+		{workloadStreams, "Workload API stream", ": the client may ignore the CRLs that it receives, as go-spiffe does"},
 	} {
 		if is.n > 0 {
 			out = append(out, text.Count(is.n, is.noun)+is.rest)
@@ -79,8 +80,8 @@ func carriesCRLs(name string) bool {
 	return name == sds.NameRoots || strings.HasPrefix(name, sds.PrefixService) || isTrustDomain
 }
 
-// withheld returns why a workload gets no CRLs, or "". One without a usable SVID does not count, because peers reject
-// it anyway and its issuer may be gone for good.
+// withheld returns why a workload gets no CRLs, or "". It is also "" for a workload without a usable SVID, because
+// peers reject it anyway and its issuer may be gone for good.
 func (k *IdentityManager) withheld() string {
 	if why := k.Withheld(); why != "" && !k.revoked() && ready(k) == nil {
 		return why

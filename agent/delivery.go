@@ -30,8 +30,9 @@ func (s *Settings) ownFiles() durable.Prefixes {
 	return all
 }
 
-// checkDelivery reports what keeps the agent's SVIDs from its workloads, or would without a server, until ctx is
-// canceled.
+// checkDelivery periodically finds the agent's own failures, until ctx is canceled: workloads that lack their current
+// SVID, a missing socket, and files that cannot be written, which the agent would need without a server. It stores them
+// in programs.delivery for the next report.
 func (a *assembly) checkDelivery(ctx context.Context) error {
 	files := a.settings.ownFiles()
 	var last *chanceryv1.WorkloadsState
@@ -52,7 +53,7 @@ func (a *assembly) checkDelivery(ctx context.Context) error {
 		defer p.mu.Unlock()
 		p.delivery = all
 		if !proto.Equal(workloads, last) {
-			p.table.SetProbed(p.probed) // which causes a report
+			p.table.SetProbed(p.probed) // the value is unchanged, but the call triggers a report
 		}
 		last = workloads
 	}))

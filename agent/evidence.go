@@ -21,11 +21,15 @@ import (
 	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
+// This file is an identity's part in CA rotations. It adopts new roots, renews the SVID early, and reports the evidence
+// that a rotation's gates wait for: which roots and issuers the agent and its consumers hold. Roots are unfit if the
+// current SVID does not verify against them.
+
 const (
 	// unfitSpread is the window for renewing an SVID that does not verify against new roots. The renewal is spread out
 	// because all agents may get those roots at once.
 	unfitSpread = 5 * time.Second
-	// unfitTime is how long such roots wait for the renewal.
+	// unfitTime is how long unfit roots wait for that renewal before they are enforced anyway.
 	unfitTime = time.Minute
 )
 
@@ -91,11 +95,13 @@ func (k *IdentityManager) renewEarly(id *trust.Identity, within time.Duration) {
 	k.Replace(within)
 }
 
+// chainID identifies an SVID's chain by its issuer's key and its length.
 func chainID(id *trust.Identity) []byte {
 	return pki.ChainID(id.Leaf().AuthorityKeyId, len(id.Chain)-1)
 }
 
-// toReissue returns the SVID if the server wants it replaced and its renewal is not scheduled yet, or else nil.
+// toReissue returns the SVID if the server wants it replaced and its renewal is not scheduled yet, or else nil. issuers
+// holds key IDs or chain IDs. only is nil, unless the rotation moves only some identities.
 func (k *IdentityManager) toReissue(issuers [][]byte, only *document.Portion) *trust.Identity {
 	id, _ := k.Current()
 	if id == nil || (only != nil && !only.Takes(id.ID)) {
@@ -179,7 +185,8 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 	return s
 }
 
-// addHeld adds an SVID that the agent holds and could hand out at any time, unless it is revoked. id may be nil.
+// addHeld adds to a report an SVID that the agent holds and could hand out at any time. It extends the entry of the
+// SVID's issuer in s.Held by the SVID's expiry and planned renewal. It does nothing if id is nil, expired or revoked.
 func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, renewal time.Time, pod string) {
 	if id == nil || !time.Now().Before(id.NotAfter()) || id.Bundle.FileCRLs().Check(id.Leaf()) != nil {
 		return
@@ -209,5 +216,5 @@ func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, renewal time.Time
 	s.Held[at].Own = own
 }
 
-// maxHeld is the limit of ConsumersState.held.
+// maxHeld is the most issuers that ConsumersState.held may list.
 const maxHeld = 32

@@ -40,6 +40,7 @@ func (d *daemon) exportFindings(ctx context.Context) error {
 	return d.findings.Run(ctx)
 }
 
+// examine collects the agent's Health, and passes it to the Doctor.
 func (d *daemon) examine(ctx context.Context) ([]health.Finding, error) {
 	h := Health{
 		NotReady: d.ready(), Connected: d.clientMetrics.Connected(), Limits: limits.ReadCapacity(d.registry),
@@ -47,6 +48,7 @@ func (d *daemon) examine(ctx context.Context) ([]health.Finding, error) {
 	}
 	for _, k := range d.mode.managers() {
 		if k.misannotated() {
+			// One pod's mistake is not a finding about the agent of a whole node.
 			h.Misannotated = d.settings.Node == nil
 		} else if id, _ := k.Current(); id != nil {
 			h.SVIDs = append(h.SVIDs, id.Leaf())

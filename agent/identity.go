@@ -33,8 +33,8 @@ type IdentityManager struct {
 
 	lastError      atomic.Value                   // a string: why the last request for an SVID failed
 	lastRefusal    atomic.Pointer[client.Refused] // nil unless a server has refused that request
-	revocation     atomic.Pointer[revocation]     // the last one; see revoked
-	refusedRenewal atomic.Pointer[refusal]        // see refusedForChain; nil if the last answer was an SVID
+	revocation     atomic.Pointer[revocation]     // the last refusal because the identity is revoked
+	refusedRenewal atomic.Pointer[refusal]        // the first refusal of its names or key since the last SVID
 
 	mu            sync.Mutex        // guards all below
 	renewing      *x509.Certificate // the last SVID for which an early renewal was scheduled
@@ -62,7 +62,7 @@ type IdentityConfig struct {
 	// The rest is optional.
 	jwt      *jwtsvid.Config
 	agent    *assembly     // has the socket, and answers the server's queries
-	programs *programs     // the agent's
+	programs *programs     // reports the programs that fail to use their SVIDs
 	labels   *task.Failure // why the workload's labels cannot be read
 	cache    *svidCache    // receives the roots and CRLs
 	observer renewalObserver
@@ -144,7 +144,8 @@ func (k *IdentityManager) Applied(u *chanceryv1.SyncUpdate) {
 	}
 }
 
-// Journaled releases the SVIDs that a server has recorded in place of the consumer table.
+// Journaled tells the consumer table that a server has recorded the deliveries that the table has not stored yet.
+// number is the ConsumersState.unrecorded that the server has taken over.
 func (k *IdentityManager) Journaled(number uint64) {
 	if k.config.Table != nil {
 		k.config.Table.Journaled(number)

@@ -19,14 +19,15 @@ import (
 const (
 	maxLabelsFile = 256 << 10
 	maxLabels     = 64
-	maxKey        = 253 + 1 + 63
+	maxKey        = 253 + 1 + 63 // of a label: PREFIX/NAME
 	maxValue      = 63
-	maxName       = 253
+	maxName       = 253 // of a Kubernetes object
 	// labelsPollInterval is how often the labels file is read.
 	labelsPollInterval = 2 * time.Second
 )
 
 // WorkloadOf returns the workload of an identity, without labels. It needs a path of the form /ns/NAMESPACE/sa/ACCOUNT.
+// host becomes the workload's name, unless it is too long or has unusual characters.
 func WorkloadOf(id trust.ID, host string) (policy.Workload, error) {
 	namespace, account, ok := id.Workload()
 	if !ok {

@@ -13,11 +13,12 @@ const rootLag = 3 * time.Second
 // would hide a peer that rejects the new root.
 type laggingRoot struct {
 	mu          sync.Mutex
-	shown, next string
+	shown, next string    // key IDs: the root that the clusters name, and that of the latest SVID
 	due         time.Time // when next is shown
 }
 
-// follow returns the root to show, and a channel that is closed when changed is, or when the delay ends.
+// follow takes the root of the current SVID, and returns the root that the clusters should name. That is the previous
+// root until rootLag has passed. The returned channel is closed when changed is closed, or when the delay ends.
 func (l *laggingRoot) follow(root string, changed <-chan struct{}) (string, <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

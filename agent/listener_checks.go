@@ -17,23 +17,30 @@ import (
 	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
 
-// round is one series of connections to a listener. It changes a copy of the results, so that no report has half of it.
+// This file makes the connections of one round of probes; listener.go schedules the rounds. A round presents up to four
+// kinds of client certificate: the current SVID, the control (an untrusted certificate, which must be refused), the
+// previous SVID under a removed root, and the trial certificate (one from the issuer that a rotation will activate). A
+// string named how describes a refusal, and is empty for an acceptance.
+
+// round is one series of connections to a listener. It changes a copy of the results, so that a report never shows a
+// half-finished round.
 type round struct {
 	*listener
 	seen
 	id    *trust.Identity
-	first tlsprobe.Result // with the current SVID
+	first tlsprobe.Result // of the first connection, which presents the current SVID
 }
 
 // control is a listener's answer to an untrusted certificate.
 type control struct {
-	roots   *trust.Bundle // that the workload had then; nil if the control must be repeated
+	roots   *trust.Bundle // the workload's roots at the time; nil if the control must be repeated
 	refusal string        // empty if the listener accepted it
 	at      time.Time
-	count   int
+	count   int // controls so far, for the backoff
 }
 
-// withoutCross returns a chain as a verifier with the bundle's roots needs it.
+// withoutCross cuts a chain off before its cross-certificate, if it has one. The rest verifies only for a peer that has
+// the chain's own root.
 func withoutCross(chain []*x509.Certificate, b *trust.Bundle) []*x509.Certificate {
 	for i := 1; i < len(chain); i++ {
 		if pki.Crosses(chain[i:i+1], b.All()) && !b.HasRoot(chain[i]) {
@@ -43,6 +50,7 @@ func withoutCross(chain []*x509.Certificate, b *trust.Bundle) []*x509.Certificat
 	return chain
 }
 
+// rootID returns the key ID of the SVID's own root.
 func rootID(id *trust.Identity) []byte { return pki.NearestRoot(id.Chain, id.Bundle.All()) }
 
 // rootsAbove identifies the root of an SVID, and the one that has cross-signed it.
@@ -54,6 +62,7 @@ func rootsAbove(id *trust.Identity) []byte {
 	return top
 }
 
+// try makes one connection with a client certificate, and counts its result for the lockout.
 func (r *round) try(ctx context.Context, chain []*x509.Certificate, key crypto.Signer) tlsprobe.Result {
 	e := tlsprobe.Endpoint{Protocol: r.protocol, Address: r.address, OnHost: r.onHost}
 	if r.proxied {
@@ -64,7 +73,7 @@ func (r *round) try(ctx context.Context, chain []*x509.Certificate, key crypto.S
 	return result
 }
 
-// run makes the connections. answered is the result of fetchTrial.
+// run makes the connections of the round. answered is set if a server has said whether there is a trial certificate.
 func (r *round) run(ctx context.Context, answered bool) {
 	r.first = r.try(ctx, r.id.Chain, r.id.Key)
 	r.probed = r.id.Bundle.Generation()
@@ -83,10 +92,12 @@ func (r *round) run(ctx context.Context, answered bool) {
 		r.unproven.set(why)
 	}
 	switch {
-	case !answered:
+	case !answered: // it is unknown whether a successor is waiting
 	case r.trial.chain != nil:
 		r.checkTrial(ctx)
-	case r.first.Accepted(): // needsCross takes over once the workload has moved
+	// There is no trial certificate to repeat the test with. lacksNewRoot therefore stays set while the bundle has
+	// several roots, until the workload has moved to the new root. Then needsCross takes over.
+	case r.first.Accepted():
 		moved := r.previous != nil && pki.HasID(r.id.Bundle.All(), rootID(r.previous))
 		r.lacksNewRoot = r.lacksNewRoot && !moved && len(r.id.Bundle.All()) > 1
 	}
@@ -96,12 +107,14 @@ func (r *round) run(ctx context.Context, answered bool) {
 func (r *round) checkCurrent() {
 	how := r.first.Refusal()
 	err := r.first.Err
-	if how == tlsprobe.Closed && r.control.refusal != how { // it does not refuse certificates that way
+	// A closed connection is a refusal only if the listener refuses the control in the same way.
+	if how == tlsprobe.Closed && r.control.refusal != how {
 		how = ""
 		err = errors.New("it closes the connection after the handshake; its backend may be down, " +
 			"or it may not admit its own identity")
 	}
 	r.current.set(how)
+	// A listener that asks for no client certificate is untestable, and must not be reported as down.
 	if errors.Is(err, tlsprobe.ErrNotAsked) {
 		r.worked = false
 	}
@@ -120,7 +133,8 @@ func (r *round) checkCurrent() {
 	r.down.set("")
 }
 
-// checkServed verifies the listener's own certificate. One that restarts is assumed to serve what it did before.
+// checkServed verifies the listener's own certificate. A listener that has worked and now sends none may be restarting,
+// so it is assumed to serve what it did before.
 func (r *round) checkServed() {
 	chain := r.first.Served
 	if len(chain) == 0 {
@@ -180,10 +194,11 @@ func (r *round) refusalOf(ctx context.Context, chain []*x509.Certificate, key cr
 	result := r.try(ctx, chain, key)
 	how := result.RefusalBeside(r.first)
 	switch {
-	case how == r.first.Refusal():
+	case how == r.first.Refusal(): // the same answer as for the current SVID
 		return "", result.Err
 	case how == tlsprobe.Closed && !r.first.Accepted(): // it may have passed verification
 		return "", nil
+	// A closed connection may be an outage, which a new connection with the current SVID shows.
 	case how == tlsprobe.Closed && !r.try(ctx, r.id.Chain, r.id.Key).Accepted():
 		return "", errors.New("it stopped answering during the probe")
 	}
@@ -201,10 +216,10 @@ func (r *round) checkRoots(ctx context.Context) (err error) {
 	r.needsCross.set(how)
 	old := r.previous
 	switch {
-	case old == nil || r.control.refusal == "":
-	case pki.HasID(r.id.Bundle.All(), rootID(old)):
+	case old == nil || r.control.refusal == "": // no previous root, or the listener accepts anything
+	case pki.HasID(r.id.Bundle.All(), rootID(old)): // the previous root is still trusted
 		r.removedRoot.set("")
-	case time.Until(old.NotAfter()) < failingAfter:
+	case time.Until(old.NotAfter()) < failingAfter: // it would be refused for its expiry
 		r.previous = nil
 	case how == "":
 		if how, err = r.refusalOf(ctx, withoutCross(old.Chain, old.Bundle), old.Key); err != nil {
@@ -221,13 +236,14 @@ func (r *round) checkRoots(ctx context.Context) (err error) {
 	return nil
 }
 
-// checkTrial decides whether the listener holds the rotation.
+// checkTrial presents the trial certificate, and sets tested, which decides whether the rotation waits for the
+// listener.
 func (r *round) checkTrial(ctx context.Context) {
 	newRoot := !bytes.Equal(pki.NearestRoot(r.trial.chain, r.id.Bundle.All()), rootID(r.id))
 	if r.first.Err == nil && r.presentTrial(ctx, newRoot) != nil {
 		return
 	}
-	// Issuers rotate unattended, so a stopped program must not hold them for ever.
+	// Issuers rotate unattended, so a stopped program delays them only for restartTime. A new root waits for it.
 	restarts := r.down.how != "" && (newRoot || !r.down.lasts(restartTime))
 	untestable := r.failures >= unprovenTries && !restarts
 	if r.newChain.how != "" {
@@ -240,21 +256,24 @@ func (r *round) checkTrial(ctx context.Context) {
 // presentTrial presents the new chain as peers will, and also without the cross-certificate of a new root.
 func (r *round) presentTrial(ctx context.Context, newRoot bool) error {
 	t := r.trial
-	whole, err := r.refusalOf(ctx, t.chain, t.key)
-	alone := whole
+	withCross, err := r.refusalOf(ctx, t.chain, t.key)
+	without := withCross
 	if bare := withoutCross(t.chain, r.id.Bundle); err == nil && newRoot && len(bare) < len(t.chain) {
-		alone, err = r.refusalOf(ctx, bare, t.key)
+		without, err = r.refusalOf(ctx, bare, t.key)
 	}
-	how := cmp.Or(alone, whole)
-	refusesAll := how == "" && r.worked && r.current.how != "" // which does not show that it was corrected
+	how := cmp.Or(without, withCross)
+	// A listener that now refuses the current SVID too gives the same answer to both. That does not show that it
+	// accepts the new chain, so the earlier result stays.
+	refusesAll := how == "" && r.worked && r.current.how != ""
 	if err != nil || refusesAll {
 		return err
 	}
-	forItsName := migrating(r.id) && alone != r.control.refusal
-	r.lacksNewRoot = newRoot && alone != "" && !forItsName
+	// In a migration, a refusal unlike that of the control is attributed to the new SPIFFE ID, not to a missing root.
+	forItsName := migrating(r.id) && without != r.control.refusal
+	r.lacksNewRoot = newRoot && without != "" && !forItsName
 	switch {
 	case t.signs:
-		r.moved.set(whole)
+		r.moved.set(withCross)
 	case how != "":
 		r.newChain.set(syncwire.RefusesNewChain + how)
 	default:

@@ -41,7 +41,7 @@ type registrationList struct {
 	all      []*registration // in order of preference
 	version  uint64
 	known    bool          // it came from a server or the cache
-	evicted  error         // why the machine is no longer enrolled; only a later version ends that
+	evicted  error         // why the machine is no longer enrolled; only a list with a higher version clears it
 	replaced chan struct{} // closed when there is a newer list
 }
 
@@ -69,6 +69,8 @@ func newMachine(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *ma
 	return m, nil
 }
 
+// run restores the cached registrations of the current enrollment, and then keeps them up to date until ctx is
+// canceled.
 func (m *machine) run(ctx context.Context) error {
 	defer m.wait()
 	m.restore(func(e cacheEntry) {
@@ -90,6 +92,8 @@ func (m *machine) Refused(r *client.Refused) {
 	}
 }
 
+// Overruled forgets the list's version, because the bundle key was replaced and the versions of earlier servers no
+// longer apply.
 func (m *machine) Overruled() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -110,6 +114,7 @@ func (m *machine) replaceList(next *registrationList) {
 	m.changed.Notify()
 }
 
+// members returns the registrations for which an SVID is kept.
 func (m *machine) members() (all []*poolMember) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -136,6 +141,7 @@ func (m *machine) memberOf(r *registration) *poolMember {
 	return r.poolMember
 }
 
+// svidOf returns a registration's SVID, or nil if it has none.
 func (m *machine) svidOf(r *registration) *trust.Identity {
 	if member := m.memberOf(r); member != nil {
 		return member.identity()
@@ -143,8 +149,8 @@ func (m *machine) svidOf(r *registration) *trust.Identity {
 	return nil
 }
 
-// SetRegistrations adds new registrations, and drops the SVIDs of removed ones. A list ends an eviction, unless it may
-// come from a replica that has missed it.
+// SetRegistrations adds new registrations, and drops the SVIDs of removed ones. An evicted machine accepts only a list
+// with a higher version than the eviction's, because any other may come from a replica that has missed the eviction.
 func (m *machine) SetRegistrations(ctx context.Context, list *chanceryv1.MachineRegistrations) {
 	if list.GetEvicted() {
 		m.evict("the server removed it", list.GetVersion())
@@ -165,6 +171,7 @@ func (m *machine) SetRegistrations(ctx context.Context, list *chanceryv1.Machine
 			"version", list.GetVersion(), "newest", m.list.version)
 		return
 	}
+	// Unchanged registrations are kept with their SVIDs, and deleted from gone. A changed one is replaced.
 	gone := collect.Index(m.list.all, func(r *registration) string { return r.spec.ID })
 	next := &registrationList{version: list.GetVersion(), known: true}
 	seen := map[string]bool{}
@@ -233,6 +240,7 @@ func (m *machine) rulesOf(peer socket.Peer) (*Rules, error) { return m.policies.
 
 func (m *machine) ready() error { return m.readyFor(kindRegistration) }
 
+// pages offers the pages about registrations and policies only on a loopback address.
 func (m *machine) pages() map[string]func() string {
 	pages := map[string]func() string{"/checkpoints": m.checkpoints}
 	if addr, err := netip.ParseAddrPort(m.settings.Metrics); err == nil && addr.Addr().IsLoopback() {

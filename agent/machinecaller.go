@@ -38,11 +38,12 @@ type caller struct {
 	mu      sync.Mutex // guards the rest
 	matched []*registration
 	evicted bool
-	parts   []*sds.View // of matched
+	parts   []*sds.View // the view of each entry of matched; nil after that has changed
 	view    *sds.View   // built from parts
 }
 
-// attest implements sds.Attest. The source follows the registrations until ctx is canceled.
+// attest matches a process against the registrations, and returns the source of its identities. The source follows
+// changes of the registrations until ctx is canceled.
 func (m *machine) attest(ctx context.Context, peer socket.Peer) (sds.Source, error) {
 	c, list, err := m.callerOf(ctx, peer)
 	if u, ok := errors.AsType[unmatched](err); ok {
@@ -152,7 +153,9 @@ func (c *caller) follow(ctx context.Context, list *registrationList) {
 	}
 }
 
-// current implements sds.Source.
+// current returns the merged view of the caller's registrations, and a channel that is closed when it may have changed.
+// The view is marked as withdrawn if the machine is evicted, if no registration matches any more, or if the caller has
+// lost all its SVIDs.
 func (c *caller) current() (*sds.View, <-chan struct{}) {
 	changed := c.machine.viewChanged.Next()
 	c.mu.Lock()
@@ -169,11 +172,12 @@ func (c *caller) current() (*sds.View, <-chan struct{}) {
 	switch {
 	case c.evicted:
 		next.Withdrawn = reasonEvicted
-	case len(next.Identities) > 0 && len(c.view.Identities) == 0:
+	case len(next.Identities) > 0 && len(c.view.Identities) == 0: // the first SVIDs are served at once
 	case slices.ContainsFunc(c.matched, func(r *registration) bool { return r.ctx.Err() != nil }):
-		// follow is about to find out whether another registration takes over. Until then the default must not change.
+		// A registration was removed, and follow is about to find out whether another registration takes over. Until
+		// then the default must not change.
 		return c.view, changed
-	case len(next.Identities) > 0:
+	case len(next.Identities) > 0: // an ordinary update
 	case len(c.matched) == 0 || len(c.view.Identities) > 0:
 		next.Withdrawn = reasonWithdrawn
 	}
@@ -185,14 +189,15 @@ func (c *caller) current() (*sds.View, <-chan struct{}) {
 // combine merges the views of a process's registrations.
 func combine(matched []*registration, parts []*sds.View) *sds.View {
 	view := mergeViews(parts, func(i int) string { return matched[i].spec.Hint })
-	// The machine's own identity has no registration that could say so, and root matches it too.
+	// Keys count as kept in memory only if every matched registration declares that. The machine's own identity is
+	// ignored: it has no registration that could declare it, and root always matches it.
 	declares := func(r *registration) bool { return r.spec.KeysInMemory }
 	stores := func(r *registration) bool { return !r.spec.KeysInMemory && r.spec.ID != ownRegistration }
 	view.KeysInMemory = slices.ContainsFunc(matched, declares) && !slices.ContainsFunc(matched, stores)
 	return view
 }
 
-// mergeViews merges views of one identity each. Of several with one SPIFFE ID, the first counts. Roots and CRLs come
+// mergeViews merges views of one identity each. Of several with one SPIFFE ID, the first is kept. Roots and CRLs come
 // from the view with the newest bundle, because the others may not verify its SVID.
 func mergeViews(parts []*sds.View, hintOf func(i int) string) *sds.View {
 	var view sds.View

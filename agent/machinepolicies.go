@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// manyProxies is the number of remembered proxy processes from which those that have exited are dropped.
+// manyProxies is the size of machinePolicies.proxies at which the processes that have exited are dropped from it.
 const manyProxies = 256
 
 // machinePolicies is the client.Policies of a machine's workloads. A workload is an identity of the form
@@ -32,7 +32,7 @@ type machinePolicies struct {
 	poolPolicies
 	machine *machine
 	proxies map[consumers.Process]string // the path of the workload whose policies each process got
-	lists   int                          // part of the keys, so that each list of registrations subscribes anew
+	lists   int                          // counts the lists of registrations; see Subscriptions
 }
 
 func newMachinePolicies(m *machine, c RulesConfig) (*machinePolicies, error) {
@@ -54,6 +54,8 @@ func (p *machinePolicies) rulesOf(peer socket.Peer) (*Rules, error) {
 	return r.Rules, nil
 }
 
+// subscribe returns the subscription of a registration's workload, and starts it on first use. It records that the peer
+// enforces that workload's policies.
 func (p *machinePolicies) subscribe(peer socket.Peer, of *registration) (*subscription, error) {
 	w, err := WorkloadOf(of.id, p.machine.settings.enrolled.Name)
 	if err != nil {
@@ -109,8 +111,8 @@ func (p *machinePolicies) remember(peer socket.Peer, path string) {
 	p.proxies[process] = path
 }
 
-// keepDefault orders the registrations of a process so that a proxy keeps the identity whose policies it enforces. If
-// it has lost that identity it gets none, because it would serve another one without that one's policies.
+// keepDefault orders the registrations of a process so that a proxy keeps the identity whose policies it enforces. A
+// proxy that has lost that identity gets none, because it would serve another identity with the wrong policies.
 func (p *machinePolicies) keepDefault(peer socket.Peer, matched []*registration) []*registration {
 	p.mu.Lock()
 	path, isProxy := p.proxies[consumers.ProcessOf(peer)]
@@ -137,11 +139,13 @@ func (p *machinePolicies) listed() {
 	}
 }
 
+// registered reports whether the machine still has a registration for a subscription's workload.
 func (p *machinePolicies) registered(r *subscription) bool {
 	return slices.ContainsFunc(p.machine.current().all, func(x *registration) bool { return x.id.Path() == r.key })
 }
 
-// denyIfRemoved closes a workload that has lost its registration, since its proxies still hold the certificate.
+// denyIfRemoved denies all traffic to a workload that has lost its registration, since its proxies still hold the
+// certificate.
 func (p *machinePolicies) denyIfRemoved(r *subscription) {
 	if p.registered(r) {
 		return
@@ -152,6 +156,8 @@ func (p *machinePolicies) denyIfRemoved(r *subscription) {
 	p.take(r, &chanceryv1.PolicySet{Generation: denial.Generation, Set: data})
 }
 
+// take gives a policy set to a workload's table. The agent learns the labels from the set, so it first updates the
+// table's workload, and then gives the set the key that the table expects for that workload.
 func (p *machinePolicies) take(r *subscription, set *chanceryv1.PolicySet) {
 	before := r.Table.Status()
 	r.Table.SetWorkload(withLabelsOf(set.GetSet(), before.Workload))
@@ -163,6 +169,7 @@ func (p *machinePolicies) take(r *subscription, set *chanceryv1.PolicySet) {
 	}
 }
 
+// Take passes each set from a server to its workload, unless that has lost its registration.
 func (p *machinePolicies) Take(sets []*chanceryv1.PolicySet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -174,6 +181,9 @@ func (p *machinePolicies) Take(sets []*chanceryv1.PolicySet) {
 	}
 }
 
+// Subscriptions returns the registered workloads whose policies are wanted. A key is PATH+N, such as /ns/shop/sa/db+3.
+// N changes with each list of registrations, so that the server sees new subscriptions. The labels are left out,
+// because the server has them from the WorkloadEntry.
 func (p *machinePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
 	changed = p.changed.Next()
 	p.mu.Lock()
@@ -187,7 +197,7 @@ func (p *machinePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, cha
 		w.Labels = nil
 		w.Gateway = ""
 		if p.registered(r) && len(w.Key) <= maxKey && max(len(w.Namespace), len(w.ServiceAccount)) <= maxName {
-			all = append(all, w) // a server would close the stream for a longer one
+			all = append(all, w) // a server would close the stream for a longer key or name
 		}
 	}
 	return all, changed

@@ -12,6 +12,10 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
+// This file applies the changes of the mesh that arrive over Sync. Changes collect in a pending update, which takes
+// effect when the server marks it complete. The agent normally has only a part of the mesh: it subscribes to topics,
+// such as an IP address that a proxy calls. mesh_interest.go builds those subscriptions.
+
 // maxMeshValue is the size of the largest resource that a server sends.
 const maxMeshValue = 4 << 20
 
@@ -26,14 +30,14 @@ type meshTable struct {
 
 	mu       sync.Mutex // guards the rest
 	session  meshSession
-	serial   uint64              // of the last interest
+	serial   uint64              // of the last MeshInterest that was built
 	answered map[mesh.Topic]bool // the topics that the table covers, if it is partial
-	values   map[string][]byte   // the JSON of its resources then, for patches and digests
+	values   map[string][]byte   // the JSON of a partial table's resources, for patches and digests
 
-	pending  map[string]*mesh.Resource // of an incomplete update; nil for a removal
-	received map[string][]byte         // their JSON
-	broken   error                     // why it cannot be applied
-	pods     map[string]*mesh.Resource // those in pending by their JSON, which the pods of a workload share
+	pending  map[string]*mesh.Resource // the resources of the pending update, by key; nil for a removal
+	received map[string][]byte         // the JSON of the resources in pending
+	broken   error                     // why the pending update cannot be applied
+	pods     map[string]*mesh.Resource // the pods in pending by their JSON, so that equal ones share memory
 	reset    bool                      // pending replaces the table
 }
 
@@ -43,7 +47,7 @@ func newMeshTable(logger *slog.Logger) *meshTable {
 	return t
 }
 
-// begin starts an update.
+// begin discards the pending update and starts another. With reset, the new one will replace the whole table.
 func (t *meshTable) begin(reset bool) {
 	t.pending = map[string]*mesh.Resource{}
 	t.pods = map[string]*mesh.Resource{}
@@ -58,19 +62,19 @@ func (t *meshTable) Subscribe() *mesh.Table {
 	return &t.table
 }
 
-// Wanted implements client.Mesh.
+// Wanted returns a channel that is closed once a proxy needs the mesh.
 func (t *meshTable) Wanted() <-chan struct{} { return t.wanted }
 
-// Take implements client.Mesh.
+// Take adds a server's changes to the pending update, and applies that when it is complete.
 func (t *meshTable) Take(changes []*chanceryv1.MeshChange) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, c := range changes {
 		switch {
-		case c.GetRestart():
+		case c.GetRestart(): // a listing of the whole mesh follows
 			t.session = meshSession{whole: true}
 			t.begin(true)
-		case c.GetLost():
+		case c.GetLost(): // the server sends no more until the agent subscribes again
 			t.session = meshSession{lost: true}
 			t.begin(false)
 		case c.GetComplete():
@@ -106,13 +110,14 @@ func (t *meshTable) put(key string, value []byte) {
 	t.pending[key] = r
 }
 
-// complete ends the pending update.
+// complete applies the pending update, unless it is outdated or has an invalid patch. The update may be the server's
+// answer to the last interest.
 func (t *meshTable) complete(c *chanceryv1.MeshChange) {
 	defer t.begin(false)
 	s := &t.session
 	answer := s.asked != nil && c.GetAnswers() == s.asked.GetSerial()
 	switch {
-	case s.lost && !answer: // sent before the restart
+	case s.lost && !answer: // the server sent it before the subscription was restarted
 		return
 	case t.broken != nil:
 		t.logger.Warn("a server sent an invalid change of a destination; subscribing again", "reason", t.broken.Error())
@@ -133,7 +138,8 @@ func (t *meshTable) complete(c *chanceryv1.MeshChange) {
 	t.commit()
 }
 
-// commit applies what differs, so that a new server with the same data changes nothing for proxies.
+// commit applies to the table only those pending resources that differ from it, so that a new server with the same data
+// changes nothing for proxies.
 func (t *meshTable) commit() {
 	var removed []string
 	if t.reset {

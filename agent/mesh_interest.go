@@ -7,19 +7,23 @@ import (
 	"github.com/chancery-project/chancery/api/mesh"
 )
 
+// This file keeps the agent's subscription to the mesh in step with the topics that its proxies use. An interest is a
+// request to add and remove topics, and only one is unanswered at a time. An interest that restarts the subscription
+// offers the digests of the resources that the agent has, so that the server need not send those again.
+
 // meshSession is the state of the subscription on one Sync stream.
 type meshSession struct {
-	asked   *chanceryv1.MeshInterest // is not answered yet
-	offered []string                 // the keys of asked.Held
+	asked   *chanceryv1.MeshInterest // the interest that the server has not answered yet, or nil
+	offered []string                 // the keys of the resources whose digests are in asked.Held, in that order
 	// whole is set once the server sends everything, because there are too many topics.
 	whole bool
-	// lost is set while the subscription has to restart. Updates do not apply until that is answered.
+	// lost is set while the subscription has to restart. Updates are dropped until the server has answered the restart.
 	lost bool
-	// changed is closed when the topics may differ from the answered ones. It is nil if they may already.
+	// changed is closed when the topics may differ from the answered ones. If it is nil, they must be compared now.
 	changed <-chan struct{}
 }
 
-// FirstInterest implements client.Mesh.
+// FirstInterest returns the interest that restarts the subscription on a new stream.
 func (t *meshTable) FirstInterest() *chanceryv1.MeshInterest {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -28,7 +32,8 @@ func (t *meshTable) FirstInterest() *chanceryv1.MeshInterest {
 	return t.ask()
 }
 
-// NextInterest implements client.Mesh.
+// NextInterest returns the interest that is due. If none is, it returns nil and a channel, possibly nil, that is closed
+// when the topics change.
 func (t *meshTable) NextInterest() (*chanceryv1.MeshInterest, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -51,7 +56,7 @@ func (t *meshTable) NextInterest() (*chanceryv1.MeshInterest, <-chan struct{}) {
 	return nil, s.changed
 }
 
-// ask returns the interest that brings the subscription up to date, or nil if it is.
+// ask returns the interest that brings the subscription up to date, or nil if nothing has changed.
 func (t *meshTable) ask() *chanceryv1.MeshInterest {
 	s := &t.session
 	answered := t.answered
@@ -82,8 +87,11 @@ func (t *meshTable) ask() *chanceryv1.MeshInterest {
 	return in
 }
 
-// applyAnswer adds the effects of a server's answer to the pending update: the resources that stay, and the marks of
-// the topics. The marks change together with the resources, so no reader takes a missing answer for an unknown address.
+// applyAnswer adds the effects of a server's answer to the pending update. After a restart, bit i of kept is set if the
+// resource offered[i] is still current, and so stays.
+//
+// Each answered topic gets a mark, which is an empty resource under the topic's key. The marks change together with the
+// resources, so that a reader of the table can tell an unknown address from one that is not answered yet.
 func (t *meshTable) applyAnswer(kept []byte) {
 	s := &t.session
 	mark := new(mesh.Resource)

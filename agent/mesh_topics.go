@@ -37,7 +37,7 @@ type topicUse struct {
 	since     time.Time
 }
 
-// Subscribe implements ads.Topics.
+// Subscribe adds a user of a topic. A new topic signals a change.
 func (m *meshTopics) Subscribe(t mesh.Topic) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -53,7 +53,8 @@ func (m *meshTopics) Subscribe(t mesh.Topic) {
 	}
 }
 
-// Release implements ads.Topics.
+// Release removes a user of a topic, which is a proxy in the given namespace. A topic without users stays subscribed
+// until expire or trim drops it.
 func (m *meshTopics) Release(t mesh.Topic, namespace string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -79,7 +80,9 @@ func (m *meshTopics) trim() {
 	lists := slices.SortedFunc(maps.Values(byNamespace), func(a, b []mesh.Topic) int {
 		return cmp.Compare(len(a), len(b))
 	})
-	room := maxIdleTopics * 7 / 8 // spares the next calls this work
+	// Trimming to below the limit spares the next calls this work. Each namespace gets an equal share of the room, and
+	// the smallest come first, so that the others can use what they leave.
+	room := maxIdleTopics * 7 / 8
 	for i, list := range lists {
 		slices.SortFunc(list, func(a, b mesh.Topic) int { return m.topics[b].since.Compare(m.topics[a].since) })
 		keep := min(len(list), room/(len(lists)-i))
@@ -132,7 +135,7 @@ func (m *meshTopics) compare(with map[mesh.Topic]bool) (add, remove [][]byte, ch
 	return add, remove, m.changed.Next()
 }
 
-// usage returns the number of topics, and that beyond which the agent gets the whole mesh.
+// usage returns the number of topics, and the limit beyond which the agent gets the whole mesh.
 func (m *meshTopics) usage() (used, limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -87,6 +87,8 @@ func Evidence(managers func() []*IdentityManager) []prometheus.Collector {
 	gauge := func(name, help string, read func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read)
 	}
+	// states returns the number of consumers, the lowest bundle generation that the agent and all consumers have
+	// acknowledged, and the newest generation that the agent serves.
 	states := func() (consumers, lowest, newest uint64) {
 		counted := map[any]bool{} // the pods of a node share one table
 		for i, k := range managers() {

@@ -34,13 +34,13 @@ const (
 // node serves every pod of a node over one Sync stream.
 type node struct {
 	*pool
-	conns     *socket.Pods
+	conns     *socket.Pods // the socket's connections, by pod
 	policies  *nodePolicies
 	latency   prometheus.Histogram
-	reconnect chan struct{}
+	reconnect chan struct{}   // a value closes the Sync stream, so that another server is tried
 	pods      map[string]*pod // by UID; guarded by mu
 	listed    bool            // a synced server has listed the pods since the start; guarded by mu
-	following bool            // the list is from the stream that is open, so a new pod would arrive; guarded by mu
+	following bool            // the stream that sent the list is still open; guarded by mu
 
 	named map[[2]string]*pod // pods by namespace and name; nil until a broker asks after a change; guarded by mu
 
@@ -176,6 +176,7 @@ func (n *node) setStalePods(ctx context.Context, list *chanceryv1.NodePods) {
 
 func (n *node) Reconnect() <-chan struct{} { return n.reconnect }
 
+// Disconnected records that the Sync stream has closed, so that the agent may now miss new pods.
 func (n *node) Disconnected() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -231,12 +232,14 @@ func (n *node) configure(c *sds.Config) {
 	c.Also = n.policies.services
 }
 
+// attest returns the source of the views of a caller's pod.
 func (n *node) attest(ctx context.Context, peer socket.Peer) (sds.Source, error) {
 	p, err := n.podOf(ctx, peer)
 	if err != nil {
 		return nil, err
 	}
-	// Other callers wait for the first SVID. A pod whose volume does so has no log, so its Events must say why.
+	// Most callers wait for the first SVID. A CSI volume is refused with the reason instead: its pod has not started
+	// and has no log, so the reason must reach the pod's Events.
 	if why, _ := p.lastError.Load().(string); peer.Volume && why != "" && p.identity() == nil {
 		return nil, &sds.Refused{Reason: reasonNotIssued, Err: errors.New(why), Temporary: true}
 	}

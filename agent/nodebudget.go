@@ -17,8 +17,9 @@ const (
 var errPolicyBudget = fmt.Errorf("the policies of the namespace's pods take more than %d MiB on this node; select them "+
 	"with fewer or smaller policies", maxNamespacePolicies>>20)
 
-// policyBudget tracks the memory of each pod's policies. Sync does not tell an agent how old its pods are, so the pod
-// whose set does not fit is the one that is closed. It is safe for concurrent use, and takes no other lock.
+// policyBudget tracks the memory of each pod's policies. Sync does not tell an agent how old its pods are, so it cannot
+// favor the older ones: all traffic is denied to the pod whose policy set does not fit. It is safe for concurrent use,
+// and takes no other lock.
 type policyBudget struct {
 	mu   sync.Mutex
 	pods map[string]podCharge // by UID
@@ -26,9 +27,10 @@ type policyBudget struct {
 	used, wanted quota.Quota[string]
 }
 
+// podCharge is the memory that is charged to one pod, in bytes.
 type podCharge struct {
 	namespace     string
-	set, compiled int
+	set, compiled int // of its decoded policy set, and of the filters compiled from that
 	refused       int // the charge of a set that did not fit
 	// attempt is part of the pod's subscription key. A new one makes the server send the set again.
 	attempt int
@@ -42,9 +44,9 @@ func newPolicyBudget() *policyBudget {
 
 // charge replaces a pod's charge. The caller holds mu.
 func (b *policyBudget) charge(uid string, c podCharge) {
-	was := b.pods[uid]
-	b.used.Release(was.namespace, quota.Cost{Bytes: was.set + was.compiled})
-	b.wanted.Release(was.namespace, quota.Cost{Bytes: was.set + was.compiled + was.refused})
+	old := b.pods[uid]
+	b.used.Release(old.namespace, quota.Cost{Bytes: old.set + old.compiled})
+	b.wanted.Release(old.namespace, quota.Cost{Bytes: old.set + old.compiled + old.refused})
 	b.used.Add(c.namespace, quota.Cost{Bytes: c.set + c.compiled})
 	b.wanted.Add(c.namespace, quota.Cost{Bytes: c.set + c.compiled + c.refused})
 	b.pods[uid] = c
@@ -61,6 +63,7 @@ func (b *policyBudget) usage() (used, limit int64) {
 	return int64(b.wanted.Fullest().Bytes), maxNamespacePolicies
 }
 
+// add registers a pod, with no charge yet.
 func (b *policyBudget) add(uid, namespace string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -111,8 +114,8 @@ func (b *policyBudget) keep(present func(uid string) bool) {
 	}
 }
 
-// state returns a pod's attempt, and whether its set is refused. If that would fit by now, it reserves the room and
-// starts another attempt.
+// state returns a pod's attempt, and whether its set is refused. If the refused set would fit by now, it reserves the
+// room and starts another attempt.
 func (b *policyBudget) state(uid string) (attempt int, refused bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

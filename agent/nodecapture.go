@@ -16,6 +16,9 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
+// Capture rules redirect a pod's traffic to its proxy. The installer, which is part of the CSI driver, sets them up.
+// The agent only checks which pod is asking, and relays the request.
+
 // captureBurst is how many requests a pod can pass to the installer at once. After that it gets one a second.
 const captureBurst = 3
 
@@ -49,6 +52,7 @@ func (n *node) serveCapture(ctx context.Context) error {
 	return nil
 }
 
+// relayCapture passes one request to the installer, if its pod has the injection's label and is within its rate.
 func (n *node) relayCapture(ctx context.Context, conn *net.UnixConn, from socket.Peer, rate *limits.Rate[string]) {
 	log := limits.Logger(n.config.Logger, from.Caller()).With("caller", from.Caller())
 	err := capture.Relay(ctx, conn, n.settings.Node.CaptureInstaller, func() error {
@@ -75,12 +79,12 @@ func (n *node) relayCapture(ctx context.Context, conn *net.UnixConn, from socket
 	}
 }
 
-// guardWaypoint has the installer admit only ztunnel to the waypoint whose stream has a context.
+// guardWaypoint has the installer admit only ztunnel to a waypoint. ctx is the context of the waypoint's ADS stream.
 func (s *Settings) guardWaypoint(ctx context.Context) error {
 	if s.Node == nil || s.Node.CaptureInstaller == "" {
 		return capture.Refuse("its agent has no capture installer, which the chart adds with mesh.injection")
 	}
-	caller, _ := peer.FromContext(ctx) // attestation has found both
+	caller, _ := peer.FromContext(ctx) // the stream was attested, so it has a peer with a socket.Info
 	info, _ := caller.AuthInfo.(socket.Info)
 	conn, ok := info.Conn().(*net.UnixConn)
 	if !ok {

@@ -67,6 +67,7 @@ func (s *Settings) setStateDefaults() (paths []*string) {
 	return paths
 }
 
+// parseNode validates node mode. No private file may be in the socket's directory, because pods mount that.
 func (s *Settings) parseNode() (err error) {
 	if s.Node == nil {
 		return nil

@@ -44,6 +44,7 @@ func (p *nodePolicies) rulesOf(peer socket.Peer) (*Rules, error) {
 	return r.Rules, nil
 }
 
+// subscribe returns a pod's subscription, and starts it on first use.
 func (p *nodePolicies) subscribe(pod *pod) *subscription {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -80,6 +81,7 @@ func (p *nodePolicies) podsListed() {
 	}
 }
 
+// Leave is called when the Sync stream has closed. Subscriptions then wait until the next server has listed the pods.
 func (p *nodePolicies) Leave() {
 	p.mu.Lock()
 	p.listed = false
@@ -87,6 +89,9 @@ func (p *nodePolicies) Leave() {
 	p.poolPolicies.Leave()
 }
 
+// Subscriptions returns the pods whose policies are wanted. A key is UID+ATTEMPT/KEY, where KEY is that of the pod's
+// own table, and a new ATTEMPT makes the server send a set again that did not fit the budget. The labels are left out,
+// because the server knows the pod.
 func (p *nodePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
 	changed = p.changed.Next()
 	p.mu.Lock()
@@ -95,7 +100,8 @@ func (p *nodePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, change
 	if !listed { // the server ignores requests for pods that it has not listed
 		return nil, changed
 	}
-	// A server closes the stream of an agent that asks for more. Pods that came first keep their places.
+	// A server closes the stream of an agent that asks for more than maxNodePods. Pods that came first keep their
+	// places.
 	pods := p.all()
 	if len(pods) > maxNodePods {
 		slices.SortFunc(pods, func(a, b *subscription) int { return cmp.Compare(a.order, b.order) })
@@ -119,6 +125,8 @@ func (p *nodePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, change
 	return all, changed
 }
 
+// Take passes each set from a server to its pod's table. A set that exceeds the namespace's budget is replaced by one
+// that denies all traffic.
 func (p *nodePolicies) Take(sets []*chanceryv1.PolicySet) {
 	for _, set := range sets {
 		var uid string
@@ -129,11 +137,11 @@ func (p *nodePolicies) Take(sets []*chanceryv1.PolicySet) {
 			continue
 		}
 		if !p.budget.admit(uid, len(set.GetSet())) {
-			closed := &policy.Set{Generation: set.GetGeneration(), Workload: r.Table.Status().Workload}
+			denial := &policy.Set{Generation: set.GetGeneration(), Workload: r.Table.Status().Workload}
 			p.node.config.Logger.Error("denying all traffic to a pod",
-				"pod", closed.Workload.String(), "reason", errPolicyBudget.Error())
+				"pod", denial.Workload.String(), "reason", errPolicyBudget.Error())
 			// If encoding failed, the table would report the empty set.
-			set.Set, _ = closed.Denying(policy.OverLimit(closed.Workload.Namespace, errPolicyBudget.Error())).Encode()
+			set.Set, _ = denial.Denying(policy.OverLimit(denial.Workload.Namespace, errPolicyBudget.Error())).Encode()
 		}
 		r.Table.Take([]*chanceryv1.PolicySet{set})
 	}

@@ -19,6 +19,7 @@ func (n *node) releaseTerminated(ctx context.Context) error {
 	}}.Run(ctx, func(context.Context) error {
 		uids := n.config.Table.DisconnectedPods()
 		n.mu.Lock()
+		// Without a current list, no pod is known to be deleted.
 		uids = slices.DeleteFunc(uids, func(uid string) bool { return n.listErr != nil || n.pods[uid] != nil })
 		n.mu.Unlock()
 		if len(uids) == 0 {

@@ -18,10 +18,15 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// refusalNoRegistration is csr.ReasonRegistration.
+// This file gives a pod the further identities that registrations grant it. The Workload API serves them first, and
+// then the pod's own identity, that of its service account. Proxies get only the pod's own.
+
+// refusalNoRegistration is the reason with which a server refuses a registration that it does not know. It equals
+// csr.ReasonRegistration.
 const refusalNoRegistration = "REGISTRATION_UNKNOWN"
 
-// podRegistrationSpec is a chanceryv1.PodRegistration.
+// podRegistrationSpec is a chanceryv1.PodRegistration as the cache stores it. An empty Path stands for the pod's own
+// identity. A new Revision makes the agent renew the SVID.
 type podRegistrationSpec struct {
 	Path     string `json:"path,omitempty"`
 	Hint     string `json:"hint,omitempty"`
@@ -40,12 +45,12 @@ type podRegistration struct {
 	*registeredSVID // nil if the pod's own SVID serves
 }
 
-// registeredSVID outlives changes of its registration's hint and terms.
+// registeredSVID keeps the SVID of one registered path. It outlives changes of the registration's hint and revision.
 type registeredSVID struct {
 	*poolMember
-	changed *notify.Signal // that of the pod's registrations
-	since   time.Time
-	denied  atomic.Bool // a server has refused it since its last SVID; the manager still retries
+	changed *notify.Signal // the signal in the pod's podRegistrations
+	since   time.Time      // when the agent began to request the SVID
+	denied  atomic.Bool    // a server has refused it since its last SVID; the manager still retries
 }
 
 // podRegistrations holds the registrations of one pod.
@@ -54,12 +59,13 @@ type podRegistrations struct {
 
 	mu       sync.Mutex // guards the rest
 	all      []podRegistration
-	parts    []*sds.View // of all and, last, of the pod; nil if workload is out of date
+	parts    []*sds.View // the view of each of all, then the pod's own; nil if workload is out of date
 	workload *sds.View   // built from parts; nil until the Workload API had an SVID to serve
-	view     *sds.View   // the last of parts with workload
+	view     *sds.View   // the pod's own view, with Workload set to workload
 }
 
-// setRegistrations follows the pod's spec. cached may be nil. n.mu is held.
+// setRegistrations starts, renews and evicts SVIDs to match the registrations in the pod's spec. cached has SVIDs to
+// begin with, by path, and may be nil. n.mu is held.
 func (n *node) setRegistrations(p *pod, cached map[string]*cacheEntry) {
 	r := &p.registered
 	specs := p.spec.Load().Registrations
@@ -71,7 +77,8 @@ func (n *node) setRegistrations(p *pod, cached map[string]*cacheEntry) {
 		return
 	}
 	if r.workload != nil {
-		p.buildView() // it is served until the new SVIDs arrive, and may not have been requested for long
+		// The present view is served until the new SVIDs arrive. Views are built on request, so it may be outdated.
+		p.buildView()
 	}
 	gone := collect.Index(r.all, func(old podRegistration) string { return old.Path })
 	r.all = nil
@@ -80,7 +87,7 @@ func (n *node) setRegistrations(p *pod, cached map[string]*cacheEntry) {
 		old, known := gone[spec.Path]
 		delete(gone, spec.Path)
 		switch {
-		case spec.Path == "":
+		case spec.Path == "": // the pod's own SVID serves
 		case !known || old.registeredSVID == nil:
 			old.registeredSVID = n.keepRegistered(p, spec.Path, cached[spec.Path])
 		case old.Revision != spec.Revision:
@@ -112,6 +119,7 @@ func (n *node) keepRegistered(p *pod, path string, cached *cacheEntry) *register
 		subject: subject{kind: kindPod, id: id, podUID: p.uid, registration: syncwire.PodRegistration},
 		name:    p.name, cached: *cached, observer: s,
 	})
+	// Signal each change of the SVID, and also the end of firstAnswerWait, when updates stop waiting for it.
 	n.workers.Go(func() {
 		for waited := time.After(firstAnswerWait); s.ctx.Err() == nil; {
 			_, next := s.views.current()
@@ -138,7 +146,7 @@ func (s *registeredSVID) afterRenewal(err error) {
 	}
 }
 
-// members returns those with an SVID of their own.
+// members returns the registrations that have an SVID of their own.
 func (r *podRegistrations) members() (all []*poolMember) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,7 +169,8 @@ func (r *podRegistrations) cached() map[string]*cacheEntry {
 	return entries
 }
 
-// current returns the pod's view. It has the service account's SVID, and its Workload has all of the pod's.
+// current returns the pod's view. It has the service account's SVID, and its field Workload has all SVIDs of the pod,
+// for the Workload API.
 //
 // A program takes the first SVID as its identity, so the Workload API serves nothing until the pod has its own SVID,
 // and each registration has one or was denied. A later registration delays updates by at most firstAnswerWait.
@@ -175,7 +184,7 @@ func (p *pod) current() (*sds.View, <-chan struct{}) {
 func (p *pod) buildView() (*sds.View, <-chan struct{}) {
 	r := &p.registered
 	own, changed := p.views.current()
-	if len(r.all) == 0 || changed == nil { // the latter after an eviction
+	if len(r.all) == 0 || changed == nil { // changed is nil after an eviction
 		r.workload = nil
 		if len(own.Identities) > 0 {
 			r.workload = own
@@ -183,6 +192,7 @@ func (p *pod) buildView() (*sds.View, <-chan struct{}) {
 		return own, changed
 	}
 	parts := make([]*sds.View, len(r.all), len(r.all)+1)
+	// pending is set while the Workload API must keep its previous view, because an SVID is awaited.
 	pending := r.workload == nil && len(own.Identities) == 0
 	for i, x := range r.all {
 		if parts[i] = own; x.registeredSVID == nil {
@@ -209,7 +219,7 @@ func (p *pod) buildView() (*sds.View, <-chan struct{}) {
 	return view, changed
 }
 
-// merge builds workload. r.mu is held.
+// merge sets r.workload from the views of the registrations and, last, of the pod. r.mu is held.
 func (r *podRegistrations) merge(parts []*sds.View) {
 	next := mergeViews(parts, func(i int) string {
 		if i == len(r.all) {

@@ -29,7 +29,7 @@ type pool struct {
 
 	workers sync.WaitGroup // the goroutines of all members
 	changed notify.Signal  // a member or an SVID changed
-	keyType atomic.Value   // see requester.lastKeyType
+	keyType atomic.Value   // the ca.KeyType of the last SVID, with which a new member begins
 
 	mu       sync.Mutex    // guards the rest, and the embedding mode's members
 	bundle   *trust.Bundle // the latest from Sync or the cache
@@ -103,6 +103,8 @@ func (p *pool) Apply(b *trust.Bundle) (first error) {
 	return first
 }
 
+// SetTrustError records why the agent cannot verify a server or its roots, which makes the agent unready. nil clears
+// it.
 func (p *pool) SetTrustError(err error) {
 	if err != nil {
 		err = fmt.Errorf("the agent rejects the CA: %w", err)
@@ -118,6 +120,8 @@ func (p *pool) latestBundle() *trust.Bundle {
 	return p.bundle
 }
 
+// Reissue renews, within the given time, the members' SVIDs that one of the issuers has signed. only is nil, unless the
+// rotation moves only some identities.
 func (p *pool) Reissue(issuers [][]byte, within time.Duration, only *document.Portion) {
 	due := collect.Filter(p.owner.members(), func(m *poolMember) bool { return m.toReissue(issuers, only) != nil })
 	if within == 0 && only == nil {
@@ -128,6 +132,7 @@ func (p *pool) Reissue(issuers [][]byte, within time.Duration, only *document.Po
 	}
 }
 
+// Connected makes each member retry a failing renewal soon, because a server is reachable again.
 func (p *pool) Connected() {
 	for _, m := range p.owner.members() {
 		m.Connected()
@@ -144,7 +149,8 @@ func (p *pool) Served() (ids []*trust.Identity, changed <-chan struct{}) {
 	return ids, changed
 }
 
-// Consumers covers every SVID that the agent holds or has handed out, including those of evicted members.
+// Consumers returns the report that rotation gates rely on. It covers every SVID that the agent holds or has handed
+// out, including those of evicted members.
 func (p *pool) Consumers() (*chanceryv1.ConsumersState, <-chan struct{}) {
 	changed := p.config.Table.Changed()
 	var generation uint64
@@ -172,6 +178,7 @@ func (p *pool) Consumers() (*chanceryv1.ConsumersState, <-chan struct{}) {
 	return s, changed
 }
 
+// Notices describes the clients that ignore CRLs, a member that is ignored, and the members that get no CRLs.
 func (p *pool) Notices() []string {
 	out := p.config.agent.notEnforcing()
 	p.mu.Lock()
@@ -187,11 +194,12 @@ func (p *pool) Notices() []string {
 	return out
 }
 
+// Names returns the requested trust domains that are unknown, and the requested names in former trust domains.
 func (p *pool) Names() (unknown, former []string) {
 	return namesOf(p.config.agent.server.Streams(), p.latestBundle())
 }
 
-// managers returns those that have an SVID.
+// managers returns the managers of the members that have an SVID.
 func (p *pool) managers() (all []*IdentityManager) {
 	for _, m := range p.owner.members() {
 		if m.identity() != nil {

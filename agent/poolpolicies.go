@@ -19,7 +19,7 @@ const firstPoliciesWait = 3 * time.Second
 
 // poolPolicies carries the policies of many workloads over one Sync stream. A workload subscribes when a proxy first
 // requests them, so one without a proxy costs neither the agent nor the server anything. nodePolicies and
-// machinePolicies embed it, and add what it lacks of a client.Policies.
+// machinePolicies embed it, and add the methods Subscriptions and Take of client.Policies.
 type poolPolicies struct {
 	services []sds.Service
 	changed  notify.Signal
@@ -34,7 +34,7 @@ type subscription struct {
 	*Rules
 	key     string          // a pod's UID, or the path of a machine's workload
 	pod     *pod            // nil on a machine
-	order   uint64          // of its subscription
+	order   uint64          // 1 for the first workload that subscribed, and so on
 	waiting context.Context // canceled once policies are known, or after firstPoliciesWait
 }
 
@@ -49,7 +49,7 @@ func (p *poolPolicies) open(source rulesSource, c RulesConfig) (err error) {
 
 // start subscribes a workload until ctx is canceled. mu is held.
 func (p *poolPolicies) start(ctx context.Context, owner *pool, s *subscription) {
-	waiting, known := context.WithTimeout(ctx, firstPoliciesWait)
+	waiting, stopWaiting := context.WithTimeout(ctx, firstPoliciesWait)
 	s.waiting = waiting
 	p.subscribed++
 	s.order = p.subscribed
@@ -60,10 +60,10 @@ func (p *poolPolicies) start(ctx context.Context, owner *pool, s *subscription) 
 		return changed
 	}
 	go func() {
-		defer known()
+		defer stopWaiting()
 		task.Loop{Changed: task.Signals{tableChanged}}.Run(ctx, task.Do(func() {
 			if s.Ready() == nil {
-				known()
+				stopWaiting()
 			}
 			p.changed.Notify()
 		}))

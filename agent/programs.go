@@ -31,6 +31,11 @@ import (
 	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
 
+// This file reports the programs that fail to use their SVIDs or roots, or that a CA rotation must wait for. It has
+// four sources: probes of declared listeners, consumers that reject updates, refused renewals, and the proxies' failed
+// handshakes. In a ReportedProgram, Untested and Stuck make a rotation wait, and Failure names a fault. FailingFor is
+// set only if the program is known to have worked before.
+
 const (
 	// reloadGrace is how long a reload or an update may fail before that is reported. It is retried meanwhile.
 	reloadGrace = 5 * time.Second
@@ -63,13 +68,14 @@ type programs struct {
 	listeners map[listenerKey]*listener
 	rejecting map[string]rejecting // by consumer
 	svids     map[*IdentityManager]*trust.Identity
-	moved     time.Time                     // when an SVID last moved to another root
-	movedFrom []byte                        // that SVID's earlier issuer
-	delivery  []*chanceryv1.ReportedProgram // see assembly.checkDelivery
-	last      []*chanceryv1.ReportedProgram
-	probed    map[consumers.Listeners]string
+	moved     time.Time                      // when an SVID last moved to another root
+	movedFrom []byte                         // that SVID's earlier issuer
+	delivery  []*chanceryv1.ReportedProgram  // the agent's own failures, from assembly.checkDelivery
+	last      []*chanceryv1.ReportedProgram  // the previous report
+	probed    map[consumers.Listeners]string // why each declaration was not proven then, or ""
 }
 
+// listenerKey holds all that a listener's probes depend on. If any of it changes, they start afresh.
 type listenerKey struct {
 	manager  *IdentityManager
 	protocol string
@@ -79,6 +85,7 @@ type listenerKey struct {
 	otherPaths      string // as in workload
 }
 
+// rejecting records since when a consumer rejects its updates, and whether it was seen to work before.
 type rejecting struct {
 	since  time.Time
 	worked bool
@@ -125,7 +132,8 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 		x.Pod = text.Clip(x.Pod, maxReportedName)
 		x.Why = text.Clip(x.Why, maxWhy)
 	}
-	// If some do not fit, those that hold a gate must.
+	// The report is cut at MaxPrograms, so the programs that a gate waits for come first. A rank is the index of the
+	// first condition that is true.
 	rank := func(x *chanceryv1.ReportedProgram) int {
 		return slices.Index([]bool{x.Untested, x.Stuck, x.FailingFor != nil, x.Name == syncwire.TheAgent, true}, true)
 	}
@@ -147,12 +155,15 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 // maxWhy is the limit of ReportedProgram.why.
 const maxWhy = 300
 
-// ofListeners starts and stops the probes to match what is declared, and returns their results. mu is held.
+// ofListeners starts and stops the probes to match what is declared, and returns the listeners to report. probed has,
+// for each declaration, why it is not proven, or "". mu is held.
 func (p *programs) ofListeners(
 	workloads []workload, declared []consumers.Listeners, generation uint64,
 ) (all []*chanceryv1.ReportedProgram, probed map[consumers.Listeners]string) {
 	wanted := map[listenerKey]bool{}
 	probed = map[consumers.Listeners]string{}
+	// follow keeps the listeners of one declaration running, and returns why they are not proven, or "". The reason
+	// KeepsOldRoots takes precedence.
 	follow := func(w workload, id *trust.Identity, probes string) (unproven string) {
 		targets, err := tlsprobe.ParseAll(probes)
 		for _, t := range targets {
@@ -263,7 +274,8 @@ func (p *programs) ofConsumers(failing []consumers.Failing) (all []*chanceryv1.R
 	return all
 }
 
-// ofRenewals reports the identities that cannot renew. One that is in use holds a root rotation beyond its expiry.
+// ofRenewals reports the identities that cannot renew. If such an identity is in use, a root rotation waits for it even
+// after its SVID has expired.
 func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedProgram) {
 	for _, w := range workloads {
 		id, _ := w.Current()
@@ -288,8 +300,8 @@ func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedP
 	return all
 }
 
-// ofProxies reports failed handshakes. After an SVID has moved to another root, it holds the rotation for watchTime,
-// which could otherwise remove the old root before the first call fails. mu is held.
+// ofProxies reports failed handshakes. After an SVID has moved to another root, it makes the rotation wait for
+// watchTime. The rotation could otherwise remove the old root before the first call fails. mu is held.
 func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedProgram) {
 	pods := map[string]workload{}
 	before := p.svids
@@ -323,7 +335,7 @@ func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedPr
 	return all
 }
 
-// recordHandshake implements ecds.Config.Handshake. p may be nil.
+// recordHandshake records a handshake that a proxy has reported. p may be nil.
 func (p *programs) recordHandshake(peer socket.Peer, h handshakes.Handshake) {
 	if p != nil {
 		p.handshakes.Record(peer.PodUID, h)
@@ -367,6 +379,8 @@ func (p *programs) Collect(ch chan<- prometheus.Metric) {
 
 func (s *sidecar) workloads() []workload { return []workload{{IdentityManager: s.manager}} }
 
+// workloads returns, for each pod, its registered identities and then its own. Only its own identity has the pod's
+// probes.
 func (n *node) workloads() (all []workload) {
 	for _, p := range n.all() {
 		spec := p.spec.Load()
@@ -374,7 +388,7 @@ func (n *node) workloads() (all []workload) {
 		w := workload{pod: p.name, podUID: p.uid, podIP: ip}
 		w.proxied = func(port uint16) bool { return n.proxied(spec, port) }
 		var paths []string
-		for _, m := range p.registered.members() { // first, because the last of a pod stands for its proxy
+		for _, m := range p.registered.members() { // first, because ofProxies uses a pod's last entry
 			w.IdentityManager = m.IdentityManager
 			all = append(all, w)
 			if id, _ := m.Current(); id != nil {

@@ -32,6 +32,7 @@ type refusalRow struct {
 	first, last            time.Time
 }
 
+// add counts a refusal, and moves its row to the end. A new row in a full log replaces the oldest.
 func (l *refusalLog) add(p socket.Peer, err error) {
 	now := time.Now()
 	row := refusalRow{podUID: p.PodUID, reason: "not_attested", first: now, last: now, count: 1}

@@ -38,7 +38,7 @@ type registration struct {
 	spec      *registrationSpec
 	id        trust.ID
 	selectors selector.Set
-	running   context.Context // the machine's
+	running   context.Context // canceled when the agent stops
 	tried     chan struct{}   // closed once there is an SVID, or the first request has failed
 	triedOnce sync.Once
 
@@ -132,6 +132,7 @@ func (r *registration) is(spec *registrationSpec) bool {
 
 // matches reports whether a process gets this identity. An error means that this could not be decided.
 func (r *registration) matches(peer socket.Peer, p *selector.Process) (bool, error) {
+	// Without selectors, the machine's own identity goes to root and to the agent's user.
 	if r.spec.ID == ownRegistration && len(r.selectors) == 0 {
 		return peer.UID == 0 || int(peer.UID) == os.Getuid(), nil
 	}

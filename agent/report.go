@@ -56,6 +56,8 @@ func (a *assembly) report(podUID string) []byte {
 	return data
 }
 
+// urgency ranks a consumer for the report: 2 if it is connected and has rejected an update, 1 if it is only connected,
+// and otherwise 0.
 func urgency(c consumers.Consumer) int {
 	if !c.Connected {
 		return 0
@@ -63,6 +65,7 @@ func urgency(c consumers.Consumer) int {
 	return 1 + min(len(c.Rejections), 1)
 }
 
+// describeConsumer returns a consumer's latest SVIDs, its rejections, and the unknown names that its streams request.
 func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1.AgentConsumer {
 	out := &adminv1.AgentConsumer{
 		Name: text.Clip(c.Name, maxReportedName), Connected: c.Connected, HasRoots: c.HasRoots,

@@ -10,13 +10,13 @@ import (
 	"github.com/chancery-project/chancery/sync/client"
 )
 
-// refusalRevoked is csr.ReasonRevoked.
+// refusalRevoked is the reason with which a server refuses a revoked identity. It equals csr.ReasonRevoked.
 const refusalRevoked = "IDENTITY_REVOKED"
 
 // revocation records that a server refused to replace an SVID because its identity is revoked.
 type revocation struct{ leaf *x509.Certificate } // nil if there was no SVID
 
-// observeRevocation takes the result of a request for an SVID.
+// observeRevocation records the current SVID as revoked, if err is a server's refusal for that reason.
 func (k *IdentityManager) observeRevocation(err error) {
 	if r, ok := errors.AsType[*client.Refused](err); ok && r.Reason == refusalRevoked {
 		var at revocation
@@ -57,6 +57,7 @@ func (n *node) revocationOf(_ context.Context, peer socket.Peer) func() bool {
 	return func() bool { return k == nil || k.revoked() }
 }
 
+// managerOf returns the manager of the SVID of a peer's pod, or nil if the pod is unknown.
 func (n *node) managerOf(peer socket.Peer) *IdentityManager {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -66,7 +67,8 @@ func (n *node) managerOf(peer socket.Peer) *IdentityManager {
 	return nil
 }
 
-// revocationOf follows the process's default registration, because an update replaces that and its manager.
+// revocationOf returns a function that reports whether the process's default identity is revoked or gone. It follows
+// the list of registrations, because an update of a registration replaces its manager.
 func (m *machine) revocationOf(ctx context.Context, peer socket.Peer) func() bool {
 	c, list, err := m.callerOf(ctx, peer)
 	if err != nil {

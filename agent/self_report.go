@@ -33,7 +33,7 @@ const (
 )
 
 // reportFindings tells the server what only the agent can see, until ctx is canceled. Unlike a Doctor, it makes no
-// connection, and leaves out what the server judges itself and what a healthy agent can have.
+// connection. It leaves out the problems that the server judges itself, and those that a healthy agent can have too.
 func (d *daemon) reportFindings(ctx context.Context) error {
 	equal := func(x, y []*chanceryv1.AgentFinding) bool {
 		return slices.EqualFunc(x, y, func(f, g *chanceryv1.AgentFinding) bool { return proto.Equal(f, g) })
@@ -106,6 +106,8 @@ func tokenFindings(ctx context.Context, file string, now time.Time) (all []healt
 		return append(all, ownFinding(syncwire.TokenUnusable, "the token in "+file+" is not a JWT")), expiry
 	}
 	expiry = time.Unix(int64(claims.Expires), 0)
+	// A kubelet replaces a token when a fifth of its lifetime is left. The warning starts kubeletDelay after that, but
+	// not before the last tenth: for a token of one hour, 6 minutes before its expiry.
 	var notice time.Duration
 	if claims.Issued > 0 {
 		lifetime := expiry.Sub(time.Unix(int64(claims.Issued), 0))

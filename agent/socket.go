@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// socketInterval is how often the agent checks that its socket still has a name.
+// socketInterval is how often the agent checks that its socket's file still exists.
 const socketInterval = 5 * time.Second
 
 // keptSocket is a listener that creates its socket again after someone has removed it or its directory. Established
@@ -94,7 +94,7 @@ func (k *keptSocket) await() net.Listener {
 	return k.current
 }
 
-// Accept implements net.Listener.
+// Accept waits for a connection. If restore has replaced the listener meanwhile, it continues with the new one.
 func (k *keptSocket) Accept() (net.Conn, error) {
 	for l := k.await(); l != nil; {
 		c, err := l.Accept()

@@ -18,7 +18,7 @@ type viewsConfig struct {
 	naming        map[string][]trust.ID // from the agent's config
 	evicted       <-chan struct{}       // closed when a pool's member is gone
 	pod           *sds.Pod
-	registrations *notify.Signal // the pod's registrations have changed, which also closes the channel of current
+	registrations *notify.Signal // a change of the pod's registrations, which views.current passes on
 }
 
 func newViews(k *IdentityManager, c viewsConfig) *views {
@@ -32,24 +32,25 @@ func newViews(k *IdentityManager, c viewsConfig) *views {
 	return v
 }
 
-// views builds one view per change.
+// views builds the sds.View of one identity, which is all that its callers are served: the SVID, the local and
+// federated roots, and secure naming. It builds a new view only when one of these inputs has changed.
 type views struct {
 	manager *IdentityManager
 	viewsConfig
 
 	mu      sync.Mutex // guards all below
-	of      inputs
-	view    *sds.View     // built from of
-	changed chan struct{} // closed when an input changes; nil before the first call
-	logged  map[string]string
+	of      inputs     // from which view was built
+	view    *sds.View
+	changed chan struct{}     // closed when an input changes; nil before the first call
+	logged  map[string]string // the omitted identities that warn last logged, by service
 }
 
 // inputs are the sources of a view. Each change replaces a channel, so comparing channels detects changes.
 type inputs struct {
 	id                      *trust.Identity
 	federated               []*trust.Bundle
-	synced                  bool // federated is from a server
-	known                   map[string][]trust.ID
+	synced                  bool                  // federated is from a server
+	known                   map[string][]trust.ID // secure naming from a server, by service
 	federatedChanged, named <-chan struct{}
 }
 
@@ -57,7 +58,8 @@ func (i *inputs) same(o *inputs) bool {
 	return i.id == o.id && i.federatedChanged == o.federatedChanged && i.named == o.named
 }
 
-// current returns the current view, and a channel that is closed when it may have changed.
+// current returns the current view, and a channel that is closed when it may have changed. After an eviction, the view
+// has no identity and the channel is nil.
 func (v *views) current() (*sds.View, <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -73,6 +75,7 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 	var in inputs
 	var renewed <-chan struct{}
 	in.id, renewed = k.Current() // under the lock, so that generations follow the order of identities
+	// The SVID is the only input, so its own channel will do.
 	if k.config.Client.Federation == nil && k.config.Client.Naming == nil && v.registrations == nil {
 		return v.build(in), renewed
 	}
@@ -84,6 +87,7 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 	} else if k.config.Client.Naming != nil {
 		in.known, in.named = k.config.Client.Naming.Known()
 	}
+	// One goroutine merges the inputs' channels into v.changed. After it has closed that, the next call starts another.
 	select {
 	case <-v.changed:
 		v.changed = nil
@@ -197,7 +201,9 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 		return nil, nil
 	}
 	migrating := slices.ContainsFunc(own.MigrationBundles(), func(b *trust.Bundle) bool { return len(b.Roots()) > 0 })
-	rank := func(d trust.Domain) int { // trust domains without roots come first
+	// rank orders the names in this CA's trust domains: former domains first, and during a migration then the current
+	// domain and the other one. Names of rank -1 are not reported.
+	rank := func(d trust.Domain) int {
 		switch b := own.Of(d); {
 		case len(b.Roots()) == 0:
 			return 0
@@ -215,8 +221,8 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 			host, _, isID := strings.Cut(rest, "/")
 			d, err := trust.ParseDomain(host)
 			switch {
-			case !is || err != nil:
-			case own.Of(d) == nil:
+			case !is || err != nil: // the name has no trust domain
+			case own.Of(d) == nil: // a federated or unknown trust domain
 				if r.Unknown && !isID {
 					unknown = append(unknown, host)
 				}
@@ -236,7 +242,7 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 	return unknown[:min(len(unknown), maxNames)], former[:min(len(former), maxNames)]
 }
 
-// Names returns the names to report to the server; see namesOf.
+// Names returns the requested trust domains that are unknown, and the requested names in former trust domains.
 func (k *IdentityManager) Names() (unknown, former []string) {
 	id, _ := k.Current()
 	if id == nil || k.config.agent == nil {

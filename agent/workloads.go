@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// deliveries compares what the workloads were delivered with the agent's SVIDs. It also returns those that lack one as
-// programs, for the agent's metrics and the servers' findings. It returns nil if the agent has no socket.
+// deliveries compares what the workloads were delivered with the agent's SVIDs. The second result lists the workloads
+// that lack their SVID, for the agent's metrics and the servers' findings. It returns nil if the agent has no socket.
 func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.ReportedProgram) {
 	if a == nil {
 		return nil, nil
@@ -29,6 +29,8 @@ func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.Repor
 	var all []*chanceryv1.ReportedWorkload
 	for _, w := range workloads {
 		k := managerFor(w, managers[w.PodUID])
+		// The agent cannot tell whether an unseen workload still runs. In a pod it is assumed to, because the
+		// containers of a pod end together.
 		if k == nil || k.revoked() || (w.Unseen && !k.isOfPod()) {
 			continue
 		}
@@ -95,9 +97,13 @@ func (k *IdentityManager) isOfPod() bool {
 // deliveryTime is how long a workload may take to accept an SVID, even if the agent has renewed it late.
 const deliveryTime = 5 * time.Second
 
-// judge describes a workload of the manager's identity.
+// judge reports a workload of the manager's identity. The report has a Name and a Why only if there is a problem: the
+// workload's renewal is overdue, or it has long lacked its SVID. Undelivered then tells a failed delivery from a failed
+// renewal.
 func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorkload {
 	now := time.Now()
+	// hasOther: the agent has a valid SVID that the workload has not got. onItsWay: that SVID arrived only just now,
+	// and the workload's own is still valid.
 	var hasOther, onItsWay bool
 	if id := k.identity(); id != nil {
 		w.Lifetime = cmp.Or(w.Lifetime, ca.LeafLifetime(id.Leaf().NotBefore, id.Leaf().NotAfter))
@@ -114,6 +120,7 @@ func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorklo
 		r.Overdue = overdue.Unix()
 		r.Expires = w.NotAfter.Unix()
 	}
+	// For a workload without a stream, w.Lacks may be outdated, so it applies only if the agent has another SVID.
 	lacks := w.Lacks != "" && (hasOther || w.Lost == "")
 	if (now.Before(overdue) || onItsWay) && !lacks {
 		return r
@@ -131,7 +138,8 @@ func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorklo
 	return r
 }
 
-// worstFirst is a total order, so that a report changes only with its content.
+// worstFirst puts invalid workloads first, and then the others with a problem. It is a total order, so that a report
+// changes only with its content.
 func worstFirst(a, b *chanceryv1.ReportedWorkload) int {
 	rank := func(w *chanceryv1.ReportedWorkload) int {
 		return slices.Index([]bool{w.Invalid, w.Why != "", true}, true)

@@ -82,7 +82,7 @@ type caller struct {
 	peer socket.Peer
 	leaf *x509.Certificate
 	id   trust.ID
-	self *Workload
+	self *Workload // the broker's own process, as the host has attested it
 
 	resolved bool // its reference named an existing workload
 }
@@ -136,6 +136,8 @@ func (s *Server) record(ctx context.Context, c *caller, r *Refusal) {
 		"broker", c.id.String(), "uid", c.peer.UID, "pid", c.peer.PID, "reason", r.Reason, "error", r.Message)
 }
 
+// identify fills in c, and checks the broker: the security header, that its ID is listed, that its process has that
+// identity here, and that one of this CA's issuers has signed its certificate.
 func (s *Server) identify(ctx context.Context, c *caller) (err error) {
 	p, _ := peer.FromContext(ctx)
 	conn, ok := p.AuthInfo.(connection)
@@ -199,7 +201,8 @@ func (c *caller) authorized() error {
 	return nil
 }
 
-// same reports whether two IDs have one path, and trust domains of this CA, which a migration makes equivalent.
+// same reports whether two IDs have the same path, and are both in trust domains of this CA. A migration makes such IDs
+// equivalent.
 func same(own *trust.Bundle, a, b trust.ID) bool {
 	return own.Of(a.Domain()) != nil && own.Of(b.Domain()) != nil && a.WithDomain(b.Domain()) == b
 }

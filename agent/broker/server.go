@@ -127,8 +127,8 @@ func methodLimits(name string) limits.Method {
 
 var errNoSVID = errors.New("the agent has no SVID of its own yet")
 
-// tls requires an SVID under this CA's roots; checkIssuer then requires one of its issuers. Neither federated nor
-// followed roots verify a broker.
+// tls returns a config that requires a client's SVID under this CA's roots. checkIssuer later requires one of this CA's
+// own issuers. Neither federated nor followed roots verify a broker.
 func (s *Server) tls() *tls.Config {
 	c := trust.ServerTLS(s.config.Host.Own)
 	c.MinVersion = tls.VersionTLS12 // Envoy's default for clients
@@ -173,7 +173,7 @@ func (t transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 		if t.server.config.Host.Own() == nil {
 			reason = ReasonNotReady
 		}
-		if !errors.Is(err, io.EOF) { // a probe that only connects
+		if !errors.Is(err, io.EOF) { // EOF is a probe that only connects
 			t.server.record(context.Background(), &caller{peer: peer}, refuse(reason, "TLS handshake: %v", err))
 		}
 		identified.Close()

@@ -30,7 +30,8 @@ type call struct {
 	valid func() error // must be checked before each response
 }
 
-// serve runs a call until it returns, its workload is gone, or its broker loses access.
+// serve runs a call until it returns, its workload is gone, or its broker loses access. run makes the call to the
+// Workload API's code, on behalf of the workload that ref names.
 func (s service) serve(ctx context.Context, ref *brokerpb.WorkloadReference, run func(call) error) error {
 	broker := ctx.Value(callerKey{}).(*caller)
 	config := s.server.config
@@ -70,6 +71,7 @@ func (s service) serve(ctx context.Context, ref *brokerpb.WorkloadReference, run
 	if t.process != nil && !t.process.Running() {
 		config.Consumers.ReleaseWorkload(consumers.ProcessOf(peer), t.name)
 	}
+	// If the workload is gone or the broker has lost access, that explains the end better than run's error.
 	select {
 	case why := <-ended:
 		return why
@@ -84,7 +86,7 @@ func (s service) serve(ctx context.Context, ref *brokerpb.WorkloadReference, run
 	return err
 }
 
-// reasons names the refusals of the Workload API.
+// reasons maps the codes with which the Workload API refuses a call to the reasons of the Broker API.
 var reasons = map[codes.Code]string{
 	codes.PermissionDenied: ReasonNotEntitled,
 	codes.InvalidArgument:  ReasonInvalidRequest,

@@ -38,7 +38,8 @@ const (
 	firstFilesWait = 10 * time.Second
 )
 
-// targetPath matches the kubelet's path for a volume, below its directory. It captures the pod's UID.
+// targetPath matches the kubelet's path for a volume, below its directory. It captures the pod's UID in
+// /pods/UID/volumes/kubernetes.io~csi/VOLUME/mount.
 var targetPath = text.NewPattern(`^/pods/([^/]+)/volumes/kubernetes\.io~csi/[^/]+/mount$`)
 
 // Content is what a volume's attributes choose.
@@ -62,9 +63,9 @@ type Volume struct {
 // writer is the running writer of a volume.
 type writer struct {
 	podUID  string
-	stop    func() // returns once it has closed its files
-	written chan struct{}
-	failure atomic.Pointer[error]
+	stop    func()                // returns once it has closed its files
+	written chan struct{}         // gets a value after each successful write
+	failure atomic.Pointer[error] // the last one; never nil
 }
 
 // podOf returns the UID of a volume's pod, or "". Only the target path tells: without podInfoOnMount, a pod's author
@@ -98,7 +99,7 @@ func (d *driver) publishFiles(ctx context.Context, target string, c Content, gro
 	case <-time.After(firstFilesWait):
 	}
 	reason := *w.failure.Load()
-	// After this code, the kubelet does not unpublish the volume.
+	// After FailedPrecondition, the kubelet does not unpublish the volume, so it is unmounted here.
 	return status.Errorf(codes.FailedPrecondition, "the pod has no SVID: %v", errors.Join(reason, d.unmount(target)))
 }
 

@@ -15,6 +15,10 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// Volumes with files are in memory, and count against the driver's memory limit. Each has a copy of the CRLs, so the
+// driver asks the agent for CRLs that fit. The agent may then send a shorter version, which leaves out some revoked
+// certificates.
+
 // maxWrites is how many volumes are written at a time. Each write first reads the volume's CRLs back.
 const maxWrites = 2
 
@@ -57,12 +61,14 @@ func (m *Memory) count(v Volume, n int64) {
 	}
 }
 
+// room returns the size in bytes that the CRLs may have, given the memory limit and the number of volumes.
 func (m *Memory) room() int64 {
 	return volumes.CRLLimit(m.limit(), int(m.volumes.Load()), int(m.withCRLs.Load()))
 }
 
-// Suits reports whether the CRLs are still the version to write. A longer one needs room to spare, so that a pod that
-// comes and goes does not have every volume rewritten.
+// Suits reports whether the CRLs are still the version to write: they fit or are the shortest, and no longer version
+// fits. A longer version must leave a tenth of the room free, so that a pod that comes and goes does not have every
+// volume rewritten.
 func (m *Memory) Suits(c *CRLs) bool {
 	room := m.room()
 	longerFits := c.GetLongerBytes() > 0 && c.GetLongerBytes() <= room/10*9
@@ -102,7 +108,7 @@ func (m *Memory) CRLs(
 	return m.crls, nil
 }
 
-// Write calls write when few others are running.
+// Write calls write once fewer than maxWrites others are running.
 func (m *Memory) Write(ctx context.Context, write func() error) error {
 	if err := m.writes.Acquire(ctx, 1); err != nil {
 		return err

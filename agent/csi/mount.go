@@ -76,6 +76,7 @@ func (d *driver) publishSocket(target string) error {
 	return bind(d.SocketDir, target)
 }
 
+// shareWithPods sets the SELinux labels that let confined pods use a directory. It only logs a failure.
 func (d *driver) shareWithPods(dir string) {
 	if err := relabel(dir); err != nil {
 		d.Logger.Warn("cannot label a volume for SELinux; confined pods may be denied", "reason", err.Error())

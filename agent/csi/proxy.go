@@ -38,7 +38,8 @@ func (d *driver) publishProgram(target string) error {
 	return bind(dir, target)
 }
 
-// linkProgram links to a copy that this process has made, unless the pods of all are gone.
+// linkProgram makes path a hard link to a copy that this process has made earlier. It returns false if no such copy is
+// left, because their pods are gone.
 func (d *driver) linkProgram(path string) bool {
 	for earlier := range d.programs {
 		if sys.Between(earlier, path, os.Link) == nil {

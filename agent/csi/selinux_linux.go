@@ -40,7 +40,7 @@ func relabel(dir string) error {
 // comes from another policy, such as Bottlerocket's, or from an admin.
 var defaultTypes = []string{"var_run_t", "container_var_run_t", "var_lib_t", "container_var_lib_t"}
 
-// share replaces only defaultTypes.
+// share gives a file sharedLabel, if its label (USER:ROLE:TYPE:LEVEL) has one of the defaultTypes.
 func share(path string) error {
 	label := make([]byte, 4096)
 	n, err := unix.Lgetxattr(path, labelAttribute, label)

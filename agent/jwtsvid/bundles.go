@@ -93,7 +93,8 @@ func OpenBundles(file string, pinned func() ed25519.PublicKey, logger *slog.Logg
 	return b
 }
 
-// Take implements client.JWTBundles.
+// Take verifies signed bundles, and adopts them if they are the first, have a higher version, or are signed by a new
+// bundle key. Other bundles are an error unless they have the present keys. m is nil if an update has no JWT bundles.
 func (b *Bundles) Take(m *chanceryv1.SignedJWTBundles) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -145,7 +146,7 @@ func (b *Bundles) save() {
 	}
 }
 
-// Version implements client.JWTBundles.
+// Version returns the document version of the current bundles, or 0 if there are none.
 func (b *Bundles) Version() uint64 { return b.current.Load().version }
 
 // await returns the current keys once they meet a condition, or after a timeout.

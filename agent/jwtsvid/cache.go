@@ -99,6 +99,7 @@ func (t *tokens) get(key string) *entry {
 	return el.Value.(*entry)
 }
 
+// put stores a token, and evicts others until the identity and the whole cache are within their limits.
 func (c *Cache) put(t *tokens, e *entry) {
 	c.sweep(time.Now())
 	c.remove(t, t.byKey[e.key])

@@ -121,7 +121,7 @@ func (s *Source) Validate(ctx context.Context, token, audience string) (trust.ID
 	return id, claims, nil
 }
 
-// Token implements sds.JWTSource.
+// Token returns a JWT-SVID for the audiences, and its subject. current is the identity's X.509-SVID.
 func (s *Source) Token(ctx context.Context, current *trust.Identity, audiences []string) (trust.ID, string, error) {
 	e, result, err := s.token(ctx, current, audiences)
 	if status.Code(err) == codes.PermissionDenied {
@@ -138,6 +138,9 @@ func (s *Source) Token(ctx context.Context, current *trust.Identity, audiences [
 
 var errBusy = status.Error(codes.Unavailable, "too many JWT-SVIDs are being requested for this identity; retry")
 
+// token returns a token, and its origin for the metrics. It is "cached" until half of its lifetime has passed. After
+// that the caller joins or starts a request, which gives a "signed" one. If that fails or is slow, the old token is
+// returned as "stale" while it remains usable.
 func (s *Source) token(ctx context.Context, current *trust.Identity, audiences []string) (*entry, string, error) {
 	key := cacheKey(current.ID.Domain(), audiences)
 	cache := s.config.Cache
@@ -163,13 +166,14 @@ func (s *Source) token(ctx context.Context, current *trust.Identity, audiences [
 	}
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	if old = s.lookup(key, current); old != nil { // a denial has dropped it
+	if old = s.lookup(key, current); old != nil { // looked up again, because a denial drops the old token
 		return old, "stale", nil
 	}
 	return nil, "", err
 }
 
-// wait returns the call's error. While there is an old token, it gives up early.
+// wait returns the call's error. If old is a token that will outlast the wait, it gives up renewalWait after the call's
+// start.
 func (c *call) wait(ctx context.Context, old *entry) error {
 	var slow <-chan time.Time
 	if old != nil && time.Until(old.expires) > minRemaining+2*renewalWait {
@@ -185,7 +189,8 @@ func (c *call) wait(ctx context.Context, old *entry) error {
 	}
 }
 
-// cacheKey identifies a set of audiences. It includes the trust domain, so that tokens migrate with the X.509-SVID.
+// cacheKey identifies a set of audiences, as in "example.org 2:db 3:web". It includes the trust domain, so that tokens
+// migrate with the X.509-SVID.
 func cacheKey(domain trust.Domain, audiences []string) string {
 	key := []byte(domain.String())
 	for _, a := range slices.Sorted(slices.Values(audiences)) {
@@ -297,6 +302,7 @@ func (s *Source) request(ctx context.Context, audiences []string) (*chanceryv1.S
 	return resp, err
 }
 
+// entryOf checks a server's response, and returns its token as a cache entry that is renewed at half of its lifetime.
 func (s *Source) entryOf(resp *chanceryv1.SignJWTResponse) (*entry, error) {
 	subject, err := trust.ParseID(resp.GetSpiffeId())
 	now := time.Now().Round(0) // by the wall clock, which includes a suspension

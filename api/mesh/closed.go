@@ -14,7 +14,7 @@ const SystemRoots = "/etc/ssl/certs/ca-certificates.crt"
 // SecretsDir has a directory for each Secret that a pod mounts for its proxy's connections.
 const SecretsDir = "/etc/chancery-secrets/"
 
-// ClosedTLS returns the settings that refuse all connections. Such a port has no endpoints. Its cluster also uses
+// ClosedTLS returns the settings that refuse all connections. A port with them has no endpoints. Its cluster also uses
 // mesh mTLS and accepts no server, because the name is not a valid URI.
 func ClosedTLS() TLS { return TLS{Mode: Closed, SANs: []string{"://closed"}} }
 

@@ -55,7 +55,7 @@ type AccessRule struct {
 	// The rule matches a client that has one of the IDs or Prefixes, or that one of the Clients selects.
 	IDs     []string   `json:"ids,omitempty"`
 	Clients []Selector `json:"clients,omitempty"`
-	// Peers are the IDs of the Clients. They stand in for them at the egress, which sees only a certificate.
+	// Peers are the IDs of the Clients. The egress matches these instead, because it sees only a certificate.
 	Peers []string `json:"peers,omitempty"`
 	// Prefixes may end within a path segment.
 	Prefixes []string `json:"prefixes,omitempty"`
@@ -105,6 +105,7 @@ func (c Client) ID(domain string) string {
 	return "spiffe://" + domain + "/ns/" + c.Namespace + "/sa/" + c.ServiceAccount
 }
 
+// hasID reports whether an ID equals one of the patterns, or starts with one that ends with a slash.
 func hasID(patterns []string, id string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool {
 		return p == id || (strings.HasSuffix(p, "/") && strings.HasPrefix(id, p))
@@ -150,7 +151,8 @@ func (x *External) ServedBy(c Client) (all []*Backend) {
 	return all
 }
 
-// withAccess gives a destination outside the mesh the endpoints that a client may use.
+// withAccess gives a destination outside the mesh the endpoints that a client may use. For a client that the
+// destination does not exist for, it returns only the name.
 func (d *Destination) withAccess(c Client) *Destination {
 	if !d.ExistsFor(c) {
 		return &Destination{Name: d.Name}
@@ -165,7 +167,7 @@ func (d *Destination) withAccess(c Client) *Destination {
 		var allowed, refused []Endpoint
 		for j := range x.Backends {
 			switch b := &x.Backends[j]; {
-			case x.ByAddress && b.Port != out.Ports[i].Number:
+			case x.ByAddress && b.Port != out.Ports[i].Number: // the backend belongs to another port
 			case x.Report || !x.Decide(b, c).Deny:
 				allowed = append(allowed, x.endpoints(b, c)...)
 			case x.Egress != nil && b.DecideAtEgress(c.ID(x.TrustDomain)).Deny:
@@ -182,8 +184,8 @@ func (d *Destination) withAccess(c Client) *Destination {
 	return &out
 }
 
-// Permits reports whether a client may use a port of a destination outside the mesh: the address of one backend
-// or, if none has that name, any.
+// Permits reports whether a client may use a port of a destination outside the mesh. If backend names one of its
+// backends, that one's address and port must be allowed. Otherwise any backend of the port will do.
 func (d *Destination) Permits(c Client, port uint16, backend string) bool {
 	x := d.External
 	if x == nil {

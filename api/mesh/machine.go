@@ -7,5 +7,6 @@ const MachineLabel = "chancery.dev/machine"
 // not look up WorkloadEntries ignores the subscription, instead of answering for a workload without labels.
 const MachinePodUID = "machine"
 
-// NotInMeshRejecter is who rejected a workload with a result of policy.NotInMesh, in an agent's report.
+// NotInMeshRejecter is the ProxyRejection.by with which an agent reports a workload whose policy set is the result of
+// policy.NotInMesh.
 const NotInMeshRejecter = "the server"

@@ -102,7 +102,7 @@ type Destination struct {
 	NodeLocal bool `json:"nodeLocal,omitempty"`
 	// Sticky keeps each client on one endpoint (sessionAffinity: ClientIP).
 	Sticky bool `json:"sticky,omitempty"`
-	// Yields lists the addresses that a service of another namespace also has, and takes.
+	// Yields lists the addresses that it shares with a service of another namespace, which gets their connections.
 	Yields []netip.AddrPort `json:"yields,omitempty"`
 	// Blocked is set if the destination is closed and Ports is incomplete. Connections to these addresses never pass
 	// through, on any port. The keys are those of Addresses.
@@ -238,7 +238,8 @@ func (d *Destination) For(c Client) *Destination {
 // behindZtunnel leaves mutual TLS to ztunnel, and removes the endpoints that other clusters export.
 func (d *Destination) behindZtunnel() *Destination {
 	out := *d
-	out.Rules = []Rule{{TLS: TLS{Mode: Disable}}} // see UsableRemote
+	// The mode Disable also makes UsableRemote drop the remote endpoints.
+	out.Rules = []Rule{{TLS: TLS{Mode: Disable}}}
 	return &out
 }
 

@@ -45,7 +45,8 @@ const AnyHost = "*"
 // OnlyRefuses reports whether the destination has Outside.TLSOnly.
 func (d *Destination) OnlyRefuses() bool { return d.Outside != nil && d.Outside.TLSOnly != "" }
 
-// ExistsFor is false if a destination outside the mesh is for other clients only.
+// ExistsFor reports whether a client has the destination. One from a ServiceEntry may be limited to other clients, and
+// one that only refuses exists only for the clients for which its rules close a port.
 func (d *Destination) ExistsFor(c Client) bool {
 	if d.OnlyRefuses() && !slices.ContainsFunc(d.withRule(c).Ports, func(p Port) bool { return p.TLS.Mode == Closed }) {
 		return false
@@ -85,7 +86,8 @@ func (d *Destination) DialedName() string {
 	return ""
 }
 
-// NameRank orders the destinations that have the same DialedName and port. The lowest gets the connections.
+// NameRank orders the destinations that have the same DialedName and port. The lowest gets the connections: an External
+// one, then an entry for all namespaces, then an entry for one namespace, and last one that only refuses.
 func (d *Destination) NameRank() int {
 	switch {
 	case d.Outside == nil:

@@ -30,7 +30,7 @@ type PodAddress struct {
 
 const podPrefix = "pod:"
 
-// Key returns the key in a Table.
+// Key returns the key in a Table, such as "pod:10.0.0.7@east", or "pod:10.0.0.7" without a cluster.
 func (a PodAddress) Key() string {
 	return strings.TrimSuffix(podPrefix+a.IP.String()+"@"+a.Cluster, "@")
 }

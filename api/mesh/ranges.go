@@ -15,7 +15,8 @@ type Range struct {
 	Namespace string
 }
 
-// RangeOf returns the range of an address that counts for the clients of a namespace or, with "", for all.
+// RangeOf returns the range that contains an address: its /16 for IPv4, and its /32 for IPv6. namespace limits the
+// range to that namespace's clients, unless it is empty.
 func RangeOf(ip netip.Addr, namespace string) Range {
 	bits := 32
 	if ip = ip.Unmap().WithZone(""); ip.Is4() {
@@ -56,7 +57,7 @@ func RangesOf(d *Destination) []Range {
 	return slices.Clone(slices.Compact(all))
 }
 
-// Key returns the key that announces the range in a partial table.
+// Key returns the key that announces the range in a partial table, such as "range:10.1.0.0/16@shop".
 func (r Range) Key() string {
 	if r.Namespace == "" {
 		return rangePrefix + r.Prefix.String()

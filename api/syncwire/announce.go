@@ -3,9 +3,10 @@ package syncwire
 // Baseline is the first release that speaks this protocol. It is for messages, and is never compared.
 const Baseline = "0.8.0"
 
-// The announcements that every agent sends, although no code here reads them. A server of release Baseline does: without
-// them, it shortens the agent's CRLs, closes its ports and holds rotations for it. SyncUpdate.journals is the like for
-// a server. A client also offers both pseudo-protocols of endorsement.RequestProtocols.
+// The announcements that every agent sends, although no code here reads them. A server of release Baseline reads them.
+// Without them, it would shorten the agent's CRLs, close its ports and make rotations wait for it. In the other
+// direction, a server announces SyncUpdate.journals. A client also offers both pseudo-protocols of
+// endorsement.RequestProtocols.
 const (
 	// Reads is the value of SyncRequest.reads, apart from ReadsPodNames.
 	Reads = readsMigrationBundles | readsPorts | readsJWT | readsQueries | readsFollowed | readsKeyHistory | readsMeshTLS

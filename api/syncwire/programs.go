@@ -11,7 +11,8 @@ const (
 	Acknowledged = "acknowledged" // it has confirmed the update, as Envoy does, or a writer after a reload
 	Delivered    = "delivered"    // it was sent the update, and may never load it
 
-	// These show that the roots are in use, unlike a writer's reload. The assurance is the text before the colon.
+	// These two values show that the program uses the roots, which a writer's reload does not. The text before the
+	// colon is the assurance.
 	ProvenWithControl   = Proven + ": with a control"
 	AcknowledgedByProxy = Acknowledged + ": over SDS"
 	// KeepsOldRoots follows Delivered and a colon if the program is known not to use its newest roots.
@@ -42,14 +43,14 @@ const (
 // RefusesNewChain begins ReportedProgram.why for a listener that refuses a trial certificate.
 const RefusesNewChain = "refuses the new chain: "
 
-// Failures lists them.
+// Failures lists the values of ReportedProgram.failure that concern a program.
 var Failures = []string{FailedProbe, FailedHandshake, FailedReload, FailedUpdate, FailedRenewal, Expiring, Expired}
 
 // The values of ReportedProgram.failure that concern the agent itself.
 const (
 	FailedDisk  = "disk"        // it cannot write one of its files
 	Undelivered = "undelivered" // a connected consumer lacks the current SVID
-	Unserved    = "unserved"    // and has no valid one
+	Unserved    = "unserved"    // a connected consumer has no valid SVID
 
 	// TheAgent is the ReportedProgram.name of a failure that concerns all its workloads.
 	TheAgent = "the agent"

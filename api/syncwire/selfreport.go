@@ -11,7 +11,7 @@ const (
 	KeyExposed         = "file.exposed"
 )
 
-// AgentFindings lists them.
+// AgentFindings lists the values of AgentFinding.id.
 var AgentFindings = []string{TokenExpiring, TokenUnusable, RootsUnusable, EnrollmentUnusable, KeyExposed}
 
 // MaxFindingText limits AgentFinding.text, in bytes.

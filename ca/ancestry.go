@@ -15,9 +15,10 @@ import (
 // Ancestry names the certificates from which a certificate was renewed without a token, so that their revocation
 // reaches it. It is zero for a certificate that was issued for a token.
 //
-// It has the first DirectAncestors of the chain. Of the later ones, numbered from 1, it has the parent, and each number
-// that is left when the lowest set bits of the parent's number are cleared one by one. So the size grows with the
-// logarithm of the steps, and a logarithmic number of links leads to any ancestor.
+// It has the first DirectAncestors of the chain of renewals. Of the later ones, numbered from 1, it has the parent, and
+// each number that is left when the lowest set bits of the parent's number are cleared one by one. For the parent 13
+// (binary 1101), those are 8, 12 and 13. So the size grows with the logarithm of the steps, and a logarithmic number of
+// links leads to any ancestor.
 type Ancestry struct {
 	Steps uint64 // renewals since the last token
 	Marks []Mark // oldest first

@@ -188,6 +188,7 @@ func (i *Issuer) CrossSign(ctx context.Context, root *x509.Certificate, who audi
 	return i.signCA(ctx, signingProfile("cross", RootTTLLimit), Request{PublicKey: root.PublicKey, Requester: who, CA: r})
 }
 
+// issueCA signs a CA certificate for a key in the issuer's trust domain. name is the start of its common name.
 func (i *Issuer) issueCA(
 	ctx context.Context, p *Profile, pub crypto.PublicKey, name string, pathLen int, who audit.Requester,
 ) (*x509.Certificate, error) {

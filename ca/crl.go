@@ -71,7 +71,7 @@ func (i *Issuer) DraftCRL(r CRLRequest) (*Draft, error) {
 	return &Draft{issuer: i, message: message, crl: crl, intent: intent, notAfter: crl.NextUpdate, made: now}, nil
 }
 
-// IssueCRL is like Issue for a CRL's token, and returns the CRL in DER.
+// IssueCRL redeems a CRL's token: it signs the bytes that DraftCRL linted, and returns the CRL in DER.
 func (i *Issuer) IssueCRL(_ context.Context, t *Token) ([]byte, error) {
 	if !t.crl {
 		return nil, errors.New("the token is for a certificate")

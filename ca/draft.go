@@ -22,7 +22,7 @@ import (
 type Draft struct {
 	issuer   *Issuer
 	message  []byte            // the to-be-signed bytes
-	cert     *x509.Certificate // by Draft only
+	cert     *x509.Certificate // the parsed certificate; set only by Issuer.Draft
 	crl      *x509.RevocationList
 	intent   audit.Record
 	notAfter time.Time
@@ -30,7 +30,8 @@ type Draft struct {
 	used     atomic.Bool
 }
 
-// Draft is like Prepare, but does not write to the log. A draft alone cannot be signed.
+// Draft validates a request, and builds and lints its certificate, without writing to the log. A draft alone cannot be
+// signed.
 func (i *Issuer) Draft(p *Profile, r Request) (*Draft, error) {
 	d, err := i.draft(p, &r)
 	if err != nil {
@@ -47,6 +48,7 @@ func (i *Issuer) Draft(p *Profile, r Request) (*Draft, error) {
 	return d, nil
 }
 
+// draft builds a certificate and its intent record. It leaves out the parsed certificate, which only a review needs.
 func (i *Issuer) draft(p *Profile, r *Request) (*Draft, error) {
 	now := time.Now()
 	message, c, kt, err := i.build(p, r, now)
@@ -94,7 +96,7 @@ func (d *Draft) use() error {
 	return nil
 }
 
-// token must be called only once the intent is durable.
+// token returns the right to sign the draft. It must be called only once the intent is durable.
 func (d *Draft) token() *Token {
 	return &Token{
 		issuer: d.issuer, message: d.message, intent: &d.intent, notAfter: d.notAfter, made: d.made, crl: d.crl != nil,

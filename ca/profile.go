@@ -60,12 +60,12 @@ type Profile struct {
 	defaultTTL, maxTTL, backdate time.Duration
 	keyTypes                     []KeyType
 	paths                        [][]string
-	defaultPaths, anyPath        bool // see ForMachines
+	defaultPaths, anyPath        bool // IDPaths is not set; any unreserved path is issued
 	keyEncipherment              bool
 	names                        bool      // DNS names and IPs may be asked for: only the server's own profile
-	workloadNames                bool      // see WithNames
+	workloadNames                bool      // DNS names and a common name may be asked for
 	ca                           bool      // signing certificates: only the root and issuer profiles
-	required                     pki.Names // see Requiring
+	required                     pki.Names // names that SelfCheck requires the issuer to permit
 	dnsIdentity                  string    // the sample of ForLinkerd; empty in other profiles
 
 	changedTTL *atomic.Int64 // replaces defaultTTL unless it is nil or 0; shared with the derived profiles
@@ -284,6 +284,7 @@ func matchPath(pattern []string, path string) bool {
 	return slices.EqualFunc(pattern, segs, func(p, s string) bool { return p == "*" || p == s })
 }
 
+// parsePaths validates patterns such as /ns/*/sa/*, and splits each into its segments.
 func parsePaths(in []string) ([][]string, error) {
 	if len(in) == 0 {
 		return [][]string{{"ns", "*", "sa", "*"}}, nil

@@ -26,7 +26,7 @@ import (
 // its key types, and lints it with our lints and zlint's. An issuer that fails is not put to use.
 func (i *Issuer) SelfCheck(profiles ...*Profile) error {
 	for _, p := range profiles {
-		if p.dnsIdentity != "" { // see ForLinkerd
+		if p.dnsIdentity != "" { // a profile for Linkerd's proxies
 			proxy := verifiers.Parse(verifiers.Linkerd)
 			if d := proxy.Check(verifiers.OfChain(i.path...)); d.Rejects != 0 {
 				return fmt.Errorf("the chain of issuer %s cannot serve Linkerd: %s %s; use a CA without them",
@@ -91,6 +91,7 @@ func sampleKey(kt KeyType) (crypto.PublicKey, error) {
 	return key.Public(), nil
 }
 
+// selfCheck builds and lints the sample certificate of one profile and key type.
 func (i *Issuer) selfCheck(p *Profile, kt KeyType) error {
 	key, err := sampleKey(kt)
 	if err != nil {

@@ -16,10 +16,10 @@ import (
 
 // While proxies have CRLs, the workloads of an absent agent reject the leaves of any issuer that is newer than their
 // CRLs. So each replica notes in its status record whether it has such an agent, and no issuer from outside is
-// activated meanwhile, here or in another cluster (invariant 4).
+// activated meanwhile, here or in another cluster. That is the invariant "Publish before signing" of DESIGN.md.
 
 const (
-	// absentMark is the word of statusrecord.Evidence.SiblingCRLs that says so.
+	// absentMark is the first word of statusrecord.Evidence.SiblingCRLs while the replica has such an agent.
 	absentMark = "absent"
 	// acknowledgeTime is how long a connected agent may take to acknowledge a new issuer's CRL, without delaying it.
 	acknowledgeTime = 2 * time.Second
@@ -30,11 +30,11 @@ var errAgentAbsent = errors.New("an agent that is absent or does not answer lack
 // delivery tracks whether every agent has the CRLs of all issuers.
 type delivery struct {
 	mu        sync.Mutex // guards all fields; taken after sent.mu
-	since     time.Time  // when an issuer's CRL first appeared; zero once every agent has it
+	since     time.Time  // when an issuer's CRL first appeared; zero once every agent has that CRL
 	withdrawn time.Time  // when proxies stopped getting CRLs; zero once every agent knows
-	absentAt  time.Time  // when the ledger last had an agent that lacks it
-	siblings  string     // the siblings' CRLs that agents have
-	recorded  string     // what the status record has
+	absentAt  time.Time  // when hasAbsent last found an agent
+	siblings  string     // the IDs of the siblings' issuers whose CRLs agents have
+	recorded  string     // the last value of SiblingCRLs that was set in the status record
 }
 
 // recordIssuers starts to wait for the agents if a selection has a new issuer, and notes when it withdraws the CRLs.
@@ -50,7 +50,8 @@ func (v *delivery) recordIssuers(before, after *siblings.Selection, now time.Tim
 	}
 }
 
-// hasAbsent searches the ledger, at most once a second while it finds an agent. The caller holds mu.
+// hasAbsent reports whether the ledger has an agent that has been absent since a time. It reuses a positive answer for
+// a second, to spare the search. The caller holds mu.
 func (v *delivery) hasAbsent(l *evidence.Ledger, since, now time.Time) bool {
 	if now.Sub(v.absentAt) < time.Second {
 		return true
@@ -82,14 +83,14 @@ func (d *Distributor) awaitDelivery(ctx context.Context) {
 
 // recordDelivery updates the status record, and reports whether an agent of this replica lacks a CRL that it needs.
 func (d *Distributor) recordDelivery() (lacking bool) {
-	d.sent.mu.Lock() // so the selection has been sent
+	d.sent.mu.Lock() // waits for a selection that is being sent
 	defer d.sent.mu.Unlock()
 	v := &d.delivery
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now := time.Now()
 	switch {
-	case v.since.IsZero():
+	case v.since.IsZero(): // every agent has the CRLs of all issuers
 	case d.enforcesSharedCRLs():
 		all, have := d.hub.Counts()
 		if lacking = have < all || v.hasAbsent(d.ledger, v.since, now); !lacking {
@@ -132,8 +133,9 @@ func distributesRoot(s *document.DomainState) bool {
 	return s.Rotation != nil && s.Rotation.Kind == document.KindRoot && s.Rotation.Phase == document.PhaseDistribute
 }
 
-// mayLeaveAgentsBehind reports whether a new root is distributed with an override, or for a compromise. Any other
-// rotation also waits for an agent that has acknowledged the root, but left before the CRLs under it arrived.
+// mayLeaveAgentsBehind reports whether a new root is distributed with an override, or for a compromise. Such a rotation
+// does not wait for absent agents. Any other also waits for an agent that has acknowledged the root, but left before
+// the CRLs under it arrived.
 func mayLeaveAgentsBehind(s *document.DomainState) bool {
 	return distributesRoot(s) && (len(s.Rotation.Overrides) > 0 || !s.Goal().Planned)
 }
@@ -147,7 +149,7 @@ func (d *Distributor) AbsentAgents(state *document.DomainState, maxTTL time.Dura
 		replaced := k.State == document.JWTTainted || k.State == document.JWTRetiring
 		return replaced && now.Sub(k.Since) < maxTTL
 	})
-	lead := time.Duration(0) // another CA's key signs that much later
+	lead := time.Duration(0) // how long after its arrival another CA's key begins to sign
 	if state.Parent != nil {
 		lead = state.Parent.JWTLead
 	}

@@ -24,7 +24,8 @@ import (
 // MaxWait limits how long a response waits for other replicas and agents.
 const MaxWait = 30 * time.Second
 
-// Revoke implements chancery.v1.Admin.
+// Revoke stores a revocation, and waits until replicas, clusters and agents have applied it. The response lists what it
+// has not reached. A dry run only reports the certificates that match.
 func (d *Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
@@ -113,7 +114,9 @@ func qualifiedNode(cluster, node string) string {
 func (d *Distributor) await(ctx context.Context, wait time.Duration, delayed error, resp *chanceryv1.RevokeResponse) {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	// First, because what they find changes the CRLs that others acknowledge. They may have confirmed a moment ago.
+	// The replicas come first, because the certificates that they find in their logs change the CRLs that clusters and
+	// agents must acknowledge. The CRLs are refreshed even if the replicas had already confirmed, since that may have
+	// been only a moment ago.
 	if len(d.config.Authority.Document().Live()) > 1 {
 		d.awaitReplicas(ctx)
 		if len(d.lagging()) == 0 && delayed == nil {
@@ -134,7 +137,8 @@ func (d *Distributor) await(ctx context.Context, wait time.Duration, delayed err
 	resp.Confirmed = len(resp.Unconfirmed) == 0
 }
 
-// countAgents is Hub.Counts with the refused agents, which keep serving and never get a revocation.
+// countAgents returns the number of agents, and of those that have acknowledged the CRLs. The first includes the agents
+// that are refused as unsupported, because they keep serving and never get a revocation.
 func (d *Distributor) countAgents() (all, acknowledged int) {
 	all, acknowledged = d.hub.Counts()
 	return all + len(d.hub.Unsupported()), acknowledged
@@ -176,7 +180,8 @@ func (d *Distributor) Status() *health.CRLs {
 	return out
 }
 
-// predicate converts and validates a revocation predicate.
+// predicate converts and validates a revocation predicate. A node is CLUSTER/NODE. Without CLUSTER, it is in the only
+// configured cluster, or is a machine if there is no cluster.
 func (d *Distributor) predicate(p *chanceryv1.Predicate) (out document.Predicate, err error) {
 	out = document.Predicate{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId()}
 	if t := p.GetIssuedBefore(); t != nil {
@@ -209,7 +214,8 @@ func (d *Distributor) predicate(p *chanceryv1.Predicate) (out document.Predicate
 	return out, nil
 }
 
-// reasons of RFC 5280 section 5.3.1 that a leaf can have; certificateHold is not offered, since nothing lifts it.
+// reasons has the codes of RFC 5280 section 5.3.1 that a leaf can have. certificateHold is not offered, since nothing
+// would lift it.
 var reasons = map[string]int{
 	"": 0, "keyCompromise": 1, "affiliationChanged": 3, "superseded": 4, "cessationOfOperation": 5,
 	"privilegeWithdrawn": 9,
@@ -232,7 +238,7 @@ func reasonName(n int) string {
 	return fmt.Sprint(n)
 }
 
-// Restore implements chancery.v1.Admin.
+// Restore lets a revoked identity get certificates again, unless the parent has revoked it.
 func (d *Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
@@ -251,7 +257,8 @@ func (d *Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest)
 	return &chanceryv1.RestoreResponse{}, nil
 }
 
-// ListRevocations implements chancery.v1.Admin.
+// ListRevocations returns the revocations and how far they are delivered. It first waits until this replica has
+// published the requested CRL number, and its agents have answered.
 func (d *Distributor) ListRevocations(
 	ctx context.Context, q *chanceryv1.ListRevocationsRequest,
 ) (*chanceryv1.ListRevocationsResponse, error) {
@@ -296,7 +303,7 @@ func (d *Distributor) ListRevocations(
 	return resp, nil
 }
 
-// ListServed implements chancery.v1.Admin.
+// ListServed returns the SVIDs that the connected agents report, for an audit of the issuance log.
 func (d *Distributor) ListServed(
 	ctx context.Context, _ *chanceryv1.ListServedRequest,
 ) (*chanceryv1.ListServedResponse, error) {

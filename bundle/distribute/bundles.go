@@ -39,12 +39,12 @@ type snapshot struct {
 	bundle  *trust.Bundle
 	noRoots error // why there is no bundle
 	public  []byte
-	sealed  []byte
-	history []byte
+	sealed  []byte // the private half of the bundle key, as stored
+	history []byte // the statements that lead to the bundle key
 	signer  *trust.BundleSigner
-	noKey   error // why there is no signer
-	tainted map[string]bool
-	issuers map[string]bool // by public key, like tainted
+	noKey   error           // why there is no signer
+	tainted map[string]bool // the SubjectPublicKeyInfo of each tainted authority
+	issuers map[string]bool // the SubjectPublicKeyInfo of each issuer
 }
 
 // NewBundleSource returns a source.
@@ -55,25 +55,25 @@ var errNoBundleKey = errors.New("the authority document has no bundle key; resto
 // current returns the snapshot of the current document, computing it if needed.
 func (s *BundleSource) current() *snapshot {
 	doc := s.config.Authority.Document()
-	was := s.snapshot.Load()
-	if was != nil && was.doc == doc {
-		return was
+	last := s.snapshot.Load()
+	if last != nil && last.doc == doc {
+		return last
 	}
 	td := s.config.Domain
 	k := &snapshot{doc: doc, noKey: errNoBundleKey, issuers: map[string]bool{}, tainted: map[string]bool{}}
 	k.bundle, k.noRoots = doc.Bundle(td)
-	if was != nil && k.bundle != nil && k.bundle.SameRoots(was.bundle) &&
-		k.bundle.Generation() == was.bundle.Generation() {
-		k.bundle = was.bundle // keeps caches keyed by this pointer valid
+	if last != nil && k.bundle != nil && k.bundle.SameRoots(last.bundle) &&
+		k.bundle.Generation() == last.bundle.Generation() {
+		k.bundle = last.bundle // keeps caches keyed by this pointer valid
 	}
 	if state := doc.Domains[td.String()]; state != nil {
 		if b := state.BundleKey; b != nil {
 			k.public = b.Public
 			k.sealed = b.Key
 			k.history = state.KeyHistory
-			if was != nil && bytes.Equal(was.sealed, b.Key) && bytes.Equal(was.public, b.Public) {
-				k.signer = was.signer
-				k.noKey = was.noKey
+			if last != nil && bytes.Equal(last.sealed, b.Key) && bytes.Equal(last.public, b.Public) {
+				k.signer = last.signer
+				k.noKey = last.noKey
 			} else {
 				k.signer, k.noKey = s.open(b)
 			}
@@ -93,13 +93,14 @@ func (s *BundleSource) current() *snapshot {
 			}
 		}
 	}
-	s.snapshot.CompareAndSwap(was, k)
+	s.snapshot.CompareAndSwap(last, k)
 	return k
 }
 
 // openTimeout limits the call to a key store.
 const openTimeout = 10 * time.Second
 
+// open returns the signer of a bundle key, which is sealed in the document or kept in a key store.
 func (s *BundleSource) open(b *document.BundleKey) (*trust.BundleSigner, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), openTimeout)
 	defer cancel()
@@ -112,11 +113,11 @@ func (s *BundleSource) open(b *document.BundleKey) (*trust.BundleSigner, error) 
 
 // reopen tries again to open a key whose store has failed.
 func (s *BundleSource) reopen() {
-	was := s.current()
-	if state := was.doc.Of(s.config.Domain); was.noKey != nil && was.public != nil && state.BundleKey.KeyRef != "" {
-		k := *was
+	last := s.current()
+	if state := last.doc.Of(s.config.Domain); last.noKey != nil && last.public != nil && state.BundleKey.KeyRef != "" {
+		k := *last
 		k.signer, k.noKey = s.open(state.BundleKey)
-		s.snapshot.CompareAndSwap(was, &k)
+		s.snapshot.CompareAndSwap(last, &k)
 	}
 }
 

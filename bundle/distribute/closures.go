@@ -16,14 +16,15 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// closures returns what tells agents which connections to close, or nil; see package ca/closures.
+// closures returns the revoked identities, nodes and serials, and the stolen roots, whose open connections proxies must
+// close. It returns nil if there are none. Package ca/closures evaluates them.
 func (d *Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
 	m := new(chanceryv1.Closures)
 	for _, r := range l.Revocations {
 		path := document.IdentityPath(r.SPIFFEID)
 		switch {
-		case r.Serial != "" || !r.Closes():
-		case r.Cutoff().IsZero():
+		case r.Serial != "" || !r.Closes(): // the serials to close are in l.Closing
+		case r.Cutoff().IsZero(): // every certificate of the identity
 			m.Paths = append(m.Paths, path)
 		default:
 			m.Cutoffs = append(m.Cutoffs, &chanceryv1.Closures_Cutoff{

@@ -70,7 +70,7 @@ func removedIssuers(state *document.DomainState) (ids []string) {
 	return ids
 }
 
-// reissue tells agents to replace the SVIDs of the given issuers.
+// reissue returns the message that tells agents to replace the SVIDs of the given issuers, or nil if there are none.
 func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 	var ids [][]byte
 	for _, id := range leave {
@@ -90,7 +90,8 @@ func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 	return r
 }
 
-// hurriedPortion returns the identities that must move at once in the phase issue, or nil.
+// hurriedPortion returns the part of the identities that a rotation in the phase issue moves to the new issuer, if
+// their SVIDs must be replaced before their renewal is due. Otherwise it returns nil.
 func (d *Distributor) hurriedPortion() *document.Portion {
 	state := d.state()
 	if state == nil || state.Rotation == nil || state.Rotation.Phase != document.PhaseIssue || len(state.Hurried()) == 0 {

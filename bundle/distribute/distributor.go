@@ -60,7 +60,7 @@ type Config struct {
 	ReissueRate    int       // most SVIDs per second; 0 for the default
 	Nodes          []string  // the Kubernetes nodes on which this replica has run
 	KeyStores      KeyStores // may be nil
-	AwaitDelivered bool      // see evidence.Config
+	AwaitDelivered bool      // passed on to evidence.Config
 	ConsumersFile  string    // keeps the consumers across restarts, with a journal beside it; optional
 	Clusters       []string  // configured cluster names
 	Own            OwnCertificate
@@ -115,15 +115,15 @@ type sent struct {
 	lists      *revocation.Lists
 	bundle     *chanceryv1.SignedBundle // nil if it was sent without a signature
 	federation federation
-	federated  *chanceryv1.SignedFederation // that was sent; nil if none was
+	federated  *chanceryv1.SignedFederation // the federated bundles that were sent; nil if none were
 	newIssuer  time.Time                    // when the CRL of an issuer first appeared, other than at the start
-	portion    *document.Portion            // that was told to move at once; nil if there is none
+	portion    *document.Portion            // the identities that were told to renew at once; nil if there are none
 	selected   selected
-	selection  atomic.Pointer[siblings.Selection] // read without mu
+	selection  atomic.Pointer[siblings.Selection] // the CRLs that proxies get; read without mu
 
 	// Set once, and used without mu.
 	sidecars atomic.Pointer[Sidecars]
-	cutOff   atomic.Pointer[func() bool] // see Hierarchy.Follows
+	cutOff   atomic.Pointer[func() bool] // reports whether the parent is unreachable; set by Hierarchy.Follows
 }
 
 const (
@@ -296,6 +296,7 @@ func (d *Distributor) send(signed *chanceryv1.SignedBundle) {
 	m.Crls = inOrder(crls.CRLs)
 	m.Issuers = inOrder(crls.Issuers)
 	m.FullCrls = d.fullCRLs()
+	// Proxies get no CRLs, but programs that read files can still use an incomplete set.
 	if len(m.Crls) == 0 {
 		files := crls.Files
 		if len(files.CRLs) == 0 {

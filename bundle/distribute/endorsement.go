@@ -14,8 +14,8 @@ func (d *Distributor) OwnIssuer(cert *x509.Certificate) bool {
 	return d.source.current().issuers[string(cert.RawSubjectPublicKeyInfo)]
 }
 
-// Endorse implements endorsement.Func. Unlike a bundle, an endorsement cannot be out of date, so a replica that is
-// behind makes one too.
+// Endorse returns the bundle key's endorsement of a server certificate, with the key's history, or nil if the key
+// cannot sign. Unlike a bundle, an endorsement cannot be out of date, so a replica that is behind makes one too.
 func (d *Distributor) Endorse(leaf *x509.Certificate) []byte {
 	k := d.source.current()
 	if k.signer == nil {
@@ -39,8 +39,8 @@ func (d *Distributor) Endorse(leaf *x509.Certificate) []byte {
 	return endorsement.Staple(want.signed, k.history)
 }
 
-// endorsed caches an endorsement, because each may cost a call to the key store. A server has two certificates during a
-// root rotation.
+// endorsed caches an endorsement, because each may cost a call to the key store. The previous one is kept too, because
+// a server has two certificates during a root rotation.
 type endorsed struct {
 	leaf     string
 	by       *trust.BundleSigner

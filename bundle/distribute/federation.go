@@ -17,7 +17,7 @@ type federation struct {
 	signed    csr.FederatedBundles
 	doc       *document.Document // last document read
 	from      map[string]*document.FederatedDomain
-	bundles   []*trust.Bundle // parsed from the field above
+	bundles   []*trust.Bundle // parsed from the stored bundles in from
 	last      *chanceryv1.SignedFederation
 	lastError string // last logged
 }
@@ -40,6 +40,8 @@ func (d *Distributor) federation() *chanceryv1.SignedFederation {
 	return f.last
 }
 
+// signFederation signs the document's federated bundles. It parses them again only if they have changed. While the CA
+// has no signer or no roots, it returns the previous result without an error.
 func (d *Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation, error) {
 	by, err := d.source.Signer()
 	if err != nil {

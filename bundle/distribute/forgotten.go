@@ -17,7 +17,8 @@ func ReplaceRoot(s *document.DomainState) string {
 	return "To withdraw its certificates sooner, run `" + advice.CA{State: s}.ReplaceRoot().Command + "`"
 }
 
-// MissedRevocation reports whether a revocation applies in the clusters that one of them has not confirmed.
+// MissedRevocation reports whether the cluster x has not confirmed some revocation that is still in effect. The
+// revocation of a node does not apply in other clusters, and is ignored.
 func MissedRevocation(s *document.DomainState, x *document.DownstreamServer, now time.Time) bool {
 	revision := x.Applied()
 	if x.Refused != "" { // that report has confirmed nothing
@@ -29,7 +30,7 @@ func MissedRevocation(s *document.DomainState, x *document.DownstreamServer, now
 	})
 }
 
-// forgottenProblems returns a finding for each cluster that nobody waits for, that has missed a revocation, and whose
+// forgottenProblems returns a finding for each forgotten cluster that has missed a revocation, and whose
 // certificates are still valid.
 func forgottenProblems(s *document.DomainState, now time.Time) (out []health.Finding) {
 	ca := advice.CA{State: s}

@@ -14,6 +14,9 @@ import (
 	"github.com/chancery-project/chancery/kube/volumes"
 )
 
+// The CRLs exist in several sizes, because readers have different limits. The usual ones list at most
+// revocation.MaxEntries certificates. Envoy gets the full ones, and ConfigMaps and CSI volumes may need shorter ones.
+
 // fullCRLs returns the full CRLs for agents, which are none while proxies get no CRLs. The caller holds sent.mu.
 func (d *Distributor) fullCRLs() [][]byte {
 	if len(d.selection().CRLs) == 0 {
@@ -83,7 +86,8 @@ func massWarnings(entries uint64) []string {
 		entries, entries*bytesPerEntry>>20, entries*bytesPerContext>>20, advice.StolenRoot)}
 }
 
-// volumeWarnings says from how many volumes on a node they get shorter CRLs, if a node can have that many pods.
+// volumeWarnings warns if the CSI driver lacks the memory to give CRLs of this size to a full node of 250 pods. It says
+// how many volumes fit.
 func (d *Distributor) volumeWarnings(entries uint64) []string {
 	const bytesPerEntry, maxPods = 53, 250 // with a reason
 	size := int64(min(entries, revocation.MaxEntries) * bytesPerEntry)

@@ -12,7 +12,9 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
-// This file holds back the proxies' first CRL while unknown CAs may share the root; see package siblings.
+// This file holds back the proxies' first CRL while unknown CAs may share an external root: once Envoy has any CRL, it
+// rejects the leaves of every issuer without one. A revocation that is stored in that situation is marked as held. Its
+// entries do not turn on the proxies' CRLs until the config declares the other CAs.
 
 const (
 	// undeclaredAtParent is the reason with which a parent withholds CRLs from the clusters that follow it.
@@ -20,10 +22,12 @@ const (
 	seeSeveralCAs      = " (docs/operate/revocation.md#several-cas-under-one-root)"
 )
 
-// marksHeld reports whether a revocation that is stored now is held.
+// marksHeld reports whether a revocation that is stored now must be marked as held.
 func (d *Distributor) marksHeld() bool {
 	s := d.sent.selection.Load()
-	if s == nil { // the mark has no effect once the selection is known not to be Undeclared
+	if s == nil {
+		// There is no selection yet. A needless mark is harmless, because it has an effect only while the selection is
+		// Undeclared.
 		return d.topology(time.Now()).ExternalRoot && d.state().Parent == nil
 	}
 	return s.Undeclared && len(s.CRLs) == 0
@@ -39,7 +43,8 @@ func newestHeld(s *document.DomainState) (newest time.Time) {
 	return newest
 }
 
-// hasEntry reports whether a CRL has an entry whose time matches. That is the time of its revocation, in seconds.
+// hasEntry reports whether a CRL has an entry whose time matches. An entry has the time of the revocation that caused
+// it, in whole seconds, and so identifies that revocation.
 func hasEntry(crls [][]byte, matches func(time.Time) bool) bool {
 	return slices.ContainsFunc(crls, func(der []byte) bool {
 		l, err := x509.ParseRevocationList(der)
@@ -60,14 +65,16 @@ func listsUnheld(s *document.DomainState, own siblings.Lists) bool {
 	return len(times) > 0 && hasEntry(own.CRLs, func(t time.Time) bool { return times[t.Unix()] })
 }
 
-// onlyHeld returns siblings.Topology.Held. all is own with the CRLs of the clusters, whose own revocations the document
-// lacks. An entry that is newer than every held revocation is one of those.
+// onlyHeld reports whether all entries of the CRLs come from held revocations. all is own followed by the CRLs of the
+// clusters. The document lacks a cluster's own revocations, so an entry there counts as one if it is newer than every
+// held revocation.
 func onlyHeld(s *document.DomainState, own, all siblings.Lists) bool {
 	newest := newestHeld(s)
 	return !newest.IsZero() && !listsUnheld(s, own) && !hasEntry(all.CRLs[len(own.CRLs):], newest.Before)
 }
 
-// withheldByParent returns why the parent withholds CRLs. Its hold does not apply to a revocation of this cluster.
+// withheldByParent returns why the parent withholds CRLs. If the parent only holds back its own revocations, and this
+// cluster has one that is not held, nothing is withheld.
 func withheldByParent(s *document.DomainState, own siblings.Lists) []string {
 	if s.Parent == nil || (slices.Equal(s.Parent.Withheld, []string{undeclaredAtParent}) && listsUnheld(s, own)) {
 		return nil
@@ -90,7 +97,8 @@ func (d *Distributor) whyHeld() string {
 		"the external root. " + remedy + seeSeveralCAs
 }
 
-// reportHeld makes a response incomplete if its revocation is held back. It warns if nothing is on the CRLs for it yet.
+// reportHeld makes a response incomplete if its revocation is held back. For a dry run, or a revocation that matches no
+// certificate yet, it only adds a warning.
 func (d *Distributor) reportHeld(r *document.Revocation, dryRun bool, resp *chanceryv1.RevokeResponse) {
 	mayMatch := resp.GetCount() > 0 || r.Serial != "" || (r.Node == "" && len(d.state().Downstream) > 0)
 	if why := d.whyHeld(); why != "" && mayMatch && !dryRun {
@@ -100,7 +108,8 @@ func (d *Distributor) reportHeld(r *document.Revocation, dryRun bool, resp *chan
 	}
 }
 
-// heldBack is whyHeld while a held revocation may have a valid certificate. A CRL lists expired ones for a while.
+// heldBack returns whyHeld, but only while a revoked certificate may still be valid. An entry on a CRL does not show
+// that, because a CRL lists expired certificates for a while.
 func (d *Distributor) heldBack() string {
 	if !d.selection().Revoking {
 		return ""

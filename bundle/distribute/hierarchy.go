@@ -25,7 +25,7 @@ import (
 // Hierarchy is a Distributor as package fleet uses it.
 type Hierarchy struct{ d *Distributor }
 
-// Hierarchy returns that view.
+// Hierarchy returns the Distributor's methods for package fleet.
 func (d *Distributor) Hierarchy() Hierarchy { return Hierarchy{d} }
 
 // Signer returns the signer of the bundle key, or why it cannot sign.
@@ -88,7 +88,8 @@ func (s Shared) Own() siblings.Lists {
 	return siblings.Lists{CRLs: s.lists.CRLs, Issuers: s.lists.Issuers}
 }
 
-// OwnAndSiblings is Own with the CRLs of the declared siblings. known lists those to leave out.
+// OwnAndSiblings is Own with the CRLs of the declared siblings. known has the CRLs of the hierarchy, which are left
+// out.
 func (s Shared) OwnAndSiblings(known []document.IssuerCRL) siblings.Lists {
 	own := s.Own()
 	skip := collect.Set(slices.Concat(s.lists.CRLs, s.lists.Issuers), func(der []byte) string { return string(der) })
@@ -129,7 +130,8 @@ func (s Shared) Gaps() []string {
 }
 
 // selectCRLs returns what proxies get. The CRLs of the hierarchy count like this CA's own: one that is missing or has
-// expired is left out, and affects only its issuer's leaves. So no cluster can lift the revocations of the others.
+// expired is left out, and affects only its issuer's leaves. So no cluster can lift the revocations of the others. If
+// the parent withholds CRLs, they go only to files.
 func (d *Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Selection {
 	own := siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers}
 	t := d.topology(now)

@@ -38,10 +38,10 @@ type Sidecars interface {
 // Istio is a Distributor as the publisher for Istio uses it.
 type Istio struct{ d *Distributor }
 
-// Istio returns that view.
+// Istio returns the Distributor's methods for the publisher.
 func (d *Distributor) Istio() Istio { return Istio{d} }
 
-// CRLs returns the current ones.
+// CRLs returns the current CRLs and their gaps. Lists is empty while they are held back, or some CA has none.
 func (i Istio) CRLs() IstioCRLs {
 	d := i.d
 	d.sent.mu.Lock()
@@ -75,7 +75,7 @@ func (i Istio) CRLs() IstioCRLs {
 // WaitFor makes the new issuers of this CA and of the others under its roots wait for sidecars.
 func (i Istio) WaitFor(s Sidecars) { i.d.sent.sidecars.Store(&s) }
 
-// SidecarsLoading is Sidecars.Loading, or false if there are none.
+// SidecarsLoading reports whether Istio's sidecars may still lack the CRL of a known issuer. It is false without Istio.
 func (d *Distributor) SidecarsLoading() bool {
 	s := d.sent.sidecars.Load()
 	return s != nil && (*s).Loading()
@@ -113,7 +113,9 @@ func coversCluster(x *document.DownstreamServer, now time.Time) bool {
 	if err != nil || !now.Before(newest.Next) {
 		return false
 	}
-	// The cluster's Until is up to a sixteenth of the lifetime after the expiry of the last issuer that it got.
+	// The cluster's Until is up to a sixteenth of the lifetime after the expiry of the last issuer that it got. A gap
+	// of more than an eighth therefore means a newer issuer, whose CRL is missing. The cluster may sign with that once
+	// the known issuer must be renewed.
 	hasNewer := x.Until.Sub(issuer.NotAfter) > issuer.NotAfter.Sub(issuer.NotBefore)/8
 	return !hasNewer || !siblings.MustRenew(issuer, now)
 }

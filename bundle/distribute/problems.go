@@ -38,11 +38,11 @@ func (d *Distributor) Problems() (out []health.Finding) {
 // ProgramProblems checks that agents deliver, and that programs use their SVIDs and roots. A renewal that fails is
 // already a finding of its agent. rootsOverdue is for how long programs should have had the newest roots.
 func (d *Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Finding {
-	var cases, loading, disks, sockets, undelivered, unserved []string
+	var failing, loading, disks, sockets, undelivered, unserved []string
 	expired := false
 	for _, f := range d.ledger.Failures() {
 		switch f.Kind {
-		case syncwire.FailedRenewal:
+		case syncwire.FailedRenewal: // its agent has a finding
 		case syncwire.FailedDisk:
 			disks = append(disks, f.String())
 		case syncwire.Undelivered:
@@ -57,14 +57,14 @@ func (d *Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Findi
 			if f.RefusesNewChain() {
 				loading = append(loading, f.String())
 			} else {
-				cases = append(cases, f.String())
+				failing = append(failing, f.String())
 			}
 			expired = expired || f.Kind == syncwire.Expired
 		}
 	}
 	return slices.Concat(
 		health.List("program.failing", health.CriticalIf(expired), "some programs", "fail to use their SVIDs or roots",
-			cases...),
+			failing...),
 		health.Lasted(rootsOverdue, health.Warn("program.failing", "some programs", "do not accept the new chain",
 			loading...)...),
 		health.List("agent.undelivered", health.CriticalIf(len(unserved) > 0), syncwire.UndeliveredSubject,

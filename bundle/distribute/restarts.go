@@ -99,7 +99,8 @@ func (d *Distributor) revocationProblems() (out []health.Finding) {
 		out = append(out, health.Found("revocation.restart", health.Warning, "clients without an agent",
 			"still hold revoked certificates: %s", strings.Join(restarts, "; ")))
 	}
-	var blind enforcement.Shares
+	// Count each pod once whose proxy does not enforce CRLs.
+	var unenforced enforcement.Shares
 	sidecars := false
 	setups := map[string]enforcement.Setup{}
 	seen := map[[2]string]bool{}
@@ -114,11 +115,11 @@ func (d *Distributor) revocationProblems() (out []health.Finding) {
 		if v.Gap() && e != dataplane.None && !seen[pod] { // an application may well check CRLs
 			seen[pod] = true
 			sidecars = sidecars || e == dataplane.Istio
-			blind.Add(v, dataplane.One(c.CallerPod))
+			unenforced.Add(v, dataplane.One(c.CallerPod))
 		}
 	}
-	if len(blind) > 0 {
-		text := "is " + blind.String()
+	if len(unenforced) > 0 {
+		text := "is " + unenforced.String()
 		if why := d.sidecarsUnenforced(); sidecars && why != "" {
 			text += ". Istio's sidecars get no CRLs: " + why
 		}

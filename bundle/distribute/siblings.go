@@ -64,11 +64,12 @@ func (d *Distributor) reselect() bool {
 	return before == nil || !s.Equal(&before.Lists) || !s.Files.Equal(&before.Files)
 }
 
+// undeclared is the warning for proxies that have CRLs although unknown CAs may share the root.
 const undeclared = "the root's key is external and no siblings are declared. Envoy already has the CRLs of this CA " +
 	"and of its downstream clusters, and rejects all workloads of any other CA under the same roots. If there is " +
 	"one, such as istiod, declare it under siblings in the server's config"
 
-// selection never returns nil.
+// selection returns the CRLs that proxies get, and why. It is empty, not nil, before the first CRLs are signed.
 func (d *Distributor) selection() *siblings.Selection {
 	if s := d.sent.selection.Load(); s != nil {
 		return s

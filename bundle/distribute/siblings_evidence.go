@@ -20,10 +20,11 @@ type Siblings struct{ d *Distributor }
 // Siblings returns the siblings of a Distributor.
 func (d *Distributor) Siblings() Siblings { return Siblings{d} }
 
-// Set returns what is known about them.
+// Set returns the siblings' CRLs and reports.
 func (s Siblings) Set() *siblings.Set { return s.d.siblings }
 
-// Exchange starts the exchange of evidence. rotation returns this CA's. Call it before Run.
+// Exchange makes this CA call its siblings with its own certificate, serve its report to them, and wait for them in
+// rotations. rotation returns the report on this CA's rotation. Call it before Run.
 func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) {
 	d := s.d
 	as.Pin = d.ServerPin
@@ -45,7 +46,7 @@ func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) 
 func (d *Distributor) recordSiblingCRLs(ctx context.Context) error {
 	recorded := ""
 	return task.Loop{Every: time.Second}.Run(ctx, task.Do(func() {
-		d.sent.mu.Lock() // so the selection has been sent
+		d.sent.mu.Lock() // waits for a selection that is being sent
 		next := d.selection().Evidence()
 		d.sent.mu.Unlock()
 		if next == recorded || d.SidecarsLoading() {
@@ -54,6 +55,8 @@ func (d *Distributor) recordSiblingCRLs(ctx context.Context) error {
 		wait, cancel := context.WithTimeout(ctx, announceTime)
 		defer cancel()
 		d.hub.Wait(wait)
+		// While an agent lacks a CRL, nothing is recorded, so the sibling keeps waiting. While a new root is
+		// distributed, the rotation's own gates wait for that agent instead.
 		if ctx.Err() != nil || (d.recordDelivery() && !distributesRoot(d.state())) {
 			return
 		}
@@ -65,7 +68,8 @@ func (d *Distributor) recordSiblingCRLs(ctx context.Context) error {
 	}))
 }
 
-// CheckIssuer implements authority.Siblings. It also waits for this CA's own sidecars and absent agents.
+// CheckIssuer returns an error while a prepared issuer must not sign, because its CRL may not have reached this CA's
+// sidecars, an absent agent, or a sibling's consumers.
 func (s Siblings) CheckIssuer(next *document.Authority) error {
 	if s.d.SidecarsLoading() {
 		return errSidecarsLoading
@@ -76,12 +80,12 @@ func (s Siblings) CheckIssuer(next *document.Authority) error {
 	return s.Set().CheckIssuer(s.d.state(), next, time.Now())
 }
 
-// CheckRemoval implements authority.Siblings.
+// CheckRemoval returns an error if a sibling is known to need a root.
 func (s Siblings) CheckRemoval(root string) error {
 	return s.Set().CheckRemoval(s.d.state(), root, time.Now())
 }
 
-// RotationNotes says what a rotation of the root needs from them.
+// RotationNotes says what a rotation of the root needs from the siblings.
 func (s Siblings) RotationNotes() []string { return s.Set().RotationNotes(s.d.state(), time.Now()) }
 
 // awaitSiblingReports gives siblings a moment to report the CRL of a prepared issuer, so that it need not wait for the

@@ -27,27 +27,28 @@ type acknowledgedPhase struct {
 	rotation string // its ID; empty for none
 	phase    document.Phase
 	since    time.Time
-	added    verifiers.Features // see phases.Added
+	added    verifiers.Features // the certificate features that the rotation introduces
 }
 
-// auditSkipped names the consumers that a rotation has just proceeded without, by an override or its deadline. Only
-// this replica knows all of its own. It must be called before the ledger gets the goal of state.
+// auditSkipped names the consumers that a rotation has just proceeded without, by an override or its deadline. Each
+// replica does so, because no other knows all of its consumers. It must be called before the ledger gets the goal of
+// state.
 func (d *Distributor) auditSkipped(state *document.DomainState) {
-	was := &d.phase
-	now := state.Rotation
-	was.mu.Lock()
-	defer was.mu.Unlock()
-	added := was.added
-	was.added = phases.Added(state)
-	if now != nil && now.ID == was.rotation && now.Since.Equal(was.since) {
+	previous := &d.phase
+	current := state.Rotation
+	previous.mu.Lock()
+	defer previous.mu.Unlock()
+	added := previous.added
+	previous.added = phases.Added(state)
+	if current != nil && current.ID == previous.rotation && current.Since.Equal(previous.since) {
 		return
 	}
 	var all []evidence.Laggard
 	var omitted int
-	if was.skipped(state, phases.GateConsumers) {
+	if previous.skipped(state, phases.GateConsumers) {
 		all, omitted = d.ledger.Laggards(time.Now(), maxSkipped)
 	}
-	if added != 0 && was.skipped(state, phases.GateVerifiers) {
+	if added != 0 && previous.skipped(state, phases.GateVerifiers) {
 		unfit, more := d.ledger.Unfit(added, time.Now(), maxSkipped)
 		all = append(all, unfit...)
 		omitted += more
@@ -60,23 +61,24 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 		}
 		for chunk := range slices.Chunk(lines, skippedPerRecord) {
 			detail := fmt.Sprintf("rotation %s left phase %s without: %s",
-				was.rotation, was.phase, strings.Join(chunk, "; "))
+				previous.rotation, previous.phase, strings.Join(chunk, "; "))
 			d.config.Logger.Warn("the rotation proceeded without these consumers",
-				"rotation", was.rotation, "phase", string(was.phase), "consumers", chunk)
+				"rotation", previous.rotation, "phase", string(previous.phase), "consumers", chunk)
 			d.config.Log.AppendAsync(audit.Record{
 				Event: audit.Admin, Actor: audit.ServerActor(d.config.Authority.ReplicaName()), Detail: detail,
 			})
 		}
 	}
-	was.rotation = ""
-	if now != nil {
-		was.rotation = now.ID
-		was.phase = now.Phase
-		was.since = now.Since
+	previous.rotation = ""
+	if current != nil {
+		previous.rotation = current.ID
+		previous.phase = current.Phase
+		previous.since = current.Since
 	}
 }
 
-// skipped reports whether the phase ended without the evidence of a gate.
+// skipped reports whether an override let the phase end without the evidence of a gate. The rotation may have finished
+// since.
 func (p *acknowledgedPhase) skipped(state *document.DomainState, gate string) bool {
 	r := state.Rotation
 	if (r == nil || r.ID != p.rotation) && len(state.Past) > 0 {

@@ -163,7 +163,7 @@ func run(ctx context.Context, l net.Listener, config *tls.Config, h http.Handler
 		ErrorLog:       slog.NewLogLogger(logger.Handler(), slog.LevelDebug), // any client can cause entries
 	}
 	s.Protocols = new(http.Protocols)
-	s.Protocols.SetHTTP1(true) // an answer or two for each connection
+	s.Protocols.SetHTTP1(true) // a client makes only a request or two, so HTTP/2 is not offered
 	stop := context.AfterFunc(ctx, func() { s.Close() })
 	defer stop()
 	if l = limits.Listener(l, maxConnections); config == nil {

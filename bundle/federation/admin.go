@@ -31,7 +31,7 @@ const (
 	Federated = "federated"
 )
 
-// ListTrust implements chancery.v1.Admin.
+// ListTrust describes the known trust domains, or only the requested one.
 func (d *Controller) ListTrust(
 	ctx context.Context, q *chanceryv1.ListTrustRequest,
 ) (*chanceryv1.ListTrustResponse, error) {
@@ -51,7 +51,8 @@ func (d *Controller) ListTrust(
 	return &chanceryv1.ListTrustResponse{Domains: all, Time: timestamppb.Now()}, nil
 }
 
-// RefreshTrust implements chancery.v1.Admin. Fetch errors are reported per trust domain.
+// RefreshTrust fetches the bundle of one federated trust domain now, or those of all. Fetch errors are reported per
+// trust domain.
 func (d *Controller) RefreshTrust(
 	ctx context.Context, q *chanceryv1.RefreshTrustRequest,
 ) (*chanceryv1.RefreshTrustResponse, error) {
@@ -86,7 +87,8 @@ func (d *Controller) RefreshTrust(
 	return &chanceryv1.RefreshTrustResponse{Domains: all}, nil
 }
 
-// ImportTrust implements chancery.v1.Admin. The change is audited before it is stored.
+// ImportTrust stores a federated bundle from an admin or, with Forget, removes one. The change is audited before it is
+// stored.
 func (d *Controller) ImportTrust(
 	ctx context.Context, q *chanceryv1.ImportTrustRequest,
 ) (*chanceryv1.ImportTrustResponse, error) {
@@ -137,6 +139,7 @@ func (d *Controller) ImportTrust(
 	return resp, nil
 }
 
+// forgetFor removes a stored bundle for an admin. It refuses one that the config or the parent would bring back.
 func (d *Controller) forgetFor(
 	ctx context.Context, actor string, td trust.Domain, q *chanceryv1.ImportTrustRequest,
 ) (*chanceryv1.ImportTrustResponse, error) {
@@ -164,6 +167,7 @@ func (d *Controller) forgetFor(
 	return &chanceryv1.ImportTrustResponse{Changed: true}, nil
 }
 
+// domainOf parses a request's trust domain. If that is optional, an empty name gives the zero Domain.
 func domainOf(name string, optional bool) (trust.Domain, error) {
 	if name == "" && optional {
 		return trust.Domain{}, nil
@@ -226,7 +230,7 @@ func (d *Controller) peerDomains(k *known) []trust.Domain {
 
 // ours describes the trust domains of this authority.
 func (d *Controller) ours(k *known) (all []*chanceryv1.TrustedDomain, err error) {
-	var since time.Time // the newest root's: when this set of them began, or later
+	var since time.Time // the creation of the newest root, which stands for the bundle's last change
 	for _, s := range k.document.Domains {
 		for _, a := range s.Authorities {
 			if a.Kind == document.KindRoot && a.Created.After(since) {

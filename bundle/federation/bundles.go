@@ -16,12 +16,13 @@ type known struct {
 	peers    *Peers
 	document *document.Document
 	own      *trust.Bundle          // with migration bundles; nil if invalid
-	served   []*spiffebundle.Bundle // the same with the JWT keys, the current trust domain first
-	endpoint []*spiffebundle.Bundle // the same with the followed roots and keys
+	served   []*spiffebundle.Bundle // own with the JWT keys, the current trust domain first
+	endpoint []*spiffebundle.Bundle // served with SPIRE's roots and keys, and the withdrawn trust domains
 	ownErr   error
 	byDomain map[trust.Domain]*federated
 }
 
+// federated is the stored bundle of one federated trust domain.
 type federated struct {
 	stored *document.FederatedDomain
 	bundle *spiffebundle.Bundle // nil if invalid
@@ -31,16 +32,16 @@ type federated struct {
 // known returns the bundles of the latest document, parsing only those that changed.
 func (d *Controller) known() *known {
 	doc := d.config.Authority.Document()
-	was := d.last.Load()
+	old := d.last.Load()
 	peers := d.peers.Load()
-	if was != nil && was.document == doc && was.peers == peers {
-		return was
+	if old != nil && old.document == doc && old.peers == peers {
+		return old
 	}
 	k := &known{document: doc, peers: peers, byDomain: map[trust.Domain]*federated{}}
 	k.own, k.ownErr = doc.Bundle(d.config.Domain)
-	if k.ownErr == nil && was != nil && was.own != nil &&
-		was.own.Generation() == k.own.Generation() && was.own.SameRoots(k.own) {
-		k.own = was.own
+	if k.ownErr == nil && old != nil && old.own != nil &&
+		old.own.Generation() == k.own.Generation() && old.own.SameRoots(k.own) {
+		k.own = old.own
 	}
 	if k.ownErr == nil {
 		k.served, k.ownErr = jwtkeys.SPIFFEBundles(doc, d.config.Domain, d.config.Settings.hint)
@@ -59,8 +60,8 @@ func (d *Controller) known() *known {
 				"reason", err.Error())
 			continue
 		}
-		if was != nil && was.byDomain[td] != nil && slices.Equal(was.byDomain[td].stored.Bundle, stored.Bundle) {
-			k.byDomain[td] = &federated{stored, was.byDomain[td].bundle, was.byDomain[td].err}
+		if old != nil && old.byDomain[td] != nil && slices.Equal(old.byDomain[td].stored.Bundle, stored.Bundle) {
+			k.byDomain[td] = &federated{stored, old.byDomain[td].bundle, old.byDomain[td].err}
 			continue
 		}
 		one := &federated{stored: stored}

@@ -23,7 +23,7 @@ import (
 const (
 	// FetchTimeout is how long a fetch may take, redirects and body included.
 	FetchTimeout = 10 * time.Second
-	// MaxBody is how large a bundle may be, as it comes.
+	// MaxBody is the size of the largest response body, in bytes.
 	MaxBody = 1 << 20
 
 	maxHeader    = 64 << 10
@@ -178,7 +178,8 @@ func (c *Client) client(config *tls.Config) *http.Client {
 	t.ForceAttemptHTTP2 = true
 	return &http.Client{
 		Transport: t,
-		// A redirect is temporary, whatever its status says: the next fetch begins at the URL that was configured (section 5.1).
+		// A redirect is temporary, whatever its status says: the next fetch begins at the URL that was configured
+		// (SPIFFE Federation, section 5.1).
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			if len(via) > maxRedirects {
 				return fmt.Errorf("more than %d redirects", maxRedirects)
@@ -221,7 +222,7 @@ func (c *Client) tls() (*tls.Config, error) {
 			"no bundle of %s, the trust domain of the endpoint's SVID; federate with that trust domain too",
 			r.EndpointID.Domain())
 	}
-	// Clients do not authenticate (section 4.1).
+	// Clients do not authenticate (SPIFFE Federation, section 4.1).
 	config := trust.ClientTLS(r.EndpointID, trust.Only(b), func() *trust.Identity { return nil })
 	config.MinVersion = tls.VersionTLS12 // some implementations support nothing newer
 	return config, nil

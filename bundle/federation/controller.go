@@ -65,7 +65,7 @@ type Controller struct {
 	skipped  sync.Map // by trust domain, why entries of the last fetched bundle were ignored
 
 	inheritance atomic.Pointer[Inheritance]      // nil unless this replica has heard from a parent as the leader
-	inherited   chan struct{}                    // inheritance has changed
+	inherited   chan struct{}                    // wakes keepInherited
 	uninherited atomic.Pointer[map[string]error] // by trust domain, why the parent's bundle could not be stored
 }
 
@@ -182,7 +182,7 @@ func (d *Controller) tls() *tls.Config {
 // unknown root. It does not block.
 func (d *Controller) Unknown(td trust.Domain) { d.peers.Load().poller.Unknown(td) }
 
-// RefreshHint implements Store.
+// RefreshHint returns the refresh hint of a trust domain's stored bundle, and whether a valid bundle is stored.
 func (d *Controller) RefreshHint(td trust.Domain) (time.Duration, bool) {
 	f := d.known().byDomain[td]
 	if f == nil || f.bundle == nil {
@@ -191,7 +191,8 @@ func (d *Controller) RefreshHint(td trust.Domain) (time.Duration, bool) {
 	return f.bundle.RefreshHint, true
 }
 
-// Take implements Store. It audits the bundle before it stores it.
+// Take audits and stores a fetched bundle, and reports whether that changed anything. An older bundle is an error,
+// unless the pin has changed. polled is set for a scheduled fetch, which only the leader may store.
 func (d *Controller) Take(
 	ctx context.Context, r Relationship, b *spiffebundle.Bundle, polled bool,
 ) (bool, error) {
@@ -214,6 +215,7 @@ func (d *Controller) Take(
 	if err == nil {
 		err = d.refuseOurs(a.Document(), r.Domain)
 	}
+	// An unchanged bundle is still stored if the present one came from the parent, so that it becomes this CA's own.
 	if err != nil || (!v.Change && !a.Document().Federated[r.Domain.String()].Inherited()) {
 		return false, err
 	}

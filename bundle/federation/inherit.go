@@ -19,15 +19,16 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// A cluster mirrors the federated bundles of its parent. Sequence numbers do not count here: the parent has compared
-// them, and a recovered parent must be able to take back what a thief has sent. A cluster's own bundle comes first.
+// A cluster mirrors the federated bundles of its parent. Sequence numbers are ignored here: the parent has compared
+// them, and a recovered parent must be able to take back what a thief has sent. A bundle that the cluster has fetched
+// or imported itself takes precedence.
 
 // inheritEvery is how often a bundle that could not be stored is tried again.
 const inheritEvery = 5 * time.Second
 
 // Inheritance is what a parent has sent.
 type Inheritance struct {
-	Pin     string            // the configured one, under which it was verified
+	Pin     string            // the configured pin of the parent, by which it was verified
 	Bundles map[string][]byte // by trust domain
 }
 
@@ -54,7 +55,7 @@ func (d *Controller) keepInherited(ctx context.Context) error {
 }
 
 // toInherit returns the parent's bundles, and the trust domains whose stored bundle has to change. Without a parent,
-// nothing would keep an inherited bundle up to date, so those go.
+// nothing would keep an inherited bundle up to date, so all inherited bundles are removed.
 func (d *Controller) toInherit(doc *document.Document) (bundles map[string][]byte, differing []string) {
 	if parent := doc.Of(d.config.Domain).Parent; parent != nil {
 		in := d.inheritance.Load()
@@ -67,7 +68,7 @@ func (d *Controller) toInherit(doc *document.Document) (bundles map[string][]byt
 		td, err := trust.ParseDomain(name)
 		return err == nil && d.peers.Load().relation[td] != nil
 	}
-	for _, name := range slices.Sorted(maps.Keys(doc.Federated)) { // first, because that makes room
+	for _, name := range slices.Sorted(maps.Keys(doc.Federated)) { // removals first, because they make room
 		if doc.Federated[name].Inherited() && bundles[name] == nil && !configured(name) {
 			differing = append(differing, name)
 		}

@@ -21,8 +21,9 @@ import (
 // readEvery is how often the endpoint's certificate files are checked for new contents.
 const readEvery = 10 * time.Second
 
-// newKeyPair returns the poller of an externally renewed certificate and key. An expired certificate replaces no other,
-// but is served and reported if it is the first: to stop issuance would be worse than to fail to federate.
+// newKeyPair returns the poller of an externally renewed certificate and key. An expired certificate never replaces
+// another. If it is the first, it is served and reported, because a server that refused to start would also stop
+// issuing.
 func newKeyPair(certificate, key string, logger *slog.Logger) *task.Poller[*tls.Certificate] {
 	p := &task.Poller[*tls.Certificate]{
 		Every: readEvery,

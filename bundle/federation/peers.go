@@ -14,8 +14,8 @@ import (
 type Peers struct {
 	relation map[trust.Domain]*configuredRelationship
 	poller   *Poller
-	current  context.Context // canceled once others have replaced them
-	retire   func()
+	current  context.Context // canceled once a reload has replaced these peers
+	retire   func()          // cancels current
 }
 
 // NewPeers checks the relationships of a config against the state. It changes nothing.

@@ -25,7 +25,8 @@ func (r *configuredRelationship) servedByChancery() bool {
 	return r.Profile == ProfileSPIFFE && r.EndpointID == trust.SystemID(r.Domain, "server")
 }
 
-// keys returns what verifies the endpoint. Its Pin is "" if nothing does. stored is the domain's bundle, or nil.
+// keys returns the keys that must endorse the endpoint, from the config, the stored bundle or the bootstrap file. Its
+// Pin is "" if there are none, and the roots then verify the endpoint. stored is the domain's bundle, or nil.
 func (r *configuredRelationship) keys(stored *spiffebundle.Bundle) (t endorsement.Trust) {
 	if !r.servedByChancery() {
 		return t
@@ -67,14 +68,16 @@ func (d *Controller) verifyEndpoint(r *configuredRelationship, cs tls.Connection
 	return k.after.Verify(server)
 }
 
+// verifiedBy returns the keys that were recorded for a trust domain's current fetch.
 func (d *Controller) verifiedBy(td trust.Domain) fetchKeys {
 	recorded, _ := d.verified.Load(td)
 	k, _ := recorded.(fetchKeys)
 	return k
 }
 
-// underPin returns a fetched bundle as it is stored. Only a key history changes its keys. An endpoint can withdraw its
-// pin, unless the config has it or a recovery key is known.
+// underPin returns a fetched bundle with the pin and the keys to store. It refuses a bundle that names another pin,
+// because only a key history may change that. An endpoint can withdraw its pin, unless the config has the pin or a
+// recovery key is known.
 func (d *Controller) underPin(r *configuredRelationship, b *spiffebundle.Bundle) (*spiffebundle.Bundle, error) {
 	keys := d.verifiedBy(b.Domain).after
 	switch {
@@ -95,7 +98,7 @@ func (d *Controller) underPin(r *configuredRelationship, b *spiffebundle.Bundle)
 }
 
 // checkPin fails if the pin has changed since a fetch began. It reports whether the stored bundle has another key than
-// the fetched one. Its sequence then does not count: it is another CA's, or a thief may have raised it.
+// the fetched one. The stored sequence number is then ignored: it is another CA's, or a thief may have raised it.
 func (d *Controller) checkPin(doc *document.Document, r *configuredRelationship,
 	b *spiffebundle.Bundle) (repinned bool, _ error) {
 	k := d.verifiedBy(b.Domain)
@@ -103,7 +106,7 @@ func (d *Controller) checkPin(doc *document.Document, r *configuredRelationship,
 	if err != nil || stored == nil {
 		return false, err
 	}
-	if now := r.keys(stored); now != k.before && now != k.after {
+	if current := r.keys(stored); current != k.before && current != k.after {
 		return false, errors.New("the pinned bundle key changed during the fetch; its result is discarded")
 	}
 	return k.after.Pin != "" && stored.Pin != k.after.Pin, nil

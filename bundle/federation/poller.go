@@ -35,7 +35,7 @@ const (
 
 	watchLease = time.Second      // how often a follower checks whether it should poll
 	spread     = 10 * time.Second // window for the first polls, if a bundle already exists
-	atATime    = 8
+	atATime    = 8                // concurrent fetches
 )
 
 // PollerConfig configures a Poller.
@@ -48,7 +48,7 @@ type PollerConfig struct {
 
 // Store keeps the bundles that a Poller fetches.
 type Store interface {
-	// RefreshHint returns that of the bundle that was taken last, 0 for none, and whether there is a bundle at all.
+	// RefreshHint returns the hint of the stored bundle, or 0 if it has none, and whether a bundle is stored.
 	RefreshHint(trust.Domain) (hint time.Duration, have bool)
 	// Take stores a fetched bundle unless it is older than the current one, and reports whether anything changed.
 	// polled is true for a scheduled poll and false for a fetch on request.
@@ -65,10 +65,11 @@ type Poller struct {
 	wake    chan struct{} // has room for one
 	running chan struct{} // a semaphore for concurrent fetches
 
-	mu     sync.Mutex // guards all but client and lock of each relation, and polled
+	mu     sync.Mutex // guards polled, and each relationship's fields except client and lock
 	polled bool       // this replica was the leader in the last pass
 }
 
+// polledRelationship is the schedule and the status of one relationship.
 type polledRelationship struct {
 	client *Client
 	lock   chan struct{} // held during a fetch
@@ -76,7 +77,7 @@ type polledRelationship struct {
 	begun  time.Time // when the latest fetch began
 	due    time.Time // when the leader polls it next
 	soon   time.Time // when it is fetched because of an unknown authority; zero: no need
-	misses int       // such fetches that brought nothing new, since the last change
+	misses int       // fetches for an unknown authority since the bundle last changed
 	status Status
 }
 
@@ -116,24 +117,24 @@ func (p *Poller) Run(ctx context.Context) error {
 
 // start begins the fetches that are due and returns the time until the next one.
 func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
-	polls := p.config.Replica.IsLeader()
+	isLeader := p.config.Replica.IsLeader()
 	now := time.Now()
 	wait := MaxRefreshHint
-	if !polls {
+	if !isLeader {
 		wait = watchLease
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if polls && !p.polled {
+	if isLeader && !p.polled {
 		for _, r := range p.order {
 			r.due = now.Add(p.first(r))
 		}
 	}
-	p.polled = polls
+	p.polled = isLeader
 	for _, r := range p.order {
-		asked := !r.soon.IsZero() && !now.Before(r.soon)
-		if !asked && (!polls || now.Before(r.due)) {
-			if polls {
+		requested := !r.soon.IsZero() && !now.Before(r.soon)
+		if !requested && (!isLeader || now.Before(r.due)) {
+			if isLeader {
 				wait = min(wait, r.due.Sub(now))
 			}
 			if !r.soon.IsZero() {
@@ -153,7 +154,7 @@ func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
 		all.Go(func() {
 			defer notify.Wake(p.wake)
 			defer func() { <-p.running; <-r.lock }()
-			p.poll(ctx, r, polls, asked) // what is wrong is in the status and the log
+			p.poll(ctx, r, isLeader, requested) // what is wrong is in the status and the log
 		})
 	}
 	return wait
@@ -177,7 +178,7 @@ func (p *Poller) first(r *polledRelationship) time.Duration {
 }
 
 // every returns the delay until the next fetch: at most the hint, with jitter. A failed fetch does not change it
-// (section 4.3). Without any bundle, the shortest interval applies.
+// (SPIFFE Federation, section 4.3). Without any bundle, the shortest interval applies.
 func (p *Poller) every(r *polledRelationship) time.Duration {
 	hint, have := p.config.Store.RefreshHint(r.client.Relationship().Domain)
 	switch {
@@ -190,13 +191,14 @@ func (p *Poller) every(r *polledRelationship) time.Duration {
 	return hint - random.N(hint/10)
 }
 
-// poll fetches once. Caller holds the relation's lock.
-func (p *Poller) poll(ctx context.Context, r *polledRelationship, polls, asked bool) error {
+// poll fetches and stores a bundle once, and updates the schedule and the status. requested is set if an unknown
+// authority has caused the fetch. Caller holds the relation's lock.
+func (p *Poller) poll(ctx context.Context, r *polledRelationship, isLeader, requested bool) error {
 	begun := time.Now()
 	b, err := r.client.Fetch(ctx)
 	changed := false
 	if err == nil {
-		changed, err = p.config.Store.Take(ctx, r.client.Relationship(), b, polls && !asked)
+		changed, err = p.config.Store.Take(ctx, r.client.Relationship(), b, isLeader && !requested)
 	}
 	if err != nil && ctx.Err() != nil {
 		return err // canceled, which says nothing about the endpoint
@@ -213,7 +215,7 @@ func (p *Poller) poll(ctx context.Context, r *polledRelationship, polls, asked b
 		return err
 	case changed:
 		r.misses = 0
-	case asked:
+	case requested:
 		r.misses++
 	}
 	if err != nil {
@@ -293,13 +295,13 @@ func (p *Poller) of(td trust.Domain) *polledRelationship {
 
 // Status returns the state of each relationship, in the order of the clients.
 func (p *Poller) Status() []Status {
-	polls := p.config.Replica.IsLeader()
+	isLeader := p.config.Replica.IsLeader()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var all []Status
 	for _, r := range p.order {
 		s := r.status
-		if polls && p.polled {
+		if isLeader && p.polled {
 			s.Next = r.due
 		}
 		if !r.soon.IsZero() && (s.Next.IsZero() || r.soon.Before(s.Next)) {

@@ -11,15 +11,15 @@ import (
 // Profile is how an endpoint proves who it is (SPIFFE Federation section 5).
 type Profile string
 
-// Profiles. A client has both (section 5).
+// The profiles. The standard requires a client to support both.
 const (
-	// ProfileWeb is by a certificate for the host name of the URL.
+	// ProfileWeb authenticates the endpoint by a certificate for the host name of the URL.
 	ProfileWeb Profile = "https_web"
-	// ProfileSPIFFE is by an X509-SVID for a SPIFFE ID that was configured.
+	// ProfileSPIFFE authenticates the endpoint by an X509-SVID for a SPIFFE ID that was configured.
 	ProfileSPIFFE Profile = "https_spiffe"
 )
 
-// MaxRelationships bounds those of one server.
+// MaxRelationships limits the relationships of one server.
 const MaxRelationships = 100
 
 // maxURL bounds a URL, in bytes.
@@ -31,7 +31,7 @@ type Relationship struct {
 	Domain     trust.Domain
 	URL        string
 	Profile    Profile
-	EndpointID trust.ID // of SPIFFE only: who the endpoint must be
+	EndpointID trust.ID // the ID that the endpoint must present; only with ProfileSPIFFE
 }
 
 // Check validates a relationship. The error starts with the field's name.
@@ -59,7 +59,7 @@ func (r *Relationship) Check() error {
 	return nil
 }
 
-// SelfServing reports whether the endpoint proves itself by an SVID of the very domain whose bundle it serves (section 5.2.2).
+// SelfServing reports whether the endpoint presents an SVID of the trust domain whose bundle it serves (section 5.2.2).
 func (r *Relationship) SelfServing() bool {
 	return r.Profile == ProfileSPIFFE && r.EndpointID.Domain() == r.Domain
 }

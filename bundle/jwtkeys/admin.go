@@ -41,6 +41,8 @@ type service struct {
 // Admin returns the admin service.
 func (c *Controller) Admin() adminv1.JWTKeysServer { return service{Controller: c} }
 
+// ListJWTKeys describes the keys. On request, it first waits for a taint to take effect, or adds the discovery
+// documents.
 func (s service) ListJWTKeys(ctx context.Context, q *adminv1.ListJWTKeysRequest) (*adminv1.JWTKeyList, error) {
 	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "status"); err != nil {
 		return nil, err
@@ -59,6 +61,7 @@ func (s service) ListJWTKeys(ctx context.Context, q *adminv1.ListJWTKeysRequest)
 	return list, nil
 }
 
+// RotateJWTKey prepares a new key, unless one is prepared already. The leader activates it later.
 func (s service) RotateJWTKey(ctx context.Context, _ *adminv1.RotateJWTKeyRequest) (*adminv1.JWTKeyList, error) {
 	actor, err := s.env.ActorOf(ctx)
 	if err != nil {
@@ -96,6 +99,7 @@ func (s service) RotateJWTKey(ctx context.Context, _ *adminv1.RotateJWTKeyReques
 	return list, nil
 }
 
+// TaintJWTKey withdraws a key at once, and waits until that has taken effect.
 func (s service) TaintJWTKey(ctx context.Context, q *adminv1.TaintJWTKeyRequest) (*adminv1.JWTKeyList, error) {
 	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, fmt.Sprintf("jwt taint %.64q", q.GetId())); err != nil {
 		return nil, err
@@ -111,8 +115,8 @@ func (s service) TaintJWTKey(ctx context.Context, q *adminv1.TaintJWTKeyRequest)
 // taintKey taints a key of this CA, or of one of its clusters.
 func taintKey(s *document.DomainState, id string) error {
 	switch x := ownerOf(s, id); {
-	case s.TaintJWTKey(id, time.Now()):
-	case s.JWTKey(id) != nil, x != nil && x.JWT.Key(id).Tainted:
+	case s.TaintJWTKey(id, time.Now()): // a key of this CA, which is now tainted
+	case s.JWTKey(id) != nil, x != nil && x.JWT.Key(id).Tainted: // already tainted
 		return replica.ErrUnchanged
 	case x != nil:
 		x.JWT.Key(id).Tainted = true

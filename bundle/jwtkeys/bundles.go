@@ -34,8 +34,8 @@ func ownKeys(s *document.DomainState) (all []document.SharedJWTKey, _ error) {
 	return all, nil
 }
 
-// publicKeys returns this CA's published keys and then others, with the given use. It parses none of the others,
-// because every CA of a fleet does this for each version of its document.
+// publicKeys returns this CA's published keys and then others, with the given use. It inserts the use into each key's
+// JSON as text, and parses none of the others, because every CA of a fleet does this for each version of its document.
 func publicKeys(s *document.DomainState, others []document.SharedJWTKey, use string) ([]spiffebundle.Key, error) {
 	own, err := ownKeys(s)
 	if err != nil {
@@ -107,6 +107,7 @@ func keySet(b *spiffebundle.Bundle) (jwks []byte, omitted []string) {
 
 // published is what was last given to the hub.
 type published struct {
+	// version is that of the document. since is the version in which the keys or their signer last changed.
 	version, since uint64
 	signer         *trust.BundleSigner
 	bundles        []*chanceryv1.JWTBundle
@@ -118,37 +119,37 @@ type federatedKeys struct{ stored, jwks []byte }
 
 // publish sends the keys of a document to the agents.
 func (c *Controller) publish(doc *document.Document) error {
-	was := c.published.Load()
-	if was.version == doc.Version {
+	old := c.published.Load()
+	if old.version == doc.Version {
 		return nil
 	}
-	now := &published{version: doc.Version, since: doc.Version, federated: c.federatedKeys(doc, was.federated)}
+	out := &published{version: doc.Version, since: doc.Version, federated: c.federatedKeys(doc, old.federated)}
 	own, err := WorkloadBundles(doc, c.env.Authority.Domain(), 0)
 	if err != nil {
 		return err
 	}
 	add := func(td string, jwks []byte) {
 		if jwks != nil {
-			now.bundles = append(now.bundles, &chanceryv1.JWTBundle{TrustDomain: td, Jwks: jwks})
+			out.bundles = append(out.bundles, &chanceryv1.JWTBundle{TrustDomain: td, Jwks: jwks})
 		}
 	}
 	for _, b := range own {
 		add(b.Domain.String(), encodeSet(b.Keys)) // they were checked when they were stored
 	}
-	for _, name := range slices.Sorted(maps.Keys(now.federated)) {
-		add(name, now.federated[name].jwks)
+	for _, name := range slices.Sorted(maps.Keys(out.federated)) {
+		add(name, out.federated[name].jwks)
 	}
 	signer, err := c.env.BundleKey.BundleSigner()
 	if err != nil {
 		return fmt.Errorf("signing JWT bundles for agents: %w", err)
 	}
-	now.signer = signer
+	out.signer = signer
 	same := func(a, b *chanceryv1.JWTBundle) bool { return proto.Equal(a, b) }
-	if was.version != 0 && slices.EqualFunc(was.bundles, now.bundles, same) && was.signer.Public().Equal(signer.Public()) {
-		now.since = was.since
+	if old.version != 0 && slices.EqualFunc(old.bundles, out.bundles, same) && old.signer.Public().Equal(signer.Public()) {
+		out.since = old.since
 	}
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(
-		&chanceryv1.JWTBundles{Version: doc.Version, Bundles: now.bundles})
+		&chanceryv1.JWTBundles{Version: doc.Version, Bundles: out.bundles})
 	if err != nil {
 		return fmt.Errorf("encoding JWT bundles for agents: %w", err)
 	}
@@ -158,19 +159,19 @@ func (c *Controller) publish(doc *document.Document) error {
 	}
 	if err := c.env.Agents.PublishJWT(hub.JWTUpdate{
 		Bundles: &chanceryv1.SignedJWTBundles{Bundles: data, Signature: signature, Key: signer.Public()},
-		Version: now.version, Since: now.since, Empty: len(now.bundles) == 0,
+		Version: out.version, Since: out.since, Empty: len(out.bundles) == 0,
 	}); err != nil {
 		return err
 	}
-	c.published.Store(now)
+	c.published.Store(out)
 	return nil
 }
 
 // federatedKeys returns the JWT keys of the federated bundles, parsing only those that changed.
-func (c *Controller) federatedKeys(doc *document.Document, was map[string]federatedKeys) map[string]federatedKeys {
+func (c *Controller) federatedKeys(doc *document.Document, cached map[string]federatedKeys) map[string]federatedKeys {
 	all := map[string]federatedKeys{}
 	for name, f := range doc.Federated {
-		if have, ok := was[name]; ok && bytes.Equal(have.stored, f.Bundle) {
+		if have, ok := cached[name]; ok && bytes.Equal(have.stored, f.Bundle) {
 			all[name] = have
 			continue
 		}

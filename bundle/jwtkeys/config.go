@@ -113,6 +113,7 @@ func Parse(c *Config) (*Settings, error) {
 	return s, err
 }
 
+// seconds parses a duration, which must be a whole number of seconds between least and most.
 func seconds(field, value string, least, most time.Duration) (time.Duration, error) {
 	d, err := config.Duration(field, value)
 	valid := least <= d && d <= most && d%time.Second == 0

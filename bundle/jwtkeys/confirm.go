@@ -17,7 +17,8 @@ const (
 	maxLeeway = time.Minute
 )
 
-// confirm records in the document what this replica has done about its keys, which are already published.
+// confirm records this replica's confirmations in the document: that its agents have the prepared key and it can sign
+// with that, and that it no longer signs with a retiring key. The keys of doc must have been published.
 func (c *Controller) confirm(ctx context.Context, doc *document.Document) error {
 	if c.env.Clock.MayLead() != nil { // a confirmation stores a time that the leader waits for
 		return nil
@@ -31,6 +32,7 @@ func (c *Controller) confirm(ctx context.Context, doc *document.Document) error 
 			delivered = k.ID
 		}
 	}
+	// Try it on a copy first, so that the store is written only if something changes.
 	if !c.confirmKeys(&document.DomainState{JWTKeys: cloneKeys(state.JWTKeys)}, delivered) {
 		return err
 	}
@@ -61,6 +63,8 @@ func (c *Controller) agentsHave(k *document.JWTKey) bool {
 }
 
 // confirmKeys adds this replica's confirmations and token lifetime to a state, and reports whether that changed it.
+// delivered is the ID of the prepared key that the agents have, or "". A confirmation extends the key's Until: for a
+// prepared key until caches have it, and for a retiring key until its last token has expired.
 func (c *Controller) confirmKeys(s *document.DomainState, delivered string) (changed bool) {
 	self := c.env.Authority.ReplicaName()
 	now := time.Now().UTC()

@@ -152,7 +152,8 @@ func (c *Controller) step(ctx context.Context) (time.Duration, error) {
 	return pollEvery, err
 }
 
-// reconcile runs one pass.
+// reconcile sends the keys to the agents, confirms them, and makes the change that is due if this replica is the
+// leader.
 func (c *Controller) reconcile(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
@@ -163,8 +164,8 @@ func (c *Controller) reconcile(ctx context.Context) error {
 	} else if c.settings == nil && len(c.stateOf(doc).JWTKeys) == 0 {
 		err = nil // there is no bundle key, which is reported elsewhere
 	}
-	if led := c.lead(ctx); !errors.Is(led, replica.ErrNotLeader) {
-		err = errors.Join(err, led)
+	if leadErr := c.lead(ctx); !errors.Is(leadErr, replica.ErrNotLeader) {
+		err = errors.Join(err, leadErr)
 	}
 	return err
 }

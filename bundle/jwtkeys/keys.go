@@ -75,7 +75,8 @@ type activeKey struct {
 
 var errNoKey = errors.New("no JWT key is active yet")
 
-// Active implements csr.JWTKeySource. It never returns a key that the newest loaded document has retired or tainted.
+// Active returns the key that signs tokens now. It never returns a key that the newest loaded document has retired or
+// tainted.
 func (c *Controller) Active() (*csr.JWTKey, error) {
 	if c.settings == nil {
 		return nil, csr.ErrJWTDisabled
@@ -84,9 +85,9 @@ func (c *Controller) Active() (*csr.JWTKey, error) {
 		return nil, err
 	}
 	doc := c.env.Authority.Document()
-	was := c.active.Load()
-	if was != nil && was.doc == doc {
-		return was.key, was.err
+	cached := c.active.Load()
+	if cached != nil && cached.doc == doc {
+		return cached.key, cached.err
 	}
 	a := &activeKey{doc: doc, err: errNoKey}
 	s := c.stateOf(doc)
@@ -94,8 +95,8 @@ func (c *Controller) Active() (*csr.JWTKey, error) {
 		// The key's TTL decides when it is removed, so a longer one applies only once the document has it.
 		a.key = &csr.JWTKey{ID: k.ID, TTL: min(c.settings.LongestTTL(), k.TTL), Issuer: c.issuer(s)}
 		a.err = nil
-		if was != nil && was.key != nil && was.key.ID == k.ID {
-			a.key.Signer = was.key.Signer
+		if cached != nil && cached.key != nil && cached.key.ID == k.ID {
+			a.key.Signer = cached.key.Signer
 		} else {
 			a.key.Signer, a.err = c.open(k)
 			if a.err != nil {
@@ -107,7 +108,8 @@ func (c *Controller) Active() (*csr.JWTKey, error) {
 	return a.key, a.err
 }
 
-// Await implements csr.JWTKeySource. It bridges the moment between a start or a taint and the next key's activation.
+// Await waits a few seconds for an active key, and returns nil even if there is none. It bridges the moment between a
+// start or a taint and the next key's activation.
 func (c *Controller) Await(ctx context.Context) error {
 	if c.settings == nil {
 		return csr.ErrJWTDisabled

@@ -30,11 +30,11 @@ const (
 	activate action = "activate"
 	retire   action = "retire"
 	remove   action = "remove"
-	clearAll action = "clear"
-	redate   action = "redate"     // a key that a clock dated in the future enters its state again
+	clearAll action = "clear"      // the last traces of the keys are removed, after jwt was turned off
+	redate   action = "redate"     // a key whose time is in the future, after a clock error, enters its state again
 	arrive   action = "distribute" // the other CAs of the fleet have a prepared key
 	taint    action = "taint"      // the parent has tainted a key
-	withdraw action = "withdraw"   // the keys of a cluster, of which the step names one
+	withdraw action = "withdraw"   // all keys of a lapsed cluster are removed; the step names one
 )
 
 // step is an action on a key. The zero value means that nothing is due.

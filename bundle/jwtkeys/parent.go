@@ -30,7 +30,8 @@ const (
 	unreportedTime = 90 * time.Second
 )
 
-// Record stores the keys of a cluster's report, and reports whether that changed anything. x must have that report.
+// Record stores the keys of a cluster's report, and reports whether that changed anything. x.Report must already be
+// that report.
 func Record(
 	s *document.DomainState, x *document.DownstreamServer, reported []document.ReportedJWTKey, now time.Time,
 ) (changed bool) {
@@ -50,8 +51,8 @@ func Record(
 		oldest := slices.IndexFunc(j.Keys, func(k document.ClusterJWTKey) bool { return k.Tainted })
 		j.Keys = slices.Delete(j.Keys, oldest, oldest+1)
 	}
-	// A cluster that has yet to hear of a compromise is about to taint its keys. A lagging replica keeps its leader
-	// from confirming what it has heard.
+	// No key is admitted from a cluster that has yet to hear of a compromise, because it is about to taint its keys. A
+	// cluster with a lagging replica is exempt, because that replica keeps it from confirming what it has heard.
 	informed := x.Applied() >= s.TaintedAt || len(x.Report.Lagging) > 0
 	j.Refused = ""
 	if informed && s.TakesJWTKeys(x) && x.Counts(now) {
@@ -66,15 +67,16 @@ func Record(
 	})
 }
 
-// compare updates a recorded key with what its cluster reports.
+// compare updates a recorded key with its cluster's report, in which a tainted key has no public key. A key that the
+// report lacks is removed after unreportedTime.
 func compare(k *document.ClusterJWTKey, reported []document.ReportedJWTKey, now time.Time) {
 	i := slices.IndexFunc(reported, func(r document.ReportedJWTKey) bool { return r.ID == k.ID })
 	switch until := now.Add(unreportedTime).UTC(); {
-	case i >= 0 && len(reported[i].Public) == 0, i < 0 && k.Tainted:
+	case i >= 0 && len(reported[i].Public) == 0, i < 0 && k.Tainted: // the cluster knows of the taint
 		*k = document.ClusterJWTKey{ID: k.ID, Tainted: true}
 	case i >= 0 && k.JWK == nil: // a restore has brought a tainted key back
-		k.JWK, _ = encodeReported(reported[i]) // the cluster need not hear of a key that it cannot have
-	case i >= 0:
+		k.JWK, _ = encodeReported(reported[i]) // the JWK marks a taint that the cluster must be told of
+	case i >= 0: // still reported
 		k.Until = time.Time{}
 	case k.Until.IsZero() || clock.Future(k.Until, until):
 		k.Until = until
@@ -162,15 +164,17 @@ func (c *Controller) Distribute(p *document.Parent, s *document.DomainState, rep
 		return err
 	}
 	p.JWTKeys = own
-	everywhere := uint64(math.MaxUint64)
-	awake := uint64(math.MaxUint64)
+	// A taint is pending until every cluster with valid certificates has it. A new key waits only for the clusters that
+	// are not silent.
+	appliedByAll := uint64(math.MaxUint64)
+	appliedByAwaited := uint64(math.MaxUint64)
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		if x.Counts(now) {
-			everywhere = min(everywhere, x.Applied())
+			appliedByAll = min(appliedByAll, x.Applied())
 		}
 		if awaited(x, now) {
-			awake = min(awake, x.Applied())
+			appliedByAwaited = min(appliedByAwaited, x.Applied())
 		}
 	}
 	for i := range s.Downstream {
@@ -179,12 +183,12 @@ func (c *Controller) Distribute(p *document.Parent, s *document.DomainState, rep
 			shared := document.SharedJWTKey{ID: k.ID, Cluster: x.Cluster}
 			var listed bool
 			if k.Tainted {
-				shared.Pending = x.JWT.Changed > min(everywhere, replicas)
+				shared.Pending = x.JWT.Changed > min(appliedByAll, replicas)
 				listed = shared.Pending || k.JWK != nil
 			} else {
 				shared.JWK = k.JWK
 				shared.Added = k.Added
-				shared.Pending = x.JWT.Changed > min(awake, replicas)
+				shared.Pending = x.JWT.Changed > min(appliedByAwaited, replicas)
 				listed = s.TakesJWTKeys(x)
 			}
 			if listed {

@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
-// This file has what a CA of a fleet does about its own keys: it reports them, and waits until the others have them.
+// This file has what a CA of a fleet does about its own keys: it reports them, and waits until the others have them. A
+// key has arrived once every other CA that is not silent has confirmed it.
 
 const (
 	// cloudKeys is the size of a key set that AWS and Azure accept.
@@ -66,7 +67,7 @@ func lacking(s *document.DomainState, k *document.JWTKey, now time.Time) []strin
 	return nil
 }
 
-// lead is how long a key waits after its arrival, for other CAs' agents and the readers of the parent's endpoints.
+// lead returns how long a key waits after its arrival, for other CAs' agents and the readers of the parent's endpoints.
 func lead(s *document.DomainState) time.Duration {
 	if s.Parent == nil {
 		return agentWait
@@ -74,7 +75,7 @@ func lead(s *document.DomainState) time.Duration {
 	return max(agentWait, s.Parent.JWTLead)
 }
 
-// expiry is when the active key stops signing, even if its successor has not arrived.
+// expiry returns when the active key stops signing, even if its successor has not arrived.
 func (c *Controller) expiry(s *document.DomainState, prepared *document.JWTKey) time.Time {
 	at := prepared.Since.Add(arrivalTime + lead(s))
 	if active := s.JWTKeyIn(document.JWTActive); active != nil && c.settings != nil {
@@ -102,7 +103,8 @@ func (c *Controller) mayArrive(s *document.DomainState, k *document.JWTKey, now 
 // fleetStep returns the change that the state of the fleet calls for.
 func (c *Controller) fleetStep(s *document.DomainState, now time.Time) step {
 	for _, k := range s.PublishedJWTKeys() {
-		// Another cluster may have reported the public key of this one, if the parent did not have it.
+		// The parent sends a tainted key without its JWK. The taint applies only if the parent records the key as this
+		// cluster's: another cluster may have reported the same key before the parent had it.
 		shared := fromParent(s, k.ID)
 		taintedThere := shared != nil && shared.JWK == nil
 		if taintedThere && (c.env.Cluster == "" || shared.Cluster == c.env.Cluster) {

@@ -15,11 +15,14 @@ import (
 	"github.com/chancery-project/chancery/kube/names"
 )
 
+// To heal an object is to restore the keys that another field manager has overwritten. After mostHeals of those within
+// healWindow, the object is left to that manager for a while, so that two writers do not fight over it.
+
 // Limits on how often an overwritten key is restored.
 const (
 	mostHeals  = 3
 	healWindow = 10 * time.Minute
-	// forcedPause is how long a forced publisher waits between two such rounds.
+	// forcedPause is how long a forced publisher waits before it heals again, once it has reached mostHeals.
 	forcedPause = time.Minute
 )
 
@@ -75,18 +78,19 @@ func (p *Writer) apply(
 
 // contest is the recent history of fields that other managers took over.
 type contest struct {
-	heals []time.Time
-	held  string    // who holds them, and why we leave them; empty if they are ours
-	until time.Time // when it is tried again
+	heals []time.Time // when the fields were restored, oldest first
+	held  string      // the manager to which the fields are left; empty if there is none
+	until time.Time   // when the next write is tried
 }
 
-// force decides whether to take an object's fields back from another manager now. The error says why not.
-func (c *contest) force(name string, is ownership, always bool, now time.Time) (force bool, err error) {
-	if is.other == "" {
-		return len(is.former) > 0, nil // a change of a shared field is a conflict too
+// force decides whether to take an object's fields back from another manager now. always is publishing.force. The error
+// says why the object must not be written at all.
+func (c *contest) force(name string, owners ownership, always bool, now time.Time) (force bool, err error) {
+	if owners.other == "" {
+		return len(owners.former) > 0, nil // changing a field that a former manager shares would conflict
 	}
-	if !is.ours && !always {
-		return false, nil // the API server says whose they are, unless the values are the same
+	if !owners.ours && !always {
+		return false, nil // the write fails with a conflict, unless the values are the same
 	}
 	for len(c.heals) > 0 && now.Sub(c.heals[0]) > healWindow {
 		c.heals = c.heals[1:]
@@ -98,13 +102,13 @@ func (c *contest) force(name string, is ownership, always bool, now time.Time) (
 			c.heals = c.heals[1:]
 		}
 		c.until = now.Add(wait)
-		c.held = is.other
+		c.held = owners.other
 		remedy := "give one of the two publishers a different name or different namespaces"
 		if name == names.LinkerdConfigMap {
 			remedy = linkerdRemedy
 		}
 		return false, fmt.Errorf("%s overwrote it %d times in %s, each time after it was restored; %s",
-			is.other, mostHeals, text.FlagValue(healWindow), remedy)
+			owners.other, mostHeals, text.FlagValue(healWindow), remedy)
 	}
 	c.heals = append(c.heals, now)
 	return true, nil

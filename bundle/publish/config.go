@@ -71,20 +71,20 @@ const longest = 7 * 24 * time.Hour // of each time; a rotation waits for all of 
 // Settings is a validated Config. It is nil if nothing is published.
 type Settings struct {
 	cluster  clusters.Config
-	others   []clusters.Config
-	signer   string // empty for none
-	lead     time.Duration
-	maps     *MapsConfig  // nil for none; with defaults
-	istio    *IstioConfig // nil for none; with defaults
+	others   []clusters.Config // the further clusters of allClusters
+	signer   string            // empty for none
+	lead     time.Duration     // canaryLead
+	maps     *MapsConfig       // nil for none; with defaults
+	istio    *IstioConfig      // nil for none; with defaults
 	linkerd  bool
 	selector labels.Selector
 	manager  string
 	domain   trust.Domain // from which manager derives; zero if the config sets that
 	isFormer func(manager string, data map[string]string) bool
-	admins   *clusters.Config
+	admins   *clusters.Config // the cluster of kubernetesAdmins, or nil
 	force    bool
-	floor    time.Duration
-	hint     time.Duration
+	floor    time.Duration // how long readers take to get published roots
+	hint     time.Duration // kubeletSync, which is also the refresh hint of the published bundle
 }
 
 // Floor is how long readers take to get published roots: twice the kubelet's sync period plus their reload time, or 0
@@ -154,6 +154,7 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Settings, error
 	return p, p.parseMaps(cmp.Or(c.ConfigMaps, &MapsConfig{}))
 }
 
+// within parses a duration between least and most. An empty string gives def.
 func within(field, s string, def, least, most time.Duration) (time.Duration, error) {
 	if s == "" {
 		return def, nil

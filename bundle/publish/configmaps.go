@@ -23,6 +23,10 @@ import (
 	"github.com/chancery-project/chancery/kube/names"
 )
 
+// This file keeps the ConfigMaps current in every selected namespace. Watches record the namespaces and the ConfigMaps,
+// and queue each object that may be outdated. Workers compare it with the wanted data, and write it. An object is
+// "left" if another field manager owns its keys and they are not taken back.
+
 const (
 	// workers limits concurrent ConfigMap writes, so that thousands of namespaces cause no burst.
 	workers = 4
@@ -44,13 +48,13 @@ type object struct {
 	data map[string]string // the current values of the published keys; nil if it does not exist
 	ownership
 	existed bool // pods may have read roots from it
-	events  int  // how often the watch has set these three
+	events  int  // counts the watch's updates, so that a worker notices one during its write
 	contest contest
 	err     error
-	tries   int
+	tries   int // consecutive failed writes
 	queued  bool
-	working bool
-	timer   *time.Timer
+	working bool        // a worker is reconciling it
+	timer   *time.Timer // queues it again after a failure
 }
 
 // configMaps publishes in each namespace that is selected.
@@ -66,7 +70,7 @@ type configMaps struct {
 	queue      []objectKey
 	missing    []objectKey     // served before queue, because pods cannot start without them
 	writable   map[string]bool // names that we have written in some namespace
-	crowded    bool            // some did not fit
+	crowded    bool            // some ConfigMaps are not tracked, because of maxObjects
 	closed     bool
 }
 
@@ -169,7 +173,7 @@ func (m *configMaps) namespaceGone(o runtime.Object) {
 	}
 }
 
-// forget is for a namespace that is gone. Caller holds mu.
+// forget drops a deleted namespace and its ConfigMaps. Caller holds mu.
 func (m *configMaps) forget(ns string) {
 	delete(m.namespaces, ns)
 	for name := range m.p.config.ConfigMaps {
@@ -180,6 +184,7 @@ func (m *configMaps) forget(ns string) {
 	}
 }
 
+// allNamespaces handles a complete list of the namespaces from their watch.
 func (m *configMaps) allNamespaces(all []runtime.Object) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -267,7 +272,8 @@ func (m *configMaps) gone(x runtime.Object) {
 	}
 }
 
-// lost is for a ConfigMap that is not there any more. Caller holds mu.
+// lost handles a deleted ConfigMap: it is queued to be restored if it should exist, and otherwise forgotten. Caller
+// holds mu.
 func (m *configMaps) lost(at objectKey) {
 	o := m.objects[at]
 	switch {
@@ -282,6 +288,7 @@ func (m *configMaps) lost(at objectKey) {
 	}
 }
 
+// replace handles a complete list of the ConfigMaps with one name from their watch.
 func (m *configMaps) replace(name string, all []runtime.Object) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -332,6 +339,7 @@ func (m *configMaps) pop() (objectKey, *object) {
 	return objectKey{}, nil
 }
 
+// work reconciles queued ConfigMaps until ctx is canceled. No two workers have the same object at once.
 func (m *configMaps) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		// Before the sync, an existing ConfigMap would look missing and its owner would be overlooked.
@@ -380,6 +388,7 @@ func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) 
 		return false
 	}
 	data := m.wanted(*want, at)
+	// A ConfigMap from istiod or from a former manager is written even if its data is right, to take over its keys.
 	leftByIstiod := !o.ours && m.mesh.manages(at.name)
 	if maps.Equal(o.data, data) && !leftByIstiod && !o.unclaimed() {
 		o.err = nil
@@ -395,6 +404,7 @@ func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) 
 	}
 	other := o.other
 	events := o.events
+	// An inherited object is taken over as if it were ours, without publishing.force.
 	inherited := o.unclaimed() || (!o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want))
 	force, err := o.contest.force(at.name, ownership{o.ours || inherited, other, o.former}, m.p.config.Force, now)
 	managers := []string{m.p.config.Manager}
@@ -471,7 +481,7 @@ func (m *configMaps) failed(at objectKey, o *object, other string, err error) {
 	})
 }
 
-// wanted is what our keys should be.
+// wanted returns the values that the published keys of a ConfigMap should have.
 func (m *configMaps) wanted(c Contents, at objectKey) map[string]string {
 	if m.mesh != nil && at.name == istioCRLs {
 		return map[string]string{istioCRLsKey: m.mesh.crls(at.namespace)}
@@ -507,6 +517,7 @@ func (m *configMaps) eachState(want Contents, each func(at objectKey, o *object,
 	}
 }
 
+// unpublished returns a line about the ConfigMaps that a rotation must wait for, or nil if there are none.
 func (m *configMaps) unpublished(want Contents) []string {
 	if err := m.watchErr(); err != nil {
 		return []string{"ConfigMaps: " + err.Error()}
@@ -530,11 +541,14 @@ func (m *configMaps) unpublished(want Contents) []string {
 		"ConfigMaps do not have the new roots yet, such as ") + some(late) + advice}
 }
 
+// some sorts names, and joins the first maxNamed.
 func some(all []string) string {
 	slices.Sort(all)
 	return strings.Join(all[:min(len(all), maxNamed)], ", ")
 }
 
+// failure returns why ConfigMaps are not published. It groups them by their state and their effect on rotations, and
+// gives one cause for each group.
 func (m *configMaps) failure() error {
 	if err := m.watchErr(); err != nil {
 		return err
@@ -563,7 +577,7 @@ func (m *configMaps) failure() error {
 		errs = append(errs, fmt.Errorf("more than %d ConfigMaps; narrow publishing.configMaps.namespaceSelector",
 			maxObjects))
 	}
-	holdingFirst := func(a, b group) int { return strings.Compare(b.effect, a.effect) } // a long finding is cut off
+	holdingFirst := func(a, b group) int { return strings.Compare(b.effect, a.effect) } // as a long finding is cut off
 	for _, g := range slices.SortedFunc(maps.Keys(members), holdingFirst) {
 		errs = append(errs, fmt.Errorf("%s %s (%s), which %s: %w",
 			text.Phrase(len(members[g]), "ConfigMap is", "ConfigMaps are"), g.state, some(members[g]),

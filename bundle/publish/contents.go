@@ -58,9 +58,9 @@ type TrustBundleState struct {
 
 // TrustBundleStep is what is to be written now.
 type TrustBundleStep struct {
-	Canary, Live bool
-	Since        time.Time // for the canary
-	Due          time.Time // when the live one is, if that is later
+	Canary, Live bool      // the bundles to write
+	Since        time.Time // the canary's new SinceAnnotation
+	Due          time.Time // when the live bundle will be written; zero unless it is waiting
 }
 
 // NextStep returns the writes that are due. The canary is updated immediately, and the live bundle once the canary has

@@ -75,7 +75,8 @@ func (s *CRLSource) Current() *IstioCRLs {
 	return s.last.IstioCRLs
 }
 
-// Loading implements distribute.Sidecars. Only the leader knows whether the ConfigMaps were written.
+// Loading reports whether sidecars may have CRLs that lack the one of a known issuer. Only the leader knows whether the
+// ConfigMaps were written, so another replica goes by the time since the last change.
 func (s *CRLSource) Loading() bool {
 	leads := s.leads()
 	s.mu.Lock()
@@ -90,7 +91,7 @@ func (s *CRLSource) Loading() bool {
 	return time.Since(s.changed) < s.propagation
 }
 
-// Unenforced implements distribute.Sidecars.
+// Unenforced returns why sidecars get no CRLs, or "".
 func (s *CRLSource) Unenforced() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,20 +106,22 @@ func (s *CRLSource) Delivered(epoch uint64) {
 	s.loaded = max(s.loaded, epoch)
 }
 
-// update computes the set again if it may be outdated. The caller holds mu.
+// update computes the set again if it may be outdated. It raises the epoch if sidecars may have CRLs that would reject
+// a known issuer, so that new issuers wait until the new file is delivered. The caller holds mu.
 func (s *CRLSource) update() {
 	in := s.read()
 	now := time.Now()
-	was := s.last
+	previous := s.last
 	if in.Bundle == nil || (now.Sub(s.checked) < crlRecheck && reflect.DeepEqual(in, s.input)) {
 		return
 	}
 	s.input = in
 	s.checked = now
 	next := s.compute(in, now)
-	first := was.IstioCRLs == nil
+	first := previous.IstioCRLs == nil
 	startsIncomplete := first && s.chosen(in) && next.revoking && len(in.Gaps) > 0 && next.Sidecars == ""
-	hadCRLs := !first && was.Sidecars != ""
+	hadCRLs := !first && previous.Sidecars != ""
+	// Keep the previous set for gapGrace. checked is set so that the next computation is at the end of that time.
 	if startsIncomplete || (hadCRLs && next.unenforced != "") {
 		if s.gap.IsZero() {
 			s.gap = now
@@ -130,10 +133,10 @@ func (s *CRLSource) update() {
 	}
 	s.gap = time.Time{}
 	if !first {
-		next.Epoch = was.Epoch
+		next.Epoch = previous.Epoch
 	}
 	// Sidecars with an empty file accept every issuer, and the next set that they get has all that are known now.
-	lacked := func(issuer string) bool { return !slices.Contains(was.issuers, issuer) }
+	lacked := func(issuer string) bool { return !slices.Contains(previous.issuers, issuer) }
 	outdated := hadCRLs && (next.Sidecars == "" || slices.ContainsFunc(next.issuers, lacked))
 	if outdated || (first && next.Sidecars != "") {
 		next.Epoch++
@@ -142,6 +145,7 @@ func (s *CRLSource) update() {
 	s.last = next
 }
 
+// compute decides which CRLs ztunnel and the sidecars get. Sidecars also need the CRLs of the roots.
 func (s *CRLSource) compute(in distribute.IstioCRLs, now time.Time) crlSet {
 	out := crlSet{IstioCRLs: &IstioCRLs{Generation: in.Bundle.Generation()}}
 	full, issuers, revoking := withRoots(in.Lists, in.Roots)

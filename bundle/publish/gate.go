@@ -25,7 +25,8 @@ func (m *configMaps) cutsOff(at objectKey, o *object, want Contents) bool {
 	})
 }
 
-// effect reports whether a ConfigMap in a state holds the gate readers, and describes that. Caller holds mu.
+// effect reports whether a rotation's gate "readers" must wait for a ConfigMap, and returns a phrase that says so.
+// state is one of those of eachState. Caller holds mu.
 func (m *configMaps) effect(at objectKey, o *object, state string, want Contents) (holds bool, words string) {
 	switch {
 	case m.cutsOff(at, o, want):
@@ -33,7 +34,7 @@ func (m *configMaps) effect(at objectKey, o *object, state string, want Contents
 	case state == "waiting", state == "failing" && !m.withoutReaders(at, o):
 		return true, "holds the gate readers"
 	case m.mesh.manages(at.name) && state == "left":
-		return false, "holds the gate consumers" // see staleForIstio
+		return false, "holds the gate consumers" // Istio counts as a consumer; see staleForIstio
 	}
 	return false, "does not hold the gate readers"
 }

@@ -76,7 +76,8 @@ type meshState struct {
 	sidecar   string // a pod with a sidecar in ztunnel's namespace
 }
 
-// mesh is the part of a leader's work that is specific to Istio.
+// mesh is the part of a leader's work that is specific to Istio. It watches the pods of istiod and ztunnel, decides
+// whether Istio's ConfigMaps may be written, and reports what Istio's pods have loaded.
 type mesh struct {
 	p       *Writer
 	config  *Istio
@@ -84,15 +85,16 @@ type mesh struct {
 	secret  *secret
 	state   atomic.Pointer[meshState]
 
-	mu       sync.Mutex // guards the maps
+	mu sync.Mutex // guards the maps
+	// cas has the istiod pods that run a CA, and sidecars the pods with a sidecar in ztunnel's namespace.
 	cas      map[objectKey]bool
 	sidecars map[objectKey]bool
 
 	// Used only by the goroutine that calls report.
-	began   time.Time
-	written version
+	began   time.Time // when this replica became the leader
+	written version   // the last one that was seen in all ConfigMaps
 	since   time.Time // when written was first seen in all ConfigMaps; zero if it is not
-	loaded  version
+	loaded  version   // the last one that has been in all ConfigMaps for Propagation
 }
 
 // version identifies the contents of Istio's ConfigMaps.
@@ -160,6 +162,7 @@ func (x *mesh) update(change func()) {
 	change()
 }
 
+// pod records whether a pod runs a CA or has a sidecar. The caller holds mu.
 func (x *mesh) pod(o runtime.Object, exists bool) {
 	p, ok := o.(*corev1.Pod)
 	if !ok {
@@ -188,6 +191,7 @@ func (x *mesh) replace(ns string, all []runtime.Object) {
 	}
 }
 
+// firstOf returns the lowest of the pods' names, or "".
 func firstOf(pods map[objectKey]bool) (first string) {
 	for at := range pods {
 		if name := at.String(); first == "" || name < first {
@@ -251,8 +255,8 @@ func (x *mesh) crls(namespace string) string {
 	return ""
 }
 
-// inherits reports whether a ConfigMap that istiod wrote may be taken over. Roots may only if none would be removed:
-// a mesh under another CA would lose its trust in istiod.
+// inherits reports whether a ConfigMap that istiod wrote may be taken over. The roots may be only if no unexpired one
+// would be removed: a mesh under another CA would lose its trust in istiod.
 func (x *mesh) inherits(name string, data map[string]string, want Contents) bool {
 	if !x.manages(name) {
 		return false

@@ -32,6 +32,7 @@ type istiod struct {
 	crls    *CRLSource
 }
 
+// openIstio registers istiod as a consumer, and returns the Writer's config for Istio.
 func (p *Settings) openIstio(e Env, crls *CRLSource) *Istio {
 	limits.DeclareCapacity(e.Metrics, "istio_crl_bytes",
 		func() (used, limit int64) { return crls.size.Load(), maxCRLText })
@@ -56,6 +57,7 @@ func (d *istiod) issuer() (*x509.Certificate, time.Time, error) {
 	return i.Certificate(), i.NotAfter(), nil
 }
 
+// issue signs istiod's certificate, and records it in the ledger so that rotations wait for it.
 func (d *istiod) issue(ctx context.Context, key crypto.PublicKey) ([]*x509.Certificate, error) {
 	issuer, err := d.env.Authority.Issuer()
 	if err != nil {
@@ -88,6 +90,7 @@ func (d *istiod) issue(ctx context.Context, key crypto.PublicKey) ([]*x509.Certi
 	return append([]*x509.Certificate{leaf}, issuer.Chain()...), nil
 }
 
+// report passes Istio's progress to the ledger, as an agent's report would. p is nil when this replica stops leading.
 func (d *istiod) report(p *IstioProgress) {
 	if p == nil {
 		d.stream.Close()

@@ -31,8 +31,9 @@ func (p *Settings) SetCA(doc func() *document.Document, admins *clusters.Config)
 	}
 }
 
-// wrote reports whether this CA wrote an object under the default manager of another trust domain. The name is no
-// proof: another CA may have a trust domain that this one has left, and a restore may have lost one.
+// wrote reports whether this CA wrote an object under the default manager of another trust domain. The manager's name
+// is no proof: another CA may have a trust domain that this one has left, and a restore may have lost a former trust
+// domain. So the object's pin decides or, without one, the name together with the object's roots.
 func wrote(doc *document.Document, td trust.Domain, manager string, data map[string]string) bool {
 	state := doc.Of(td)
 	if pin := data[endorsement.PinFile("roots.pem")]; pin != "" && state.BundleKey != nil {
@@ -47,7 +48,8 @@ func wrote(doc *document.Document, td trust.Domain, manager string, data map[str
 	isOwn := func(root *x509.Certificate) bool {
 		id := pki.ID(root)
 		added := slices.ContainsFunc(state.Past, func(r document.PastRotation) bool { return r.ToRoot == id })
-		// Past is short, but only a migration puts the root of one trust domain under the manager of another.
+		// Past keeps only the latest rotations. But only a migration puts the root of one trust domain under the
+		// manager of another.
 		migrated := slices.ContainsFunc(others, func(d trust.Domain) bool {
 			return len(root.URIs) == 1 && root.URIs[0].String() == d.URI()
 		})

@@ -18,7 +18,8 @@ type ownership struct {
 // unclaimed reports whether the object has yet to be taken over from a former manager.
 func (o ownership) unclaimed() bool { return slices.Contains(o.former, o.other) }
 
-// owners returns the ownership of the fields at paths, whose parts are separated by NUL.
+// owners returns the ownership of the fields at paths, whose parts are separated by NUL, as in "f:data\x00f:roots.pem".
+// data is the object's content, by which isFormer recognizes it.
 func (p *Writer) owners(all []metav1.ManagedFieldsEntry, data map[string]string, paths ...string) (o ownership) {
 	for _, e := range all {
 		applied := e.Operation == metav1.ManagedFieldsOperationApply
@@ -46,6 +47,7 @@ func manages(all []metav1.ManagedFieldsEntry, manager, path string) bool {
 	})
 }
 
+// hasField reports whether an entry of managedFields lists the field at a path.
 func hasField(e metav1.ManagedFieldsEntry, path string) bool {
 	var tree map[string]any
 	if e.FieldsV1 == nil || json.Unmarshal(e.FieldsV1.GetRawBytes(), &tree) != nil {

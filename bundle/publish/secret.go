@@ -42,8 +42,8 @@ type secret struct {
 
 	mu     sync.Mutex // guards the rest
 	found  *corev1.Secret
-	events int                  // from the watch
-	held   map[string]time.Time // as IstioProgress.Issuers
+	events int                  // counts the watch's updates, so that write notices one during its call
+	held   map[string]time.Time // until when istiod may present a certificate of each issuer
 	issuer string               // of the certificate in found
 	err    error
 }
@@ -74,6 +74,8 @@ func certificates(text string) []*x509.Certificate {
 	return all
 }
 
+// set records the Secret from the watch, or its deletion if o is nil. istiod may present the previous issuer's
+// certificate until the new one has propagated.
 func (s *secret) set(o runtime.Object) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,6 +139,8 @@ func (s *secret) run(ctx context.Context) {
 	})
 }
 
+// reconcile writes a new certificate if the Secret needs one, no other manager owns the Secret, and proxies would trust
+// the certificate. A certificate that could not be written is kept for the next attempt.
 func (s *secret) reconcile(ctx context.Context) error {
 	if err := errors.Join(s.watch.Err(), s.maps.watchErr()); err != nil {
 		return err
@@ -154,19 +158,19 @@ func (s *secret) reconcile(ctx context.Context) error {
 		return err
 	}
 	current := func(data map[string][]byte) bool { return s.current(data, want.Roots, issuer, expiry) }
-	var is ownership
+	var owners ownership
 	if found != nil {
-		is = s.p.owners(found.ManagedFields, map[string]string{secretRootsKey: string(found.Data[secretRootsKey])},
+		owners = s.p.owners(found.ManagedFields, map[string]string{secretRootsKey: string(found.Data[secretRootsKey])},
 			"f:data\x00f:"+corev1.TLSCertKey, "f:data\x00f:"+corev1.TLSPrivateKeyKey, "f:data\x00f:"+secretRootsKey)
-		if current(found.Data) && !is.unclaimed() {
+		if current(found.Data) && !owners.unclaimed() {
 			return nil
 		}
 	}
-	if is.other != "" && !is.ours && !s.p.config.Force {
-		return fmt.Errorf("%s manages it; stop that and delete the Secret, or set publishing.force", is.other)
+	if owners.other != "" && !owners.ours && !s.p.config.Force {
+		return fmt.Errorf("%s manages it; stop that and delete the Secret, or set publishing.force", owners.other)
 	}
-	if is.other != "" && time.Now().Before(s.contest.until) {
-		return fmt.Errorf("%s keeps overwriting it", is.other)
+	if owners.other != "" && time.Now().Before(s.contest.until) {
+		return fmt.Errorf("%s keeps overwriting it", owners.other)
 	}
 	if !current(s.pending) {
 		s.pending, err = s.issue(ctx, want.Roots)
@@ -177,7 +181,7 @@ func (s *secret) reconcile(ctx context.Context) error {
 	if err := s.trusted(s.pending); err != nil {
 		return err
 	}
-	force, err := s.contest.force(s.at.name, is, s.p.config.Force, time.Now())
+	force, err := s.contest.force(s.at.name, owners, s.p.config.Force, time.Now())
 	if err != nil {
 		return err
 	}

@@ -24,11 +24,11 @@ import (
 
 const trustBundles = "clustertrustbundles"
 
-// bundles publishes the two ClusterTrustBundles.
+// bundles publishes the two ClusterTrustBundles. In this file, a version is Live or Canary.
 type bundles struct {
 	p      *Writer
 	client rest.Interface
-	served schema.GroupVersion
+	served schema.GroupVersion // the API version that the cluster has
 
 	mu       sync.Mutex        // guards the rest
 	found    map[string]*found // by version
@@ -39,7 +39,7 @@ type bundles struct {
 	wake     chan struct{}
 }
 
-// found is a ClusterTrustBundle that is there.
+// found is a ClusterTrustBundle as the watch has reported it.
 type found struct {
 	TrustBundleState
 	label, signer string
@@ -151,6 +151,7 @@ func (b *bundles) watch(version string) *kube.Watch {
 	return w
 }
 
+// read converts a ClusterTrustBundle of either API version.
 func (b *bundles) read(o runtime.Object) *found {
 	var m *metav1.ObjectMeta
 	f := new(found)
@@ -178,7 +179,8 @@ func (b *bundles) read(o runtime.Object) *found {
 	return f
 }
 
-// step writes what is to be written now.
+// step makes the writes that NextStep finds due. It also rewrites a bundle that lacks its label, or that a former
+// manager still owns.
 func (b *bundles) step(ctx context.Context) error {
 	want := b.p.want.Load()
 	if want == nil {
@@ -205,7 +207,7 @@ func (b *bundles) step(ctx context.Context) error {
 			map[string]string{SinceAnnotation: next.Since.Format(time.RFC3339)}))
 	}
 	switch {
-	case next.Live, live.edited && live.Roots != want.Roots: // the old roots are unused: skip the canary
+	case next.Live, live.edited && live.Roots != want.Roots: // edited roots do not wait for the canary
 		errs = append(errs, b.write(ctx, Live, want.Roots, live, nil))
 	case live.label != Live && live.Roots != "", live.unclaimed():
 		errs = append(errs, b.write(ctx, Live, live.Roots, live, nil))
@@ -213,7 +215,7 @@ func (b *bundles) step(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// get returns what is found. Caller holds mu.
+// get returns a bundle, or the zero value if it does not exist. Caller holds mu.
 func (b *bundles) get(version string) found {
 	if f := b.found[version]; f != nil {
 		return *f
@@ -221,14 +223,15 @@ func (b *bundles) get(version string) found {
 	return found{}
 }
 
-func (b *bundles) write(ctx context.Context, version, roots string, is found, annotations map[string]string) error {
+// write applies roots to one bundle, unless that is left to another manager. have is the bundle's present state.
+func (b *bundles) write(ctx context.Context, version, roots string, have found, annotations map[string]string) error {
 	name := BundleName(b.p.config.Signer, version)
 	c := b.contests[version]
 	now := time.Now()
-	if now.Before(c.until) && is.other != "" {
+	if now.Before(c.until) && have.other != "" {
 		return fmt.Errorf("ClusterTrustBundle %s is left to %s until %s", name, c.held, c.until.UTC().Format(time.RFC3339))
 	}
-	force, err := c.force(name, is.ownership, b.p.config.Force, now)
+	force, err := c.force(name, have.ownership, b.p.config.Force, now)
 	if err != nil {
 		return fmt.Errorf("ClusterTrustBundle %s: %w", name, err)
 	}
@@ -242,8 +245,8 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 	if err := b.p.apply(ctx, b.client, trustBundles, b.p.config.Manager, o, force); err != nil {
 		return fmt.Errorf("writing ClusterTrustBundle %s: %w", name, b.hint(err))
 	}
-	if force && is.other != "" && !is.unclaimed() {
-		b.p.config.Logger.Warn("restored a modified ClusterTrustBundle", "name", name, "by", is.other)
+	if force && have.other != "" && !have.unclaimed() {
+		b.p.config.Logger.Warn("restored a modified ClusterTrustBundle", "name", name, "by", have.other)
 	}
 	b.p.config.Logger.Info("roots published", "cluster_trust_bundle", name)
 	b.mu.Lock()
@@ -252,7 +255,7 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 		return nil
 	}
 	f := &found{TrustBundleState: TrustBundleState{Roots: roots}, label: version}
-	f.ownership = ownership{ours: true, former: is.former}
+	f.ownership = ownership{ours: true, former: have.former}
 	f.Since, _ = time.Parse(time.RFC3339, annotations[SinceAnnotation])
 	b.found[version] = f
 	return nil

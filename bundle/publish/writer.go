@@ -54,10 +54,11 @@ type WriterConfig struct {
 	Manager string
 	// Force takes keys that another manager owned first.
 	Force bool
-	// Signer is the signer name of the ClusterTrustBundles; empty: there are none. Lead is how much earlier the canary gets a new set.
+	// Signer is the signer name of the ClusterTrustBundles; if it is empty, there are none. Lead is how much earlier
+	// the canary gets new roots.
 	Signer string
 	Lead   time.Duration
-	// ConfigMaps says what each has, by name; Namespaces selects where.
+	// ConfigMaps has the keys of each ConfigMap, by its name. Namespaces selects where they are written.
 	ConfigMaps map[string][]Key
 	Namespaces labels.Selector
 	// Only confines some ConfigMaps, by name, to one namespace each, which need not be selected. Optional.
@@ -80,13 +81,13 @@ type Key struct {
 	Of   func(Contents) string
 }
 
-// Writer publishes.
+// Writer keeps the roots current in one cluster, while this replica is the leader.
 type Writer struct {
 	config  WriterConfig
 	core    rest.Interface
 	scheme  *runtime.Scheme
-	want    atomic.Pointer[Contents]
-	failing task.Failure // of the bundle
+	want    atomic.Pointer[Contents] // what to publish; nil until the roots are loaded
+	failing task.Failure             // why the roots cannot be loaded
 	writes  *prometheus.CounterVec
 
 	// isFormer reports whether another field manager is a former name of this publisher, given the contents of the
@@ -95,7 +96,7 @@ type Writer struct {
 	essential map[objectKey]bool
 
 	mu    sync.Mutex // guards the rest
-	trust *bundles   // nil unless this replica is the leader, like the next field
+	trust *bundles   // trust and maps are nil unless this replica is the leader
 	maps  *configMaps
 	began time.Time // when this replica became the leader
 }
@@ -230,7 +231,7 @@ func (p *Writer) Unpublished() []string {
 	if want == nil || (b == nil && m == nil) {
 		return []string{"roots are not published in Kubernetes yet"}
 	}
-	if now, err := p.config.Authority.Bundle(); err != nil || now.Generation() != want.Generation {
+	if current, err := p.config.Authority.Bundle(); err != nil || current.Generation() != want.Generation {
 		return []string{"the newest roots are not published in Kubernetes yet"}
 	}
 	var out []string

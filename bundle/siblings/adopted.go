@@ -60,7 +60,8 @@ func CRLsIn(paths []string) (all [][]byte) {
 	return all
 }
 
-// loadAdopted is source.load for the adopted file. It returns nil if the file is missing or blank.
+// loadAdopted reads the adopted file. It returns last if nothing has changed, and nil if the file is missing or blank.
+// It refuses a CRL whose number is lower than in last.
 func loadAdopted(file string, last *Lists) (*Lists, error) {
 	data, err := infile.Read(file, pki.MaxCRLFileSize)
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && pki.IsBlank(data)) {
@@ -105,7 +106,8 @@ func newestOfEach(crls []*x509.RevocationList) (out []*x509.RevocationList) {
 	return out
 }
 
-// adoption is what becomes of the adopted file.
+// adoption is the result of checking the adopted file. A harm is a reason why turning on the proxies' CRLs could lock
+// out healthy peers.
 type adoption struct {
 	without    *Lists   // Selection.All without the file; nil if the file adds nothing
 	revoking   bool     // a CRL of another CA has an entry
@@ -158,7 +160,8 @@ func (s *Selection) FileProblems() []string {
 // ForClusters returns All without the adopted file, because a cluster cannot tell whether its CRLs would do harm.
 func (s *Selection) ForClusters() *Lists { return cmp.Or(s.adoption.without, &s.All) }
 
-// adopt returns all with the usable CRLs of the adopted file, and records the rest in out.
+// adopt returns all with the usable CRLs of the adopted file added. It records in out.adoption why any other is not
+// used, and which CAs are left without a CRL. It returns all unchanged if agents would refuse the combined lists.
 func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now time.Time) Lists {
 	a := &out.adoption
 	st := s.adopted.state.Load()
@@ -183,6 +186,7 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 	}
 	next := Lists{CRLs: slices.Clone(all.CRLs), Issuers: slices.Clone(all.Issuers)}
 	gone := func(c *x509.Certificate) bool { return now.After(c.NotAfter) || revoked(c) }
+	// named has the file's own certificates, which come first in certs, without the expired and revoked ones.
 	named := slices.DeleteFunc(slices.Clone(certs[:len(st.good.Issuers)]), gone)
 	for _, c := range named {
 		next.Issuers = appendNew(next.Issuers, c.Raw)
@@ -195,8 +199,9 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 				a.compare(crl, other)
 				continue
 			}
-			// Without the CRL of a revoked CA, an Envoy that checks only leaves refuses its workloads too. That of
-			// a lost sibling may be newer than the file's.
+			// The CRL of a revoked or expired CA is left out, so that an Envoy that checks only leaves refuses that
+			// CA's workloads. The CRL of a lost sibling is left out too, because that sibling's own may have been
+			// newer.
 			if gone(certs[i]) || slices.ContainsFunc(ofSiblings, signed) {
 				continue
 			}
@@ -234,7 +239,8 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 	return next
 }
 
-// servedCRL is crlOf for the CRLs that are served without the file.
+// servedCRL returns a CA's CRL among those that are served without the file, or nil. The issuer of a CA that is about
+// to be created counts as having an empty one.
 func (s *Set) servedCRL(c *x509.Certificate, served []*x509.RevocationList) *x509.RevocationList {
 	if c.Equal(s.unsigned) {
 		return new(x509.RevocationList)
@@ -254,7 +260,8 @@ func (a *adoption) addUnreached(revoked []*x509.Certificate, t Topology) {
 	}
 }
 
-// unusedRoots returns the roots that have signed none of the known CAs. Such a root stands for others.
+// unusedRoots returns the roots that have signed none of the known CAs. Such a root has probably signed CAs that are
+// unknown.
 func unusedRoots(b *trust.Bundle, known []*x509.Certificate) []*x509.Certificate {
 	return collect.Filter(b.All(), func(root *x509.Certificate) bool { return !certifies(root, known) })
 }

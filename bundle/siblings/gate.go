@@ -19,7 +19,7 @@ import (
 // A sibling can abort or roll back its rotation, so unlike a status record its report is evidence only while the
 // sibling answers. A silent sibling counts until its last known issuer expires, or until it is removed from the config.
 
-// other is a sibling that may have consumers.
+// other is a snapshot of a sibling that may have consumers: its CRLs and its last report.
 type other struct {
 	*source
 	known *state
@@ -28,11 +28,11 @@ type other struct {
 	flaw  string  // why it sends no report; empty if it does, or is silent
 }
 
-// others returns the siblings that count.
+// others returns the siblings that rotations must wait for.
 func (s *Set) others(own *document.DomainState, now time.Time) (all []other) {
 	for _, src := range s.sources {
 		switch o := src.other(); {
-		case o.itself():
+		case o.itself(): // this CA's own entry in a shared list
 		case !o.fresh && o.known.expired(now): // its issuers have expired
 		case src.Server == "" && o.known.onlyAbove(own): // its files stand for no other issuer
 		default:
@@ -88,7 +88,8 @@ func (o other) silence() string {
 	return line + ". If it is gone for good, remove it from `siblings`"
 }
 
-// ask returns the lines that a report gives, or why there is none. Each names the sibling.
+// ask applies a question to the sibling's report, and returns the lines that say what to wait for. Without a current
+// report, it returns why there is none. Each line names the sibling.
 func (o other) ask(question func(*Report) []string) (lines []string) {
 	switch {
 	case o.flaw != "":
@@ -113,7 +114,9 @@ func accepts(own *document.DomainState, root string, issuer *document.Authority)
 	}
 }
 
-// Gate implements phases.Evidence.Siblings.
+// Gate returns the siblings' gate for the current phase of a rotation. In distribute, their consumers must accept the
+// new root and issuer. In reissue, they must have left the old roots. responding is set if a sibling that is awaited
+// answers, and already has the new root.
 func (s *Set) Gate(own *document.DomainState, now time.Time) (g phases.Gate, responding bool) {
 	r := own.Rotation
 	next := own.Successor()
@@ -134,7 +137,7 @@ func (s *Set) Gate(own *document.DomainState, now time.Time) (g phases.Gate, res
 		return g, false
 	}
 	for _, o := range s.others(own, now) {
-		if o.flaw != "" && r.Kind == document.KindIssuer { // as in CheckIssuer
+		if o.flaw != "" && r.Kind == document.KindIssuer { // issuers are renewed unattended, as in CheckIssuer
 			continue
 		}
 		lines := o.ask(question)

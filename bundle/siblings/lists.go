@@ -55,6 +55,7 @@ func appendNew(all [][]byte, ders ...[]byte) [][]byte {
 	return all
 }
 
+// readFiles reads the CRLs and certificates in some files, without duplicates. It fails if they hold no CRL.
 func readFiles(paths ...string) (*Lists, error) {
 	l := new(Lists)
 	for _, path := range paths {
@@ -143,6 +144,7 @@ func (l *Lists) current(b *trust.Bundle, skipUntrusted bool, now time.Time) ([]*
 	if err := errors.Join(crlErr, issuerErr); err != nil {
 		return nil, err
 	}
+	// A CRL that lasts as long as its issuer needs no margin, because the issuer's leaves expire with it.
 	live := false
 	for _, crl := range crls {
 		expiresWithIssuer := slices.ContainsFunc(issuers, func(c *x509.Certificate) bool {

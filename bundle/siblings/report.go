@@ -37,7 +37,8 @@ func (r Report) encode() []byte {
 	return data
 }
 
-// redacted returns the report without the names of pods, machines and replicas. It passes and holds the same gates.
+// redacted returns the report without the names of pods, machines and replicas. It has the same effect on a sibling's
+// gates.
 func (r Report) redacted() Report {
 	out := Report{Pin: r.Pin, Idle: r.Idle, Partial: r.Partial, Shared: r.Shared, CRLs: map[string][]string{}}
 	out.Roots = r.Roots
@@ -57,7 +58,8 @@ func (r Report) redacted() Report {
 	return out
 }
 
-// Complete adds to a report what only siblings need.
+// Complete turns the report on a rotation into a Report for siblings. For each sibling's issuer, it lists the live
+// replicas whose status records lack that issuer's CRL.
 func (s *Selection) Complete(r document.Report, live []document.LogState, records []statusrecord.Record) Report {
 	out := Report{Report: r.Bounded(), Shared: s.Roots, CRLs: map[string][]string{}}
 	out.Partial = slices.ContainsFunc(s.Lost, func(l Lost) bool { return !l.Expired })
@@ -104,7 +106,7 @@ type heard struct {
 	stale  bool    // a later attempt has failed
 }
 
-// hear records the outcome of a call.
+// hear records the report from a call, cut to its limits. After a failed call, the previous report is kept as stale.
 func (s *source) hear(data []byte, failed error) {
 	next := new(heard)
 	switch last := s.heard.Load(); {

@@ -19,7 +19,7 @@ type Topology struct {
 	Downstream   []string // SPIFFE IDs of the servers with an unexpired issuer signed by this CA
 	SPIRE        bool     // the bundle of a SPIRE deployment is followed
 	Hierarchy    bool     // this CA follows a parent or is followed, so its own CRLs include those of the other clusters
-	Orphaned     bool     // see revocation.Lists
+	Orphaned     bool     // a revoked certificate of a lost issuer is valid; only proxies with CRLs reject it
 	Follows      bool     // this CA follows a parent, which answers for the whole fleet
 	Held         bool     // every entry of this CA's own CRLs is of a held revocation; see document.Revocation.Held
 }
@@ -53,7 +53,7 @@ type Selection struct {
 // leaves while anything is revoked. Withdrawing those would lift every revocation.
 type Lost struct {
 	Name, Why string
-	Expired   bool // so have all of its known issuers, and with them its leaves
+	Expired   bool // all of its known issuers have expired, and with them its leaves
 }
 
 // Revoked reports whether a sibling has revoked a certificate.
@@ -66,10 +66,10 @@ func (s *Selection) Holds() bool {
 	return s.Undeclared && len(s.CRLs) == 0 && len(s.All.CRLs) > 0 && len(s.Disabled)+len(s.Missing) == 0
 }
 
-// Select returns what proxies get. Where no other CA can exist, that is own. Otherwise it is own with the CRLs of all
-// siblings, but only if every CA can have CRLs and something is revoked: empty CRLs give no protection, and would make
-// Envoy refuse the workloads of a CA that was not declared. For that reason, held revocations do not count while the
-// selection is Undeclared.
+// Select returns the CRLs that proxies get. own has this CA's CRLs. Where no other CA can exist, the result is own.
+// Otherwise it is own with the CRLs of all siblings, but only if every CA can have CRLs and something is revoked: empty
+// CRLs give no protection, and would make Envoy refuse the workloads of a CA that was not declared. For that reason,
+// held revocations do not count while the selection is Undeclared.
 func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Selection {
 	if len(s.sources) == 0 && !t.ExternalRoot && !t.Hierarchy && len(t.Downstream) == 0 && !t.SPIRE {
 		return &Selection{Lists: own, All: own}
@@ -138,6 +138,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 		out.Undeclared = out.Undeclared || (mayShare && out.FileGap() != "")
 	}
 	out.All = all
+	// Proxies get the CRLs only if every CA has some, and something is revoked that is not held back.
 	if complete && out.Revoking && (!out.Undeclared || !t.Held) {
 		out.Lists = all
 	} else {
@@ -176,7 +177,7 @@ func (s *Set) addFormer(
 	return crls
 }
 
-// add records the state of a sibling and returns its usable CRLs.
+// add returns a sibling's usable CRLs. A sibling with a problem is listed in Disabled, Stale, Missing or Lost.
 func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) []*x509.RevocationList {
 	if src.NoCRL {
 		s.Disabled = append(s.Disabled, fmt.Sprintf("sibling %s is declared with noCRL", src.Name))
@@ -203,6 +204,8 @@ func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) 
 			why = err.Error() + "; " + why
 		}
 	}
+	// Missing turns off the proxies' CRLs, so it is only for a sibling that is known to have none. A server that merely
+	// does not answer is lost.
 	if st.good == nil && (src.Server == "" || errors.Is(st.err, errNoCRLs)) {
 		s.Missing = append(s.Missing, fmt.Sprintf("sibling %s has no usable CRLs: %s", src.Name, why))
 		return nil

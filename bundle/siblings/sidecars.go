@@ -51,7 +51,7 @@ func (s *Set) AddSidecars(out *Selection, own *document.DomainState, b *trust.Bu
 	if len(s.sources) > 0 {
 		have = collect.Map(out.All.signers(), pki.ID)
 	}
-	supplied := false
+	supplied := false // a sibling's files only supply the CRLs above this CA
 	for _, src := range s.sources {
 		o := src.other()
 		switch {
@@ -81,6 +81,7 @@ func (s *Set) AddSidecars(out *Selection, own *document.DomainState, b *trust.Bu
 }
 
 // gap returns why sidecars with the known CRLs might reject workloads of a sibling or of a CA that it knows, or "".
+// have lists the IDs of the issuers whose CRLs this CA has.
 func (o other) gap(own *document.DomainState, lost []Lost, have []string, now time.Time) string {
 	unknown := func(issuers []string) bool {
 		return !slices.ContainsFunc(issuers, func(id string) bool { return slices.Contains(have, id) })

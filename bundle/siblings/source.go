@@ -34,7 +34,7 @@ import (
 const (
 	pollInterval = time.Second
 	fetchTimeout = 10 * time.Second
-	maxFormer    = 8 // see state.former
+	maxFormer    = 8 // the limit of state.former
 	// Lead is how long a new issuer waits for a sibling that sends no report to fetch and distribute its CRL.
 	Lead = 3 * pollInterval
 )
@@ -63,7 +63,7 @@ type Set struct {
 	sources  []*source
 	adopted  *source           // nil without one; see Adopt
 	unsigned *x509.Certificate // the issuer of a new CA, whose first CRL will be empty; see CheckAdoption
-	declared atomic.Bool
+	declared atomic.Bool       // the config lists all other CAs under the roots
 	revision atomic.Uint64
 }
 
@@ -85,13 +85,13 @@ type source struct {
 	digest []byte          // of the last good response
 }
 
-// state is immutable.
+// state is what is known of one sibling's CRLs. It is immutable.
 type state struct {
-	good    *Lists              // nil if there are none
+	good    *Lists              // the last verified CRLs; nil if there are none
 	signers []*x509.Certificate // of good
 	err     error               // of the last attempt
-	since   time.Time
-	former  []*Lists // earlier good ones that had entries when an issuer left them, newest first
+	since   time.Time           // when attempts began to fail
+	former  []*Lists            // earlier values of good that had entries and an issuer since dropped, newest first
 }
 
 func newState(good *Lists) *state {
@@ -192,13 +192,15 @@ func (s *Set) AwaitFirst(ctx context.Context) {
 	}
 }
 
-// cache names the file by the source too, so that a sibling whose config changes starts afresh.
+// cache returns the path of the file with the last good CRLs. The name depends on the sibling's whole config, so that a
+// sibling whose config changes starts afresh.
 func (s *source) cache() string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", s.Name, s.Server, s.Files))
 	return filepath.Join(s.env.Dir, fmt.Sprintf("sibling-%x.pem", sum[:8]))
 }
 
-// poll reports whether the state changed.
+// poll loads the sibling's CRLs once, caches them, and reports whether the state changed. After a failure the last good
+// CRLs stay, unless the sibling has answered that it has none.
 func (s *source) poll(ctx context.Context) bool {
 	last := s.state.Load()
 	good, err := s.load(ctx, last.good)
@@ -263,6 +265,8 @@ func (s *source) load(ctx context.Context, last *Lists) (next *Lists, err error)
 	return next, nil
 }
 
+// check verifies new CRLs against this CA's roots, and that their numbers are not lower than those in last, which may
+// be nil.
 func (s *source) check(next, last *Lists) error {
 	b, err := s.env.CA.Bundle()
 	if err != nil {
@@ -275,7 +279,7 @@ func (s *source) check(next, last *Lists) error {
 	}
 	before, err := last.verify(b, true, now)
 	if err != nil {
-		return nil // of roots that are gone
+		return nil // last is under roots that are gone
 	}
 	after, err := next.verify(b, remote, now)
 	if err != nil {
@@ -321,6 +325,7 @@ func (s *source) connect() (err error) {
 	return err
 }
 
+// fetch asks the sibling's server for its CRLs and its report. It returns last if the digest shows no change.
 func (s *source) fetch(ctx context.Context, last *Lists) (_ *Lists, digest []byte, err error) {
 	if err := s.connect(); err != nil {
 		return nil, nil, err

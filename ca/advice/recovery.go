@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file leads from a tainted key to the end of its replacement.
+// This file advises an admin from a tainted key to the end of its replacement. A recovery from a theft has three steps:
+// replace the server's own keys and logs, start a rotation away from the stolen root, and let that finish.
 
 const (
 	// peerFetches is the number of refresh periods after which a peer counts as having fetched, as in a rotation.
@@ -29,7 +30,8 @@ func (c CA) replacing() *document.Rotation {
 	return r
 }
 
-// afterRecovery reports whether a rotation began after the last recovery, if there was one.
+// afterRecovery reports whether a rotation began after the last recovery, if there was one. A rotation that the
+// recovery itself has paused began before it.
 func (c CA) afterRecovery(r *document.Rotation) bool {
 	at := c.State.Recovered
 	pausedByIt := at != nil && r.Paused != nil && r.Paused.Equal(at.Time)
@@ -100,6 +102,7 @@ func (c CA) pinStep() string {
 		"only the chart's agents get it by themselves.", c.State.BundleKey.Pin())
 }
 
+// tokenStep reminds the admin of a cluster that joins its parent by token to install the new token.
 func (c CA) tokenStep() string {
 	if c.State.Parent == nil || c.ByAccount {
 		return ""

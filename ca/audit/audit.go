@@ -20,10 +20,10 @@ import (
 type Log struct {
 	path   string
 	mirror func([]Record) error // nil for none; set before the first record
-	copy   io.Writer            // likewise
+	copy   io.Writer            // gets each line too; nil for none; set before the first record
 
-	keeps  bool        // see KeepHistory
-	behind atomic.Bool // its files lack something
+	keeps  bool        // the .admin and .starts files are kept; see KeepHistory
+	behind atomic.Bool // a write to one of those two files has failed
 
 	serials *serials.Sequence // see UseSerialKey; nil for random ones
 
@@ -46,7 +46,7 @@ type batch struct {
 	*buffers               // nil while the batch is empty, and after its commit
 	certs    int           // bytes of the certificates in copies
 	urgent   chan struct{} // closed once a caller waits for the commit
-	waiters  int           // urgent is closed by the first
+	waiters  int           // callers that wait for the commit
 	done     chan struct{} // closed after the commit
 	err      error         // set before done is closed
 }
@@ -131,6 +131,8 @@ func (l *Log) AppendAsync(r Record) error {
 	return err
 }
 
+// add puts records into the pending batch, starts flush if it is not running, and returns the batch. urgent is set if
+// the caller will wait for the commit.
 func (l *Log) add(records []Record, urgent bool) (*batch, error) {
 	for i := range records {
 		r := &records[i]
@@ -257,7 +259,7 @@ func (l *Log) commit(b *batch) error {
 	return err
 }
 
-// write does the work of commit.
+// write appends lines to the file and syncs it. After a failure, the next call opens the file again.
 func (l *Log) write(lines []byte) error {
 	l.io.Lock()
 	defer l.io.Unlock()

@@ -1,8 +1,8 @@
 // Package audit writes the audit log: a file of JSON lines, each durable before the action that it announces.
 //
 // Append returns once its line is synced to disk. Concurrent callers share a sync (group commit), and syncs are at
-// least a millisecond apart, so a lone caller does not wait and the cost under load is shared. Note queues a line for
-// the next commit without waiting, for events that have already happened.
+// least a millisecond apart, so a lone caller does not wait and the cost under load is shared. AppendAsync queues a
+// line for the next commit without waiting, for events that have already happened.
 //
 // If a write or sync fails, every waiting Append fails, and the next call reopens the file. A Record never contains
 // tokens or keys, and its fields are shortened to fixed limits.

@@ -33,8 +33,9 @@ func (l *Log) KeepHistory() {
 	}
 }
 
-// keep updates both files for lines that are about to be written. They come first, so that a crash cannot leave an
-// admin record without its copy. A failure stops no action: the log itself has the record. Caller holds io.
+// keep updates both files for lines that are about to be written. The two files are written before the log, so that a
+// crash cannot leave an admin record without its copy. A failure stops no action: the log itself has the record. Caller
+// holds io.
 func (l *Log) keep(lines []byte) {
 	info, err := l.file.Stat()
 	if err == nil && info.Size() == 0 {

@@ -49,7 +49,7 @@ func (l *Log) MaintainAt(size int64, retention time.Duration, now time.Time) err
 		stamp, ours := strings.CutPrefix(f.Name(), filepath.Base(l.path)+".")
 		stamp, compressed := strings.CutSuffix(stamp, ".zst")
 		switch rotated, err := time.Parse(segmentTime, stamp); {
-		case !ours || err != nil:
+		case !ours || err != nil: // not a segment of this log
 		case !compressed:
 			errs = append(errs, l.compress(filepath.Join(dir, f.Name())))
 		case retention > 0 && now.Sub(rotated) > retention:
@@ -123,7 +123,8 @@ func (l *Log) rotate(segment string) error {
 	return l.open()
 }
 
-// compress removes the segment last. After a crash it starts over.
+// compress replaces a rotated file with its compressed form, and copies its admin records. It removes the original
+// last, so that after a crash it starts over.
 func (l *Log) compress(segment string) error {
 	if err := writeCompressed(segment, segment+".zst"); err != nil {
 		durable.RemoveFile(segment + ".zst")

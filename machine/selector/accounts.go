@@ -12,7 +12,8 @@ import (
 // from another source, such as LDAP.
 const accountLifetime = time.Minute
 
-// The lookups of the machine's accounts. Each would otherwise read its file once for each registration in each call.
+// The cached lookups of the machine's accounts. Without a cache, each would read its file once for each registration in
+// each call.
 var (
 	uidByName = accountCache{file: "/etc/passwd", lookup: accountLookup[user.UnknownUserError](
 		user.Lookup, func(u *user.User) string { return u.Uid })}
@@ -46,10 +47,10 @@ type accountCache struct {
 	file   string
 	lookup func(key string) (string, error)
 
-	mu      sync.Mutex // guards the rest
-	version fileVersion
-	since   time.Time
-	answers *sync.Map // by key
+	mu      sync.Mutex  // guards the rest
+	version fileVersion // of the file when the cache was last emptied
+	since   time.Time   // when the cache was last emptied
+	answers *sync.Map   // by key
 }
 
 // get returns the lookup's answer. It does not remember an error.
@@ -65,7 +66,8 @@ func (c *accountCache) get(key string) (string, error) {
 	return answer, err
 }
 
-// current returns the answers that are valid for the file as it is now.
+// current returns the answers that are valid for the file as it is now. If a later change of the file could go
+// unnoticed, it returns an empty map that is not kept.
 func (c *accountCache) current() *sync.Map {
 	info, err := os.Stat(c.file)
 	if err != nil {

@@ -14,6 +14,7 @@ type binary struct {
 	info fs.FileInfo
 }
 
+// readBinary returns the binary of the process whose directory in /proc is dir.
 func readBinary(dir string) (binary, error) {
 	name, err := os.Readlink(dir + "/exe")
 	if err != nil {
@@ -48,6 +49,7 @@ func (b binary) isAt(path string) (bool, error) {
 	return os.SameFile(info, b.info), nil
 }
 
+// unreadable wraps an error from reading a binary. For a permission error, it names the capabilities that are needed.
 func unreadable(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		err = fmt.Errorf("%w; the agent needs CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH", err)

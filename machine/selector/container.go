@@ -17,18 +17,21 @@ import (
 const engineTimeout = 5 * time.Second
 
 var (
-	// containerCgroup matches the cgroup of a container under Docker and Podman, with either cgroup driver.
+	// containerCgroup matches the cgroup of a container under Docker and Podman, with either cgroup driver, such as
+	// docker-ID.scope or just ID. It captures the ID.
 	containerCgroup = text.NewPattern(`^(?:docker-|libpod-|libpod-payload-)?([0-9a-f]{64})(?:\.scope)?$`)
-	userManager     = text.NewPattern(`^user@([0-9]+)\.service$`)
-	imageReference  = text.NewPattern(`^[A-Za-z0-9][\w.:/-]*(@sha256:[0-9a-f]{64})?$`)
-	containerName   = text.NewPattern(`^[A-Za-z0-9][\w.-]*$`)
+	// userManager matches the cgroup of a user's service manager, such as user@1000.service, and captures the UID.
+	userManager = text.NewPattern(`^user@([0-9]+)\.service$`)
+	// imageReference matches an image, such as docker.io/library/nginx:1.27, which may end with @sha256:HEX.
+	imageReference = text.NewPattern(`^[A-Za-z0-9][\w.:/-]*(@sha256:[0-9a-f]{64})?$`)
+	containerName  = text.NewPattern(`^[A-Za-z0-9][\w.-]*$`)
 )
 
 // placement is the container that a process's cgroup names. Users can name their own cgroups, so it proves nothing
 // until the owner's engine confirms it.
 type placement struct {
 	id     string // empty if the cgroup names no container
-	cgroup string // the container's, with its hierarchy
+	cgroup string // the container's cgroup, as "0:PATH" in cgroup v2 or "1:PATH" in v1
 	owner  string // UID of the user whose service manager has the cgroup; otherwise 0
 }
 
@@ -39,6 +42,7 @@ type container struct {
 	digests     func() ([]string, error) // the image's ID and its digests in registries
 }
 
+// readPlacement returns the placement of the process whose directory in /proc is dir.
 func readPlacement(dir string) (placement, error) {
 	cgroups, err := os.ReadFile(dir + "/cgroup")
 	if err != nil {
@@ -82,7 +86,7 @@ func (a *Attestor) findContainer(at placement, placementOfPID func(int) (placeme
 	for _, e := range enginesOf(a.ContainerSockets, at.owner) {
 		found, err := e.inspect(ctx, at.id)
 		switch {
-		case errors.Is(err, os.ErrNotExist): // not installed
+		case errors.Is(err, os.ErrNotExist): // the engine is not installed
 		case errors.Is(err, errNotFound):
 			answered = true
 		case err != nil:
@@ -152,6 +156,7 @@ func ownerOf(set Set) (string, error) {
 	return uidByName.get(set[i].Value)
 }
 
+// canonicalContainer validates the value of a container selector, and returns its canonical form.
 func canonicalContainer(kind, value string) (string, error) {
 	switch kind {
 	case ContainerOwner:
@@ -182,8 +187,9 @@ func canonicalContainer(kind, value string) (string, error) {
 	return value, nil
 }
 
-// matchesImage reports whether a container that was started by a reference matches a selector's. Swarm and update tools
-// add a digest to the tag, which counts only if the selector has one. The tag then does not, because engines ignore it.
+// matchesImage reports whether the reference by which a container was started matches a selector's image. Swarm and
+// update tools add a digest to the tag. If the selector has a digest, the digests are compared instead of the tags,
+// because engines then ignore the tag. Otherwise the container's digest is ignored.
 func matchesImage(selector, reference string) bool {
 	want := splitReference(selector)
 	got := splitReference(fullReference(reference))
@@ -205,6 +211,7 @@ func splitReference(full string) (p imageParts) {
 }
 
 // fullReference adds Docker's default registry and tag to an image, which Podman reports with them and Docker without.
+// For example, nginx becomes docker.io/library/nginx:latest.
 func fullReference(image string) string {
 	host, rest, ok := strings.Cut(image, "/")
 	if !ok || (!strings.ContainsAny(host, ".:") && host != "localhost") {

@@ -6,6 +6,7 @@ import (
 	"time"
 )
 
+// changeTime returns a file's ctime, and whether it is known.
 func changeTime(info fs.FileInfo) (time.Time, bool) {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {

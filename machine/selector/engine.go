@@ -37,6 +37,8 @@ type engine struct {
 	owner string // UID of the user that must serve the socket
 }
 
+// enginesOf returns the engines that may run a user's containers. For root, they are the sockets without
+// ownerPlaceholder. For any other UID, they are the sockets with it.
 func enginesOf(sockets []string, owner string) (all []engine) {
 	for _, path := range sockets {
 		if rootless := strings.Contains(path, ownerPlaceholder); rootless == (owner != "0") {
@@ -59,6 +61,7 @@ type inspection struct {
 	}
 }
 
+// inspect asks the engine about the container with exactly this ID. It returns errNotFound if there is none.
 func (e engine) inspect(ctx context.Context, id string) (found inspection, err error) {
 	if err = e.get(ctx, "/containers/"+id+"/json", &found); err == nil && found.ID != id {
 		err = errNotFound // engines also look containers up by name
@@ -66,6 +69,7 @@ func (e engine) inspect(ctx context.Context, id string) (found inspection, err e
 	return found, err
 }
 
+// describe converts an inspection. The image's digests take another request, which is made only when they are needed.
 func (e engine) describe(found inspection) *container {
 	digests := func() ([]string, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), engineTimeout)
@@ -88,6 +92,7 @@ func (e engine) describe(found inspection) *container {
 	}
 }
 
+// get requests a path of the API, and decodes the JSON response into answer. The status 404 yields errNotFound.
 func (e engine) get(ctx context.Context, path string, answer any) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://engine"+path, nil)
 	if err != nil {

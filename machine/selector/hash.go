@@ -16,7 +16,7 @@ import (
 const DefaultMaxBinarySize = 1 << 30
 
 const (
-	maxHashes = 1024
+	maxHashes = 1024 // a cache that has this many entries is emptied
 	// settleTime exceeds the resolution of file times. A file that changed more recently could change again and keep
 	// its change time, so nothing about it is cached.
 	settleTime = 2 * time.Second
@@ -76,7 +76,7 @@ func (c *hashCache) of(path string, limit int64) (string, error) {
 	return hash, err
 }
 
-// entry returns the function that yields a version's hash, which is read if the version is new.
+// entry returns the function that yields a version's hash. For a new version, that function calls read, once.
 func (c *hashCache) entry(version fileVersion, read func() (string, error)) func() (string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,14 +17,14 @@ type Mismatch struct {
 	Wanted string // the selector
 	Actual string // what the process has instead, such as "user:web" or "no unit"
 
-	matched  int // the selectors before it
-	distance int // from Wanted to Actual
+	matched  int // the number of selectors before it in the set
+	distance int // the edit distance from Wanted to Actual
 }
 
 // Mismatches explains why the process matches none of the sets, starting with the set that it misses most narrowly. It
 // reads only the properties that Matches reads, so it makes the agent hash no binary and query no container engine.
 func (p *Process) Mismatches(sets []Set) (all []Mismatch) {
-	accounts := map[string]string{} // by type; many sets would repeat the lookups
+	accounts := map[string]string{} // the process's user and groups by selector type, so that they are looked up once
 	for i, set := range sets {
 		at := slices.IndexFunc(set, func(s Selector) bool {
 			ok, err := p.matches(s, set)
@@ -121,6 +121,7 @@ func (p *Process) groupSelectors(kind string) string {
 	return strings.Join(all, " ")
 }
 
+// actualContainer does the work of actual for a container selector. It follows the order of matchesContainer.
 func (p *Process) actualContainer(s Selector, set Set) string {
 	at, _ := p.placement()
 	if at.id == "" {

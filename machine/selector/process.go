@@ -115,6 +115,7 @@ func (p *Process) Matches(set Set) (bool, error) {
 	return failure == nil && len(set) > 0, failure
 }
 
+// matches reports whether the process matches one selector. A container selector needs its set for the owner.
 func (p *Process) matches(s Selector, set Set) (bool, error) {
 	switch s.Type {
 	case UID:

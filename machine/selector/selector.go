@@ -46,9 +46,9 @@ var types = []string{
 }
 
 var (
-	accountName = text.NewPattern(`^[\pL\pN_.][\pL\pN_.@\\$ -]*$`)
+	accountName = text.NewPattern(`^[\pL\pN_.][\pL\pN_.@\\$ -]*$`) // such as www-data or DOMAIN\web
 	number      = text.NewPattern(`^[0-9]+$`)
-	serviceName = text.NewPattern(`^[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\@-]+)?\.service$`)
+	serviceName = text.NewPattern(`^[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\@-]+)?\.service$`) // web.service, web@1.service
 	digest      = text.NewPattern(`^[0-9a-f]{64}$`)
 )
 
@@ -79,6 +79,7 @@ func Parse(text string) (Selector, error) {
 	return Selector{kind, value}, nil
 }
 
+// canonical validates the value of a selector of some type, and returns its canonical form.
 func canonical(kind, value string) (string, error) {
 	switch kind {
 	case UID, GID:
@@ -111,7 +112,8 @@ func canonical(kind, value string) (string, error) {
 	return value, nil
 }
 
-// excludes reports whether no process matches both selectors, which differ.
+// excludes reports whether no process matches both selectors, which differ. A process can have several groups, image
+// digests and label keys, but only one value of each other type.
 func (s Selector) excludes(other Selector) bool {
 	if s.Type == ContainerLabel && other.Type == ContainerLabel {
 		key, _, _ := strings.Cut(s.Value, "=")

@@ -6,6 +6,7 @@ import (
 	"strings"
 )
 
+// readUnit returns the system service of the process whose directory in /proc is dir, or "".
 func readUnit(dir string) (string, error) {
 	cgroups, err := os.ReadFile(dir + "/cgroup")
 	if err != nil {
@@ -37,7 +38,8 @@ func unitOf(cgroups string) (string, error) {
 	return "", nil
 }
 
-// cgroupPaths returns a process's cgroups in the unified hierarchy and in systemd's of cgroup v1.
+// cgroupPaths returns a process's cgroups in the unified hierarchy and in systemd's of cgroup v1. Their lines look like
+// "0::/system.slice/web.service" and "1:name=systemd:/system.slice/web.service".
 func cgroupPaths(cgroups string) (unified, legacy string) {
 	for line := range strings.Lines(cgroups) {
 		switch fields := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3); {

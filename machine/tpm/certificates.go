@@ -41,22 +41,23 @@ func ParseCertificate(der []byte) (*x509.Certificate, error) {
 // withMinimalSerial returns a copy of a certificate without the excess zeros of its serial number, and the original
 // to-be-signed part. It returns nil if there are no such zeros.
 func withMinimalSerial(der []byte) (minimal, tbs []byte) {
-	var signed, whole, fields, version, serial cryptobyte.String
+	var signed, element, fields, version, serial cryptobyte.String
 	input := cryptobyte.String(der)
-	if !input.ReadASN1(&signed, tag.SEQUENCE) || !input.Empty() || !signed.ReadASN1Element(&whole, tag.SEQUENCE) {
+	if !input.ReadASN1(&signed, tag.SEQUENCE) || !input.Empty() || !signed.ReadASN1Element(&element, tag.SEQUENCE) {
 		return nil, nil
 	}
-	tbs = whole
-	if !whole.ReadASN1(&fields, tag.SEQUENCE) ||
+	tbs = element
+	if !element.ReadASN1(&fields, tag.SEQUENCE) ||
 		!fields.ReadASN1Element(&version, tag.Tag(0).Constructed().ContextSpecific()) ||
 		!fields.ReadASN1(&serial, tag.INTEGER) {
 		return nil, nil
 	}
-	padded := len(serial)
+	paddedLen := len(serial)
+	// DER allows a leading zero only before a byte whose top bit is set.
 	for len(serial) > 1 && serial[0] == 0 && serial[1] < 0x80 {
 		serial = serial[1:]
 	}
-	if len(serial) == padded {
+	if len(serial) == paddedLen {
 		return nil, nil
 	}
 	var b cryptobyte.Builder

@@ -37,6 +37,7 @@ func ParseEndorsementKey(der []byte) (*EndorsementKey, error) {
 	return endorsementKey(key)
 }
 
+// endorsementKey checks an RSA key, and fills it into the TCG's default template for endorsement keys.
 func endorsementKey(key *rsa.PublicKey) (_ *EndorsementKey, err error) {
 	if key.N.BitLen() != 2048 || key.N.Bit(0) == 0 || key.E != 65537 {
 		return nil, errors.New("the endorsement key is not an RSA 2048 key with exponent 65537")

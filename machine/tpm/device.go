@@ -79,6 +79,8 @@ func (e emulator) Write(command []byte) (int, error) {
 	return e.Conn.Write(command)
 }
 
+// loadKey uses the endorsement key that the TPM has stored, if it follows the default template. Otherwise it has the
+// TPM derive the key as a transient object, which Close unloads.
 func (d *Device) loadKey() (err error) {
 	if stored, err := (tpm2.ReadPublic{ObjectHandle: keyHandle}).Execute(d.tpm); err == nil {
 		d.Key, err = standardKey(stored.OutPublic)
@@ -175,6 +177,8 @@ func (d *Device) chainIndices() (indices []tpm2.TPMHandle, _ error) {
 	return indices, nil
 }
 
+// readIndex returns the contents of an NV index. It authorizes as the index itself, or as the owner if only the owner
+// may read it.
 func (d *Device) readIndex(handle tpm2.TPMHandle) (data []byte, _ error) {
 	about, err := tpm2.NVReadPublic{NVIndex: handle}.Execute(d.tpm)
 	if err != nil {

@@ -33,6 +33,7 @@ var (
 		"upstream_transport_failure_reason": "%UPSTREAM_TRANSPORT_FAILURE_REASON%",
 		"closed_by_policy":                  "%FILTER_STATE(" + closer.ReasonKey + ":PLAIN)%",
 	}
+	// openFields are for inbound connections that are still open, or that were refused.
 	openFields = map[string]string{
 		"event":  "open",
 		"client": "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS%",
@@ -104,6 +105,8 @@ func newLog(name string, filter *logFilter, config proto.Message) *accesslogv3.A
 	}
 }
 
+// logFields returns the fields that name the workload and the chain in each inbound line. A waypoint takes the caller's
+// identity and address from the filter state, because its own peer is ztunnel.
 func (o *own) logFields(chain string) map[string]string {
 	fields := map[string]string{"direction": "inbound", "namespace": o.client.Namespace, "workload": o.name, "chain": chain}
 	if o.proxy.Waypoint {
@@ -153,12 +156,13 @@ func (o *own) refusalLogs() []*accesslogv3.AccessLog {
 }
 
 // refusedPlaintext selects the connections that STRICT refused. A client that waits for the server to speak first
-// causes no TLS error. It is past the listener's timeout, unlike a proxy that gives up during the handshake.
+// causes no TLS error. Its connection outlasts detectFor, unlike that of a proxy that gives up during the handshake.
 func refusedPlaintext() *logFilter {
 	return allFilters(satisfies(onMTLSChain+" && !connection.mtls && !"+certificateRejected),
 		anyFilter(lasted(detectFor), satisfies(tlsError)))
 }
 
+// refusedCertificate selects the mTLS handshakes in which one side rejected the other's certificate.
 func refusedCertificate() *logFilter { return satisfies(onMTLSChain + " && " + certificateRejected) }
 
 // requestLogs returns the logs of an inbound HTTP chain. The field request_principal is that of the verified JWT as

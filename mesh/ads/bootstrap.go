@@ -38,7 +38,7 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Envoy also sends this over SDS, which is how the gate of a rotation learns of it.
+	// Envoy sends its node metadata over SDS too. That is how the gate of a rotation learns that it accepts ML-DSA.
 	node.Metadata.Fields[xds.MLDSAKey] = structpb.NewBoolValue(true)
 	agent := staticCluster(envoy.DefaultAgentCluster, &corev3.Address{
 		Address: &corev3.Address_Pipe{Pipe: &corev3.Pipe{Path: socket}},
@@ -114,6 +114,7 @@ var fromAgent = &corev3.ConfigSource{
 	ConfigSourceSpecifier: &corev3.ConfigSource_ApiConfigSource{ApiConfigSource: agentAPI(corev3.ApiConfigSource_GRPC)},
 }
 
+// agentAPI returns the source of an xDS stream to the agent.
 func agentAPI(kind corev3.ApiConfigSource_ApiType) *corev3.ApiConfigSource {
 	// By default, Envoy can take 30 s to reconnect to a restarted agent.
 	retry := &corev3.RetryPolicy{RetryBackOff: &corev3.BackoffStrategy{

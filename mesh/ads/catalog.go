@@ -20,49 +20,54 @@ const maxVariants = 128
 type entry struct {
 	settings    *mesh.Settings
 	destination *mesh.Destination
-	addresses   []dialed // those for all clients that no other destination takes
+	// addresses are the destination's addresses that apply in all namespaces, without those that it has lost to another
+	// destination; see claims.
+	addresses []dialed
 
 	mu       sync.Mutex // guards variants
 	variants []variant
 }
 
+// variant caches the resources for one view of a destination in one style. The view is what Destination.For returns.
 type variant struct {
-	seen      *mesh.Destination
+	view      *mesh.Destination
 	style     *style
 	resources *resources
 }
 
-// resourcesFor returns a client's resources. Clients that see the destination alike get the same ones.
+// resourcesFor returns a client's resources. Clients with the same view of the destination and the same style share
+// them.
 func (e *entry) resourcesFor(c mesh.Client, s *style) *resources {
-	seen := e.destination.For(c)
+	view := e.destination.For(c)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, v := range e.variants {
-		if v.style.equal(s) && (v.seen == seen || reflect.DeepEqual(v.seen, seen)) {
+		if v.style.equal(s) && (v.view == view || reflect.DeepEqual(v.view, view)) {
 			return v.resources
 		}
 	}
 	if len(e.variants) == maxVariants {
 		e.variants = slices.Delete(e.variants, 0, 1)
 	}
-	r := outbound(seen, *s)
-	e.variants = append(e.variants, variant{seen, s, r})
+	r := outbound(view, *s)
+	e.variants = append(e.variants, variant{view, s, r})
 	return r
 }
 
 func (s *style) equal(o *style) bool { return s.explicit == o.explicit && s.trust.equal(&o.trust) }
 
-// catalog follows the mesh table for all proxies of an agent.
+// catalog is the agent's index of the mesh table, which all its proxies share. It finds destinations by name and by
+// address.
 type catalog struct {
-	entries notify.Table[*entry]
-	cluster atomic.Value // the name of the agent's cluster, or ""
-	applied notify.Signal
+	entries notify.Table[*entry] // by destination name, and one for mesh.SettingsKey
+	cluster atomic.Value         // the name of the agent's cluster, or ""
+	applied notify.Signal        // notified after each call of apply
 
 	mu           sync.RWMutex // guards the rest, which only run writes
 	node, zone   string       // the agent's, or ""
 	destinations map[string]*mesh.Destination
 	claims       claims
-	blocked      map[netip.Addr]int
+	blocked      map[netip.Addr]int // how many destinations block each address
 	pods         map[mesh.PodAddress]*mesh.Pod
 	ranges       ranges
 	coverage     coverage
@@ -77,12 +82,14 @@ type delay[T any] struct {
 	until  time.Time
 }
 
+// run applies the table's changes until ctx is canceled. While changes are delayed, it also polls for those that are
+// due.
 func (c *catalog) run(ctx context.Context, table *mesh.Table) {
 	var version uint64
 	for {
 		u, changed := table.Since(version)
 		version = u.Version
-		if version != 0 {
+		if version != 0 { // the table has received data
 			c.apply(u)
 		}
 		var due <-chan time.Time
@@ -98,6 +105,7 @@ func (c *catalog) run(ctx context.Context, table *mesh.Table) {
 	}
 }
 
+// apply updates the indexes, puts the delayed changes that are due into effect, and publishes the entries that changed.
 func (c *catalog) apply(u notify.Update[*mesh.Resource]) {
 	defer c.applied.Notify()
 	c.mu.Lock()
@@ -113,7 +121,7 @@ func (c *catalog) apply(u notify.Update[*mesh.Resource]) {
 		c.ranges = ranges{}
 	}
 	put := map[string]*entry{}
-	dirty := map[string]bool{}
+	dirty := map[string]bool{} // the destinations whose entries must be rebuilt or removed
 	now := time.Now()
 	if c.clusterName() == "" {
 		c.cluster.Store(anyCluster(u.Put))
@@ -150,7 +158,7 @@ func (c *catalog) apply(u notify.Update[*mesh.Resource]) {
 		}
 	}
 	for a, d := range c.delayedPods {
-		c.setPod(a, d.latest, now)
+		c.setPod(a, d.latest, now) // it keeps delaying a change that is not due
 	}
 	for name, d := range c.delayed {
 		if !now.Before(d.until) {
@@ -201,7 +209,7 @@ func (c *catalog) locate(u notify.Update[*mesh.Resource], dirty map[string]bool)
 	}
 }
 
-// missingFrom returns the keys of what the catalog has and a whole table lacks. The caller holds mu.
+// missingFrom returns the keys that the catalog has and a full snapshot of the table lacks. The caller holds mu.
 func (c *catalog) missingFrom(table map[string]*mesh.Resource) (keys []string) {
 	check := func(key string) {
 		if table[key] == nil {
@@ -253,7 +261,9 @@ func anyCluster(all map[string]*mesh.Resource) string {
 	return ""
 }
 
-// delay returns the version of a destination to serve now.
+// delay returns the version of a destination to serve now. If endpoints of d have switched to or from mTLS, that
+// version keeps their previous transports, and d is recorded to take effect after clientDelay. A further change does
+// not extend a running delay.
 func (c *catalog) delay(name string, d *mesh.Destination, now time.Time) *mesh.Destination {
 	var kept *mesh.Destination
 	if previous := c.destinations[name]; previous != nil {
@@ -271,7 +281,8 @@ func (c *catalog) delay(name string, d *mesh.Destination, now time.Time) *mesh.D
 	return kept
 }
 
-// set replaces or, with nil, removes a destination. It marks it as dirty, and those that gain or lose an address.
+// set replaces or, with nil, removes a destination. It adds the destination to dirty, and also all others that gain or
+// lose an address.
 func (c *catalog) set(name string, d *mesh.Destination, dirty map[string]bool) {
 	dirty[name] = true
 	c.block(c.destinations[name], -1)

@@ -9,15 +9,19 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// Several destinations can have the same address and port. Each of them then has a claim to it, and this file decides
+// which one gets the traffic. A shared claim applies to all clients, and a local one only to the clients in the
+// destination's namespace.
+
 // precedence orders the destinations that have the same address. The first one gets it.
 type precedence int
 
 const (
-	externalAddress precedence = iota // only admins define these
-	serviceAddress
-	yieldedAddress
-	endpointAddress
-	outsideAddress // of a ServiceEntry
+	externalAddress precedence = iota // of an external destination, which only admins define
+	serviceAddress                    // of a Service
+	yieldedAddress                    // of a Service that yields it to one of another namespace
+	endpointAddress                   // of an endpoint of a headless Service
+	outsideAddress                    // of a ServiceEntry
 	// The rest count only for the clients of the destination's namespace.
 	localServiceAddress
 	localAddress // of an endpoint
@@ -33,9 +37,10 @@ type claim struct {
 	claimant
 }
 
+// claimant is the port of a destination that claims an address.
 type claimant struct {
 	precedence precedence
-	name       string
+	name       string // the destination's name
 	of         uint16 // the destination's port
 }
 
@@ -66,6 +71,7 @@ func (cs claims) change(c claim, add bool, dirty map[string]bool) {
 	namespace := c.namespace()
 	if namespace == "" {
 		changeClaimant(cs.shared, c.address, c.claimant, add, dirty)
+		// The first shared claim may have come or gone, which affects the best local claim of each namespace.
 		if len(cs.shared[c.address]) <= 1 {
 			for _, list := range cs.local[c.address] {
 				dirty[list[0].name] = true
@@ -82,6 +88,8 @@ func (cs claims) change(c claim, add bool, dirty map[string]bool) {
 	}
 }
 
+// changeClaimant adds a claimant to the sorted list under key, or removes it. Only the first two of the resulting list
+// can have gained or lost the address, so only their destinations are added to dirty.
 func changeClaimant[K comparable](lists map[K][]claimant, key K, c claimant, add bool, dirty map[string]bool) {
 	list := lists[key]
 	if i, found := slices.BinarySearchFunc(list, c, claimant.compare); add && !found {
@@ -112,7 +120,7 @@ func (cs claims) of(a netip.AddrPort, namespace string) []claimant {
 	return shared
 }
 
-// won returns the addresses that a destination gets for all clients.
+// won returns the addresses of those claims that come first among the shared claims.
 func (cs claims) won(all []claim) (shared []dialed) {
 	for _, c := range all {
 		if list := cs.shared[c.address]; len(list) > 0 && list[0] == c.claimant {
@@ -130,7 +138,7 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 	}
 	seen := map[netip.AddrPort]bool{}
 	yields := collect.Set(d.Yields, func(a netip.AddrPort) netip.AddrPort { return a })
-	add := func(ip netip.Addr, port, of uint16, p precedence) {
+	add := func(ip netip.Addr, port, servicePort uint16, p precedence) {
 		a := netip.AddrPortFrom(ip, port)
 		if p == serviceAddress && yields[a] {
 			p = yieldedAddress
@@ -139,24 +147,24 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 		isProxy := ip.IsLoopback() && port == OutboundPort
 		if ip.IsValid() && !ip.IsUnspecified() && !isProxy && !seen[a] {
 			seen[a] = true
-			at := dialed{address: a, port: of, direct: p.direct()}
-			out = append(out, claim{at, claimant{p, d.Name, of}})
+			at := dialed{address: a, port: servicePort, direct: p.direct()}
+			out = append(out, claim{at, claimant{p, d.Name, servicePort}})
 		}
 	}
-	own := serviceAddress
-	local := localServiceAddress
+	sharedRank := serviceAddress
+	localRank := localServiceAddress
 	if d.External != nil {
-		own = externalAddress
+		sharedRank = externalAddress
 	} else if d.Outside != nil {
-		own = outsideAddress
-		local = localOutsideAddress
+		sharedRank = outsideAddress
+		localRank = localOutsideAddress
 	}
 	for _, p := range d.Ports {
 		for _, ip := range slices.Concat(d.Addresses[""], d.Addresses[cluster]) {
-			add(ip, p.Number, p.Number, own)
+			add(ip, p.Number, p.Number, sharedRank)
 		}
 		for _, ip := range slices.Concat(d.LocalAddresses[""], d.LocalAddresses[cluster]) {
-			add(ip, p.Number, p.Number, local)
+			add(ip, p.Number, p.Number, localRank)
 		}
 		for _, e := range p.Endpoints {
 			if !d.Headless || (e.Cluster != "" && e.Cluster != cluster) {

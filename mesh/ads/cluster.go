@@ -21,11 +21,12 @@ import (
 )
 
 var (
+	// sameHTTPVersion makes a cluster forward each request in the HTTP version that the client used.
 	sameHTTPVersion = sync.OnceValue(func() map[string]*anypb.Any {
 		return upstreamHTTP(pooledHTTP2(remoteWindow, remoteStreams), nil)
 	})
 
-	// With automatic mTLS, plaintext is the marked exception.
+	// With automatic mTLS, a cluster uses mTLS except for the endpoints that have plaintextMetadata.
 	plaintextMark     = &structpb.Struct{Fields: map[string]*structpb.Value{"plaintext": structpb.NewBoolValue(true)}}
 	plaintextMetadata = metadataOf(socketMatch, plaintextMark)
 	plaintextMatch    = sync.OnceValue(func() []*clusterv3.Cluster_TransportSocketMatch {
@@ -47,7 +48,8 @@ func remoteCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3
 	return c
 }
 
-// clusterOf returns a remote cluster for endpoints that it will contain.
+// clusterOf returns a remote cluster of the type that some endpoints need: DNS if any has a host name, otherwise
+// static. The caller adds the endpoints.
 func clusterOf(name string, endpoints []mesh.Endpoint, t Trust) *clusterv3.Cluster {
 	c := remoteCluster(name, clusterv3.Cluster_STATIC)
 	byDNS := needsDNS(endpoints)
@@ -68,6 +70,7 @@ func setClusterType(c *clusterv3.Cluster, name string, config proto.Message) {
 	}
 }
 
+// newCluster returns a cluster without circuit breakers, which keeps the client's HTTP version.
 func newCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3.Cluster {
 	c := &clusterv3.Cluster{
 		Name: name, ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: kind}, CircuitBreakers: noLimits,
@@ -85,6 +88,7 @@ func secure(c *clusterv3.Cluster, d *mesh.Destination, p *mesh.Port, t Trust) {
 	case mesh.Disable:
 	case mesh.Simple, mesh.Mutual:
 		if !p.TLS.SafeFiles() { // the server checks them too, but a bad file would stall Envoy
+			// This socket accepts no server, so connections fail.
 			c.TransportSocket = meshClient(t, nil, "", p.Protocol)
 			return
 		}
@@ -108,10 +112,11 @@ func secure(c *clusterv3.Cluster, d *mesh.Destination, p *mesh.Port, t Trust) {
 	}
 }
 
-// inlineCluster returns a cluster that contains its endpoints, so that Envoy gets them together with their names.
-func inlineCluster(name string, d *mesh.Destination, p *mesh.Port, of []mesh.Endpoint, t Trust) *clusterv3.Cluster {
-	c := clusterOf(name, of, t)
-	c.LoadAssignment = rankedAssignment(name, of)
+// inlineCluster returns a cluster that contains its endpoints, so that Envoy gets them together with the identities
+// that they must have.
+func inlineCluster(name string, d *mesh.Destination, p *mesh.Port, all []mesh.Endpoint, t Trust) *clusterv3.Cluster {
+	c := clusterOf(name, all, t)
+	c.LoadAssignment = rankedAssignment(name, all)
 	secure(c, d, p, t)
 	return c
 }
@@ -144,9 +149,9 @@ func endpointAt(a *corev3.Address) *endpointv3.LbEndpoint {
 	}
 }
 
-// assignment takes the endpoints of each priority. It puts plaintext endpoints into a locality of their own, which has
-// no effect on balancing. Envoy keeps an endpoint's pooled connections if only its metadata changes, but drains them if
-// its locality does.
+// assignment returns a cluster's load assignment, given the endpoints of each priority. It puts plaintext endpoints
+// into a locality of their own, which has no effect on balancing. Envoy keeps an endpoint's pooled connections if only
+// its metadata changes, but drains them if its locality does.
 func assignment(name string, ranks ...[]*endpointv3.LbEndpoint) *endpointv3.ClusterLoadAssignment {
 	a := &endpointv3.ClusterLoadAssignment{ClusterName: name}
 	for i, endpoints := range ranks {

@@ -17,12 +17,13 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// The agent cannot read a gateway's certificates. The process that checks them reports its result as a rejection on an
-// ADS stream of its own, which stays open for as long as the result holds.
+// The agent cannot read a gateway's certificates. The process that checks them, the checker, reports its result as a
+// rejection on an ADS stream of its own, which stays open for as long as the result holds.
 
 const (
+	// complaintHeader is the gRPC metadata that marks a checker's stream.
 	complaintHeader = "chancery-certificate"
-	// Limits of what an agent passes on.
+	// The agent passes on at most maxComplaints lines, and shortens each problem to maxComplaint.
 	maxComplaints, maxComplaint = 5, 200
 	// checkerGrace lets a checker start after its proxy, or reconnect.
 	checkerGrace = 15 * time.Second
@@ -42,6 +43,7 @@ func Complain(ctx context.Context, agent grpc.ClientConnInterface, problem strin
 	return err
 }
 
+// receiveComplaint serves a checker's stream. It keeps the complaint until the stream closes.
 func (s *Server) receiveComplaint(conn deltaConn, w *Workload) error {
 	r, err := conn.Recv()
 	if err != nil {
@@ -55,16 +57,19 @@ func (s *Server) receiveComplaint(conn deltaConn, w *Workload) error {
 // complaint is what one stream says about a gateway's certificates.
 type complaint struct {
 	namespace, workload, problem string
-	// A proxy's complaint counts only once its workload has had no checker for checkerGrace.
+	// ofProxy marks the complaint that each proxy with certificates has: that nothing checks them. It is reported only
+	// once the workload has had no checker for checkerGrace.
 	ofProxy    bool
-	aloneSince time.Time
+	aloneSince time.Time // when Complaints first found the workload without a checker
 }
 
+// complaints holds the complaints of all open streams.
 type complaints struct {
 	mu  sync.Mutex
 	all []*complaint
 }
 
+// add records a workload's complaint until remove is called.
 func (x *complaints) add(w *Workload, c *complaint) (remove func()) {
 	client, _ := w.Client()
 	c.namespace = client.Namespace
@@ -79,30 +84,31 @@ func (x *complaints) add(w *Workload, c *complaint) (remove func()) {
 	}
 }
 
-// Complaints returns lines for SyncRequest.not_enforcing. It has one for each namespace, so that none hides another's.
+// Complaints returns lines for SyncRequest.not_enforcing. It returns at most one certificate problem for each
+// namespace, so that one namespace cannot crowd out the others.
 func (s *Server) Complaints() []string {
-	last := map[string]string{}
+	lines := map[string]string{}
 	for _, p := range s.Proxies() {
-		if p.Unsupported != "" { // one stands for all
-			last[""] = syncwire.NoticeFallback + syncwire.NoticeUnsupported + p.Workload + ": " + p.Unsupported
+		if p.Unsupported != "" { // only one such proxy is reported
+			lines[""] = syncwire.NoticeFallback + syncwire.NoticeUnsupported + p.Workload + ": " + p.Unsupported
 		}
 	}
 	s.complaints.mu.Lock()
 	defer s.complaints.mu.Unlock()
-	checked := map[string]bool{}
+	hasChecker := map[string]bool{}
 	for _, c := range s.complaints.all {
-		checked[c.workload] = checked[c.workload] || !c.ofProxy
+		hasChecker[c.workload] = hasChecker[c.workload] || !c.ofProxy
 	}
 	for _, c := range s.complaints.all {
 		c.aloneSince = cmp.Or(c.aloneSince, time.Now())
-		early := checked[c.workload] || time.Since(c.aloneSince) < checkerGrace
-		if checked[c.workload] {
+		checkedOrInGrace := hasChecker[c.workload] || time.Since(c.aloneSince) < checkerGrace
+		if hasChecker[c.workload] {
 			c.aloneSince = time.Time{}
 		}
-		if c.problem != "" && !(c.ofProxy && early) {
+		if c.problem != "" && !(c.ofProxy && checkedOrInGrace) {
 			line := syncwire.NoticeFallback + syncwire.NoticeCertificate + c.workload + ": " + c.problem
-			last[c.namespace] = max(last[c.namespace], line)
+			lines[c.namespace] = max(lines[c.namespace], line)
 		}
 	}
-	return slices.Sorted(maps.Values(last))[:min(len(last), maxComplaints)]
+	return slices.Sorted(maps.Values(lines))[:min(len(lines), maxComplaints)]
 }

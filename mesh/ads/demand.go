@@ -13,6 +13,9 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
+// An on-demand proxy gets clusters only for the addresses that its application dials. Each such address and port is a
+// dialTarget. This file adds the targets of a stream, keeps their resources current, and drops the unused ones.
+
 // Limits on the dial targets of one proxy.
 const (
 	// maxUnknownTargets limits the addresses that are not in the mesh. Beyond it, the least recently used are dropped.
@@ -69,12 +72,13 @@ func (d *demand) touch(a netip.AddrPort, inner bool) bool {
 	t.used = time.Now()
 	t.inner = t.inner || inner
 	if build {
-		t.from.style = nil
+		t.from.style = nil // so that the source differs from any current one, and refresh rebuilds the target
 		d.unbuilt = append(d.unbuilt, t)
 	}
 	return build
 }
 
+// setPending sets whether a target waits for a server, and keeps the total in step.
 func (d *demand) setPending(t *dialTarget, pending bool) {
 	if pending && !t.pending {
 		d.pending++
@@ -102,8 +106,8 @@ func (s *stream) startOnDemand(node *corev3.Node, streams *atomic.Int32) {
 	s.clusters.held = map[string]string{}
 	version := node.GetUserAgentBuildVersion().GetVersion()
 	s.own.requestsOnce = version.GetMajorNumber() > 1 || version.GetMinorNumber() > 36
-	// It is shorter than lookupTimeout. So if the CDS request and the first report of a connection are lost, its cluster
-	// still arrives in time.
+	// The interval is shorter than lookupTimeout. So if the CDS request and the first report of a connection are lost,
+	// its cluster still arrives in time.
 	s.own.usageInterval = min(reportEvery, s.server.cfg.KeepUnused/4)
 }
 
@@ -171,6 +175,7 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 	// A target without a subscription was dropped while it waited for a server.
 	due := slices.DeleteFunc(d.unbuilt, func(t *dialTarget) bool { return !t.subscribed })
 	d.unbuilt = nil
+	// If the proxy's own inputs or the catalog have changed, any target may be outdated.
 	stale := s.ownStale || d.catalog == nil
 	select {
 	case <-d.catalog:
@@ -201,6 +206,7 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 	for name, message := range s.clusters.rejected {
 		a, _, _ := parseClusterName(name)
 		t := d.targets[keyOf(a.String())]
+		// Skip a target that is gone, already refuses connections, or is about to be built anyway.
 		if t == nil || t.rejection != "" || t.from.style == nil {
 			continue
 		}
@@ -266,9 +272,11 @@ func (s *stream) drop(differ func(old, next *resources)) {
 			slices.ContainsFunc(t.current().clusters, func(r *resource) bool { return unanswered[r.Name] })
 		// Dropping to 7/8 of a limit avoids another sort for each new address.
 		excess := overLimit && (d.bytes > d.maxBytes()*7/8 || (!t.from.known() && d.unknown > maxUnknownTargets*7/8))
+		// Such a target counts only against maxPendingTargets. After lookupTimeout, no connection waits for it.
 		if t.pending && t.resources == nil {
 			excess = d.pending > maxPendingTargets/2 && idle > lookupTimeout
 		}
+		// A target with neither a source nor a pending lookup still waits to be built.
 		if (t.from.style != nil || t.pending) && !awaited && (excess || idle > s.server.cfg.KeepUnused) {
 			d.count(t, -1)
 			d.setPending(t, false)

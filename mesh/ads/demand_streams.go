@@ -29,7 +29,8 @@ import (
 // The agent sends no resources on these streams. It adds each address to the proxy's ADS stream as a dialTarget, and
 // the clusters arrive there.
 const (
-	// usageLogName is the name of that access log, and the key of the gRPC metadata that marks its streams.
+	// usageLogName is the name of the access log for those reports, and the key of the gRPC metadata that marks its
+	// streams.
 	usageLogName = "chancery-outbound"
 
 	defaultKeepUnused = 15 * time.Minute
@@ -44,7 +45,7 @@ const (
 type proxyID struct {
 	caller string
 	pid    int32
-	ips    key
+	ips    key // a hash of the proxy's addresses and explicit listeners
 }
 
 func proxyIDOf(ctx context.Context, p *Proxy) proxyID {
@@ -181,8 +182,8 @@ type usageReports struct {
 	other  alsv3.AccessLogServiceServer // handles the streams of all other access logs; may be nil
 }
 
-// StreamAccessLogs marks the destination address of each reported connection as in use, or reviews it. Each worker
-// thread of a proxy has a stream of its own.
+// StreamAccessLogs receives the reports that concern a proxy's ADS stream: addresses in use, open connections to the
+// outside, and the protocols that the application answers. Each worker thread of a proxy has a stream of its own.
 func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccessLogsServer) error {
 	ctx := conn.Context()
 	if u.other != nil && len(metadata.ValueFromIncomingContext(ctx, usageLogName)) == 0 {
@@ -196,6 +197,7 @@ func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccess
 		return err
 	}
 	id, err := identify(ctx, m.GetIdentifier().GetNode())
+	// The log's name selects the handler of its entries.
 	take := u.server.markUsed
 	switch m.GetIdentifier().GetLogName() {
 	case outsideLogName:
@@ -242,6 +244,7 @@ type sharedLogRegistrar struct {
 	reports *usageReports
 }
 
+// RegisterService registers a service, or hands it to usageReports if it is the access log service.
 func (r sharedLogRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	if desc.ServiceName == alsv3.AccessLogService_ServiceDesc.ServiceName {
 		r.reports.other, _ = impl.(alsv3.AccessLogServiceServer)

@@ -27,11 +27,13 @@ import (
 // and waits if there is none. For TCP, that cluster has the destination's endpoints. Otherwise it leads to an internal
 // listener (inner.go). No filter chain belongs to a destination, so dropping one drains no connection.
 const (
+	// onDemandChain names the chain that asks the agent for the cluster of the dialed address.
 	onDemandChain = "ask"
-	byNameChain   = "by-name"
+	// byNameChain names the chain that leads to the listener which recognizes hosts by name; see named.go.
+	byNameChain = "by-name"
 
 	dialedAddress = "%DOWNSTREAM_LOCAL_ADDRESS%"
-	clusterState  = "envoy.tcp_proxy.cluster"
+	clusterState  = "envoy.tcp_proxy.cluster" // the filter state that overrides a TCP proxy's cluster
 
 	// lookupTimeout is how long a connection or request waits for its cluster.
 	lookupTimeout = 30 * time.Second
@@ -92,28 +94,32 @@ func (o *own) dispatchListener() *listenerv3.Listener {
 		l.FilterChains = append(l.FilterChains, chain)
 	}
 	port := input("port", &inputsv3.DestinationPortInput{})
-	outside := useChain(o.unknownCluster())
+	public := useChain(o.unknownCluster())
 	cases := map[string]*onMatch{}
 	for number, p := range o.ports {
-		others := outside
+		others := public
 		if len(p.names) > 0 || p.explains {
 			others = useChain(byNameChain)
 		}
 		cases[strconv.Itoa(int(number))] = ifDialed(p.ranges(), useChain(onDemandChain), others)
 	}
 	if len(cases) > 0 {
-		outside = nested(byValue(port, cases, outside))
+		public = nested(byValue(port, cases, public))
 	}
+	// A connection to the listener's own port would loop, so it is blocked. For an address that may be in the mesh, the
+	// proxy asks the agent. Any other address is decided by its port.
 	l.FilterChainMatcher = byValue(port, map[string]*onMatch{strconv.Itoa(OutboundPort): useChain(blockedCluster)},
-		ifDialed(slices.Concat(privateRanges, o.publicRanges), useChain(onDemandChain), outside))
+		ifDialed(slices.Concat(privateRanges, o.publicRanges), useChain(onDemandChain), public))
 	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Loopback(), OutboundPort))
 	return l
 }
 
+// ifDialed branches on whether the dialed address is in one of the ranges.
 func ifDialed(ranges []netip.Prefix, then, otherwise *onMatch) *onMatch {
 	return ifAddress(&inputsv3.DestinationIPInput{}, ranges, then, otherwise)
 }
 
+// ifAddress branches on whether the address that a matcher input yields is in one of the ranges.
 func ifAddress(address proto.Message, ranges []netip.Prefix, then, otherwise *onMatch) *onMatch {
 	if len(ranges) == 0 {
 		return otherwise
@@ -129,15 +135,15 @@ func ifAddress(address proto.Message, ranges []netip.Prefix, then, otherwise *on
 // the report of a new connection also makes the agent send a cluster again that it has dropped.
 func (o *own) onDemandChain() *listenerv3.FilterChain {
 	p := tcpProxy("outbound", blockedCluster, onlyIf(o.proxy.logLevel().outbound(), endedConnections()))
-	each := datav3.AccessLogType_TcpConnectionEnd
+	oncePerConnection := datav3.AccessLogType_TcpConnectionEnd
 	p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
 		AccessLogFlushInterval: durationpb.New(o.usageInterval),
 	}
 	if o.requestsOnce {
 		p.AccessLogOptions.FlushAccessLogOnStart = true
-		each = datav3.AccessLogType_TcpConnectionStart
+		oncePerConnection = datav3.AccessLogType_TcpConnectionStart
 	}
-	p.AccessLog = append(p.AccessLog, newLog("agent", onlyTypes(each, tcpPeriodic), usageLog))
+	p.AccessLog = append(p.AccessLog, newLog("agent", onlyTypes(oncePerConnection, tcpPeriodic), usageLog))
 	return &listenerv3.FilterChain{Name: onDemandChain, Filters: hopFilters(dialedAddress, waitForCluster(p))}
 }
 
@@ -162,16 +168,18 @@ func onlyIf(logs []*accesslogv3.AccessLog, filter *logFilter) (out []*accesslogv
 	return out
 }
 
+// usageLog configures the access log with which a proxy reports the addresses that it uses.
 var usageLog = func() proto.Message {
 	service := agentAPI(corev3.ApiConfigSource_GRPC).GrpcServices[0]
 	service.InitialMetadata = []*corev3.HeaderValue{{Key: usageLogName, Value: "1"}}
 	service.GetEnvoyGrpc().RetryPolicy = nil // the next entry opens a new stream
 	return &grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: &grpclogv3.CommonGrpcAccessLogConfig{
 		LogName: usageLogName, GrpcService: service, TransportApiVersion: corev3.ApiVersion_V3,
-		BufferSizeBytes: wrapperspb.UInt32(0), // a connection may be waiting
+		BufferSizeBytes: wrapperspb.UInt32(0), // unbuffered, because a connection may be waiting for its cluster
 	}}
 }()
 
+// waitForCluster makes a TCP proxy request a cluster that it lacks, and wait up to lookupTimeout for it.
 func waitForCluster(p *tcpproxyv3.TcpProxy) *tcpproxyv3.TcpProxy {
 	p.OnDemand = &tcpproxyv3.TcpProxy_OnDemand{OdcdsConfig: lookups, Timeout: durationpb.New(lookupTimeout)}
 	return p
@@ -201,6 +209,7 @@ func textState(key, format string) *statev3.FilterStateValue {
 // stateText returns the format string for a value of the filter state.
 func stateText(key string) string { return "%FILTER_STATE(" + key + ":PLAIN)%" }
 
+// filterState sets a key of the filter state to the result of a format string.
 func filterState(key, format string) *statev3.FilterStateValue {
 	return &statev3.FilterStateValue{
 		Key:   &statev3.FilterStateValue_ObjectKey{ObjectKey: key},

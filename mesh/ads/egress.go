@@ -21,6 +21,9 @@ import (
 	"github.com/chancery-project/chancery/api/mesh"
 )
 
+// This file makes a proxy serve as Kuma's egress. Mesh clients connect to it with mTLS, and name a backend of an
+// external destination by SNI. The egress checks the client's permission, and connects to that backend.
+
 // egressPrefix starts the names of the listener and the clusters of Kuma's egress.
 const egressPrefix = "egress|"
 
@@ -29,6 +32,7 @@ func (o *own) needsExternal(d *mesh.Destination) bool {
 	return o.isEgressOf(d) || (o.proxy.captured() && d.Preloaded() && d.ExistsFor(o.client))
 }
 
+// isEgressOf reports whether the proxy is the egress for any backend of a destination.
 func (o *own) isEgressOf(d *mesh.Destination) bool {
 	return d.External != nil && len(d.External.ServedBy(o.client)) > 0
 }
@@ -153,8 +157,10 @@ func egressAccess(b *mesh.Backend, report bool) (rules, shadow *rbacv3.RBAC) {
 // shadow, the rules marked Shadow deny.
 func egressRules(b *mesh.Backend, shadow bool) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Action: rbacv3.RBAC_ALLOW, Policies: map[string]*rbacv3.Policy{}}
+	// unless has the negation of each denying rule so far.
 	var unless []*rbacv3.Principal
 	for i, r := range b.Access {
+		// The IDs that one of the rule's prefixes covers need no matcher of their own.
 		ids := slices.DeleteFunc(slices.Concat(r.IDs, r.Peers), r.HasPrefixOf)
 		if len(ids)+len(r.Prefixes) == 0 {
 			continue
@@ -174,7 +180,8 @@ func egressRules(b *mesh.Backend, shadow bool) *rbacv3.RBAC {
 	return out
 }
 
-// anyOf matches peers by the patterns and prefixes of a mesh.AccessRule.
+// anyOf matches peers by the patterns and prefixes of a mesh.AccessRule. A pattern that ends with a slash is a prefix
+// too.
 func anyOf(patterns, prefixes []string) *rbacv3.Principal {
 	set := new(rbacv3.Principal_Set)
 	for i, p := range slices.Concat(patterns, prefixes) {

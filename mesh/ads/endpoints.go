@@ -57,12 +57,12 @@ func readyEndpoints(p *mesh.Port) []mesh.Endpoint {
 		}
 	}
 	ready = followHints(ready)
-	var last uint8
+	var remoteFallback uint8 // the first priority after those of the local endpoints
 	for _, e := range ready {
-		last = max(last, e.Fallback+1)
+		remoteFallback = max(remoteFallback, e.Fallback+1)
 	}
 	for _, e := range p.UsableRemote() {
-		ready = append(ready, mesh.Endpoint{Address: e.Address, Port: e.Port, MTLS: true, Fallback: last})
+		ready = append(ready, mesh.Endpoint{Address: e.Address, Port: e.Port, MTLS: true, Fallback: remoteFallback})
 	}
 	if len(ready) == 0 {
 		return draining
@@ -70,7 +70,8 @@ func readyEndpoints(p *mesh.Port) []mesh.Endpoint {
 	return ready
 }
 
-// What onNode leaves of an endpoint's topology hints.
+// onNode replaces each topology hint of an endpoint with one of these: the hint names the client's node or zone, or it
+// names only others.
 const forClient, forOthers = "client", "others"
 
 // followHints makes fallbacks of the ready endpoints that kube-proxy would not use. Hints for nodes come before those
@@ -134,7 +135,7 @@ func onNode(d *mesh.Destination, node, zone string) *mesh.Destination {
 // affinity keeps one client on one endpoint of a port, for as long as that endpoint is usable. A hash policy in Envoy
 // would move some clients whenever an endpoint is added.
 type affinity struct {
-	client string
+	client string // the name of the client's pod
 	chosen string // the endpoint's address and port
 }
 
@@ -168,8 +169,8 @@ func (a *affinity) choose(all []mesh.Endpoint) (ranked []mesh.Endpoint) {
 	return ranked
 }
 
-// Usable returns the endpoints of a port that a proxy on a node in a zone chooses from, while it can reach one of them.
-// The destination is the result of For.
+// Usable returns the endpoints of a port that a proxy on a node in a zone prefers. It leaves out the fallbacks, which
+// the proxy uses only if it can reach none of these. d must be the client's view, from Destination.For.
 func Usable(d *mesh.Destination, port uint16, node, zone string) []mesh.Endpoint {
 	d = onNode(d, node, zone)
 	all := usablePort(d, portOf(d, port), netip.Addr{}, nil).Endpoints

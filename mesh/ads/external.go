@@ -34,9 +34,10 @@ func externalCluster(name string, d *mesh.Destination, p *mesh.Port, t Trust) *c
 				viaEgress = e.MTLS
 			}
 		}
-		if len(endpoints) == before {
+		if len(endpoints) == before { // no endpoint leads to this backend
 			continue
 		}
+		// The endpoints of one backend are either the backend itself or, if they use mTLS, those of the egress.
 		socket := backendSocket(b)
 		if viaEgress {
 			socket = meshClient(t, d.Identities, b.SNI(), p.Protocol)
@@ -62,6 +63,7 @@ func socketOf(d *mesh.Destination, p *mesh.Port, t Trust) *corev3.TransportSocke
 	return cmp.Or(inlineCluster("", d, p, nil, t).TransportSocket, rawSocket())
 }
 
+// hostHeader returns an address as the Host header has it, with brackets around an IPv6 address.
 func hostHeader(address string) string {
 	if ip, _ := netip.ParseAddr(address); ip.Is6() {
 		return "[" + address + "]"
@@ -69,7 +71,8 @@ func hostHeader(address string) string {
 	return address
 }
 
-// backendSocket returns the transport for connections to an external backend itself.
+// backendSocket returns the transport for direct connections to an external backend. It is fileClient's, with the
+// backend's inline CA and its renegotiation setting. The server's name is checked only if the backend lists SANs.
 func backendSocket(b *mesh.Backend) *corev3.TransportSocket {
 	if b.TLS.Mode == mesh.Disable {
 		return rawSocket()

@@ -17,13 +17,15 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-// This file makes a proxy avoid dead endpoints by itself, because its list is frozen while its agent or the servers are
-// down. A failed attempt is repeated elsewhere, and an endpoint that keeps failing is left out for a while.
+// This file makes a proxy avoid dead endpoints by itself, because its list of endpoints is frozen while its agent or
+// the servers are down. A failed attempt is repeated elsewhere, and an endpoint that keeps failing is left out for a
+// while.
 
 const (
 	// maxAttempts limits how many endpoints a proxy tries for one request.
 	maxAttempts = 5
-	// maxTCPAttempts gets past as many dead endpoints. Envoy's TCP proxy may pick the same one until it is ejected.
+	// maxTCPAttempts lets a TCP connection get past as many dead endpoints as maxAttempts does for a request. Envoy's
+	// TCP proxy may pick the same one until it is ejected.
 	maxTCPAttempts = (maxAttempts-1)*failuresToEject + 1
 
 	failuresToEject = 2
@@ -52,6 +54,7 @@ var (
 // retryUnsent takes a request to another endpoint only if no application can have seen it. That also goes for methods
 // without side effects, because the request may be what made the application exit.
 var retryUnsent = sync.OnceValue(func() *routev3.RetryPolicy {
+	// The server's proxy sets this header to the number of bytes that it sent to its application; see inboundResets.
 	nothingSent := &routev3.HeaderMatcher{
 		Name:                 envoy.UnsentHeader,
 		HeaderMatchSpecifier: &routev3.HeaderMatcher_RangeMatch{RangeMatch: &typev3.Int64Range{Start: 0, End: 2}},

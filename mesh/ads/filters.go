@@ -69,13 +69,15 @@ func httpFilter(name string, m proto.Message) *hcmv3.HttpFilter {
 	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: pack(m)}}
 }
 
-// detect adds inspectors to a listener.
+// detect adds inspectors to a listener. A connection whose client stays silent for detectFor continues without their
+// results.
 func detect(l *listenerv3.Listener, inspectors ...*listenerv3.ListenerFilter) {
 	l.ListenerFilters = append(l.ListenerFilters, inspectors...)
 	l.ListenerFiltersTimeout = durationpb.New(detectFor)
 	l.ContinueOnListenerFiltersTimeout = true
 }
 
+// routes returns a route configuration that applies the same routes to every host.
 func routes(r ...*routev3.Route) *hcmv3.HttpConnectionManager_RouteConfig {
 	return &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: &routev3.RouteConfiguration{
 		// A listener must exist even if its cluster was rejected, or its traffic would pass through.
@@ -84,6 +86,8 @@ func routes(r ...*routev3.Route) *hcmv3.HttpConnectionManager_RouteConfig {
 	}}
 }
 
+// tcpProxy returns a TCP proxy without an idle timeout. It repeats failed connection attempts, unless stats is
+// "inbound", which means that the cluster leads to the pod's own application.
 func tcpProxy(stats, cluster string, logs []*accesslogv3.AccessLog) *tcpproxyv3.TcpProxy {
 	p := &tcpproxyv3.TcpProxy{
 		StatPrefix: stats, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: cluster}, AccessLog: logs,

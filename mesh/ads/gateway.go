@@ -62,12 +62,14 @@ func certificateSource(c *tlsv3.TlsCertificate) ([]byte, error) {
 	})}})
 }
 
+// edge returns the workload's gateway settings, which come from its labels.
 func (o *own) edge() gateway.Edge {
 	w := &o.policies.Set().Workload
 	return gateway.Of(w.Labels, w.IsIngress())
 }
 
-// httpChain returns the name under which a listener has an HTTP chain. Its logs and filters use the plain name.
+// httpChain returns the name of an HTTP chain in its listener, which has a suffix on a gateway with strict paths. The
+// chain's logs and filters use the name without the suffix.
 func (o *own) httpChain(name string) string {
 	if o.edge().StrictPaths {
 		return name + "-2" // another name would drain the chain
@@ -75,7 +77,8 @@ func (o *own) httpChain(name string) string {
 	return name
 }
 
-// portMatcher returns the matcher of one port. On an HTTPS port, no connection reaches the application unparsed.
+// portMatcher returns the matcher of one port. On an HTTPS port, no connection reaches the application unparsed. port
+// is the application's port, and dialed is the one that clients dial. They differ only for an explicit listener.
 func (o *own) portMatcher(port, dialed uint16, declared mesh.Protocol) *matcher {
 	mode := o.modes.at(port)
 	https := useChain(o.httpChain(httpsChain))
@@ -128,7 +131,8 @@ func (o *own) atEdge(m *hcmv3.HttpConnectionManager, chain, cluster string) {
 	}
 }
 
-// withTwin returns a cluster that leads to the application, and its twin if the proxy terminates TLS.
+// withTwin returns a cluster that leads to the application, and also its HTTP/1.1 twin if the proxy terminates TLS; see
+// atEdge.
 func (o *own) withTwin(c *clusterv3.Cluster) []*clusterv3.Cluster {
 	if len(o.proxy.Certificates) == 0 {
 		return []*clusterv3.Cluster{c}

@@ -69,6 +69,7 @@ func LoadCertificate(dir string) (*GatewayCertificate, error) {
 	return &GatewayCertificate{chain, key, pair.Leaf}, nil
 }
 
+// checkServable returns an error unless Envoy can serve a certificate with this key.
 func checkServable(key crypto.PublicKey) error {
 	switch k := key.(type) {
 	case *ecdsa.PublicKey:
@@ -94,10 +95,11 @@ func (p *GatewayCertificate) CheckPeriod(name string) error {
 	return pki.CheckPeriod(name, p.leaf.NotBefore, p.leaf.NotAfter, time.Now())
 }
 
-// CertificateWatcher passes the valid certificates that appear in some directories on to Envoy. From a directory's
-// first on, Envoy no longer watches it.
+// CertificateWatcher passes the valid certificates that appear in some directories on to Envoy. Once a directory's
+// first certificate has been passed on, Envoy no longer watches that directory itself.
 type CertificateWatcher struct {
-	// Sources has the file for each of Dirs. It gets Mode, and contains the key.
+	// Dirs are the directories to check. Sources has, for each of them, the file that Envoy reads. That file contains
+	// the private key, and is written with Mode.
 	Dirs, Sources []string
 	Mode          fs.FileMode
 	// Report reports the problems, or "" for none, until its context is canceled.
@@ -119,9 +121,9 @@ func (k CertificateWatcher) Run(ctx context.Context) {
 			k.Logger.Warn("an HTTPS certificate needs to be replaced", "reason", problem)
 		}
 		endReport()
-		lasting, end := context.WithCancel(ctx)
-		endReport = end
-		go k.report(lasting, problem)
+		reportCtx, cancel := context.WithCancel(ctx)
+		endReport = cancel
+		go k.report(reportCtx, problem)
 	}))
 }
 
@@ -134,6 +136,7 @@ func (k CertificateWatcher) report(ctx context.Context, problem string) {
 	})
 }
 
+// check passes on the certificate of each directory, and returns all problems as one text.
 func (k CertificateWatcher) check() string {
 	var problems []string
 	for i, dir := range k.Dirs {
@@ -163,9 +166,10 @@ func (k CertificateWatcher) pass(dir, file string) (problem string) {
 	switch {
 	case err != nil:
 		if e, ok := errors.AsType[*fs.PathError](err); ok {
-			err = e.Err // its path is random
+			err = e.Err // the temporary file's random name would make each problem look new
 		}
 		return fmt.Sprintf("cannot write %s: %v", file, err)
+	// Warn in the last tenth of the certificate's lifetime, but at most two weeks ahead.
 	case time.Until(p.leaf.NotAfter) < min(p.leaf.NotAfter.Sub(p.leaf.NotBefore)/10, 14*24*time.Hour):
 		return dir + " expires at " + text.Time(p.leaf.NotAfter)
 	}

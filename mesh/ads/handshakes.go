@@ -20,7 +20,8 @@ import (
 )
 
 // A proxy reports its mutual TLS handshakes to the agent, which pauses a rotation when a peer that worked begins to
-// fail; see package mesh/handshakes. Envoy has no log of upstream connections, so their requests stand for them.
+// fail; see package mesh/handshakes. Envoy has no log of upstream connections, so a client's proxy reports some of
+// their requests instead.
 
 // Conditions on an outbound request or connection, in CEL.
 const (
@@ -36,14 +37,18 @@ const (
 const keptPercent = 1
 
 var (
-	// A listener logs each connection when it closes.
+	// inboundHandshakes reports the handshakes that succeeded or failed on a certificate. A listener logs each
+	// connection when it closes.
 	inboundHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
 		return handshakeLog(handshakes.Inbound, satisfies(onMTLSChain+" && (connection.mtls || "+certificateRejected+")"))
 	})
+	// connectionHandshakes reports the outbound TCP connections that reached a mesh peer or had a transport failure.
 	connectionHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
 		return handshakeLog(handshakes.Outbound, allFilters(
 			onlyTypes(datav3.AccessLogType_TcpConnectionEnd, tcpPeriodic), satisfies(toMeshPeer+" || "+upstreamFailed)))
 	})
+	// requestHandshakes reports the outbound requests that lost or could not make such a connection. Of those that a
+	// mesh peer answered, it reports the ones that waited for a handshake, and a sample of the rest.
 	requestHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
 		return handshakeLog(handshakes.Outbound, anyFilter(
 			allFilters(flagged("UF", "UC", "URX"), satisfies(toMeshPeer+" || "+upstreamFailed)),
@@ -65,13 +70,13 @@ func handshakeLog(name string, filter *logFilter) *accesslogv3.AccessLog {
 	return newLog("handshakes", filter, &grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
 }
 
-// clusterMetadata is the namespace of what markCluster sets.
+// clusterMetadata is the namespace of Chancery's values in a cluster's metadata.
 const clusterMetadata = "chancery"
 
-// markCluster gives a cluster with mesh mTLS the name for its reports, and makes it depend on the root of the proxy's
-// certificate. Envoy drains the idle connections of a cluster that changes. Otherwise they would hide a server that
-// rejects the new root until the rotation is over. The cluster changes after a revocation too, because the agent cannot
-// tell which certificate a pooled connection has.
+// markCluster sets the metadata of a cluster with mesh mTLS: the server's name for reports, and the root of the proxy's
+// certificate, so that a rotation changes the cluster. Envoy drains the idle connections of a cluster that changes.
+// Otherwise they would hide a server that rejects the new root until the rotation is over. The cluster changes after a
+// revocation too, because the agent cannot tell which certificate a pooled connection has.
 func markCluster(c *clusterv3.Cluster, server string, t Trust) {
 	marks := []string{handshakes.ServerTag, server, "root", t.OwnRoot}
 	if !t.settled.IsZero() {
@@ -112,7 +117,8 @@ func (r *resources) addHandshakeLogs() {
 	})
 }
 
-// reportOutboundConnections also has them reported while they are open, because those of a pool may never close.
+// reportOutboundConnections makes a TCP proxy report its connections' handshakes. It also reports the open ones,
+// because those of a pool may never close.
 func reportOutboundConnections(p *tcpproxyv3.TcpProxy) {
 	if p.AccessLogOptions == nil {
 		p.AccessLog = onlyIf(p.AccessLog, onlyTypes(datav3.AccessLogType_TcpConnectionEnd))

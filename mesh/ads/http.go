@@ -28,7 +28,7 @@ import (
 	"github.com/chancery-project/chancery/policy/wasm/httpguard"
 )
 
-// This file makes Envoy pass HTTP as it was sent. doc.go lists what remains.
+// This file makes Envoy pass HTTP as it was sent. doc.go lists the changes that Envoy still makes.
 
 const (
 	// applicationIdle is less than the keep-alive timeout of common servers, so that the proxy closes an idle
@@ -68,16 +68,16 @@ func httpProxy(
 		guard = outboundGuard()
 		m.LocalReplyConfig = outboundResets()
 		trustClients(m, localWindow)
-		// Without one, draining cannot shorten it.
+		// Draining can shorten an idle timeout only if there is one. These clients get none, and keep idle connections.
 		m.CommonHttpProtocolOptions.IdleTimeout = noTimeout
 	}
 	m.HttpFilters = slices.Concat([]*hcmv3.HttpFilter{restoreUpgrade()}, filters, []*hcmv3.HttpFilter{guard, router()})
 	return m
 }
 
-// guardOnlyUpgrades takes the first filter of httpProxy and its guard, a WebAssembly filter, off the path of ordinary
-// requests. Envoy uses the filters of an upgrade config for every CONNECT and every request that keeps its Upgrade
-// header. It is only for inbound mTLS, where the client's proxy turns a marked response into a reset.
+// guardOnlyUpgrades takes restoreUpgrade and the guard, a WebAssembly filter, off the path of ordinary requests. Envoy
+// uses the filters of an upgrade config for every CONNECT and every request that keeps its Upgrade header. It is only
+// for inbound mTLS, where the client's proxy turns a marked response into a reset.
 func guardOnlyUpgrades(m *hcmv3.HttpConnectionManager) {
 	for _, upgrade := range m.UpgradeConfigs {
 		upgrade.Filters = m.HttpFilters
@@ -133,6 +133,7 @@ func toApplication(c *clusterv3.Cluster) *clusterv3.Cluster {
 	return c
 }
 
+// keepCase preserves the case of HTTP/1 header names, and the reason phrase.
 var keepCase = sync.OnceValue(func() *corev3.Http1ProtocolOptions_HeaderKeyFormat {
 	return &corev3.Http1ProtocolOptions_HeaderKeyFormat{
 		HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
@@ -210,7 +211,8 @@ var (
 	outboundGuard = sync.OnceValue(func() *hcmv3.HttpFilter { return streamGuard(httpguard.Outbound) })
 )
 
-// streamGuard returns the HTTP filter of httpGuard's module. With the same virtual machine, Envoy loads it only once.
+// streamGuard returns the HTTP filter of httpGuard's WebAssembly module. It keeps httpGuard's virtual machine, so that
+// Envoy loads the module only once. root is the plugin's root ID, which tells the module the direction.
 func streamGuard(root string) *hcmv3.HttpFilter {
 	network := new(tcpwasmv3.Wasm)
 	if httpGuard().GetTypedConfig().UnmarshalTo(network) != nil {
@@ -243,6 +245,9 @@ var (
 	})
 )
 
+// markReset returns a mapper that sets httpguard.ResetHeader to a value on Envoy's own error responses. It applies if
+// the response has one of the flags and the CEL condition holds, but never after a TLS failure. The flags are UF for a
+// failed connection attempt, UC for a closed connection and UR for a reset stream.
 func markReset(condition, value string, flags ...string) *hcmv3.ResponseMapper {
 	applies := satisfies(condition + " && !upstream.transport_failure_reason.contains('TLS')")
 	applies.GetExtensionFilter().Name = "cel" // another name would drain the chain

@@ -46,6 +46,7 @@ type (
 	condition = xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate
 )
 
+// input wraps the input, custom match or action of a matcher.
 func input(name string, m proto.Message) *xdscorev3.TypedExtensionConfig {
 	return &xdscorev3.TypedExtensionConfig{Name: name, TypedConfig: pack(m)}
 }
@@ -58,6 +59,7 @@ func nested(m *matcher) *onMatch {
 	return &onMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: m}}
 }
 
+// byValue returns a matcher that selects the case whose key equals the input.
 func byValue(in *xdscorev3.TypedExtensionConfig, cases map[string]*onMatch, otherwise *onMatch) *matcher {
 	return &matcher{OnNoMatch: otherwise, MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{
 		MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
@@ -90,6 +92,7 @@ func caseOf(c *condition, then *onMatch) *matchCase {
 	}}
 }
 
+// firstOf selects the first case that matches.
 func firstOf(cases []*matchCase, otherwise *onMatch) *onMatch {
 	if len(cases) == 0 {
 		return otherwise
@@ -105,14 +108,17 @@ func ifTLS(then, otherwise *onMatch) *matcher {
 // The ALPN values of mesh clients.
 var meshHTTP, meshTCP = []string{alpnHTTP, alpnHTTP2, "istio-http/1.0"}, []string{alpnTCP, "istio-peer-exchange"}
 
-// selectChain returns the matcher of the application's port with a mode and a protocol. Clients dial another port of
-// an explicit listener.
+// selectChain returns the matcher that selects a chain for one port, given its mTLS mode and its protocol. port is the
+// application's port, and dialed is the one that clients dial. They differ only for an explicit listener.
 func (o *own) selectChain(port, dialed uint16, mode policy.Mode, protocol mesh.Protocol) *matcher {
 	mtlsChain := o.httpChain(mtlsHTTPChain)
 	plainChain := o.httpChain(plainHTTPChain)
 	precheck := o.precheckSuffix(port, protocol)
 	mtlsTCP := mtlsTCPChain + precheck
+	// opaque passes bytes on without decrypting or parsing them.
 	opaque := useChain(plainTCPChain + precheck + guarded)
+	// plain is the choice for plaintext, strict for every connection under STRICT, and permissive for TLS under
+	// PERMISSIVE, where only the ALPN tells a mesh client from the application's own TLS.
 	var plain, strict, permissive *onMatch
 	switch protocol {
 	case mesh.HTTP, mesh.HTTP2:
@@ -125,6 +131,7 @@ func (o *own) selectChain(port, dialed uint16, mode policy.Mode, protocol mesh.P
 		strict = useChain(mtlsTCP)
 		permissive = ifALPN(append(meshHTTP, meshTCP...), mtlsTCP, opaque)
 	default:
+		// The protocol is not declared, so it is detected. late.go explains what the application's answers change.
 		http := meshHTTP
 		plain = opaque
 		strict = useChain(mtlsTCP + guarded)
@@ -178,7 +185,7 @@ func (o *own) capturedInbound() *listenerv3.Listener {
 		plaintext = plaintext || o.modes.at(port) != policy.Strict
 		cases[strconv.Itoa(int(port))] = nested(o.portMatcher(port, port, declared[port]))
 	}
-	others := cases["0"]
+	others := cases["0"] // port 0 stands for all ports without settings of their own
 	delete(cases, "0")
 	for _, port := range []int{AdminPort, OutboundPort, InboundPort} { // they would lead back to the proxy
 		cases[strconv.Itoa(port)] = useChain(noChain)
@@ -206,8 +213,9 @@ func (o *own) explicitInbound(in Inbound, cluster string) *listenerv3.Listener {
 	return l
 }
 
-// inboundListener returns a listener without its matcher. Scope is the suffix of its ECDS names. Without plaintext, it
-// lacks the plaintext chains, so that Envoy drains their connections.
+// inboundListener returns a listener without its matcher. scope is the suffix of its ECDS names: "@8080" for the
+// explicit listener of port 8080, and "" for captured traffic. Without plaintext, it lacks the plaintext chains, so
+// that Envoy drains their connections.
 func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, plaintext bool) *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "inbound|" + address.String(), Address: addressOf(address),
@@ -254,7 +262,7 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 	return l
 }
 
-// policyFilter is a filter that the agent serves over ECDS.
+// policyFilter is a filter that the agent serves over ECDS. message is the end of its type URL.
 type policyFilter struct{ name, message string }
 
 var (
@@ -284,6 +292,8 @@ func (f policyFilter) http(scope string) *hcmv3.HttpFilter {
 	}
 }
 
+// inboundTCP returns the filters of an inbound TCP chain: the one that closes connections on the agent's order, the
+// policies, and the TCP proxy. fields are added to its access log.
 func (o *own) inboundTCP(chain, cluster, scope string, fields ...map[string]string) []*listenerv3.Filter {
 	filters := []*listenerv3.Filter{closeFilter.network("")}
 	for _, f := range tcpPolicyFilters {

@@ -20,11 +20,11 @@ var httpPolicyFilters = []policyFilter{
 func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	var filters []*hcmv3.HttpFilter
 	for _, f := range httpPolicyFilters {
-		of := scope
+		filterScope := scope
 		if f.name == envoy.HTTPDecode && o.proxy.Waypoint {
-			of = "" // each script takes Envoy 0.1 MB in each thread, so a waypoint's many chains share one
+			filterScope = "" // each script takes Envoy 0.1 MB in each thread, so a waypoint's many chains share one
 		}
-		filters = append(filters, f.http(of))
+		filters = append(filters, f.http(filterScope))
 	}
 	logs := append(o.requestLogs(chain), reportRequests(scope))
 	m := httpProxy("inbound", cluster, logs, filters...)
@@ -37,6 +37,7 @@ func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{
 		AccessLogFlushInterval: durationpb.New(reportEvery),
 	}
+	// The application gets the verified identity in X-Forwarded-Client-Cert, and never a value that the client sent.
 	m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_SANITIZE_SET
 	m.SetCurrentClientCertDetails = &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true}
 	o.atEdge(m, chain, cluster)

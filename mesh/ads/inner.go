@@ -21,10 +21,11 @@ import (
 // detection in internal listeners. All destinations share them. They use the cluster innerPrefix+ADDRESS.
 const (
 	innerPrefix = "inner|"
-	// outsidePrefix starts the names of their twins for destinations outside the mesh, which can close connections.
+	// outsidePrefix starts the names of the internal listeners for destinations outside the mesh. Unlike the others,
+	// they close the connections that are no longer allowed; see addOutsideReports.
 	outsidePrefix = "outside|"
-	// clusterHeader carries that name from the connection manager to its router. It is overwritten before a route is
-	// chosen, and removed before the request leaves.
+	// clusterHeader carries the cluster's name from the connection manager to its router. It is overwritten before a
+	// route is chosen, and removed before the request leaves.
 	clusterHeader = "x-chancery-cluster"
 )
 
@@ -46,7 +47,8 @@ func innerListenerOf(p *mesh.Port) (name string) {
 	return innerPrefix + name
 }
 
-// innerListeners returns every listener that innerListenerOf can name, and the twins.
+// innerListeners returns every listener that innerListenerOf can name, and with Settings.Egress also those of
+// outsidePrefix.
 func (o *own) innerListeners() (all []*listenerv3.Listener) {
 	add := func(prefix string, p mesh.Port) {
 		l := outboundListener(netip.AddrPort{}, blockedCluster, &p, o.proxy.logLevel())
@@ -58,6 +60,7 @@ func (o *own) innerListeners() (all []*listenerv3.Listener) {
 		}
 		all = append(all, makeInternal(l, prefix+innerListenerOf(&p)))
 	}
+	// These sample ports stand for the listeners "http", "detect-web" and "detect".
 	for _, p := range []mesh.Port{{Protocol: mesh.HTTP}, {Number: webPorts[0]}, {}} {
 		for _, p.RewriteHost = range []bool{false, true} {
 			add("", p)
@@ -71,6 +74,7 @@ func (o *own) innerListeners() (all []*listenerv3.Listener) {
 	return all
 }
 
+// makeInternal turns a listener into an internal one with a name, which sees the address that was dialed.
 func makeInternal(l *listenerv3.Listener, name string) *listenerv3.Listener {
 	l.Name = name
 	l.Address = nil
@@ -145,10 +149,11 @@ func hopCluster(name, listener string) *clusterv3.Cluster {
 	return c
 }
 
-// What outsideHop tells an internal listener: the cluster for connections without a known name, and the endpoints that
-// a resolvedCluster may use.
+// The metadata keys of outsideHop's values: the cluster for connections without a known name, and the endpoints that a
+// resolvedCluster may use.
 const othersKey, endpointsKey = "others", "endpoints"
 
+// outsideHop returns a cluster that leads to an internal listener, and passes it others and endpoints as metadata.
 func outsideHop(name, listener, others, endpoints string) *clusterv3.Cluster {
 	c := hopCluster(name, listener)
 	c.Metadata = metadataOf(clusterMetadata, textStruct(othersKey, others, endpointsKey, endpoints))

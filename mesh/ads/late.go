@@ -26,9 +26,9 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
-// A connection is late if its client has sent nothing for detectFor. It is taken for HTTP on a port where the
-// application has answered HTTP and nothing else, and otherwise for one whose server speaks first. Other connections
-// are not affected, so no request changes the protocol of a client that has spoken.
+// A connection is late if its client has sent nothing for detectFor. On a port where the application has answered HTTP
+// and nothing else, a late connection is treated as HTTP. On any other port, it is treated as TCP whose server speaks
+// first. Other connections are not affected, so no request changes the protocol of a client that has spoken.
 const (
 	// alpnLate is how a client's proxy announces a late connection.
 	alpnLate = "chancery-late"
@@ -42,23 +42,26 @@ const (
 	othersLogName = "chancery-others"
 	// answeredKey lists the ports with an answer, in the metadata of the application's clusters.
 	answeredKey = "answered"
-	maxAnswered = 100
-	// answeredMark precedes them in the versions of resources, from which a restarted agent learns them. A minus sign
-	// marks a port with another protocol.
+	maxAnswered = 100 // limits each list of ports
+	// answeredMark precedes each port in the versions of resources, from which a restarted agent learns the ports. A
+	// minus sign marks a port with another protocol. For example, a version ends with ";8080;-3306".
 	answeredMark = ";"
 )
 
-// answers are the ports, as clients dial them, on which the application has answered. Each list is sorted.
+// answers are the ports, as clients dial them, on which the application has answered. http lists those with an HTTP
+// answer, and others those with an answer in another protocol. Each list is sorted.
 type answers struct{ http, others []uint16 }
 
 func (a *answers) onlyHTTP(port uint16) bool {
 	return slices.Contains(a.http, port) && !slices.Contains(a.others, port)
 }
 
-// announceLate comes before the TCP proxy of a client's listener that detects the protocol.
+// announceLate comes before the TCP proxy of a client's listener that detects the protocol. It puts alpnLate into the
+// ALPN if the listener has waited about detectFor for the client's first bytes.
 var announceLate = sync.OnceValue(func() *listenerv3.Filter {
 	const key, waited = "chancery.waited", `filter_state["chancery.waited"]`
-	// Envoy's CEL cannot convert text to a number, and its timers can be a little early.
+	// Envoy's timers can be a little early, so the threshold is lower than detectFor. Its CEL cannot convert text to a
+	// number, so the milliseconds are compared by their length, and then as text.
 	least := fmt.Sprint((detectFor - 100*time.Millisecond).Milliseconds())
 	alpn := filterState("envoy.network.application_protocols", fmt.Sprintf(
 		`%%CEL(size(%[1]s) > %[2]d || size(%[1]s) == %[2]d && %[1]s >= b"%[3]s" ? "%[4]s," : "")%%%[5]s`,
@@ -68,7 +71,8 @@ var announceLate = sync.OnceValue(func() *listenerv3.Filter {
 	})
 })
 
-// markPrompt follows the inspectors of an inbound listener. Envoy skips it when they time out.
+// markPrompt is the listener filter that sets promptKey. It follows the inspectors of an inbound listener, so Envoy
+// skips it when they time out.
 var markPrompt = sync.OnceValue(func() *listenerv3.ListenerFilter {
 	return listenerFilter("prompt", &earlystatev3.Config{OnAccept: []*statev3.FilterStateValue{textState(promptKey, "1")}})
 })
@@ -82,7 +86,9 @@ func (o *own) ifLate(chain string, otherwise *onMatch) *onMatch {
 	return nested(byValue(prompt, map[string]*onMatch{"1": otherwise}, useChain(chain)))
 }
 
-// reportingAnswers returns the twin of an HTTP chain. Servers of other protocols answer HTTP with 400, if at all.
+// reportingAnswers returns a copy of an HTTP chain that reports the application's answers, on the ports that
+// answeredKey does not list yet. The status 400 does not count: servers of other protocols answer HTTP with 400, if at
+// all.
 func reportingAnswers(chain *listenerv3.FilterChain) *listenerv3.FilterChain {
 	isNew := satisfies(`!(double(destination.port) in xds.cluster_metadata.filter_metadata["` + clusterMetadata + `"].` +
 		answeredKey + `) && response.code_details == "via_upstream" && response.code != 400`)
@@ -97,6 +103,7 @@ func reportingAnswers(chain *listenerv3.FilterChain) *listenerv3.FilterChain {
 // reportingOthers makes a guarded TCP chain report each connection once, if it stays open. An HTTP server closes a
 // connection with another protocol at once.
 func reportingOthers(chain *listenerv3.FilterChain) *listenerv3.FilterChain {
+	// Only a connection's first periodic entry comes within one and a half intervals.
 	young := lasted(reportEvery * 3 / 2)
 	young.GetDurationFilter().Comparison.Op = accesslogv3.ComparisonFilter_LE
 	log := newLog("others", allFilters(onlyTypes(tcpPeriodic), young), agentLog(othersLogName))
@@ -107,6 +114,7 @@ func reportingOthers(chain *listenerv3.FilterChain) *listenerv3.FilterChain {
 	return chain
 }
 
+// agentLog returns a copy of usageLog with another name, by which StreamAccessLogs selects the handler.
 func agentLog(name string) proto.Message {
 	config := proto.CloneOf(usageLog.(*grpclogv3.TcpGrpcAccessLogConfig))
 	config.CommonConfig.LogName = name
@@ -124,12 +132,12 @@ func (o *own) listAnswered(c *clusterv3.Cluster) *clusterv3.Cluster {
 	return c
 }
 
-// takeAnswer handles an entry of answersLogName.
+// takeAnswer records that the application has answered HTTP on the port of an entry of answersLogName.
 func (s *Server) takeAnswer(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
 	return s.recordAnswer(ctx, id, int(addrPortOf(e.GetDownstreamLocalAddress()).Port()))
 }
 
-// takeOther handles an entry of othersLogName.
+// takeOther records another protocol for the port of an entry of othersLogName, if the application has sent anything.
 func (s *Server) takeOther(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
 	if e.GetUpstreamWireBytesReceived() == 0 {
 		return nil
@@ -137,6 +145,7 @@ func (s *Server) takeOther(ctx context.Context, id proxyID, e *datav3.AccessLogC
 	return s.recordAnswer(ctx, id, -int(addrPortOf(e.GetDownstreamLocalAddress()).Port()))
 }
 
+// recordAnswer calls addAnswered on a proxy's ADS stream. The port is negative for a protocol other than HTTP.
 func (s *Server) recordAnswer(ctx context.Context, id proxyID, port int) error {
 	st, err := s.streamOf(ctx, id)
 	if err == nil {
@@ -161,7 +170,7 @@ func (s *stream) addAnswered(signed int) {
 	}
 }
 
-// markAnswered adds the ports to the versions of the inbound listeners and clusters.
+// markAnswered adds the answered ports to the versions of the inbound listeners and clusters.
 func (o *own) markAnswered(r *resources) {
 	marks := ""
 	for _, port := range o.answered.http {

@@ -31,9 +31,11 @@ const (
 	// remoteStreams is that number towards another pod, where each connection costs a handshake. A server without a
 	// proxy may refuse all but pooledStreams of them in each attempt.
 	remoteStreams = maxAttempts * pooledStreams
-	// refusedRetries gets that many calls to an application that allows one stream on a connection.
+	// refusedRetries limits the repetitions of a gRPC call whose stream the application refused. It is enough for
+	// pooledStreams concurrent calls, even if the application allows only one stream on a connection.
 	refusedRetries = pooledStreams
-	// refusedBytes is how much of a call the proxy keeps for that. Envoy frees the copy only when the call ends.
+	// refusedBytes is how much of a call the proxy keeps in order to repeat it. Envoy frees the copy only when the call
+	// ends.
 	refusedBytes = 256 << 10
 
 	// manyFrames is more than fit into a connection's buffer, so flow control stops a correct peer first.

@@ -58,6 +58,7 @@ func flagged(flags ...string) *logFilter {
 	}}
 }
 
+// lasted selects the connections and requests that have lasted at least d.
 func lasted(d time.Duration) *logFilter {
 	least := atLeast("chancery.log_lasted", uint32(d.Milliseconds()))
 	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_DurationFilter{
@@ -70,7 +71,7 @@ func atLeast(key string, n uint32) *accesslogv3.ComparisonFilter {
 	return &accesslogv3.ComparisonFilter{Op: accesslogv3.ComparisonFilter_GE, Value: least}
 }
 
-// hasClaim selects the requests whose verified JWT has a claim, or else all others.
+// hasClaim selects the requests whose verified JWT has a claim. If has is false, it selects all other requests instead.
 func hasClaim(name string, has bool) *logFilter {
 	return hasMetadata(present(has), !has, envoy.TokenMetadata, "payload", name)
 }
@@ -91,6 +92,7 @@ func hasMetadata(value *matcherv3.ValueMatcher, ifMissing bool, namespace string
 	}}
 }
 
+// satisfies selects the entries for which a CEL expression is true.
 func satisfies(cel string) *logFilter {
 	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_ExtensionFilter{
 		ExtensionFilter: &accesslogv3.ExtensionFilter{

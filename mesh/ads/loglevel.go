@@ -61,9 +61,11 @@ func failedRequests() *logFilter {
 	}})
 }
 
-// inboundExceptions selects refusals, failures, audits and the denials of dry runs. Only connections can afford CEL.
+// inboundExceptions selects refusals, failures, audits and the denials of dry runs. CEL is too costly to evaluate for
+// each request, so only the filter for connections uses it.
 func inboundExceptions(http bool) *logFilter {
 	fields := envoy.DecisionFields(http)
+	// decided selects by the metadata behind a log field, whose format is %DYNAMIC_METADATA(NAMESPACE:KEY)%.
 	decided := func(field string, value *matcherv3.ValueMatcher) *logFilter {
 		namespace, key, _ := strings.Cut(strings.TrimPrefix(fields[field], "%DYNAMIC_METADATA("), ":")
 		return hasMetadata(value, false, namespace, strings.TrimSuffix(key, ")%"))

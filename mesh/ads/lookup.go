@@ -49,6 +49,7 @@ func (c *catalog) find(namespace string, a netip.AddrPort) match {
 	} else {
 		m.blocked = c.blocked[a.Addr()] > 0
 	}
+	// An endpoint's address, or one without a destination, may be that of a pod.
 	if m.direct && !m.blocked {
 		m.pod = c.pods[mesh.PodAddress{Cluster: c.clusterName(), IP: a.Addr()}]
 		if m.pod == nil {
@@ -80,7 +81,7 @@ func (m match) view(c mesh.Client, pin *affinity) (*mesh.Destination, *mesh.Port
 			p.Endpoints = []mesh.Endpoint{e}
 		}
 	}
-	if m.pod != nil { // the server must be this pod, and may serve the service
+	if m.pod != nil { // accept only the pod's identities that may serve the destination
 		narrowed := *d
 		narrowed.Identities = slices.DeleteFunc(slices.Clone(m.pod.Identities), func(id string) bool {
 			return !slices.Contains(d.Identities, id)
@@ -90,7 +91,8 @@ func (m match) view(c mesh.Client, pin *affinity) (*mesh.Destination, *mesh.Port
 	return d, &p
 }
 
-// podView returns a destination that consists of one port of a pod.
+// podView returns a destination that consists of one port of a pod. The ports for readiness and probes are not
+// captured, so they never use mTLS.
 func podView(pod *mesh.Pod, a netip.AddrPort) (*mesh.Destination, *mesh.Port) {
 	p := mesh.Port{Number: a.Port(), Endpoints: []mesh.Endpoint{{Address: a.Addr().String(), Port: a.Port()}}}
 	if !pod.MTLS(p.Number) || p.Number == ReadyPort || p.Number == probePort {
@@ -108,11 +110,12 @@ func podView(pod *mesh.Pod, a netip.AddrPort) (*mesh.Destination, *mesh.Port) {
 	return d, &d.Ports[0]
 }
 
-// setPod replaces or, with nil, removes a pod.
+// setPod replaces or, with nil, removes a pod. If a pod keeps its identities but its ports switch to or from mTLS, the
+// change is delayed by clientDelay.
 func (c *catalog) setPod(a mesh.PodAddress, next *mesh.Pod, now time.Time) {
-	was := c.pods[a]
-	samePod := was != nil && next != nil && slices.Equal(was.Identities, next.Identities)
-	if samePod && (was.Plaintext != next.Plaintext || !slices.Equal(was.Except, next.Except)) {
+	old := c.pods[a]
+	samePod := old != nil && next != nil && slices.Equal(old.Identities, next.Identities)
+	if samePod && (old.Plaintext != next.Plaintext || !slices.Equal(old.Except, next.Except)) {
 		d, running := c.delayedPods[a]
 		if !running {
 			d.until = now.Add(clientDelay)
@@ -123,9 +126,9 @@ func (c *catalog) setPod(a mesh.PodAddress, next *mesh.Pod, now time.Time) {
 		}
 	}
 	delete(c.delayedPods, a)
-	if was == nil && next != nil {
+	if old == nil && next != nil {
 		c.ranges.add(a.IP, "", 1)
-	} else if was != nil && next == nil {
+	} else if old != nil && next == nil {
 		c.ranges.add(a.IP, "", -1)
 	}
 	c.pods[a] = next
@@ -134,7 +137,7 @@ func (c *catalog) setPod(a mesh.PodAddress, next *mesh.Pod, now time.Time) {
 	}
 }
 
-// block counts the blocked addresses of a destination, which may be nil, n more times.
+// block adds n, which is 1 or -1, to the count of each address that a destination blocks. The destination may be nil.
 func (c *catalog) block(d *mesh.Destination, n int) {
 	if d == nil {
 		return

@@ -33,12 +33,13 @@ import (
 // matcher and in its routes, which come by RDS. So a change to one name drains no connection to another.
 const (
 	forwardPrefix = "forward|"
-	// hostState has the name that the client sent, and hostFilter sets it for requests.
+	// hostState is the filter state with the name that the client sent. hostFilter names the filter that sets it.
 	hostState, hostFilter = "chancery.host", "host"
-	// requestHost is the Host without its port and a final dot. It is "-" for a malformed one, of which a wildcard
-	// may have matched another part than the name.
+	// requestHost formats the Host without its port and a final dot: "a.example.:80" yields "a.example". A malformed
+	// Host yields "-", because a wildcard may have matched another part of it than the name.
 	requestHost = `%CEL(re.extract(request.host, r"^([-\w.]*\w)\.?(:\d+)?$", r"\1"))%`
-	// otherHost is a Host that matches no name. An entry may open it while its request lasts.
+	// otherHost formats a Host that matches no name. It is reported too, because a ServiceEntry may open that host
+	// while the request lasts.
 	otherHost  = "%REQ(:AUTHORITY):260%"
 	serverName = "%REQUESTED_SERVER_NAME%"
 )
@@ -46,14 +47,16 @@ const (
 // hostPath is where a name leads. The names with equal paths share a filter chain and a virtual host.
 type hostPath struct {
 	cluster string
-	// forwardTo is the format string of HOST:PORT, if the path is forwarded. For guarded, see dnsCache.
+	// forwardTo is the format string of HOST:PORT, if Envoy's dynamic forward proxy serves the path.
 	forwardTo string
-	guarded   bool
+	// guarded is set for a wildcard host, which must not resolve into the cluster or to a local address; see dnsCache.
+	guarded bool
 	// namesServer is set if the proxy starts TLS, with the name that the client sent.
 	namesServer bool
 }
 
-// pathOf returns the path of a name. Its socket is nil unless it is forwarded.
+// pathOf returns the path to a port of a destination that is dialed by name. socket is nil unless Envoy's dynamic
+// forward proxy serves the path.
 func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *corev3.TransportSocket) {
 	p := portOf(d, port)
 	to := hostPath{cluster: clusterName(d.Name, port), guarded: outsideOf(d).Wildcard != ""}
@@ -65,7 +68,7 @@ func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *core
 		return hostPath{cluster: blockedCluster}, nil
 	case !forwarded(p):
 		return to, nil
-	case to.guarded && !o.proxy.recent:
+	case to.guarded && !o.proxy.recent: // this Envoy cannot filter the addresses that it resolves
 		return hostPath{cluster: blockedCluster, guarded: true}, nil
 	}
 	e := p.Endpoints[0]
@@ -74,7 +77,7 @@ func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *core
 	}
 	to.forwardTo = fmt.Sprint(e.Address, ":", e.Port)
 	socket = socketOf(d, p, o.trust)
-	if socket == rawSocket() && d.Outside != nil { // each cluster has a copy of every host in the cache
+	if socket == rawSocket() && d.Outside != nil { // share a cluster, because each has a copy of every cached host
 		to.cluster = "hosts"
 		if to.guarded {
 			to.cluster = "wildcards"
@@ -112,8 +115,8 @@ func (o *own) addForwarding(r *resources) {
 	}
 }
 
-// namedListener returns the listener for the captured connections to a port that no address accounts for, without a
-// name.
+// namedListener returns the listener for the captured connections to a port whose address selects no destination. It
+// selects one by the TLS server name or the Host. The caller makes it an internal listener, and names it.
 func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 	l := &listenerv3.Listener{StatPrefix: "outbound", TrafficDirection: corev3.TrafficDirection_OUTBOUND}
 	detect(l, tlsInspector(), httpInspector())
@@ -125,6 +128,7 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 		return useChain(name)
 	}
 	logs := o.proxy.logLevel().outbound(map[string]string{"host": stateText(hostState)})
+	// The cluster for connections without a known name comes from outsideHop.
 	const others = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"
 	m := httpProxy("outbound", "", logs, httpFilter(hostFilter, &httpstatev3.Config{}))
 	routeToCluster(m, stateText(othersKey))
@@ -149,6 +153,8 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 	chains := map[hostPath]*onMatch{}
 	for _, d := range p.names {
 		to, _ := o.pathOf(d, p.number)
+		// The names of HTTP ports are matched by namedRoutes. TLS to an external destination's HTTP port is treated as
+		// TLS to an unknown address.
 		if portOf(d, p.number).Protocol != mesh.TCP {
 			if d.External == nil {
 				continue
@@ -182,6 +188,7 @@ var explainRefusals = sync.OnceValue(func() *hcmv3.LocalReplyConfig {
 	return config
 })
 
+// ifServerName matches the TLS server name against a host, which may start with a wildcard.
 func ifServerName(name string, then *onMatch) *matchCase {
 	is := &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: name}, IgnoreCase: true}
 	if suffix, wildcard := strings.CutPrefix(name, "*"); wildcard {
@@ -190,6 +197,7 @@ func ifServerName(name string, then *onMatch) *matchCase {
 	return textCase(input("name", &inputsv3.ServerNameInput{}), is, then)
 }
 
+// serverNameFilters returns the filters of the chain for the TLS connections whose server name leads to a path.
 func (o *own) serverNameFilters(to hostPath, logs []*accesslogv3.AccessLog) []*listenerv3.Filter {
 	filters := []*listenerv3.Filter{
 		networkFilter(hostFilter, &tcpstatev3.Config{OnNewConnection: to.state(serverName)}),
@@ -200,7 +208,8 @@ func (o *own) serverNameFilters(to hostPath, logs []*accesslogv3.AccessLog) []*l
 	return append(filters, tcpChain(to.cluster, logs).Filters...)
 }
 
-// namedRoutes returns the routes of a port, which may be nil.
+// namedRoutes returns the routes of a port, with one virtual host for each path. p is nil if the port has no
+// destinations.
 func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfiguration {
 	m := httpProxy("", "", nil)
 	routeToCluster(m, "")
@@ -227,6 +236,7 @@ func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfigurati
 	return config
 }
 
+// setState returns the configuration with which a virtual host makes hostFilter set some filter state.
 func setState(values ...*statev3.FilterStateValue) map[string]*anypb.Any {
 	return map[string]*anypb.Any{hostFilter: pack(&httpstatev3.Config{OnRequestHeaders: values})}
 }
@@ -261,13 +271,14 @@ func (x routeRequests) StreamRoutes(conn rdsv3.RouteDiscoveryService_StreamRoute
 			}
 		}
 	}()
-	var from *resources
+	var builtFor *resources
 	for {
 		var routes *anypb.Any
 		st.mu.Lock()
 		updated := st.updated.Next()
-		if st.own.ports != nil && st.ownSent != from {
-			from = st.ownSent
+		// The routes have the same inputs as the proxy's own resources, so they are rebuilt whenever those were.
+		if st.own.ports != nil && st.ownSent != builtFor {
+			builtFor = st.ownSent
 			if name == egressPrefix {
 				routes = pack(st.own.egressRoutes())
 			} else {

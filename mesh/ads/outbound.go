@@ -39,6 +39,7 @@ func destinationOf(edsName string) string {
 	return name
 }
 
+// portOf returns a port of a destination, or a port without endpoints if the destination lacks it.
 func portOf(d *mesh.Destination, number uint16) *mesh.Port {
 	for i := range d.Ports {
 		if d.Ports[i].Number == number {
@@ -52,7 +53,8 @@ func portOf(d *mesh.Destination, number uint16) *mesh.Port {
 func outbound(d *mesh.Destination, s style) *resources {
 	r := new(resources)
 	for i := range d.Ports {
-		// The other preloaded ports have their clusters among a proxy's own resources, or with a dial target.
+		// A proxy with capture needs a preloaded destination's cluster from here only if it is dialed by name and not
+		// forwarded. In the other cases, the cluster is among the proxy's own resources or belongs to a dial target.
 		p := &d.Ports[i]
 		if s.explicit || !d.Preloaded() || (d.DialedByName() && !forwarded(p)) {
 			r.addPort(d, p, s.trust)
@@ -78,9 +80,10 @@ func (r *resources) addPort(d *mesh.Destination, p *mesh.Port, t Trust) {
 
 // addEDS adds a set of endpoints whose name has a prefix, and returns the cluster for it.
 //
-// Names come before endpoints because the EDS name contains a digest of the cluster, and so of the accepted names.
-// Envoy subscribes to it only once it has accepted that cluster, and keeps using the previous cluster, with the
-// previous endpoints, until the answer arrives. No cluster ever sees an endpoint that was meant for other names.
+// Envoy always learns the accepted identities before the endpoints that have them, because the EDS name contains a
+// digest of the cluster, and so of those identities. Envoy subscribes to it only once it has accepted that cluster, and
+// keeps using the previous cluster, with the previous endpoints, until the answer arrives. No cluster ever sees an
+// endpoint that was meant for other identities.
 func (r *resources) addEDS(
 	name, prefix string, d *mesh.Destination, p *mesh.Port, endpoints []mesh.Endpoint, t Trust,
 ) *clusterv3.Cluster {

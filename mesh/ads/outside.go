@@ -11,6 +11,10 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// This file sorts the destinations outside the mesh that have no address of their own, such as the hosts and subnets of
+// ServiceEntries, by port. named.go builds the listeners that recognize hosts by name, and target.go the clusters for
+// subnets and resolved hosts.
+
 // maxEmptyListeners limits the listeners that stay after their last name is gone.
 const maxEmptyListeners = 32
 
@@ -20,12 +24,14 @@ var explainedPorts = []uint16{80, 443}
 // outsidePort has the destinations of one port that no single address leads to, as one proxy sees them.
 type outsidePort struct {
 	number uint16
-	// names are recognized in HTTP and TLS, subnets by the dialed address, and resolved by what their endpoints resolve
-	// to. The most specific come first.
+	// The destinations, by how a connection to them is recognized: names by the Host or the TLS server name, subnets by
+	// the dialed address, and resolved ones by comparing the dialed address with what their endpoints resolve to. The
+	// most specific come first.
 	names, subnets, resolved []*mesh.Destination
-	// others is the cluster for the remaining plaintext.
+	// others is the cluster for plaintext connections that match no destination.
 	others string
-	// listens is set if the port has a listener for names, and waits if that waits for silent clients.
+	// listens is set if the port has a listener for names, and waits if that listener waits without a timeout for a
+	// client's first bytes.
 	listens, waits bool
 	// explains is set if refused calls pass that listener even without names, so that the log has their hosts.
 	explains bool
@@ -49,6 +55,7 @@ func (o *own) sortOutside() {
 			byPort[port] = []*mesh.Destination{}
 		}
 	}
+	// The proxy itself listens on these ports.
 	for _, port := range []uint16{OutboundPort, InboundPort, o.proxy.Ready.Port(), o.egressPort()} {
 		delete(byPort, port)
 	}
@@ -61,6 +68,7 @@ func (o *own) sortOutside() {
 	o.keepListeners()
 }
 
+// explains reports whether the proxy reads the hosts of the calls that it refuses on a port.
 func (o *own) explains(port uint16) bool {
 	return !o.passthrough && o.proxy.captured() && slices.Contains(explainedPorts, port)
 }
@@ -96,8 +104,10 @@ func (s *stream) restoreListeners(versions map[string]string) {
 	}
 }
 
+// outsideOf returns d.Outside, or an empty value instead of nil.
 func outsideOf(d *mesh.Destination) *mesh.Outside { return cmp.Or(d.Outside, new(mesh.Outside)) }
 
+// mostSpecific orders destinations: longer names first, then smaller subnets, then by NameRank and by name.
 func mostSpecific(x, y *mesh.Destination) int {
 	length := func(d *mesh.Destination) int { return len(strings.TrimPrefix(d.DialedName(), "*")) }
 	return cmp.Or(length(y)-length(x), outsideOf(y).Subnet.Bits()-outsideOf(x).Subnet.Bits(),
@@ -107,10 +117,12 @@ func mostSpecific(x, y *mesh.Destination) int {
 // altersTraffic reports whether a destination does more than passthrough would.
 func altersTraffic(d *mesh.Destination) bool { return !outsideOf(d).AsDialed || startsTLS(d) }
 
+// startsTLS reports whether the proxy originates TLS to a destination outside the mesh.
 func startsTLS(d *mesh.Destination) bool {
 	return d.Outside != nil && d.Ports[0].TLS.Mode != mesh.Disable
 }
 
+// outsidePort sorts the destinations of one port by how they are recognized. all has the most specific first.
 func (o *own) outsidePort(number uint16, all []*mesh.Destination) *outsidePort {
 	p := &outsidePort{number: number, others: o.unknownCluster(), waits: slices.Contains(webPorts, number)}
 	taken := map[string]bool{"": true} // Envoy rejects a name that is listed twice
@@ -156,7 +168,8 @@ func (o *own) namedPorts() (all []*outsidePort) {
 	return all
 }
 
-// ranges returns the addresses about which the agent must decide.
+// ranges returns the addresses for which the proxy must request a cluster on this port. A resolved host may have any
+// address.
 func (p *outsidePort) ranges() []netip.Prefix {
 	if len(p.resolved) > 0 {
 		return allRanges
@@ -172,7 +185,8 @@ func (p *outsidePort) subnetOf(m match) *mesh.Destination {
 	return collect.Find(p.subnets, func(d *mesh.Destination) bool { return d.Outside.Subnet.Contains(m.address.Addr()) })
 }
 
-// takerOf returns the resolved destination that gets an unknown address which none resolves to, or nil.
+// takerOf returns the resolved destination that takes the whole port, or nil. That destination also gets the
+// connections to addresses that no host resolves to.
 func (p *outsidePort) takerOf(m match) *mesh.Destination {
 	if !m.isRemote() {
 		return nil

@@ -22,7 +22,8 @@ const (
 	noLongerOpen   = "no entry or permission opens the destination any more"
 )
 
-// addOutsideReports lets the listeners that lead outside the mesh close connections. It follows all other logs.
+// addOutsideReports lets the listeners that lead outside the mesh close connections. It must be called after all other
+// logs were added, so that reportWhileOpen can keep periodic entries out of them.
 func (o *own) addOutsideReports(r *resources) {
 	if !o.settings.Egress {
 		return
@@ -35,6 +36,7 @@ func (o *own) addOutsideReports(r *resources) {
 	config.CustomTags = metadataTags(ofEndpoint, socketMatch, backendTag)
 	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
 	r.editListeners(func(l *listenerv3.Listener) {
+		// A listener's name starts with its kind, as in "by-name|443".
 		kind, _, _ := strings.Cut(l.Name, "|")
 		explicit, _ := o.explicitAt(addrPortOf(l.Address))
 		if kind != byNameChain && kind+"|" != outsidePrefix && kind != "egress" && !isOutside(explicit) {
@@ -62,7 +64,8 @@ func (o *own) explicitAt(a netip.AddrPort) (*mesh.Destination, uint16) {
 func (s *Server) reviewOutside(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
 	st, err := s.streamOf(ctx, id)
 	var handle wrapperspb.BytesValue
-	_ = e.GetFilterStateObjects()[closer.HandleKey].UnmarshalTo(&handle) // it stays empty
+	// After an error the handle stays empty, and nothing is closed.
+	_ = e.GetFilterStateObjects()[closer.HandleKey].UnmarshalTo(&handle)
 	c := connectionOf(e)
 	if err != nil || len(handle.Value) != len(closer.Handle{}) || st.mayAllow(c) {
 		return err

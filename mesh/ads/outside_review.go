@@ -14,14 +14,17 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
+// This file decides whether an open connection to the outside is still allowed; outside_closing.go closes it if not. A
+// report shows only part of how the proxy routed a connection, so each doubt is resolved in favor of keeping it.
+
 // connection is what a report shows of an open connection or request to the outside.
 type connection struct {
-	dialed, upstream netip.AddrPort
-	cluster, backend string
+	dialed, upstream netip.AddrPort // what the client dialed, and where the proxy connected
+	cluster, backend string         // Envoy's cluster, and the backendTag of the endpoint
 	// name is the Host or, with tls, the server name. It is empty if the proxy has read neither.
 	name  string
 	tls   bool
-	peers []*peerName // at Kuma's egress
+	peers []*peerName // the client's SANs, at Kuma's egress
 }
 
 type peerName = datav3.TLSProperties_CertificateProperties_SubjectAltName
@@ -33,7 +36,7 @@ func connectionOf(e *datav3.AccessLogCommon) *connection {
 		peers: e.GetTlsProperties().GetPeerCertificateProperties().GetSubjectAltName(),
 	}
 	var state wrapperspb.StringValue
-	_ = e.GetFilterStateObjects()[hostState].UnmarshalTo(&state) // it stays empty
+	_ = e.GetFilterStateObjects()[hostState].UnmarshalTo(&state) // on an error the name stays empty
 	host, _, _ := strings.Cut(state.Value, ":")
 	host = strings.TrimSuffix(host, ".")
 	c.name = strings.ToLower(cmp.Or(e.GetTlsProperties().GetTlsSniHostname(), host))
@@ -51,9 +54,10 @@ func (s *stream) mayAllow(c *connection) bool {
 		return true
 	}
 	m := s.server.catalog.find(o.client.Namespace, c.dialed)
+	// Only the catalog's version is needed, so the predicate selects no entry.
 	latest, _ := s.server.catalog.entries.SinceWhere(s.version, func(string) bool { return false })
 	switch backend, atEgress := strings.CutPrefix(c.cluster, egressPrefix); {
-	case latest.Version != s.version: // m and o may each lack what the other has replaced
+	case latest.Version != s.version: // o is older than m, so the two may contradict each other
 		return true
 	case atEgress:
 		return o.egressAllows(backend, c.peers)
@@ -74,23 +78,25 @@ func (s *stream) mayAllow(c *connection) bool {
 	return o.mayOpen(m, c)
 }
 
-// mayOpen decides on an unknown address in the order of namedListener and outsideClusters: names, subnets, TCP hosts.
+// mayOpen reports whether a destination may still open an address that is not in the catalog. It tries them in the
+// order of namedListener and outsideClusters: names, subnets, TCP hosts.
 func (o *own) mayOpen(m match, c *connection) bool {
 	p := cmp.Or(o.ports[m.port], new(outsidePort))
+	// otherProtocol holds for a TLS connection to a destination whose port is declared as HTTP.
 	otherProtocol := func(d *mesh.Destination) bool { return c.tls && portOf(d, p.number).Protocol != mesh.TCP }
-	named := collect.Find(p.names, func(d *mesh.Destination) bool {
+	byName := collect.Find(p.names, func(d *mesh.Destination) bool {
 		malformed := c.name == "-" && c.cluster == clusterName(d.Name, p.number) // see requestHost
 		skipped := d.OnlyRefuses() || (otherProtocol(d) && d.External == nil)
 		return !skipped && (malformed || mesh.MatchesHost(d.DialedName(), c.name))
 	})
-	if named != nil && otherProtocol(named) {
+	if byName != nil && otherProtocol(byName) {
 		return o.passthrough
 	}
-	if d := cmp.Or(named, p.subnetOf(m)); d != nil {
+	if d := cmp.Or(byName, p.subnetOf(m)); d != nil {
 		return o.permits(d, p.number, c)
 	}
 	// A resolvedCluster reports a destination's name, which has the host as a segment and changes if the entry moves.
-	resolved := strings.Contains(c.backend, "/")
+	viaResolved := strings.Contains(c.backend, "/")
 	sameHost := func(d *mesh.Destination) bool {
 		host := cmp.Or(outsideOf(d).Resolved, d.DialedName())
 		return host == c.name || strings.Contains(c.backend+"/", "/"+host+"/")
@@ -99,15 +105,18 @@ func (o *own) mayOpen(m match, c *connection) bool {
 	if c.name == "" { // the client may have sent a name to a listener that reads none
 		candidates = slices.Concat(p.resolved, p.names)
 	}
+	// If the proxy connected to the dialed address itself, the report names no host, and any candidate may have that
+	// address.
 	byAddress := strings.HasPrefix(c.cluster, innerPrefix) && c.dialed.Addr() == c.upstream.Addr()
-	anyHost := !resolved && (byAddress || c.cluster == passthroughCluster)
+	hostUnknown := !viaResolved && (byAddress || c.cluster == passthroughCluster)
 	return o.passthrough || slices.ContainsFunc(candidates, func(d *mesh.Destination) bool {
 		stillOpen := sameHost(d) && d.Permits(o.client, p.number, "")
-		return stillOpen || (anyHost && o.mayReach(d, p.number, c.upstream))
+		return stillOpen || (hostUnknown && o.mayReach(d, p.number, c.upstream))
 	})
 }
 
-// permits reports whether the client may use a destination for a connection. A Kuma backend may have a new name.
+// permits reports whether the client may use a destination for a connection. If the reported Kuma backend no longer
+// exists, it may only have been renamed, so the upstream address decides.
 func (o *own) permits(d *mesh.Destination, port uint16, c *connection) bool {
 	used := func(b mesh.Backend) bool { return b.Name == c.backend }
 	if x := d.External; x != nil && !x.ByAddress && !slices.ContainsFunc(x.Backends, used) {
@@ -116,7 +125,8 @@ func (o *own) permits(d *mesh.Destination, port uint16, c *connection) bool {
 	return d.Permits(o.client, port, c.backend)
 }
 
-// mayReach reports whether an endpoint that the client may use can have an address. Only the proxy resolves names.
+// mayReach reports whether an endpoint that the client may use can have an address. An endpoint with a host name may
+// have any address, because only the proxy resolves names.
 func (o *own) mayReach(d *mesh.Destination, port uint16, a netip.AddrPort) bool {
 	return slices.ContainsFunc(portOf(d.For(o.client), port).Endpoints, func(e mesh.Endpoint) bool {
 		ip, _ := netip.ParseAddr(e.Address)

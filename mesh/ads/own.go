@@ -29,7 +29,8 @@ const (
 	readyListener      = "ready"
 )
 
-// own holds the inputs of the resources that belong to one proxy.
+// own holds the inputs of a proxy's own resources: its listeners, and the clusters that it shares with no other proxy.
+// The stream's mutex guards it.
 type own struct {
 	proxy    *Proxy
 	mldsa    bool   // see xds.AcceptsMLDSA
@@ -41,22 +42,23 @@ type own struct {
 	settings mesh.Settings
 	// related are the destinations for which relates holds, by name, as they are in the table.
 	related map[string]*mesh.Destination
-	// passthrough and ports follow from those; see sortOutside.
+	// sortOutside derives the next two from settings and related. passthrough is set if connections to unknown
+	// addresses are let through. ports has the destinations outside the mesh, by port.
 	passthrough bool
 	ports       map[uint16]*outsidePort
 	// listening has outsidePort.waits for each port on which the proxy has a listener for names.
 	listening map[uint16]bool
-	// unsupported is Status.Unsupported.
+	// unsupported says which part of the configuration the proxy cannot apply, or is empty.
 	unsupported string
 	precheck    precheckState
 	answered    answers
 	// ready is set once the proxy has accepted its first configuration.
 	ready bool
 
-	// For an on-demand proxy; see ranges and onDemandChain.
-	publicRanges  []netip.Prefix
-	usageInterval time.Duration
-	requestsOnce  bool
+	// The rest are for an on-demand proxy; see ranges.go and onDemandChain.
+	publicRanges  []netip.Prefix // the public ranges for which it requests clusters
+	usageInterval time.Duration  // how often it reports each open outbound connection
+	requestsOnce  bool           // its Envoy is newer than 1.36, and requests each cluster name only once
 }
 
 // relates reports whether the proxy's own resources depend on a destination.
@@ -96,7 +98,8 @@ func (o *own) dials(name string) bool {
 	return slices.ContainsFunc(o.proxy.Outbound, func(out Outbound) bool { return out.Destination == name })
 }
 
-// servedPorts returns the pod's ports that are endpoints of a destination. Other namespaces have no say in them.
+// servedPorts returns the pod's ports that are endpoints of a destination. It ignores the destinations of other
+// namespaces, which must not declare this pod's protocols.
 func (o *own) servedPorts(d *mesh.Destination) (ports []mesh.Port) {
 	if mesh.NamespaceOf(d.Name) != o.client.Namespace {
 		return nil
@@ -136,7 +139,7 @@ func (o *own) declaredProtocols() map[uint16]mesh.Protocol {
 func (o *own) resources() *resources {
 	r := new(resources)
 	o.preparePrecheck()
-	cluster := func(all ...*clusterv3.Cluster) {
+	addClusters := func(all ...*clusterv3.Cluster) {
 		for _, c := range all {
 			if !slices.ContainsFunc(r.clusters, func(x *resource) bool { return x.Name == c.Name }) {
 				r.clusters = append(r.clusters, newResource(c.Name, c))
@@ -144,15 +147,15 @@ func (o *own) resources() *resources {
 		}
 	}
 	if o.proxy.captured() {
-		cluster(o.withTwin(o.listAnswered(o.applicationCluster()))...)
-		cluster(remoteCluster(passthroughCluster, clusterv3.Cluster_ORIGINAL_DST))
-		cluster(newCluster(blockedCluster, clusterv3.Cluster_STATIC))
+		addClusters(o.withTwin(o.listAnswered(o.applicationCluster()))...)
+		addClusters(remoteCluster(passthroughCluster, clusterv3.Cluster_ORIGINAL_DST))
+		addClusters(newCluster(blockedCluster, clusterv3.Cluster_STATIC))
 		r.addReachable(o.capturedInbound())
 		o.addDispatch(r)
 	}
 	for _, in := range o.proxy.Inbound {
 		c := toApplication(staticCluster(fmt.Sprintf("inbound|%d||", in.Port), hostPort(loopback.String(), in.Port)))
-		cluster(o.withTwin(o.listAnswered(c))...)
+		addClusters(o.withTwin(o.listAnswered(c))...)
 		r.addReachable(o.explicitInbound(in, c.Name))
 	}
 	for _, out := range o.proxy.Outbound {
@@ -168,20 +171,21 @@ func (o *own) resources() *resources {
 		o.addEgress(r, port)
 	}
 	if o.proxy.Waypoint {
-		cluster(remoteCluster(podsCluster, clusterv3.Cluster_ORIGINAL_DST))
+		addClusters(remoteCluster(podsCluster, clusterv3.Cluster_ORIGINAL_DST))
 		r.addReachable(o.waypointListener())
 	}
 	set := o.policies.Set()
 	for _, a := range set.Authorizations {
 		if p, known := set.Mesh.Providers[a.Provider]; known && a.Action == policy.Custom {
 			if c := o.providerCluster(p); c != nil {
-				cluster(c)
+				addClusters(c)
 			}
 		}
 	}
 	if o.ready && o.proxy.Ready.IsValid() {
 		r.addReachable(o.readiness())
 	}
+	// These calls edit the listeners above. The marks come last, because an edit gives a listener a new version.
 	r.addHandshakeLogs()
 	o.addCounters(r)
 	o.addPeerReports(r)
@@ -216,6 +220,7 @@ func (o *own) alsoListen(l *listenerv3.Listener, a netip.AddrPort) {
 	}
 }
 
+// readiness returns the listener that answers /healthz/ready, and serves the metrics.
 func (o *own) readiness() *listenerv3.Listener {
 	m := &hcmv3.HttpConnectionManager{
 		StatPrefix: readyListener, HttpFilters: []*hcmv3.HttpFilter{router()},
@@ -234,6 +239,7 @@ func (o *own) readiness() *listenerv3.Listener {
 	return l
 }
 
+// providerHost returns the host of an ext_authz provider, whose service is HOST or NAMESPACE/HOST.
 func providerHost(p policy.Provider) string {
 	return p.Service[strings.LastIndexByte(p.Service, '/')+1:]
 }

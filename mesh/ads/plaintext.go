@@ -105,6 +105,7 @@ func (s *PlaintextScanner) Read(r io.Reader) (entries int, err error) {
 	return entries, lines.Err()
 }
 
+// add counts one line, and reports whether it is an inbound entry.
 func (s *PlaintextScanner) add(line []byte) bool {
 	start := bytes.IndexByte(line, '{')
 	if start < 0 || !bytes.Contains(line, []byte(`"chain"`)) {
@@ -160,7 +161,7 @@ func (s *PlaintextScanner) Report() (*PlaintextReport, error) {
 		return cmp.Or(cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Port, b.Port), a.Client.Compare(b.Client))
 	})
 	switch {
-	case len(r.Senders) > 0:
+	case len(r.Senders) > 0: // the senders that were found are certain, even if other lines are damaged
 	case s.damaged > 0:
 		return nil, fmt.Errorf("%s damaged, and could hide a plaintext client",
 			text.Phrase(s.damaged, "access log line is", "access log lines are"))

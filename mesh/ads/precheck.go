@@ -19,8 +19,9 @@ import (
 	"github.com/chancery-project/chancery/policy/wasm/precheck"
 )
 
-// Where a policy may deny a TCP connection, it reaches the application through an internal listener, the precheck. That
-// decides at the handshake; see policy/wasm/precheck.
+// Where a policy may deny a TCP connection, it reaches the application through an internal listener, the precheck. The
+// precheck applies the policies at the handshake, whereas Envoy's policy filters wait for the client's first bytes; see
+// policy/wasm/precheck.
 const (
 	// precheckName names that listener, and the cluster that leads to it.
 	precheckName = "precheck"
@@ -37,14 +38,15 @@ const (
 type precheckState struct {
 	// used stays set after the last policy has gone, because removing chains would drain their connections.
 	used   bool
-	chains []*listenerv3.FilterChain
-	// missing is Status.Unsupported, if a port needs a precheck that the proxy cannot have.
+	chains []*listenerv3.FilterChain // one for each cluster of the application
+	// missing is the text for Status.Unsupported if a port needs a precheck that the proxy cannot have.
 	missing string
 }
 
 func (p *Proxy) canPrecheck() bool { return p.recent && p.HasInternalListeners }
 
-// restricts reports whether a policy may deny a TCP connection to a port. Port 0 stands for those that none names.
+// restricts reports whether a policy may deny a TCP connection to a port. Port 0 stands for the ports that no policy
+// names.
 func (o *own) restricts(port uint16) bool {
 	set := o.policies.Set()
 	denies := func(a *policy.Authorization) bool {
@@ -54,18 +56,20 @@ func (o *own) restricts(port uint16) bool {
 	return slices.ContainsFunc(set.Authorizations, denies) || !slices.ContainsFunc(set.Port(port).Grants, admitsAll)
 }
 
-// preparePrecheck comes before the inbound listeners are built.
+// preparePrecheck decides whether the proxy uses the precheck. It must be called before the inbound listeners are
+// built.
 func (o *own) preparePrecheck() {
 	restricted := o.restricts(0) ||
 		slices.ContainsFunc(o.policies.Set().Ports, func(p policy.PortPolicy) bool { return o.restricts(p.Port) })
 	o.precheck = precheckState{used: o.proxy.canPrecheck() && (o.precheck.used || restricted)}
 }
 
-// precheckSuffix returns the suffix of the TCP chains that a port uses.
+// precheckSuffix returns the suffix of the TCP chains that a port uses. If a TCP port needs the precheck and the proxy
+// cannot have it, it records the reason.
 func (o *own) precheckSuffix(port uint16, protocol mesh.Protocol) string {
 	const leak = "a denied client can read from a TCP port until it sends something; "
 	switch {
-	case !o.restricts(port):
+	case !o.restricts(port): // no policy denies anything here
 	case o.precheck.used:
 		return prechecked
 	case protocol != mesh.TCP: // nothing shows that the port carries TCP
@@ -77,7 +81,8 @@ func (o *own) precheckSuffix(port uint16, protocol mesh.Protocol) string {
 	return ""
 }
 
-// precheckedTCP is like inboundTCP, with the precheck. Application is the format string of its address.
+// precheckedTCP returns the filters of an inbound TCP chain that reaches the application's cluster through the
+// precheck. application is the format string of the application's address, for the access log.
 func (o *own) precheckedTCP(chain, cluster, scope, application string) []*listenerv3.Filter {
 	filters := o.inboundTCP(chain, precheckName, scope, map[string]string{"upstream_host": application})
 	editChain(&listenerv3.FilterChain{Filters: filters}, func(p *tcpproxyv3.TcpProxy) {
@@ -85,11 +90,13 @@ func (o *own) precheckedTCP(chain, cluster, scope, application string) []*listen
 		p.MaxEarlyDataBytes = wrapperspb.UInt32(precheckBuffer)
 	}, nil)
 	o.addToPrecheck(cluster, scope)
-	// The precheck's filters deny nothing more here. They make this listener wait for what the precheck waits for.
+	// The precheck's filters deny nothing more here. They keep this listener from accepting connections before the
+	// precheck has its policies.
 	filters = slices.Insert(filters, len(filters)-1, precheckFilters(scope)...)
 	return slices.Insert(filters, 1, o.describeClient(chain == mtlsTCPChain, cluster))
 }
 
+// precheckFilters returns the precheck's DENY and ALLOW filters, which the agent serves over ECDS.
 func precheckFilters(scope string) []*listenerv3.Filter {
 	const message = "network.rbac.v3.RBAC"
 	return []*listenerv3.Filter{

@@ -9,7 +9,7 @@ import (
 const (
 	// apiServer is the Service of the Kubernetes API.
 	apiServer = "default/kubernetes"
-	// maxPreloaded bounds what that Service can add to every proxy.
+	// maxPreloaded limits the addresses that this Service can add to every proxy.
 	maxPreloaded = 16
 )
 

@@ -62,7 +62,7 @@ type Proxy struct {
 	// Waypoint replaces capture with the listener of a waypoint behind ztunnel.
 	Waypoint bool `json:"waypoint,omitempty"`
 
-	recent bool // see isRecent
+	recent bool // its Envoy is 1.40 or later; see isRecent
 }
 
 // Inbound is a listener in front of an application's port on 127.0.0.1.
@@ -79,6 +79,7 @@ type Outbound struct {
 	Port        uint16         `json:"port"`
 }
 
+// captured reports whether the pod's traffic is redirected to the proxy. Such a proxy gets its destinations on demand.
 func (p *Proxy) captured() bool { return len(p.Inbound)+len(p.Outbound) == 0 && !p.Waypoint }
 
 // clientRoots names the secret that the proxy verifies its clients with.
@@ -182,12 +183,14 @@ func (p *Proxy) check(admin netip.AddrPort) error {
 	return nil
 }
 
+// overlap reports whether listeners on two addresses would conflict.
 func overlap(a, b netip.AddrPort) bool {
 	x := a.Addr()
 	y := b.Addr()
 	return a.Port() == b.Port() && x.Is4() == y.Is4() && (x == y || x.IsUnspecified() || y.IsUnspecified())
 }
 
+// proxyOf decodes and validates the Proxy in an Envoy's node metadata.
 func proxyOf(node *corev3.Node) (*Proxy, error) {
 	if size := proto.Size(node.GetMetadata()); size > maxMetadata {
 		return nil, fmt.Errorf("node metadata has %d bytes; the limit is %d", size, maxMetadata)

@@ -38,6 +38,7 @@ func readProxyProtocolOn(l *listenerv3.Listener, ports []uint16) {
 	}}
 	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, filter, originalDestination())
 
+	// Accept a connection only if its real source and its destination have the same address family.
 	ipv4 := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}
 	accept := nested(l.FilterChainMatcher)
 	refuse := useChain(noChain)

@@ -34,13 +34,14 @@ type ranges map[string]*rangeCounts
 
 type rangeCounts struct {
 	counts map[netip.Prefix]int
-	stale  bool
+	stale  bool           // counts has gained or lost a range since list was built
 	list   []netip.Prefix // as of the last call of updateList
 	// merged returns list with the ranges of all namespaces. The namespace's proxies share the result.
 	merged func() []netip.Prefix
 }
 
-// add counts an address n more times, for the clients of a namespace or, with "", for all.
+// add adds n to the count of a public address's range. The count applies to the clients of a namespace or, with "", to
+// all clients.
 func (r ranges) add(ip netip.Addr, namespace string, n int) {
 	ip = ip.Unmap().WithZone("")
 	if !ip.IsValid() || slices.ContainsFunc(privateRanges, func(p netip.Prefix) bool { return p.Contains(ip) }) {
@@ -49,7 +50,7 @@ func (r ranges) add(ip netip.Addr, namespace string, n int) {
 	r.addRange(mesh.RangeOf(ip, namespace), n)
 }
 
-// addRange counts a range n more times, unless all of it is private.
+// addRange adds n to the count of a range, unless all of it is private.
 func (r ranges) addRange(in mesh.Range, n int) {
 	p := in.Prefix
 	if slices.ContainsFunc(privateRanges, func(o netip.Prefix) bool { return o.Bits() <= p.Bits() && o.Overlaps(p) }) {
@@ -68,7 +69,7 @@ func (r ranges) addRange(in mesh.Range, n int) {
 	c.stale = c.stale || len(c.counts) != before
 }
 
-// updateLists makes the added and removed ranges visible to of.
+// updateLists rebuilds the lists that ranges.of returns, after ranges were added or removed.
 func (r ranges) updateLists() {
 	var shared []netip.Prefix
 	sharedChanged := false
@@ -110,6 +111,7 @@ func (r ranges) of(namespace string) []netip.Prefix {
 	return nil
 }
 
+// merge returns the union of two lists, or allRanges if it has more than maxRanges.
 func merge(shared, own []netip.Prefix) []netip.Prefix {
 	both := slices.Concat(shared, own)
 	slices.SortFunc(both, netip.Prefix.Compare)

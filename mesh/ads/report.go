@@ -28,10 +28,12 @@ var reportEvery = 10 * time.Second
 // much of the size of their reports, so with Envoy's 16 KiB they could have a certain one dropped every time.
 const reportBuffer = 1 << 30
 
+// reportConnections returns the log that reports a chain's open TCP connections to the agent.
 func reportConnections(scope string) *accesslogv3.AccessLog {
 	return reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: reportConfig(scope)})
 }
 
+// reportRequests returns the log that reports a chain's open HTTP requests to the agent.
 func reportRequests(scope string) *accesslogv3.AccessLog {
 	return reportLog(&grpclogv3.HttpGrpcAccessLogConfig{
 		CommonConfig:                  reportConfig(scope),
@@ -43,6 +45,8 @@ func reportLog(config proto.Message) *accesslogv3.AccessLog {
 	return newLog("agent", onlyTypes(tcpPeriodic, httpPeriodic), config)
 }
 
+// reportConfig returns the settings that all reports share. scope is the suffix of the chain's ECDS names. It becomes
+// part of the log's name, so that the agent knows which policies apply.
 func reportConfig(scope string) *grpclogv3.CommonGrpcAccessLogConfig {
 	state := []string{closer.HandleKey}
 	if strings.HasPrefix(scope, waypointScope) {

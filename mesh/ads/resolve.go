@@ -33,7 +33,8 @@ const (
 	maxResolved  = 10_000
 )
 
-// familyOf returns the addresses to ask for, in a pod with some addresses.
+// familyOf returns the address family that Envoy resolves, given the pod's IP addresses. It prefers IPv4 if the pod has
+// both families, or if its addresses are unknown.
 func familyOf(ips ...netip.Addr) clusterv3.Cluster_DnsLookupFamily {
 	switch v4 := slices.ContainsFunc(ips, netip.Addr.Is4); {
 	case v4 == slices.ContainsFunc(ips, netip.Addr.Is6):
@@ -47,7 +48,8 @@ func familyOf(ips ...netip.Addr) clusterv3.Cluster_DnsLookupFamily {
 // forwarded reports whether Envoy's dynamic forward proxy serves a port of a destination that is dialed by name.
 func forwarded(p *mesh.Port) bool { return len(p.Endpoints) == 1 && needsDNS(p.Endpoints) }
 
-// dnsCache returns the cache for exact hosts or, with guarded, the one that drops the addresses which no wildcard opens.
+// dnsCache returns the DNS cache for exact hosts or, with guarded, for wildcard hosts. The latter drops local addresses
+// and those in the clusters' networks, which no wildcard may open.
 func (o *own) dnsCache(guarded bool) *cachev3.DnsCacheConfig {
 	c := &cachev3.DnsCacheConfig{
 		DnsLookupFamily: o.trust.family, HostTtl: durationpb.New(keepResolved), MaxHosts: wrapperspb.UInt32(maxResolved),
@@ -60,7 +62,7 @@ func (o *own) dnsCache(guarded bool) *cachev3.DnsCacheConfig {
 				&xdscorev3.CidrRange{AddressPrefix: r.AddressPrefix, PrefixLen: r.PrefixLen})
 		}
 	}
-	c.Name = digest(pack(c)) // Envoy cannot change a cache
+	c.Name = digest(pack(c)) // Envoy cannot change a cache, so other settings need another name
 	return c
 }
 
@@ -76,12 +78,16 @@ func (o *own) forwardCluster(to hostPath, socket *corev3.TransportSocket) *clust
 	return c
 }
 
-// resolvedCluster returns the cluster for an address that may belong to one of a port's resolved destinations, and the
-// endpoints for outsideHop. It has the addresses of all those destinations. Its load balancer takes the one that was
-// dialed. It closes every other address, unless a destination takes the port, and so cannot serve beside passthrough.
+// resolvedCluster returns the cluster for a dialed address that may belong to one of a port's resolved destinations.
+//
+// The cluster contains the endpoints of all those destinations, and Envoy resolves their names. Its load balancer picks
+// the endpoint whose address was dialed: it tries the comma-separated addresses in endpoints, which outsideHop passes
+// to it. If none matches, the connection goes to the destination that takes the port, or is closed. So the cluster
+// cannot be used where unknown addresses must pass through.
 func (p *outsidePort) resolvedCluster(name string, m match, t Trust) (c *clusterv3.Cluster, endpoints string) {
 	dialed := m.address.Addr()
 	taker := p.takerOf(m)
+	// The fallback gets the addresses that match no endpoint. It has only the taker's endpoints, or none.
 	fallback := &subsetv3.Subset{
 		SubsetSelectors: []*subsetv3.Subset_LbSubsetSelector{{Keys: []string{"none"}}},
 		SubsetLbPolicy:  balancer("random", &randomv3.Random{}),
@@ -91,6 +97,7 @@ func (p *outsidePort) resolvedCluster(name string, m match, t Trust) (c *cluster
 		fallback.DefaultSubset = textStruct(backendTag, taker.Name)
 	}
 	t.family = familyOf(dialed)
+	// An endpoint without an IP address makes it a DNS cluster.
 	c = clusterOf(name, []mesh.Endpoint{{}}, t)
 	c.AltStatName = fmt.Sprint("resolved:", p.number)
 	c.WaitForWarmOnInit = nil

@@ -50,6 +50,7 @@ func (r *resources) versions() *resources {
 	return &resources{clusters: strip(r.clusters), listeners: strip(r.listeners)}
 }
 
+// newResource encodes a message as a resource.
 func newResource(name string, m proto.Message) *resource {
 	a := pack(m)
 	return &resource{Name: name, Version: digest(a), Resource: a}
@@ -148,6 +149,8 @@ func editProxies(
 	}
 }
 
+// editChain decodes each TCP proxy and HTTP connection manager of a chain, calls the function for its type, and encodes
+// it again. The function for a type that the chain lacks may be nil.
 func editChain(
 	chain *listenerv3.FilterChain, editTCP func(*tcpproxyv3.TcpProxy), editHTTP func(*hcmv3.HttpConnectionManager),
 ) {

@@ -24,7 +24,8 @@ import (
 
 var checkFilter = policyFilter{closer.CheckFilter, "http.lua.v3.Lua"}
 
-// addPeerReports changes each chain that can have a peer with mutual TLS. It follows the logs of ended requests.
+// addPeerReports adds the reports and the check to each chain that can have a peer with mutual TLS. It must be called
+// after the logs of ended requests were added, so that reportWhileOpen can keep periodic entries out of them.
 func (o *own) addPeerReports(r *resources) {
 	r.editListeners(func(l *listenerv3.Listener) {
 		for _, chain := range l.FilterChains {
@@ -32,7 +33,7 @@ func (o *own) addPeerReports(r *resources) {
 			case requiresCertificate(chain):
 				o.reportPeers(chain, "%DOWNSTREAM_PEER_CERT%", o.proxy.Federated)
 				checkClients(chain, o.proxy.Federated)
-			case l.TrafficDirection != corev3.TrafficDirection_OUTBOUND:
+			case l.TrafficDirection != corev3.TrafficDirection_OUTBOUND: // no peer has a certificate here
 			case !slices.Contains([]string{blockedCluster, passthroughCluster, byNameChain}, chain.Name):
 				o.reportPeers(chain, "%UPSTREAM_PEER_CERT%", true, satisfies(toMeshPeer)) // secure naming binds it
 			}
@@ -45,9 +46,10 @@ func requiresCertificate(chain *listenerv3.FilterChain) bool {
 	return chain.GetTransportSocket().GetTypedConfig().UnmarshalTo(&c) == nil && c.RequireClientCertificate.GetValue()
 }
 
-// reportPeers has a chain report a certificate, given as a format string. Bound is as in closures.List.Judge.
+// reportPeers makes a chain report its peers' certificates, given as a format string. bound is passed on to
+// closures.List.Judge by the log's name. The filters in only further limit what is reported.
 func (o *own) reportPeers(chain *listenerv3.FilterChain, certificate string, bound bool, only ...*logFilter) {
-	if !o.proxy.recent { // it has no tags with a format string
+	if !o.proxy.recent { // an older Envoy has no tags with a format string
 		return
 	}
 	config := reportConfig("")
@@ -65,7 +67,8 @@ func (o *own) reportPeers(chain *listenerv3.FilterChain, certificate string, bou
 	reportWhileOpen(chain, log)
 }
 
-// checkClients adds checkFilter to a chain for HTTP. It follows the policies, which deny a revoked identity with 403.
+// checkClients adds checkFilter to a chain for HTTP. The filter comes after the policies, so that they can deny a
+// revoked identity with 403. The chain also records for the filter when each connection began.
 func checkClients(chain *listenerv3.FilterChain, bound bool) {
 	if chain.Filters[len(chain.Filters)-1].Name != "http" {
 		return
@@ -93,7 +96,7 @@ func checkClients(chain *listenerv3.FilterChain, bound bool) {
 // NotClosing returns a line for SyncRequest.not_enforcing if a proxy cannot report its peers' certificates.
 func (s *Server) NotClosing() []string {
 	for _, p := range s.Proxies() {
-		if p.Outdated { // one stands for all
+		if p.Outdated { // only one such proxy is reported
 			return []string{"the proxy of " + p.Workload + " keeps revoked peers' TCP connections and long requests " +
 				"open: it needs Envoy 1.40"}
 		}

@@ -78,7 +78,7 @@ type Server struct {
 	needed   chan struct{} // closed when the first proxy connects
 	need     sync.Once
 	starting chan struct{}        // holds a value for each proxy that has its turn
-	guards   *limits.Rate[string] // by caller
+	guards   *limits.Rate[string] // limits each caller's attempts to install a waypoint's rule
 
 	pushes, nacks *prometheus.CounterVec
 	complaints    complaints
@@ -86,8 +86,8 @@ type Server struct {
 	mu       sync.Mutex // guards the rest
 	streams  map[*stream]bool
 	byProxy  map[proxyID]*stream
-	callers  map[string]*atomic.Int32 // the number of streams
-	attached notify.Signal            // of byProxy
+	callers  map[string]*atomic.Int32 // the number of ADS streams of each caller
+	attached notify.Signal            // notified when byProxy gains a stream
 }
 
 // New returns a server for Register and Run.
@@ -162,6 +162,7 @@ func (s *Server) logger(ctx context.Context) *slog.Logger {
 	return limits.Logger(s.cfg.Logger, peer.Caller())
 }
 
+// attest returns the workload of a stream's caller. The reason for a refusal is logged, and not sent to the caller.
 func (s *Server) attest(ctx context.Context) (*Workload, error) {
 	w, err := s.cfg.Attest(ctx)
 	if err != nil {
@@ -172,7 +173,8 @@ func (s *Server) attest(ctx context.Context) (*Workload, error) {
 	return w, nil
 }
 
-// DeltaAggregatedResources serves one proxy.
+// DeltaAggregatedResources serves one proxy. A stream with complaintHeader comes from a certificate checker instead;
+// see complaints.go.
 func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 	w, err := s.attest(conn.Context())
 	if err != nil {
@@ -227,7 +229,8 @@ const (
 	longestWait      = 30 * time.Second
 )
 
-// takeTurn waits until a proxy may start, and returns a function that ends its turn. It may be called repeatedly.
+// takeTurn waits until a proxy may start, and returns a function that ends its turn. That function may be called
+// repeatedly. After longestWait, the proxy starts without a turn.
 func (s *Server) takeTurn(ctx context.Context) (end func()) {
 	select {
 	case s.starting <- struct{}{}:

@@ -68,6 +68,7 @@ func (s *stream) status() Status {
 	defer s.mu.Unlock()
 	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
 	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded, s.own.precheck.missing)
+	// The style is set once the proxy has been configured. Before that, own.proxy may be nil.
 	st.Outdated = s.style != nil && !s.own.proxy.recent
 	if time.Now().Before(s.closesAt) {
 		st.ClosesAt = s.closesAt

@@ -25,6 +25,10 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// A stream serves one proxy over incremental ADS. It combines three sets of resources: the proxy's own (own.go), those
+// of whole destinations, which proxies share (catalog.go), and those of the addresses that the proxy has dialed
+// (demand.go). handle records the proxy's requests, and update computes the responses that are due.
+
 const (
 	maxEndpointSubscriptions = 200_000
 	maxRejections            = 5
@@ -36,17 +40,18 @@ var errTooManyNames = status.Errorf(codes.ResourceExhausted, "more than %d EDS n
 
 type deltaConn = discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
 
-// key stands for a name. A stream has two entries for each destination, and must not keep their names.
+// key is the hash of a name. A stream has two entries for each destination, and must not keep their names.
 type key uint64
 
 var (
 	seed = maphash.MakeSeed()
-	none = new(resources)
+	none = new(resources) // stands for no resources, instead of nil
 )
 
 func keyOf(name string) key { return key(maphash.String(seed, name)) }
 
-// edsName stands for the name of an endpoint set. A proxy that stops reading must not make the stream keep long names.
+// edsName holds the hashes of an endpoint set's name and of its destination's. A proxy that stops reading must not make
+// the stream keep long names.
 type edsName struct{ destination, name key }
 
 func edsNameOf(name string) edsName { return edsName{keyOf(destinationOf(name)), keyOf(name)} }
@@ -64,16 +69,16 @@ type stream struct {
 	clusters, endpoints, listeners subscription
 	subscribed                     []key     // EDS names, sorted
 	asked                          []edsName // those that were subscribed to since the last update
-	waitsFor                       string
+	waitsFor                       string    // names the data without which nothing is sent, or is empty
 	closesAt                       time.Time // see announceDrain
 	unguarded                      string    // see guard
 
 	own      own
-	ownStale bool
-	ownSent  *resources
-	style    *style
-	version  uint64 // of the catalog
-	sent     map[key]*resources
+	ownStale bool               // the proxy's own resources must be built again
+	ownSent  *resources         // the proxy's own resources, as last built
+	style    *style             // nil until the proxy is first configured
+	version  uint64             // the catalog's version that the stream has applied
+	sent     map[key]*resources // the shared resources that the proxy gets, by destination
 	topics   ownTopics
 	demand   *demand // nil without capture
 }
@@ -170,6 +175,7 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.account()
+	// due says whether the request calls for an update. Once the proxy is ready, most ACKs do not.
 	due := !sub.requested || !s.own.ready
 	if !sub.requested && sub != &s.endpoints { // endpoints are sent again: a warming cluster may wait for them
 		s.restore(sub, r.GetInitialResourceVersions())
@@ -241,7 +247,7 @@ func (s *stream) subscribeEndpoints(r *discoveryv3.DeltaDiscoveryRequest) error 
 	return nil
 }
 
-// account reports what the proxy's requests make the stream keep.
+// account charges the memory that the proxy's requests make the stream keep to the connection's budget.
 func (s *stream) account() {
 	limits.Keep(s.ctx, 8*len(s.subscribed)+16*len(s.asked)+s.clusters.kept+s.listeners.kept)
 }
@@ -258,6 +264,7 @@ func (s *stream) update() (out []*response, changed inputs) {
 		return nil, changed // Envoy keeps what it has
 	}
 	var clusters, endpoints, listeners changes
+	// differ collects the changes from the old resources of a destination or dial target to the next ones.
 	differ := func(old, next *resources) {
 		before := len(clusters.put)
 		clusters.add(old.clusters, next.clusters)
@@ -324,26 +331,26 @@ type state struct {
 }
 
 // poll returns the workload's state, and sets waitsFor if data is missing.
-func (s *stream) poll() (is state, changed inputs) {
-	is.client, changed.client = s.workload.Client()
-	is.policies, changed.policies = s.workload.Policies()
-	is.trust, changed.trust = s.workload.Trust()
-	is.closures, changed.closures = s.server.cfg.Closures.Current()
+func (s *stream) poll() (current state, changed inputs) {
+	current.client, changed.client = s.workload.Client()
+	current.policies, changed.policies = s.workload.Policies()
+	current.trust, changed.trust = s.workload.Trust()
+	current.closures, changed.closures = s.server.cfg.Closures.Current()
 	changed.catalog = s.server.catalog.entries.Changed()
 	if s.style == nil {
-		s.own.client = is.client // for name
+		s.own.client = current.client // so that name works before the first update
 	}
 	switch {
-	case is.trust == nil:
+	case current.trust == nil:
 		s.waitsFor = "a certificate"
-	case is.policies == nil:
+	case current.policies == nil:
 		s.waitsFor = "policies"
 	case !s.server.catalog.known():
 		s.waitsFor = waitsForMesh
 	default:
 		s.waitsFor = ""
 	}
-	return is, changed
+	return current, changed
 }
 
 // awaitData returns once the proxy can be configured.
@@ -368,11 +375,11 @@ func (s *stream) awaitData(ctx context.Context) error {
 
 // read gets the workload's state, and returns the changes of the catalog. If data is missing, it sets waitsFor instead.
 func (s *stream) read() (u notify.Update[*entry], changed inputs) {
-	is, changed := s.poll()
+	current, changed := s.poll()
 	if s.waitsFor != "" {
 		return u, changed
 	}
-	s.subscribeTopics(is)
+	s.subscribeTopics(current)
 	c := &s.server.catalog
 	c.mu.RLock() // so that the changes are those of the state that is checked
 	defer c.mu.RUnlock()
@@ -382,19 +389,20 @@ func (s *stream) read() (u notify.Update[*entry], changed inputs) {
 		return u, changed
 	}
 	o := &s.own
-	client := is.client
-	policies := is.policies
+	client := current.client
+	policies := current.policies
 	client.Cluster = o.client.Cluster
 	client.Waypoint = o.proxy.waypointName(policies)
-	next := &style{trust: *is.trust, explicit: !o.proxy.captured()}
+	next := &style{trust: *current.trust, explicit: !o.proxy.captured()}
 	next.trust.mldsa = o.mldsa
-	next.trust.revoked = is.closures.Paths
-	next.trust.settled = is.closures.Settled
+	next.trust.revoked = current.closures.Paths
+	next.trust.settled = current.closures.Settled
 	next.trust.family = familyOf(o.proxy.IPs...)
 	if e, known := c.entries.Get(mesh.SettingsKey); known && e.settings != nil {
 		next.trust.onlyTLS13 = e.settings.OnlyTLS13
 		next.trust.cipherSuites = e.settings.CipherSuites
 	}
+	// Any resource may depend on these inputs. Version 0 makes the catalog return all its entries.
 	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) || !o.sameProviders(policies) {
 		s.style = next
 		s.version = 0
@@ -407,6 +415,7 @@ func (s *stream) read() (u notify.Update[*entry], changed inputs) {
 		o.modes.set(&policies.Set().Peer)
 	}
 	u, changed.catalog = c.entries.Since(s.version)
+	// The catalog may learn the cluster's name late, and the view of each destination depends on it.
 	if cluster := c.clusterName(); cluster != o.client.Cluster {
 		o.client.Cluster = cluster
 		if !u.Full {
@@ -431,6 +440,8 @@ func (s *stream) follow(u notify.Update[*entry], differ func(old, next *resource
 		s.ownStale = true
 		clear(o.related)
 	}
+	// set records the resources that the proxy gets for a destination, and keeps o.related current. It takes the
+	// destination out of previous, so that after a full update previous has only the destinations that are gone.
 	set := func(name string, d *mesh.Destination, next *resources) {
 		k := keyOf(name)
 		old := cmp.Or(previous[k], none)
@@ -454,6 +465,7 @@ func (s *stream) follow(u notify.Update[*entry], differ func(old, next *resource
 		case e.settings != nil:
 			o.settings = *e.settings
 			s.ownStale = true
+		// Only these need a destination's shared resources. A proxy with capture gets the others by dial target.
 		case o.dials(name), o.serves(e.destination), s.demand != nil && e.destination.DialedByName():
 			set(name, e.destination, e.resourcesFor(o.client, s.style))
 		default:
@@ -470,21 +482,22 @@ func (s *stream) follow(u notify.Update[*entry], differ func(old, next *resource
 	}
 }
 
-// complete adapts changes to the state of a subscription. Before the first request there are none, and the first
-// response covers all resources.
-func (s *stream) complete(sub *subscription, c *changes, of func(*resources) []*resource) {
+// complete adapts the changes of one resource type to the state of its subscription. Before the proxy's first request
+// it discards them. For the first response, it replaces them with the difference between all resources and those that
+// the proxy already has. ofType selects the resources of that type.
+func (s *stream) complete(sub *subscription, c *changes, ofType func(*resources) []*resource) {
 	switch {
 	case !sub.requested:
 		*c = changes{}
 	case sub.started:
 		c.keepMoved()
 	default:
-		all := slices.Clone(of(s.ownSent))
+		all := slices.Clone(ofType(s.ownSent))
 		for _, r := range s.sent {
-			all = append(all, of(r)...)
+			all = append(all, ofType(r)...)
 		}
 		for _, target := range s.targets() {
-			all = append(all, of(target.current())...)
+			all = append(all, ofType(target.current())...)
 		}
 		if sub == &s.listeners {
 			s.announceDrain(all)
@@ -502,14 +515,14 @@ func (s *stream) wanted(changed []*resource) (out []*resource) {
 			seen[r] = true
 		}
 		for _, asked := range s.asked {
-			of := s.sent[asked.destination]
+			owner := s.sent[asked.destination]
 			if target := s.targets()[asked.destination]; target != nil {
-				of = target.resources
+				owner = target.resources
 			}
-			if of == nil {
+			if owner == nil {
 				continue
 			}
-			r := collect.Find(of.endpoints, func(r *resource) bool { return keyOf(r.Name) == asked.name })
+			r := collect.Find(owner.endpoints, func(r *resource) bool { return keyOf(r.Name) == asked.name })
 			if r != nil && !seen[r] {
 				seen[r] = true
 				changed = append(changed, r)

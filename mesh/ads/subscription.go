@@ -26,7 +26,7 @@ type response = discoveryv3.DeltaDiscoveryResponse
 
 // subscription is a stream's state for one type of resource.
 type subscription struct {
-	url, kind string
+	url, kind string // the type URL, and the type's name in metrics and messages
 	// requested and started are set by the first request and by the first response.
 	requested, started bool
 	// initial holds the versions that the proxy had when it connected, until the first response.
@@ -34,10 +34,11 @@ type subscription struct {
 	// kept is the number of bytes that count against the connection's budget. At first these are the bytes of initial.
 	// After the first response they are those of the names that it removes, until the proxy has answered it.
 	kept       int
-	nonce      uint64
-	unanswered []*response
+	nonce      uint64            // of the latest response
+	unanswered []*response       // responses without an ACK or NACK yet, oldest first
 	rejected   map[string]string // Envoy's message, by resource
-	// held has the versions that the proxy has accepted. It is nil unless they are needed.
+	// held has the versions that the proxy has accepted, by name. It is nil except for the clusters of an on-demand
+	// proxy.
 	held map[string]string
 }
 
@@ -120,6 +121,7 @@ func (s *subscription) send(out []*response, put []*resource) []*response {
 	return out
 }
 
+// remove appends a response that removes resources, if there are any.
 func (s *subscription) remove(out []*response, names []string) []*response {
 	if len(names) == 0 || !s.requested {
 		return out
@@ -130,6 +132,8 @@ func (s *subscription) remove(out []*response, names []string) []*response {
 	return append(out, s.respond(nil, names))
 }
 
+// respond returns the next response, and remembers it until the proxy answers. Beyond maxUnanswered, the oldest one is
+// forgotten: its removals count as applied, and its resources as refused.
 func (s *subscription) respond(put []*resource, removed []string) *response {
 	s.started = true
 	s.nonce++
@@ -182,9 +186,9 @@ func (s *subscription) recordApplied(applied []*response, refused []*resource) {
 // reject records a NACK of resources, unless a later response replaces them. Envoy applies the valid ones of a response
 // and names the others; if it names none, all count as rejected.
 func (s *subscription) reject(sent []*resource, later []*response, message, nack string) (refused []*resource) {
-	named := collect.Filter(sent, func(r *resource) bool { return strings.Contains(message, " "+r.Name+": ") })
-	if len(named) > 0 {
-		sent = named
+	mentioned := collect.Filter(sent, func(r *resource) bool { return strings.Contains(message, " "+r.Name+": ") })
+	if len(mentioned) > 0 {
+		sent = mentioned
 	}
 	for _, r := range sent {
 		s.rejected = collect.Put(s.rejected, r.Name, nack)

@@ -18,7 +18,7 @@ import (
 type dialTarget struct {
 	address netip.AddrPort
 	used    time.Time // when the proxy last requested or reported the address
-	pin     affinity
+	pin     affinity  // the chosen endpoint, if the destination has session affinity
 	// inner is set once an internal listener may use the address. It is never cleared, because the connections of that
 	// listener stay open when the port's protocol changes.
 	inner bool
@@ -26,9 +26,9 @@ type dialTarget struct {
 	// answered the subscription.
 	subscribed, pending bool
 
-	from      source
+	from      source     // the inputs from which resources were built
 	resources *resources // nil until they are built
-	bytes     int
+	bytes     int        // the memory of the target and its resources
 	// rejection is Envoy's error message if it rejected a cluster that was built from this source. The target then has
 	// a cluster that refuses connections.
 	rejection string
@@ -51,7 +51,7 @@ type source struct {
 const targetBytes = 768
 
 // parseClusterName returns the address in the name of an on-demand cluster, and whether the cluster is for internal
-// listeners.
+// listeners. The names look like "10.0.0.1:80" and "inner|10.0.0.1:80".
 func parseClusterName(name string) (a netip.AddrPort, inner, ok bool) {
 	if len(name) > 64 {
 		return a, false, false
@@ -61,7 +61,9 @@ func parseClusterName(name string) (a netip.AddrPort, inner, ok bool) {
 	return a, inner, err == nil && a.Addr().Zone() == "" && a.String() == text
 }
 
-// build derives the resources from the source.
+// build derives the target's resources from its source. The cluster that is named after the address either leads to the
+// destination itself, or is a hop to an internal listener. That listener uses a second cluster, whose name starts with
+// innerPrefix, to reach the destination.
 func (t *dialTarget) build(client mesh.Client) {
 	r := new(resources)
 	name := t.address.String()
@@ -81,6 +83,7 @@ func (t *dialTarget) build(client mesh.Client) {
 	} else if t.from.outside != nil {
 		hop, resolved = t.outsideClusters()
 	}
+	// add adds a cluster that leads to the destination, passes connections through, or refuses them.
 	add := func(name string) {
 		var c *clusterv3.Cluster
 		switch {
@@ -112,18 +115,20 @@ func (t *dialTarget) build(client mesh.Client) {
 	}
 }
 
-// outsideClusters returns the clusters of an unknown address on an outsidePort. inner is nil unless a subnet or a
-// resolved name may open the address, and hop if no name may either.
+// outsideClusters returns the clusters of an unknown address on an outsidePort. inner leads to the subnet or the
+// resolved host that may open the address, and is nil if there is none. hop leads to an internal listener. It is nil if
+// inner is nil and no listener needs to read the host's name.
 func (t *dialTarget) outsideClusters() (hop, inner *clusterv3.Cluster) {
 	x := t.from.outside
 	name := innerPrefix + t.address.String()
 	endpoints := ""
 	if d := x.subnetOf(t.from.match); d != nil {
 		p := d.Ports[0]
+		// An endpoint that names the subnet itself stands for the address that was dialed.
 		if len(p.Endpoints) > 0 && p.Endpoints[0].Address == d.Outside.Subnet.String() {
 			p.Endpoints = []mesh.Endpoint{{Address: t.address.Addr().String(), Port: p.Endpoints[0].Port}}
 		}
-		inner = t.destinationCluster(nil, name, d, &p) // an unknown address is direct
+		inner = t.destinationCluster(nil, name, d, &p) // an unknown address is direct, so it needs no EDS
 	} else if len(x.resolved) > 0 {
 		inner, endpoints = x.resolvedCluster(name, t.from.match, t.from.style.trust)
 	}
@@ -169,4 +174,5 @@ func sameDestination(a, b string) bool {
 	return a == b
 }
 
+// current returns the target's resources, which are empty until they are built.
 func (t *dialTarget) current() *resources { return cmp.Or(t.resources, none) }

@@ -36,7 +36,8 @@ const (
 	adminQuery = "/stats/prometheus?filter=^(chancery[.]|server[.]stats_overflow[.]counter$)"
 )
 
-// isRecent reports whether an Envoy can limit the series of its counters, and filter the addresses that it resolves.
+// isRecent reports whether an Envoy is version 1.40 or later. Among other things, only those can limit the series of
+// its counters, and filter the addresses that it resolves.
 func isRecent(node *corev3.Node) bool {
 	v := node.GetUserAgentBuildVersion().GetVersion()
 	return v.GetMajorNumber() > 1 || v.GetMinorNumber() >= 40
@@ -99,8 +100,8 @@ func (c counters) addTo(l *listenerv3.Listener) {
 		func(m *hcmv3.HttpConnectionManager) { m.AccessLog = append(m.AccessLog, c.http...) })
 }
 
-// inboundCounters count a connection when it ends, because Envoy connects to the application before it has verified
-// the client. The periodic entries show those that stay open.
+// inboundCounters returns the counters of an inbound listener. They count a connection when it ends, because Envoy
+// connects to the application before it has verified the client. The periodic entries show those that stay open.
 func inboundCounters() counters {
 	const peer = "%DOWNSTREAM_PEER_URI_SAN%"
 	// A listener's log also has the certificate of a handshake that failed, in which a client can claim any identity.
@@ -131,8 +132,9 @@ func inboundCounters() counters {
 	}
 }
 
+// outboundCounters returns the counters of an outbound listener.
 func outboundCounters() counters {
-	const peer = "%CEL(upstream.uri_san_peer_certificate):512%" // a server outside the mesh may choose it
+	const peer = "%CEL(upstream.uri_san_peer_certificate):512%" // cut, because an outside server may choose it
 	return counters{
 		http: []*accesslogv3.AccessLog{
 			counter("outbound_requests_total", 1, nil, "peer", peer, "code", "%RESPONSE_CODE%"),

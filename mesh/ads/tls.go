@@ -38,13 +38,14 @@ type Trust struct {
 	// OwnRoot identifies the root of the workload's certificate. It may be empty.
 	OwnRoot string
 
-	// These are from closures.List.
+	// These come from closures.List. revoked has the sorted paths of revoked SPIFFE IDs. A change of settled drains the
+	// pooled connections; see markCluster.
 	revoked []string
 	settled time.Time
 
 	mldsa  bool                              // the proxy gets the signature algorithms for ML-DSA leaves; see xds.AcceptsMLDSA
 	family clusterv3.Cluster_DnsLookupFamily // of the pod
-	// As in mesh.Settings.
+	// These two are copied from mesh.Settings.
 	onlyTLS13    bool
 	cipherSuites []string
 }
@@ -57,7 +58,7 @@ func (t *Trust) equal(o *Trust) bool {
 	return sameDomains && sameRevocations && sameParameters && t.OwnRoot == o.OwnRoot && t.family == o.family
 }
 
-// parameters returns those of mesh mTLS, for clients and servers.
+// parameters returns the TLS parameters of mesh mTLS, for clients and servers.
 func (t Trust) parameters() *tlsv3.TlsParameters {
 	p := &tlsv3.TlsParameters{TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2, CipherSuites: envoy.Ciphers}
 	// The algorithms do not depend on the roots in use: Envoy then has them before any rotation, which would otherwise
@@ -85,7 +86,7 @@ func (t Trust) accepted(names []string) (sans []string, roots string) {
 		switch {
 		case isID && (slices.Contains(t.Local, domain) || slices.Contains(t.Former, domain)):
 			local = true
-			if _, is := slices.BinarySearch(t.revoked, "/"+path); is { // also where the proxy has no CRLs
+			if _, revoked := slices.BinarySearch(t.revoked, "/"+path); revoked { // also where the proxy has no CRLs
 				continue
 			}
 			for _, d := range t.Local {
@@ -103,6 +104,8 @@ func (t Trust) accepted(names []string) (sans []string, roots string) {
 	return collect.Distinct(sans), localRoots
 }
 
+// sanMatchers returns an exact matcher for each URI, IP address or DNS name. Without names, the result matches no
+// certificate.
 func sanMatchers(names []string) (out []*tlsv3.SubjectAltNameMatcher) {
 	if len(names) == 0 {
 		names = []string{noPeer}
@@ -150,6 +153,7 @@ func meshClient(t Trust, names []string, sni string, protocol mesh.Protocol) *co
 	return tlsSocket(&tlsv3.UpstreamTlsContext{Sni: sni, MaxSessionKeys: noResumption, CommonTlsContext: common})
 }
 
+// validateWith verifies a server against the roots in the agent's secret, and requires one of the SANs.
 func validateWith(roots string, sans []string) *tlsv3.CommonTlsContext_CombinedValidationContext {
 	return &tlsv3.CommonTlsContext_CombinedValidationContext{
 		CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
@@ -175,7 +179,7 @@ func fileClient(t mesh.TLS, host string, outside bool) *corev3.TransportSocket {
 	c := &tlsv3.CommonTlsContext{TlsParams: asClient(new(tlsv3.TlsParameters))}
 	caOverSDS := outside || t.Mode == mesh.Mutual || strings.HasPrefix(t.CAFile, mesh.SecretsDir)
 	switch {
-	case t.SkipVerify:
+	case t.SkipVerify: // without a validation context, Envoy verifies nothing
 	case t.CAFile != "" && caOverSDS:
 		// If the file is missing, this fails the connections. Otherwise Envoy would keep the cluster's previous version.
 		c.ValidationContextType = validateWith(xds.ProxyFiles(t.CAFile), sans)

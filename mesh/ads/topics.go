@@ -35,7 +35,7 @@ func (c coverage) decides(namespace string, ip netip.Addr) bool {
 	return c.has(mesh.AddressTopic(ip)) || (!c[mesh.RangeOf(ip, "").Key()] && !c[mesh.RangeOf(ip, namespace).Key()])
 }
 
-// setMark adds or removes a key for which mesh.IsMark holds.
+// setMark adds a key to the coverage or removes it. If the key names an address range, it updates the ranges too.
 func (c *catalog) setMark(key string, present bool) {
 	if c.coverage[key] == present {
 		return
@@ -53,7 +53,7 @@ func (c *catalog) setMark(key string, present bool) {
 
 // ownTopics are the subscriptions that a proxy's own resources need, as opposed to its dial targets.
 type ownTopics struct {
-	held []mesh.Topic
+	held []mesh.Topic // the topics that the stream is subscribed to
 	// The inputs from which the topics were derived.
 	namespace, account string
 	policies           *policy.Effective
@@ -88,6 +88,7 @@ func (s *stream) subscribeTopics(is state) {
 	if t.policies != is.policies || t.namespace != is.client.Namespace || t.account != is.client.ServiceAccount {
 		next := ownTopics{s.own.proxy.topics(is.client, is.policies), is.client.Namespace, is.client.ServiceAccount,
 			is.policies}
+		// Subscribing before releasing keeps the topics of both lists without a gap.
 		for _, topic := range next.held {
 			topics.Subscribe(topic)
 		}

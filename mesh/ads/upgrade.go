@@ -30,6 +30,7 @@ func (r *resources) markListeners() {
 // other contents. The agent knows only the versions of those, and so not which of their chains change.
 func (s *stream) announceDrain(listeners []*resource) {
 	changed := collect.Filter(listeners, func(r *resource) bool {
+		// A version is the mark, which ends with a slash, followed by the digest of the contents.
 		had := s.listeners.initial[r.Name]
 		at := strings.LastIndexByte(had, '/') + 1
 		return had != "" && had[:at] != listenerMark && listenerMark+had[at:] != r.Version

@@ -29,20 +29,22 @@ import (
 // The listener trusts that header, so it is on loopback, behind a rule that admits only ztunnel. The address that the
 // client dialed selects the Service or pod. ztunnel also secures the waypoint's connections to the backends.
 const (
-	// waypointScope starts the scope of its policy filters, and the Service follows.
+	// waypointScope starts the scope of a waypoint's policy filters, as in "@ztunnel/NAMESPACE/SERVICE".
 	waypointScope = "@ztunnel/"
 	// podsCluster connects to the address of a pod that the client dialed.
 	podsCluster = "pods"
 	// maxWaypointServices keeps the streams of their filters, up to 11 for each, within the limits of the agent's socket.
 	maxWaypointServices = 100
 
-	// guardTimeout limits an attempt to install that rule, and is the pause before the next one.
+	// guardTimeout limits an attempt to install the rule that admits only ztunnel, and is the pause before the next
+	// one.
 	guardTimeout = 5 * time.Second
 	// guardBurst is how many attempts a pod gets at once. After that it gets one a second.
 	guardBurst = 3
 )
 
-// guard tries to install the rule, and reports whether that is settled. Without the rule, the waypoint still serves.
+// guard tries to install the rule that admits only ztunnel. It reports whether it has succeeded or was refused for
+// good. Without the rule, the waypoint still serves.
 func (s *stream) guard() (settled bool) {
 	ctx, cancel := context.WithTimeout(s.ctx, guardTimeout)
 	defer cancel()
@@ -82,6 +84,8 @@ func (o *own) serves(d *mesh.Destination) bool {
 	return mesh.NamespaceOf(d.Name) == o.client.Namespace && slices.Contains(d.Waypoints, o.client.Waypoint)
 }
 
+// waypointListener returns the waypoint's listener, which selects a chain by the dialed address and port. If the
+// waypoint cannot serve all that it should, it sets o.unsupported.
 func (o *own) waypointListener() *listenerv3.Listener {
 	header, identify := envoy.WaypointFilters()
 	l := &listenerv3.Listener{
@@ -133,8 +137,9 @@ func (o *own) waypointListener() *listenerv3.Listener {
 	return l
 }
 
-// addWaypointChains adds the chains of a Service's port, and returns the choice among them. While a global Service is
-// idle here, they keep no HTTP connection open, so that ztunnel can send its client to another cluster.
+// addWaypointChains adds the chains of a Service's port, and returns the choice among them. idle says that a global
+// Service has no serving endpoint in this cluster. The chains then keep no HTTP connection open, so that ztunnel can
+// send its client to another cluster.
 func (o *own) addWaypointChains(
 	l *listenerv3.Listener, identify []*listenerv3.Filter, service, cluster string, protocol mesh.Protocol, idle bool,
 ) *onMatch {

@@ -22,7 +22,7 @@ const (
 	Linkerd Proxy = "Linkerd"
 )
 
-// Enforcer returns the workload's column in the table of restrictions.
+// Enforcer returns the kind of data plane that enforces the workload's policies. Marked takes precedence over Proxy.
 func (w Workload) Enforcer() dataplane.Enforcer {
 	if w.Marked != "" {
 		return w.Marked
@@ -45,7 +45,7 @@ type Workload struct {
 	Name      string `json:"name,omitempty"` // empty if the pod is unknown
 	Account   string `json:"account,omitempty"`
 	Proxy     Proxy  `json:"proxy,omitempty"`
-	// Marked is the enforcer by a pod's labels and annotations. It tells apart the kinds of Envoy.
+	// Marked is the enforcer that a pod's labels and annotations indicate. It tells apart the kinds of Envoy.
 	Marked dataplane.Enforcer `json:"marked,omitempty"`
 	// Addresses may be unknown.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
@@ -53,7 +53,7 @@ type Workload struct {
 
 // Backends are the usable endpoints that have the same port, identity, proxy and policies.
 type Backends struct {
-	// Workload and Address are those of the first.
+	// Workload and Address are those of the first of these endpoints.
 	Workload
 	Address string `json:"address"`
 	Count   int    `json:"count"`
@@ -64,16 +64,16 @@ type Backends struct {
 	Policies *policy.Set `json:"policies,omitempty"`
 	// Delegated is set if istiod configures the proxy.
 	Delegated bool `json:"delegated,omitempty"`
-	// Service is the one that is called, if these are a waypoint that serves it.
+	// Service names the called Service, if these endpoints are the pods of a waypoint that serves it.
 	Service string `json:"service,omitempty"`
-	// Notices are the policies that the first one's proxy, if it has one, does not enforce as written.
+	// Notices are the policies that the first endpoint's proxy, if it has one, does not enforce as written.
 	Notices []enforcement.Notice `json:"notices,omitempty"`
 }
 
 // Remote are the endpoints of a global Service in one other cluster.
 type Remote struct {
 	Cluster string `json:"cluster"`
-	// Address and Port are those of the first.
+	// Address and Port are those of the first of these endpoints.
 	Address string `json:"address"`
 	Port    uint16 `json:"port"`
 	Count   int    `json:"count"`
@@ -88,7 +88,7 @@ type Facts struct {
 	SourceErrors []string `json:"sourceErrors,omitempty"`
 	// Scoped is set in an answer to a scoped admin.
 	Scoped bool `json:"scoped,omitempty"`
-	// Cilium is set if its agent runs on the client's node.
+	// Cilium is set if Cilium's agent runs on the client's node.
 	Cilium bool `json:"cilium,omitempty"`
 
 	// Found is set if the service exists. Ports are all of its ports, and Port is nil if it lacks the one asked for.

@@ -1,11 +1,13 @@
 package callpath
 
-// Outside describes a host or an address outside the mesh. If an entry opens it, Facts.Port is set.
+// Outside describes a host or an address outside the mesh. If a ServiceEntry opens it, which means allows connections
+// to it, Facts.Port is set.
 type Outside struct {
-	// Passthrough is the client's setting for what no entry opens. WhyClosed says what turns it off.
+	// Passthrough is set if the client's proxy lets through the connections that no entry opens. WhyClosed names what
+	// turns that off.
 	Passthrough bool   `json:"passthrough,omitempty"`
 	WhyClosed   string `json:"whyClosed,omitempty"`
-	// Entry is the ServiceEntry that opens it to the client, and Endpoints are the first of those that it leads to.
+	// Entry is the ServiceEntry that opens the host to the client. Endpoints are the entry's first few endpoints.
 	Entry     string   `json:"entry,omitempty"`
 	Endpoints []string `json:"endpoints,omitempty"`
 	// Wildcard is set if the entry opens it by a wildcard host, which holds only for some DNS answers.
@@ -16,6 +18,6 @@ type Outside struct {
 	TakenBy string `json:"takenBy,omitempty"`
 	// Unlisted is set if mesh.egressNamespaces lacks the client's namespace.
 	Unlisted bool `json:"unlisted,omitempty"`
-	// Misses say why the entries that name it do not open it.
+	// Misses say, for the entries that name the host, why they do not open it.
 	Misses []string `json:"misses,omitempty"`
 }

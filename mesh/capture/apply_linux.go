@@ -22,6 +22,8 @@ var hostSysctl = "/proc/sys/net/core/netdev_max_backlog"
 // refuses to change the node's namespace, which it recognizes by the node's addresses.
 func Apply(node []netip.Addr, e Exclusions) error { return apply(node, e, replace) }
 
+// apply installs the capture rules with install. If the namespace has IPv6, it also adds the proxy's IPv6 source
+// address.
 func apply(node []netip.Addr, e Exclusions, install func(*nftables.Conn, Exclusions) error) error {
 	local, err := inPod(node, func(c *nftables.Conn) error { return install(c, e) })
 	if err == nil && slices.Contains(local, netip.IPv6Loopback()) {
@@ -49,6 +51,8 @@ func inPod(node []netip.Addr, install func(*nftables.Conn) error) ([]netip.Addr,
 	return local, explain("installing the nftables rules", err)
 }
 
+// explain wraps the error of an operation, with the remedy for a missing privilege or kernel feature. It returns nil
+// for nil.
 func explain(operation string, err error) error {
 	switch {
 	case err == nil:
@@ -73,6 +77,7 @@ func localAddresses() ([]netip.Addr, error) {
 	return local, err
 }
 
+// refuseHost returns an error if the current network namespace, which has the local addresses, may be the node's.
 func refuseHost(node, local []netip.Addr) error {
 	const refusal = "refusing to capture the node's traffic: %s; a pod with hostNetwork cannot have a proxy"
 	if len(node) == 0 {
@@ -93,14 +98,16 @@ func newTable() *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamilyINet, Name: "chancery"}
 }
 
+// replace deletes any earlier rules and adds the new ones, in one transaction.
 func replace(c *nftables.Conn, e Exclusions) error {
 	table := c.AddTable(newTable()) // so that the deletion cannot fail
 	c.DelTable(table)
 	return fill(c, c.AddTable(table), e)
 }
 
-// installOnce never changes existing rules. A pod's first request comes from its proxy, so no later container can
-// widen the exclusions. An empty chain records them, so that a restarted proxy may repeat its request.
+// installOnce installs the rules, but never changes existing ones. A pod's first request comes from its proxy, so no
+// later container can widen the exclusions. The name of an empty chain records their hash, so that a restarted proxy
+// may repeat its request.
 func installOnce(c *nftables.Conn, e Exclusions) error {
 	table := newTable()
 	record := fmt.Sprintf("exclusions-%x", sha256.Sum256(fmt.Append(nil, e)))

@@ -12,9 +12,10 @@ import (
 
 const threadNamespace = "/proc/thread-self/ns/net"
 
-// hostNamespace is the node's, given hostPID.
+// hostNamespace is the node's network namespace, provided that the installer's pod has hostPID.
 var hostNamespace = "/proc/1/ns/net"
 
+// sendConn passes the file descriptor of conn over the socket to.
 func sendConn(to, conn *net.UnixConn) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -53,6 +54,8 @@ func receiveNamespace(from *net.UnixConn) (*os.File, error) {
 	return os.NewFile(uintptr(ns), "network namespace"), nil
 }
 
+// install serves one request of the agent. It receives a pod's connection and the request, and installs the rules in
+// that pod's network namespace.
 func (in Installer) install(agent *net.UnixConn) error {
 	ns, err := receiveNamespace(agent)
 	if err != nil {

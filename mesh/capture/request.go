@@ -36,7 +36,7 @@ type request struct {
 type reply struct {
 	Installed bool   `json:"installed,omitempty"`
 	Error     string `json:"error,omitempty"`
-	Final     bool   `json:"final,omitempty"`
+	Final     bool   `json:"final,omitempty"` // the error is a Refusal
 }
 
 // Refusal is a failure that repeating the request does not cure.
@@ -121,6 +121,7 @@ func exchange(ctx context.Context, socket string, e request, pod *net.UnixConn) 
 	return errors.New(r.Error)
 }
 
+// readRequest decodes and validates a request.
 func readRequest(r io.Reader) (e request, _ error) {
 	d := json.NewDecoder(io.LimitReader(r, maxMessage))
 	d.DisallowUnknownFields() // a newer pod waits for an agent that knows all that it asks for

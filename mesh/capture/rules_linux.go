@@ -35,6 +35,7 @@ var (
 	fromProxy  = meta(expr.MetaKeySKUID, binary.NativeEndian.AppendUint32(nil, ProxyUID))
 )
 
+// inboundRules returns the rules for packets that enter the pod. The first rule that matches decides.
 func inboundRules(e Exclusions) []rule {
 	rules := []rule{
 		slices.Concat(notTCP, bypass),
@@ -49,13 +50,17 @@ func inboundRules(e Exclusions) []rule {
 	return append(rules, redirect(InboundPort))
 }
 
+// outboundRules returns the rules for packets that the pod's processes send. The first rule that matches decides.
 func outboundRules(e Exclusions) []rule {
 	rules := []rule{
 		slices.Concat(notTCP, bypass),
+		// A direct connection to the proxy's listeners would loop.
 		slices.Concat(withinPod, toPort(OutboundPort), drop),
 		slices.Concat(withinPod, toPort(InboundPort), drop),
+		// The proxy connects to the application from these addresses.
 		slices.Concat(withinPod, fromAddress(proxySource4), bypass),
 		slices.Concat(withinPod, fromAddress(proxySource6), bypass),
+		// These two are for Verify.
 		slices.Concat(toNetwork(netip.PrefixFrom(testAddress4, 32)), toLoopback),
 		slices.Concat(toNetwork(netip.PrefixFrom(testAddress6, 128)), toLoopback),
 		slices.Concat(toNetwork(netip.MustParsePrefix("127.0.0.0/8")), bypass),
@@ -92,8 +97,10 @@ func toPort(port uint16) rule {
 	}
 }
 
+// fromAddress matches the source address, which is at byte 12 of an IPv4 header and byte 8 of an IPv6 header.
 func fromAddress(a netip.Addr) rule { return inNetwork(netip.PrefixFrom(a, a.BitLen()), 12, 8) }
 
+// toNetwork matches the destination address, which is at byte 16 of an IPv4 header and byte 24 of an IPv6 header.
 func toNetwork(p netip.Prefix) rule { return inNetwork(p, 16, 24) }
 
 // inNetwork matches the address at an offset of the IPv4 or the IPv6 header.

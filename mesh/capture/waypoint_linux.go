@@ -19,7 +19,7 @@ const ztunnelMark, ztunnelMarkMask = 1337, 0xfff
 // table is apart from that of capture, and is replaced atomically.
 func guardWaypoint(c *nftables.Conn) error {
 	table := c.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "chancery-waypoint"})
-	c.DelTable(table)
+	c.DelTable(table) // it was just added, so the deletion cannot fail
 	chain := c.AddChain(&nftables.Chain{
 		Table: c.AddTable(table), Name: "only-ztunnel", Type: nftables.ChainTypeFilter,
 		Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityFilter,
@@ -29,6 +29,7 @@ func guardWaypoint(c *nftables.Conn) error {
 		return &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: uint32(size), Mask: bits, Xor: make([]byte, size)}
 	}
 	const flagsOffset, syn, ack = 13, 0x02, 0x10
+	// The first packet of a connection has SYN without ACK.
 	opens := rule{
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: flagsOffset, Len: 1},
 		mask(syn | ack), equals([]byte{syn}),

@@ -68,7 +68,7 @@ func compareOwners(x, y *registry.Object) int {
 		return unreadyPod
 	}
 	byAge := x.Created.Compare(y.Created)
-	oneIsUndated := x.Created.IsZero() != y.Created.IsZero() // it comes last
+	oneIsUndated := x.Created.IsZero() != y.Created.IsZero() // the undated one comes last
 	if rank(x) == unreadyPod || oneIsUndated {
 		byAge = -byAge
 	}
@@ -137,8 +137,8 @@ func (c *Controller) checkEndpoints(
 	return kept, unowned
 }
 
-// lostAddresses returns the addresses and ports that a Service loses to one of another namespace, and reports the
-// first. An API server assigns each cluster IP once, so this happens only with files.
+// lostAddresses returns the addresses and ports that a Service loses to one of another namespace, and records a finding
+// for the first of them. An API server assigns each cluster IP once, so this happens only with files.
 func (c *Controller) lostAddresses(in *input, i registry.Instance) (lost []netip.AddrPort) {
 	for _, a := range i.Addresses {
 		winners := map[uint16]*registry.Object{} // by port

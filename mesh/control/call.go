@@ -35,7 +35,8 @@ const (
 	policiesTimeout = 5 * time.Second
 )
 
-// Traffic implements chancery.v1.Traffic. The Controller may be nil.
+// Traffic is the admin service chancery.v1.Traffic, which collects the facts about one call for `chancery why`. The
+// Controller may be nil.
 type Traffic struct {
 	adminv1.UnimplementedTrafficServer
 	Controller *Controller
@@ -62,7 +63,9 @@ func (t Traffic) DescribeCall(
 		return nil, err
 	}
 	client, err := c.findClient(q.GetCluster(), registry.Name{Namespace: q.GetPodNamespace(), Name: q.GetPod()})
+	// The receiver is a copy. From here on, its Controller is the one that serves the client's cluster.
 	t.Controller = c.viewOf(cmp.Or(client.Cluster, q.GetCluster()))
+	// If the client was not found although some cluster has synced, that is the more useful error.
 	if !t.Controller.published() && (err == nil || !slices.ContainsFunc(c.views, (*Controller).published)) {
 		return nil, status.Errorf(codes.FailedPrecondition, "the mesh's sources are not synced yet: %q", c.failures(0))
 	}
@@ -74,6 +77,7 @@ func (t Traffic) DescribeCall(
 		Cilium: c.hasCilium(client),
 	}
 	service := registry.Name{Namespace: q.GetServiceNamespace(), Name: q.GetService()}
+	// A call to an ExternalName Service of the client's namespace is a call to that Service's host.
 	if x := t.Controller.externalName(service); x != nil && service.Namespace == client.Namespace {
 		q = &adminv1.DescribeCallRequest{Host: fullHost(x.ExternalName), Port: q.GetPort()}
 	}
@@ -135,6 +139,7 @@ func (c *Controller) subscribed(keep func(policy.Workload) bool) (all []party) {
 	return all
 }
 
+// partyOf describes a pod.
 func partyOf(o *registry.Object) party {
 	pod := o.Value.(*registry.Pod)
 	p := party{labels: o.Labels, node: pod.Node, Workload: callpath.Workload{
@@ -147,6 +152,7 @@ func partyOf(o *registry.Object) party {
 	return p
 }
 
+// partyOfEntry describes the workload of a WorkloadEntry.
 func partyOfEntry(o *registry.Object) party {
 	e := o.Value.(*registry.Entry)
 	p := party{labels: e.Labels, Workload: callpath.Workload{
@@ -164,6 +170,7 @@ func partyOfEntry(o *registry.Object) party {
 	return p
 }
 
+// proxyOf returns the kind of proxy that the labels and annotations of a pod or an EndpointSlice declare.
 func proxyOf(o *registry.Object) callpath.Proxy {
 	switch e := dataplane.OfPod(o.Labels, o.Annotations); {
 	case o.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue: // this label decides on automatic mTLS
@@ -176,6 +183,7 @@ func proxyOf(o *registry.Object) callpath.Proxy {
 	return callpath.None
 }
 
+// hasCilium reports whether Cilium's agent runs on the client's node.
 func (c *Controller) hasCilium(client party) bool {
 	if client.node == "" {
 		return false
@@ -188,19 +196,21 @@ func (c *Controller) hasCilium(client party) bool {
 	return false
 }
 
+// describeService adds the facts about a call to a port of a destination. published is the destination as the table has
+// it, before any DestinationRule is applied. The port number 0 stands for the destination's only port.
 func (t Traffic) describeService(
-	ctx context.Context, f *callpath.Facts, client party, name registry.Name, whole *mesh.Destination, number uint32,
+	ctx context.Context, f *callpath.Facts, client party, name registry.Name, published *mesh.Destination, number uint32,
 ) error {
 	c := t.Controller
-	as := mesh.Client{
+	meshClient := mesh.Client{
 		Cluster: client.Cluster, Namespace: client.Namespace, ServiceAccount: client.Account, Labels: client.labels,
 	}
 	if client.Proxy != callpath.Envoy { // only Envoy applies DestinationRules
-		plain := *whole
+		plain := *published
 		plain.Rules = nil
-		whole = &plain
+		published = &plain
 	}
-	d := whole.For(as)
+	d := published.For(meshClient)
 	f.Found = true
 	f.Identities = d.Identities
 	f.NodeLocal = d.NodeLocal
@@ -229,14 +239,14 @@ func (t Traffic) describeService(
 	if x := d.External; x != nil {
 		f.Endpoints = len(x.Backends)
 		for i := range x.Backends {
-			if rule := x.Decide(&x.Backends[i], as); rule.Deny && !x.Report {
+			if rule := x.Decide(&x.Backends[i], meshClient); rule.Deny && !x.Report {
 				f.Denials = append(f.Denials, rule.By)
 			}
 		}
 		f.Ready = len(usable)
 		return nil
 	}
-	if client.Proxy == callpath.Ztunnel && c.whole.wds != nil {
+	if client.Proxy == callpath.Ztunnel && c.top.wds != nil {
 		if err := t.describeRoute(ctx, f, client, name); err != nil {
 			return err
 		}
@@ -248,7 +258,7 @@ func (t Traffic) describeService(
 // describeRoute adds what the client's ztunnel does with its connections to a service.
 func (t Traffic) describeRoute(ctx context.Context, f *callpath.Facts, client party, service registry.Name) error {
 	from := strings.TrimPrefix(client.Cluster+"/"+client.Namespace+"/"+client.Name, "/")
-	route, err := t.Controller.whole.wds.Explain(ctx, from, fmt.Sprint(service, ":", f.Port.Number))
+	route, err := t.Controller.top.wds.Explain(ctx, from, fmt.Sprint(service, ":", f.Port.Number))
 	if err != nil {
 		return err
 	}
@@ -310,25 +320,26 @@ func (t Traffic) describeBackends(
 			f.Ready++
 			ready = append(ready, mesh.Endpoint{Address: e.Address.String(), Port: port})
 			needsIdentity := (e.Owner != nil || e.Entry() != nil) && p.Proxy == callpath.Envoy
-			named := func(id string) bool { return strings.HasSuffix(id, "/ns/"+p.Namespace+"/sa/"+p.Account) }
-			if needsIdentity && !slices.ContainsFunc(f.Identities, named) {
+			isOwnIdentity := func(id string) bool { return strings.HasSuffix(id, "/ns/"+p.Namespace+"/sa/"+p.Account) }
+			if needsIdentity && !slices.ContainsFunc(f.Identities, isOwnIdentity) {
 				f.Unnamed = collect.AppendNew(f.Unnamed, p.Account)
 			}
 		}
 	}
-	if client.Proxy != callpath.Envoy && !f.NodeLocal && len(ready) > 0 { // it is not limited to those that Envoy gets
+	if client.Proxy != callpath.Envoy && !f.NodeLocal && len(ready) > 0 { // it may use any ready endpoint
 		usable = ready
 	}
 	t.group(ctx, f, usable, parties)
 }
 
-// partyAt describes the workload behind a port of an endpoint. podless stands for one that has no pod or entry.
+// partyAt describes the workload behind a port of an endpoint. podless describes an endpoint that has neither a pod nor
+// an entry.
 func (c *Controller) partyAt(cluster string, e registry.Endpoint, port uint16, podless party) party {
 	if e.Entry() != nil {
 		return partyOfEntry(e.Slice)
 	}
 	pod := e.Owner
-	if pod == nil && proxyOf(e.Slice) == callpath.None { // it gets plaintext, which its pod may refuse
+	if pod == nil && proxyOf(e.Slice) == callpath.None { // clients send plaintext, which a pod there may refuse
 		pod = c.proxiedPodAt(cluster, e.Address)
 	}
 	if pod == nil {
@@ -373,7 +384,8 @@ func (c *Controller) podless(namespace string, identities []string) party {
 	return all[0]
 }
 
-// group adds the endpoints to f.Backends. Pods with the same labels have the same policies.
+// group adds the usable endpoints to f.Backends, with one item for those that are alike. Pods with the same labels have
+// the same policies, so those are looked up once for each item. parties has the workload at each address.
 func (t Traffic) group(ctx context.Context, f *callpath.Facts, usable []mesh.Endpoint, parties map[string]party) {
 	ctx, cancel := context.WithTimeout(ctx, policiesTimeout)
 	defer cancel()
@@ -400,6 +412,8 @@ func (t Traffic) group(ctx context.Context, f *callpath.Facts, usable []mesh.End
 	}
 }
 
+// policiesOf returns a workload's policies. It returns nil if the workload has no proxy, or if they do not arrive
+// before ctx is canceled.
 func (t Traffic) policiesOf(ctx context.Context, p party) *policy.Set {
 	if t.Subscribe == nil || p.Proxy == callpath.None {
 		return nil

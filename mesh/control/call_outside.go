@@ -31,8 +31,8 @@ func (t Traffic) describeHost(
 	c := t.Controller
 	host := q.GetHost()
 	port := q.GetPort()
-	as := mesh.Client{Cluster: client.Cluster, Namespace: client.Namespace, Labels: client.labels}
-	if d := c.meshDestination(as, host); d != nil {
+	meshClient := mesh.Client{Cluster: client.Cluster, Namespace: client.Namespace, Labels: client.labels}
+	if d := c.meshDestination(meshClient, host); d != nil {
 		return t.describeService(ctx, f, client, nameOf(d.Name), d, port)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
@@ -51,18 +51,18 @@ func (t Traffic) describeHost(
 	if d == nil && c.isNamespace(client, q.GetServiceNamespace()) {
 		return nil // SERVICE.NAMESPACE, with a service that does not exist
 	}
-	f.Outside = &callpath.Outside{WhyClosed: x.whyNoPassthrough(c, as)}
+	f.Outside = &callpath.Outside{WhyClosed: x.whyNoPassthrough(c, meshClient)}
 	f.Outside.Passthrough = f.Outside.WhyClosed == ""
 	if d == nil {
 		if taker := x.takerOf(at); taker != nil && !f.Outside.Passthrough {
 			f.Outside.TakenBy = taker.Outside.By
 		}
 		f.Outside.Unlisted = !c.settings.config.mayOpen(client.Namespace)
-		f.Outside.TLSOnly = x.refusal(as, host, uint16(port))
+		f.Outside.TLSOnly = x.refusal(meshClient, host, uint16(port))
 		f.Outside.Misses = c.misses(client, host, port)
 		return nil
 	}
-	p := d.For(as).Ports[0]
+	p := d.For(meshClient).Ports[0]
 	for _, e := range p.Endpoints[:min(len(p.Endpoints), maxListed)] {
 		f.Outside.Wildcard = f.Outside.Wildcard || strings.HasPrefix(e.Address, "*")
 		if strings.ContainsAny(e.Address, "*/") { // a wildcard or a subnet
@@ -78,6 +78,7 @@ func (t Traffic) describeHost(
 	return nil
 }
 
+// isNamespace reports whether the client's cluster has a namespace of a name.
 func (c *Controller) isNamespace(client party, name string) bool {
 	return name == client.Namespace || c.registry.Get(namespaceKey(client.Cluster, name)) != nil
 }
@@ -136,7 +137,7 @@ func (c *Controller) misses(client party, host string, port uint32) (all []strin
 		case o.Namespace != client.Namespace && o.Namespace != c.settings.config.RootNamespace:
 			all = append(all, fmt.Sprintf("ServiceEntry %s serves only its own namespace", o.Name))
 			continue
-		case x == nil:
+		case x == nil: // the entry is not for hosts outside the mesh, so only the causes above apply
 		case !slices.ContainsFunc(x.Ports, hasPort):
 			causes = slices.Insert(causes, 0, fmt.Sprint("it does not open port ", port))
 		case x.ExportTo != nil && !slices.Contains(x.ExportTo, client.Namespace):

@@ -95,10 +95,11 @@ type Settings struct {
 	injection   *injection     // may be nil
 	networks    []netip.Prefix // of config.ClusterNetworks
 
-	global      []global.Cluster
-	globalNames map[string]string // of the own ones, by the name of the watched cluster or "" with only files
+	global      []global.Cluster  // the entries of mesh.global.clusters
+	globalNames map[string]string // see GlobalNames; by watched cluster, or by "" if there are only files
 }
 
+// withDefaults returns the settings for a config, without validating it.
 func withDefaults(c *Config) *Settings {
 	s := &Settings{config: *c, passthrough: c.Passthrough == nil || *c.Passthrough}
 	s.config.RootNamespace = cmp.Or(c.RootNamespace, "istio-system")

@@ -65,18 +65,22 @@ type Controller struct {
 
 	files       *policyserver.Watcher         // may be nil
 	fileObjects map[string][]*registry.Object // by path; owned by followFiles
-	duplicates  atomic.Pointer[[]string]
+	duplicates  atomic.Pointer[[]string]      // describes the objects that the files define more than once
 
-	// With several clusters, each has a view: a Controller with only its objects and those of the files, of which the
-	// remaining fields are used. The whole serves the agents of no watched cluster.
-	views     []*Controller
-	whole     *Controller     // of a view; else the Controller itself
-	cluster   string          // whose proxies get the destinations; empty if those of several do, or none is watched
-	kumaWatch *registry.Watch // of a view's whole, if Kuma's objects are read
+	// If several clusters are watched, each has a view: a Controller that sees only that cluster's objects and those of
+	// the files. Of its fields, a view uses env, settings, registry, watch and those from here on. The top-level
+	// Controller, which Open returns, sees all objects. With views, it serves the agents that are in no watched
+	// cluster.
+	views []*Controller
+	top   *Controller // the top-level Controller, which may be this one
+	// cluster is the one whose proxies get this Controller's destinations. It is empty if those of several clusters do,
+	// or if none is watched.
+	cluster   string
+	kumaWatch *registry.Watch // a view's watch of all clusters' objects; nil unless Kuma's objects are read
 	restored  atomic.Bool     // GoodFile was loaded
-	waitUntil time.Time       // for clusters that have not synced
+	waitUntil time.Time       // when the wait for clusters that have not synced ends
 
-	fault   atomic.Pointer[string] // of the last pass of publish
+	fault   atomic.Pointer[string] // the error of the last pass of publish, or nil
 	derived derivation
 	entries entryIndex
 	kuma    kumaState
@@ -85,7 +89,7 @@ type Controller struct {
 	table   table
 
 	ztunnels ztunnels
-	surveys  enforcement.Memo[*coverage]
+	surveys  enforcement.Memo[*coverage] // caches the result of survey
 }
 
 // Open creates a Controller. It contacts no API server before Run.
@@ -159,7 +163,8 @@ func (c *Controller) Resources() *notify.Table[[]byte] {
 	return &c.table.encoded
 }
 
-// NamingChanged reports services whose identities have changed, or none once naming has synced.
+// NamingChanged has the destinations of some services derived again, because their identities have changed. Call it
+// without services once naming has synced.
 func (c *Controller) NamingChanged(services ...string) {
 	if c == nil {
 		return
@@ -210,6 +215,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
+// takeFile records the objects of a file. After an error, the file's previous objects stay.
 func (c *Controller) takeFile(path string, data []byte) error {
 	all, err := c.readFile(path, data)
 	if err == nil {
@@ -218,6 +224,7 @@ func (c *Controller) takeFile(path string, data []byte) error {
 	return err
 }
 
+// filesChanged passes the objects of all files to the registry.
 func (c *Controller) filesChanged() {
 	var all []*registry.Object
 	for _, path := range slices.Sorted(maps.Keys(c.fileObjects)) {
@@ -226,15 +233,15 @@ func (c *Controller) filesChanged() {
 	c.duplicates.Store(new(c.registry.ReplaceFiles(all)))
 }
 
-// failures lists the sources that have not synced, or have failed for at least long.
-func (c *Controller) failures(long time.Duration) (all []string) {
+// failures lists the sources that have not synced, or have failed for at least minAge.
+func (c *Controller) failures(minAge time.Duration) (all []string) {
 	for _, cluster := range c.clusters {
-		all = append(all, cluster.Failures(long)...)
+		all = append(all, cluster.Failures(minAge)...)
 	}
 	if c.files != nil {
-		all = append(all, c.files.Failures(long)...)
+		all = append(all, c.files.Failures(minAge)...)
 	}
-	if err := c.injection.Failure(long); err != nil {
+	if err := c.injection.Failure(minAge); err != nil {
 		all = append(all, err.Error())
 	}
 	for _, v := range c.deriving() {

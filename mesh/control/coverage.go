@@ -82,6 +82,7 @@ func (c *Controller) clients() (all []client) {
 		}
 		all = append(all, client{o.Key, replicas, o.Labels, e})
 	}
+	// A pod without a proxy counts only if its namespace has proxies or has opted in, or if the pod itself has.
 	all = slices.DeleteFunc(all, func(w client) bool {
 		space := scope{w.Cluster, w.Namespace}
 		if _, known := meshed[space]; !known {
@@ -97,18 +98,20 @@ func (c *Controller) clients() (all []client) {
 	return all
 }
 
-// coverage is what becomes of the outbound restrictions that are configured.
+// coverage describes the clients that do not enforce the configured outbound restrictions.
 type coverage struct {
+	// These are the clients that do not enforce mesh.passthrough: false, REGISTRY_ONLY and Kuma's permissions.
 	passthrough, registryOnly, permissions enforcement.Shares
 	// findings are the gaps of Kuma's objects and of DestinationRules. rules describes the latter with their pods.
 	findings []finding
 	rules    []string
 	// plaintext describes the pairs of proxies in one cluster that cannot use mTLS with each other.
 	plaintext []string
-	// withoutAgents is the result of that function.
+	// withoutAgents marks the namespaces that have proxies, of which an agent configures none.
 	withoutAgents map[scope]bool
 }
 
+// covered returns the result of survey. It is cached until the registry, the rules or the entries change.
 func (c *Controller) covered() *coverage {
 	inputs := []any{c.registry.Version()}
 	for _, v := range c.serving() {
@@ -131,10 +134,12 @@ func (c *Controller) objectGaps() []finding {
 	return c.covered().findings
 }
 
+// survey checks each configured outbound restriction against all clients.
 func (c *Controller) survey() *coverage {
 	out := new(coverage)
 	clients := c.clients()
-	// judge leaves out the clients that enforce a restriction, of which only their own replica has evidence.
+	// judge returns the selected clients that do not enforce a restriction. It leaves out those that do, because only
+	// the replica that they are connected to has evidence of that. A nil selects means all clients.
 	judge := func(r *enforcement.Restriction, cluster string, selects func(*client) bool) (all enforcement.Shares) {
 		for i := range clients {
 			w := &clients[i]
@@ -155,8 +160,8 @@ func (c *Controller) survey() *coverage {
 	} else if c.settings.config.EnforcesRegistryOnly() {
 		out.registryOnly = judge(enforcement.RegistryOnly, "", func(w *client) bool {
 			x := c.viewOf(w.Cluster).outside.Load()
-			as := mesh.Client{Cluster: w.Cluster, Namespace: w.Namespace, Labels: w.labels}
-			return x != nil && x.whyNoPassthrough(c, as) != ""
+			meshClient := mesh.Client{Cluster: w.Cluster, Namespace: w.Namespace, Labels: w.labels}
+			return x != nil && x.whyNoPassthrough(c, meshClient) != ""
 		})
 	}
 	if c.settings.config.Kuma.Mode == kuma.Enforce {
@@ -167,7 +172,7 @@ func (c *Controller) survey() *coverage {
 			warn(o, out.permissions)
 		}
 	}
-	byClients := map[string]enforcement.Shares{} // most rules have the same
+	byClients := map[string]enforcement.Shares{} // by the clients that a rule selects, which most rules share
 	for _, v := range c.serving() {
 		for o, rule := range v.derived.rules.Load().RequiringTLS() {
 			key := fmt.Sprintf("%q %q %q", o.Cluster, rule.Namespaces, rule.Labels)
@@ -192,6 +197,7 @@ func (c *Controller) survey() *coverage {
 	return out
 }
 
+// plaintextPairs describes each pair of kinds of proxies in one cluster that cannot use mTLS with each other.
 func plaintextPairs(clients []client) (all []string) {
 	kinds := collect.Set(clients, func(w client) dataplane.Enforcer { return w.enforcer })
 	delete(kinds, dataplane.None)
@@ -200,14 +206,14 @@ func plaintextPairs(clients []client) (all []string) {
 	}
 	groups := map[string]map[dataplane.Enforcer]dataplane.Group{}
 	for _, w := range clients {
-		if of := groups[w.Cluster]; w.enforcer != dataplane.None {
-			groups[w.Cluster] = collect.Put(of, w.enforcer, of[w.enforcer].Plus(w.replicas.Group()))
+		if byKind := groups[w.Cluster]; w.enforcer != dataplane.None {
+			groups[w.Cluster] = collect.Put(byKind, w.enforcer, byKind[w.enforcer].Plus(w.replicas.Group()))
 		}
 	}
-	for _, of := range groups {
+	for _, byKind := range groups {
 		for i, x := range enforcement.Enforcers {
 			for _, y := range enforcement.Enforcers[i+1:] {
-				if of[x].Workloads == 0 || of[y].Workloads == 0 {
+				if byKind[x].Workloads == 0 || byKind[y].Workloads == 0 {
 					continue
 				}
 				there := enforcement.MTLSTo(y).On(x, 0)
@@ -215,7 +221,7 @@ func plaintextPairs(clients []client) (all []string) {
 				// istiod has its own ways to connect its proxies with ztunnel.
 				if there.Outcome == enforcement.NotEnforced && back.Outcome == enforcement.NotEnforced {
 					all = append(all, fmt.Sprintf("between %s and %s, %s",
-						enforcement.Count(x, of[x]), enforcement.Count(y, of[y]), there.Note))
+						enforcement.Count(x, byKind[x]), enforcement.Count(y, byKind[y]), there.Note))
 				}
 			}
 		}

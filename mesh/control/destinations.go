@@ -24,6 +24,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file derives the mesh table from the registry. Each round of that work is a pass. A pass collects the resources
+// that have changed in a map by key, usually called next, in which nil removes a resource. It then publishes them
+// together.
+
 // ready reports whether every input has been read. Partial data would remove endpoints, or downgrade connections.
 func (c *Controller) ready() bool {
 	return c.registry.Synced() && c.env.Naming.Synced() && c.kumaReady() &&
@@ -37,7 +41,8 @@ const (
 	passInterval = 50 * time.Millisecond
 )
 
-// publish recomputes the destinations that each change affects.
+// publish runs a pass after each change, until ctx is canceled. The first pass derives all destinations, and so does
+// the one after a change of the PeerAuthentications.
 func (c *Controller) publish(ctx context.Context) error {
 	all := true
 	pace := rate.NewLimiter(rate.Every(passInterval), passBurst)
@@ -131,12 +136,12 @@ type derivation struct {
 	// Owned by publish.
 	addresses addressOwners
 	budgets   map[string]*budget // by namespace
-	domains   []trust.Domain     // of the pods' identities
+	domains   []trust.Domain     // the trust domains of the pods' identities
 	networks  []netip.Prefix     // see reserve
 
 	usage  budgetUsage
 	rules  atomic.Pointer[destinationrule.Index]
-	found  sync.Map // []finding by the registry.Name of a Service
+	found  sync.Map // the findings of each Service: []finding by registry.Name
 	unsent sync.Map // a message by the name of each destination that closeEncoded replaced
 }
 
@@ -153,11 +158,11 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 	dirty := changes.Services
 	c.entries.update(c.registry, changes)
 	d.addresses.markDependents(changes.Addresses, dirty)
-	allPods := all
-	if before := d.rules.Load(); before == nil || changes.Has(destinationrule.Kind) {
+	allPods := all // a change of the rules does not affect pods
+	if oldRules := d.rules.Load(); oldRules == nil || changes.Has(destinationrule.Kind) {
 		rules := c.indexRules(c.registry.List(destinationrule.Kind))
 		d.rules.Store(rules)
-		all = before == nil || rules.Changed(before, dirty) || all
+		all = oldRules == nil || rules.Changed(oldRules, dirty) || all
 	}
 	if all {
 		for _, o := range c.registry.List(registry.Services) {
@@ -194,13 +199,14 @@ func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, ne
 		inputs[name] = c.inputOf(name)
 		b.set(name.Name, c.accountOf(inputs[name]))
 	}
+	// The change may open or close other Services of the namespace, which are then rebuilt too.
 	for _, service := range b.assign() {
 		if name := (registry.Name{Namespace: namespace, Name: service}); inputs[name] == nil {
 			inputs[name] = c.inputOf(name)
 			fresh := c.accountOf(inputs[name])
 			known := b.services[service]
 			if fresh == nil || fresh.cost != known.cost || fresh.tcp != known.tcp {
-				delete(inputs, name) // it has changed since; the next pass takes it
+				delete(inputs, name) // it has changed since it was charged; the next pass rebuilds it
 			}
 		}
 	}
@@ -244,7 +250,7 @@ func (c *Controller) inputOf(name registry.Name) *input {
 func (c *Controller) destination(in *input, a *account) *mesh.Destination {
 	d := &mesh.Destination{
 		Name: in.name.String(), Addresses: map[string][]netip.Addr{}, Headless: in.headless,
-		Hosts: c.namesOf(in.name)[:3],
+		Hosts: c.namesOf(in.name)[:3], // without the bare name, which is valid only in its namespace
 	}
 	isEntry := in.instances[0].Kind == registry.ServiceEntries
 	if isEntry { // its author need not own the host, so it must not stand in for an ext_authz provider of that name
@@ -267,7 +273,8 @@ func (c *Controller) destination(in *input, a *account) *mesh.Destination {
 	return d
 }
 
-// reportUnnamed finds an endpoint of a Service without a selector that has a proxy, but gives the Service no identity.
+// reportUnnamed records a finding if a Service without a selector has an endpoint with a proxy, but gets no identity
+// from it. Clients cannot verify such an endpoint, unless a rule lists the names or does not use mesh mTLS.
 func (c *Controller) reportUnnamed(d *mesh.Destination, in *input) {
 	needsNoNames := func(r mesh.Rule) bool {
 		return len(r.TLS.SANs)+len(r.Ports) > 0 || (r.TLS.Mode != mesh.Auto && r.TLS.Mode != mesh.MeshMutual)
@@ -278,8 +285,8 @@ func (c *Controller) reportUnnamed(d *mesh.Destination, in *input) {
 		}
 		for _, e := range i.Endpoints {
 			labeled := proxyOf(e.Slice) == callpath.Envoy
-			named := len(d.Identities) > 0 && (labeled || e.Owner != nil || e.Listed != nil)
-			if !e.Ready || named {
+			hasIdentity := len(d.Identities) > 0 && (labeled || e.Owner != nil || e.Listed != nil)
+			if !e.Ready || hasIdentity {
 				continue
 			}
 			holder, _ := c.derived.addresses.lookUp(i.Object, e.Address)
@@ -347,11 +354,15 @@ func (c *Controller) scopeOf(cluster string) string {
 	return cluster
 }
 
+// addEndpoints appends the endpoints of one port of a Service's instance, and decides which of them take mTLS. accounts
+// has the NAMESPACE/sa/NAME of each identity of the Service. An endpoint with mTLS is left out until its identity is
+// among them, because clients would reject it. local is nil unless the Service is headless, and then has the addresses
+// that apply only in its namespace.
 func (c *Controller) addEndpoints(
 	all []mesh.Endpoint, in registry.Instance, p registry.ServicePort, accounts map[string]bool,
 	local map[netip.Addr]bool,
 ) []mesh.Endpoint {
-	named := func(namespace, account string) bool { return accounts[namespace+"/sa/"+account] }
+	hasIdentity := func(namespace, account string) bool { return accounts[namespace+"/sa/"+account] }
 	all = slices.Grow(all, len(in.Endpoints))
 	for _, e := range in.Endpoints {
 		port := e.Port(p)
@@ -371,21 +382,21 @@ func (c *Controller) addEndpoints(
 			mtls = entry.Workload.Proxied
 		}
 		mtls = mtls && !c.disabled(w, port)
-		if mtls && entry != nil && !named(w.Namespace, entry.Workload.Account) {
-			continue // names come before endpoints
+		if mtls && entry != nil && !hasIdentity(w.Namespace, entry.Workload.Account) {
+			continue // secure naming does not list its identity yet
 		}
 		if mtls && e.Owner != nil {
 			pod := e.Owner.Value.(*registry.Pod)
 			mtls = pod.Capture.Has(port)
-			if mtls && !named(w.Namespace, pod.Account) {
-				continue // names come before endpoints
+			if mtls && !hasIdentity(w.Namespace, pod.Account) {
+				continue // secure naming does not list its identity yet
 			}
 		}
 		endpoint := mesh.Endpoint{
 			Address: e.Address.String(), Port: port, Cluster: c.scopeOf(in.Cluster), NotReady: !e.Ready, MTLS: mtls,
 			Local: local[e.Address], Draining: e.Draining && local == nil, Node: nodeOf(in, e),
 		}
-		if e.Ready && !in.NodeLocal && local == nil { // kube-proxy ignores the others' hints
+		if e.Ready && !in.NodeLocal && local == nil { // kube-proxy ignores the hints in all other cases
 			hints := e.Topology()
 			endpoint.ForNodes = hints.ForNodes
 			endpoint.ForZones = hints.ForZones
@@ -413,7 +424,8 @@ func (c *Controller) disabled(w policy.Workload, port uint16) bool {
 	return mode == policy.Disable
 }
 
-// distinct sorts endpoints and drops repeated ones, which occur while one moves between slices. The best one stays.
+// distinct sorts endpoints and drops repeated ones, which occur while one moves between slices. Of repeated ones, a
+// ready one stays, or else one that is draining.
 func distinct(all []mesh.Endpoint) []mesh.Endpoint {
 	compare := func(x, y mesh.Endpoint) int {
 		return cmp.Or(strings.Compare(x.Cluster, y.Cluster), strings.Compare(x.Address, y.Address),

@@ -18,7 +18,8 @@ import (
 // exportAnnotation hides a Service from other namespaces in Istio.
 const exportAnnotation = "networking.istio.io/exportTo"
 
-// ineffective describes those objects, except in namespaces whose proxies all get their configuration elsewhere.
+// ineffective describes the objects with a harmful finding, except in namespaces whose proxies all get their
+// configuration elsewhere.
 func (c *Controller) ineffective() []string {
 	var more []finding
 	for _, v := range c.serving() {
@@ -39,6 +40,7 @@ func (c *Controller) withoutPassthrough() (all []finding) {
 		return nil
 	}
 	add := func(o *registry.Object, cause, effect string) {
+		// The gap matters only if passthrough may be off for some of the clients that the object concerns.
 		forAll := o.Namespace == c.settings.config.RootNamespace || o.Kind == registry.Services
 		if forAll || !c.passthrough() || len(x.sidecars[""])+len(x.sidecars[o.Namespace]) > 0 {
 			f := findingOf(o, cause, effect)
@@ -81,8 +83,8 @@ func (b *outsideBuilder) reportKumaHosts() {
 	}
 }
 
-// withoutAgents returns the clusters and namespaces that have proxies, of which an agent configures none. The root
-// namespace stands for its whole cluster.
+// withoutAgents returns the clusters and namespaces that have proxies, of which an agent configures none. The entry of
+// the root namespace covers the proxies of its whole cluster.
 func withoutAgents(clients []client, root string) map[scope]bool {
 	none := map[scope]bool{}
 	for _, w := range clients {

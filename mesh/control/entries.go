@@ -24,14 +24,14 @@ const maxSelections = 200_000
 // entryIndex matches WorkloadEntries with the Services and ServiceEntries that select them, and with machines. As in
 // secure naming, a selector applies only in its own namespace and cluster.
 type entryIndex struct {
-	objects map[string]map[registry.Key]*registry.Object // its inputs by namespace; owned by publish
+	objects map[string]map[registry.Key]*registry.Object // entries and selectors by namespace; owned by publish
 
 	changed *notify.Signal         // shared with the views
 	mu      sync.RWMutex           // guards spaces
 	spaces  map[string]*entrySpace // by namespace; nil until the sources are synced
 }
 
-// entrySpace is what the entries of one namespace yield. It is immutable.
+// entrySpace is the index of one namespace's entries. It is immutable.
 type entrySpace struct {
 	selections map[string][]selection           // by the name of a Service, or a host
 	machines   map[[2]string][]*registry.Object // WorkloadEntries by machine and service account
@@ -42,12 +42,12 @@ type entrySpace struct {
 type selection struct {
 	by       *registry.Object
 	entries  []*registry.Object
-	exceeded bool // maxSelections
+	exceeded bool // the namespace is over maxSelections, so entries is empty
 }
 
 // update applies changes, and marks the services whose selections may differ.
 func (x *entryIndex) update(r *registry.Registry, changes registry.Changes) {
-	next := map[string]*entrySpace{}
+	next := map[string]*entrySpace{} // the namespaces to index again
 	for key := range changes.Objects {
 		if k := key.Kind; k != registry.WorkloadEntries && k != registry.ServiceEntries && k != registry.Services {
 			continue
@@ -57,6 +57,7 @@ func (x *entryIndex) update(r *registry.Registry, changes registry.Changes) {
 		} else {
 			collect.DeleteFrom(x.objects, key.Namespace, key)
 		}
+		// A Service matters only in a namespace that has entries.
 		if key.Kind != registry.Services || x.space(key.Namespace) != nil {
 			next[key.Namespace] = nil
 		}
@@ -156,6 +157,8 @@ func servicesOf(o *registry.Object) (names []string) {
 	return collect.Distinct(names)
 }
 
+// addSelector records the WorkloadEntries that a Service or ServiceEntry selects, under each name of its services. It
+// tests only the entries that have the selector's rarest label.
 func (s *entrySpace) addSelector(
 	o *registry.Object, names []string, byLabel map[[2]string][]*registry.Object, work *quota.Quota[string],
 ) {
@@ -183,7 +186,7 @@ func (s *entrySpace) addSelector(
 		}
 	}
 	for _, name := range names {
-		// Of a cluster's ServiceEntries for one host, the oldest counts.
+		// Of a cluster's ServiceEntries for one host, the oldest applies. A Service without entries needs no selection.
 		taken := slices.ContainsFunc(s.selections[name], func(x selection) bool { return x.by.Cluster == o.Cluster })
 		if !taken && (len(one.entries) > 0 || one.exceeded || o.Kind == registry.ServiceEntries) {
 			s.selections[name] = append(s.selections[name], one)
@@ -218,8 +221,9 @@ func (c *Controller) instancesOf(name registry.Name) (all []registry.Instance, f
 	return all, found
 }
 
-// addEntryAddresses adds the addresses of a ServiceEntry. Anyone can list any address there, so it gets none that the
-// cluster has assigned, and outside files and the root namespace the others count only for its own namespace's clients.
+// addEntryAddresses adds the addresses of a ServiceEntry. Anyone can list any address there, so an address that the
+// cluster has assigned is ignored. The other addresses apply only to the clients of the entry's namespace, unless the
+// entry is exported and is in a file or in the root namespace.
 func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registry.Instance) {
 	var free []netip.Addr
 	for _, a := range i.Addresses {
@@ -256,6 +260,9 @@ func (c *Controller) MachineEntries() hub.MachineEntries {
 	return c.entryInAnyView
 }
 
+// ofMachine returns the labels of a machine's workload, from the WorkloadEntries with its namespace and service
+// account. If there is none, or if they are invalid or disagree, the result has a Problem instead. It is nil until the
+// sources have synced. The channel is closed when the result may have changed.
 func (x *entryIndex) ofMachine(machine, namespace, account string) (*hub.MachineEntry, <-chan struct{}) {
 	changed := x.changed.Next()
 	x.mu.RLock()

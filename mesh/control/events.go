@@ -14,7 +14,7 @@ func (c *Controller) Notices(cluster string) (all []events.Notice) {
 		return nil
 	}
 	add := func(key registry.Key, uid, reason, message string) {
-		if key.Cluster == cluster && uid != "" { // a stand-in has no UID
+		if key.Cluster == cluster && uid != "" { // an Event needs its object's UID, which a stand-in lacks
 			all = append(all, events.Notice{
 				APIVersion: path.Join(key.Kind.Group, key.Kind.Versions[0]), Kind: key.Kind.Kind,
 				Namespace: key.Namespace, Name: key.Name.Name, UID: uid, Reason: reason, Message: message,

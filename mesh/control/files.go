@@ -26,7 +26,8 @@ func (s *Settings) SetFileNamespace(namespace string) { s.namespace = namespace 
 
 func (s *Settings) fileNamespace() string { return cmp.Or(s.namespace, "default") }
 
-// readFile returns the registry's objects in a file, and records those that are not enforced.
+// readFile returns the registry's objects in a file, and records those that are not enforced. A restriction whose kind
+// is misspelled is decoded as the kind that was meant.
 func (c *Controller) readFile(path string, data []byte) ([]*registry.Object, error) {
 	docs, err := yamldoc.Read(data)
 	if err != nil {

@@ -16,7 +16,7 @@ type finding struct {
 	closed, warning bool
 	// harmful marks a warning about traffic that is closed by mistake, or less protected than the object says.
 	harmful bool
-	// ambient marks one that also concerns ztunnel.
+	// ambient marks a finding that also concerns ztunnel.
 	ambient bool
 }
 
@@ -59,6 +59,7 @@ func (c *Controller) findings(more ...finding) (all []finding) {
 	return all
 }
 
+// ownFindings returns the findings of this Controller's passes, without those of its views.
 func (c *Controller) ownFindings() (all []finding) {
 	rules := c.derived.rules.Load()
 	if rules == nil {

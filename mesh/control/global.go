@@ -27,12 +27,13 @@ const firstExportsWait = 3 * time.Second
 // globalState is the state of mesh.global. It is zero without that group.
 type globalState struct {
 	group   global.Group
-	scopes  wds.Scopes
-	own     *global.Source // of the cluster whose proxies get the destinations; nil unless that has opted in
-	others  global.Group   // with own
-	unsaved atomic.Bool    // of the whole
+	scopes  wds.Scopes     // selects the global Services
+	own     *global.Source // the source of this Controller's cluster; nil unless that has opted in
+	others  global.Group   // the group without own; set only with own
+	unsaved atomic.Bool    // the exports have changed since they were saved; only at the top level
 }
 
+// openGlobal creates a source for each cluster of mesh.global, gives each view its own, and restores the saved exports.
 func (c *Controller) openGlobal() {
 	group := global.NewGroup(c.settings.global, c.exportsChanged)
 	var rules []wds.ScopeConfig
@@ -104,8 +105,9 @@ func (c *Controller) exportsChanged(from *global.Source, services []string) {
 	}
 }
 
-// markGlobal marks the Services whose scope may have changed with their namespace, and all that other clusters export
-// if a local object has taken or left one of their addresses.
+// markGlobal adds further Services to the changes. A Service may have become global or local if its Namespace has
+// changed. And if a local object has taken or left an address in another cluster's ranges, that affects all Services
+// that this cluster exports.
 func (c *Controller) markGlobal(changes registry.Changes) {
 	if c.global.own == nil {
 		return
@@ -123,7 +125,7 @@ func (c *Controller) markGlobal(changes registry.Changes) {
 
 // awaitExports waits until the other clusters' exports are current, for a limited time.
 func (c *Controller) awaitExports() {
-	ctx, cancel := context.WithTimeout(context.Background(), min(firstExportsWait, time.Until(c.whole.waitUntil)))
+	ctx, cancel := context.WithTimeout(context.Background(), min(firstExportsWait, time.Until(c.top.waitUntil)))
 	defer cancel()
 	for _, s := range c.global.others {
 		clock.Await(ctx, s.Current())
@@ -141,8 +143,8 @@ func (c *Controller) saveGlobal(ctx context.Context) error {
 func (c *Controller) followDomains(ctx context.Context) error {
 	domains := c.env.Naming.Domains()
 	return task.Loop{Every: time.Second, Delayed: true}.Run(ctx, task.Do(func() {
-		if now := c.env.Naming.Domains(); !slices.Equal(now, domains) {
-			domains = now
+		if current := c.env.Naming.Domains(); !slices.Equal(current, domains) {
+			domains = current
 			for _, s := range c.global.group {
 				c.exportsChanged(s, slices.Collect(maps.Keys(s.All())))
 			}

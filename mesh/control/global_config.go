@@ -68,7 +68,8 @@ func (s *Settings) ParseGlobal(nameAtParent string, known []clusters.Config) err
 	return nil
 }
 
-// ownClusters returns the watched clusters by the names that they may have in the list. With only files, they are zero.
+// ownClusters returns the watched clusters by the names that they may have in the list. If no cluster is watched, the
+// only value is the zero ClusterConfig.
 func (s *Settings) ownClusters(nameAtParent string, known []clusters.Config) map[string]ClusterConfig {
 	watched := s.config.Clusters
 	own := map[string]ClusterConfig{}
@@ -87,6 +88,7 @@ func (s *Settings) ownClusters(nameAtParent string, known []clusters.Config) map
 	return own
 }
 
+// parse validates an entry. own says that this CA serves the cluster, which then needs no server.
 func (e GlobalCluster) parse(own bool) (global.Cluster, error) {
 	c := global.Cluster{Name: e.Name}
 	if len(e.PodRanges) == 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
-// globalPart is a global Service in one pass, with its destination before that has anything remote.
+// globalPart is a global Service in one pass, with its destination. That has only local endpoints until addRemote runs.
 type globalPart struct {
 	service *registry.Object
 	*mesh.Destination
@@ -53,6 +53,7 @@ func (c *Controller) exchange(next map[string]*mesh.Resource) {
 func (c *Controller) crossesClusters(p globalPart) bool {
 	const local = "its traffic stays in its cluster"
 	switch {
+	// The Service is removed, not global, or closed.
 	case p.service == nil || p.Destination == nil || len(p.Ports) == 0 || p.Ports[0].TLS.Mode == mesh.Closed:
 	case p.Headless:
 		c.warn(p.service, "it is global, but headless", local)
@@ -101,6 +102,7 @@ func (c *Controller) exportOf(p globalPart) *global.Export {
 			x.Accounts = append(x.Accounts, account)
 		}
 	}
+	// mixed is set if identities of other namespaces serve the Service too. Those are not exported.
 	mixed := len(x.Accounts) < len(p.Identities)
 	ofOtherNamespace := func(ip netip.Addr) bool {
 		holder, _ := c.derived.addresses.lookUp(p.service, ip)
@@ -111,7 +113,7 @@ func (c *Controller) exportOf(p globalPart) *global.Export {
 		for _, e := range port.Endpoints {
 			ip, err := netip.ParseAddr(e.Address)
 			switch {
-			case err != nil || e.NotReady || e.Cluster != c.scopeOf(c.cluster):
+			case err != nil || e.NotReady || e.Cluster != c.scopeOf(c.cluster): // not a ready IP endpoint of this cluster
 			case e.MTLS && mixed && ofOtherNamespace(ip): // other clusters accept only the Accounts
 			case e.MTLS:
 				x.Endpoints = append(x.Endpoints, global.Endpoint{Port: port.Number, Target: netip.AddrPortFrom(ip, e.Port)})

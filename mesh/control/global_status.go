@@ -16,9 +16,9 @@ import (
 // maxGlobalServices limits the Services with remote endpoints that a status lists.
 const maxGlobalServices = 1000
 
-// GlobalProblems describes the pod networks that overlap, the peers that have been unreachable for at least long, and
+// GlobalProblems describes the pod networks that overlap, the peers that have been unreachable for at least minAge, and
 // the exports that are not accepted in full. c may be nil.
-func (c *Controller) GlobalProblems(long time.Duration) (overlaps, unreachable, ignored []string) {
+func (c *Controller) GlobalProblems(minAge time.Duration) (overlaps, unreachable, ignored []string) {
 	if len(c.Global()) == 0 {
 		return nil, nil, nil
 	}
@@ -29,7 +29,7 @@ func (c *Controller) GlobalProblems(long time.Duration) (overlaps, unreachable, 
 	for _, s := range c.global.group {
 		ignored = append(ignored, s.Ignored()...)
 	}
-	return overlaps, c.unreachablePeers(long), ignored
+	return overlaps, c.unreachablePeers(minAge), ignored
 }
 
 // strayAddresses describes the overlaps that the config does not show: local addresses in another cluster's ranges.
@@ -48,9 +48,10 @@ func (c *Controller) strayAddresses() (all []string) {
 	return all
 }
 
-func (c *Controller) unreachablePeers(long time.Duration) (all []string) {
+// unreachablePeers describes the clusters of other CAs that have been unreachable for at least minAge.
+func (c *Controller) unreachablePeers(minAge time.Duration) (all []string) {
 	for _, s := range c.Global() {
-		if err := s.Lost(long); err != nil {
+		if err := s.Lost(minAge); err != nil {
 			all = append(all, fmt.Sprintf("cannot follow cluster %s at %s: %v", s.Name, s.Server, err))
 		}
 	}
@@ -120,7 +121,7 @@ func (c *Controller) withRemoteEndpoints() (all []*chanceryv1.GlobalService) {
 	return all
 }
 
-// describeRemote adds what other clusters have of a port, and returns the usable endpoints without theirs.
+// describeRemote adds the other clusters' endpoints of a port to the facts, and returns usable without those endpoints.
 func (c *Controller) describeRemote(f *callpath.Facts, d *mesh.Destination, usable []mesh.Endpoint) []mesh.Endpoint {
 	name := nameOf(d.Name)
 	f.Global = c.globalService(name) != nil
@@ -130,7 +131,7 @@ func (c *Controller) describeRemote(f *callpath.Facts, d *mesh.Destination, usab
 		}
 	}
 	if f.Global {
-		f.SourceErrors = append(f.SourceErrors, c.whole.unreachablePeers(0)...)
+		f.SourceErrors = append(f.SourceErrors, c.top.unreachablePeers(0)...)
 	}
 	port := d.Ports[slices.IndexFunc(d.Ports, func(p mesh.Port) bool { return p.Number == f.Port.Number })]
 	remote := map[string]bool{}

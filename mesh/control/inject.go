@@ -74,6 +74,8 @@ func (c *Controller) Injection() *webhook.Server {
 	return c.injection
 }
 
+// open returns the webhook of the main cluster, with those of the other clusters in Others. It returns nil if in is
+// nil.
 func (in *injection) open(env webhook.Env, pods podwatch.Shared) (*webhook.Server, error) {
 	if in == nil {
 		return nil, nil

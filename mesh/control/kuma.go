@@ -23,8 +23,8 @@ import (
 // kumaState is what the Controller has published for Kuma's objects.
 type kumaState struct {
 	compiled atomic.Pointer[kuma.Mesh]
-	domains  []string // owned by publish
-	unsynced int      // clusters; likewise
+	domains  []string // the trust domains at the last compilation; owned by publish
+	unsynced int      // how many clusters had not synced then; owned by publish
 }
 
 // kumaKinds returns the kinds that Kuma's permissions need besides the built-in ones.
@@ -35,7 +35,8 @@ func (s *Settings) kumaKinds() []*registry.Kind {
 	return append(slices.Clone(kuma.Kinds), kuma.Selectors)
 }
 
-// kumaSelectors returns a valid file's Services as kuma.Selectors, because a document otherwise has one kind.
+// kumaSelectors returns a valid file's Services as objects of the kind kuma.Selectors. The registry itself decodes each
+// document as only one kind.
 func (s *Settings) kumaSelectors(docs []yamldoc.Document) (all []*registry.Object) {
 	if !s.config.Kuma.On() {
 		return nil
@@ -48,13 +49,15 @@ func (s *Settings) kumaSelectors(docs []yamldoc.Document) (all []*registry.Objec
 	return all
 }
 
-// kumaReady reports whether a view has the objects that it inherits from other clusters: listed, or else saved.
+// kumaReady reports whether a view has the objects that it inherits from other clusters: either all clusters have
+// synced, or the wait for them is over and their objects were restored from GoodFile. Isolated clusters need no
+// restored objects.
 func (c *Controller) kumaReady() bool {
-	if c.kumaWatch == nil || c.whole.registry.Synced() {
+	if c.kumaWatch == nil || c.top.registry.Synced() {
 		return true
 	}
-	waited := !time.Now().Before(c.whole.waitUntil)
-	return waited && (c.env.Isolated || c.whole.restored.Load())
+	waited := !time.Now().Before(c.top.waitUntil)
+	return waited && (c.env.Isolated || c.top.restored.Load())
 }
 
 // publishKuma adds the external destinations to an update, if the changes may affect them.
@@ -70,7 +73,7 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 		in.Isolated = c.env.Isolated
 		changes = c.kumaWatch.Take()
 	}
-	all := c.whole.registry
+	all := c.top.registry
 	unsynced := len(all.Unsynced())
 	sameSettings := before != nil && slices.Equal(in.TrustDomains, c.kuma.domains) && unsynced == c.kuma.unsynced
 	podsChanged := before != nil && before.UsesWorkloads && changes.Has(registry.Pods)
@@ -87,9 +90,9 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 		in.Objects = append(in.Objects, &scoped)
 	}
 	in.Zones = collect.Map(c.settings.config.Clusters, func(one ClusterConfig) string { return one.Name })
-	in.Workloads = c.whole.kumaWorkloads()
+	in.Workloads = c.top.kumaWorkloads()
 	if config.Egress != "" {
-		in.Egress = c.whole.egress(config.EgressName())
+		in.Egress = c.top.egress(config.EgressName())
 	}
 	compiled := kuma.Compile(in)
 	if before != nil {

@@ -22,7 +22,7 @@ func (c *Controller) goodFile() *lastgood.File[registry.Saved] {
 	}
 }
 
-// restore loads that file, before the sources start.
+// restore loads the last valid objects into the registry, before the sources start.
 func (c *Controller) restore() {
 	var all []registry.Saved
 	loaded := c.goodFile().Load(func(s registry.Saved) {

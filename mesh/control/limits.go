@@ -16,7 +16,9 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
-// An agent may need every destination, so each namespace has a budget of its own. There is no shared total.
+// An agent may need every destination, so each namespace has a budget of its own. There is no shared total. A Service
+// that does not fit is closed: it stays in the table, and proxies refuse connections to it. A claim is a pair of an
+// address and a port that a destination has.
 const (
 	// maxClosedClaims is how many addresses and ports a namespace's closed Services keep. Destination.Blocked closes the
 	// rest, but only at the addresses that the namespace owns.
@@ -49,7 +51,7 @@ var (
 // cost is what a Service takes of its namespace's budget.
 type cost struct {
 	claims  int // pairs of an address and a port that clients dial
-	ports   int // clusters in a node agent
+	ports   int // Envoy clusters that a node agent builds for it
 	encoded int // bytes of its JSON
 	derived int // bytes that agents derive from it
 }
@@ -57,7 +59,7 @@ type cost struct {
 // allowance is what a Service gets.
 type allowance struct {
 	closed string // the limit that it exceeds; empty if it is open
-	claims int    // that it keeps if it is closed
+	claims int    // how many claims it keeps if it is closed
 }
 
 // account is a Service's entry in a budget.
@@ -75,10 +77,10 @@ func (c *Controller) accountOf(in *input) *account {
 	}
 	a := &account{created: in.instances[0].Created}
 	rules := c.derived.rules.Load().Cost(in.name)
-	names := collect.Sum(in.identities, func(id string) int { return len(id) + 4 })
-	// a proxy has the addresses of the files and of one cluster
-	shared := 0
-	most := 0
+	identityBytes := collect.Sum(in.identities, func(id string) int { return len(id) + 4 })
+	// A proxy has the addresses of the files and of one cluster, so only the largest cluster counts.
+	fileClaims := 0
+	clusterClaims := 0
 	endpoints := 0
 	ports := map[uint16]bool{}
 	for _, i := range in.instances {
@@ -87,9 +89,9 @@ func (c *Controller) accountOf(in *input) *account {
 			a.tcp = a.tcp || p.Protocol == mesh.TCP
 		}
 		if n := len(i.Ports) * claimsPerPort(i, in.headless); i.Cluster == registry.Files {
-			shared = n
+			fileClaims = n
 		} else {
-			most = max(most, n)
+			clusterClaims = max(clusterClaims, n)
 		}
 		endpoints += len(i.Ports) * (portBytes + len(i.Endpoints)*(endpointBytes+len(c.scopeOf(i.Cluster))))
 		for _, e := range i.Endpoints {
@@ -99,14 +101,17 @@ func (c *Controller) accountOf(in *input) *account {
 		}
 	}
 	views := max(rules.Views, 1) // a node agent holds the resources of each
-	a.cost.claims = shared + most
+	a.cost.claims = fileClaims + clusterClaims
 	a.cost.ports = len(ports) * views
-	a.cost.encoded = endpoints + names + rules.Bytes
-	a.cost.derived = rules.Bytes + names + endpoints*views + a.cost.ports*(names+rules.Largest) +
+	a.cost.encoded = endpoints + identityBytes + rules.Bytes
+	// An agent holds the JSON, the endpoints once for each view, and the identities and TLS settings once for each
+	// Envoy cluster.
+	a.cost.derived = rules.Bytes + identityBytes + endpoints*views + a.cost.ports*(identityBytes+rules.Largest) +
 		a.cost.claims*claimBytes
 	return a
 }
 
+// claimsPerPort returns the number of addresses at which clients dial each port of an instance. It is at least 1.
 func claimsPerPort(i registry.Instance, headless bool) int {
 	if headless {
 		return max(len(i.Addresses), 1) + len(i.Endpoints)
@@ -190,24 +195,25 @@ func (b *budget) assign() (changed []string) {
 	return changed
 }
 
-// buildClosed completes the destination of a Service that is over a limit. It must stay in the table, or connections
-// to its addresses would pass through as plaintext.
+// buildClosed completes the destination of a Service that is over a limit. It must stay in the table, or connections to
+// its addresses would pass through as plaintext. It keeps as many ports and endpoints as its allowance has claims, and
+// blocks its addresses if it loses any.
 func (c *Controller) buildClosed(d *mesh.Destination, in *input, a allowance) {
 	var kept []registry.Instance
-	for _, whole := range in.instances {
-		i := whole
-		service := *whole.Service
-		each := max(len(whole.Addresses), 1)
-		service.Ports = service.Ports[:min(len(service.Ports), a.claims/each)]
+	for _, full := range in.instances {
+		i := full
+		service := *full.Service
+		claimsEach := max(len(full.Addresses), 1)
+		service.Ports = service.Ports[:min(len(service.Ports), a.claims/claimsEach)]
 		i.Service = &service
 		i.Endpoints = nil
 		if in.headless && len(service.Ports) > 0 {
-			i.Endpoints = whole.Endpoints[:min(len(whole.Endpoints), a.claims/len(service.Ports)-each)]
+			i.Endpoints = full.Endpoints[:min(len(full.Endpoints), a.claims/len(service.Ports)-claimsEach)]
 		}
 		kept = append(kept, i)
-		if len(i.Ports) < len(whole.Ports) || (in.headless && len(i.Endpoints) < len(whole.Endpoints)) {
+		if len(i.Ports) < len(full.Ports) || (in.headless && len(i.Endpoints) < len(full.Endpoints)) {
 			cluster := c.scopeOf(i.Cluster)
-			d.Blocked = collect.Put(d.Blocked, cluster, append(d.Blocked[cluster], c.ownedAddresses(in, whole)...))
+			d.Blocked = collect.Put(d.Blocked, cluster, append(d.Blocked[cluster], c.ownedAddresses(in, full)...))
 		}
 	}
 	c.addInstances(d, in, kept)

@@ -8,8 +8,8 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
-// OpaquePorts returns the ports of a pod on which its Services expect no plain HTTP. The value is true unless the
-// Service names the port as TCP, and so rules out HTTPS. c may be nil.
+// OpaquePorts returns the ports of a pod on which its Services expect no plain HTTP. The value says whether the port
+// may carry HTTPS. It is false only if every such Service port has a name that starts with "tcp". c may be nil.
 func (c *Controller) OpaquePorts(cluster, namespace, pod string) map[uint16]bool {
 	if c == nil {
 		return nil
@@ -27,6 +27,8 @@ func (c *Controller) OpaquePorts(cluster, namespace, pod string) map[uint16]bool
 	return ports
 }
 
+// addOpaquePorts adds the ports of a pod that one Service declares as TCP, or exposes as 443 or 8443 without a
+// protocol.
 func addOpaquePorts(ports map[uint16]bool, i registry.Instance, pod registry.Key) {
 	for _, e := range i.Endpoints {
 		if e.Owner == nil || e.Owner.Key != pod {

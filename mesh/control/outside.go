@@ -21,7 +21,8 @@ import (
 )
 
 // This file derives the destinations that ServiceEntries open outside the mesh: one for each port of each host and
-// address.
+// address. An entry is such a ServiceEntry, and to open a host means to let clients connect to it. A finding says that
+// an entry does not get what it asks for, and a note only explains what it does.
 
 // Limits on what entries open for the clients of one namespace, or for all.
 const (
@@ -72,13 +73,14 @@ type outside struct {
 	opened    map[opening]*mesh.Destination
 	sidecars  map[string][]*mesh.Destination // by the namespace of their clients
 	refused   map[opening]*mesh.Destination  // see plaintext.go
-	takers    map[opening]*mesh.Destination  // those with Outside.TakesPort, without a host
-	published []string                       // the names of all those
+	takers    map[opening]*mesh.Destination  // those with Outside.TakesPort, by an opening without a host
+	published []string                       // the names of all the destinations above
 	found     []finding
-	notes     []finding             // of what needs no correction
+	notes     []finding             // remarks that need no correction
 	rules     map[registry.Key]bool // the DestinationRules that match an opened host
 
-	// Its inputs besides the entries and the rules.
+	// The remaining fields are the inputs besides the entries and the rules, so that affected can tell when they
+	// change. addresses and services are those that inCluster has looked up.
 	kuma      *kuma.Mesh
 	kumaHosts map[string]bool
 	addresses map[netip.Addr]bool
@@ -87,6 +89,7 @@ type outside struct {
 	externalNames map[registry.Name]*registry.Service
 }
 
+// affected reports whether changes make a new derivation necessary. x is nil before the first one.
 func (x *outside) affected(c *Controller, changes registry.Changes, compiled *kuma.Mesh) bool {
 	if x == nil || changes.Has(registry.ServiceEntries, registry.Sidecars, destinationrule.Kind) {
 		return true
@@ -104,7 +107,8 @@ func (x *outside) affected(c *Controller, changes registry.Changes, compiled *ku
 	return compiled != x.kuma && !maps.Equal(compiled.Hosts(), x.kumaHosts)
 }
 
-// publishOutside adds the entries' destinations to an update, if the changes may affect them. It follows publishKuma.
+// publishOutside adds the entries' destinations to an update, if the changes may affect them. It must be called after
+// publishKuma, whose result it uses.
 func (c *Controller) publishOutside(changes registry.Changes, all bool, next map[string]*mesh.Resource) {
 	before := c.outside.Load()
 	compiled := c.kuma.compiled.Load()
@@ -155,6 +159,7 @@ func (c *Controller) deriveOutside(
 	return b.outside
 }
 
+// outsideOf returns what a ServiceEntry asks to open outside the mesh, or nil.
 func outsideOf(o *registry.Object) *registry.Outside { return o.Value.(*registry.Entry).Outside }
 
 // outsideRank puts the root namespace's entries first, so that no other namespace can displace them.
@@ -168,7 +173,8 @@ func (c *Controller) outsideRank(o *registry.Object) int {
 	return 0
 }
 
-// outsideFindings adds the entries' findings to those about rules that match no Service, less the rules that they use.
+// outsideFindings takes the findings about rules that match no Service. It removes those about rules that match an
+// entry's host instead, and adds the entries' own findings.
 func (c *Controller) outsideFindings(unmatched []finding) []finding {
 	x := c.outside.Load()
 	if x == nil {
@@ -177,19 +183,20 @@ func (c *Controller) outsideFindings(unmatched []finding) []finding {
 	return append(slices.DeleteFunc(unmatched, func(f finding) bool { return x.rules[f.Key] }), x.found...)
 }
 
+// outsideBuilder holds the state of one derivation.
 type outsideBuilder struct {
 	*outside
 	c       *Controller
 	next    map[string]*mesh.Resource
 	budget  quota.Quota[scope]
-	byHost  map[string][]entryHost
-	demands []destinationrule.Demand
+	byHost  map[string][]entryHost   // the opened names, by host or wildcard
+	demands []destinationrule.Demand // the rules that require TLS for a host
 
-	// Of the current entry.
+	// The rest describe the object that is being processed; see begin.
 	entry               *registry.Object
-	reported            map[string]bool // effects
-	usesSANs, startsTLS bool
-	narrowed            bool // it asks to serve other namespaces, and may not
+	reported            map[string]bool // the effects of its findings, and the causes of its notes
+	usesSANs, startsTLS bool            // a rule uses its subjectAltNames; a rule starts TLS to it
+	narrowed            bool            // it asks to serve other namespaces, and may not
 }
 
 // severity selects the flags of a finding.
@@ -221,7 +228,7 @@ func (b *outsideBuilder) begin(o *registry.Object) {
 	b.narrowed = false
 }
 
-// rangeSize returns the number of a range's destinations, and dialedIn their addresses or its subnet.
+// rangeSize returns the number of destinations that an address range yields.
 func rangeSize(p netip.Prefix) int {
 	if bits := p.Addr().BitLen() - p.Bits(); bits <= maxRangeBits {
 		return 1 << bits
@@ -229,6 +236,7 @@ func rangeSize(p netip.Prefix) int {
 	return 1
 }
 
+// dialedIn returns each address of a small range, or the subnet itself for a large one.
 func dialedIn(p netip.Prefix) (all []string) {
 	if rangeSize(p) == 1 && !p.IsSingleIP() {
 		return []string{p.String()}
@@ -239,6 +247,8 @@ func dialedIn(p netip.Prefix) (all []string) {
 	return all
 }
 
+// addEntry opens the hosts and addresses of an entry for each namespace that it serves. It leaves out those that belong
+// to a Service, a pod or an ExternalService.
 func (b *outsideBuilder) addEntry(o *registry.Object) {
 	b.begin(o)
 	x := *outsideOf(o)
@@ -259,7 +269,7 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 	if scopes == nil {
 		return
 	}
-	if x.ToHost && ips > 0 && b.taken(x.Host) {
+	if x.ToHost && ips > 0 && b.taken(x.Host) { // the addresses would lead to that host
 		x.Ranges = nil
 	}
 	dialed := slices.Clone(x.Hosts)
@@ -268,7 +278,7 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 	}
 	listed := len(x.Endpoints)
 	x.Endpoints = collect.Filter(x.Endpoints, func(e registry.OutsideEndpoint) bool { return !b.taken(e.Address) })
-	if listed > 0 && len(x.Endpoints) == 0 {
+	if listed > 0 && len(x.Endpoints) == 0 { // without endpoints, connections would go to what the client dialed
 		return
 	}
 	dialed = slices.DeleteFunc(dialed, b.taken)
@@ -300,7 +310,7 @@ func (b *outsideBuilder) reportNarrowed() {
 	}
 }
 
-// namespaces returns those whose clients the entry serves, with "" for all.
+// namespaces returns the namespaces whose clients the entry serves, with "" for all.
 func (b *outsideBuilder) namespaces() []string {
 	config := &b.c.settings.config
 	own := b.entry.Namespace
@@ -333,7 +343,8 @@ func (b *outsideBuilder) charge(s scope, cost quota.Cost) bool {
 	return fits
 }
 
-// taken reports a host or an address that belongs to a Service, a pod or an ExternalService.
+// taken reports whether a host or an address belongs to a Service, a pod or an ExternalService. If so, it records a
+// finding.
 func (b *outsideBuilder) taken(host string) bool {
 	const effect = "the entry does not open such hosts and addresses"
 	switch {
@@ -381,6 +392,7 @@ func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, siz
 	if !fits {
 		return
 	}
+	// DestinationRules name hosts, so an address gets the rules of one of the entry's hosts.
 	ofAddresses := cmp.Or(withTLS, x.Host)
 	ruleHost := func(host string) string {
 		if slices.Contains(x.Hosts, host) {
@@ -449,6 +461,7 @@ func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
 	}
 }
 
+// note records a remark on the current entry, once for each cause.
 func (b *outsideBuilder) note(cause, effect string) {
 	if !b.reported[cause] {
 		b.reported[cause] = true
@@ -469,6 +482,7 @@ func (at opening) widestIn(all map[opening]*mesh.Destination) *mesh.Destination 
 	return nil
 }
 
+// claim reports whether an opening is still free. If another entry has opened it, the current entry gets a warning.
 func (b *outsideBuilder) claim(at opening) bool {
 	first := b.openedFor(at)
 	if first != nil && first.Outside.By != b.entry.Name.String() {
@@ -477,20 +491,21 @@ func (b *outsideBuilder) claim(at opening) bool {
 	return first == nil
 }
 
-// destination returns nil if proxies cannot recognize the host on the port.
+// destination returns the destination for one port of a host, an address or a subnet, without its rules. It returns nil
+// if proxies cannot recognize the host on that port.
 func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry.OutsidePort) *mesh.Destination {
 	o := &mesh.Outside{By: b.entry.Name.String(), Cluster: at.cluster, Namespace: at.namespace}
 	d := &mesh.Destination{Name: at.name(), Outside: o}
-	named := slices.Contains(x.Hosts, at.host)
+	isHost := slices.Contains(x.Hosts, at.host)
 	wildcard := at.host[0] == '*'
 	ip, _ := netip.ParseAddr(at.host)
 	switch {
-	case x.Loopback:
-	case named && !p.ByName && (wildcard || !p.Opaque):
+	case x.Loopback: // clients cannot dial it; it is only for a CUSTOM provider
+	case isHost && !p.ByName && (wildcard || !p.Opaque):
 		return nil
 	case wildcard:
 		o.Wildcard = at.host
-	case named:
+	case isHost:
 		if p.ByName {
 			o.Host = at.host
 		}
@@ -504,11 +519,11 @@ func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry
 	default:
 		d.LocalAddresses = map[string][]netip.Addr{at.cluster: {ip}}
 	}
-	if named && b.c.writtenByAdmins(b.entry) {
+	if isHost && b.c.writtenByAdmins(b.entry) {
 		o.Provider = at.host
 	}
 	to := at.host
-	if x.ToHost && !named {
+	if x.ToHost && !isHost {
 		to = x.Host
 	}
 	o.AsDialed = to == at.host && len(x.Endpoints) == 0 && p.Target == p.Number
@@ -524,6 +539,8 @@ func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry
 	return d
 }
 
+// rulesFor returns the DestinationRules of a host for the clients of a scope, and records that they are used. copies is
+// the number of times that they will be copied, which their limits take into account.
 func (b *outsideBuilder) rulesFor(host string, s scope, copies int) []mesh.Rule {
 	rules, used, problems := b.c.derived.rules.Load().ForHost(host, s.namespace, copies)
 	for _, o := range used {
@@ -533,7 +550,8 @@ func (b *outsideBuilder) rulesFor(host string, s scope, copies int) []mesh.Rule 
 	return rules
 }
 
-// portRules returns the rules for one port. Those that start TLS get the entry's names, unless they have their own.
+// portRules returns the rules for one port. Those that start TLS get the entry's subjectAltNames and the host as SNI,
+// unless they have their own. Automatic mTLS means plaintext here.
 func (b *outsideBuilder) portRules(rules []mesh.Rule, host string, port uint16, sans []string) (out []mesh.Rule) {
 	for _, r := range rules {
 		if own, ok := r.Ports[port]; ok {

@@ -24,7 +24,8 @@ type entryHost struct {
 	sans []string
 }
 
-// patternsOf returns a host and the wildcards that match it, the most specific first.
+// patternsOf returns a host and the wildcards that match it, the most specific first. For a.b.c, they are a.b.c, *.b.c
+// and *.c.
 func patternsOf(host string) []string {
 	all := []string{host}
 	for i, c := range host[:min(len(host), validation.DNS1123SubdomainMaxLength)] {
@@ -35,7 +36,8 @@ func patternsOf(host string) []string {
 	return all
 }
 
-// covering yields the names that open a host for some of a scope's clients, each with those clients.
+// covering yields the opened names and wildcards that match a host and serve some of a scope's clients. Each comes with
+// the scope of those clients.
 func (b *outsideBuilder) covering(host string, s scope) iter.Seq2[entryHost, scope] {
 	return func(yield func(entryHost, scope) bool) {
 		for _, pattern := range patternsOf(host) {
@@ -49,8 +51,9 @@ func (b *outsideBuilder) covering(host string, s scope) iter.Seq2[entryHost, sco
 	}
 }
 
-// derive opens a name as an entry opens a host, with some rules before the host's. It returns nil if the name is open
-// already, or does not fit.
+// derive opens a further name for the clients of a scope, by copying the destination of from. Connections to the name
+// go to host, and the given rules come before those of host. It returns nil if the name is open already, or does not
+// fit.
 func (b *outsideBuilder) derive(from entryHost, s scope, name, host string, rules []mesh.Rule) *mesh.Destination {
 	at := opening{s, name, from.port}
 	d := *b.opened[from.opening]
@@ -80,6 +83,8 @@ func (b *outsideBuilder) derive(from entryHost, s scope, name, host string, rule
 // narrowWildcards keeps a wildcard from opening an ExternalService's host, and from sending plaintext to a host whose
 // DestinationRule requires TLS. If that exceeds the limits of a wildcard's own clients, the wildcard closes.
 func (b *outsideBuilder) narrowWildcards() {
+	// narrow gives a host its own destination wherever a wildcard matches it. An ExternalService's host gets no
+	// endpoints.
 	narrow := func(host string, clients scope) {
 		for from, s := range b.covering(host, clients) {
 			if from.host == host {

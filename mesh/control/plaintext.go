@@ -18,10 +18,11 @@ import (
 // A proxy can start TLS only to a host that an entry opens. Where a DestinationRule requires TLS for another host, the
 // plaintext would pass through. This file derives the destinations that refuse it.
 
-// maxRefusals limits those of one namespace other than the root namespace. Each lookup of a host's rules counts towards
-// the bytes, and so does each copy of a rule.
+// maxRefusals limits the refusals of one namespace other than the root namespace. Each lookup of a host's rules counts
+// towards the bytes, and so does each copy of a rule.
 var maxRefusals = quota.Cost{Count: 500, Bytes: 1 << 20}
 
+// lookupBytes is what one lookup counts.
 const lookupBytes = 100
 
 // maxReported limits the findings and notes of one rule.
@@ -40,20 +41,22 @@ type target struct {
 	quiet bool
 }
 
+// refuser holds the state of refusePlaintext. Its budget and reported hide those of the outsideBuilder.
 type refuser struct {
 	*outsideBuilder
 	budget      quota.Quota[scope]
-	full        map[scope]bool
+	full        map[scope]bool // the scopes that have exceeded the budget
 	reported    map[finding]bool
-	reportCount map[*registry.Object]int
+	reportCount map[*registry.Object]int // the findings and notes of each rule
 }
 
-// refusePlaintext follows the opening of all entries.
+// refusePlaintext publishes the refusals, first for the hosts of entries and then for those of rules. It must be called
+// after all entries were opened.
 func (b *outsideBuilder) refusePlaintext(entries []*registry.Object) {
 	r := refuser{
 		b, quota.Quota[scope]{Limit: maxRefusals}, map[scope]bool{}, map[finding]bool{}, map[*registry.Object]int{},
 	}
-	wildcards := map[opening][]registry.ServicePort{} // without a port
+	wildcards := map[opening][]registry.ServicePort{} // the ports of wildcard hosts, by an opening without a port
 	inMesh := map[string]bool{}                       // the hosts of entries that select workloads, by NAMESPACE/HOST
 	for _, o := range entries {
 		e := o.Value.(*registry.Entry)
@@ -80,8 +83,10 @@ func (b *outsideBuilder) refusePlaintext(entries []*registry.Object) {
 	}
 }
 
+// fullHost returns a host in lower case and without a final dot.
 func fullHost(host string) string { return strings.TrimSuffix(strings.ToLower(host), ".") }
 
+// isOutsideHost reports whether a host or a wildcard can be a name outside the mesh.
 func isOutsideHost(host string) bool {
 	if suffix, wildcard := strings.CutPrefix(host, "*"); wildcard {
 		return suffix == "" || registry.IsEntryHost("x"+suffix)
@@ -101,8 +106,8 @@ func (b *outsideBuilder) scopesOf(o *registry.Object) []scope {
 	return collect.Map(namespaces, func(namespace string) scope { return scope{b.c.scopeOf(o.Cluster), namespace} })
 }
 
-// refuseFor protects a rule's own host, on the ports of a wildcard entry or an ExternalName Service that has it, on
-// those that the rule lists, and on that of HTTP.
+// refuseFor refuses plaintext to the host of a rule. It does so on the ports of any wildcard entry or ExternalName
+// Service that has the host, on the ports that the rule lists, and on port 80.
 func (r *refuser) refuseFor(d destinationrule.Demand, wildcards map[opening][]registry.ServicePort) {
 	t := target{scope: r.scopesOf(d.Object)[0], host: d.Host, names: []string{d.Host}}
 	if s := d.Service; s.Name != "" {
@@ -225,6 +230,8 @@ func (r *refuser) add(by *registry.Object, t target, name string, port uint16, r
 	return true
 }
 
+// afford charges a cost to a scope's budget, and reports whether it fits. The root namespace's objects have no limit.
+// The first object that does not fit gets a finding, and nothing else fits afterwards.
 func (r *refuser) afford(by *registry.Object, s scope, cost quota.Cost) bool {
 	fits := by.Namespace == r.c.settings.config.RootNamespace || (!r.full[s] && r.budget.Take(s, cost))
 	if !fits && !r.full[s] {
@@ -235,7 +242,7 @@ func (r *refuser) afford(by *registry.Object, s scope, cost quota.Cost) bool {
 	return fits
 }
 
-// report gives a rule a finding or a note.
+// report gives a rule a finding or, with quiet, a note. It does not repeat one.
 func (r *refuser) report(rule *registry.Object, quiet bool, cause, effect string) {
 	f := findingOf(rule, cause, effect)
 	f.closed = true

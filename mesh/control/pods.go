@@ -42,6 +42,7 @@ func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[st
 			dirty[ip] = true
 		}
 	} else {
+		// A pod's resource lists its TCP ports, so it depends on the protocols that its Services declare.
 		for name, r := range next {
 			if namespace, _, _ := strings.Cut(name, "/"); c.declaresTCP(namespace) || c.table.mayDeclareTCP(name) {
 				current, _ := c.table.Get(name)
@@ -82,7 +83,7 @@ func markRedeclared(before, after *mesh.Resource, dirty map[netip.Addr]bool) {
 		port     uint16
 		protocol mesh.Protocol
 	}
-	versions := map[declaration]int{} // a bit for each
+	versions := map[declaration]int{} // bit 0 if before has it, and bit 1 if after has it
 	for i, r := range []*mesh.Resource{before, after} {
 		if r.Current() == nil {
 			continue
@@ -112,7 +113,7 @@ func (c *Controller) reserve(ip netip.Addr) bool {
 	if slices.ContainsFunc(c.settings.networks, func(listed netip.Prefix) bool { return listed.Contains(ip) }) {
 		return true
 	}
-	network := netip.PrefixFrom(ip, min(ip.BitLen()/2, 48)).Masked()
+	network := netip.PrefixFrom(ip, min(ip.BitLen()/2, 48)).Masked() // /16 for IPv4, /48 for IPv6
 	if i, known := slices.BinarySearchFunc(c.derived.networks, network, netip.Prefix.Compare); !known {
 		c.derived.networks = slices.Insert(c.derived.networks, i, network)
 	}
@@ -132,6 +133,8 @@ func (p podPass) holder(at mesh.PodAddress) *registry.Object {
 	return best
 }
 
+// pod returns the resource of a pod with a proxy: its identities, its TCP ports, and which ports take mTLS. The last is
+// encoded as a default with a list of exceptions.
 func (p podPass) pod(o *registry.Object, at mesh.PodAddress) *mesh.Pod {
 	pod := o.Value.(*registry.Pod)
 	account := [3]string{o.Cluster, o.Namespace, pod.Account}
@@ -194,7 +197,7 @@ func (p podPass) tcpPorts(o *registry.Object, at mesh.PodAddress) []uint16 {
 		}
 		for _, port := range r.Current().Ports {
 			if port.TLS.Mode == mesh.Closed {
-				break // all are, and they are not within the namespace's budget
+				break // then all ports are closed, and the Service is not within the namespace's budget
 			}
 			switch i, found := slices.BinarySearchFunc(port.Endpoints, want, compare); {
 			case found && port.Protocol == mesh.TCP:

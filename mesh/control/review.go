@@ -32,6 +32,8 @@ func Review(config Config, objects []*registry.Object) []Remark {
 	return review(withDefaults(&config), r, r.List)
 }
 
+// review derives the entries and rules that list returns with a temporary Controller, and returns its findings and
+// notes.
 func review(s *Settings, r *registry.Registry, list func(*registry.Kind) []*registry.Object) (all []Remark) {
 	c := &Controller{settings: s, registry: r}
 	rules := c.indexRules(list(destinationrule.Kind))
@@ -62,6 +64,7 @@ func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
 		}
 		return others(kind)
 	}
+	// Only the remarks that the new object causes are warnings.
 	known := collect.Set(review(c.settings, r, others), func(remark Remark) Remark { return remark })
 	for _, remark := range review(c.settings, r, withObject) {
 		p := policy.Problem{Message: remark.Message}

@@ -23,6 +23,8 @@ func (b *outsideBuilder) addSidecars(all []*registry.Object) {
 		}
 		at := opening{scope: scope{b.c.scopeOf(o.Cluster), o.Namespace}, host: "sidecar"}
 		labels := s.Labels
+		// A Sidecar without a selector covers its namespace or, in the root namespace, all of them. If a selector's
+		// labels exceed the budget, the Sidecar covers its whole namespace too.
 		if len(labels) == 0 {
 			at.scope = b.scopesOf(o)[0]
 		} else if b.budget.Take(at.scope, quota.Cost{Count: len(labels)}) {
@@ -63,7 +65,8 @@ func (x *outside) sidecarOf(client mesh.Client) string {
 	return ""
 }
 
-// whyNoPassthrough returns "" if a client's connections to unknown addresses may leave.
+// whyNoPassthrough names the setting that closes a client's connections to unknown addresses. It returns "" if they may
+// leave.
 func (x *outside) whyNoPassthrough(c *Controller, client mesh.Client) string {
 	switch sidecar := x.sidecarOf(client); {
 	case !c.settings.passthrough:

@@ -141,9 +141,9 @@ func (c *Controller) warnings() (lines []string) {
 	return lines
 }
 
-// fairShare returns up to most items in their order. Namespaces take turns, so that none can hide another's items.
-func fairShare[T any](all []T, most int, namespace func(T) string) []T {
-	turn := make([]int, len(all))
+// fairShare returns up to limit items in their order. Namespaces take turns, so that none can hide another's items.
+func fairShare[T any](all []T, limit int, namespace func(T) string) []T {
+	turn := make([]int, len(all)) // each item's position among those of its namespace
 	order := make([]int, len(all))
 	seen := map[string]int{}
 	for i, item := range all {
@@ -152,7 +152,7 @@ func fairShare[T any](all []T, most int, namespace func(T) string) []T {
 		seen[namespace(item)]++
 	}
 	slices.SortStableFunc(order, func(i, j int) int { return turn[i] - turn[j] })
-	order = order[:min(len(order), most)]
+	order = order[:min(len(order), limit)]
 	slices.Sort(order)
 	return collect.Map(order, func(i int) T { return all[i] })
 }

@@ -14,7 +14,7 @@ const maxSharedPods = 30_000
 // table holds the published resources. It keeps only the JSON that agents get, which is a third of their size.
 type table struct {
 	encoded notify.Table[[]byte]
-	pods    map[string][]byte // each value by itself; owned by publish
+	pods    map[string][]byte // interns the JSON of pods; owned by publish
 }
 
 // Has reports whether a resource is published.
@@ -32,7 +32,8 @@ func (t *table) Get(key string) (r *mesh.Resource, ok bool) {
 	return r, true
 }
 
-// mayDeclareTCP is false if no port of a published resource is declared as TCP.
+// mayDeclareTCP reports whether a published resource may have a port that is declared as TCP. It searches the JSON
+// instead of decoding it, so it can wrongly return true.
 func (t *table) mayDeclareTCP(key string) bool {
 	data, _ := t.encoded.Get(key)
 	return bytes.Contains(data, []byte(`"`+mesh.TCP+`"`))
@@ -53,7 +54,7 @@ func (t *table) eachDestination(visit func(*mesh.Destination)) (known bool) {
 	return all.Version != 0
 }
 
-// sharedPod returns a pod's JSON as the other pods of its workload have it.
+// sharedPod returns an earlier copy of the same JSON if there is one, so that the pods of a workload share its memory.
 func (t *table) sharedPod(data []byte) []byte {
 	if same, ok := t.pods[string(data)]; ok {
 		return same

@@ -16,6 +16,7 @@ import (
 // This file tells waypoints which pods' addresses they serve. ztunnel hands a waypoint any address that a caller names,
 // and backends trust the waypoint, so it must relay to no other.
 
+// podsName returns the name of the destination that lists the pods behind a waypoint's Gateway.
 func podsName(gateway registry.Name) registry.Name {
 	return registry.Name{Namespace: gateway.Namespace, Name: mesh.PodsPrefix + gateway.Name}
 }
@@ -27,7 +28,7 @@ func (c *Controller) followWaypointPods(ctx context.Context, w *registry.Watch) 
 		var dirty []registry.Name
 		namespaces := map[string]bool{}
 		for key := range changes.Objects {
-			namespaces[cmp.Or(key.Namespace, key.Name.Name)] = true
+			namespaces[cmp.Or(key.Namespace, key.Name.Name)] = true // a Namespace has only a name
 			if key.Kind == wds.Gateways {
 				dirty = append(dirty, podsName(key.Name))
 			}
@@ -86,6 +87,7 @@ func (c *Controller) inCluster(cluster string, kind *registry.Kind, name registr
 		c.registry.Get(registry.Key{Cluster: registry.Files, Kind: kind, Name: name}))
 }
 
+// servesPods reports whether a cluster has a Gateway of that name which is a waypoint for pods.
 func (c *Controller) servesPods(cluster string, gateway registry.Name) bool {
 	return wds.ServesPods(c.inCluster(cluster, wds.Gateways, gateway))
 }
@@ -102,7 +104,7 @@ func (c *Controller) sharesNetwork(cluster string) bool {
 
 // podsBehind returns the pods on the view's network that use a waypoint. ztunnel may choose it in any of its clusters.
 func (c *Controller) podsBehind(gateway registry.Name) (pods []*registry.Object) {
-	for _, cluster := range c.whole.registry.Clusters() {
+	for _, cluster := range c.top.registry.Clusters() {
 		if !c.sharesNetwork(cluster) || !c.servesPods(cluster, gateway) {
 			continue
 		}
@@ -120,7 +122,7 @@ func (c *Controller) podsBehind(gateway registry.Name) (pods []*registry.Object)
 func (c *Controller) holderOnNetwork(a netip.Addr) (best registry.Key) {
 	holders := c.registry.Holders(a)
 	if len(holders) == 0 {
-		holders = c.whole.registry.Holders(a)
+		holders = c.top.registry.Holders(a)
 	}
 	holders = slices.DeleteFunc(holders, func(o *registry.Object) bool { return !c.sharesNetwork(o.Cluster) })
 	if len(holders) > 0 {

@@ -28,11 +28,11 @@ func (c *Controller) addWaypoints(d *mesh.Destination, service *registry.Object)
 	}
 	namespace := c.registry.Get(namespaceKey(service.Cluster, service.Namespace))
 	d.Waypoints = wds.WaypointsOf(service, namespace)
-	if len(d.Waypoints) == 0 || !c.whole.scopes.Global(namespace, service) {
+	if len(d.Waypoints) == 0 || !c.top.scopes.Global(namespace, service) {
 		return
 	}
-	for _, cluster := range c.whole.registry.Clusters() {
-		o := c.whole.registry.Get(registry.Key{Cluster: cluster, Kind: registry.Services, Name: service.Name})
+	for _, cluster := range c.top.registry.Clusters() {
+		o := c.top.registry.Get(registry.Key{Cluster: cluster, Kind: registry.Services, Name: service.Name})
 		if o != nil && cluster != service.Cluster {
 			d.RemoteAddresses = append(d.RemoteAddresses, o.Value.(*registry.Service).Addresses...)
 		}
@@ -108,9 +108,9 @@ func (c *Controller) BackendsOf(cluster string, service registry.Name) (all []re
 
 // describeWaypoint adds the waypoint of a hop to the facts, if an agent configures it. One pod stands for its cluster.
 func (t Traffic) describeWaypoint(ctx context.Context, f *callpath.Facts, service registry.Name, h route.Hop) {
-	whole := t.Controller.whole
+	top := t.Controller.top
 	pod := registry.Name{Namespace: h.Workload.GetNamespace(), Name: h.Workload.GetName()}
-	p, err := whole.findClient(h.Workload.GetClusterId(), pod)
+	p, err := top.findClient(h.Workload.GetClusterId(), pod)
 	gateway := policy.GatewayOf(p.labels)
 	ours := err == nil && p.Marked == dataplane.Waypoint && gateway != nil
 	alike := func(w callpath.Waypoint) bool { return w.Cluster == p.Cluster && w.Account == p.Account }
@@ -123,10 +123,10 @@ func (t Traffic) describeWaypoint(ctx context.Context, f *callpath.Facts, servic
 	w := callpath.Waypoint{Backends: callpath.Backends{
 		Workload: p.Workload, Address: dialed.Addr().String(), Count: 1, Port: f.Port.Number, Policies: t.policiesOf(ctx, p),
 	}}
-	if p.Namespace == service.Namespace && slices.Contains(whole.WaypointsOf(p.Cluster, service), gateway.Name) {
+	if p.Namespace == service.Namespace && slices.Contains(top.WaypointsOf(p.Cluster, service), gateway.Name) {
 		w.Service = service.String()
 	}
-	p.gateway = new(policy.Gateway) // as package wds asks
+	p.gateway = new(policy.Gateway) // package wds also subscribes with an empty Gateway for ztunnel
 	w.AtZtunnel = t.policiesOf(ctx, p)
 	f.Waypoints = append(f.Waypoints, w)
 }

@@ -59,7 +59,7 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 		return nil
 	}
 	z := c.settings.config.Ztunnel
-	scopes, warnings, _ := wds.NewScopes(z.ServiceScopeConfigs) // see validate
+	scopes, warnings, _ := wds.NewScopes(z.ServiceScopeConfigs) // validate has checked them
 	for _, why := range warnings {
 		c.env.Logger.Warn("an entry of mesh.ztunnel.serviceScopeConfigs is skipped", "reason", why.Error())
 	}

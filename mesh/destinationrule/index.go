@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
-// Limits on the rules that are copied into destinations, in bytes as sizeOf counts them. Each but the last depends only
-// on the namespace that has the rules and on the service.
+// Limits on the rules that are copied into destinations, in bytes as sizeOf counts them. All but maxClientsBytes depend
+// only on the namespace that has the rules and on the service.
 const (
 	maxNamespaceBytes = 2 << 20  // all rules of a namespace
 	maxServiceBytes   = 64 << 10 // those of a namespace for one service
@@ -51,7 +51,7 @@ type Problem struct {
 type Index struct {
 	config    Config
 	groups    map[string]map[string]*group // by full host, then by namespace
-	wildcards bool
+	wildcards bool                         // some host starts with *
 	// Problems are those that do not depend on a service.
 	Problems []Problem
 }
@@ -63,12 +63,13 @@ type group struct {
 	// the root namespace.
 	own, exported         []mesh.Rule
 	ownSize, exportedSize int
-	// largest is the encoded size of the largest TLS settings, and views the number of rules that have any.
+	// largest is the encoded size of the largest TLS settings, and views is the number of rules that have TLS settings.
 	largest, views int
 	// withFiles are the exported rules that are closed because they name files.
 	withFiles []*registry.Object
 }
 
+// rule is a DestinationRule with its parsed spec.
 type rule struct {
 	*registry.Object
 	*Spec
@@ -87,6 +88,7 @@ func NewIndex(objects []*registry.Object, config Config) *Index {
 			x.Problems = append(x.Problems, Problem{o, fmt.Sprintf("the namespace's rules exceed %d bytes",
 				maxNamespaceBytes), "the traffic that it targets is closed", true})
 		}
+		// A host without a dot is the short name of a Service in the rule's namespace.
 		host := r.Host
 		if host != "" && host != "*" && !strings.Contains(host, ".") {
 			host = x.hostOf(registry.Name{Namespace: o.Namespace, Name: host})
@@ -123,9 +125,11 @@ func (x *Index) serviceOf(host string) (service registry.Name, ok bool) {
 // that do not merge, the newest does.
 func (x *Index) merge(all []rule) (out []rule) {
 	for _, r := range all {
+		// alike holds if the older rule is for the same clients as r.
 		alike := func(older rule) bool {
 			return maps.Equal(older.Rule.Labels, r.Rule.Labels) && slices.Equal(older.ExportTo, r.ExportTo)
 		}
+		// within holds if the older rule has no selector, and r is exported to all the namespaces that it lists.
 		within := func(older rule) bool {
 			return len(older.Rule.Labels) == 0 && len(older.ExportTo) > 0 &&
 				!slices.ContainsFunc(older.ExportTo, func(to string) bool {
@@ -145,6 +149,7 @@ func (x *Index) merge(all []rule) (out []rule) {
 			out = slices.Insert(out, 0, r)
 		}
 	}
+	// Closed rules come first, then those with a trafficPolicy, then those with a selector.
 	first := map[bool]int{true: -1}
 	slices.SortStableFunc(out, func(a, b rule) int {
 		return cmp.Or(first[isClosed(a)]-first[isClosed(b)], first[a.HasPolicy]-first[b.HasPolicy],
@@ -155,7 +160,7 @@ func (x *Index) merge(all []rule) (out []rule) {
 
 func isClosed(r rule) bool { return r.Rule.TLS.Mode == mesh.Closed }
 
-// expand fills in the rules that agents are sent.
+// expand fills in a group's own and exported rules, which agents are sent, and their sizes.
 func (x *Index) expand(namespace string, g *group) {
 	root := namespace == x.config.RootNamespace
 	for _, r := range g.rules {
@@ -213,7 +218,7 @@ type Demand struct {
 	Service registry.Name
 }
 
-// Demands returns the demands, sorted by their objects.
+// Demands returns the demands, sorted by their objects. exists reports whether a Service with addresses has a name.
 func (x *Index) Demands(exists func(registry.Name) bool) (all []Demand) {
 	domain := ".svc." + x.config.ClusterDomain
 	for host, byNamespace := range x.groups {
@@ -238,7 +243,7 @@ func (x *Index) Demands(exists func(registry.Name) bool) (all []Demand) {
 	return all
 }
 
-// Unmatched describes the demands of valid rules.
+// Unmatched returns a problem for each valid rule that requires TLS for a host that no Service with addresses has.
 func (x *Index) Unmatched(exists func(registry.Name) bool) (all []Problem) {
 	for _, d := range x.Demands(exists) {
 		if !d.Closed {

@@ -52,6 +52,7 @@ func report(list *[]policy.Problem, field, format string, args ...any) {
 func (p *parser) fail(field, format string, args ...any) { report(&p.errors, field, format, args...) }
 func (p *parser) warn(field, format string, args ...any) { report(&p.warnings, field, format, args...) }
 
+// parse returns the *Spec of a DestinationRule, or its errors. It stores any warnings in o.
 func parse(o *registry.Object, data []byte) (any, []policy.Problem) {
 	p := new(parser)
 	in := p.decode(data)
@@ -104,7 +105,7 @@ func (s *Spec) private(namespace string) bool {
 }
 
 var (
-	hostPattern      = regexp.MustCompile(`^(\*|\*?[-a-z0-9_.]+)$`)
+	hostPattern      = regexp.MustCompile(`^(\*|\*?[-a-z0-9_.]+)$`) // such as db, *.example.com or *
 	namespacePattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
-// share is what one namespace has for one service.
+// share is the rules that one namespace has for one service. The limits apply to each share.
 type share struct {
 	namespace string
 	groups    []*group // the most specific host first
@@ -20,7 +20,8 @@ type share struct {
 	exceeded           string // the limit that closes it, if any
 }
 
-// matching calls f for each host of a rule that matches a host, in order of precedence.
+// matching calls f with the groups of each pattern that matches a host, in order of precedence: first the invalid rules
+// without a host, then the host itself, and then its wildcards from the longest to "*".
 func (x *Index) matching(host string, f func(byNamespace map[string]*group, wildcard bool)) {
 	f(x.groups[""], true)
 	f(x.groups[host], false)
@@ -75,8 +76,9 @@ func (x *Index) For(service registry.Name, ports int) (rules []mesh.Rule, proble
 	return x.rulesOf(x.shares(x.hostOf(service), service.Namespace, ports), service.Namespace)
 }
 
-// ForHost is like For, for a host outside the mesh that is open to the clients of a namespace or, with "", to all. Its
-// rules are copied the given number of times. used are the objects that they come from.
+// ForHost returns the rules, in the order of For, for a host outside the mesh that is open to the clients of a
+// namespace or, with "", to all. Its rules are copied the given number of times. used are the objects that they come
+// from.
 func (x *Index) ForHost(
 	host, namespace string, copies int,
 ) (rules []mesh.Rule, used []*registry.Object, problems []Problem) {
@@ -155,7 +157,7 @@ func (x *Index) shares(host, owner string, ports int) map[string]*share {
 		switch {
 		case s.size > maxServiceBytes:
 			s.exceeded = exceed("the namespace's rules for one service", maxServiceBytes)
-		case s.exports:
+		case s.exports: // the remaining limits are only for client namespaces
 		case s.wildcardSize > maxWildcardBytes:
 			s.exceeded = exceed("the namespace's wildcard rules for a service of another", maxWildcardBytes)
 		case s.size*ports > maxCopiedBytes:
@@ -164,6 +166,7 @@ func (x *Index) shares(host, owner string, ports int) map[string]*share {
 			clients = append(clients, s)
 		}
 	}
+	// The smallest shares come first, so that the largest are closed.
 	slices.SortFunc(clients, func(a, b *share) int {
 		return cmp.Or(a.size-b.size, cmp.Compare(a.namespace, b.namespace))
 	})

@@ -51,7 +51,7 @@ func (p *parser) trafficPolicy(field string, in *networking.TrafficPolicy) (r me
 	return r
 }
 
-// tuning names the settings that have no effect on security, or on Chancery's proxies.
+// tuning warns of the settings that have no effect on security, or on Chancery's proxies.
 func (p *parser) tuning(field string, in interface {
 	GetLoadBalancer() *networking.LoadBalancerSettings
 	GetConnectionPool() *networking.ConnectionPoolSettings
@@ -68,7 +68,7 @@ func (p *parser) tuning(field string, in interface {
 	}
 }
 
-// clientTLS returns the settings that count in their mode. Like Istio, it accepts and ignores the others.
+// clientTLS returns the settings that apply in their mode. Like Istio, it accepts and ignores the others.
 func (p *parser) clientTLS(field string, in *networking.ClientTLSSettings) mesh.TLS {
 	if in == nil {
 		return mesh.TLS{}
@@ -78,7 +78,8 @@ func (p *parser) clientTLS(field string, in *networking.ClientTLSSettings) mesh.
 		p.fail(field+".mode", "is %s; it should be DISABLE, SIMPLE, MUTUAL or ISTIO_MUTUAL", t.Mode)
 		return t
 	}
-	counts := func(name string, set bool, modes ...mesh.TLSMode) bool {
+	// applies reports whether a field is set and has an effect in this mode. It warns of one that is set in vain.
+	applies := func(name string, set bool, modes ...mesh.TLSMode) bool {
 		if set && !slices.Contains(modes, t.Mode) {
 			p.warn(field+"."+name, "has no effect with mode %s", t.Mode)
 			return false
@@ -86,7 +87,7 @@ func (p *parser) clientTLS(field string, in *networking.ClientTLSSettings) mesh.
 		return set
 	}
 	file := func(name, path string, modes ...mesh.TLSMode) string {
-		if !counts(name, path != "", modes...) {
+		if !applies(name, path != "", modes...) {
 			return ""
 		}
 		if err := mesh.CheckFile(path); err != nil {
@@ -95,16 +96,16 @@ func (p *parser) clientTLS(field string, in *networking.ClientTLSSettings) mesh.
 		return path
 	}
 	unsupported := func(name, value, advice string) {
-		if counts(name, value != "", mesh.Simple, mesh.Mutual) {
+		if applies(name, value != "", mesh.Simple, mesh.Mutual) {
 			p.fail(field+"."+name, "is not supported%s", advice)
 		}
 	}
 	unsupported("caCertCredentialName", in.GetCaCertCredentialName(), "; mount it and set caCertificates")
 	unsupported("caCrl", in.GetCaCrl(), "")
-	if counts("sni", in.GetSni() != "", mesh.Simple, mesh.Mutual, mesh.MeshMutual) {
+	if applies("sni", in.GetSni() != "", mesh.Simple, mesh.Mutual, mesh.MeshMutual) {
 		t.SNI = p.name(field+".sni", in.GetSni(), 255) // Envoy rejects a longer one
 	}
-	if counts("subjectAltNames", len(in.GetSubjectAltNames()) > 0, mesh.Simple, mesh.Mutual, mesh.MeshMutual) {
+	if applies("subjectAltNames", len(in.GetSubjectAltNames()) > 0, mesh.Simple, mesh.Mutual, mesh.MeshMutual) {
 		for i, name := range in.GetSubjectAltNames() {
 			t.SANs = append(t.SANs, p.name(fmt.Sprintf("%s.subjectAltNames[%d]", field, i), name, 2048))
 		}
@@ -114,8 +115,8 @@ func (p *parser) clientTLS(field string, in *networking.ClientTLSSettings) mesh.
 	}
 	t.CertFile = file("clientCertificate", in.GetClientCertificate(), mesh.Mutual)
 	t.KeyFile = file("privateKey", in.GetPrivateKey(), mesh.Mutual)
-	t.SkipVerify = counts("insecureSkipVerify", in.GetInsecureSkipVerify().GetValue(), mesh.Simple, mesh.Mutual)
-	if secret := in.GetCredentialName(); counts("credentialName", secret != "", mesh.Simple, mesh.Mutual) {
+	t.SkipVerify = applies("insecureSkipVerify", in.GetInsecureSkipVerify().GetValue(), mesh.Simple, mesh.Mutual)
+	if secret := in.GetCredentialName(); applies("credentialName", secret != "", mesh.Simple, mesh.Mutual) {
 		if len(validation.IsDNS1123Subdomain(secret)) > 0 || t.CertFile+t.KeyFile != "" {
 			p.fail(field+".credentialName", "must be the name of a Secret, without clientCertificate and privateKey")
 		}
@@ -136,9 +137,10 @@ func (p *parser) clientTLS(field string, in *networking.ClientTLSSettings) mesh.
 	return t
 }
 
-func (p *parser) name(field, name string, most int) string {
-	if name == "" || len(name) > most || strings.ContainsFunc(name, unicode.IsControl) {
-		p.fail(field, "is %.80q; it should have 1 to %d bytes, and no control characters", name, most)
+// name checks a server name or a SAN, which may have up to maxBytes, and returns it.
+func (p *parser) name(field, name string, maxBytes int) string {
+	if name == "" || len(name) > maxBytes || strings.ContainsFunc(name, unicode.IsControl) {
+		p.fail(field, "is %.80q; it should have 1 to %d bytes, and no control characters", name, maxBytes)
 	}
 	return name
 }

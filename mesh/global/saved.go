@@ -15,7 +15,7 @@ type Saved struct {
 	Export  Export `json:"export"`
 }
 
-// JSONSize implements lastgood.Object.
+// JSONSize estimates the size of the export's JSON.
 func (s Saved) JSONSize() int { return 64 + 48*s.Export.Cost() }
 
 // File returns the file that keeps the exports across restarts.

@@ -21,17 +21,17 @@ type Source struct {
 	// Accepted is for reading only.
 	Accepted notify.Table[*Export]
 
-	rivals  []Cluster // whose ranges overlap its own
+	rivals  []Cluster // the clusters whose ranges overlap this one's
 	changed func(*Source, []string)
 	current chan struct{}
 	once    sync.Once // closes current
 
 	mu         sync.Mutex // guards the rest, and the changes of Accepted
 	namespaces quota.Quota[string]
-	total      int
-	waiting    Exports           // of an own cluster, for room in a quota
+	total      int               // the cost of all accepted exports
+	waiting    Exports           // an own cluster's exports that wait for room in a quota
 	ignored    map[string]string // by Service: what is left out, and why
-	lost       error
+	lost       error             // why the cluster cannot be followed, or nil
 	lostAt     time.Time
 }
 
@@ -106,7 +106,8 @@ func (s *Source) admit(next Exports) (put Exports, removed []string, excess erro
 	return put, removed, excess
 }
 
-// withOwnedAddresses also describes the first endpoint outside the cluster's ranges. x may be nil.
+// withOwnedAddresses returns an export with only the endpoints at addresses that the cluster owns. why describes the
+// first endpoint outside the cluster's ranges. x may be nil.
 func (s *Source) withOwnedAddresses(x *Export) (_ *Export, why string) {
 	if x == nil {
 		return nil, ""
@@ -164,10 +165,11 @@ func (s *Source) Ignored() (all []string) {
 // Current returns a channel that is closed once the exports are more than a saved copy.
 func (s *Source) Current() <-chan struct{} { return s.current }
 
-// SetCurrent closes that channel.
+// SetCurrent records that the exports come from the cluster itself, which closes the channel of Current.
 func (s *Source) SetCurrent() { s.once.Do(func() { close(s.current) }) }
 
-// SetLost records why a peer's changes do not arrive, or with nil that they do. It reports whether that is news.
+// SetLost records why a peer's changes do not arrive, or with nil that they do. It reports whether the peer has just
+// been lost or has just come back.
 func (s *Source) SetLost(why error) (news bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -179,11 +181,11 @@ func (s *Source) SetLost(why error) (news bool) {
 	return news
 }
 
-// Lost returns the error of SetLost, if there has been one for at least long.
-func (s *Source) Lost(long time.Duration) error {
+// Lost returns the error of SetLost, if there has been one for at least minAge.
+func (s *Source) Lost(minAge time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.lostAt) < long {
+	if time.Since(s.lostAt) < minAge {
 		return nil
 	}
 	return s.lost

@@ -33,7 +33,7 @@ type File[T Object] struct {
 	Report bool
 	Logger *slog.Logger
 
-	saved [sha256.Size]byte // of the last write, which may be megabytes
+	saved [sha256.Size]byte // the hash of the last write, whose data may take megabytes
 }
 
 // Load calls each for the stored objects, and reports whether there was a valid file. A damaged file yields no object.

@@ -14,6 +14,9 @@ import (
 	"github.com/chancery-project/chancery/policy/wasm/closer"
 )
 
+// The agent closes a proxy's connection by an order, which names the connection's handle. It sends the orders as the
+// configuration of the WebAssembly filter closer.Filter, so each batch of orders is an ECDS update of that filter.
+
 const (
 	// closeDelay is how long orders are collected into one update of the filter.
 	closeDelay = 250 * time.Millisecond
@@ -24,15 +27,15 @@ const (
 // closing holds a workload's orders to close connections. It is guarded by the workload's lock. An order that gets lost
 // is given again at the connection's next report, so nothing waits for an ACK.
 type closing struct {
-	pending closer.Orders
-	handles map[closer.Handle]bool // of pending; every stream of a connection is reported with the same one
+	pending closer.Orders          // for the next update
+	handles map[closer.Handle]bool // those in pending; all streams of a connection have the same handle
 	taken   chan struct{}          // closed when pending becomes the filter
 	filter  *resource              // with the latest orders; nil until it is requested
-	since   time.Time              // of filter
+	since   time.Time              // when filter was built
 }
 
 // close orders the workload's proxies to close a connection, and reports whether the order is new. If the next update
-// is full it waits for the one after that, so that many orders cannot displace another.
+// is full it waits for the one after that, so that many orders cannot displace an earlier one.
 func (w *Workload) close(ctx context.Context, h closer.Handle, reason string) (bool, error) {
 	for {
 		fresh, full := w.order(h, reason)
@@ -73,6 +76,8 @@ func (w *Workload) order(h closer.Handle, reason string) (fresh bool, full <-cha
 	return true, nil
 }
 
+// sendOrders makes the pending orders the filter's next version. It first gives each stream up to maxUnsent to get the
+// current version, whose orders would otherwise be lost.
 func (w *Workload) sendOrders() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -105,6 +110,7 @@ func (c *closing) resource() *resource {
 	return c.filter
 }
 
+// closerWith returns the filter that closes connections, with some orders as its configuration.
 func closerWith(orders closer.Orders) *resource {
 	module := &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: closer.Module()}}
 	// Encoding these messages cannot fail: their only text is constant.

@@ -14,9 +14,9 @@ import (
 )
 
 // A report lacks headers, among other things, so the agent cannot decide every open request again. But the proxy has
-// checked it against the policies of the time when it began. It can only have become forbidden by a DENY rule that was
-// added since, or by the loss of an ALLOW rule. If such a rule may match, the request is closed, and the proxy decides
-// its successor.
+// checked each request against the policies of the time when it began. A request can only have become forbidden by a
+// DENY rule that was added since, or by the loss of an ALLOW rule. If such a rule may match, the request is closed, and
+// the proxy decides its successor.
 
 // maxRemovedBytes bounds the removed ALLOW rules that a workload remembers. Beyond it, the oldest are replaced by one
 // that matches everything.
@@ -27,7 +27,9 @@ type history struct {
 	allows  []change // the current ALLOW rules
 	added   []change // the current DENY rules that test something a report may lack; newest first
 	removed []change // former ALLOW rules; newest first
-	limited []change // for the target of each ALLOW policy, a rule that matches everything: the first one removes that
+	// limited has, for the target of each ALLOW policy, a rule that matches everything. A target without ALLOW policies
+	// allows everything, so its first one counts as the removal of such a rule.
+	limited []change
 }
 
 // change is a rule, and the update that added or removed it.
@@ -45,7 +47,7 @@ type change struct {
 type update struct {
 	number  uint64
 	arrived time.Time
-	taken   atomic.Pointer[time.Time] // when all proxies had acknowledged it
+	taken   atomic.Pointer[time.Time] // when all proxies had acknowledged it; nil until then
 }
 
 // missedBy reports whether a connection began before the update was in effect. Until all proxies have acknowledged it,
@@ -60,6 +62,7 @@ func (u *update) missedBy(began time.Time) bool {
 	return began.Before(u.arrived)
 }
 
+// changeOf returns the change for one rule of a policy, without an update.
 func changeOf(a *policy.Authorization, index int, r policy.Rule) change {
 	c := change{Rule: r, ref: a.Ref, index: index, refs: a.Target.Refs}
 	namespace := ""
@@ -120,8 +123,10 @@ func (h history) after(before history, u *update) history {
 	}
 	slices.SortStableFunc(h.added, func(a, b change) int { return cmp.Compare(b.number(), a.number()) })
 
+	// lost has the ALLOW rules that the update may have removed. The loop below skips those that still exist.
 	lost := slices.Clone(before.allows)
 	limited := byKey(before.limited)
+	// An earlier ALLOW policy without targetRefs had already limited every target.
 	if limited[everything.key] == nil {
 		for _, c := range h.limited {
 			if limited[c.key] == nil {
@@ -154,6 +159,7 @@ func (h history) after(before history, u *update) history {
 // everything stands for any ALLOW rule, and for the absence of ALLOW policies.
 var everything = changeOf(new(policy.Authorization), -1, policy.Rule{})
 
+// number returns the number of the change's update, or 0 for a rule of the first set.
 func (c *change) number() uint64 {
 	if c.update == nil {
 		return 0
@@ -188,7 +194,8 @@ func (p *policies) mayForbid(o *open) string {
 	return fmt.Sprintf("%srule %d of %s, which may have allowed it, was changed or removed", undecided, c.index, c.ref)
 }
 
-// missed returns the newest of the changes that may match a connection, if the connection is older than that.
+// missed returns the newest change whose rule may match a connection, if the connection began before that change was in
+// effect. Otherwise it returns nil. v must be the view of these changes.
 func (p *policies) missed(o *open, v view, changes []change) *change {
 	if len(changes) == 0 || !changes[0].update.missedBy(o.began) {
 		return nil
@@ -199,16 +206,17 @@ func (p *policies) missed(o *open, v view, changes []change) *change {
 	} else if d.Policy == nil || d.Rule < 0 {
 		return nil
 	}
+	// ofChanges names each policy by the index of its first change.
 	if i, err := strconv.Atoi(d.Policy.Name); err == nil && changes[i+d.Rule].update.missedBy(o.began) {
 		return &changes[i+d.Rule]
 	}
 	return nil
 }
 
-// ofChanges returns a set in which each change is a rule that matches if it may. A policy is named by the position of
-// its first change.
-func (v view) ofChanges(whole *policy.Set, changes []change, action policy.Action) *policy.Set {
-	set := emptyLike(whole)
+// ofChanges returns a set with one rule for each change. In those rules, each test of an unknown attribute succeeds. A
+// policy is named by the position of its first change.
+func (v view) ofChanges(source *policy.Set, changes []change, action policy.Action) *policy.Set {
+	set := emptyLike(source)
 	var last *policy.Authorization
 	for i, c := range changes {
 		if last == nil || last.Ref.Namespace != c.ref.Namespace || !slices.Equal(last.Target.Refs, c.refs) {
@@ -224,9 +232,9 @@ func (v view) ofChanges(whole *policy.Set, changes []change, action policy.Actio
 }
 
 // ofCertainAllows returns the ALLOW policies, in which each test of an unknown attribute fails.
-func (v view) ofCertainAllows(whole *policy.Set) *policy.Set {
-	set := emptyLike(whole)
-	for _, a := range whole.Authorizations {
+func (v view) ofCertainAllows(source *policy.Set) *policy.Set {
+	set := emptyLike(source)
+	for _, a := range source.Authorizations {
 		if a.Action == policy.Allow {
 			set.Authorizations = append(set.Authorizations, v.authorization(a, false))
 		}

@@ -28,6 +28,7 @@ func (s scope) suffix() (text string) {
 }
 
 // parse splits a resource name, FILTER[@PORT|@ztunnel][/SERVICE], and reports whether it names a policy filter.
+// Examples are "chancery.http.deny@8080" and "chancery.tcp.allow@ztunnel/shop/db".
 func parse(name string) (filter string, in scope, ok bool) {
 	filter, in.service, _ = strings.Cut(name, "/")
 	filter, port, _ := strings.Cut(filter, "@")

@@ -23,8 +23,9 @@ import (
 	"github.com/chancery-project/chancery/policy/wasm/closer"
 )
 
-// Envoy reports no HTTP connection whose requests are all short. So while there are closures, a Lua filter asks the
-// agent about each client's certificate before it passes a request. It remembers the answer until the closures change.
+// Envoy reports no HTTP connection whose requests are all short. So while there are closures, which are the revocations
+// that must close connections (package ca/closures), a Lua filter asks the agent about each client's certificate before
+// it passes a request. It remembers the answer until the closures change.
 
 // The answers to the filter.
 const (
@@ -33,8 +34,10 @@ const (
 	answerRefuse = "refuse"
 )
 
-// checkScript follows the constants that checkFilter defines. If the agent does not answer, requests pass, and it is
-// asked again after 10 s. A client's proxy repeats a refused request on another connection.
+// checkScript is the Lua filter. checkFilter puts the definitions of its constants before it. The function ask encodes
+// a gRPC call with a BytesValue by hand. The table passes remembers the certificates that may pass. If the agent does
+// not answer, requests pass, and it is asked again after 10 s. A client's proxy repeats a refused request on another
+// connection.
 const checkScript = `
 local passes, size = {}, 0
 
@@ -79,6 +82,8 @@ end
 func checkFilter(l *closures.List) *resource {
 	lua := new(luav3.Lua)
 	if !l.Empty() {
+		// The Lua comment in the first line changes with the list. Envoy then loads a new script, which has forgotten
+		// all answers.
 		constants := fmt.Sprintf("-- %d %x\nlocal cluster, method, handleKey, beganKey, unsentHeader, stolenUntil = "+
 			"%q, %q, %q, %q, %q, %d", l.Changed.UnixNano(), sha256.Sum256([]byte(strings.Join(l.Paths, " "))),
 			envoy.DefaultAgentCluster,
@@ -145,15 +150,17 @@ func (s *Server) checkPeer(stream grpc.ServerStream) error {
 	return stream.SendMsg(wrapperspb.Bytes([]byte(answer)))
 }
 
+// answer decides on a client's certificate, and orders its connection closed if it is revoked. A broad verdict also
+// hits honest clients. Until spreadTime is over, those only have to drain their connections.
 func (s *Server) answer(ctx context.Context, w *Workload, p peer, logger *slog.Logger) (string, error) {
 	list, _ := s.cfg.Closures.Current()
 	verdict := p.judge(list)
-	last := list.Broadened.Add(closures.SettleTime + spreadTime)
+	deadline := list.Broadened.Add(closures.SettleTime + spreadTime)
 	switch {
 	case verdict.Reason == "":
 		return answerPass, nil
-	case verdict.Broad && time.Now().Before(last):
-		return answerDrain, w.closeRevoked(ctx, p.handle, verdict.Reason, last, logger)
+	case verdict.Broad && time.Now().Before(deadline):
+		return answerDrain, w.closeRevoked(ctx, p.handle, verdict.Reason, deadline, logger)
 	}
 	err := w.closeRevoked(ctx, p.handle, verdict.Reason, time.Time{}, logger)
 	if verdict.Broad { // an honest client is likelier to repeat its request after a close than after an error

@@ -26,13 +26,13 @@ const (
 
 // policies is one policy set of a workload, compiled on demand for each requested scope.
 type policies struct {
-	number    uint64
+	number    uint64               // increases with each set of the workload
 	effective *policy.Effective    // nil if no policies are known
-	budget    func(size int) error // may be nil
+	budget    func(size int) error // see Workload.LimitCompiled; may be nil
 	history   history
 
-	mu     sync.Mutex // guards all below
-	scopes map[scope]map[string]*resource
+	mu     sync.Mutex                     // guards all below
+	scopes map[scope]map[string]*resource // the compiled filters, by scope and filter name
 	// kept reserves slots for the scopes in use under the previous set, so that their proxies get updates even if other
 	// clients request more scopes.
 	kept map[scope]bool
@@ -47,6 +47,7 @@ type resource = xds.Resource
 // unknown returns the deny-all filters that are served while no policies are known. New checks the error.
 var unknown = sync.OnceValues(func() (map[string]*corev3.TypedExtensionConfig, error) { return envoy.Nothing().Served() })
 
+// nothing returns the deny-all form of each policy filter, by name.
 func nothing() map[string]*corev3.TypedExtensionConfig {
 	all, _ := unknown()
 	return all
@@ -111,7 +112,7 @@ func (p *policies) checkRoom(in scope) error {
 	if !p.kept[in] && n >= limit {
 		return fmt.Errorf("policies are already compiled for %d %s, which is the limit", limit, what)
 	}
-	if p.budget != nil && in != (scope{}) { // without that one, the previous set would stay in effect
+	if p.budget != nil && in != (scope{}) { // Enforce needs the empty scope, or keeps the previous set
 		return p.budget(p.size)
 	}
 	return nil

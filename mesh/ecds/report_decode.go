@@ -116,6 +116,8 @@ func decodeReports(message io.Reader, size int64, named func(string) error, each
 	return r.err
 }
 
+// decodeReport reads one log entry. Its problems are recorded in the report, so that the connection can still be
+// closed.
 func decodeReport(r *wireReader, entry field, http bool) *report {
 	e := &report{size: entry.size, room: maxRequestBytes}
 	if http {
@@ -177,6 +179,7 @@ func (e *report) readCommon(r *wireReader, common field) {
 	}
 }
 
+// readTag reads an entry of the custom tags.
 func (e *report) readTag(r *wireReader, entry field) {
 	var key string
 	for f := range r.fields(entry) {
@@ -291,6 +294,7 @@ func (e *report) readRequest(r *wireReader, request field) {
 	}
 }
 
+// readToken reads the claims of a verified JWT from the metadata of Envoy's JWT filter.
 func (e *report) readToken(r *wireReader, metadata field) {
 	if e.request == nil {
 		return

@@ -40,8 +40,8 @@ const (
 )
 
 // reports is Envoy's access log service. A proxy reports each open TCP connection and HTTP request to it periodically,
-// and is ordered to close those that the policies now deny. It keeps nothing about a connection, so it needs no
-// recovery after a restart.
+// and is ordered to close those that the policies now deny. The service keeps nothing about a connection, so it needs
+// no recovery after a restart.
 type reports struct {
 	alsv3.UnimplementedAccessLogServiceServer
 	server *Server
@@ -105,6 +105,8 @@ func (v *reviewer) setLog(name string) error {
 	return nil
 }
 
+// review handles one report, according to the stream's log. For the policies' log, it orders the connection closed if
+// they forbid it. backlog says that the report's message exceeds backlogBytes.
 func (v *reviewer) review(ctx context.Context, e *report, backlog bool) error {
 	if v.handshakeLog != "" {
 		if v.handshake != nil {
@@ -151,6 +153,7 @@ func (p *policies) reasonToClose(e *report, o *open, backlog bool) string {
 		return undecided + e.badConnection
 	case e.badRequest != "" && p.testsRequests():
 		return undecided + e.badRequest
+	// The handshake may not have finished, so the missing certificate proves nothing yet.
 	case e.tls && !e.peer.present && e.request == nil && !e.received && e.age < handshakeGrace:
 		return ""
 	}
@@ -178,6 +181,7 @@ type open struct {
 	began   time.Time
 }
 
+// open converts a report into a policy query, and notes which attributes the report lacks.
 func (e *report) open(in scope) *open {
 	o := &open{local: e.local.first(), began: e.began(time.Now()), Query: policy.Query{
 		Capability: policy.TCP, Destination: e.destination, Service: in.service,
@@ -192,7 +196,7 @@ func (e *report) open(in scope) *open {
 		o.Peer.ID = e.caller.ID
 		o.Peer.Source = e.caller.Source
 	}
-	o.unknown.serverName = !e.tls // Envoy does not report that of the application's own TLS
+	o.unknown.serverName = !e.tls // Envoy reports no server name for TLS that it does not terminate
 	o.unknown.dnsName = e.tls && o.Peer.ID.IsZero()
 	if e.request == nil {
 		return o

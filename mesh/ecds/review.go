@@ -10,6 +10,10 @@ import (
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
+// This file decides on open connections, whose reports lack some attributes. It evaluates views: copies of the policy
+// set in which each test of an unknown attribute has a fixed result. If the most permissive view denies a connection,
+// that is certainly forbidden. history.go handles the connections that may be.
+
 // unknowns are the attributes that a report lacks, besides headers and metadata, which none has.
 type unknowns struct{ serverName, dnsName, path, token bool }
 
@@ -31,7 +35,7 @@ func (u unknowns) hides(m policy.Match) bool {
 // view selects a form of a policy set for forbids.
 type view struct {
 	unknowns
-	http bool
+	http bool // the report is about an HTTP request
 	part part
 }
 
@@ -41,9 +45,9 @@ type part int
 const (
 	allPolicies   part = iota
 	revocations        // only the revoked identities
-	certainAllows      // see ofCertainAllows
-	addedDenies        // see history
-	removedAllows
+	certainAllows      // only the ALLOW policies, in which tests of unknown attributes fail
+	addedDenies        // the rules of history.added
+	removedAllows      // the rules of history.removed
 )
 
 func (v view) with(p part) view {
@@ -53,8 +57,8 @@ func (v view) with(p part) view {
 
 const whyUnevaluated = undecided + "they cannot be evaluated"
 
-// forbids returns why an open connection or request must end, or "". It must if the policies deny it whatever its unknown
-// attributes are, or if they have changed in a way that may deny it.
+// forbids returns why an open connection or request must end, or "". It must end if the policies deny it whatever its
+// unknown attributes are, or if they have changed in a way that may deny it.
 func (p *policies) forbids(o *open) string {
 	if d := p.decide(view{unknowns: o.unknown, http: o.Request != nil}, o.Query); d.Outcome == policy.Denied {
 		return reasonOf(d, o, p.effective)
@@ -82,6 +86,7 @@ func (p *policies) testsRequests() bool {
 	return slices.ContainsFunc(set.Ports, func(port policy.PortPolicy) bool { return len(port.Routes) > 0 })
 }
 
+// reasonOf explains a denial, for the log and the order to close.
 func reasonOf(d policy.Decision, o *open, e *policy.Effective) string {
 	mode, from := e.Mode(o.Destination.Port())
 	switch {
@@ -95,6 +100,8 @@ func reasonOf(d policy.Decision, o *open, e *policy.Effective) string {
 	return fmt.Sprintf("rule %d of %s denies it", d.Rule, d.Policy)
 }
 
+// decide evaluates a query against a view, which it builds on first use. If the view cannot be built, the query is
+// denied with whyUnevaluated.
 func (p *policies) decide(v view, q policy.Query) policy.Decision {
 	p.mu.Lock()
 	e, built := p.views[v]
@@ -109,17 +116,18 @@ func (p *policies) decide(v view, q policy.Query) policy.Decision {
 	return e.Decide(q)
 }
 
+// setOf builds the policy set of a view.
 func (p *policies) setOf(v view) *policy.Set {
-	whole := p.effective.Set()
+	source := p.effective.Set()
 	switch v.part {
 	case certainAllows:
-		return v.ofCertainAllows(whole)
+		return v.ofCertainAllows(source)
 	case addedDenies:
-		return v.ofChanges(whole, p.history.added, policy.Deny)
+		return v.ofChanges(source, p.history.added, policy.Deny)
 	case removedAllows:
-		return v.ofChanges(whole, p.history.removed, policy.Allow)
+		return v.ofChanges(source, p.history.removed, policy.Allow)
 	}
-	return v.of(whole)
+	return v.of(source)
 }
 
 // emptyLike returns a set for the same workload that allows everything.
@@ -129,9 +137,9 @@ func emptyLike(s *policy.Set) *policy.Set {
 
 // of returns the set in which each test of an unknown attribute takes the result that allows. It lacks CUSTOM policies,
 // whose providers cannot be asked again, and DISABLE, which moves clients to plaintext but forbids none.
-func (v view) of(whole *policy.Set) *policy.Set {
-	set := emptyLike(whole)
-	for _, a := range whole.Authorizations {
+func (v view) of(source *policy.Set) *policy.Set {
+	set := emptyLike(source)
+	for _, a := range source.Authorizations {
 		decides := a.Action == policy.Allow || a.Action == policy.Deny || a.Broken != ""
 		if !decides || (v.part == revocations && a.Ref.Name != enforcement.RevokedPolicy) {
 			continue
@@ -141,8 +149,8 @@ func (v view) of(whole *policy.Set) *policy.Set {
 	if v.part == revocations {
 		return set
 	}
-	set.Peer = whole.Peer
-	set.Peer.Ports = maps.Clone(whole.Peer.Ports)
+	set.Peer = source.Peer
+	set.Peer.Ports = maps.Clone(source.Peer.Ports)
 	for port, mode := range set.Peer.Ports {
 		if mode == policy.Disable {
 			set.Peer.Ports[port] = policy.Permissive
@@ -151,7 +159,7 @@ func (v view) of(whole *policy.Set) *policy.Set {
 	if set.Peer.Mode == policy.Disable {
 		set.Peer.Mode = policy.Permissive
 	}
-	for _, p := range whole.Ports {
+	for _, p := range source.Ports {
 		set.Ports = append(set.Ports, v.port(p))
 	}
 	return set
@@ -163,24 +171,25 @@ var never = policy.Match{
 	Values: []policy.Value{{Type: policy.Port, Number: 1}}, Not: []policy.Value{{Type: policy.Port, Number: 1}},
 }
 
-func (v view) authorization(a *policy.Authorization, hold bool) *policy.Authorization {
+// authorization returns a copy of a policy in which each test of an unknown attribute has the result unknownMatches.
+func (v view) authorization(a *policy.Authorization, unknownMatches bool) *policy.Authorization {
 	out := *a
 	out.Rules = make([]policy.Rule, len(a.Rules))
 	for i, r := range a.Rules {
-		out.Rules[i] = v.rule(r, hold)
+		out.Rules[i] = v.rule(r, unknownMatches)
 	}
 	return &out
 }
 
-// rule makes the matches on unknown attributes hold or fail. On TCP, matches on requests stay: Decide treats them as
-// Envoy does.
-func (v view) rule(r policy.Rule, hold bool) policy.Rule {
+// rule returns a copy of a rule in which each test of an unknown attribute has the result unknownMatches. On TCP,
+// matches on requests stay: Decide treats them as Envoy does.
+func (v view) rule(r policy.Rule, unknownMatches bool) policy.Rule {
 	return mapClauses(r, func(c policy.Clause) (out policy.Clause) {
 		for _, m := range c {
 			switch {
 			case !v.hides(m) || (!v.http && !policy.TCP.Sees(m.Field)):
 				out = append(out, m)
-			case !hold:
+			case !unknownMatches:
 				return policy.Clause{never}
 			}
 		}
@@ -192,7 +201,8 @@ func mapClauses(r policy.Rule, clause func(policy.Clause) policy.Clause) policy.
 	return policy.Rule{From: collect.Map(r.From, clause), To: collect.Map(r.To, clause), When: clause(r.When)}
 }
 
-// port widens a port policy. If the request's route is unknown, the grants of all routes count.
+// port widens a port policy. If the request's route is unknown, the grants of all routes count. If the client's DNS
+// name is unknown, all clients are admitted.
 func (v view) port(p policy.PortPolicy) policy.PortPolicy {
 	switch {
 	case v.dnsName:

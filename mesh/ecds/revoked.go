@@ -12,8 +12,9 @@ import (
 	"github.com/chancery-project/chancery/policy/wasm/closer"
 )
 
-// The connections of a broad verdict close within this long after they have settled. The last ones then close within
-// 30 s of the change.
+// spreadTime is the period over which the connections of a broad verdict close. Such a verdict also hits honest peers,
+// which should not all reconnect at once. The period starts closures.SettleTime after the change, so the last
+// connections close within 30 s of it.
 const spreadTime = 15 * time.Second
 
 // peer is the other end of a connection with mutual TLS.
@@ -21,11 +22,12 @@ type peer struct {
 	handle closer.Handle
 	leaf   string // URL-encoded PEM
 	began  time.Time
-	bound  bool // see closures.List.Judge
+	bound  bool // the proxy accepts each trust domain only under its own roots
 }
 
+// judge returns the list's verdict on the peer's certificate.
 func (p peer) judge(list *closures.List) closures.Verdict {
-	text, _ := url.PathUnescape(p.leaf) // the list decides on what it cannot read
+	text, _ := url.PathUnescape(p.leaf) // the list also judges a certificate that cannot be decoded
 	var der []byte
 	if block, _ := pem.Decode([]byte(text)); block != nil {
 		der = block.Bytes
@@ -36,7 +38,7 @@ func (p peer) judge(list *closures.List) closures.Verdict {
 // reviewPeer closes a reported connection if its peer's certificate is revoked.
 func (v *reviewer) reviewPeer(ctx context.Context, e *report) error {
 	list, _ := v.closures.Current()
-	if list.Empty() || !e.hasHandle || e.leaf == "-" || e.leaf == "" {
+	if list.Empty() || !e.hasHandle || e.leaf == "-" || e.leaf == "" { // the leaf is "-" before the handshake
 		return nil
 	}
 	p := peer{e.handle, e.leaf, e.began(time.Now()), v.peerLog == closer.BoundPeersLog}
@@ -46,6 +48,7 @@ func (v *reviewer) reviewPeer(ctx context.Context, e *report) error {
 	}
 	var at time.Time
 	if verdict.Broad {
+		// The handle selects the time within spreadTime, so each report of a connection yields the same one.
 		turn := time.Duration(crc32.ChecksumIEEE(p.handle[:])%1000) * spreadTime / 1000
 		at = list.Broadened.Add(closures.SettleTime + turn)
 	}

@@ -121,6 +121,7 @@ func (s *Server) open(ctx context.Context) (*subscription, *xds.Pump[*policies],
 	return sub, pump, nil
 }
 
+// close unregisters a stream that open has registered.
 func (s *Server) close(sub *subscription) {
 	s.wakes.Leave(&sub.closures)
 	sub.workload.leave(sub)
@@ -146,9 +147,9 @@ func (s *Server) StreamExtensionConfigs(
 		return err
 	}
 	defer s.close(sub)
-	return xds.Serve(stream, p, handler(stream.Context(), sub, sub.Handle), func(now *policies) error {
-		d := s.compare(sub, now)
-		if now == nil { // do not answer at all before there are policies, even for unknown names
+	return xds.Serve(stream, p, handler(stream.Context(), sub, sub.Handle), func(latest *policies) error {
+		d := s.compare(sub, latest)
+		if latest == nil { // do not answer at all before there are policies, even for unknown names
 			return nil
 		}
 		sub.workload.mu.Lock()
@@ -171,8 +172,8 @@ func (s *Server) DeltaExtensionConfigs(
 		return err
 	}
 	defer s.close(sub)
-	return xds.Serve(stream, p, handler(stream.Context(), sub, sub.HandleDelta), func(now *policies) error {
-		d := s.compare(sub, now)
+	return xds.Serve(stream, p, handler(stream.Context(), sub, sub.HandleDelta), func(latest *policies) error {
+		d := s.compare(sub, latest)
 		sub.workload.mu.Lock()
 		resp := sub.DeltaResponse(d, sub.itemOf)
 		sub.workload.mu.Unlock()
@@ -200,9 +201,9 @@ func (s *Server) FetchExtensionConfigs(
 	if err := sub.Replace(r.GetResourceNames()); err != nil {
 		return nil, err
 	}
-	now, _ := w.current()
-	if now == nil {
+	latest, _ := w.current()
+	if latest == nil {
 		return nil, status.Error(codes.Unavailable, "no policies have been received for this caller yet; try again")
 	}
-	return filterType.Snapshot(s.compare(sub, now).Full), nil
+	return filterType.Snapshot(s.compare(sub, latest).Full), nil
 }

@@ -72,7 +72,7 @@ type entry struct {
 // has reports whether the client has a version: it acknowledged it, and has answered everything sent since.
 func (e *entry) has(version string) bool { return e.acked == version && e.answeredSeq == e.sentSeq }
 
-// item records one resource of a response.
+// item records one resource of a response. number and sentSeq are those of its entry when it was sent.
 type item struct {
 	name, version   string
 	number, sentSeq uint64
@@ -95,6 +95,7 @@ func (sub *subscription) who() string {
 	return strings.TrimSpace(fmt.Sprintf("%s pid %d uid %d", sub.Node, sub.peer.PID, sub.peer.UID))
 }
 
+// OnSubscribe returns the state of a newly subscribed name.
 func (sub *subscription) OnSubscribe(name string) *entry {
 	_, _, ours := parse(name)
 	return &entry{unknown: !ours}
@@ -108,8 +109,11 @@ func (sub *subscription) OnResubscribe(e *entry) {
 	e.rejected = ""
 }
 
+// OnUnsubscribe ends a transition's wait for an answer about the name.
 func (sub *subscription) OnUnsubscribe(_ string, e *entry) { sub.answered(e, e.awaited) }
 
+// OnRestore treats the version of a policy filter that a reconnecting client lists as acknowledged. Other names are
+// sent again.
 func (sub *subscription) OnRestore(e *entry) {
 	if e.unknown {
 		e.Sent = nil
@@ -133,6 +137,8 @@ func (sub *subscription) OnUpdate(subscribed bool) {
 	sub.workload.scheduleStateUpdate()
 }
 
+// OnAnswer records the ACK of a response's items or, if nack is not nil, their rejection. A rejected filter gets its
+// substitutes. The process's transition then advances if it can.
 func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 	message := ""
 	if nack == nil {
@@ -151,7 +157,7 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 			e.substituteAnswered(it, nack == nil)
 			continue
 		}
-		latest := e.sentSeq == it.sentSeq
+		latest := e.sentSeq == it.sentSeq // nothing newer was sent for this name
 		had := e.has(it.version)
 		if latest {
 			e.answeredSeq = it.sentSeq
@@ -192,12 +198,13 @@ func (sub *subscription) reportNACK(items []item, message string) {
 		"node", sub.Node, "uid", sub.peer.UID, "pid", sub.peer.PID, "resources", names, "reason", message)
 }
 
-// compare resolves a subscription's names. now is nil until there are policies. The result counts as sent.
-func (s *Server) compare(sub *subscription, now *policies) xds.Diff {
+// compare returns what a subscription must be sent for each of its names. latest is nil until there are policies. The
+// result counts as sent.
+func (s *Server) compare(sub *subscription, latest *policies) xds.Diff {
 	w := sub.workload
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	d := xds.Diff{Resolved: now != nil}
+	d := xds.Diff{Resolved: latest != nil}
 	for _, name := range slices.Sorted(maps.Keys(sub.Names)) {
 		switch e := sub.Names[name]; {
 		case name == closer.CheckFilter:
@@ -208,11 +215,11 @@ func (s *Server) compare(sub *subscription, now *policies) xds.Diff {
 			d.Offer(&e.Entry, s.checks.of(list))
 		case e.unknown && name != closer.Filter:
 			d.Withdraw(&e.Entry, name)
-		case now == nil:
-		case e.unknown:
+		case latest == nil: // nothing is sent before there are policies
+		case e.unknown: // closer.Filter
 			d.Offer(&e.Entry, w.closing.resource())
 		default:
-			sub.offer(&d, name, now)
+			sub.offer(&d, name, latest)
 		}
 	}
 	for _, name := range d.Absent {
@@ -224,9 +231,9 @@ func (s *Server) compare(sub *subscription, now *policies) xds.Diff {
 }
 
 // offer adds the filter that the client should have now to d.
-func (sub *subscription) offer(d *xds.Diff, name string, now *policies) {
+func (sub *subscription) offer(d *xds.Diff, name string, latest *policies) {
 	e := sub.Names[name]
-	r, of, err := sub.resolve(name, now)
+	r, set, err := sub.resolve(name, latest)
 	if err != nil {
 		sub.server.logger(sub.peer).Error(
 			"cannot compile policies; proxies keep their current filter, or deny all traffic if they have none",
@@ -240,11 +247,12 @@ func (sub *subscription) offer(d *xds.Diff, name string, now *policies) {
 		return
 	}
 	sub.send(d, e, r)
-	if of == nil {
+	// An intermediate form belongs to no policy set.
+	if set == nil {
 		return
 	}
-	e.number = of.number
+	e.number = set.number
 	if e.has(r.Version) {
-		e.taken = of.number
+		e.taken = set.number
 	}
 }

@@ -21,10 +21,11 @@ var restricting = []string{
 
 // substitutes are the replacements for a rejected filter that the proxy has not rejected yet. The first is current.
 type substitutes struct {
-	left []*resource
-	sent bool
+	left []*resource // the least strict first
+	sent bool        // left[0] has been sent
 }
 
+// substitutesFor returns the substitutes of a rejected filter. Only the restricting filters have any.
 func substitutesFor(rejected *resource) (s substitutes) {
 	filter, in, _ := parse(rejected.Name)
 	if !slices.Contains(restricting, filter) {
@@ -63,7 +64,7 @@ func (sub *subscription) send(d *xds.Diff, e *entry, r *resource) {
 	}
 }
 
-// substituteAnswered records the ACK or NACK of a substitute.
+// substituteAnswered records the ACK or NACK of a substitute. After a NACK, the next one is due, if there is one.
 func (e *entry) substituteAnswered(it item, accepted bool) {
 	had := e.has(it.version)
 	if accepted {

@@ -31,6 +31,7 @@ import (
 // A change to only one of CUSTOM, JWT, DENY and ALLOW takes a single step, unless it replaces both the CUSTOM rules and
 // their provider.
 
+// step is one of the three steps above.
 type step int
 
 const (
@@ -46,7 +47,7 @@ const transitionTimeout = time.Second
 // process is a proxy with all its streams; Envoy opens one per filter. It is guarded by the workload's lock.
 type process struct {
 	streams    map[*subscription]struct{}
-	at         *policies   // the set that it has or was sent; nil until there is one
+	at         *policies   // the set that the proxy has or was sent; nil until there is one
 	transition *transition // from that set to a newer one; nil if none is in progress
 	waiting    int         // entries whose answer the current step waits for
 }
@@ -58,7 +59,7 @@ type transition struct {
 	plans    map[chain]plan
 	timeout  *time.Timer
 
-	held    map[chain]step // chains stopped by a rejected filter; their previous rules stay in effect
+	held    map[chain]step // the step at which a rejected filter has stopped each chain
 	stalled bool           // no step remains, but some chains are held
 }
 
@@ -141,8 +142,8 @@ func (w *Workload) startTransition(p *process) {
 	w.advance(p)
 }
 
-// finishTransition completes a transition and starts the next one. Held chains stay held until the policies change. mu
-// is held.
+// finishTransition completes a transition and starts the next one. Chains that a rejected filter has stopped stay at
+// their step until the policies change. mu is held.
 func (w *Workload) finishTransition(p *process) {
 	g := p.transition
 	g.timeout.Stop()
@@ -170,9 +171,10 @@ func (g *transition) hold(p *process) {
 				continue
 			}
 			c := chainOf(name)
-			r, of, err := g.resourceOf(name)
-			// Otherwise the proxy already has the rejected version, as far as is known.
-			if err == nil && of != g.from && r.Version == e.Sent.Version && g.at(c) < last {
+			r, set, err := g.resourceOf(name)
+			// Stop the chain only if the rejected version is the one that this transition has sent. Otherwise the proxy
+			// already has the rejected version, as far as is known.
+			if err == nil && set != g.from && r.Version == e.Sent.Version && g.at(c) < last {
 				g.held[c] = g.at(c)
 			}
 		}
@@ -266,18 +268,19 @@ func (sub *subscription) answered(e *entry, version string) {
 
 // resolve returns the resource that a stream should have for a valid name, and the policy set that it belongs to. The
 // set is nil for an intermediate form. The lock is held.
-func (sub *subscription) resolve(name string, now *policies) (*resource, *policies, error) {
+func (sub *subscription) resolve(name string, latest *policies) (*resource, *policies, error) {
 	switch p := sub.process; {
 	case p != nil && p.transition != nil:
 		return p.transition.resourceOf(name)
 	case p != nil:
-		now = p.at
+		latest = p.at
 	}
-	r, err := now.resourceOf(name)
-	return r, now, err
+	r, err := latest.resourceOf(name)
+	return r, latest, err
 }
 
-// resourceOf is like resolve for the transition's current step.
+// resourceOf returns the version of a filter that the proxy should have at its chain's current step, and the policy set
+// that this version belongs to. The set is nil for an intermediate form.
 func (g *transition) resourceOf(name string) (*resource, *policies, error) {
 	to, err := g.to.resourceOf(name)
 	if err != nil {
@@ -292,7 +295,7 @@ func (g *transition) resourceOf(name string) (*resource, *policies, error) {
 	plan := g.plan(c)
 	between := plan.between[filter]
 	switch {
-	case g.at(c) >= plan.steps[filter]:
+	case g.at(c) >= plan.steps[filter]: // the filter's step has come
 	case between != nil && between.Version != to.Version:
 		return between, nil, nil
 	case between == nil && from.Version != to.Version:
@@ -319,30 +322,31 @@ func (g *transition) plan(c chain) plan {
 // newPlan plans a chain's transition, given all filters of its scope before and after.
 func newPlan(c chain, from, to map[string]*resource) plan {
 	custom := envoy.HTTPCustom
-	ask := envoy.HTTPExtAuthz
+	extAuthz := envoy.HTTPExtAuthz
 	jwt := envoy.HTTPJWT
 	deny := envoy.HTTPDeny
 	allow := envoy.HTTPAllow
 	if c.tcp {
 		custom = envoy.TCPCustom
-		ask = envoy.TCPExtAuthz
+		extAuthz = envoy.TCPExtAuthz
 		jwt = ""
 		deny = envoy.TCPDeny
 		allow = envoy.TCPAllow
 	}
 	changed := func(filter string) bool { return filter != "" && from[filter].Version != to[filter].Version }
 	p := plan{map[string]step{}, map[string]*resource{}}
+	// changes counts the parts that change. With fewer than two, a single step is safe.
 	changes := 0
-	merge := map[string]func(before, after *anypb.Any) (*anypb.Any, error){}
-	if changed(custom) || changed(ask) {
+	merge := map[string]func(before, after *anypb.Any) (*anypb.Any, error){} // builds each intermediate form
+	if changed(custom) || changed(extAuthz) {
 		s := appears(from[custom], to[custom], c.in)
 		p.steps[custom] = s
-		p.steps[ask] = s
+		p.steps[extAuthz] = s
 		changes++
 		if s == middle {
 			p.steps[custom] = last
 			merge[custom] = envoy.DenyBoth
-			if changed(custom) && changed(ask) {
+			if changed(custom) && changed(extAuthz) {
 				changes++
 			}
 		}
@@ -395,7 +399,8 @@ func readsTokens(all map[string]*resource) bool {
 		envoy.ReadsTokens(all[envoy.HTTPAllow].Packed.GetValue())
 }
 
-// appears returns the step for a filter: first if it was a no-op, last if it becomes one, otherwise middle.
+// appears returns the step in which a filter is replaced: first if it was a no-op, last if it becomes one, otherwise
+// middle.
 func appears(from, to *resource, in scope) step {
 	filter, _, _ := parse(from.Name)
 	nothing, err := pack(filter, in, noopFilters()[filter])

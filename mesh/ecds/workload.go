@@ -27,9 +27,9 @@ type Workload struct {
 	logger *slog.Logger
 	budget func(size int) error // see LimitCompiled
 
-	mu           sync.Mutex // guards the rest, and all subscriptions
-	policies     *policies  // the latest set; nil until the first arrives or times out
-	changed      notify.Guarded
+	mu           sync.Mutex                     // guards the rest, and all subscriptions
+	policies     *policies                      // the latest set; nil until the first arrives or times out
+	changed      notify.Guarded                 // notified when the streams must check for updates
 	processes    map[consumers.Process]*process // those with at least one stream
 	state        State
 	stateDue     bool           // an update of state is scheduled
@@ -103,6 +103,7 @@ func (w *Workload) Enforce(set *policy.Set) (number uint64, err error) {
 	return next.number, nil
 }
 
+// askedNow calls asked with the lock held.
 func (w *Workload) askedNow() map[scope]bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -155,7 +156,8 @@ func (w *Workload) Effective() *policy.Effective {
 	return w.policies.effective
 }
 
-// Watch is like Effective, and also returns a channel that is closed when the policies may have changed.
+// Watch returns the policies in effect, or nil if none are known, and a channel that is closed when they may have
+// changed.
 func (w *Workload) Watch() (*policy.Effective, <-chan struct{}) {
 	p, changed := w.current()
 	if p == nil {

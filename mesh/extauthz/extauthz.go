@@ -123,6 +123,8 @@ func (s *Server) Check(ctx context.Context, req *authv3.CheckRequest) (*authv3.C
 	return s.deny(v, isHTTP), nil
 }
 
+// judge attests the caller, verifies the request's tokens, and decides the query with the policies of the caller's
+// workload.
 func (s *Server) judge(ctx context.Context, q checkQuery) verdict {
 	p, ok := socket.PeerOf(ctx)
 	if !ok {

@@ -39,6 +39,7 @@ const (
 	missingHeaders
 )
 
+// missingFields has the attribute that each policy field needs, for those that a proxy may omit.
 var missingFields = map[policy.Field]missing{
 	policy.FieldRemoteIP: missingRemote, policy.FieldSNI: missingSNI, policy.FieldMetadata: missingMetadata,
 	policy.FieldHeader: missingHeaders,
@@ -129,6 +130,7 @@ func (q *checkQuery) read(ctx context.Context) error {
 
 var dnsName = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
 
+// peerOf returns the client's identity, address and metadata.
 func peerOf(a *authv3.AttributeContext) (policy.Peer, error) {
 	// A principal is a certificate's URI SAN, or else its DNS SAN, or else its subject. The proxy has one only on TLS.
 	p := policy.Peer{ServerName: a.GetTlsSession().GetSni(), TLS: a.GetDestination().GetPrincipal() != ""}

@@ -23,6 +23,7 @@ type cache struct {
 	all map[process]*prepared
 }
 
+// process identifies a caller. The start time tells apart processes that have had the same PID.
 type process struct {
 	pid   int32
 	start uint64
@@ -32,7 +33,7 @@ type process struct {
 type prepared struct {
 	of       *policy.Effective
 	used     time.Time
-	services sync.Map // *ready by the result of of.ForService
+	services sync.Map // the *ready for each result of ForService
 }
 
 // of returns the prepared form of a process's policies for a Service, rebuilding it when they change.
@@ -49,6 +50,8 @@ func (c *cache) of(p socket.Peer, d *policy.Effective, service string, now time.
 	return r, err
 }
 
+// entry returns a process's entry for a policy set. When it creates one, it also removes the entries that are no longer
+// used.
 func (c *cache) entry(key process, d *policy.Effective, now time.Time) *prepared {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -70,10 +73,11 @@ type ready struct {
 	meta   []string // filters whose metadata rules use
 	names  []string // headers that rules use, in lower case
 
-	mu       sync.Mutex // guards deciders
-	deciders map[missing]*policy.Effective
+	mu       sync.Mutex                    // guards deciders
+	deciders map[missing]*policy.Effective // by the attributes that a request lacks
 }
 
+// newReady prepares a policy set, and notes which of the optional attributes its rules use.
 func newReady(d *policy.Effective) (*ready, error) {
 	r := &ready{set: d.Set(), tokens: jwt.New(d.Set().Requests), deciders: map[missing]*policy.Effective{}}
 	for _, a := range r.set.Authorizations {
@@ -112,6 +116,7 @@ func (r *ready) others() []*policy.Authorization {
 			names[a.Provider] = true
 		}
 	}
+	// Policies with several providers all stay, unless the mesh allows several.
 	if len(names) > 1 && !r.set.Mesh.SeveralProviders {
 		return r.set.Authorizations
 	}
@@ -124,42 +129,45 @@ func (r *ready) others() []*policy.Authorization {
 // decider returns the policies to apply when the proxy did not send some attributes. Access is never widened: an ALLOW
 // rule that needs a missing attribute never matches, and other rules drop only that condition, so they match more.
 func (r *ready) decider(q *checkQuery) (*policy.Effective, error) {
-	b := q.missing
+	absent := q.missing
 	// A proxy sends only the metadata that its configuration lists, so missing metadata may be unset or just not sent.
 	if slices.ContainsFunc(r.meta, func(filter string) bool { return q.Peer.Metadata[filter] == nil }) {
-		b |= missingMetadata
+		absent |= missingMetadata
 	}
 	// Rules match each occurrence of a header, and a value with a comma may have been two.
 	hasComma := func(name string) bool {
 		return slices.ContainsFunc(q.received[name], func(v string) bool { return strings.Contains(v, ",") })
 	}
 	if q.joined && slices.ContainsFunc(r.names, hasComma) {
-		b |= missingHeaders
+		absent |= missingHeaders
 	}
-	b &= r.uses
-	if b&missingRemote != 0 && r.set.Workload.Edge().Direct() {
-		b &^= missingRemote
+	absent &= r.uses
+	// With no other proxy in front, the client's address is the connection's source.
+	if absent&missingRemote != 0 && r.set.Workload.Edge().Direct() {
+		absent &^= missingRemote
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if d, ok := r.deciders[b]; ok {
+	if d, ok := r.deciders[absent]; ok {
 		return d, nil
 	}
 	s := *r.deciders[0].Set()
 	s.Authorizations = slices.Clone(s.Authorizations)
 	for i, a := range s.Authorizations {
-		s.Authorizations[i] = without(a, b)
+		s.Authorizations[i] = without(a, absent)
 	}
 	d, err := policy.NewEffective(&s)
 	if err != nil {
 		return nil, fmt.Errorf("preparing policies without the attributes that the proxy did not send: %w", err)
 	}
-	r.deciders[b] = d
+	r.deciders[absent] = d
 	return d, nil
 }
 
-func without(a *policy.Authorization, b missing) *policy.Authorization {
-	hidden := func(m policy.Match) bool { return missingFields[m.Field]&b != 0 }
+// without returns a policy for requests that lack some attributes. It drops each ALLOW rule that tests one of them, and
+// removes those tests from other rules.
+func without(a *policy.Authorization, absent missing) *policy.Authorization {
+	hidden := func(m policy.Match) bool { return missingFields[m.Field]&absent != 0 }
 	visible := func(c policy.Clause) policy.Clause { return slices.DeleteFunc(slices.Clone(c), hidden) }
 	c := *a
 	c.Rules = nil

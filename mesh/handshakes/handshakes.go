@@ -69,26 +69,30 @@ type Log struct {
 	last      time.Time // of any report about a known peer
 }
 
+// peerKey identifies a peer as one proxy sees it. A client's address has no port.
 type peerKey struct {
 	proxy   string
 	inbound bool
 	address netip.AddrPort
 }
 
+// peer is a client or a server with which a proxy has completed a handshake.
 type peer struct {
-	name string
-	seen time.Time
+	name string    // Handshake.Name of the last success
+	seen time.Time // when a report about it last counted
 
 	moved time.Time // when the proxy's certificate changed its root; zero once the peer has accepted the new one
-	// These span the latest series of connections without an answer. A health check that only connects is a long one.
+	// firstSilent and lastSilent span the latest series of connections that closed without an answer. A health check
+	// that only connects causes a series that began before any move, and so does not count.
 	firstSilent, lastSilent time.Time
 
-	failures          int
-	reason            string // empty for connections without an answer
-	since, lastFailed time.Time
+	failures          int       // consecutive failed handshakes
+	reason            string    // empty for connections without an answer
+	since, lastFailed time.Time // when the first and the last of them began
 }
 
-// Record adds a handshake of a workload's proxy.
+// Record adds a handshake of a workload's proxy. A success makes the peer known. A failure counts only for a known
+// peer, and only if it may be about a certificate.
 func (l *Log) Record(workload string, h Handshake) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,7 +108,7 @@ func (l *Log) Record(workload string, h Handshake) {
 		return
 	case aboutCertificate(h.Failure):
 		p.fail(h)
-	case h.Failure != "" || !h.Unanswered || h.Lasted > refusalTime:
+	case h.Failure != "" || !h.Unanswered || h.Lasted > refusalTime: // not a sign of a rejected certificate
 		return
 	default:
 		p.closeSilently(h)
@@ -113,7 +117,8 @@ func (l *Log) Record(workload string, h Handshake) {
 	l.last = time.Now()
 }
 
-// succeed goes by when the connection began, because it may be reported much later.
+// succeed records a completed handshake. It compares the time at which the connection began, because a connection may
+// be reported much later.
 func (p *peer) succeed(h Handshake) {
 	p.name = h.Name
 	if p.failures > 0 && h.Began.After(p.lastFailed) {
@@ -125,6 +130,8 @@ func (p *peer) succeed(h Handshake) {
 	}
 }
 
+// closeSilently records a connection that the server closed without an answer. That counts as a failure only if the
+// series of such connections began after the proxy's certificate moved to another root.
 func (p *peer) closeSilently(h Handshake) {
 	if h.Began.Sub(p.lastSilent) > quietTime {
 		p.firstSilent = h.Began
@@ -135,6 +142,7 @@ func (p *peer) closeSilently(h Handshake) {
 	}
 }
 
+// fail records a failed handshake. After quietTime without one, the count starts again.
 func (p *peer) fail(h Handshake) {
 	if p.failures == 0 || h.Began.Sub(p.lastFailed) > quietTime {
 		p.failures = 0
@@ -154,7 +162,7 @@ func (l *Log) Moved(workload string) {
 	}
 }
 
-// add makes room by forgetting the peer that was seen least recently.
+// add returns a new peer. At maxPeers, it makes room by forgetting the peer that was seen least recently.
 func (l *Log) add(workload string, key peerKey) *peer {
 	peers := l.workloads[workload]
 	if len(peers) >= maxPeers {
@@ -204,6 +212,7 @@ func (l *Log) Failures(keep func(workload string) bool) (all []Failure) {
 	return all
 }
 
+// alertName finds the alert in a failure reason, such as UNKNOWN_CA in TLSV1_ALERT_UNKNOWN_CA.
 var alertName = text.NewPattern(`[A-Z0-9]+_ALERT_([A-Z_]+)`)
 
 // describe says who rejects whom. An alert comes from the peer, and a failed verification is the proxy's own.

@@ -28,7 +28,8 @@ type constraints struct {
 	quotas corev1.ResourceQuotaList
 }
 
-// constraintReader reads them for each pod, from the API server's cache. A watch would keep those of all namespaces.
+// constraintReader reads a namespace's constraints for each pod, from the API server's cache. A watch would keep those
+// of all namespaces.
 type constraintReader struct {
 	core *rest.RESTClient
 	rate *rate.Limiter
@@ -42,6 +43,7 @@ func (in *Injector) ReadConstraints(cluster *kube.View) {
 	in.reader = &constraintReader{cluster.Group(scheme, corev1.SchemeGroupVersion), rate.NewLimiter(readRate, readRate)}
 }
 
+// read lists a namespace's LimitRanges and ResourceQuotas. A nil reader finds none.
 func (r *constraintReader) read(ctx context.Context, namespace string) (c constraints, _ error) {
 	if r == nil || namespace == "" {
 		return c, nil
@@ -61,6 +63,7 @@ func (r *constraintReader) read(ctx context.Context, namespace string) (c constr
 	return c, err
 }
 
+// containerRanges returns the items of the LimitRanges that apply to containers.
 func (c *constraints) containerRanges() (items []corev1.LimitRangeItem) {
 	for _, limits := range c.ranges.Items {
 		for _, item := range limits.Spec.Limits {
@@ -120,6 +123,7 @@ func (c *constraints) addRequired(container *corev1.Container) {
 	}
 }
 
+// setMissing adds the defaults that a list has no value for.
 func setMissing(list *corev1.ResourceList, defaults corev1.ResourceList) {
 	for name, q := range defaults {
 		if _, ok := (*list)[name]; !ok {
@@ -128,6 +132,7 @@ func setMissing(list *corev1.ResourceList, defaults corev1.ResourceList) {
 	}
 }
 
+// leastRequest returns the smallest request that a limit allows under a LimitRange's maxLimitRequestRatio.
 func leastRequest(name corev1.ResourceName, limit, ratio resource.Quantity) resource.Quantity {
 	least := limit.AsApproximateFloat64() / max(1, ratio.AsApproximateFloat64())
 	if name == corev1.ResourceCPU {

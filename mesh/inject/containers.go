@@ -29,7 +29,8 @@ const (
 	accessLogAnnotation = annotationPrefix + "access-log"
 )
 
-// isInjected includes drainContainer, because a pod may be a copy of any that runs.
+// isInjected reports whether a container is Chancery's. That includes drainContainer, because a new pod may be a copy
+// of any running pod.
 func isInjected(c corev1.Container) bool {
 	return c.Name == initContainer || c.Name == proxyContainer || c.Name == drainContainer
 }
@@ -86,6 +87,7 @@ func (in *Injector) proxy(pod *corev1.Pod, targets probe.Targets) corev1.Contain
 	return c
 }
 
+// envoyArgs returns Envoy's flags.
 func envoyArgs() []string {
 	// By default, Envoy starts a thread for each of the node's cores.
 	return append([]string{"-c", bootstrapFile, "--concurrency", "2", "--disable-hot-restart", "--log-level", "warn",
@@ -103,6 +105,7 @@ var envoyReady = corev1.ProbeHandler{
 	HTTPGet: &corev1.HTTPGetAction{Path: "/healthz/ready", Port: intstr.FromInt32(capture.ReadyPort)},
 }
 
+// container returns an unprivileged container with Chancery's image, which runs as uid.
 func (in *Injector) container(name string, uid int64) corev1.Container {
 	return corev1.Container{
 		Name: name, Image: in.image, ImagePullPolicy: in.pullPolicy, Resources: *in.resources.DeepCopy(),
@@ -122,6 +125,8 @@ func fromField(name, path string) corev1.EnvVar {
 	}}
 }
 
+// bootstrapFlags returns the proxy's flags for metrics and access logs. A pod's annotations can make it log more than
+// the mesh's setting, but not less.
 func (in *Injector) bootstrapFlags(annotations map[string]string) (flags []string, _ error) {
 	metrics, err := strconv.ParseBool(cmp.Or(annotations[metricsAnnotation], strconv.FormatBool(in.metrics)))
 	if err != nil {
@@ -141,6 +146,8 @@ func (in *Injector) bootstrapFlags(annotations map[string]string) (flags []strin
 	return flags, nil
 }
 
+// exclusionFlags validates the annotations that exclude traffic from capture, and returns them as flags. If the pod has
+// rewritten probes, their port is excluded too.
 func exclusionFlags(annotations map[string]string, hasProbes bool) (flags []string, _ error) {
 	for _, key := range []string{excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks} {
 		list := annotations[key]

@@ -44,6 +44,8 @@ func (in *Injector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response})
 }
 
+// review returns the JSON patch and the warnings for a pod that is being created. Any other request, and a pod that
+// gets no proxy, yields no patch. An error refuses the pod.
 func (in *Injector) review(
 	ctx context.Context, r *admissionv1.AdmissionRequest,
 ) (patch []byte, warned []string, err error) {

@@ -46,7 +46,9 @@ func skipped(pod *corev1.Pod) bool {
 	return mirror || pod.Spec.HostNetwork || pod.Labels[Label] == Disabled
 }
 
-// patch injects a pod. It also serves a reinvocation, and replaces the injected parts of a copied pod.
+// patch returns the operations that inject a pod. If the pod already has injected parts, from an earlier call in the
+// same admission or because it is a copy, they are replaced. namespace returns the namespace's constraints, and is
+// called only if they are needed.
 func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]operation, error) {
 	if err := check(pod); err != nil {
 		return nil, err
@@ -91,7 +93,8 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 			func(s corev1.LocalObjectReference) bool { return slices.Contains(in.pullSecrets, s) })), nil
 }
 
-// directProbes returns the value of capture.DirectLabel.
+// directProbes returns the value of capture.DirectLabel, such as "8443.9443": the ports that the agent probes and that
+// are excluded from capture.
 func directProbes(annotations map[string]string) string {
 	targets, _ := tlsprobe.ParseAll(annotations[names.ProbeAnnotation]) // the agent reports an invalid one
 	excluded, _ := capture.ParsePorts(annotations[excludeInboundPorts])
@@ -150,6 +153,7 @@ func check(pod *corev1.Pod) error {
 	return nil
 }
 
+// userOf returns the UID that a container's or its pod's security context sets, or nil.
 func userOf(pod *corev1.Pod, c *corev1.Container) *int64 {
 	if s := c.SecurityContext; s != nil && s.RunAsUser != nil {
 		return s.RunAsUser

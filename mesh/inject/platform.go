@@ -26,6 +26,7 @@ func needsOtherOS(spec *corev1.PodSpec) bool {
 			((r.Operator == corev1.NodeSelectorOpIn && !listed) || (r.Operator == corev1.NodeSelectorOpNotIn && listed))
 	}
 	terms := a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
+	// The terms are alternatives, so each of them must exclude Linux.
 	return len(terms) > 0 && !slices.ContainsFunc(terms, func(t corev1.NodeSelectorTerm) bool {
 		return !slices.ContainsFunc(t.MatchExpressions, excludesLinux)
 	})
@@ -34,7 +35,8 @@ func needsOtherOS(spec *corev1.PodSpec) bool {
 // sandboxNames occur in the usual names of the RuntimeClasses of gVisor and Kata.
 var sandboxNames = []string{"gvisor", "runsc", "kata", "sandbox"}
 
-// sandboxWarnings only warns, because a name does not prove which runtime a node uses. The proxy finds out.
+// sandboxWarnings warns of a RuntimeClass that looks like a sandbox. The pod is not refused, because a name does not
+// prove which runtime a node uses. The proxy tests that when it starts.
 func sandboxWarnings(spec *corev1.PodSpec) []string {
 	class := spec.RuntimeClassName
 	if class == nil || !slices.ContainsFunc(sandboxNames, func(s string) bool { return strings.Contains(*class, s) }) {

@@ -16,10 +16,13 @@ import (
 
 // rewriter points the kubelet's probes and HTTP hooks at the proxy's container.
 type rewriter struct {
+	// earlier are the targets of a proxy container that the pod already has, and targets those of the new one.
 	earlier, targets probe.Targets
 	ops              []operation
 }
 
+// rewriteProbes returns the operations that redirect a pod's probes, and the original probes for the proxy to run. A
+// probe that was redirected before keeps its path and its target.
 func rewriteProbes(pod *corev1.Pod) (_ []operation, _ probe.Targets, err error) {
 	r := rewriter{targets: probe.Targets{}}
 	for i, c := range pod.Spec.InitContainers {
@@ -47,6 +50,7 @@ func rewriteProbes(pod *corev1.Pod) (_ []operation, _ probe.Targets, err error) 
 	return r.ops, r.targets, nil
 }
 
+// container rewrites the probes and HTTP hooks of the container at a JSON pointer.
 func (r *rewriter) container(at string, c *corev1.Container) {
 	for field, p := range map[string]*corev1.Probe{
 		"startupProbe": c.StartupProbe, "livenessProbe": c.LivenessProbe, "readinessProbe": c.ReadinessProbe,
@@ -64,6 +68,8 @@ func (r *rewriter) container(at string, c *corev1.Container) {
 	}
 }
 
+// handler rewrites the probe or hook at a JSON pointer. One that already calls the proxy gets an empty target, which
+// rewriteProbes fills in.
 func (r *rewriter) handler(at string, c *corev1.Container, h corev1.ProbeHandler) {
 	field, target := targetOf(c, h)
 	if target.Port == 0 {
@@ -109,7 +115,8 @@ func targetOf(c *corev1.Container, h corev1.ProbeHandler) (field string, t probe
 	return "grpc", t
 }
 
-// portOf returns 0 for an invalid port, which is left for Kubernetes to report.
+// portOf returns the number of a port, which may be given by name. It returns 0 for an invalid port, which is left for
+// Kubernetes to report.
 func portOf(c *corev1.Container, port intstr.IntOrString) uint16 {
 	number := port.IntVal
 	for _, p := range c.Ports {

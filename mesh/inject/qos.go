@@ -12,7 +12,8 @@ import (
 // computeResources decide a pod's QoS class, and are those that spec.resources can share among containers.
 var computeResources = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory}
 
-// milli returns thousandths. It is approximate above terabytes, because exact arithmetic expands any exponent.
+// milli returns a quantity in thousandths. It is approximate above terabytes, because exact arithmetic expands any
+// exponent.
 func milli(q resource.Quantity) int64 {
 	if f := q.AsApproximateFloat64(); f > 0 {
 		return int64(math.Round(min(f*1000, maxMilli)))
@@ -23,6 +24,7 @@ func milli(q resource.Quantity) int64 {
 // maxMilli is 100 terabytes. The sum of a few such amounts fits into an int64.
 const maxMilli = 1e17
 
+// ownContainers returns the pod's init containers and containers, without the injected ones.
 func ownContainers(pod *corev1.Pod) []corev1.Container {
 	return slices.DeleteFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), isInjected)
 }
@@ -42,23 +44,24 @@ func guaranteed(pod *corev1.Pod) bool {
 }
 
 // setResources gives the injected containers their requests and limits, and keeps what other admission steps changed.
+// In a Guaranteed pod, their requests equal their limits, unless the annotations ask otherwise.
 func setResources(
 	pod *corev1.Pod, containers []corev1.Container, annotated corev1.ResourceRequirements,
 	namespace func() *constraints,
 ) {
-	equal := guaranteed(pod)
+	isGuaranteed := guaranteed(pod)
 	for i := range containers {
 		c := &containers[i]
 		if changed := earlier(pod, c.Name); changed != nil {
 			*c = merge(*changed, *c)
 		} else {
-			if equal {
+			if isGuaranteed {
 				setMissing(&c.Resources.Limits, namespace().modestLimits())
 			}
 			namespace().fit(c)
 		}
 		override(c, annotated)
-		if !equal {
+		if !isGuaranteed {
 			continue
 		}
 		setMissing(&c.Resources.Limits, requiredLimits()) // a later webhook may have made the pod Guaranteed
@@ -83,8 +86,8 @@ func requiredLimits() corev1.ResourceList {
 	}
 }
 
-// modestLimits returns the limits of a container that will reserve them. A LimitRange's default counts only if it is
-// lower than requiredLimits, because it may reserve whole cores for each sidecar.
+// modestLimits returns the limits for a container of a Guaranteed pod, which also requests them. A LimitRange's default
+// counts only if it is lower than requiredLimits, because it may reserve whole cores for each sidecar.
 func (c *constraints) modestLimits() corev1.ResourceList {
 	limits := requiredLimits()
 	for _, item := range c.containerRanges() {

@@ -19,7 +19,8 @@ const (
 	memoryLimit   = annotationPrefix + "proxy-memory-limit"
 )
 
-// annotatedResources accept less than Kubernetes does: 128m of memory is a typo, and an exponent costs time to expand.
+// annotatedResources describes the annotations of each resource. Their syntax is stricter than that of Kubernetes: 128m
+// of memory is a typo, and an exponent costs time to expand.
 var annotatedResources = []struct {
 	name           corev1.ResourceName
 	request, limit string
@@ -60,7 +61,8 @@ func parseResourceAnnotations(annotations map[string]string) (corev1.ResourceReq
 	return r, nil
 }
 
-// override applies a pod's annotations to a container. The value that is not annotated yields to the one that is.
+// override applies a pod's annotations to a container. If only a request or only a limit is annotated, the other is
+// adjusted so that the request does not exceed the limit.
 func override(c *corev1.Container, annotated corev1.ResourceRequirements) {
 	r := &c.Resources
 	for name, limit := range annotated.Limits {
@@ -80,13 +82,14 @@ func set(list *corev1.ResourceList, name corev1.ResourceName, q resource.Quantit
 	*list = collect.Put(*list, name, q)
 }
 
-// lower and raise change only a value that is set.
+// lower reduces a value to most, if it is set and higher.
 func lower(list corev1.ResourceList, name corev1.ResourceName, most resource.Quantity) {
 	if q, ok := list[name]; ok && less(most, q) {
 		list[name] = most
 	}
 }
 
+// raise increases a value to least, if it is set and lower.
 func raise(list corev1.ResourceList, name corev1.ResourceName, least resource.Quantity) {
 	if q, ok := list[name]; ok && less(q, least) {
 		list[name] = least

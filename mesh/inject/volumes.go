@@ -52,13 +52,14 @@ func isInjectedVolume(v corev1.Volume) bool {
 		strings.HasPrefix(v.Name, httpsVolume)
 }
 
-// mountGate puts the gate before each of the pod's own containers in a list.
+// mountGate adds gateMount to each of the pod's own containers in a list, given by its JSON pointer. The kubelet cannot
+// start them until the proxy has opened the gate; see package gate.
 func mountGate(list string, containers []corev1.Container) (ops []operation) {
 	for i, c := range containers {
 		path := fmt.Sprintf("%s/%d/volumeMounts", list, i)
 		j := slices.IndexFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == gateMount.MountPath })
 		switch {
-		case isInjected(c):
+		case isInjected(c): // the proxy must start first
 		case j >= 0:
 			ops = append(ops, operation{"replace", fmt.Sprint(path, "/", j), gateMount})
 		case len(c.VolumeMounts) > 0:

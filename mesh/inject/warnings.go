@@ -15,7 +15,8 @@ import (
 
 const maxWarnings = 5
 
-// knownAnnotations are all that a pod can have. Injection checks the values of its own.
+// knownAnnotations are all of Chancery's annotations that a pod can have. The ones listed here are validated by
+// injection, and the others by names.AnnotationChecks.
 var knownAnnotations = slices.AppendSeq([]string{
 	excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks, metricsAnnotation, accessLogAnnotation,
 	cpuRequest, cpuLimit, memoryRequest, memoryLimit, gateway.SecretsAnnotation, egressSecrets,
@@ -55,12 +56,12 @@ func Review(labels, annotations map[string]string) []string {
 // policy covers the objects that the webhook never sees.
 func warnings(pod *corev1.Pod) (all []string) {
 	for key, value := range pod.Annotations {
-		ours := istioExclusions[key]
+		equivalent := istioExclusions[key]
 		includes := strings.Contains(key, "/include")
 		excludesNothing := (includes && value == "*") || (!includes && value == "")
 		switch {
-		case ours != "" && !excludesNothing && pod.Annotations[ours] == "":
-			all = append(all, fmt.Sprintf("annotation %s has no effect; exclude traffic with %s", key, ours))
+		case equivalent != "" && !excludesNothing && pod.Annotations[equivalent] == "":
+			all = append(all, fmt.Sprintf("annotation %s has no effect; exclude traffic with %s", key, equivalent))
 		case names.AnnotationChecks[key] != nil && value != "":
 			if err := names.AnnotationChecks[key](value); err != nil {
 				all = append(all, fmt.Sprintf("annotation %s is %.40q: %.150v", key, value, err))

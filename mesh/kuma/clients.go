@@ -11,15 +11,20 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// Kuma's permissions select clients by a source, which is a set of tags. This file translates a source into selectors
+// of namespaces, service accounts, clusters and labels, which proxies can evaluate. Where the translation is in doubt,
+// a source that denies matches more clients, and one that allows matches fewer. The parameter denies says which it is.
+
 // inbound is one set of tags that some clients have. A source must match one set as a whole.
 type inbound struct {
-	of   mesh.Selector
+	of   mesh.Selector // the clients that have these tags
 	tags Tags
 	// labels adds the client's labels to the tags.
 	labels bool
 }
 
-// clients translates a source into a selector of the clients whose tags on this inbound match it.
+// clients translates a source into a selector of the clients whose tags on this inbound match it. ok is false if none
+// can match.
 func (in inbound) clients(source Tags, denies bool) (out mesh.Selector, ok bool) {
 	out = in.of
 	out.Labels = nil
@@ -45,9 +50,11 @@ func (in inbound) clients(source Tags, denies bool) (out mesh.Selector, ok bool)
 			ok = narrow(&out.Cluster, want)
 		case slices.Contains(unknownTags, key):
 			ok = in.labels && denies
+		// These tags come only from the inbound, never from a label.
 		case key == serviceTag || key == nameTag || key == portTag:
 			ok = false
 		default:
+			// Any other tag must be a label of the client.
 			got, fixed = labels[key]
 			usable := denies || !reserved(key)
 			fits := !fixed || want == "*" || want == got
@@ -66,8 +73,9 @@ func (in inbound) clients(source Tags, denies bool) (out mesh.Selector, ok bool)
 	return out, true
 }
 
-// own returns the inbound that every workload has, whose service is SERVICEACCOUNT_NAMESPACE_svc, narrowed to the
-// workloads that a value of that tag names.
+// own returns the inbound that every workload has by its identity, whose service is SERVICEACCOUNT_NAMESPACE_svc. If
+// service has that form, the inbound is narrowed to that identity. Otherwise it stands for all workloads, and no
+// particular service matches it.
 func own(service string) inbound {
 	if parts := strings.Split(service, "_"); len(parts) == 3 && parts[0] != "" && parts[1] != "" && parts[2] == "svc" {
 		return inbound{mesh.Selector{Namespace: parts[1], ServiceAccount: parts[0]}, Tags{serviceTag: service}, true}
@@ -75,7 +83,8 @@ func own(service string) inbound {
 	return inbound{tags: Tags{serviceTag: "*"}, labels: true}
 }
 
-// clients returns selectors of the clients that a source matches.
+// clients returns selectors of the clients that a source matches: by their own identity, through the Services that
+// select them, by their controllers, and through Dataplanes. It adds a service that no client has to m.Unknown.
 func (m *Mesh) clients(source Tags, denies bool) (all []mesh.Selector) {
 	service := cmp.Or(source[serviceTag], "*")
 	forPods := source
@@ -83,11 +92,11 @@ func (m *Mesh) clients(source Tags, denies bool) (all []mesh.Selector) {
 		forPods = oneServiceTag(source)
 	}
 	in := own(service)
-	general, covers := in.clients(forPods, denies)
+	byIdentity, covers := in.clients(forPods, denies)
 	known := service == "*" || len(m.byService[service]) > 0
 	pods := newSelection(denies)
 	if covers {
-		all = append(all, general)
+		all = append(all, byIdentity)
 	} else if m.selecting.selectPods(pods, forPods) {
 		known = true
 	}
@@ -102,7 +111,7 @@ func (m *Mesh) clients(source Tags, denies bool) (all []mesh.Selector) {
 	for _, d := range candidates {
 		for _, s := range d.clients(source, denies) {
 			identity := mesh.Client{Namespace: s.Namespace, ServiceAccount: s.ServiceAccount}
-			redundant := covers && len(general.Labels) == 0 && general.Cluster == "" && general.Matches(identity)
+			redundant := covers && len(byIdentity.Labels) == 0 && byIdentity.Cluster == "" && byIdentity.Matches(identity)
 			if !redundant {
 				all = append(all, s)
 			}
@@ -147,6 +156,8 @@ func (m *Mesh) selectOwned(to *selection, in inbound, source Tags) bool {
 			}
 		}
 	}
+	// A Deny matches if a pod has such a controller. An allow never matches by controller, so such a pod suggests a
+	// mistake.
 	return byAccount || byOwner == to.denies
 }
 

@@ -11,6 +11,10 @@ import (
 	"github.com/chancery-project/chancery/trust/hostname"
 )
 
+// This file builds the closed form of each kind: the stand-in for an invalid object that has no valid version. A
+// stand-in grants nothing, and keeps as much of the object's target as can be read, so that a mistake never widens
+// access.
+
 // maxTargetBytes bounds the target that is read from an invalid object. A larger one counts as unreadable.
 const maxTargetBytes = 4 << 10
 
@@ -29,12 +33,13 @@ func (o object) text(key string) (s string) {
 	return s
 }
 
-// decode reports whether a member is small and has the given type.
+// decode reads a member into a value. It returns false if the member is too large or has another type.
 func (o object) decode(key string, into any) bool {
 	return len(o[key]) <= maxTargetBytes && json.Unmarshal(o[key], into, json.RejectUnknownMembers(true)) == nil
 }
 
-// closing returns what can be read of an invalid object's metadata, and its spec.
+// closing returns a parser with what can be read of an invalid object's metadata, and the object's spec. inline says
+// that the kind's universal format has the spec at the top of the document.
 func closing(o *registry.Object, data []byte, inline bool) (*parser, object) {
 	var top object
 	if !tooLarge(data) {

@@ -14,8 +14,9 @@ import (
 
 // This file compiles the Mesh of one of several clusters.
 
-// compileFor decides each external service by the cluster's own permissions, and by those of all clusters. A client
-// needs both to allow it. For another cluster's service on which the cluster has no permission, the second suffices.
+// compileFor decides each external service by the cluster's own permissions, and by those of all clusters. Both must
+// allow a client. The exception is another cluster's service for which this cluster has no permission: there, the
+// permissions of all clusters decide alone.
 func compileFor(in Input) *Mesh {
 	isOwn := func(cluster string) bool { return cluster == in.Cluster || cluster == registry.Files || cluster == "" }
 	var own, inherited, selectors []*registry.Object
@@ -53,8 +54,9 @@ func (in *Input) offered(o *registry.Object) bool {
 	return ok && s.Backend.Zone == in.Cluster && in.Egress != nil
 }
 
-// sift returns the external services of other clusters that leave the cluster's own alone, and the permissions that are
-// no copies of its own.
+// sift returns the external services of other clusters that do not collide with this cluster's, and their permissions
+// that are not copies of this cluster's. conflicts describes the objects that collide by name or by destination, and
+// differ.
 func (in *Input) sift(own, inherited []*registry.Object) (services, permissions []*registry.Object, conflicts []string) {
 	named := map[string]*registry.Object{}
 	taken := map[string]*registry.Object{}
@@ -93,22 +95,23 @@ func (in *Input) sift(own, inherited []*registry.Object) (services, permissions 
 func sameValue(x, y any) bool {
 	switch y := y.(type) {
 	case *externalService:
-		aged := *y
-		aged.Created = x.(*externalService).Created
-		return reflect.DeepEqual(x, &aged)
+		sameAge := *y
+		sameAge.Created = x.(*externalService).Created
+		return reflect.DeepEqual(x, &sameAge)
 	case *permission:
-		aged := *y
-		aged.Created = x.(*permission).Created
-		return reflect.DeepEqual(x, &aged)
+		sameAge := *y
+		sameAge.Created = x.(*permission).Created
+		return reflect.DeepEqual(x, &sameAge)
 	case *meshPermission:
-		aged := *y
-		aged.Created = x.(*meshPermission).Created
-		return reflect.DeepEqual(x, &aged)
+		sameAge := *y
+		sameAge.Created = x.(*meshPermission).Created
+		return reflect.DeepEqual(x, &sameAge)
 	}
 	return false
 }
 
-// inherit narrows the access to each external service by a Mesh with the same services and further permissions.
+// inherit combines the access to each external service with that in all, which has the same services and the
+// permissions of all clusters.
 func (m *Mesh) inherit(all *Mesh, isOwn func(cluster string) bool) {
 	m.UsesWorkloads = m.UsesWorkloads || all.UsesWorkloads
 	for i, s := range m.services {
@@ -116,13 +119,13 @@ func (m *Mesh) inherit(all *Mesh, isOwn func(cluster string) bool) {
 		other := all.decided[i]
 		o := m.objects[s]
 		switch {
-		case !isOwn(o.Cluster) && (b.By == "" || b.By == forGateways):
+		case !isOwn(o.Cluster) && (b.By == "" || b.By == forGateways): // no own permission for another cluster's service
 			*b = other
-		case b.By != "" && (b.By != other.By || len(b.Access) != len(other.Access)):
+		case b.By != "" && (b.By != other.By || len(b.Access) != len(other.Access)): // both decide, and differently
 			b.Access = m.both(b.Access, other.Access)
 			m.Inherited = append(m.Inherited, fmt.Sprintf("%s restricts the access of cluster %s to ExternalService %s",
 				other.By, m.in.Cluster, o.Name))
-		case b.By != other.By:
+		case b.By != other.By: // no own permission, and others cannot grant access
 			m.Conflicts = append(m.Conflicts, fmt.Sprintf("%s is ignored for ExternalService %s of cluster %s",
 				other.By, o.Name, m.in.Cluster))
 		}
@@ -171,6 +174,7 @@ func (m *Mesh) common(x, y mesh.AccessRule) mesh.AccessRule {
 	}
 }
 
+// commonIDs returns the intersection of two lists of SPIFFE IDs, in which one that ends with a slash is a prefix.
 func commonIDs(xs, ys []string) (out []string) {
 	covers := func(pattern, id string) bool {
 		return pattern == id || (strings.HasSuffix(pattern, "/") && strings.HasPrefix(id, pattern))
@@ -205,6 +209,7 @@ func (m *Mesh) selectorsOf(patterns []string) (out []mesh.Selector) {
 	return out
 }
 
+// commonClients returns selectors of the clients that both lists select.
 func commonClients(xs, ys []mesh.Selector) (out []mesh.Selector) {
 	for _, x := range xs {
 		for _, y := range ys {

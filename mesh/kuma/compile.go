@@ -70,11 +70,12 @@ type Mesh struct {
 	// byService has the Dataplanes by kuma.io/service, all under *, and the closed ones under "".
 	byService  map[string][]*dataplane
 	selecting  serviceIndex
-	workloads  map[string][]Workload // by namespace
-	exceeded   map[string]bool       // the namespaces that exceeded a selection
-	egressFits map[*meshPermission]fit
-	rules      map[any]mesh.AccessRule
-	// matched has the permissions that match an external service: nil for one that decides, else what overrides it.
+	workloads  map[string][]Workload   // by namespace
+	exceeded   map[string]bool         // the namespaces that exceeded a selection
+	egressFits map[*meshPermission]fit // caches the results of resolveTarget
+	rules      map[any]mesh.AccessRule // caches the results of rule and identities
+	// matched has an entry for each permission that matches an external service. It is nil if the permission decides
+	// for some service. Otherwise it holds the name of what decides instead, and that of the service.
 	matched map[any][]string
 }
 
@@ -121,7 +122,7 @@ func (m *Mesh) warn(o *registry.Object, format string, args ...any) {
 	m.Warnings = append(m.Warnings, Warning{o, fmt.Sprintf(format, args...)})
 }
 
-// add takes an object if it applies. first has the values that were taken, by kind and name.
+// add adds an object to the Mesh, or warns that it does not apply. first has the first value of each kind and name.
 func (m *Mesh) add(o *registry.Object, first map[string]any) {
 	if _, ok := o.Value.(*selecting); ok {
 		m.selecting.add(o)
@@ -173,7 +174,8 @@ func (m *Mesh) add(o *registry.Object, first map[string]any) {
 	}
 }
 
-// restrictionsOf returns what is kept of a value that has the name of an earlier one, or nil.
+// restrictionsOf returns the part of a permission that takes access away, for one that has the name of an earlier one.
+// It returns nil for a mere copy, and for other kinds.
 func restrictionsOf(value, earlier any) any {
 	switch v := value.(type) {
 	case *permission:
@@ -208,6 +210,7 @@ func (m *Mesh) coversZones(o *registry.Object, zone string) bool {
 	return len(m.in.Zones) <= 1 && ownZone
 }
 
+// addDataplane adds a Dataplane, and indexes it in byService.
 func (m *Mesh) addDataplane(d *dataplane) {
 	m.dataplanes = append(m.dataplanes, d)
 	keys := map[string]bool{"*": !d.Closed, "": d.Closed}
@@ -221,9 +224,11 @@ func (m *Mesh) addDataplane(d *dataplane) {
 	}
 }
 
+// forGateways names the default that applies while the mesh has no TrafficPermission: only gateways are allowed.
 const forGateways = "the default for gateways"
 
-// backend returns an external service with its access rules.
+// backend returns an external service with its access rules. If any MeshTrafficPermission applies, those decide.
+// Otherwise the best TrafficPermission does.
 func (m *Mesh) backend(s *externalService) mesh.Backend {
 	b := s.Backend
 	best, matching := choose(m.permissions, s.Tags)
@@ -267,6 +272,7 @@ func (m *Mesh) backend(s *externalService) mesh.Backend {
 	return b
 }
 
+// warnUnused warns about a permission that decides for no external service.
 func (m *Mesh) warnUnused(p any) {
 	switch lost, matched := m.matched[p]; {
 	case !matched:

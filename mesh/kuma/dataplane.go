@@ -11,11 +11,11 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// dataplane is the Value of a Dataplane.
+// dataplane is the parsed form of a Dataplane, which gives tags to the workloads of one identity.
 type dataplane struct {
 	meta
-	Of      mesh.Selector
-	Tags    []Tags
+	Of      mesh.Selector // the workloads that it describes
+	Tags    []Tags        // one set for each inbound, and one for a gateway
 	Gateway bool
 }
 

@@ -19,6 +19,7 @@ const (
 	HostPrefix    = "kuma.host/"
 )
 
+// meshHost returns the host name of a kuma.io/service, which is SERVICE.mesh.
 func meshHost(service string) string { return strings.ToLower(service) + ".mesh" }
 
 // destinations returns the names of the destinations that an external service is part of.
@@ -42,7 +43,7 @@ func (m *Mesh) destinations(backends []mesh.Backend) (all []*mesh.Destination) {
 				groups[name] = append(groups[name], backends[i])
 				continue
 			}
-			// It has no backend, so that neither report mode nor the egress can connect with the wrong TLS settings.
+			// This creates the entry, so that the destination exists.
 			groups[name] = slices.Clip(groups[name])
 			if s.Backend.Port != 0 {
 				closed[name] = append(closed[name], s.Backend.Port)
@@ -91,7 +92,7 @@ func ports(x *mesh.External, closed []uint16) (all []mesh.Port) {
 		p := mesh.Port{Number: number, RewriteHost: !x.ByAddress}
 		for _, b := range x.Backends {
 			switch {
-			case x.ByAddress && b.Port != number:
+			case x.ByAddress && b.Port != number: // at its own host, a backend has only its own port
 			case p.Protocol == mesh.Unknown:
 				p.Protocol = b.Protocol
 			case p.Protocol != b.Protocol:

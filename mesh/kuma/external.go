@@ -29,6 +29,7 @@ type externalService struct {
 	NoHost bool
 }
 
+// dataSource is Kuma's way to give a certificate or a key. Exactly one field must be set.
 type dataSource struct {
 	Secret       string `json:"secret"`
 	File         string `json:"file"`
@@ -90,6 +91,7 @@ func (p *parser) unsupported(field, why string) {
 		policy.Problem{Field: p.prefix + field, Message: why + "; the service is closed"})
 }
 
+// address parses HOST:PORT, and returns the host in canonical form.
 func (p *parser) address(field, text string) (string, uint16) {
 	host, portText, err := net.SplitHostPort(text)
 	port, portErr := strconv.ParseUint(portText, 10, 16)
@@ -115,6 +117,7 @@ func hostOf(host string) (string, bool) {
 	return host, true
 }
 
+// tls validates the settings of networking.tls, and stores them in a backend.
 func (p *parser) tls(b *mesh.Backend, in *externalTLS) {
 	const at = "networking.tls."
 	name := cmp.Or(strings.ToLower(in.ServerName), b.Address)
@@ -130,7 +133,7 @@ func (p *parser) tls(b *mesh.Backend, in *externalTLS) {
 		b.TLS.SANs = []string{name}
 	}
 	switch ca := in.CACert; {
-	case ca == nil || !p.oneSource(at+"caCert", ca):
+	case ca == nil || !p.oneSource(at+"caCert", ca): // the system's roots, or an error
 	case ca.Inline != "":
 		if data, ok := unbase64(ca.Inline); ok {
 			b.CA = p.certificates(at+"caCert", data)
@@ -152,6 +155,7 @@ func (p *parser) tls(b *mesh.Backend, in *externalTLS) {
 	}
 }
 
+// oneSource reports whether exactly one field of a data source is set, and records an error otherwise.
 func (p *parser) oneSource(field string, s *dataSource) bool {
 	set := slices.DeleteFunc([]string{s.Secret, s.File, s.Inline, s.InlineString}, func(v string) bool { return v == "" })
 	if len(set) != 1 {
@@ -164,7 +168,7 @@ func (p *parser) oneSource(field string, s *dataSource) bool {
 func unbase64(text string) ([]byte, bool) {
 	text = strings.NewReplacer("-", "+", "_", "/").Replace(strings.Join(strings.Fields(text), ""))
 	data, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
-	return data, err == nil && !strings.HasPrefix(text, "+++++") // the start of PEM text
+	return data, err == nil && !strings.HasPrefix(text, "+++++") // PEM text starts with five hyphens
 }
 
 // file returns the path of a data source. Destinations are sent to every agent, so they cannot carry a key.

@@ -66,6 +66,7 @@ func (m *Mesh) podsFit(t targetRef) fit {
 	return best
 }
 
+// podFit returns whether a reference's name and labels select one pod of the egress.
 func (m *Mesh) podFit(t targetRef, w Workload) fit {
 	f := fitIf(t.Name == "" || m.namesEgress(w, t.Name))
 	for key, want := range t.Labels {
@@ -74,6 +75,7 @@ func (m *Mesh) podFit(t targetRef, w Workload) fit {
 	return f
 }
 
+// namesEgress reports whether a name is that of the egress's service account, of its pod or of that pod's controller.
 func (m *Mesh) namesEgress(w Workload, name string) bool {
 	return name == m.in.Egress.ServiceAccount || slices.Contains(w.Aliases, name)
 }

@@ -21,7 +21,7 @@ type meshPermission struct {
 	// Matches come from `rules`, and From from `from`.
 	Matches []match
 	From    []from
-	// DisplayName, Origin and Role order the policies; Origin and Role are ranks.
+	// DisplayName, Origin and Role order the policies. A higher Origin or Role prevails; see policyLabels.
 	DisplayName  string
 	Origin, Role int
 	// Zone is the only zone in which Kuma applies the policy, or empty.
@@ -49,6 +49,7 @@ type match struct {
 	Prefix          bool
 }
 
+// from is an entry of `from`, with its targetRef translated into tags.
 type from struct {
 	Action  string
 	Sources []Tags
@@ -112,6 +113,7 @@ func parseMeshPermission(o *registry.Object, data []byte) (any, []policy.Problem
 		before := len(out.Matches)
 		for a, list := range [][]matchSpec{r.Default.Deny, r.Default.Shadow, r.Default.Allow} {
 			for j, m := range list {
+				// For example, rules[0].default.deny[1].
 				field := fmt.Sprintf("%s.%s%s[%d]", at, strings.ToLower(actions[a][:1]), actions[a][1:], j)
 				out.Matches = append(out.Matches, p.match(field, actions[a], m))
 			}
@@ -131,7 +133,8 @@ func parseMeshPermission(o *registry.Object, data []byte) (any, []policy.Problem
 	return p.result(out)
 }
 
-// ScopeWarnings is for the author of a denial for the whole mesh, which protects less than it does in Kuma.
+// ScopeWarnings returns a warning for a MeshTrafficPermission that denies clients in the whole mesh. Unlike in Kuma, it
+// protects only external services.
 func ScopeWarnings(o *registry.Object) []policy.Problem {
 	p, ok := o.Value.(*meshPermission)
 	if !ok || p.Target.Kind != "Mesh" || p.DryRun {
@@ -184,6 +187,7 @@ func (m *meshPermission) compare(o *meshPermission) int {
 		cmp.Compare(m.DisplayName, o.DisplayName))
 }
 
+// match validates one entry of a rule's deny, allowWithShadowDeny or allow.
 func (p *parser) match(field, action string, in matchSpec) match {
 	m := match{Action: action}
 	if in.SpiffeID == nil && in.SNI == nil {
@@ -195,11 +199,11 @@ func (p *parser) match(field, action string, in matchSpec) match {
 		if !m.Prefix && id.Type != "Exact" {
 			p.fail(field+".spiffeID.type", "must be Exact or Prefix")
 		}
-		whole := m.ID
-		if m.Prefix || strings.Count(whole, "/") == 2 { // it may be a trust domain alone
-			whole = strings.TrimSuffix(whole, "/") + "/x"
+		sampleID := m.ID
+		if m.Prefix || strings.Count(sampleID, "/") == 2 { // it may be a trust domain alone
+			sampleID = strings.TrimSuffix(sampleID, "/") + "/x"
 		}
-		if _, err := trust.ParseID(whole); err != nil {
+		if _, err := trust.ParseID(sampleID); err != nil {
 			p.fail(field+".spiffeID.value", "%.100q is not a valid SPIFFE ID", id.Value)
 		}
 	}

@@ -60,7 +60,7 @@ func KindOf(d yamldoc.Document) *registry.Kind {
 	return collect.Find(Kinds, func(k *registry.Kind) bool { return k.Kind == name })
 }
 
-// meta is what all values have.
+// meta is the metadata that the parsed form of each kind embeds.
 type meta struct {
 	Mesh    string
 	Created time.Time
@@ -123,7 +123,7 @@ func (p *parser) warnAt(field, format string, args ...any) {
 	}
 }
 
-// result returns what Kind.Parse returns.
+// result returns the errors if there are any. Otherwise it stores the warnings in the object, and returns the value.
 func (p *parser) result(value any) (any, []policy.Problem) {
 	if len(p.problems) > 0 {
 		return nil, p.problems
@@ -144,6 +144,7 @@ func isUniversal(o *registry.Object, top object) bool {
 	return o.Cluster == registry.Files && top["type"] != nil && top["metadata"] == nil
 }
 
+// setMesh sets the object's mesh from the value of its field mesh, or else from its label. The two must agree.
 func (p *parser) setMesh(field string) {
 	label := p.labels[meshTag]
 	p.Mesh = cmp.Or(field, label, "default")
@@ -154,6 +155,7 @@ func (p *parser) setMesh(field string) {
 	}
 }
 
+// tooLarge reports whether a document exceeds maxObjectBytes or maxValues.
 func tooLarge(data []byte) bool {
 	if len(data) > maxObjectBytes {
 		return true

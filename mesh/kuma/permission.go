@@ -13,7 +13,7 @@ type permission struct {
 	meta
 	Name                  string
 	Sources, Destinations []Tags
-	// Outranks marks a closed permission whose rank is unknown.
+	// Outranks marks the stand-in for an invalid permission whose destinations cannot be read. It wins over all others.
 	Outranks bool
 }
 
@@ -39,6 +39,7 @@ func parsePermission(o *registry.Object, data []byte) (any, []policy.Problem) {
 	})
 }
 
+// selectors validates a list of sources or destinations, and returns the tags of each.
 func (p *parser) selectors(field string, in selectors) (all []Tags) {
 	if len(in) == 0 {
 		p.fail(field, "must have at least one element")
@@ -56,7 +57,7 @@ func (p *parser) selectors(field string, in selectors) (all []Tags) {
 
 func (p *permission) String() string { return p.describe(TrafficPermissions, p.Name) }
 
-// rank is how specific a selector is.
+// rank is how specific a selector is: the number of its tags, and of those that have an exact value.
 type rank struct{ tags, exact int }
 
 func (r rank) compare(o rank) int { return cmp.Or(r.tags-o.tags, r.exact-o.exact) }

@@ -94,7 +94,7 @@ func (m *Mesh) Status(workloads []Workload, passthrough bool) *Status {
 const PassthroughGap = "permissions for external services cannot be enforced while passthrough is on, because a " +
 	"client can dial their addresses directly; set mesh.passthrough to false"
 
-// Overview returns a Status without its services, whose cost grows with their number times that of the workloads.
+// Overview returns a Status without its services. Evaluating those costs one decision for each service and workload.
 func (m *Mesh) Overview(passthrough bool) *Status {
 	out := &Status{Mode: m.in.Mode, Enforced: m.in.Mode == Enforce && !passthrough}
 	if passthrough {
@@ -109,6 +109,8 @@ func (m *Mesh) Overview(passthrough bool) *Status {
 	return out
 }
 
+// evaluate counts the allowed and the denied workloads of each external service. It leaves out pods that declare no
+// proxy, and adds the identities that only Dataplanes describe.
 func (m *Mesh) evaluate(workloads []Workload) []ServiceStatus {
 	out := []ServiceStatus{}
 	workloads = slices.DeleteFunc(slices.Clone(workloads), func(w Workload) bool { return w.Unlabeled })
@@ -174,6 +176,7 @@ func (m *Mesh) Notes() (all []string) {
 	return all
 }
 
+// first returns the first maxNamed names, sorted.
 func first(names map[string]bool) []string {
 	return slices.Sorted(maps.Keys(names))[:min(len(names), maxNamed)]
 }
@@ -196,13 +199,13 @@ const (
 )
 
 // Diff returns the changes of access, losses first. olds and news are the same workloads before and after.
-func Diff(was, is *Mesh, olds, news []Workload) []Change {
+func Diff(oldMesh, newMesh *Mesh, olds, news []Workload) []Change {
 	type side struct {
 		x *mesh.External
 		b *mesh.Backend
 	}
 	services := map[string][2]side{}
-	for i, m := range []*Mesh{was, is} {
+	for i, m := range []*Mesh{oldMesh, newMesh} {
 		for d, b := range m.backends {
 			pair := services[b.Name]
 			pair[i] = side{d.External, b}
@@ -222,11 +225,11 @@ func Diff(was, is *Mesh, olds, news []Workload) []Change {
 	changes := map[Change]bool{}
 	for name, pair := range services {
 		for i := range news {
-			before, old := decide(pair[0], olds[i])
-			if after, now := decide(pair[1], news[i]); before && !after {
-				changes[Change{Loses, news[i].Name, name, old, now}] = true
+			before, oldBy := decide(pair[0], olds[i])
+			if after, newBy := decide(pair[1], news[i]); before && !after {
+				changes[Change{Loses, news[i].Name, name, oldBy, newBy}] = true
 			} else if after && !before {
-				changes[Change{Gains, news[i].Name, name, old, now}] = true
+				changes[Change{Gains, news[i].Name, name, oldBy, newBy}] = true
 			}
 		}
 	}

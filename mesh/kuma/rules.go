@@ -12,8 +12,9 @@ import (
 // everyone is the pattern of all SPIFFE IDs, also those of other trust domains.
 const everyone = "spiffe://"
 
-// merge orders the entries of MeshTrafficPermissions: the denials of `rules`, then `from`, where the last entry of the
-// most specific policy wins, then the allows of `rules`.
+// merge returns the access rules of an external service from its MeshTrafficPermissions, of which the one that prevails
+// comes first. The first rule that matches a client decides, so the order is: the denials of `rules`, then `from`,
+// where the last entry of the most specific policy wins, then the allows of `rules`.
 func (m *Mesh) merge(all []*meshPermission, s *externalService) (rules []mesh.AccessRule) {
 	applies := func(p *meshPermission, action string) bool {
 		return action == deny || (!p.NoAllows && m.resolveTarget(p, s) == yes)
@@ -96,18 +97,19 @@ func (m *Mesh) identities(one *match) (r mesh.AccessRule) {
 	if slices.Contains(local, domain) {
 		domains = local
 	}
-	partial := denies && one.Prefix && !strings.HasSuffix(one.ID, "/")
+	endsAnywhere := denies && one.Prefix && !strings.HasSuffix(one.ID, "/")
 	for _, d := range domains {
 		r.IDs = append(r.IDs, everyone+d+path)
 		if one.Prefix {
 			r.IDs = append(r.IDs, everyone+d+path+"/")
 		}
-		if partial && (path != "" || d == domain) { // another domain's bare name may begin that of a federated one
+		if endsAnywhere && (path != "" || d == domain) { // another domain's bare name may begin that of a federated one
 			r.Prefixes = append(r.Prefixes, everyone+d+path)
 		}
 	}
+	// A denied prefix that ends within the name of a local trust domain denies all local identities.
 	beginsLocal := slices.ContainsFunc(local, func(d string) bool { return strings.HasPrefix(d, domain) })
-	if partial && path == "" && beginsLocal {
+	if endsAnywhere && path == "" && beginsLocal {
 		r.IDs = append(r.IDs, m.patterns([]mesh.Selector{{}})...)
 	}
 	return r
@@ -148,6 +150,8 @@ func (m *Mesh) patterns(selectors []mesh.Selector) (all []string) {
 	return all
 }
 
+// pathOf returns the path of a selector's SPIFFE ID. It is a prefix, with a final slash, if there is no service
+// account.
 func pathOf(s mesh.Selector) string {
 	switch {
 	case s.ServiceAccount != "":

@@ -23,8 +23,8 @@ type selection struct {
 	denies bool
 
 	all      []mesh.Selector
-	seen     map[string]bool
-	used     quota.Quota[string]
+	seen     map[string]bool     // the selectors in all, as text
+	used     quota.Quota[string] // the bytes of each namespace
 	exceeded map[string]bool
 }
 
@@ -35,6 +35,7 @@ func newSelection(denies bool) *selection {
 	}
 }
 
+// add adds a selector, unless it is known or its namespace has exceeded the limit.
 func (s *selection) add(one mesh.Selector) {
 	if s.exceeded[one.Namespace] {
 		return

@@ -14,8 +14,9 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Selectors is the kind Service again, for what gives its pods their tags. It is separate from registry.Services so
-// that a Service with an invalid address or annotation keeps its tags, and a Deny on them still matches.
+// Selectors is a second registry kind for Services. It holds only the fields from which Kuma derives the tags of a
+// Service's pods. It is separate from registry.Services so that a Service with an invalid address or annotation keeps
+// its tags, and a Deny on them still matches.
 var Selectors = &registry.Kind{
 	Kind: "Service", Resource: "services", Versions: []string{"v1"}, Parse: parseSelector,
 	Close: func(*registry.Object, []byte) any { return &selecting{Closed: true} },
@@ -120,6 +121,7 @@ func (x *serviceIndex) selectPods(to *selection, source Tags) (found bool) {
 			to.add(pods)
 		}
 	}
+	// An unreadable Service may select any pod of its namespace, so a Deny matches the whole namespace.
 	for _, o := range x.closed {
 		if to.denies && (namespace == "*" || namespace == o.Namespace) {
 			to.exceed(o.Namespace)

@@ -7,6 +7,7 @@ import (
 	"strings"
 )
 
+// targetRef is a MeshTrafficPermission's reference to what it protects or, in `from`, to clients.
 type targetRef struct {
 	Kind        string   `json:"kind"`
 	Name        string   `json:"name"`

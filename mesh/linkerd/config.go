@@ -85,6 +85,8 @@ func Parse(c *Config, workload *ca.Profile, all []clusters.Config) (s Settings, 
 	return s, err
 }
 
+// pickCluster returns the cluster of the proxies: the named one, or the only one. It also checks that no cluster
+// accepts the audience of their tokens on other APIs.
 func pickCluster(name string, all []clusters.Config) (string, error) {
 	for i, c := range all {
 		if slices.Contains(c.Audiences, csr.LinkerdAudience) {

@@ -76,6 +76,7 @@ type container struct {
 
 func isProxy(c container) bool { return c.Name == "linkerd-proxy" && len(c.Env) > 0 }
 
+// hasCopyOfRoots reports whether a container has the trust anchors as a literal value.
 func hasCopyOfRoots(c container) bool {
 	return slices.ContainsFunc(c.Env, func(v variable) bool { return v.Name == anchorsVariable && v.Value != "" })
 }
@@ -130,8 +131,9 @@ func stopIdentity(all []container) []webhook.Step {
 	return []webhook.Step{{Op: "remove", Path: fmt.Sprint("/spec/template/spec/containers/", i)}}
 }
 
-// variables returns those for a pod's proxy. `linkerd inject --manual` copies the roots from the values of Linkerd's
-// chart, which no rotation updates, so such a pod also gets the roots that the injector would give it.
+// variables returns the environment variables to set in a pod's proxy. `linkerd inject --manual` copies the roots from
+// the values of Linkerd's chart, which no rotation updates, so such a pod also gets the roots that the injector would
+// give it.
 func (h *Redirector) variables(ctx context.Context, pod *object) (map[string]string, error) {
 	isManual := strings.HasPrefix(pod.Metadata.Annotations["linkerd.io/created-by"], "linkerd/cli ")
 	if !isManual || !slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), hasCopyOfRoots) {
@@ -149,7 +151,8 @@ func (h *Redirector) variables(ctx context.Context, pod *object) (map[string]str
 	return env, nil
 }
 
-// patch sets the variables in the proxy among some containers. It replaces the last value of each, which counts.
+// patch sets the variables in the proxy among some containers. If a variable is already set, it replaces its last
+// occurrence, which is the one that takes effect.
 func patch(values map[string]string, field string, all []container) (steps []webhook.Step) {
 	i := slices.IndexFunc(all, isProxy)
 	if i < 0 {

@@ -16,7 +16,8 @@ import (
 // maxShown limits the services in a response.
 const maxShown = 1000
 
-// ShowNaming implements chancery.v1.Admin.
+// ShowNaming returns the identities that may serve one service, each with its reasons. Without a service, it lists the
+// identities of up to maxShown services.
 func (d *Controller) ShowNaming(
 	ctx context.Context, q *chanceryv1.ShowNamingRequest,
 ) (*chanceryv1.ShowNamingResponse, error) {

@@ -56,7 +56,7 @@ type Settings struct {
 type cluster struct {
 	name, kubeconfig string // no kubeconfig: inCluster
 	domain           trust.Domain
-	fed              bool // by the service registry, instead of a reader
+	fed              bool // the service registry supplies its objects, so it needs no reader
 }
 
 // WithRegistry returns the settings with clusters whose objects the service registry supplies. p may be nil; root and

@@ -54,12 +54,13 @@ type Controller struct {
 	env      Env
 	engine   *naming.Engine
 	readers  []reader
-	domains  map[string]trust.Domain // by cluster
-	changed  func(services ...string)
-	counted  prometheus.Counter
+	domains  map[string]trust.Domain  // by cluster
+	changed  func(services ...string) // see OnChange
+	counted  prometheus.Counter       // counts the changed services
 	snapshot atomic.Pointer[snapshot]
 }
 
+// reader watches a cluster that the service registry does not supply.
 type reader struct {
 	name    string
 	cluster *naming.Cluster
@@ -134,7 +135,8 @@ func (d *Controller) Source() func(cluster, service string) ([]string, trust.Nam
 	}
 }
 
-// InheritsIn is naming.Engine.InheritsIn. d may be nil.
+// InheritsIn reports whether a cluster's clients can have a service's identity only from the list of all clusters, and
+// not from their own cluster's. d may be nil.
 func (d *Controller) InheritsIn(cluster, service, id string) bool {
 	return d != nil && d.engine.InheritsIn(cluster, service, id)
 }
@@ -147,7 +149,7 @@ func (d *Controller) Conflicts() []string {
 	return d.engine.Conflicts()
 }
 
-// Cluster returns where the objects of a cluster go.
+// Cluster returns the part of the engine that receives a cluster's objects.
 func (d *Controller) Cluster(name string) *naming.Cluster { return d.engine.Cluster(name) }
 
 // IdentitiesOf returns the SPIFFE ID of a cluster's service account and its aliases, sorted. An invalid name has none.
@@ -208,7 +210,7 @@ func (d *Controller) follow(ctx context.Context) error {
 type snapshot struct {
 	aliases trust.Aliases
 	tainted bool              // a local authority is tainted
-	before  time.Time         // expiry of a revocation by issue time
+	before  time.Time         // the latest expiry of a revocation of all that was issued before some time
 	revoked map[trust.ID]bool // revoked identities
 }
 
@@ -222,21 +224,21 @@ func (d *Controller) update() (news bool) {
 			others = append(others, k.Domain())
 		}
 	}
-	w := &snapshot{revoked: map[trust.ID]bool{}}
+	next := &snapshot{revoked: map[trust.ID]bool{}}
 	var err error
-	w.aliases, err = trust.NewAliases(d.env.Domain, others...)
+	next.aliases, err = trust.NewAliases(d.env.Domain, others...)
 	if err != nil {
 		d.env.Logger.Error("secure naming is using only the trust domain from the config", "reason", err.Error())
-		w.aliases, _ = trust.NewAliases(d.env.Domain)
+		next.aliases, _ = trust.NewAliases(d.env.Domain)
 	}
 	if state := doc.Of(d.env.Domain); state != nil {
-		w.tainted = slices.ContainsFunc(state.Authorities, func(a document.Authority) bool { return a.Tainted != nil })
+		next.tainted = slices.ContainsFunc(state.Authorities, func(a document.Authority) bool { return a.Tainted != nil })
 		for i := range state.Revocations {
-			w.take(&state.Revocations[i])
+			next.take(&state.Revocations[i])
 		}
 	}
-	was := d.snapshot.Swap(w)
-	return was == nil || !was.equal(w)
+	previous := d.snapshot.Swap(next)
+	return previous == nil || !previous.equal(next)
 }
 
 func (w *snapshot) equal(o *snapshot) bool {
@@ -247,7 +249,8 @@ func (w *snapshot) equal(o *snapshot) bool {
 // forever is the expiry of a permanent revocation.
 var forever = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// take adds a revocation. One by serial or node does not affect an identity.
+// take adds a revocation of an identity, or of everything issued before some time. One by serial or node does not
+// affect an identity.
 func (w *snapshot) take(r *document.Revocation) {
 	switch {
 	case r.SPIFFEID != "" && r.Restored == nil:
@@ -341,10 +344,10 @@ func (d *Controller) Problems() []health.Finding {
 		health.Warn("naming.failing", "secure naming", "is stale", lasting...))
 }
 
-// failures lists the watches that have failed for at least long, or have not synced.
-func (d *Controller) failures(long time.Duration) (all []string) {
+// failures lists the watches that have failed for at least minAge, or have not synced.
+func (d *Controller) failures(minAge time.Duration) (all []string) {
 	for _, r := range d.readers {
-		failures := r.Failures(long)
+		failures := r.Failures(minAge)
 		for _, t := range failures {
 			all = append(all, "cluster "+r.name+": "+t)
 		}

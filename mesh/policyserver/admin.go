@@ -31,7 +31,8 @@ func (d *Controller) admit(ctx context.Context, what string) error {
 	return access.RecordedRead(ctx, d.env.ActorOf, d.env.RecordRead, what)
 }
 
-// ListPolicies implements chancery.v1.Admin.
+// ListPolicies returns the status of each policy object that the request selects, with its enforcers and with the
+// number of agents that have acknowledged it.
 func (d *Controller) ListPolicies(
 	ctx context.Context, q *chanceryv1.ListPoliciesRequest,
 ) (*chanceryv1.ListPoliciesResponse, error) {
@@ -43,7 +44,7 @@ func (d *Controller) ListPolicies(
 	resp := &chanceryv1.ListPoliciesResponse{
 		Trouble: append(d.failures(0), older...), Generation: d.views.Generation(), Warnings: d.files.Warnings(),
 	}
-	reached := d.rollouts(reports)
+	rolloutsOf := d.rollouts(reports)
 	cohorts := newCohortList()
 	if q.GetWantCohorts() {
 		resp.Cohorts = cohorts.WorkloadCohorts
@@ -66,7 +67,7 @@ func (d *Controller) ListPolicies(
 			return nil, status.Error(codes.Internal, err.Error())
 		}
 		one := &chanceryv1.PolicyStatus{Status: text}
-		if r := reached(s.Source)[s.Ref]; r != nil {
+		if r := rolloutsOf(s.Source)[s.Ref]; r != nil {
 			one.Agents = r.Agents
 			one.Acknowledged = r.Acknowledged
 			one.Rejections = r.Rejections
@@ -108,7 +109,8 @@ func (d *Controller) Status() *health.Policies {
 	return out
 }
 
-// lastingFailures returns the failures of sources that are a finding.
+// lastingFailures returns the failures of sources that have outlasted their grace period. While no agent gets policies,
+// there is no grace period.
 func (d *Controller) lastingFailures() []string {
 	if d.unread() {
 		return d.sourceFailures(0)
@@ -146,6 +148,7 @@ func (d *Controller) unresolved() (n int, some []string) {
 	return n, some
 }
 
+// register registers the metrics.
 func (d *Controller) register() {
 	d.intake.declareLimits(d.env.Metrics)
 	gauge := func(name, help string, value func() float64) {

@@ -22,13 +22,13 @@ type reader struct {
 	controller *Controller
 	*watch.Reader
 
-	changes         atomic.Uint64 // that may outdate a status
-	routesChanged   chan struct{}
-	objects, routes task.Failure // of writing their statuses
+	changes         atomic.Uint64 // counts the changes that may outdate a status
+	routesChanged   chan struct{} // wakes the writer of the routes' statuses
+	objects, routes task.Failure  // of writing their statuses
 
-	mu       sync.Mutex // guards what follows
-	read     map[string]bool
-	relisted map[string]bool // since the watches last started
+	mu       sync.Mutex      // guards what follows
+	read     map[string]bool // the kinds that have been listed
+	relisted map[string]bool // the kinds listed since the watches last started
 }
 
 // openClusters creates a reader for each cluster, without contacting any.
@@ -91,18 +91,18 @@ func (r *reader) dropUnwatched() {
 	}
 }
 
-// Parse implements watch.Sink.
+// Parse parses an object of the cluster, and returns false if it is not a policy.
 func (r *reader) Parse(data []byte, source string) (policy.Object, bool) {
 	return parseKnown(r.controller.parse, data, source)
 }
 
-// Put implements watch.Sink.
+// Put passes a new or changed object to the intake.
 func (r *reader) Put(o watch.Read) { r.controller.intake.Put(r.source, o) }
 
-// Drop implements watch.Sink.
+// Drop removes an object from the intake.
 func (r *reader) Drop(ref policy.Ref) { r.controller.intake.Drop(r.source, ref) }
 
-// Advance implements watch.Sink.
+// Advance calls apply and records the resourceVersion of that change, atomically.
 func (r *reader) Advance(kind, version string, listed bool, apply func()) {
 	r.controller.revisions.Advance(r.name, kind, version, listed, apply)
 }
@@ -127,6 +127,7 @@ func (r *reader) synced() bool {
 	return len(r.read) == len(r.Kinds())
 }
 
+// run watches the cluster, and writes the statuses that the config asks for, until ctx is canceled.
 func (r *reader) run(ctx context.Context) error {
 	var g sync.WaitGroup
 	defer g.Wait()
@@ -139,9 +140,9 @@ func (r *reader) run(ctx context.Context) error {
 	return r.watch(ctx)
 }
 
-// failures lists the watches that have failed for at least long, or have not synced.
-func (r *reader) failures(long time.Duration) []string {
-	all := r.Failures(long)
+// failures lists the watches that have failed for at least minAge, or have not synced.
+func (r *reader) failures(minAge time.Duration) []string {
+	all := r.Failures(minAge)
 	if len(all) == 0 && !r.synced() {
 		all = append(all, r.source+": not synced yet")
 	}

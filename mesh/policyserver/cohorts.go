@@ -7,8 +7,9 @@ import (
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
-// cohortList names the workloads behind the counts of statuses. Each replica has evidence only of its own proxies, so
-// a command needs the names to join their answers.
+// cohortList lists the workloads behind the counts in statuses, by cohort: a group of workloads on which every policy
+// has the same outcome. Each replica has evidence only of its own proxies, so a command needs the names to join their
+// answers.
 type cohortList struct {
 	*chanceryv1.WorkloadCohorts
 	index map[*members]int
@@ -31,6 +32,7 @@ func (l *cohortList) verdicts(sources []*coverage) (all []enforcement.CohortVerd
 	return all
 }
 
+// add lists a cohort if it is new, and returns its index in the list.
 func (l *cohortList) add(m *members) int {
 	if i, ok := l.index[m]; ok {
 		return i

@@ -174,13 +174,13 @@ type Settings struct {
 	mesh      policy.Mesh // only what the config sets
 	networks  []netip.Prefix
 	webhook   *WebhookConfig // with defaults
-	webhookOf int            // index of clusters
+	webhookOf int            // the index in clusters of the cluster that calls the webhook
 }
 
 // cluster is a watched cluster.
 type cluster struct {
 	name, kubeconfig      string // no kubeconfig: inCluster
-	status, linkerdStatus bool
+	status, linkerdStatus bool   // the server writes the statuses of Istio's and of Linkerd's kinds
 }
 
 // Parse validates the group `policy`. It returns nil if the group is absent.
@@ -189,6 +189,7 @@ func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 		return nil, nil
 	}
 	p := &Settings{config: *c}
+	// Each check's error starts with the rest of the key, such as ".files", or with a colon.
 	for _, check := range []func() error{p.checkSources, p.checkMesh, p.checkProviders, p.checkKeys,
 		func() error { return p.checkClusters(known) }, p.checkWebhook, p.checkWaypoints} {
 		if err := check(); err != nil {
@@ -285,9 +286,9 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 	requestHeaders := len(c.IncludeRequestHeaders) + len(c.IncludeAdditionalHeaders)
 	allowHeaders := len(c.HeadersToUpstreamOnAllow) + len(c.HeadersToDownstreamOnAllow)
 	hasHTTPKeys := c.PathPrefix != "" || requestHeaders+allowHeaders+len(c.HeadersToDownstreamOnDeny) > 0
-	ns, host, named := strings.Cut(c.Service, "/")
-	if !named {
-		ns = "x"
+	ns, host, hasNamespace := strings.Cut(c.Service, "/")
+	if !hasNamespace {
+		ns = "x" // any valid namespace, so that CheckName tests only the host
 		host = c.Service
 	}
 	switch {

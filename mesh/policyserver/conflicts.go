@@ -62,7 +62,8 @@ type namesakes struct {
 	differing map[policy.Ref][]string
 }
 
-// of returns the first two sources that disagree about each such object. The result is read-only.
+// of returns, for each object whose contents differ between clusters, the first two sources that disagree. The result
+// is read-only.
 func (n *namesakes) of(in *Intake) map[policy.Ref][]string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -113,7 +114,8 @@ func contentOf(ref policy.Ref, data []byte) string {
 	return cmp.Or(o.Metadata.Annotations["istio.io/dry-run"], "false") + string(spec)
 }
 
-// rollouts returns a function that aggregates the reports of the agents that get a source's objects.
+// rollouts returns a function that gives the Rollout of each object of a source. It counts only the agents of the
+// clusters that own the source, and caches its results.
 func (d *Controller) rollouts(reports []hub.PolicyReport) func(source string) map[policy.Ref]*Rollout {
 	required := d.intake.required()
 	bySource := map[string]map[policy.Ref]*Rollout{}

@@ -69,10 +69,10 @@ type Env struct {
 
 // Controller keeps policies up to date and reports their status. It is nil if policies are not configured.
 type Controller struct {
-	denied      []policy.Value // see denyRevoked
+	denied      []policy.Value // the revoked identities; see denyRevoked
 	env         Env
 	settings    *Settings
-	views       *percluster.Views
+	views       *percluster.Views // computes each workload's policy set; called the attacher elsewhere
 	fetcher     *fetch.Fetcher
 	rootsErr    error // see RootsError
 	intake      *Intake
@@ -92,7 +92,7 @@ type Controller struct {
 	hook        *webhook.Server           // may be nil
 	mesh        meshes
 	duplicates  atomic.Pointer[[]string] // objects that files define twice
-	stored      string                   // contents of the JWKS cache file
+	stored      string                   // the last contents written to the JWKS cache file
 	good        *LastGood
 	namesakes   namesakes
 
@@ -240,15 +240,15 @@ func (d *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// failures lists the sources that have failed for at least long, or have not synced.
-func (d *Controller) failures(long time.Duration) []string {
-	return append(d.sourceFailures(long), d.missingKeys()...)
+// failures lists the sources that have failed for at least minAge, or have not synced.
+func (d *Controller) failures(minAge time.Duration) []string {
+	return append(d.sourceFailures(minAge), d.missingKeys()...)
 }
 
-// sourceFailures is failures without the key sets.
-func (d *Controller) sourceFailures(long time.Duration) (all []string) {
+// sourceFailures returns the same as failures, except for the JWKS that cannot be fetched.
+func (d *Controller) sourceFailures(minAge time.Duration) (all []string) {
 	if d.files != nil {
-		all = append(all, d.files.Failures(long)...)
+		all = append(all, d.files.Failures(minAge)...)
 		if len(all) == 0 && !d.files.Synced() {
 			all = append(all, "files: not synced yet")
 		}
@@ -257,18 +257,18 @@ func (d *Controller) sourceFailures(long time.Duration) (all []string) {
 		all = append(all, *duplicates...)
 	}
 	if d.meshFile != nil {
-		all = append(all, d.meshFile.Failures(long)...)
+		all = append(all, d.meshFile.Failures(minAge)...)
 	}
 	for _, r := range d.readers {
-		all = append(all, r.failures(long)...)
+		all = append(all, r.failures(minAge)...)
 	}
 	for _, s := range d.podSources {
-		all = append(all, s.Failures(long)...)
+		all = append(all, s.Failures(minAge)...)
 	}
 	for _, w := range d.namespaces {
-		all = append(all, watchFailures(w.Watch, w.source, long)...)
+		all = append(all, watchFailures(w.Watch, w.source, minAge)...)
 	}
-	all = append(all, d.serviceFailures(long)...)
+	all = append(all, d.serviceFailures(minAge)...)
 	all = append(all, d.unserved()...)
 	closed := d.views.Closed()
 	all = append(all, closed[:min(len(closed), maxNamed)]...)

@@ -18,7 +18,10 @@ import (
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
-// This file finds the enforcer of each policy on each workload that it selects.
+// This file finds the enforcer of each policy on each workload that it selects. The enforcer is the kind of proxy that
+// the workload has, if any. A verdict says what that proxy does with the policy, according to the table in package
+// enforcement, which has a row for each kind of restriction. A gap is a verdict that the policy is not enforced or
+// closes traffic. Alike pods are judged together, as a cohort.
 
 // Surroundings is what the rest of a server knows about pods and their proxies.
 type Surroundings struct {
@@ -55,15 +58,15 @@ type located struct {
 	policy.Ref
 }
 
-// coverage is what becomes of one object.
+// coverage holds the verdicts on one object in one cluster.
 type coverage struct {
 	shares enforcement.Shares
 	// outside are the pods in namespaces outside the mesh. They count as gaps only if no pod of their cluster has a
 	// proxy. The object need not select that pod, whose namespace may override it.
 	outside enforcement.Shares
 	inMesh  bool   // some pod of the cluster has a proxy
-	held    int    // the workloads whose proxies are known to have it
-	field   string // the first that ztunnel cannot see
+	held    int    // counts the workloads whose proxies are known to have the object
+	field   string // the object's first field that ztunnel cannot see
 	parts   []cohortVerdict
 }
 
@@ -90,7 +93,7 @@ type survey struct {
 	// envoys has the workloads whose Envoy gets its filters from an agent of this replica, and whether it has
 	// acknowledged the latest.
 	envoys               map[podName]bool
-	meshed               map[[2]string]bool // by cluster and namespace
+	meshed               map[[2]string]bool // some pod has a proxy; by cluster and namespace
 	proxied              map[string]bool    // the clusters in which some workload has a proxy
 	withIstio, withAgent map[[2]string]bool // see leftToIstio
 	// required has the authentications of each of Linkerd's authorizations.
@@ -103,12 +106,17 @@ type cohort struct {
 	*podwatch.Template // nil for a workload that is no watched pod
 	cluster            string
 	enforcer           dataplane.Enforcer
-	connected, seen    bool // see survey.envoys
-	setup              enforcement.Setup
+	// connected is set if an agent of this replica serves the pods' Envoys. seen is set if their proxies are known to
+	// get their policies from this replica; for an Envoy, it must have acknowledged the latest.
+	connected, seen bool
+	setup           enforcement.Setup
 }
 
+// surveyed returns a cached survey.
 func (d *Controller) surveyed() *survey { return d.mesh.surveys.Get(d.survey) }
 
+// survey judges every object on every workload: on the watched pods, by cohort, and on the other workloads that agents
+// report.
 func (d *Controller) survey() *survey {
 	s := &survey{
 		Controller: d, objects: map[located]*coverage{}, envoys: map[podName]bool{},
@@ -185,6 +193,7 @@ func (d *Controller) watches(name podName) bool {
 	return p != nil && len(p.Addresses) > 0
 }
 
+// cohortOf returns the cohort of a pod.
 func (s *survey) cohortOf(cluster string, p *podwatch.Pod) cohort {
 	c := cohort{Template: p.Template, cluster: cluster, enforcer: dataplane.OfPod(p.Labels, p.Annotations)}
 	c.setup = c.setup.With(enforcement.ServesZtunnel, c.enforcer == dataplane.Waypoint)
@@ -215,6 +224,7 @@ func (s *survey) setOf(cluster string, p *podwatch.Pod) *policy.Set {
 	})
 }
 
+// count adds the verdicts on a cohort's set, which may be nil, to the coverage of each of its objects.
 func (s *survey) count(m *members, set *policy.Set) {
 	c := m.cohort
 	if c.enforcer != dataplane.None {
@@ -245,13 +255,13 @@ func (s *survey) coverageOf(cluster string, ref policy.Ref) *coverage {
 
 const excludedPorts = "chancery.dev/exclude-inbound-ports"
 
-// use is an object in a workload's set.
+// use is an object in a workload's set, with the verdict on it.
 type use struct {
 	policy.Ref
-	row *enforcement.Restriction
+	row *enforcement.Restriction // its kind of restriction in the table of enforcement
 	// harmless marks an object that restricts nothing itself, or that another finding covers.
 	harmless bool
-	field    string
+	field    string // its first field that ztunnel cannot see
 	// authorization is the object, if it is of that kind.
 	authorization *policy.Authorization
 	targets       []policy.TargetRef
@@ -386,7 +396,7 @@ func useOf(a *policy.Authorization, ztunnel bool) use {
 	u := use{Ref: a.Ref, row: enforcement.Authorization, harmless: a.Ref.Name == enforcement.RevokedPolicy, authorization: a}
 	u.targets = a.Target.Refs
 	switch {
-	case a.Broken != "":
+	case a.Broken != "": // it denies, whatever its action
 	case a.DryRun:
 		u.row = enforcement.DryRun
 	case a.Action == policy.Audit:
@@ -444,7 +454,8 @@ func (d *Controller) Notifier() func(cluster, namespace, pod string) []enforceme
 	}
 }
 
-// notifier is Notifier for many pods at one time. Its result is not safe for concurrent use.
+// notifier returns the same function as Notifier, but one that uses a single survey and caches the notices of each
+// cohort. That function is not safe for concurrent use.
 func (d *Controller) notifier() func(cluster, namespace, pod string) []enforcement.Notice {
 	surveyed := sync.OnceValue(d.surveyed)
 	known := map[cohort][]enforcement.Notice{}
@@ -465,6 +476,7 @@ func (d *Controller) notifier() func(cluster, namespace, pod string) []enforceme
 	}
 }
 
+// notices returns the restrictions of a set that a cohort's proxies do not enforce as written.
 func (s *survey) notices(c cohort, set *policy.Set) (all []enforcement.Notice) {
 	for u := range s.judge(c, set) {
 		if u.outside {

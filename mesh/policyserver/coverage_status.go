@@ -15,8 +15,8 @@ type coveredStatus struct {
 	policy.Status
 	Enforcement enforcement.Shares          `json:"enforcement,omitempty"`
 	Cohorts     []enforcement.CohortVerdict `json:"cohorts,omitempty"` // see cohortList
-	held        int                         // see coverage
-	sources     []*coverage
+	held        int                         // counts the workloads whose proxies are known to have the object
+	sources     []*coverage                 // its coverage in each cluster that owns it
 }
 
 // cover adds each object's enforcers to its status, and a warning for each gap.

@@ -16,24 +16,26 @@ func (d *Controller) Notices(cluster string) func() []events.Notice {
 	}
 	i := slices.IndexFunc(d.readers, func(r *reader) bool { return r.name == cluster })
 	var all []events.Notice
-	var seen [3]uint64
-	var last time.Time
+	var lastInputs [3]uint64
+	var computedAt time.Time
 	return func() []events.Notice {
 		if i < 0 || !d.readers[i].synced() {
 			return nil
 		}
-		// Statuses are costly. Those that change with pods alone can wait.
+		// Statuses are costly, so they are computed only after a change of their inputs. Those that change with pods
+		// alone can wait for writeAgain.
 		r := d.readers[i]
-		now := [3]uint64{r.changes.Load(), d.intake.Version(), d.surveyed().digest()}
-		if now != seen || time.Since(last) > writeAgain {
+		inputs := [3]uint64{r.changes.Load(), d.intake.Version(), d.surveyed().digest()}
+		if inputs != lastInputs || time.Since(computedAt) > writeAgain {
 			all = r.notices()
-			seen = now
-			last = time.Now()
+			lastInputs = inputs
+			computedAt = time.Now()
 		}
 		return slices.Concat(all, d.ignoredIn(cluster))
 	}
 }
 
+// notices returns a notice for each of the cluster's objects that is invalid or has warnings.
 func (r *reader) notices() (all []events.Notice) {
 	d := r.controller
 	for _, s := range d.cover(d.views.StatusesOf(r.name, d.knownPods())) {

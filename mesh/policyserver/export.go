@@ -23,7 +23,8 @@ import (
 // maxExported fits in an admin API response.
 const maxExported = 48 << 20
 
-// ExportPolicies implements chancery.v1.Admin.
+// ExportPolicies returns the objects in effect, the mesh settings and the workloads, so that a command can evaluate the
+// server's policies itself. A query selects among the workloads, or asks for a summary of their coverage instead.
 func (d *Controller) ExportPolicies(
 	ctx context.Context, req *chanceryv1.ExportPoliciesRequest,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
@@ -42,7 +43,7 @@ func (d *Controller) ExportPolicies(
 		Mesh: text, Generation: d.views.Generation(), Objects: d.intake.Raw(),
 		DefaultNamespace: d.settings.config.DefaultNamespace, SourceErrors: d.failures(0),
 	}
-	within := func(all iter.Seq[policy.Workload]) iter.Seq[policy.Workload] { return d.withWatched(cluster, all) }
+	withPods := func(all iter.Seq[policy.Workload]) iter.Seq[policy.Workload] { return d.withWatched(cluster, all) }
 	if cluster != "" {
 		resp.Objects = d.intake.raw(func(source string) bool { return d.views.Owns(cluster, source) })
 	} else if !d.clustersAgree() {
@@ -55,11 +56,11 @@ func (d *Controller) ExportPolicies(
 	var pods []policy.Workload
 	noticesOf := d.notifier()
 	if q := req.GetQuery(); q == nil {
-		pods = slices.Collect(within(slices.Values(d.views.Workloads())))
+		pods = slices.Collect(withPods(slices.Values(d.views.Workloads())))
 	} else if q.WantCoverage {
-		resp.Summary = paging.CoverWorkloads(within(d.views.AllWorkloads()), resp.Objects, d.views.Preview, noticesOf)
+		resp.Summary = paging.CoverWorkloads(withPods(d.views.AllWorkloads()), resp.Objects, d.views.Preview, noticesOf)
 	} else {
-		pods, resp.Summary, err = paging.SelectWorkloads(q, within(d.views.AllWorkloads()), resp.Objects)
+		pods, resp.Summary, err = paging.SelectWorkloads(q, withPods(d.views.AllWorkloads()), resp.Objects)
 		if err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}

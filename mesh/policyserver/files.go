@@ -14,6 +14,9 @@ import (
 	"github.com/chancery-project/chancery/policy/manifests"
 )
 
+// A Watcher reads sources. A source is a plain file, or the kustomize directories of one configured path. It yields one
+// or more parts, which are the texts that are passed to FilesConfig.Take.
+
 // rereadEvery is how often an apparently unchanged file is reread, because some file systems have coarse timestamps.
 const rereadEvery = 30 * time.Second
 
@@ -29,7 +32,7 @@ type FilesConfig struct {
 }
 
 // Watcher reports new, changed and removed files. It polls, which also sees Kubernetes' symlink swaps. An unreadable or
-// rejected file does not count as removed: its last contents stay in effect, and Failure reports it.
+// rejected file does not count as removed: its last contents stay in effect, and Failures reports it.
 type Watcher struct {
 	config  FilesConfig
 	polling sync.Mutex // held while files are read and reported
@@ -44,21 +47,21 @@ type Watcher struct {
 
 // file is a file that has been read, or the kustomize directories of one path.
 type file struct {
-	path    string   // of Config.Paths
-	listed  []string // see manifests.Source.Listed
-	inputs  map[string]fingerprint
-	read    time.Time
-	parts   map[string]part // by the name that Take got
+	path    string                 // the entry of FilesConfig.Paths that leads to it
+	listed  []string               // see manifests.Source.Listed
+	inputs  map[string]fingerprint // the files that the last read used
+	read    time.Time              // when it was last read
+	parts   map[string]part        // by the name that Take got
 	size    int64
-	taken   bool  // at least once
-	refused error // the result for these inputs
+	taken   bool  // all its parts were accepted at least once
+	refused error // the error of the last read, or nil
 }
 
 // part is a text that was passed to Take.
 type part struct {
 	sum     [sha256.Size]byte
-	taken   bool // at least once
-	refused error
+	taken   bool  // Take has accepted some version of it
+	refused error // Take's error for the version with this sum
 }
 
 // found is a source and the configured path that leads to it.
@@ -94,12 +97,12 @@ func (w *Watcher) Synced() bool {
 	return w.synced
 }
 
-// Failures returns the errors of the files that have failed to load for at least long.
-func (w *Watcher) Failures(long time.Duration) (all []string) {
+// Failures returns the errors of the files that have failed to load for at least minAge.
+func (w *Watcher) Failures(minAge time.Duration) (all []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, path := range slices.Sorted(maps.Keys(w.failures)) {
-		if t := w.failures[path]; time.Since(t.since) >= long {
+		if t := w.failures[path]; time.Since(t.since) >= minAge {
 			all = append(all, t.why)
 		}
 	}
@@ -110,14 +113,14 @@ func (w *Watcher) Failures(long time.Duration) (all []string) {
 func (w *Watcher) Poll() (changed bool) {
 	w.polling.Lock()
 	defer w.polling.Unlock()
-	sources, bad := w.list()
-	var bytes int64
+	sources, failedPaths := w.list()
+	var bytes int64 // the size of all sources that stay loaded
 	for name, f := range w.files {
-		if _, exists := sources[name]; exists || bad[f.path] {
+		if _, exists := sources[name]; exists || failedPaths[f.path] {
 			bytes += f.size
 		}
 	}
-	synced := len(bad) == 0
+	synced := len(failedPaths) == 0
 	for _, name := range slices.Sorted(maps.Keys(sources)) {
 		f := w.files[name]
 		if f == nil {
@@ -130,14 +133,14 @@ func (w *Watcher) Poll() (changed bool) {
 		w.record(name, err)
 		synced = synced && f.taken
 		if err != nil && sources[name].Builds() {
-			bad[f.path] = true // a new kustomization replaces the plain files only once it builds
+			failedPaths[f.path] = true // a new kustomization replaces the plain files only once it builds
 		}
 		w.mu.Lock()
 		w.files[name] = f
 		w.mu.Unlock()
 	}
 	for name, f := range w.files {
-		if _, exists := sources[name]; !exists && !bad[f.path] {
+		if _, exists := sources[name]; !exists && !failedPaths[f.path] {
 			changed = w.forget(name, f) || changed
 		}
 	}
@@ -148,20 +151,20 @@ func (w *Watcher) Poll() (changed bool) {
 }
 
 // list returns the existing sources by name, and the paths that could not be listed.
-func (w *Watcher) list() (sources map[string]found, bad map[string]bool) {
+func (w *Watcher) list() (sources map[string]found, failedPaths map[string]bool) {
 	sources = map[string]found{}
-	bad = map[string]bool{}
+	failedPaths = map[string]bool{}
 	count := 0
 	for _, path := range w.config.Paths {
 		all, err := manifests.List(path)
 		if err == nil {
 			count, err = manifests.Count(count, path, all)
 		}
-		if err != nil || len(all) != 1 || all[0].Name != path { // reading the file reveals any error
+		if err != nil || len(all) != 1 || all[0].Name != path { // for a plain file, Poll records the result of reading it
 			w.record(path, err)
 		}
 		if err != nil {
-			bad[path] = true
+			failedPaths[path] = true
 			continue
 		}
 		for _, s := range all {
@@ -170,10 +173,11 @@ func (w *Watcher) list() (sources map[string]found, bad map[string]bool) {
 			}
 		}
 	}
-	return sources, bad
+	return sources, failedPaths
 }
 
-// read reads a source that may have changed, and passes on the parts that have.
+// read reads a source that may have changed, and passes on the parts that have. room is the most bytes that the source
+// may have.
 func (w *Watcher) read(s manifests.Source, f *file, room int64) (changed bool, err error) {
 	if time.Since(f.read) < rereadEvery && slices.Equal(f.listed, s.Listed()) && unchanged(f.inputs) {
 		return false, f.refused
@@ -239,17 +243,17 @@ func fingerprintOf(name string) fingerprint {
 func (w *Watcher) record(path string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch was := w.failures[path]; {
-	case err == nil && was != nil:
+	switch previous := w.failures[path]; {
+	case err == nil && previous != nil:
 		delete(w.failures, path)
 		w.config.Logger.Info("policy file is readable again", "file", path)
 		return
-	case err == nil || (was != nil && was.why == err.Error()):
+	case err == nil || (previous != nil && previous.why == err.Error()):
 		return
-	case was == nil:
+	case previous == nil:
 		w.failures[path] = &loadFailure{err.Error(), time.Now()}
 	default:
-		was.why = err.Error()
+		previous.why = err.Error()
 	}
 	w.config.Logger.Warn(w.failureMessage(path), "file", path, "reason", err.Error())
 }

@@ -24,7 +24,7 @@ type FileSources struct {
 	Policy, Mesh []string
 	// KumaOff is set if mesh.kuma.mode is off.
 	KumaOff bool
-	// Proxies is set if the server has the group `mesh`, and Passthrough is that group's.
+	// Proxies is set if the server has the group `mesh`, and Passthrough is the value of mesh.passthrough.
 	Proxies, Passthrough bool
 	// Sidecars is mesh.enforceRegistryOnly.
 	Sidecars bool
@@ -81,7 +81,7 @@ func covers(paths []string, file string) bool {
 type fileWarnings struct {
 	first        []string
 	total        int
-	restrictions []string // the first that concern one
+	restrictions []string // the first warnings about objects that may restrict traffic
 }
 
 func (f *fileWarnings) add(message string, restricts bool) {
@@ -97,24 +97,25 @@ func (f *fileWarnings) add(message string, restricts bool) {
 // Review records the documents of a file that the server does not enforce, and logs those that are new. Take calls it
 // for each file that it accepts.
 func (w *Watcher) Review(file string, docs []yamldoc.Document, sources FileSources) {
-	var now fileWarnings
+	var current fileWarnings
 	for _, d := range docs {
 		if why := sources.why(file, d); why != "" {
-			now.add(d.At(file)+": "+unenforced.Describe(d, why), unenforced.MayRestrict(d))
+			current.add(d.At(file)+": "+unenforced.Describe(d, why), unenforced.MayRestrict(d))
 		}
 	}
-	w.warn(file, now)
+	w.warn(file, current)
 }
 
-func (w *Watcher) warn(file string, now fileWarnings) {
+// warn replaces the warnings about a file, and logs those that are new.
+func (w *Watcher) warn(file string, current fileWarnings) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, one := range now.first {
+	for _, one := range current.first {
 		if !slices.Contains(w.warnings[file].first, one) {
 			w.config.Logger.Warn("an object in a file is not enforced", "reason", one)
 		}
 	}
-	w.warnings[file] = now
+	w.warnings[file] = current
 }
 
 // Warnings describes the objects of the loaded files that are not enforced. w may be nil.

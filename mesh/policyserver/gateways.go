@@ -42,7 +42,8 @@ func (s *survey) edgeOf(c cohort, set *policy.Set) *edge {
 	return e
 }
 
-// judge returns the verdict on an object, given the table's. e may be nil.
+// judge returns the verdict on an object. It replaces u.Verdict, which comes from the table of enforcement, if the
+// object cannot work as written at the edge. e may be nil.
 func (e *edge) judge(u use) enforcement.Verdict {
 	v := u.Verdict
 	if e == nil || u.row.Advisory || v.Gap() {
@@ -73,6 +74,7 @@ func (e *edge) authorization(a *policy.Authorization) (_ enforcement.Outcome, re
 		return hasField(r, func(f policy.Field) bool { return f == policy.FieldRemoteIP })
 	})
 	switch {
+	// No rule tests remoteIpBlocks, or a valid label says how to find the client's address.
 	case !remote || (e.Declared && e.Err == nil):
 	case e.Err != nil:
 		return enforcement.NotEnforced, "remoteIpBlocks may match the direct peer, because the " + e.Err.Error()

@@ -21,7 +21,8 @@ import (
 
 // This file finds the restrictions that Chancery does not implement.
 
-// ignoredKind holds the names of one cluster's objects of such a kind. Nothing waits for it.
+// ignoredKind watches one cluster's objects of a kind that is not implemented, only to warn about them. Policies do not
+// wait for this watch.
 type ignoredKind struct {
 	unenforced.Kind
 	cluster string
@@ -56,10 +57,11 @@ func (d *Controller) configures(cluster, group string) bool {
 	return d.env.MeshFiles.Proxies
 }
 
+// watchIgnored prepares a watch of each unimplemented kind that is meant for the proxies that this server configures.
 func (d *Controller) watchIgnored(cluster string, view *kube.View) {
 	for _, kind := range unenforced.Kinds {
-		read := kind.Kind == registry.Sidecars.Kind && d.env.MeshFiles.Sidecars
-		if kind.Resource == "" || read || !d.configures(cluster, kind.Group) {
+		implemented := kind.Kind == registry.Sidecars.Kind && d.env.MeshFiles.Sidecars
+		if kind.Resource == "" || implemented || !d.configures(cluster, kind.Group) {
 			continue
 		}
 		k := &ignoredKind{Kind: kind, cluster: cluster}
@@ -103,7 +105,8 @@ func (s *survey) leftToIstio(cluster, namespace string) bool {
 	return s.withIstio[at] && !s.withAgent[at]
 }
 
-// recordEnvoy records a pod's proxy for leftToIstio.
+// recordEnvoy records a pod's proxy for leftToIstio. The root namespace's objects reach the whole cluster, so each pod
+// counts for that namespace too.
 func (s *survey) recordEnvoy(c cohort) {
 	for _, at := range [][2]string{{c.cluster, c.Namespace}, {c.cluster, s.mesh.root}} {
 		s.withIstio[at] = s.withIstio[at] || c.enforcer == dataplane.Istio

@@ -39,13 +39,14 @@ type installation struct {
 	*kube.Watch
 	controller *Controller
 	file       string
-	// tried is closed after the first attempt to read them. Until then, the stored ones may be too lax.
+	// tried is closed after the first attempt to read the ConfigMap. Proxies get no policies until then, because the
+	// stored settings may be too lax.
 	tried     chan struct{}
 	markTried func()
 
 	mu      sync.Mutex // guards the rest
 	values  linkerd.Installed
-	invalid error // why the ConfigMap does not have them
+	invalid error // why the ConfigMap has no usable settings, or nil
 }
 
 // openInstallation loads the stored settings and prepares the watch, without contacting the cluster.
@@ -84,12 +85,15 @@ func (d *Controller) openInstallation() error {
 	return nil
 }
 
+// use puts settings into effect for the cluster's pods.
 func (in *installation) use(values linkerd.Installed) {
 	d := in.controller
 	in.values = values
 	d.pods.Inherit(d.env.Proxies.Name, func(p policy.Pod) *policy.Pod { return d.env.Linkerd.Inherit(p, values) })
 }
 
+// replace applies and stores the settings in the ConfigMap. found is empty if that does not exist. A missing or invalid
+// ConfigMap leaves the last settings in effect.
 func (in *installation) replace(found []runtime.Object) {
 	defer in.markTried()
 	in.mu.Lock()

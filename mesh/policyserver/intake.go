@@ -16,13 +16,15 @@ import (
 	"github.com/chancery-project/chancery/policy/percluster"
 )
 
-// Intake passes objects, including invalid ones, from their sources to the attacher. It adds JWT keys as they are
-// fetched, and keeps each object's JSON for export. Its methods are safe for concurrent use.
+// Intake passes objects, including invalid ones, from their sources to the attacher, which computes each workload's
+// policy set. It adds JWT keys as they are fetched, and keeps each object's JSON for export. Its methods are safe for
+// concurrent use.
 type Intake struct {
 	attacher *percluster.Views
 	fetcher  *fetch.Fetcher
 
-	mu      sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
+	mu sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
+	// objects has the objects of each source.
 	objects map[string]map[policy.Ref]*tracked
 	version uint64  // counts changes
 	quotas  *quotas // nil unless limit was called
@@ -35,7 +37,7 @@ type Intake struct {
 type tracked struct {
 	latest   watch.Read
 	inEffect objectVersion
-	cost     int // that its quota is charged: for latest and, if that is another version, for inEffect
+	cost     int // charged to its quota: that of latest, plus that of inEffect if it differs
 	jwt      jwtState
 }
 
@@ -57,9 +59,9 @@ func newIntake(v *percluster.Views, f *fetch.Fetcher) *Intake {
 func (in *Intake) Put(source string, r watch.Read) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	was := in.source(source)[r.Ref]
+	previous := in.source(source)[r.Ref]
 	k := in.admit(source, r)
-	if r.Ref.GroupKind() == istio.KindRequest && (k != nil || was != nil) {
+	if r.Ref.GroupKind() == istio.KindRequest && (k != nil || previous != nil) {
 		in.wantKeys()
 	}
 	if k != nil {
@@ -115,19 +117,19 @@ func (in *Intake) Replace(source string, kind string, all []watch.Read) {
 		}
 	}
 	in.quotas.relisted(source, kind)
-	var news []*tracked
+	var changed []*tracked
 	for _, r := range all {
-		if was := in.source(source)[r.Ref]; was != nil && sameVersion(&was.latest, &r) {
+		if previous := in.source(source)[r.Ref]; previous != nil && sameVersion(&previous.latest, &r) {
 			continue
 		}
 		if k := in.admit(source, r); k != nil {
-			news = append(news, k)
+			changed = append(changed, k)
 		} else {
 			gone = append(gone, r.Ref)
 		}
 	}
 	in.wantKeys()
-	put := collect.Map(news, in.fillKeys)
+	put := collect.Map(changed, in.fillKeys)
 	in.version++
 	in.attacher.Change(source, put, gone) // atomically, so that there is no gap when one denial replaces another
 	in.quotas.reopen()
@@ -137,6 +139,7 @@ func sameVersion(r, o *watch.Read) bool {
 	return r.Resource == o.Resource && r.Source == o.Source && bytes.Equal(r.JSON, o.JSON)
 }
 
+// source returns the objects of a source, and creates its map if needed. The caller holds mu.
 func (in *Intake) source(name string) map[policy.Ref]*tracked {
 	if in.objects[name] == nil {
 		in.objects[name] = map[policy.Ref]*tracked{}
@@ -153,18 +156,18 @@ func (in *Intake) track(source string, r watch.Read) *tracked {
 	}
 	k.inEffect = objectVersion{json: r.JSON, valid: valid, cost: k.cost}
 
-	was := in.source(source)[r.Ref]
-	if was == nil {
+	previous := in.source(source)[r.Ref]
+	if previous == nil {
 		return k
 	}
-	k.jwt.attached = was.jwt.attached
+	k.jwt.attached = previous.jwt.attached
 	if valid {
 		return k
 	}
-	k.jwt.lastValid = was.jwt.lastValid
-	if was.inEffect.valid && !r.NoFallback {
-		k.inEffect = was.inEffect
-		k.cost += was.inEffect.cost
+	k.jwt.lastValid = previous.jwt.lastValid
+	if previous.inEffect.valid && !r.NoFallback {
+		k.inEffect = previous.inEffect
+		k.cost += previous.inEffect.cost
 	}
 	return k
 }
@@ -224,7 +227,7 @@ func (in *Intake) Counted() (n int, invalid []watch.Read) {
 // Raw returns the JSON of each object's version in effect, sorted by name.
 func (in *Intake) Raw() (all [][]byte) { return in.raw(func(string) bool { return true }) }
 
-// raw is Raw for some sources.
+// raw returns the JSON of the objects in effect in the selected sources, sorted by source and name.
 func (in *Intake) raw(selected func(source string) bool) (all [][]byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -85,6 +85,7 @@ func (d *Controller) followKeys(ctx context.Context) error {
 	})
 }
 
+// storeKeys writes the JWKS cache file, unless its contents are unchanged.
 func (d *Controller) storeKeys() error {
 	state, err := d.fetcher.State()
 	if err != nil || string(state) == d.stored {

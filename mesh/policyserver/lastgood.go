@@ -42,13 +42,13 @@ type goodObject struct {
 // framing bounds the JSON around an object's fields, and that around the objects.
 const framing = 64
 
-// JSONSize implements lastgood.Object.
+// JSONSize estimates the size of the entry's JSON.
 func (o goodObject) JSONSize() int { return framing + len(o.From) + len(o.Source) + len(o.Object) }
 
 const (
 	maxGood = 256 << 20 // bytes of the file
-	// completeMark ends From in an entry that has no object, and says that the file has all of that source's. These
-	// entries come last, so a damaged file never counts as complete.
+	// completeMark is the suffix of From in an entry without an object. Such an entry says that the file has all
+	// objects of that source. These entries come last, so a damaged file never counts as complete.
 	completeMark = " (complete)"
 	// Delays between writes, and before a failed write is retried.
 	goodPause = 2 * time.Second
@@ -99,7 +99,8 @@ func (g *LastGood) entries(in *Intake) []goodObject {
 	return objects
 }
 
-// withinFile omits the namespaces with the most bytes until the others fit, so that none can cost the others theirs.
+// withinFile omits the namespaces with the most bytes until the others fit, so that one large namespace cannot keep the
+// others from being stored.
 func withinFile(all []goodObject, limit int) (_ []goodObject, omitted []string) {
 	sizes := map[string]int{}
 	total := framing

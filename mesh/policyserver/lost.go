@@ -8,7 +8,9 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
-// This file keeps a cluster that cannot be read at startup from delaying the policies of the others.
+// This file keeps a cluster that cannot be read at startup from delaying the policies of the others. Their workloads
+// inherit its restrictions, so they need all its objects. A source is complete if the intake has had all its objects at
+// some time, in this run or in the one that stored them.
 
 // ready marks a source as synced.
 func (in *Intake) ready(source string) {
@@ -16,6 +18,8 @@ func (in *Intake) ready(source string) {
 	in.attacher.Ready(source)
 }
 
+// markComplete records that a source is complete, and has that stored. This matters only if clusters inherit from each
+// other.
 func (in *Intake) markComplete(source string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -34,9 +34,9 @@ type meshes struct {
 	proxies Surroundings // see Observe
 	surveys enforcement.Memo[*survey]
 
-	mu         sync.Mutex // guards what follows
-	file       policy.Mesh
-	unenforced []policy.Problem // of the file
+	mu         sync.Mutex       // guards what follows
+	file       policy.Mesh      // the settings from Istio's mesh config
+	unenforced []policy.Problem // its settings that have no effect
 }
 
 // openMesh reads the mesh config file, if any. Its root namespace applies until the next start.
@@ -89,6 +89,7 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	settings := next.Mesh()
+	// outboundTrafficPolicy needs no warning if the server enforces it, or has passthrough off anyway.
 	next.Unenforced = slices.DeleteFunc(next.Unenforced, func(p policy.Problem) bool {
 		closed := d.env.MeshFiles.Sidecars || (d.env.MeshFiles.Proxies && !d.env.MeshFiles.Passthrough)
 		return p.Field == "outboundTrafficPolicy" && closed
@@ -96,6 +97,7 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 	for _, w := range slices.Concat(next.Warnings, next.Unenforced) {
 		d.env.Logger.Warn("part of Istio's mesh config is not applied", "file", file, "warning", w.String())
 	}
+	// Once the server has started with this file's root namespace, the file cannot change it.
 	if d.mesh.root != "" && d.settings.mesh.RootNamespace == "" && next.RootNamespace != d.mesh.root {
 		return fmt.Errorf("%s: rootNamespace is now %q but was %q at startup: restart the server",
 			file, next.RootNamespace, d.mesh.root)

@@ -70,6 +70,7 @@ func named(a *policy.Authorization, domain string) string {
 	return ""
 }
 
+// namedIn returns the place and the text of the first value of a match that names a trust domain, or "".
 func namedIn(m *policy.Match, domain string) string {
 	for _, v := range slices.Concat(m.Values, m.Not) {
 		name, _, hasPath := strings.Cut(v.Text, "/")
@@ -125,7 +126,8 @@ func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
 	return all
 }
 
-// loneID returns an ID of a new trust domain whose path the list has in no local one, or "".
+// loneID returns an ID in the new trust domain whose path the list does not admit in the current one, or "". After the
+// migration, that ID would admit a local workload that is not admitted now.
 func loneID(ids []string, m *policy.Mesh, domain string) string {
 	admitted := collect.Set((&policy.Grant{IDs: ids}).Principals(m), func(v policy.Value) string { return v.Text })
 	for _, id := range ids {
@@ -136,7 +138,8 @@ func loneID(ids []string, m *policy.Mesh, domain string) string {
 	return ""
 }
 
-// embeddedIDs describes the conditions on free text, such as X-Forwarded-Client-Cert, that have only an ID's old name.
+// embeddedIDs describes the conditions on free text, such as X-Forwarded-Client-Cert, that list an ID in the old trust
+// domain but not in the new one. Aliases do not apply to such text.
 func embeddedIDs(a *policy.Authorization, from, to string) (all []string) {
 	for _, r := range a.Rules {
 		for _, m := range r.When {

@@ -90,11 +90,11 @@ func namespacesHint(err error) error {
 		"list and watch namespaces (see deploy/kubernetes/linkerd): %w", err)
 }
 
-// watchFailures describes a watch that has not listed its objects yet, or has failed for at least long.
-func watchFailures(w *kube.Watch, source string, long time.Duration) []string {
+// watchFailures describes a watch that has not listed its objects yet, or has failed for at least minAge.
+func watchFailures(w *kube.Watch, source string, minAge time.Duration) []string {
 	since, err := w.Failing()
 	switch _, listed := w.Lag(time.Now()); {
-	case err != nil && (!listed || time.Since(since) >= long):
+	case err != nil && (!listed || time.Since(since) >= minAge):
 		return []string{fmt.Sprintf("cannot read %s since %s: %.300s", source, text.Time(since), err)}
 	case !listed:
 		return []string{source + ": not synced yet"}

@@ -56,6 +56,7 @@ func (d *Controller) knownPods() []policy.Workload {
 	return append(d.pods.Workloads(), d.env.Naming.Pods()...)
 }
 
+// checkPod logs a pod's invalid Linkerd annotations.
 func (d *Controller) checkPod(w *policy.Workload) {
 	for _, why := range d.env.Linkerd.Warnings(w) {
 		d.env.Logger.Warn("a pod has an invalid annotation", "pod", w.String(), "reason", why)
@@ -70,8 +71,8 @@ func (d *Controller) follow(w policy.Workload) hub.PolicySubscription {
 	return d.pods.Subscribe(d.views, w)
 }
 
-// ServeLinkerd registers InboundServerPolicies, if policies are configured. The functions are those of
-// inbound.Service.
+// ServeLinkerd registers InboundServerPolicies, if policies are configured. caller authenticates a call, and recheck
+// returns a cheaper function that does so again; see inbound.Service.
 func (d *Controller) ServeLinkerd(
 	r grpc.ServiceRegistrar, caller func(context.Context) (namespace, account string, err error),
 	recheck func(context.Context) func() error,

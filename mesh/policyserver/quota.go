@@ -40,9 +40,9 @@ type quotas struct {
 	logger   *slog.Logger
 	attacher *percluster.Views
 	seed     maphash.Seed
-	used     quota.Quota[space]  // by the objects that are kept
-	wanted   quota.Quota[space]  // by those and the refused ones
-	refused  map[space]*refusals // those that are closed
+	used     quota.Quota[space]  // the cost of the objects that are kept
+	wanted   quota.Quota[space]  // the cost of the kept and the refused objects
+	refused  map[space]*refusals // the namespaces that are closed
 }
 
 // space is a namespace of one source.
@@ -53,7 +53,7 @@ func objectCost(bytes int) quota.Cost { return quota.Cost{Count: 1, Bytes: bytes
 // refusals holds just enough of a namespace's refused objects to tell when all would fit.
 type refusals struct {
 	costs map[string]map[uint64]int // by kind, then by the hash of the name
-	named map[policy.Ref]bool       // the first few
+	named map[policy.Ref]bool       // the first maxNamedRefusals, which get a status
 }
 
 // limit applies the quotas, and the attacher's limits on sets. Call it before adding objects.
@@ -87,12 +87,14 @@ func cost(r *watch.Read) int {
 	return n
 }
 
-// counts reports whether an object is a tenant's.
+// counts reports whether the quotas apply to an object. They exempt files, the root namespace and Namespaces. q may be
+// nil.
 func (q *quotas) counts(source string, ref policy.Ref) bool {
 	return q != nil && source != sourceFiles && ref.Namespace != q.root && ref.Kind != linkerd.KindNamespace
 }
 
-// admit charges an object, after release, and reports whether it may be kept. If not, its namespace is now closed.
+// admit charges an object, whose previous version must have been released, and reports whether it may be kept. If not,
+// its namespace is now closed.
 func (q *quotas) admit(source string, k *tracked) bool {
 	ref := k.latest.Ref
 	at := space{source, k.latest.Ref.Namespace}
@@ -142,8 +144,8 @@ func (q *quotas) isRefused(source string, ref policy.Ref) bool {
 	if q == nil || q.refused[at] == nil {
 		return false
 	}
-	_, is := q.refused[at].costs[ref.GroupKind()][maphash.String(q.seed, ref.Name)]
-	return is
+	_, refused := q.refused[at].costs[ref.GroupKind()][maphash.String(q.seed, ref.Name)]
+	return refused
 }
 
 // relisted forgets the refusals that a list of a kind, or of all if that is empty, is about to replace.

@@ -45,7 +45,8 @@ func rolloutOf(reports []hub.PolicyReport, required map[policy.Ref][]policy.Ref)
 	return all
 }
 
-// rejections returns the proxies' rejections. A set refused as stale implies nothing about its objects.
+// rejections returns the proxies' rejections. It returns none if the agent has refused the set as stale, which says
+// nothing about its objects.
 func rejections(r *hub.PolicyReport) []*chanceryv1.PolicyRejection {
 	if len(r.Newer) > 0 {
 		return nil
@@ -104,7 +105,7 @@ func Older(reports []hub.PolicyReport) (n uint32, some []string) {
 		text := fmt.Sprintf("it keeps another server's %s from cluster %s at revision %d",
 			k.GetKind(), k.GetCluster(), k.GetRevision())
 		switch read, ok := hub.FindVersion(r.Read, k); {
-		case !ok:
+		case !ok: // this server has no revision of that kind
 		case read.Failing:
 			text += fmt.Sprintf(", and rejects this server's revision %d; this server cannot read them now",
 				read.Revision)

@@ -81,7 +81,8 @@ func (b *ResourceVersions) At(read func()) []hub.ResourceVersion {
 	return b.last.shared(withinLimit(all))
 }
 
-// withinLimit drops readings beyond what agents accept. Those of Istio's kinds always fit, and have no group.
+// withinLimit drops the versions beyond the number that agents accept. It never drops those of Istio's kinds, which
+// always fit. Their names have no API group, and so no dot.
 func withinLimit(all []hub.ResourceVersion) []hub.ResourceVersion {
 	for i := len(all) - 1; len(all) > hub.MaxResourceVersions && i >= 0; i-- {
 		if strings.Contains(all[i].Kind, ".") {
@@ -91,6 +92,7 @@ func withinLimit(all []hub.ResourceVersion) []hub.ResourceVersion {
 	return all
 }
 
+// shared returns the previous slice if it equals all, and otherwise remembers and returns all.
 func (l *lastVersions) shared(all []hub.ResourceVersion) []hub.ResourceVersion {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,7 +19,8 @@ import (
 )
 
 // ServeOutbound registers OutboundPolicies wherever InboundServerPolicies is served, because a Linkerd proxy has one
-// address for both. The arguments are those of outbound.Service. Call it before Run.
+// address for both. clusterDomain is the DNS domain of Services, and check authenticates a call; see outbound.Service.
+// Call it before Run.
 func (d *Controller) ServeOutbound(
 	r grpc.ServiceRegistrar, clusterDomain string, check func(context.Context) func() error,
 ) error {
@@ -72,9 +73,9 @@ func targetOf(o runtime.Object) *outbound.Target {
 	return t
 }
 
-func (d *Controller) serviceFailures(long time.Duration) []string {
+func (d *Controller) serviceFailures(minAge time.Duration) []string {
 	if d.services == nil {
 		return nil
 	}
-	return watchFailures(d.services, sourceOf(d.env.Proxies.Name)+" (services)", long)
+	return watchFailures(d.services, sourceOf(d.env.Proxies.Name)+" (services)", minAge)
 }

@@ -19,14 +19,15 @@ import (
 // pollInterval is how often files and the authority document are checked.
 const pollInterval = time.Second
 
-// Changed files must be quiet for settle before they apply, up to mostSettles times: writers truncate a file first, and
-// replace several files one by one.
+// Writers truncate a file first, and replace several files one by one. So changed files apply only once they have not
+// changed for settle. After mostSettles such waits, they apply anyway.
 const (
 	settle      = 100 * time.Millisecond
 	mostSettles = 50
 )
 
-// followFiles polls the policy files.
+// followFiles polls the policy files, and passes their objects to the intake. Until every file has been loaded once, it
+// only adds objects and removes none.
 func (d *Controller) followFiles(ctx context.Context) error {
 	ready := false
 	return task.Loop{Every: pollInterval}.Run(ctx, task.Do(func() {

@@ -44,7 +44,8 @@ func (r *reader) knowsServers() bool {
 	return r.controller.views.Known(r.name) && !slices.Contains(r.Failing(), serverKind.GroupKind())
 }
 
-// keepStatuses keeps statuses current while this server is the leader, and ready.
+// keepStatuses calls write whenever statuses may have changed, as long as this server is the leader and ready returns
+// true. urgent wakes it before the next interval, and failure records its errors.
 func (r *reader) keepStatuses(
 	ctx context.Context, failure *task.Failure, urgent <-chan struct{}, ready func() bool,
 	write func(context.Context, func() []watch.Outcome) error,
@@ -72,9 +73,9 @@ func (r *reader) keepStatuses(
 	})
 }
 
-// unwritten returns the error of status writes that have failed for at least long, or "".
-func (r *reader) unwritten(long time.Duration) string {
-	if err := cmp.Or(r.routes.Lasting(long), r.objects.Lasting(long)); err != nil {
+// unwritten returns the error of status writes that have failed for at least minAge, or "".
+func (r *reader) unwritten(minAge time.Duration) string {
+	if err := cmp.Or(r.routes.Lasting(minAge), r.objects.Lasting(minAge)); err != nil {
 		return fmt.Sprintf("cluster %s: %v", r.name, err)
 	}
 	return ""
@@ -99,7 +100,7 @@ func (r *reader) state() string {
 // outcomes returns the statuses to write to the cluster's objects.
 func (r *reader) outcomes() (all []watch.Outcome) {
 	d := r.controller
-	reached := d.rollouts(d.reports())(r.source)
+	rollouts := d.rollouts(d.reports())(r.source)
 	for _, s := range d.cover(append(d.views.StatusesOf(r.name, d.knownPods()), d.intake.refusedStatuses()...)) {
 		isIstio := s.Ref.Group == ""
 		writable := (isIstio && r.status) || (!isIstio && r.linkerdStatus)
@@ -115,7 +116,7 @@ func (r *reader) outcomes() (all []watch.Outcome) {
 		if strings.HasSuffix(s.Ref.Kind, "Route") && slices.Contains(s.Errors, policy.Problem{Message: whyOverQuota}) {
 			continue // its parents are unknown, and it must still be attached when its namespace reopens
 		}
-		if r := reached[s.Ref]; r != nil {
+		if r := rollouts[s.Ref]; r != nil {
 			o.Acknowledged = int(r.Acknowledged)
 			o.Agents = int(r.Agents)
 			for _, j := range r.Rejections {
@@ -159,7 +160,8 @@ func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, pare
 	return false, parents
 }
 
-// has reports whether an object exists, as one of a source sees it. The caller holds mu.
+// has reports whether an object exists in a source that the objects of the source from can refer to. An object that its
+// quota refused counts too. The caller holds mu.
 func (in *Intake) has(from string, ref policy.Ref) bool {
 	for source, objects := range in.objects {
 		visible := source == from || source == sourceFiles || !in.attacher.Isolated()

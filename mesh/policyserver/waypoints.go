@@ -94,10 +94,11 @@ type closedSubscription struct {
 	hub.PolicySubscription
 	claimed *policy.Gateway // an agent accepts only a set for the workload that it described
 
-	mu         sync.Mutex // guards the rest
-	of, closed *policy.Set
+	mu         sync.Mutex  // guards the rest
+	of, closed *policy.Set // the last set of the inner subscription, and its replacement
 }
 
+// Set returns the workload's set, with a single DENY policy in place of all authorizations and RequestAuthentications.
 func (s *closedSubscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 	set, generation, changed := s.PolicySubscription.Set()
 	if set == nil {

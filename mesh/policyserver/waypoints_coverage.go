@@ -16,7 +16,9 @@ import (
 	"github.com/chancery-project/chancery/policy/witness"
 )
 
-// This file finds the policies for Services whose clients need not pass a waypoint.
+// This file finds the policies that only a waypoint enforces, and that clients can avoid. That is so if the target has
+// no waypoint, if its pods also admit other clients than the waypoint, or if the waypoint relays to the pods'
+// addresses.
 
 // judgeAtWaypoint corrects the verdict on an object that targets Services, since a waypoint gets those for its whole
 // namespace. It reports false if the object is only for other waypoints.
@@ -37,7 +39,7 @@ func (s *survey) judgeAtWaypoint(c cohort, u *use, set *policy.Set) (concerns bo
 		}
 		concerns = true
 		switch name := s.bypassed(c, service); {
-		case u.row.Advisory:
+		case u.row.Advisory: // it keeps nobody out anyway
 		case name != "":
 			u.Outcome = enforcement.NotEnforced
 			u.Reason = "clients can avoid the waypoint by dialing the pods of the Service " + name +
@@ -66,6 +68,8 @@ func (s *survey) relaysPast(waypoint cohort, service registry.Name, u *use, set 
 	if u.authorization == nil {
 		return false // a RequestAuthentication alone keeps nobody out
 	}
+	// For a pod's address, only the Gateway's policies apply. restricts says that they include an ALLOW policy, and
+	// admits that such a policy has rules.
 	var restricts, admits bool
 	for _, a := range set.ForService(waypoint.Namespace + "/" + mesh.AnyPod).Authorizations {
 		restricts = restricts || allows(a)
@@ -86,9 +90,11 @@ func (s *survey) relaysPast(waypoint cohort, service registry.Name, u *use, set 
 	return false
 }
 
+// allows reports whether a policy is an enforced ALLOW policy.
 func allows(a *policy.Authorization) bool { return a.Action == policy.Allow && !a.DryRun }
 
-// bypassed returns a Service of a waypoint whose pods admit other clients too, or "". Service is as in BackendsOf.
+// bypassed returns a Service of a waypoint whose pods admit other clients too, or "". A service without a name stands
+// for all Services of its namespace.
 func (s *survey) bypassed(waypoint cohort, service registry.Name) (name string) {
 	key := [2]any{waypoint, service}
 	if known, ok := s.bypasses.Load(key); ok {
@@ -153,7 +159,7 @@ func (s *survey) admitsOthers(cluster string, p *podwatch.Pod, port uint16, acco
 // countAtWaypointsZtunnel counts the policies that select a waypoint's pods, which its Envoy does not get.
 func (s *survey) countAtWaypointsZtunnel(m *members, set *policy.Set) {
 	w := set.Workload
-	w.Gateway = new(policy.Gateway) // as package wds asks
+	w.Gateway = new(policy.Gateway) // package wds also subscribes with an empty Gateway for ztunnel
 	served, seen := s.mesh.proxies.Ztunnel(m.cluster, m.pods[0].Node)
 	for _, a := range cmp.Or(s.views.Preview(w), new(policy.Set)).Authorizations {
 		if len(a.Target.Labels) > 0 {

@@ -53,7 +53,7 @@ func (d *Controller) openHook() error {
 		if o, is := reviewWorkload(data); is {
 			return o, len(o.Warnings) > 0
 		}
-		// Without the group `linkerd`, its kinds are another controller's.
+		// Without the group `linkerd`, Linkerd's kinds are left to another controller.
 		if o, ours := d.parseMeshObject(data, namespace); ours || d.env.Linkerd == nil {
 			return o, ours
 		}
@@ -88,7 +88,7 @@ func (d *Controller) openRedirect(view *kube.View) {
 // reviewWorkload returns the warnings about the volumes of a pod or of its controller. It never has errors.
 func reviewWorkload(data []byte) (_ policy.Object, isWorkload bool) {
 	var head metav1.PartialObjectMetadata
-	_ = exact.Unmarshal(data, &head) // without a kind it is none
+	_ = exact.Unmarshal(data, &head) // after an error, the kind is empty and so not a workload's
 	if !workloads.Known(yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind}) {
 		return policy.Object{}, false
 	}
@@ -113,7 +113,7 @@ func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) 
 		mesh.Paths = policy.PathMerge
 	}
 	for _, f := range lint.Run(lint.Input{Mesh: mesh, Objects: []policy.Object{o}}) {
-		if f.ID != lint.TokenNotRequired && f.ID != lint.NoTokens { // another object may do that
+		if f.ID != lint.TokenNotRequired && f.ID != lint.NoTokens { // these two depend on other objects
 			warnings = append(warnings, policy.Problem{Field: f.Field, Message: f.Message})
 		}
 	}
@@ -146,15 +146,15 @@ func (d *Controller) Webhook() *webhook.Server {
 	return d.hook
 }
 
-// unwritten returns the errors of cluster writes that have failed for at least long, or "".
-func (d *Controller) unwritten(long time.Duration) string {
+// unwritten returns the errors of cluster writes that have failed for at least minAge, or "".
+func (d *Controller) unwritten(minAge time.Duration) string {
 	var all []string
 	for _, r := range d.readers {
-		if why := r.unwritten(long); why != "" {
+		if why := r.unwritten(minAge); why != "" {
 			all = append(all, why)
 		}
 	}
-	if err := d.hook.Failure(long); err != nil {
+	if err := d.hook.Failure(minAge); err != nil {
 		all = append(all, err.Error())
 	}
 	return strings.Join(all, "; ")

@@ -27,9 +27,11 @@ const (
 	idleTimeout  = "2.5s"
 	pressureFile = "draining"
 	pollInterval = 50 * time.Millisecond
-	// Data can move from one queue to another between two reads, so one empty result is not enough.
+	// quietReads is how many reads in a row must find no pending data. Data can move from one queue to another between
+	// two reads, so one empty result is not enough.
 	quietReads = 3
-	// If a peer is gone, data for other peers shows only when it reaches their sockets, which a busy proxy may delay.
+	// quietIfGone is how long there must be no pending data if a peer is gone. In that case, data for other peers shows
+	// only when it reaches their sockets, which a busy proxy may delay.
 	quietIfGone = time.Second
 )
 
@@ -74,6 +76,7 @@ func (p *Proxy) Start(ctx context.Context) error {
 // Reset undoes what Start left in Dir, which survives when the kubelet restarts a container.
 func (p *Proxy) Reset() error { return p.setPressure("0") }
 
+// setPressure writes the load that Envoy's overload manager reads: "1" while draining, otherwise "0".
 func (p *Proxy) setPressure(value string) error {
 	file := filepath.Join(p.Dir, pressureFile)
 	if err := os.WriteFile(file+".new", []byte(value), 0o644); err != nil {
@@ -120,7 +123,8 @@ func (p *Proxy) Finish(ctx context.Context) error {
 	}
 }
 
-// gauges are not zero while Envoy has data to send. With HTTP/2's flow control, the kernel then may have none.
+// gauges selects the statistics that are not zero while Envoy has data to send. With HTTP/2's flow control, the kernel
+// then may have none.
 var gauges = url.QueryEscape(`(downstream_rq_active|tx_bytes_buffered|pending_send_bytes)$`)
 
 // buffered describes some data that the proxy holds, or returns "".
@@ -138,6 +142,7 @@ func (p *Proxy) buffered(ctx context.Context) string {
 	return ""
 }
 
+// admin calls Envoy's admin interface, and returns the body of the response.
 func (p *Proxy) admin(ctx context.Context, method, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -33,12 +33,14 @@ func (p *Proxy) Watch(ctx context.Context) {
 	<-ctx.Done()
 }
 
+// started reports whether Start has been called, possibly by another process.
 func (p *Proxy) started() bool {
 	pressure, _ := os.ReadFile(filepath.Join(p.Dir, pressureFile))
 	return string(pressure) == "1"
 }
 
-// applicationListens is also true if the sockets cannot be read.
+// applicationListens reports whether the pod listens on any port besides the sidecar's. It is also true if the sockets
+// cannot be read.
 func (p *Proxy) applicationListens() bool {
 	all, err := readSockets(p.Net, p.Admin.Port())
 	return err != nil || slices.ContainsFunc(all, func(s socket) bool {

@@ -36,7 +36,7 @@ type connection struct{ local, remote endpoint }
 type socket struct {
 	connection
 	state uint64
-	// bytes would be destroyed by the pod's removal. A SYN or FIN counts as one.
+	// bytes counts the queued data that the pod's removal would destroy. A SYN or FIN counts as one.
 	bytes uint64
 	// unanswered counts the retransmissions or probes since the peer's last acknowledgment.
 	unanswered uint64
@@ -81,7 +81,7 @@ func readSockets(net fs.FS, skipped uint16) (all []socket, _ error) {
 // watch follows the pod's sockets.
 type watch struct {
 	net     fs.FS
-	skipped uint16
+	skipped uint16                   // the port whose sockets are ignored
 	silent  map[connection]time.Time // since when a peer has not answered
 }
 
@@ -94,6 +94,7 @@ type summary struct {
 	inbound bool
 }
 
+// read summarizes the pod's connections, and records since when each peer has been silent.
 func (w *watch) read(now time.Time) (sum summary, _ error) {
 	all, err := readSockets(w.net, w.skipped)
 	all = slices.DeleteFunc(all, func(s socket) bool { return s.state == listen })
@@ -113,7 +114,7 @@ func (w *watch) read(now time.Time) (sum summary, _ error) {
 		case s.unanswered >= maxUnanswered, s.unanswered >= minUnanswered && now.Sub(silent[s.connection]) >= maxSilence:
 			sum.gone = s.String()
 		case locals[s.remote] || remotes[s.local]: // redirection changes one end of a captured connection
-			if s.bytes > 1 {
+			if s.bytes > 1 { // a single byte may be just a SYN or FIN
 				sum.withinPod = s.String()
 			}
 		case s.bytes > 1:

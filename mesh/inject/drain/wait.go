@@ -34,8 +34,8 @@ func (p *Proxy) AwaitReady(ctx context.Context, url string) error {
 			return ctx.Err()
 		}
 	}
-	// From here on, this logger would warn of the first lookup of a cluster, and of each restart of the agent. The agent
-	// reports a configuration that Envoy rejects.
+	// From here on, Envoy's logger "config" would warn of the first lookup of a cluster, and of each restart of the
+	// agent. The agent reports a configuration that Envoy rejects.
 	_, _ = p.admin(ctx, http.MethodPost, "/logging?config=error")
 	return nil
 }

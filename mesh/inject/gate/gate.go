@@ -40,7 +40,7 @@ type Gate struct{ dir *os.File }
 
 // Hold closes the gate in a directory, and keeps CloseAbandoned away from it until Release.
 func Hold(ctx context.Context, dir string) (*Gate, error) {
-	if err := point(dir, SubPath); err != nil { // before the lock, which vouches for an open gate
+	if err := point(dir, SubPath); err != nil { // first, because CloseAbandoned leaves a locked gate open
 		return nil, err
 	}
 	f, err := os.Open(dir)
@@ -95,8 +95,8 @@ func Await(ctx context.Context, dir string) {
 	}
 }
 
-// point replaces the link atomically, because the kubelet would create a missing one as a directory. It follows no
-// link, so root may use it in a pod's volume.
+// point makes the gate a link to target. It replaces the link atomically, because the kubelet would create a missing
+// one as a directory. It follows no link, so root may use it in a pod's volume.
 func point(dir, target string) error {
 	next := filepath.Join(dir, SubPath+"."+rand.Text())
 	if err := os.Symlink(target, next); err != nil {

@@ -87,6 +87,7 @@ func Serve(ctx context.Context, l net.Listener, pod netip.Addr, targets Targets,
 // unverified is what the kubelet uses: the connection stays in the pod.
 var unverified = &tls.Config{InsecureSkipVerify: true}
 
+// run performs the probe against the pod's address.
 func (t Target) run(ctx context.Context, pod netip.Addr) error {
 	address := netip.AddrPortFrom(pod, t.Port).String()
 	// The rules lead any other connection of the proxy's user back to the proxy.
@@ -119,6 +120,7 @@ func checkRedirect(r *http.Request, via []*http.Request) error {
 	return nil
 }
 
+// get performs an HTTP probe as the kubelet does. A status from 200 to 399 is a success.
 func (t Target) get(ctx context.Context, d *net.Dialer, address string) error {
 	u, err := url.Parse(t.Path)
 	if err != nil {
@@ -156,6 +158,7 @@ func (t Target) get(ctx context.Context, d *net.Dialer, address string) error {
 	return err
 }
 
+// checkHealth performs a gRPC probe.
 func (t Target) checkHealth(
 	ctx context.Context, d *net.Dialer, address string, creds credentials.TransportCredentials,
 ) error {

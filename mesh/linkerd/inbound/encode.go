@@ -26,6 +26,7 @@ type encoder struct {
 	mesh     *policy.Mesh
 }
 
+// server converts the policy of one port.
 func (e encoder) server(p *policy.PortPolicy) *pb.Server {
 	protocol := &pb.ProxyProtocol{}
 	switch p.Protocol {
@@ -61,6 +62,7 @@ func metadata(r policy.Ref, kind string) *meta.Metadata {
 
 var allNetworks = []policy.Subnet{{Net: netip.MustParsePrefix("0.0.0.0/0")}, {Net: netip.MustParsePrefix("::/0")}}
 
+// authz converts a grant. A grant without networks applies to all.
 func (e encoder) authz(g *policy.Grant) *pb.Authz {
 	networks := g.Networks
 	if len(networks) == 0 {
@@ -99,12 +101,13 @@ func (e encoder) authn(g *policy.Grant) *pb.Authn {
 	return &pb.Authn{Permit: &pb.Authn_MeshTLS{MeshTLS: tls}}
 }
 
-// identities lists a local account under both of its names, because the proxy sees only a certificate's first. The
-// protocol has no pattern for SPIFFE IDs, so wildcards cover DNS names only.
+// identities returns the clients that a grant admits. It lists a local account under both its SPIFFE ID and its Linkerd
+// name, because the proxy sees only a certificate's first. The protocol has no pattern for SPIFFE IDs, so wildcards
+// cover DNS names only.
 func (e encoder) identities(g *policy.Grant) *pb.Authn_PermitMeshTLS_PermitClientIdentities {
 	out := &pb.Authn_PermitMeshTLS_PermitClientIdentities{}
 	if g.Clients == policy.ClientsAuthenticated {
-		out.Suffixes = []*pb.IdentitySuffix{{}}
+		out.Suffixes = []*pb.IdentitySuffix{{}} // the empty suffix matches every name
 	}
 	var names []string
 	for _, name := range g.Names {
@@ -119,7 +122,7 @@ func (e encoder) identities(g *policy.Grant) *pb.Authn_PermitMeshTLS_PermitClien
 			continue
 		}
 		names = append(names, "spiffe://"+v.Text)
-		p := strings.Split(v.Text, "/")
+		p := strings.Split(v.Text, "/") // DOMAIN/ns/NAMESPACE/sa/ACCOUNT
 		isAccount := len(p) == 5 && p[1] == "ns" && p[3] == "sa"
 		if isAccount && slices.Contains(e.mesh.TrustDomains, p[0]) && !strings.Contains(p[2], ".") {
 			names = append(names, e.settings.Name(p[2], p[4]))

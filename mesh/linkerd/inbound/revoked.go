@@ -33,6 +33,8 @@ func withoutRevoked(set *policy.Set, port uint16, settings linkerd.Settings) *po
 	return &p
 }
 
+// revokedPaths returns the paths of the revoked identities, which the server lists in the set's policy
+// enforcement.RevokedPolicy.
 func revokedPaths(set *policy.Set) map[string]bool {
 	paths := map[string]bool{}
 	for _, a := range set.Authorizations {
@@ -51,7 +53,8 @@ func revokedPaths(set *policy.Set) map[string]bool {
 	return paths
 }
 
-// grants keeps a grant that has lost its last identity. Its empty list admits nobody.
+// grants returns copies of some grants without the revoked identities. A grant that has lost its last identity stays,
+// and admits nobody.
 func (r revocations) grants(all []*policy.Grant) []*policy.Grant {
 	all = slices.Clone(all)
 	for i, g := range all {
@@ -63,16 +66,19 @@ func (r revocations) grants(all []*policy.Grant) []*policy.Grant {
 	return all
 }
 
+// hasName reports whether a Linkerd name is revoked.
 func (r revocations) hasName(name string) bool {
 	namespace, account, ok := r.settings.Account(name)
 	return ok && r.hasAccount(namespace+"/"+account)
 }
 
+// hasID reports whether a SPIFFE ID is revoked.
 func (r revocations) hasID(id string) bool {
 	domain, path, _ := strings.Cut(strings.TrimPrefix(id, "spiffe://"), "/")
 	return slices.Contains(r.domains, domain) && r.paths[path]
 }
 
+// hasAccount reports whether a service account, given as NAMESPACE/NAME, is revoked.
 func (r revocations) hasAccount(account string) bool {
 	namespace, name, _ := strings.Cut(account, "/")
 	return r.paths["ns/"+namespace+"/sa/"+name]

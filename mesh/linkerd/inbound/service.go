@@ -66,7 +66,8 @@ func (s *Service) GetPort(ctx context.Context, spec *pb.PortSpec) (server *pb.Se
 	return server, nil
 }
 
-// WatchPort sends a port's policy, and again whenever it changes.
+// WatchPort sends a port's policy, and again whenever it changes. It authenticates the caller again at each
+// recheckInterval. A caller that is denied gets closedPort before the call fails.
 func (s *Service) WatchPort(spec *pb.PortSpec, stream pb.InboundServerPolicies_WatchPortServer) error {
 	ctx, refuse := context.WithCancelCause(stream.Context())
 	defer refuse(nil)
@@ -114,6 +115,8 @@ var closedPort = &policy.PortPolicy{Ref: policy.Default("refused"), Protocol: po
 
 func denied(err error) bool { return status.Code(err) == codes.PermissionDenied }
 
+// watch authenticates the caller, and calls send with the port's policy and with each change of it. It returns when
+// send fails, the pod is gone or ctx is canceled.
 func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Server) error) error {
 	namespace, account, err := s.Caller(ctx)
 	if err != nil {
@@ -164,22 +167,22 @@ func parseSpec(spec *pb.PortSpec) (key pods.Key, _ error) {
 	if port := spec.GetPort(); port == 0 || port > math.MaxUint16 {
 		return key, status.Errorf(codes.InvalidArgument, "port %d is out of range (1-65535)", port)
 	}
-	var named struct {
+	var workload struct {
 		Namespace string `json:"ns"`
 		Pod       string `json:"pod"`
 		External  string `json:"external_workload"`
 	}
 	if !strings.HasPrefix(spec.GetWorkload(), "{") {
-		named.Namespace, named.Pod, _ = strings.Cut(spec.GetWorkload(), ":")
-	} else if json.Unmarshal([]byte(spec.GetWorkload()), &named) != nil {
-		named.Namespace = ""
+		workload.Namespace, workload.Pod, _ = strings.Cut(spec.GetWorkload(), ":")
+	} else if json.Unmarshal([]byte(spec.GetWorkload()), &workload) != nil {
+		workload.Namespace = ""
 	}
 	switch {
-	case named.External != "":
+	case workload.External != "":
 		return key, status.Error(codes.NotFound, "unknown server: ExternalWorkloads are not supported")
-	case named.Namespace == "" || named.Pod == "":
+	case workload.Namespace == "" || workload.Pod == "":
 		return key, status.Errorf(codes.InvalidArgument,
 			`invalid workload %.100q; it should be NAMESPACE:POD or {"ns":NAMESPACE,"pod":POD}`, spec.GetWorkload())
 	}
-	return pods.Key{Namespace: named.Namespace, Name: named.Pod}, nil
+	return pods.Key{Namespace: workload.Namespace, Name: workload.Pod}, nil
 }

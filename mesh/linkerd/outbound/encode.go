@@ -89,6 +89,7 @@ func refusal() *pb.ProxyProtocol {
 	}}}
 }
 
+// balancer returns a backend that balances over the endpoints that Linkerd's destination service has for an authority.
 func balancer(service *meta.Metadata, authority string) *pb.Backend {
 	return &pb.Backend{
 		Metadata: service, Queue: &pb.Queue{Capacity: queueCapacity, FailfastTimeout: durationpb.New(queueTimeout)},

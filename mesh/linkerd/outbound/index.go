@@ -52,7 +52,7 @@ func (x *Index) Put(t *Target) {
 	x.changed.Notify()
 }
 
-// Drop removes a Service.
+// Drop removes a Service. It wakes no watcher, because a deleted Service keeps its policy; see Service.Watch.
 func (x *Index) Drop(t *Target) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -78,6 +78,7 @@ func (x *Index) remove(key string) {
 }
 
 // find returns the Service that has an address, or nil, and a channel that is closed when one is added or changed.
+// filled is false before Replace.
 func (x *Index) find(a netip.Addr) (t *Target, filled bool, changed <-chan struct{}) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -5,7 +5,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Inherit sets how a cluster's pods appear to their Linkerd proxies. It does not affect what agents get.
+// Inherit sets how a cluster's pods appear to their Linkerd proxies. It does not affect what agents get. inherit
+// returns a pod's details with the defaults of the Linkerd installation added.
 func (x *Index) Inherit(cluster string, inherit func(policy.Pod) *policy.Pod) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -43,6 +44,7 @@ func (x *Index) Meshed(cluster string) bool {
 
 // The caller of the remaining methods holds mu.
 
+// hasLinkerd reports whether a pod's labels declare a Linkerd proxy, or one watches its policies.
 func (x *Index) hasLinkerd(w *policy.Workload) bool {
 	return dataplane.OfPod(w.Labels, nil) == dataplane.Linkerd || x.watchers[keyOf(w)] != nil
 }
@@ -55,6 +57,7 @@ func (x *Index) asEnforced(cluster string, w *policy.Workload) *policy.Workload 
 	return w
 }
 
+// asLinkerd returns a pod, which may be nil, with the function of Inherit applied to its details.
 func (x *Index) asLinkerd(cluster string, w *policy.Workload) *policy.Workload {
 	if w == nil || x.inherit == nil || cluster != x.linkerdCluster {
 		return w

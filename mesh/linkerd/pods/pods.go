@@ -24,9 +24,9 @@ type Index struct {
 
 	mu       sync.Mutex                          // guards the rest
 	pods     map[string]map[Key]*policy.Workload // by cluster; absent until it is listed
-	watchers map[Key]*watchers
+	watchers map[Key]*watchers                   // the open Watches, which serve Linkerd proxies
 
-	subscriptions map[Key][]*Subscription
+	subscriptions map[Key][]*Subscription // the open Subscriptions, which serve agents
 
 	linkerdCluster string
 	inherit        func(policy.Pod) *policy.Pod // see Inherit
@@ -76,6 +76,8 @@ func (x *Index) Put(cluster string, w *policy.Workload) bool { return x.set(clus
 // Drop removes a pod.
 func (x *Index) Drop(cluster string, key Key) { x.set(cluster, key, nil) }
 
+// set replaces or, with nil, removes a pod, and informs its watches and subscriptions. It reports whether anything
+// changed.
 func (x *Index) set(cluster string, key Key, w *policy.Workload) bool {
 	var affected []*Subscription
 	defer func() { updateAll(affected) }() // after the lock is released
@@ -102,7 +104,8 @@ func updateAll(all []*Subscription) {
 	}
 }
 
-// Listed reports whether a cluster has been listed or, for "" and one that is not watched, whether all have.
+// Listed reports whether the pods of a cluster have been listed. For "" and for a cluster that is not watched, it
+// reports whether those of all clusters have.
 func (x *Index) Listed(cluster string) bool {
 	_, listed := x.find(Query{Cluster: cluster})
 	return listed
@@ -199,7 +202,8 @@ func (w *Watch) Sets(ctx context.Context, v *percluster.Views, missing error, ea
 	}
 }
 
-// follow returns nil when until is closed.
+// follow calls each with a subscription's sets, and closes the subscription when it returns. It returns nil when until
+// is closed.
 func follow(ctx context.Context, s percluster.Subscription, until <-chan struct{}, each func(*policy.Set) error) error {
 	defer s.Close()
 	for {

@@ -43,7 +43,8 @@ func (x *Index) Subscribe(v *percluster.Views, workload policy.Workload) *Subscr
 	return s
 }
 
-// update subscribes to the set for the pod's current details.
+// update subscribes to the set for the pod's current details. If the pod is unknown, it first waits newPodWait for it.
+// waited says that this time has passed.
 func (s *Subscription) update(waited bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,6 +70,7 @@ func (s *Subscription) update(waited bool) {
 	s.announce()
 }
 
+// release stops the timer and closes the inner subscription. The caller holds mu.
 func (s *Subscription) release() {
 	if s.waiting != nil {
 		s.waiting.Stop()
@@ -97,7 +99,8 @@ func (w *Watch) Await(ctx context.Context) {
 	}
 }
 
-// OnChange is like that of attach.Subscription.
+// OnChange sets a function that is called whenever the set may have changed. It may run with the subscription's lock
+// held, so it must not block or call the subscription.
 func (s *Subscription) OnChange(f func()) { s.onChange.Store(&f) }
 
 // Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil until the

@@ -28,7 +28,7 @@ func NewSource(x *Index, cluster string, watch *podwatch.Watch, seen func(*polic
 		Drop: func(p *podwatch.Pod) { x.Drop(cluster, Key{p.Namespace, p.Name}) },
 		Replace: func(pods []*podwatch.Pod) {
 			all := make([]*policy.Workload, len(pods))
-			first := map[*podwatch.Template]*policy.Workload{}
+			first := map[*podwatch.Template]*policy.Workload{} // pods with the same template share their details
 			for i, p := range pods {
 				if first[p.Template] == nil {
 					first[p.Template] = workloadOf(p)
@@ -42,7 +42,7 @@ func NewSource(x *Index, cluster string, watch *podwatch.Watch, seen func(*polic
 	})}
 }
 
-// workloadOf describes a pod by the code with which commands read manifests.
+// workloadOf converts a pod. It uses the same code as the commands that read manifests, so that both agree.
 func workloadOf(p *podwatch.Pod) *policy.Workload {
 	details, err := workloads.DescribePod([]byte(p.Ports))
 	if err != nil {
@@ -61,7 +61,7 @@ func (s *Source) Run(ctx context.Context) error {
 	return nil
 }
 
-// Failures describes a watch that has not listed the pods yet, or has failed for at least long.
-func (s *Source) Failures(long time.Duration) []string {
-	return kube.DescribeFailure(s.follower, s.follower.Synced(), long, "pods", s.cluster)
+// Failures describes a watch that has not listed the pods yet, or has failed for at least minAge.
+func (s *Source) Failures(minAge time.Duration) []string {
+	return kube.DescribeFailure(s.follower, s.follower.Synced(), minAge, "pods", s.cluster)
 }

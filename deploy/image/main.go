@@ -88,6 +88,7 @@ func run(tagName string, entrypoint []string, oci string, push bool, inputs []st
 	return nil
 }
 
+// build returns the image for one architecture. Its only layer holds the files of dir, and it runs as a non-root user.
 func build(arch, dir string, entrypoint []string) (v1.Image, error) {
 	files, err := archive(os.DirFS(dir))
 	if err != nil {

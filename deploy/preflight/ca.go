@@ -10,7 +10,8 @@ import (
 	"github.com/chancery-project/chancery/kube/names"
 )
 
-// ca predicts the decision of bootstrap.Prepare, as far as that is possible without the sealing key.
+// ca predicts whether the install would keep an existing CA, restore one from a backup, create one, or fail. It repeats
+// the decision of bootstrap.Prepare, as far as that is possible without the sealing key.
 func (c *check) ca(ctx context.Context) error {
 	v := &c.Values
 	for _, s := range v.secrets() {
@@ -43,7 +44,7 @@ func (c *check) ca(ctx context.Context) error {
 			v.StateNamespace)
 	case v.RestoreFrom != "":
 		return c.pass("the backup and a sealing key exist; the install checks that the key opens it")
-	case state.Annotations[names.Marker] != "true":
+	case state.Annotations[names.Marker] != "true": // with the marker, a first install was prepared here
 		if err := c.earlierCA(ctx); err != nil {
 			return err
 		}
@@ -54,22 +55,25 @@ func (c *check) ca(ctx context.Context) error {
 	return c.pass("there is no earlier CA, so the install creates one for %s", v.TrustDomain)
 }
 
+// sealedState is the Secret in which the servers store the CA. It has no data before the CA is created.
 type sealedState struct {
 	object
 	Data fields
 }
 
+// state reads the CA's Secret. It returns the zero value if the Secret does not exist.
 func (c *check) state(ctx context.Context) (state sealedState, err error) {
 	_, err = c.get(ctx, corePath("secrets", c.Values.StateNamespace, "chancery-state"), &state)
 	return state, err
 }
 
+// needSecret reports a failure if the Secret called name, to which the given chart value refers, does not exist.
 func (c *check) needSecret(ctx context.Context, value, name string) error {
 	exists, err := c.exists(ctx, corePath("secrets", c.Namespace, name))
 	if err != nil || exists {
 		return err
 	}
-	if value == "restoreFrom" { // it may be deleted once it was restored
+	if value == "restoreFrom" { // the backup's Secret may be deleted once it was restored
 		if state, err := c.state(ctx); err != nil || state.Annotations[names.RestoredFrom] == name {
 			return err
 		}
@@ -79,6 +83,7 @@ func (c *check) needSecret(ctx context.Context, value, name string) error {
 	return nil
 }
 
+// earlierCA reports a failure if an object of an earlier CA still exists, although the state namespace holds no CA.
 func (c *check) earlierCA(ctx context.Context) error {
 	for _, o := range names.Traces(c.Namespace, c.Values.Backup.Namespace) {
 		if o.Namespace == "" { // backup.namespace may be null while backups are off
@@ -99,7 +104,8 @@ func (c *check) earlierCA(ctx context.Context) error {
 	return nil
 }
 
-// trustDomain compares the value with the published roots. Only the state knows the names from before a migration.
+// trustDomain warns if the published roots are for another trust domain than the value trustDomain. It cannot report a
+// failure, because only the sealed state knows the names that the CA had before a migration.
 func (c *check) trustDomain(ctx context.Context) error {
 	var roots struct{ Data map[string]string }
 	if _, err := c.get(ctx, corePath("configmaps", c.Namespace, "chancery-roots"), &roots); err != nil {
@@ -118,7 +124,7 @@ func (c *check) trustDomain(ctx context.Context) error {
 	return nil
 }
 
-// istioCA looks for a mesh that a new CA would split in two.
+// istioCA warns if istiod has a CA that the values do not import. A new CA would split that mesh in two.
 func (c *check) istioCA(ctx context.Context) error {
 	if !c.Values.Istio.Enabled || c.Values.Server.CacertsSecret != "" {
 		return nil

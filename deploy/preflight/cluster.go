@@ -17,8 +17,8 @@ import (
 
 const (
 	requestTimeout = 15 * time.Second
-	metadataOnly   = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
-	tableOnly      = "application/json;as=Table;g=meta.k8s.io;v=v1"
+	metadataOnly   = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1" // Accept: only the metadata
+	tableOnly      = "application/json;as=Table;g=meta.k8s.io;v=v1"                 // Accept: a row for kubectl
 )
 
 // Cluster is a connection to an API server.
@@ -36,11 +36,12 @@ func Connect(kubeconfig, contextName string) (*Cluster, error) {
 	return &Cluster{config.Host, client}, nil
 }
 
-// object is what all decoded objects have.
+// object is the metadata of a Kubernetes object. The types that the checks decode embed it.
 type object struct {
 	metav1.ObjectMeta `json:"metadata"`
 }
 
+// fields is a JSON object.
 type fields = map[string]any
 
 // get reports whether an object exists, and decodes it unless into is nil.
@@ -48,7 +49,8 @@ func (k *Cluster) get(ctx context.Context, path string, into any) (bool, error) 
 	return found(do(ctx, k.client.Get().AbsPath(path), into))
 }
 
-// exists fetches not even an object's metadata, where `kubectl apply` leaves a copy of a Secret's data.
+// exists reports whether an object exists. It does not even fetch the object's metadata, because `kubectl apply` leaves
+// a copy of a Secret's data there.
 func (k *Cluster) exists(ctx context.Context, path string) (bool, error) {
 	request := k.client.Get().AbsPath(path).SetHeader("Accept", tableOnly).Param("includeObject", "None")
 	return found(do(ctx, request, nil))
@@ -104,6 +106,7 @@ func post(ctx context.Context, request *rest.Request, body fields, into any) err
 	return do(ctx, request.SetHeader("Content-Type", "application/json").Body(data), into)
 }
 
+// do sends a request, and decodes the JSON response unless into is nil.
 func do(ctx context.Context, request *rest.Request, into any) error {
 	result := request.Do(ctx)
 	if err := result.Error(); err != nil || into == nil {
@@ -116,6 +119,7 @@ func do(ctx context.Context, request *rest.Request, into any) error {
 	return nil
 }
 
+// found turns the error of a request into whether the object exists. NotFound is not returned as an error.
 func found(err error) (bool, error) {
 	if apierrors.IsNotFound(err) {
 		return false, nil
@@ -123,7 +127,8 @@ func found(err error) (bool, error) {
 	return err == nil, err
 }
 
-// unauthorized reports whether the user lacks a permission. Admission control answers Forbidden too.
+// unauthorized reports whether the user lacks a permission. Admission control answers Forbidden too, so it looks for
+// the authorizer's wording: `User "alice" cannot get resource ...`.
 func unauthorized(err error) bool {
 	return apierrors.IsForbidden(err) && strings.Contains(err.Error(), `" cannot `)
 }

@@ -9,6 +9,9 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// This file builds the server's and the agent's config from the chart's values, as the chart's templates do, so that
+// they can be validated before the install. A value that only(...) leaves at zero stands for a key that is not set.
+
 // configs predicts whether the chart's hook would refuse the values, because a server or an agent could not start.
 func (c *check) configs(ctx context.Context) error {
 	if err := c.CheckConfigs(ctx, c.plan()); err != nil {
@@ -19,7 +22,7 @@ func (c *check) configs(ctx context.Context) error {
 
 // agentConfig repeats the template chancery.agentConfig, with stand-ins for addresses and paths.
 func (v *Values) agentConfig() fields {
-	ids := collect.Map(v.Agent.Brokers, func(account string) any {
+	ids := collect.Map(v.Agent.Brokers, func(account string) any { // account is NAMESPACE/NAME
 		return "spiffe://" + v.TrustDomain + "/ns/" + strings.Replace(account, "/", "/sa/", 1)
 	})
 	return over(fields{
@@ -29,16 +32,18 @@ func (v *Values) agentConfig() fields {
 	}, v.Agent.Config)
 }
 
-// serverConfig does the same for chancery.serverConfig. The chart itself compares the ports.
+// serverConfig repeats the template chancery.serverConfig, with stand-ins for addresses and paths. It leaves out the
+// real ports, because the chart itself checks them for conflicts.
 func (v *Values) serverConfig() fields {
 	const anyPort = ":0"
-	own := v.Cluster.Name
+	local := v.Cluster.Name
 	clusters, names := v.clusters()
+	// group returns the config of an optional feature: the user's keys over the defaults, or nil if the feature is off.
 	group := func(on bool, defaults, given fields) any { return only[any](on, over(defaults, given)) }
 	root := v.Policy.RootNamespace
 	discovery := only[any](v.JWT.Config["issuer"] != nil && v.JWT.Config["issuer"] != "", fields{"listen": anyPort})
-	injection := fields{"listen": anyPort, "cluster": own, "pod": fields{"image": "chancery", "proxyImage": "envoy"}}
-	ownOfMany := only(len(clusters) > 1, own)
+	injection := fields{"listen": anyPort, "cluster": local, "pod": fields{"image": "chancery", "proxyImage": "envoy"}}
+	ownIfSeveral := only(len(clusters) > 1, local)
 	config := over(fields{
 		"trustDomain": v.TrustDomain, "listen": anyPort, "metrics": anyPort, "auditLog": "/data/audit.jsonl",
 		"state": fields{
@@ -46,20 +51,20 @@ func (v *Values) serverConfig() fields {
 		},
 		"issuer":           only[any](v.Server.CacertsSecret != "", fields{"cacerts": "/cacerts"}),
 		"clusters":         clusters,
-		"kubernetesAdmins": only[any](v.Admin.Enabled, fields{"cluster": own}),
+		"kubernetesAdmins": only[any](v.Admin.Enabled, fields{"cluster": local}),
 		"publishing": fields{
-			"configMaps": fields{}, "cluster": ownOfMany,
+			"configMaps": fields{}, "cluster": ownIfSeveral,
 			"istio": only[any](v.Istio.Enabled, fields{"namespace": v.Istio.Namespace}),
 		},
 		"naming": group(v.Naming.Enabled, fields{"rootNamespace": root, "clusters": names}, nil),
 		"policy": group(v.Policy.Enabled, fields{
 			"rootNamespace": root, "clusters": names,
-			"webhook": only[any](v.validates(), fields{"listen": anyPort, "cluster": own}),
+			"webhook": only[any](v.validates(), fields{"listen": anyPort, "cluster": local}),
 		}, nil),
 		"jwt":      group(v.JWT.Enabled, fields{"discovery": discovery}, v.JWT.Config),
 		"dnsNames": group(v.DNSNames.Enabled, fields{"services": true}, v.DNSNames.Config),
 		"linkerd": group(v.Linkerd.Enabled, fields{
-			"listen": only(v.Linkerd.Proxies, anyPort), "cluster": only(v.Linkerd.Proxies, ownOfMany),
+			"listen": only(v.Linkerd.Proxies, anyPort), "cluster": only(v.Linkerd.Proxies, ownIfSeveral),
 		}, v.Linkerd.Config),
 		"mesh": group(v.Mesh.Enabled, fields{
 			"passthrough":   only(v.Mesh.Passthrough != "auto", v.Mesh.Passthrough),
@@ -67,18 +72,21 @@ func (v *Values) serverConfig() fields {
 			"injection": only[any](v.injects(), injection),
 		}, v.Mesh.Config),
 	}, v.Server.Config)
+	// The chart supplies a service account token for a parent Chancery CA, unless the user has configured a join token.
+	// The parent may be the current source of issuers or the previous one.
 	previous, _ := config["previous"].(fields)
 	for _, sources := range []fields{config, previous} {
 		parent, _ := sources["parent"].(fields)
 		client, ok := parent["chancery"].(fields)
-		if joins, _ := client["joinTokenFile"].(string); ok && joins == "" {
+		if join, _ := client["joinTokenFile"].(string); ok && join == "" {
 			client["tokenFile"] = "/token"
 		}
 	}
 	return config
 }
 
-// clusters returns the entries of `clusters`, and those by which other groups refer to them.
+// clusters returns the entries of the server's config key `clusters`. It also returns a {name: NAME} entry for each, by
+// which the groups naming, policy and mesh refer to the clusters.
 func (v *Values) clusters() (clusters, names []any) {
 	agents := collect.Map(v.Cluster.NodeAgents, func(account string) any { return account })
 	if v.Agent.Enabled {

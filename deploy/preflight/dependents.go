@@ -20,7 +20,7 @@ func (c *check) dependents(ctx context.Context) error {
 	if c.Values.Force == impact.Token {
 		fix = "none is needed, because the value force accepts this"
 	}
-	for i, r := range impact.Removals {
+	for i, r := range impact.Removals { // the fix is printed once, after the last removal
 		c.report(Warning, fmt.Sprintf("these values remove %s", r), only(i == len(impact.Removals)-1, fix))
 	}
 	if err := c.spiffeIDs(ctx); err != nil {
@@ -29,7 +29,7 @@ func (c *check) dependents(ctx context.Context) error {
 	return c.pass("the values remove no feature that is in use")
 }
 
-// only returns a value, or without the condition the zero value.
+// only returns value if the condition is true, and otherwise the zero value.
 func only[T any](condition bool, value T) (zero T) {
 	if condition {
 		return value
@@ -58,7 +58,8 @@ func (i *Install) plan() *dependents.Plan {
 	return p
 }
 
-// over merges a copy of given into defaults, because other checks read the values at the same time.
+// over merges given into defaults, and returns defaults. It merges a copy, because callers change the result while
+// other checks read the values.
 func over(defaults, given fields) fields {
 	var copied fields
 	if data, err := json.Marshal(given); err == nil && json.Unmarshal(data, &copied) == nil { // it came from JSON

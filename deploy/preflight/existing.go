@@ -14,6 +14,7 @@ const (
 	ownerNamespace = "meta.helm.sh/release-namespace"
 )
 
+// owns reports whether Helm regards an object as part of the planned release.
 func (c *check) owns(o *object) bool {
 	return o.Annotations[ownerName] == c.Release && o.Annotations[ownerNamespace] == c.Namespace
 }
@@ -27,7 +28,7 @@ func (c *check) release(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case role == nil || c.owns(role):
+	case role == nil || c.owns(role): // a first install, or an upgrade of this release
 	case role.Annotations[ownerName] == "":
 		c.report(Warning, "Chancery is installed without Helm, so `helm install` would refuse its objects",
 			"keep applying manifests (docs/install/gitops.md), or install with --take-ownership "+
@@ -44,7 +45,7 @@ func (c *check) release(ctx context.Context) error {
 		key string
 		ownNamespace
 	}{{"agent", v.Agent.ownNamespace}, {"backup", v.Backup}} {
-		if !part.Enabled || part.Namespace == c.Namespace {
+		if !part.Enabled || part.Namespace == c.Namespace { // the chart does not create the release's namespace
 			continue
 		}
 		switch namespace, err := c.metadata(ctx, namespacePath(part.Namespace)); {
@@ -98,6 +99,7 @@ func (v *Values) crds() map[string][]string {
 	return all
 }
 
+// crds reports the CRDs that the chart would install but that belong to another installer.
 func (c *check) crds(ctx context.Context) error {
 	wanted := c.Values.crds()
 	if len(wanted) == 0 {
@@ -115,6 +117,7 @@ func (c *check) crds(ctx context.Context) error {
 			if crd == nil || c.owns(crd) || usedAsItIs {
 				continue
 			}
+			// An uninstall of this chart leaves its CRDs behind. They do not count as another installer's.
 			_, labeled := crd.Labels["chancery.dev/keep"]
 			if leftByChart := kept(crd) && (labeled || crd.Annotations[ownerNamespace] == c.Namespace); !leftByChart {
 				unowned = append(unowned, name)

@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// linkerdTargets names the namespaces in which Linkerd's own webhook refuses the targets of linkerd.extendedTargets.
+// linkerdTargets warns about the namespaces that Linkerd's own webhook validates. There it refuses policies that target
+// ServiceAccounts and workloads, which linkerd.config.extendedTargets allows.
 func (c *check) linkerdTargets(ctx context.Context) error {
 	if !c.Values.Linkerd.Enabled || c.Values.Linkerd.Config["extendedTargets"] != true {
 		return c.skip("linkerd.config.extendedTargets is off")

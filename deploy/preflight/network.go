@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// networkPolicy checks that the servers may reach the API server. The policy applies to its port behind the Service,
-// which the chart looks up only when Helm installs it.
+// networkPolicy checks that the servers may reach the API server. A NetworkPolicy applies to the API server's own port,
+// not to the port of its Service. The chart can look that port up during `helm install`, but not in `helm template`.
 func (c *check) networkPolicy(ctx context.Context) error {
 	policy := c.Values.NetworkPolicy
 	if !policy.Enabled {
@@ -45,7 +45,7 @@ func (c *check) cni(ctx context.Context) error {
 	cilium, err := list[struct{ Data map[string]string }](ctx, c.Cluster, "/api/v1/configmaps",
 		url.Values{"fieldSelector": {"metadata.name=cilium-config"}})
 	if err != nil {
-		c.unknown(err)
+		c.unknown(err) // Calico can still be checked
 	}
 	for _, config := range cilium {
 		on := config.Data["bpf-lb-sock"] == "true" ||

@@ -15,6 +15,7 @@ import (
 // minVersion is the chart's kubeVersion.
 const minVersion = "1.30.0"
 
+// version checks that the cluster's Kubernetes is at least minVersion.
 func (c *check) version(ctx context.Context) error {
 	var info struct{ GitVersion string }
 	if _, err := c.get(ctx, "/version", &info); err != nil {
@@ -36,7 +37,7 @@ const rbac = "rbac.authorization.k8s.io"
 // creation is the permission to create a kind of object.
 type creation struct {
 	group, resource, namespace string
-	needed                     bool
+	needed                     bool // whether the chart has such an object with these values
 }
 
 // creations lists the kinds of object that the chart has, except for the Prometheus Operator's.
@@ -103,6 +104,7 @@ func (c *check) permissions(ctx context.Context) error {
 	return c.pass("you may create the chart's objects")
 }
 
+// may asks the API server whether the user has a permission. An empty namespace means the whole cluster.
 func (c *check) may(ctx context.Context, verb, group, resource, namespace string) (bool, error) {
 	var review struct{ Status struct{ Allowed bool } }
 	err := c.ask(ctx, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", fields{"spec": fields{
@@ -127,7 +129,8 @@ func (c *check) platform(ctx context.Context) error {
 	if !c.Values.Agent.Enabled {
 		return c.pass("the value openshift fits the cluster")
 	}
-	// Pod Security only warns about a DaemonSet, so any namespace will do until the agents' exists.
+	// The agents' namespace may not exist yet. Any other will do for the dry run, because Pod Security refuses only
+	// pods and merely warns about a DaemonSet.
 	namespace := "default"
 	if own, err := c.metadata(ctx, namespacePath(c.Values.Agent.Namespace)); err != nil {
 		return err
@@ -154,6 +157,7 @@ func (c *check) platform(ctx context.Context) error {
 	return c.pass("the value openshift fits the cluster, and a DaemonSet like the agents' is admitted")
 }
 
+// nodes checks that the node selectors of the servers and the agents match a node, and that agent.kubeletDir suits k0s.
 func (c *check) nodes(ctx context.Context) error {
 	nodes, err := list[struct {
 		object
@@ -172,6 +176,7 @@ func (c *check) nodes(ctx context.Context) error {
 		if labels.SelectorFromSet(v.Server.NodeSelector).Matches(labels.Set(node.Labels)) {
 			servers++
 		}
+		// A virtual node runs no DaemonSet.
 		virtual := node.Labels["eks.amazonaws.com/compute-type"] == "fargate" ||
 			node.Labels["type"] == "virtual-kubelet"
 		if !virtual && labels.SelectorFromSet(v.Agent.NodeSelector).Matches(labels.Set(node.Labels)) {

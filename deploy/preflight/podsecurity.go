@@ -28,7 +28,8 @@ func agentPod() fields {
 	}}
 }
 
-// podSecurity checks the namespaces whose pods need the level privileged. All others run under restricted.
+// podSecurity checks that Pod Security admits the pods that need the level privileged: the agents, and injected pods
+// unless the node captures their traffic. All other pods meet the level restricted.
 func (c *check) podSecurity(ctx context.Context) error {
 	if !c.Values.Agent.Enabled {
 		return c.skip("without agents, every pod meets the level restricted")
@@ -52,6 +53,7 @@ func (c *check) podSecurity(ctx context.Context) error {
 	return c.pass("namespace %s allows the agents' privileges, or the chart makes it so", c.Values.Agent.Namespace)
 }
 
+// agentNamespace checks that the agents' namespace admits privileged pods, or that the chart can create it so.
 func (c *check) agentNamespace(ctx context.Context) error {
 	name := c.Values.Agent.Namespace
 	namespace, err := c.metadata(ctx, namespacePath(name))

@@ -37,10 +37,13 @@ type Result struct {
 type Install struct {
 	Release, Namespace string
 	Values             Values
-	// CheckConfigs is the check of the chart's Jobs, which needs the server's code. Run requires it.
+	// CheckConfigs validates the configs as the chart's Jobs do. The caller supplies it, because it needs the server's
+	// code. Run requires it.
 	CheckConfigs func(context.Context, *dependents.Plan) error
 }
 
+// checks lists the checks in the order of their results. A check records its findings with report. It returns an error
+// only if it could not be completed.
 var checks = []struct {
 	name string
 	run  func(*check, context.Context) error
@@ -99,6 +102,7 @@ func (c *check) report(status Status, message, fix string) {
 	c.results = append(c.results, Result{c.name, status, message, fix})
 }
 
+// unknown records that err kept the check from being completed.
 func (c *check) unknown(err error) {
 	fix := ""
 	if unauthorized(err) {
@@ -107,7 +111,8 @@ func (c *check) unknown(err error) {
 	c.report(Unknown, err.Error(), fix)
 }
 
-// pass ends a check, which has passed unless it reported something.
+// pass records that the check has passed, unless it has already reported something. It returns nil, so that a check can
+// end with `return c.pass(...)`.
 func (c *check) pass(format string, args ...any) error {
 	if len(c.results) == 0 {
 		c.report(Passed, fmt.Sprintf(format, args...), "")
@@ -115,6 +120,7 @@ func (c *check) pass(format string, args ...any) error {
 	return nil
 }
 
+// skip records that the check does not apply. It returns nil, as pass does.
 func (c *check) skip(reason string) error {
 	c.report(Skipped, reason, "")
 	return nil

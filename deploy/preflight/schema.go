@@ -45,7 +45,8 @@ func checkSchema(values fields) error {
 	return err
 }
 
-// violations words the causes of an error. Unlike the library's messages they quote no value, which may be a secret.
+// violations returns a message for each cause of a validation error. Unlike the library's messages, these quote no
+// value, because a value may be a secret.
 func violations(compiler *jsonschema.Compiler, e *jsonschema.ValidationError) (all []string) {
 	switch k := e.ErrorKind.(type) {
 	case *kind.AdditionalProperties:
@@ -70,6 +71,7 @@ func violations(compiler *jsonschema.Compiler, e *jsonschema.ValidationError) (a
 var schemaSteps = strings.NewReplacer(
 	"#/properties/", "", "#/definitions/", "", "/properties/", ".", "/propertyNames", "")
 
+// valuePath formats the location of a value for a message, such as server.storage.size.
 func valuePath(location []string) string {
 	var p jsontext.Pointer
 	for _, token := range location {

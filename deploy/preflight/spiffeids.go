@@ -7,7 +7,8 @@ import (
 	"github.com/chancery-project/chancery/trust/idpath"
 )
 
-// spiffeIDs names the ClusterSPIFFEIDs whose IDs a server may refuse.
+// spiffeIDs warns about each ClusterSPIFFEID whose template may name another service account than the pod's own. A
+// server refuses such an ID.
 func (c *check) spiffeIDs(ctx context.Context) error {
 	if !c.Values.SPIRE.ClusterSPIFFEIDs.Enabled {
 		return nil
@@ -26,10 +27,15 @@ func (c *check) spiffeIDs(ctx context.Context) error {
 }
 
 var (
+	// ownAccount matches the template action {{ .PodSpec.ServiceAccountName }}, with or without trim markers.
 	ownAccount = regexp.MustCompile(`\{\{[-\s]*\.PodSpec\.ServiceAccountName[-\s]*\}\}`)
-	anyAction  = regexp.MustCompile(`(?s)\{\{.*?\}\}`)
+	// anyAction matches any template action, such as {{ .PodMeta.Name }}.
+	anyAction = regexp.MustCompile(`(?s)\{\{.*?\}\}`)
 )
 
+// mayNameAnotherAccount reports whether a template has anything but the pod's own service account after /sa/, as in
+// spiffe://td/ns/shop/sa/{{ .PodMeta.Name }}. It replaces the actions with placeholders and parses the result as a
+// path.
 func mayNameAnotherAccount(template string) bool {
 	const own = "(own)"
 	for o := range idpath.Owners(anyAction.ReplaceAllString(ownAccount.ReplaceAllString(template, own), "x") + "/") {

@@ -51,6 +51,7 @@ func (c *check) storage(ctx context.Context) error {
 	if i >= 0 && classes[i].Provisioner != noProvisioner {
 		return c.provisioner(ctx, classes[i])
 	}
+	// No provisioner will create the missing volumes, so they must exist already.
 	free, err := c.freeVolumes(ctx, name, size)
 	if err != nil {
 		return err
@@ -83,6 +84,7 @@ func defaultClass(classes []storageClass) string {
 	return newest.Name
 }
 
+// suggestClass returns the fix for missing volumes, which names the classes that have a provisioner.
 func suggestClass(classes []storageClass) string {
 	var names []string
 	for _, class := range classes {
@@ -118,7 +120,8 @@ func (c *check) volumeTemplate(ctx context.Context, size resource.Quantity) erro
 	return err
 }
 
-// unboundClaims counts the servers without a volume. It reports claims of a failed install, which would be reused.
+// unboundClaims counts the servers without a volume. It also reports a failure for each unbound claim of another class.
+// A failed install leaves such a claim behind, and the StatefulSet would reuse it.
 func (c *check) unboundClaims(ctx context.Context, class string) (int, error) {
 	claims, err := list[corev1.PersistentVolumeClaim](ctx, c.Cluster,
 		corePath("persistentvolumeclaims", c.Namespace, ""), nil)
@@ -149,7 +152,8 @@ func classOf(claim *corev1.PersistentVolumeClaim) string {
 	return *claim.Spec.StorageClassName
 }
 
-// provisioner catches the class gp2, which EKS has even without the driver that serves it.
+// provisioner checks that an EBS class has its CSI driver, because EKS has the class gp2 even without that driver. Any
+// other provisioner is assumed to work.
 func (c *check) provisioner(ctx context.Context, class storageClass) error {
 	const driver = "ebs.csi.aws.com"
 	if class.Provisioner == "kubernetes.io/aws-ebs" || class.Provisioner == driver {
@@ -165,6 +169,7 @@ func (c *check) provisioner(ctx context.Context, class storageClass) error {
 	return c.pass("StorageClass %s has the provisioner %s", class.Name, class.Provisioner)
 }
 
+// freeVolumes counts the unclaimed PersistentVolumes that a server's claim could bind.
 func (c *check) freeVolumes(ctx context.Context, class string, size resource.Quantity) (free int, err error) {
 	volumes, err := list[corev1.PersistentVolume](ctx, c.Cluster, "/api/v1/persistentvolumes", nil)
 	for _, v := range volumes {

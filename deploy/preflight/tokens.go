@@ -12,7 +12,8 @@ import (
 
 // tokenKeys checks that the servers can verify a token that the cluster issues today.
 func (c *check) tokenKeys(ctx context.Context) error {
-	// No service accepts this audience, and the API server allows no shorter lifetime.
+	// The sample token is harmless: no service accepts its audience, and its lifetime is the shortest that the API
+	// server allows.
 	var request struct{ Status struct{ Token string } }
 	if err := c.ask(ctx, corePath("serviceaccounts", "default", "default/token"), fields{"spec": fields{
 		"audiences": []string{"chancery-preflight"}, "expirationSeconds": 600,

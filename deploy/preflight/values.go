@@ -21,7 +21,7 @@ type Values struct {
 	TrustDomain, StateNamespace, RestoreFrom string
 	OpenShift                                any // true, false or "auto"
 
-	Force             string
+	Force             string // the token with which the user accepts the removal of features in use
 	ProtectNamespaces bool
 
 	Cluster struct {
@@ -95,7 +95,8 @@ type ownNamespace struct {
 	Namespace                string
 }
 
-// secrets lists the values that may name a Secret, each with that name.
+// secrets returns a pair {key of the chart value, name of the Secret} for each value that may name a Secret. The name
+// is empty if the value is not set.
 func (v *Values) secrets() [][2]string {
 	return [][2]string{
 		{"restoreFrom", v.RestoreFrom}, {"server.cacertsSecret", v.Server.CacertsSecret},
@@ -103,13 +104,14 @@ func (v *Values) secrets() [][2]string {
 	}
 }
 
+// injects reports whether the chart has the webhook that injects proxies.
 func (v *Values) injects() bool { return v.Mesh.Enabled && v.Mesh.Injection.Enabled }
 
-// validates reports whether the chart has the policy webhook. See chancery.webhook there.
+// validates reports whether the chart has the policy webhook. It repeats the chart's template chancery.webhook.
 func (v *Values) validates() bool {
 	policy, _ := v.Server.Config["policy"].(map[string]any)
-	_, ownList := policy["clusters"]
-	auto := v.Policy.Webhook == "auto" && ((v.Agent.Enabled && !ownList) || v.Mesh.Enabled || v.Kuma.InstallCRDs)
+	_, listsClusters := policy["clusters"]
+	auto := v.Policy.Webhook == "auto" && ((v.Agent.Enabled && !listsClusters) || v.Mesh.Enabled || v.Kuma.InstallCRDs)
 	return v.Server.Enabled && v.Policy.Enabled && (v.Policy.Webhook == true || auto || v.Linkerd.Enabled)
 }
 
@@ -193,7 +195,8 @@ func (s Sources) Load() (v Values, err error) {
 	if err != nil {
 		return v, err
 	}
-	// The chart's templates fall back on these when the keys are deleted.
+	// The chart's templates fall back on these settings when their keys are deleted. Unmarshal overwrites the ones that
+	// are present.
 	v.Backup = ownNamespace{true, true, "chancery-backups"}
 	v.Mesh.Injection.Enabled = true
 	v.Admin.Enabled = true
@@ -227,7 +230,7 @@ func parseValues(data []byte) (fields, error) {
 	return values, nil
 }
 
-// merge merges maps, and replaces everything else.
+// merge copies from into into. Where both have a map under a key, it merges those maps. Any other value is replaced.
 func merge(into, from fields) {
 	for key, value := range from {
 		old, wasMap := into[key].(fields)
@@ -307,7 +310,7 @@ func (i *Install) Check() error {
 		return errors.New("mesh.injection.enabled needs agent.enabled and policy.enabled")
 	case v.Linkerd.Enabled && !v.Policy.Enabled:
 		return errors.New("linkerd.enabled needs policy.enabled")
-	case slices.Contains(others[:2], v.StateNamespace):
+	case slices.Contains(others[:2], v.StateNamespace): // the release's and the agents' namespaces
 		return errors.New("stateNamespace must differ from the release's namespace and from agent.namespace")
 	case v.Backup.Enabled && slices.Contains(others, v.Backup.Namespace):
 		return errors.New(

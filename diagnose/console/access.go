@@ -26,9 +26,10 @@ type target struct {
 	workload *workloads.Workload
 }
 
+// access is the data of the page that lists the workloads with their policies.
 type access struct {
 	listing[target]
-	Enabled bool
+	Enabled bool // false if the server has no workloads and policies to show
 	Search  string
 }
 
@@ -37,7 +38,8 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	return &access{page, m != nil, query.Get("q")}, err
 }
 
-// fetchTargets returns the page of workloads at the cursor of a link. The mesh is nil as in fetchMesh.
+// fetchTargets returns one page of workloads: the one after the cursor in the URL's parameter "after", or the one
+// before the cursor in "before". It also returns the mesh from fetchMesh, and no rows if that is nil.
 func fetchTargets(
 	ctx context.Context, f *fleet, path string, query url.Values, q *chanceryv1.WorkloadQuery,
 ) (v listing[target], _ *mesh, _ error) {
@@ -55,7 +57,8 @@ func fetchTargets(
 	if m == nil {
 		return v, nil, err
 	}
-	byKey := map[string][]*workloads.Workload{} // several only if their pods differ in more than labels
+	// Workloads share a key only if their pods differ in more than labels. Each gets a row, but paging counts keys.
+	byKey := map[string][]*workloads.Workload{}
 	for _, w := range m.workloads {
 		key := paging.WorkloadKey(w.String(), &w.Workload, m.volatile)
 		byKey[key] = append(byKey[key], w)
@@ -65,7 +68,7 @@ func fetchTargets(
 		return v, m, nil
 	}
 	var rows []*workloads.Workload
-	firsts := map[int]bool{}
+	firsts := map[int]bool{} // the indexes of the rows that start a key
 	for _, key := range keys {
 		firsts[len(rows)] = true
 		rows = append(rows, byKey[key]...)
@@ -74,6 +77,7 @@ func fetchTargets(
 		v.Rows = append(v.Rows, m.targetOf(rows[i], set))
 		v.Rows[i].Continues = !firsts[i]
 	}
+	// skipped is the number of workloads on earlier pages. A page that was read backward lies before the cursor itself.
 	skipped := m.before
 	if q.Backward {
 		skipped -= len(keys)

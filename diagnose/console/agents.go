@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// This file combines the replicas' surveys of their agents. To stay small, a survey in summary form leaves out the
+// healthy agents. It has only a sorted list of fingerprints (hashes) of the keys that identify the connected agents.
+
 func fingerprint(s string) uint64 { return paging.Fingerprint([]byte(s)) }
 
 func hasFingerprint(sorted []uint64, s string) bool {
@@ -19,8 +22,8 @@ func hasFingerprint(sorted []uint64, s string) bool {
 	return found
 }
 
-// joinAgents accounts for the healthy agents, which a summary does not list, so that the surveys get the same findings
-// as full ones. An expected agent is not missing if it is connected to any replica.
+// joinAgents corrects each replica's survey with the fingerprints of all replicas, so that summaries lead to the same
+// findings as full surveys. For example, an expected agent is not missing if it is connected to any replica.
 func (f *fleet) joinAgents() {
 	for _, r := range f.Replicas {
 		r.keys = r.answer.Agents.GetSummary().GetKeys()
@@ -37,6 +40,8 @@ func (f *fleet) joinAgents() {
 			return f.connectedElsewhere(r, a.GetKey())
 		})
 		survey.Unreached = survey.Unreached && f.connectedAgents() == 0
+		// A host whose agent was rejecting has recovered if any replica's summary lists it. A stand-in takes the place
+		// of the healthy agent that the summary leaves out.
 		for _, rejecting := range survey.Rejecting {
 			host := rejecting.GetHost()
 			if slices.ContainsFunc(f.Replicas, func(o *replica) bool {
@@ -49,7 +54,8 @@ func (f *fleet) joinAgents() {
 }
 
 // connectedElsewhere reports whether an agent that is absent from one replica is connected to another. The key of an
-// absent pod is only a prefix, which no fingerprint can match.
+// absent pod is only a prefix of its agent's key, which no fingerprint can match. For a pod, it therefore searches the
+// other replicas' full keys.
 func (f *fleet) connectedElsewhere(absentFrom *replica, key string) bool {
 	return slices.ContainsFunc(f.Replicas, func(o *replica) bool {
 		if o == absentFrom || !strings.HasPrefix(key, "pod ") {
@@ -69,7 +75,8 @@ func fetchWholeKeys(ctx context.Context, c *client.Conn) []string {
 	return collect.Distinct(collect.Map(survey.GetAgents(), (*adminv1.SurveyedAgent).GetKey))
 }
 
-// assess judges the replicas with the agents that pick selects from each survey. Its counts of agents are not valid.
+// assess evaluates the health of the installation as if each replica's survey had only the agents that pick returns.
+// The counts of agents in the result are therefore not valid.
 func (f *fleet) assess(
 	pick func(*replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent),
 ) *status.Installation {
@@ -92,15 +99,16 @@ func (f *fleet) connectedAgents() (n int) {
 	var lists [][]uint64
 	for _, r := range f.Replicas {
 		lists = append(lists, r.keys)
-		if r.answer.Agents == nil && r.State.CRLs != nil {
+		if r.answer.Agents == nil && r.State.CRLs != nil { // without a survey, use the count in the replica's CRL status
 			n += int(r.State.CRLs.Agents)
 		}
 	}
 	return n + countAgents(lists)
 }
 
-// countAgents counts the keys of several replicas. An agent that is moving can have a stream at two replicas, while
-// those with one key at one replica are distinct.
+// countAgents counts the agents in the lists of fingerprints, one list for each replica. A key at two replicas is one
+// agent that is moving between them, but a key that occurs twice at one replica is two agents. So each key counts as
+// often as it occurs in the list that has it most often: [a a b] and [a c] make 4.
 func countAgents(lists [][]uint64) (n int) {
 	if len(lists) == 1 {
 		return len(lists[0])

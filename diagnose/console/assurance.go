@@ -8,15 +8,17 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 )
 
-// assurance counts the consumers by what shows that they use new roots.
+// assurance counts the consumers by the strength of the evidence that they use new roots, from the strongest to the
+// weakest.
 type assurance struct {
 	Proven, Acknowledged, Delivered int
-	DeliveredTo                     []*adminv1.Laggard // the first of the last group
+	DeliveredTo                     []*adminv1.Laggard // the first consumers of those counted in Delivered
 }
 
 // Unlisted returns how many consumers DeliveredTo leaves out.
 func (a *assurance) Unlisted() int { return a.Delivered - len(a.DeliveredTo) }
 
+// fetchAssurance adds up the counts of all replicas. If a replica does not answer, the page gets a note.
 func fetchAssurance(ctx context.Context, f *fleet) *assurance {
 	answers, err := gather(f, func(c *client.Conn) (*adminv1.ListLaggingResponse, error) {
 		return adminv1.NewInspectionClient(c).ListLagging(ctx, &adminv1.ListLaggingRequest{Assurance: true})

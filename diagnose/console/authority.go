@@ -26,6 +26,7 @@ type certificate struct {
 	parsed *x509.Certificate
 }
 
+// authority is the data of the page that shows the CA's certificates and JWT keys.
 type authority struct {
 	Chain []certificate
 	JWT   *adminv1.JWTKeyList
@@ -52,6 +53,7 @@ func chainOf(s *health.State) []certificate {
 		return len(kinds) + slices.Index(kinds, c.Kind)
 	}
 	slices.SortStableFunc(all, func(a, b certificate) int { return cmp.Compare(rank(a), rank(b)) })
+	// place appends a certificate to the tree, followed by all that it has signed.
 	var tree []certificate
 	placed := make([]bool, len(all))
 	var place func(i int, parent string, depth int)
@@ -80,7 +82,8 @@ func chainOf(s *health.State) []certificate {
 	return tree
 }
 
-// isSignedBy compares names and key identifiers. A root is a trust anchor, whoever signed it.
+// isSignedBy reports whether parent issued c, judging by names and key identifiers alone. A root has no parent, because
+// it is a trust anchor whoever signed it.
 func (c certificate) isSignedBy(parent certificate) bool {
 	own := c.parsed
 	other := parent.parsed

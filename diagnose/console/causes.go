@@ -24,9 +24,10 @@ func (c cause) More() int { return c.Count - len(c.Agents) }
 
 var (
 	// agentWarning matches "agent ID at ADDRESS: TEXT" and "agent ID at ADDRESS VERB ...". The admin API has only this
-	// text.
+	// text. The groups are the ID, the address, the colon if there is one, and the rest.
 	agentWarning = regexp.MustCompile(`(?s)^agent (\S+) at (\S+?)(:?) (.+)$`)
-	counted      = regexp.MustCompile(`^\d`)
+	// counted matches a text that starts with a number.
+	counted = regexp.MustCompile(`^\d`)
 )
 
 // groupByCause merges the warnings that differ only in their agent and its details, and keeps their order.
@@ -38,10 +39,10 @@ func groupByCause(warnings []string) (all []cause) {
 			continue
 		}
 		text, detail, _ := strings.Cut(m[4], ": ")
-		if counted.MatchString(text) && detail != "" { // "2 subscriptions to ALL: CAUSE"
+		if counted.MatchString(text) && detail != "" { // in "2 subscriptions to ALL: CAUSE", the shared part comes last
 			text, detail = detail, text
 		}
-		if m[3] == "" {
+		if m[3] == "" { // without a colon, the text starts with a verb and needs a subject
 			text = "the agent " + text
 		}
 		i := slices.IndexFunc(all, func(c cause) bool { return c.Text == text })

@@ -10,14 +10,15 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// clusters is the data of the page that lists a parent CA's downstream clusters.
 type clusters struct {
 	listing[status.Cluster]
 	Search string
-	// own has the IDs of the parent's roots.
+	// own is true for the IDs of this CA's roots.
 	own map[string]bool
 }
 
-// HasUnknownRoot reports whether the parent lacks a root that a cluster has.
+// HasUnknownRoot reports whether a root that a cluster has reported is not one of this CA's roots.
 func (c *clusters) HasUnknownRoot(root string) bool { return !c.own[root] }
 
 // Style returns the class of a state's badge.

@@ -32,7 +32,8 @@ type Config struct {
 	Admin string
 	// Port is the port on 127.0.0.1; 0 picks a free one.
 	Port uint16
-	// Announce shows a sign-in URL to the user. It is called when a browser needs one and the last is used or expired.
+	// Announce shows a sign-in URL to the user. It is called when a browser needs a URL and the previous one has been
+	// used or has expired.
 	Announce func(url string)
 }
 
@@ -81,7 +82,8 @@ func (c *Console) Serve(ctx context.Context) error {
 	return nil
 }
 
-// ServeHTTP implements http.Handler.
+// ServeHTTP sets the security headers and serves a request. It refuses any other host than the console's own, and any
+// other method than GET.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for name, value := range securityHeaders {
 		w.Header().Set(name, value)
@@ -97,6 +99,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// isOwnHost reports whether a Host header names the loopback address and the console's port.
 func (c *Console) isOwnHost(header string) bool {
 	host, port, err := net.SplitHostPort(header)
 	if err != nil {

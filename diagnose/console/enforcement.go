@@ -17,8 +17,8 @@ type notice struct {
 	enforcement.Share
 }
 
-// complaints joins what the replicas say against pods. A complaint stands unless a replica that knows the pod has none,
-// because only one replica may know of a pod's own Envoy.
+// complaints merges the problems that the replicas report about pods. A replica that knows a pod and sees no problem
+// dismisses the complaints of the others, because it may be the only replica that knows of the pod's own Envoy.
 type complaints[Pod comparable, V any] struct {
 	pods      []Pod // in the order of their first complaint
 	first     map[Pod]V
@@ -29,6 +29,7 @@ func newComplaints[Pod comparable, V any]() *complaints[Pod, V] {
 	return &complaints[Pod, V]{first: map[Pod]V{}, dismissed: map[Pod]bool{}}
 }
 
+// raise records a complaint about a pod. Only the first one for each pod is kept.
 func (c *complaints[Pod, V]) raise(pod Pod, v V) {
 	if _, ok := c.first[pod]; !ok {
 		c.pods = append(c.pods, pod)
@@ -36,6 +37,7 @@ func (c *complaints[Pod, V]) raise(pod Pod, v V) {
 	}
 }
 
+// dismiss records that a replica knows the pod and has no complaint. Its order with raise does not matter.
 func (c *complaints[Pod, V]) dismiss(pod Pod) { c.dismissed[pod] = true }
 
 // upheld yields one complaint for each pod that no replica has dismissed.
@@ -49,7 +51,8 @@ func (c *complaints[Pod, V]) upheld() iter.Seq[V] {
 	}
 }
 
-// commonNotices returns the notices that the replicas agree on, by workload.
+// commonNotices returns the notices that the replicas agree on, by paging.WorkloadKey. Equal notices of a workload's
+// pods are merged into one that counts those pods.
 func commonNotices(exports []*export, volatile []string) map[string][]notice {
 	type noticed struct {
 		pod     *policy.Workload

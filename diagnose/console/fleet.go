@@ -28,27 +28,27 @@ type replica struct {
 	conn   *client.Conn
 	jwt    *adminv1.JWTKeyList
 
-	// agents waits for its survey of its agents, which goes on while the page loads.
+	// agents waits for the replica's survey of its agents, which runs in the background while the page loads.
 	agents func() (*adminv1.SurveyAgentsResponse, error)
-	// workloads does the same for its survey of workloads.
+	// workloads waits for its survey of workloads, which also runs in the background.
 	workloads func() *status.WorkloadsAnswer
-	// wholeKeys asks for the keys of its agents, which is seldom needed.
+	// wholeKeys fetches the full keys of its agents, of which keys has only fingerprints. Few pages need them.
 	wholeKeys func() []string
 
 	keys      []uint64                 // the sorted fingerprints of its agents
-	recovered []*adminv1.SurveyedAgent // stand for the agents at hosts that have rejected its certificate
+	recovered []*adminv1.SurveyedAgent // stand-ins for healthy agents; see joinAgents
 }
 
-// fleet is what the replicas report for one page.
+// fleet is what the replicas report for one page. It lives for one request, and the templates read its exported fields.
 type fleet struct {
 	Address  string
 	Replicas []*replica       // the leader first
 	Problems []health.Finding // the worst first
 	// Unasked are the live replicas that did not answer.
 	Unasked []string
-	// Unknown is what was not checked, or has not settled.
+	// Unknown describes the checks that could not be made, or whose result has not settled.
 	Unknown []string
-	// Gaps say which of this page's calls failed.
+	// Gaps are notes for the reader of the page about data that is missing, as when a call has failed.
 	Gaps []string
 	// Clusters are the downstream clusters, those with problems first.
 	Clusters []status.Cluster
@@ -57,17 +57,18 @@ type fleet struct {
 
 	search   *paging.Search // the words that the rows of this page must contain
 	parser   *exportParser
-	failures []error
-	judged   bool
-	absent   int        // machines
+	failures []error    // of connecting to the replicas and fetching their status
+	judged   bool       // judge has run
+	absent   int        // how many machines are connected to no replica
 	gapsMu   sync.Mutex // a page may make calls in parallel
 }
 
-// survey asks every replica for its status, and starts to ask for its agents, with byNode by node. Call judge before
-// using the agents or the problems.
+// survey asks every replica for its status, and starts to ask for its agents in the background. With byNode, the agents
+// are grouped by node. If the old connections fail, it dials again once. Call judge before using the agents or the
+// problems.
 func (s *servers) survey(ctx context.Context, byNode bool) *fleet {
-	f, fresh := s.ask(ctx, byNode)
-	if fresh {
+	f, justDialed := s.ask(ctx, byNode)
+	if justDialed {
 		return f
 	}
 	noneAnswered := len(f.Replicas) == 0 // the connections may have outlived their server
@@ -78,6 +79,7 @@ func (s *servers) survey(ctx context.Context, byNode bool) *fleet {
 	return f
 }
 
+// ask is one attempt of survey. fresh reports whether the connections were dialed for this attempt.
 func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
 	f = &fleet{Address: s.address, parser: &s.parser}
 	dialing, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -106,6 +108,7 @@ func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
 	return f, fresh
 }
 
+// fetchReplica fetches one replica's status, and starts its surveys of agents and workloads.
 func fetchReplica(ctx context.Context, c *client.Conn, byNode bool) (*replica, error) {
 	agents := sync.OnceValues(func() (*adminv1.SurveyAgentsResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -132,6 +135,7 @@ func fetchReplica(ctx context.Context, c *client.Conn, byNode bool) (*replica, e
 	}, nil
 }
 
+// add adds a replica that has answered. The leader goes first.
 func (f *fleet) add(r *replica) {
 	at := len(f.Replicas)
 	if r.State.Store.Leader == r.Name {
@@ -194,6 +198,7 @@ func (f *fleet) Now() time.Time {
 	return time.Now()
 }
 
+// admin returns a client for the leader, or else for any replica that answered.
 func (f *fleet) admin() chanceryv1.AdminClient { return chanceryv1.NewAdminClient(f.Replicas[0].conn) }
 
 // explain makes the error of a call readable.

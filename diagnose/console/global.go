@@ -20,7 +20,8 @@ type globalServices struct {
 	Omitted  uint32
 }
 
-// loadGlobalServices shows what the first replica has. A cluster counts as unreachable if any replica cannot follow it.
+// loadGlobalServices lists the global Services that the first replica knows. A cluster is shown as unreachable if any
+// replica cannot watch it.
 func loadGlobalServices(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	answers, err := gather(f, func(c *client.Conn) (*chanceryv1.GetMeshStatusResponse, error) {
 		resp, err := chanceryv1.NewMeshClient(c).GetMeshStatus(ctx, &chanceryv1.GetMeshStatusRequest{}, largeResponse)

@@ -15,6 +15,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file draws who may call whom. For each workload on the page, it decides sample requests from every known service
+// account; see reach.go. It then merges callers with the same access into groups, and places the boxes and edges.
+
 // The limits that keep a graph readable.
 const (
 	graphTargets = 12 // the called workloads on a page
@@ -45,16 +48,16 @@ var (
 	notDrawn = source{Name: "More callers", Detail: "not drawn", Class: "group"}
 )
 
-// probeLabel is in each identity that package witness invents.
+// probeLabel occurs in each identity that package witness makes up as an example for a policy's pattern.
 const probeLabel = "chancery-probe"
 
-// permit is the reach of a source on one workload.
+// permit is a caller or a group of callers, with how much it may send to one workload.
 type permit struct {
 	source
 	Reach reach
 }
 
-// callee is a box on the right.
+// callee is a box on the right: a workload that is called.
 type callee struct {
 	target
 	Box     source
@@ -71,7 +74,7 @@ type edge struct {
 	From, To float64
 }
 
-// account is an identity that workloads call with.
+// account is a service account, and so the identity with which its workloads make calls.
 type account struct{ namespace, name string }
 
 func (a account) compare(b account) int {
@@ -113,10 +116,13 @@ func loadGraph(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	return g, nil
 }
 
-// findCallers lists the widest groups first. A narrower group, or one account, follows only if it may send more.
+// findCallers fills c.Callers, with the widest groups first: anyone, every workload, every workload of a namespace, and
+// then single identities. A caller is listed only if it may send more than the wider group that includes it. The reach
+// of that wider group is the caller's floor.
 func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []account) {
-	reaches, named, t := reachOf(c.workload, e, own, accounts)
-	c.Partial = t.partial
+	reaches, named, samples := reachOf(c.workload, e, own, accounts)
+	c.Partial = samples.partial
+	// add lists a source if its reach r exceeds its floor. It returns the floor for the callers within that source.
 	add := func(r, floor reach, s func() source) reach {
 		if r > floor && len(c.Callers) == maxListed {
 			c.More++
@@ -125,17 +131,19 @@ func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []a
 		}
 		return max(r, floor)
 	}
-	floor := add(t.reach(trust.ID{}), reachNone, func() source { return anyone })
+	floor := add(samples.reach(trust.ID{}), reachNone, func() source { return anyone })
 	if len(reaches) > 0 {
 		floor = add(slices.Min(reaches), floor, func() source { return everyone })
 	}
 	floors := slices.Repeat([]reach{floor}, len(accounts))
+	// The accounts are sorted by namespace, so the body runs once for each namespace, on accounts[start:end].
 	for start, end := 0, 1; end <= len(accounts); end++ {
 		namespace := accounts[start].namespace
 		if end < len(accounts) && accounts[end].namespace == namespace {
 			continue
 		}
-		// A namespace's only account stands for all of them, unless a policy may name it.
+		// If a namespace has one account and a policy may name it, its reach says nothing about the rest of the
+		// namespace.
 		if end-start > 1 || !named[start] {
 			shared := add(slices.Min(reaches[start:end]), floor, func() source {
 				return source{Name: "Every workload", Detail: "in " + namespace, Class: "group",
@@ -152,13 +160,13 @@ func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []a
 	}
 	for _, id := range witness.Peers(own, nil, e.Set()) {
 		if s, ok := unknownIdentity(id, e, accounts); ok && len(c.Callers)+c.More <= maxListed {
-			add(t.reach(id), floor, func() source { return s })
+			add(samples.reach(id), floor, func() source { return s })
 		}
 	}
 }
 
-// unknownIdentity describes an identity that a policy names, unless a known workload has it or it is only an example of
-// them.
+// unknownIdentity returns the box for an identity that a policy names but no known workload has. ok is false if the
+// identity needs no box: a known workload has it, or it is a made-up example in the local or in a made-up trust domain.
 func unknownIdentity(id trust.ID, e *policy.Effective, accounts []account) (s source, ok bool) {
 	domain, path, _ := strings.Cut(strings.TrimPrefix(id.String(), "spiffe://"), "/")
 	local := slices.ContainsFunc(e.Aliases().All(), func(d trust.Domain) bool { return d.String() == domain })
@@ -175,9 +183,10 @@ func unknownIdentity(id trust.ID, e *policy.Effective, accounts []account) (s so
 	return source{Name: "/" + path, Detail: "no known workload"}, !known
 }
 
-// layOut chooses the sources that get a box. Each box goes to the mean height of its workloads, so few edges cross.
+// layOut chooses the sources that get a box, and makes the edges. It sorts the boxes by the mean height of the
+// workloads that they call, so that few edges cross.
 func (g *graph) layOut() {
-	for rank := range maxListed { // the workloads take turns
+	for rank := range maxListed { // each workload's first caller, then each one's second, and so on
 		for _, c := range g.Rows {
 			if rank < len(c.Callers) && len(g.Sources) < graphSources && !slices.Contains(g.Sources, c.Callers[rank].source) {
 				g.Sources = append(g.Sources, c.Callers[rank].source)

@@ -15,7 +15,7 @@ const (
 	maxBars = 12
 )
 
-// barWidths are the round steps from which a histogram takes the smallest that covers all expiries.
+// barWidths are the possible widths of a bar. A histogram takes the smallest with which its bars cover all expiries.
 var barWidths = []time.Duration{
 	5 * time.Second, 10 * time.Second, 30 * time.Second, time.Minute, 5 * time.Minute, 10 * time.Minute,
 	30 * time.Minute, time.Hour, 2 * time.Hour, 4 * time.Hour, 6 * time.Hour, 12 * time.Hour, day, 3 * day, 10 * day,
@@ -48,12 +48,12 @@ var barEnds = func() (all []time.Duration) {
 	return collect.Distinct(all)
 }()
 
-// expiryBounds returns barEnds for a query.
+// expiryBounds returns barEnds as Unix times after now, which is the form that an IdentityQuery takes.
 func expiryBounds(now time.Time) []int64 {
 	return collect.Map(barEnds, func(end time.Duration) int64 { return now.Add(end).Unix() })
 }
 
-// newHistogram takes the counts of a query with expiryBounds(now).
+// newHistogram builds the chart from the counts of a query that was made with expiryBounds(now).
 func newHistogram(counts *adminv1.IdentityCounts, now time.Time, query url.Values) *histogram {
 	longest := max(0, time.Unix(counts.LastExpiry, 0).Sub(now.Truncate(time.Second)))
 	var width time.Duration
@@ -63,6 +63,8 @@ func newHistogram(counts *adminv1.IdentityCounts, now time.Time, query url.Value
 		}
 	}
 	h := &histogram{Bars: make([]bar, maxBars)}
+	// ByExpiry[i] counts the certificates between barEnds[i-1] and barEnds[i]. Its last element counts those beyond all
+	// bounds. With a width of 1m, the count that ends at 2m belongs to bar 1, hence the -1.
 	for i, n := range counts.ByExpiry {
 		b := &h.Bars[maxBars-1]
 		if i < len(barEnds) {
@@ -88,7 +90,7 @@ func newHistogram(counts *adminv1.IdentityCounts, now time.Time, query url.Value
 	return h
 }
 
-// rangeOf parses the parameter in a bar's link. It returns nil for anything else.
+// rangeOf parses the parameter "expires" of a bar's link, such as "1h0m0s-2h0m0s". It returns nil for anything else.
 func rangeOf(s string) *bar {
 	first, second, _ := strings.Cut(s, "-")
 	from, err1 := time.ParseDuration(first)
@@ -99,7 +101,7 @@ func rangeOf(s string) *bar {
 	return &bar{From: from, To: to}
 }
 
-// bounds returns the range for a query.
+// bounds returns the bar's range in Unix times. after is 0 for the first bar, so that it includes expired certificates.
 func (b bar) bounds(now time.Time) (after, by int64) {
 	if b.From > 0 {
 		after = now.Add(b.From).Unix()

@@ -20,16 +20,17 @@ import (
 // largeResponse admits the longest lists that a server sends.
 var largeResponse = grpc.MaxCallRecvMsgSize(64 << 20)
 
+// identities is the data of the page that lists the certificates in use.
 type identities struct {
 	listing[*adminv1.IdentityInUse]
 	Search, Sort  string
 	Node, Cluster string // the only node that is listed; empty for all
 	InUse         uint64
-	Expiry        *histogram // of the rows that match the search
-	Range         *bar       // the part of Expiry that is listed; nil for all
-	Unfiltered    string     // a link without Node and Range
-	Lookup        *lookup    // nil unless the search names a serial or an identity
-	Logged        listing[*logged]
+	Expiry        *histogram       // of the rows that match the search
+	Range         *bar             // the part of Expiry that is listed; nil for all
+	Unfiltered    string           // a link without Node and Range
+	Lookup        *lookup          // nil unless the search names a serial or an identity
+	Logged        listing[*logged] // the certificates that Lookup found in the logs
 }
 
 func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error) {
@@ -75,6 +76,7 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 	}
 	v.InUse = counts.InUse
 	v.Expiry = newHistogram(counts, now, query)
+	// skipped is the number of rows on earlier pages. A page that was read backward lies before the cursor itself.
 	skipped := int(counts.BeforeCursor)
 	if q.Backward {
 		skipped -= len(rows)

@@ -29,7 +29,8 @@ func paginate[T any](rows []T, path string, query url.Values) listing[T] {
 	return paginateFirst(rows, len(rows), path, query)
 }
 
-// paginateFirst is like paginate, but takes only the first of total rows. They must reach to the end of the page.
+// paginateFirst selects a page from a table of total rows, of which rows holds only the first ones. They must reach to
+// the end of that page.
 func paginateFirst[T any](rows []T, total int, path string, query url.Values) listing[T] {
 	last := max(1, (total+pageSize-1)/pageSize)
 	n := min(pageOf(query), last)
@@ -45,7 +46,8 @@ func paginateFirst[T any](rows []T, total int, path string, query url.Values) li
 	return l
 }
 
-// linkByCursor sets the links of a page from the cursors of its first and last rows.
+// linkByCursor sets the links to the previous and next pages from the cursors of this page's first and last rows. size
+// is the number of rows on a full page. A link to the first page has no cursor, so that the first page is always full.
 func (l *listing[T]) linkByCursor(size int, path string, query url.Values, first, last string) {
 	if skipped := l.First - 1; skipped > size {
 		l.Previous = link(path, query, "after", "", "before", first)
@@ -59,7 +61,8 @@ func (l *listing[T]) linkByCursor(size int, path string, query url.Values, first
 
 func pageOf(query url.Values) int { return min(max(integer(query.Get("page")), 1), maxPages) }
 
-// link returns a relative URL with the query, in which the named parameters are replaced. An empty value removes one.
+// link returns a relative URL with the query. changes are pairs of a parameter's name and its new value. An empty value
+// removes the parameter.
 func link(path string, query url.Values, changes ...string) string {
 	changed := url.Values{}
 	maps.Copy(changed, query)

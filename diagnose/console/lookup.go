@@ -36,6 +36,7 @@ type subject struct {
 	ID     string // a SPIFFE ID or its path
 }
 
+// subjectOf returns the serial or identity that a search names, or the zero subject for a search of ordinary words.
 func subjectOf(search string) subject {
 	search = strings.TrimSpace(search)
 	if client.IsID(search) && client.CheckID(search) == nil {
@@ -50,7 +51,7 @@ func subjectOf(search string) subject {
 // lookup is what the logs say about a subject.
 type lookup struct {
 	subject
-	// Path is that of the identity, unless it is in a foreign trust domain.
+	// Path is the path of the subject's SPIFFE ID. It is empty for a serial, and for an ID in a federated trust domain.
 	Path         string
 	Certificates []*logged // the latest first
 	// Complete is set if every log was searched.
@@ -59,7 +60,7 @@ type lookup struct {
 
 // logged is a certificate in an issuance log.
 type logged struct {
-	*audit.Record   // its intent
+	*audit.Record   // the record that was logged before the certificate was signed
 	Failed, Expired bool
 	RevokedBy       []*chanceryv1.Revocation
 }
@@ -91,6 +92,8 @@ func lookUp(ctx context.Context, f *fleet, s subject, revocations []*chanceryv1.
 			f.addGap("The issuance log of replica " + r.Name + " was not searched, because it is declared dead.")
 		}
 	}
+	// Revoking a serial also revokes the certificates that were renewed from it. To tell whether this serial is one of
+	// those, the history must include its ancestors, and be in the order of issuance.
 	history := l.Certificates
 	if s.Serial != "" && len(predicates.Serials) > 0 {
 		history = slices.Concat(fetchAncestors(ctx, f, l.Certificates, lineage), history)
@@ -106,7 +109,8 @@ func lookUp(ctx context.Context, f *fleet, s subject, revocations []*chanceryv1.
 	return l, nil
 }
 
-// search asks one replica. ids are the names of the identity, if the subject is one.
+// search looks for the subject in one replica's log. If the subject is an identity, ids are its SPIFFE IDs in all of
+// the CA's trust domains.
 func (l *lookup) search(ctx context.Context, c *client.Conn, ids []string) ([]*logged, error) {
 	// The dry run comes first, because it also makes the latest entries searchable.
 	plan, err := adminv1.NewOperatorClient(c).PlanRevocation(ctx, &chanceryv1.RevokeRequest{DryRun: true,
@@ -134,7 +138,8 @@ func (l *lookup) search(ctx context.Context, c *client.Conn, ids []string) ([]*l
 	return append(all, more...), err
 }
 
-// fetchAncestors returns the certificates of the identity of a renewal, whose intent may not name all its ancestors.
+// fetchAncestors returns all certificates of an identity if one of the given certificates is a renewal. The intent of a
+// renewal may not name all the certificates that it descends from.
 func fetchAncestors(ctx context.Context, f *fleet, of []*logged, lineage client.Lineage) []*logged {
 	i := slices.IndexFunc(of, func(c *logged) bool { return len(ca.AncestorsOf(c.Record)) > 0 })
 	if i < 0 {
@@ -159,6 +164,7 @@ func searchIdentity(ctx context.Context, c *client.Conn, ids []string) (all []*l
 	return all, nil
 }
 
+// searchLog returns the certificates that match a query in one replica's log, and marks those whose signing failed.
 func searchLog(ctx context.Context, c *client.Conn, q *adminv1.SearchLogRequest) (all []*logged, _ error) {
 	bySerial := map[string]*logged{}
 	err := client.SearchLog(ctx, c, q, func(found verify.Found) error {
@@ -174,7 +180,8 @@ func searchLog(ctx context.Context, c *client.Conn, q *adminv1.SearchLogRequest)
 	return all, err
 }
 
-// revocations returns those that cover the serial, or an unexpired certificate of the identity.
+// revocations returns a map that is true for the revocations that cover the subject's serial, or an unexpired
+// certificate of the subject's identity.
 func (l *lookup) revocations() map[*chanceryv1.Revocation]bool {
 	all := map[*chanceryv1.Revocation]bool{}
 	for _, c := range l.Certificates {

@@ -28,10 +28,10 @@ type mesh struct {
 	own       trust.Domain
 	parser    parse.Parser
 	objects   []policy.Object
-	volatile  []string              // the volatile labels that the objects select
+	volatile  []string              // the selected labels that differ between the pods of a workload
 	workloads []*workloads.Workload // those that the query selects, sorted by name
 
-	exports []*export
+	exports []*export           // by replica
 	notices map[string][]notice // by paging.WorkloadKey
 
 	before, after int      // the numbers of matching workloads on each side of the query's cursor
@@ -59,6 +59,7 @@ func fetchMesh(ctx context.Context, f *fleet, q *chanceryv1.WorkloadQuery) (*mes
 	if err != nil {
 		return nil, fmt.Errorf("invalid policy export from the server: %w", err)
 	}
+	// Several replicas may know one workload. So they send fingerprints instead of counts, and each is counted once.
 	var before, after []uint64
 	for _, e := range exports {
 		before = append(before, e.Summary.Before...)
@@ -112,6 +113,7 @@ type object struct {
 	volatile []string
 }
 
+// parse builds a mesh from the settings and policies of the first export, and from the workloads of all exports.
 func (p *exportParser) parse(exports []*export) (m *mesh, err error) {
 	m = new(mesh)
 	first := exports[0]
@@ -141,6 +143,8 @@ func (p *exportParser) parse(exports []*export) (m *mesh, err error) {
 	return m, nil
 }
 
+// parseObjects returns an export's policy objects, each once, and the labels that they select although those labels
+// differ between the pods of a workload.
 func (p *exportParser) parseObjects(parser parse.Parser, e *export) (objects []policy.Object, volatile []string) {
 	settings := fmt.Sprintf("%q %q %q", parser.DefaultNamespace, parser.RootNamespace, e.GetLinkerd())
 	all := p.objects.parse(settings, e.GetObjects(), func(data []byte) object {
@@ -173,7 +177,8 @@ func (m *mesh) find(query url.Values) (*workloads.Workload, error) {
 			return w, nil
 		}
 	}
-	// The errors of Find are for commands: they suggest flags, and assume that all workloads are loaded.
+	// The errors of Find are replaced, because they are written for commands: they suggest flags, and assume that all
+	// workloads are loaded.
 	w, err := workloads.NewIndex(m.workloads).Find(name)
 	switch {
 	case err == nil:
@@ -186,6 +191,7 @@ func (m *mesh) find(query url.Values) (*workloads.Workload, error) {
 	return nil, fmt.Errorf("unknown workload %s", name)
 }
 
+// variantOf returns a checksum of a workload, by which a link tells workloads of the same name apart.
 func variantOf(w *workloads.Workload) string {
 	data, _ := json.Marshal(w.Workload)
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(data))

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/policy/explain"
 )
 
-// tally counts workloads by the extent of a protection.
+// tally counts the workloads that a protection, such as mutual TLS, covers fully, partly or not at all.
 type tally struct{ All, Part, None int }
 
 func (t *tally) add(extent explain.Coverage) {
@@ -44,11 +44,12 @@ func (c *census) add(p paging.Protection, unenforced bool) {
 	c.Authorization.add(p.Authorization)
 }
 
+// namespaces is the data of the page that shows how well each namespace is protected.
 type namespaces struct {
 	listing[*census]
 	Enabled bool
 	Search  string
-	Count   int
+	Count   int // of all namespaces, whatever the search
 	Mesh    census
 }
 
@@ -78,7 +79,8 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 	return v, nil
 }
 
-// coverage returns the protection of each workload, and the workloads that have an unenforced pod.
+// coverage returns the protection of each workload, and the workloads that have a pod whose policies no proxy enforces.
+// The replicas identify workloads and pods by fingerprints.
 func (m *mesh) coverage() (all paging.Protections, unenforced map[uint64]bool) {
 	all = paging.Protections{}
 	unenforced = map[uint64]bool{}

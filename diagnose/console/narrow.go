@@ -10,7 +10,8 @@ import (
 // longWord is the length from which a name may also wrap after a dot, a colon or an underscore.
 const longWord = 16
 
-// A key ID or serial fits on a phone only in a narrow font. A longer word has to be split somewhere.
+// unbroken matches a long run of letters and digits, such as a key ID or a serial. Up to keyIDLength, it fits on a
+// phone in a narrow font. A longer one has to be split somewhere.
 var unbroken = regexp.MustCompile(`[0-9A-Za-z]{32,}`)
 
 const keyIDLength = 40
@@ -19,10 +20,10 @@ const keyIDLength = 40
 // separators, and gives each table cell the heading that the style sheet shows when the rows are stacked.
 func adaptToWidth(page string) string {
 	var out strings.Builder
-	var headings []string
+	var headings []string // of the current table's columns
 	var inHead bool
 	column := 0
-	open := ""
+	element := "" // the name of the last tag if it was a start tag, or else empty
 	for tokens := html.NewTokenizer(strings.NewReader(page)); ; {
 		kind := tokens.Next()
 		raw := string(tokens.Raw())
@@ -30,20 +31,20 @@ func adaptToWidth(page string) string {
 			return out.String()
 		}
 		if kind == html.TextToken {
-			if inHead && open == "th" {
+			if inHead && element == "th" {
 				headings[len(headings)-1] += raw
-			} else if open != "title" && open != "textarea" && open != "option" { // these cannot contain tags
+			} else if element != "title" && element != "textarea" && element != "option" { // these cannot contain tags
 				raw = breakable(raw)
 			}
 			out.WriteString(raw)
 			continue
 		}
 		name, _ := tokens.TagName()
-		if open = string(name); kind != html.StartTagToken {
-			inHead = inHead && open != "thead"
-			open = ""
+		if element = string(name); kind != html.StartTagToken {
+			inHead = inHead && element != "thead"
+			element = ""
 		}
-		switch open {
+		switch element {
 		case "thead":
 			inHead = true
 			headings = nil
@@ -52,7 +53,7 @@ func adaptToWidth(page string) string {
 		case "th", "td":
 			if inHead {
 				headings = append(headings, "")
-			} else if open == "td" && column < len(headings) && !strings.Contains(raw, " colspan=") {
+			} else if element == "td" && column < len(headings) && !strings.Contains(raw, " colspan=") {
 				raw = raw[:len(raw)-1] + ` data-label="` + headings[column] + `">`
 			}
 			column++

@@ -18,12 +18,13 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// nodeStates are the states of a node, in the order of the page.
+// nodeStates are the states of a node, the worst first. The page lists the nodes in this order.
 var nodeStates = []string{
 	string(health.Critical), string(health.Warning), "offline", "unknown", "updating", "healthy",
 }
 
-// node is a node or a machine, as all replicas report it. Without a name, it has the agents whose node is not known.
+// node is a node or a machine, as all replicas report it. A node without a name collects the agents whose node is not
+// known.
 type node struct {
 	Cluster, Name string
 	Machine       bool
@@ -38,12 +39,13 @@ type node struct {
 	Notes                []string  // the reasons for State
 	LastSeen             time.Time // of an enrolled machine
 
-	sidecars [][]uint64 // by replica
-	pending  uint64
-	doubtful map[*replica][]*adminv1.SurveyedAgent
-	missing  map[*replica][]*adminv1.ExpectedAgent
+	sidecars [][]uint64                            // the fingerprints of its sidecars, one list for each replica
+	pending  uint64                                // agents that have not acknowledged the latest roots and CRLs
+	doubtful map[*replica][]*adminv1.SurveyedAgent // connected agents that may have a problem
+	missing  map[*replica][]*adminv1.ExpectedAgent // agents that are expected but not connected
 }
 
+// nodes is the data of the page that lists nodes and machines.
 type nodes struct {
 	listing[*node]
 	Search string
@@ -56,6 +58,7 @@ type nodes struct {
 // nodeTable has the nodes by cluster and name.
 type nodeTable map[[2]string]*node
 
+// get returns a node, which it adds if the table lacks it.
 func (t nodeTable) get(cluster, name string) *node {
 	key := [2]string{cluster, name}
 	if t[key] == nil {
@@ -64,7 +67,9 @@ func (t nodeTable) get(cluster, name string) *node {
 	return t[key]
 }
 
-// loadNodes pages in the console: a replica sends only one row for each node, and cannot tell which are missing.
+// loadNodes fetches all nodes, and selects the page here instead of at the servers. That is affordable because a
+// replica sends only one row for each node. It is necessary because no single replica can tell which agents are
+// missing.
 func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	f.judge()
 	table := nodeTable{}
@@ -78,7 +83,7 @@ func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		reported++
 	}
 	table.addMachines(ctx, f)
-	// Whatever is found without any agent is about the replicas, and belongs to no node.
+	// The findings of an assessment without any agent are about the replicas, so they must not be shown for a node.
 	common := f.assess(func(*replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) { return nil, nil })
 	v := &nodes{Search: query.Get("q"), SeveralClusters: len(f.State().Clusters) > 1,
 		Complete: common.Agents.Complete && reported == len(f.Replicas) && len(f.failures) == 0}
@@ -110,7 +115,7 @@ func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	return v, nil
 }
 
-// unsyncedClusters returns the clusters whose nodes no replica knows.
+// unsyncedClusters returns the clusters whose pod watch is not synced at any replica, so that none knows their nodes.
 func (f *fleet) unsyncedClusters() (clusters []string) {
 	first := true
 	for _, r := range f.Replicas {
@@ -161,8 +166,8 @@ func (t nodeTable) add(r *replica) {
 	}
 }
 
-// addMachines enters the enrolled machines, including those without a connected agent. It asks every replica, because
-// each knows only its own contacts exactly.
+// addMachines enters the enrolled machines, including those without a connected agent. It asks every replica, because a
+// replica knows exactly only when a machine last contacted that replica itself.
 func (t nodeTable) addMachines(ctx context.Context, f *fleet) {
 	answers, err := gather(f, func(c *client.Conn) (*adminv1.ListMachinesResponse, error) {
 		return adminv1.NewMachinesClient(c).ListMachines(ctx, new(adminv1.ListMachinesRequest), largeResponse)
@@ -179,6 +184,8 @@ func (t nodeTable) addMachines(ctx context.Context, f *fleet) {
 	}
 }
 
+// appendAt appends values to m[r], and returns the map. It makes no entry if there are no values, so that judge can
+// tell from the map's length whether a node has any.
 func appendAt[T any](m map[*replica][]T, r *replica, values ...T) map[*replica][]T {
 	if len(values) == 0 {
 		return m
@@ -186,11 +193,12 @@ func appendAt[T any](m map[*replica][]T, r *replica, values ...T) map[*replica][
 	return collect.Put(m, r, append(m[r], values...))
 }
 
-// judge applies the checks of `chancery status` to the node's agents alone, and leaves out the common results.
+// judge sets the node's State and Notes. It applies the checks of `chancery status` to the node's agents alone, and
+// leaves out the common results, which are about the replicas. complete is nodes.Complete.
 func (n *node) judge(f *fleet, commonFindings []health.Finding, commonUnknown []string, complete bool) {
 	n.Sidecars = countAgents(n.sidecars)
 	slices.Sort(n.Replicas)
-	state := len(nodeStates) - 1
+	state := len(nodeStates) - 1 // an index into nodeStates, which note can only make worse
 	note := func(level, text string) {
 		state = min(state, slices.Index(nodeStates, level))
 		n.Notes = append(n.Notes, text)
@@ -219,7 +227,8 @@ func (n *node) judge(f *fleet, commonFindings []health.Finding, commonUnknown []
 	} else if n.Machine && !n.HasAgent {
 		note("unknown", "its agent is not connected to the replicas that reported their agents")
 	}
-	// A node or machine agent is checked by the replica that it is connected to. Sidecars may be at any replica.
+	// If a replica's report is missing, the node is known to be healthy only if it has a node agent and no sidecars.
+	// That agent was checked by the replica that it is connected to, while more sidecars may be at the missing replica.
 	if !complete && !n.Machine && (n.Sidecars > 0 || !n.HasAgent) {
 		state = min(state, slices.Index(nodeStates, "unknown"))
 	}

@@ -18,13 +18,14 @@ import (
 const (
 	// overviewLaggards limits the consumers that the overview lists for a rotation.
 	overviewLaggards = 5
-	// overviewReasons limits its reasons for refusals, and overviewPods the refused pods whose certificates it looks up.
-	// Each lookup makes the servers scan all certificates.
+	// overviewReasons limits the reasons for refusals that the overview lists. overviewPods limits the refused pods
+	// whose certificates it looks up, because each lookup makes the servers scan all certificates.
 	overviewReasons, overviewPods = 3, 2
 	// stillRetrying is the age after which a refusal no longer shows that its pod exists.
 	stillRetrying = 10 * time.Minute
 )
 
+// overview is the data of the first page.
 type overview struct {
 	Rotation *rotation // nil if none is in progress
 	Timeline *timeline
@@ -47,7 +48,7 @@ type reasonCount struct {
 func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
 	o := new(overview)
 	leader := f.Replicas[0]
-	var rootMaxAge *int64 // the timeline says if it is not known
+	var rootMaxAge *int64 // nil if it is not known, which the timeline then shows
 	server, err := adminv1.NewOperatorClient(leader.conn).DescribeServer(ctx, new(adminv1.DescribeServerRequest))
 	if err == nil {
 		rootMaxAge = server.RootMaxAgeSeconds
@@ -83,6 +84,7 @@ func (f *fleet) Period() string {
 	return status.Period(states...)
 }
 
+// commonReasons returns the most frequent reasons for refusals in the last hour.
 func (f *fleet) commonReasons() (all []reasonCount) {
 	counts := map[string]uint64{}
 	for _, r := range f.Replicas {
@@ -99,7 +101,7 @@ func (f *fleet) commonReasons() (all []reasonCount) {
 	return all[:min(len(all), overviewReasons)]
 }
 
-// fetchRefusedPods returns the latest refusal of each of the pods that were refused last.
+// fetchRefusedPods returns the latest refusal of each of the overviewPods pods that were refused most recently.
 func fetchRefusedPods(ctx context.Context, f *fleet) (pods []*adminv1.RecentRefusal) {
 	if f.Refused() == 0 {
 		return nil
@@ -117,8 +119,9 @@ func fetchRefusedPods(ctx context.Context, f *fleet) (pods []*adminv1.RecentRefu
 	return pods
 }
 
-// countIdentities sets InUse, which every query returns, and finds the refused pods that have no usable certificate.
-// It names no pod unless all replicas have answered, because any of them may have issued one.
+// countIdentities sets o.InUse, and sets o.Pods to the refused pods that have no usable certificate. Every query
+// returns the counts for InUse, so it makes an extra query only if no pod was refused. It names no pod unless all
+// replicas have answered, because any replica may have issued the pod's certificate.
 func (o *overview) countIdentities(ctx context.Context, f *fleet, refused []*adminv1.RecentRefusal) (err error) {
 	if len(refused) == 0 {
 		_, o.InUse, err = fetchIdentities(ctx, f, new(adminv1.IdentityQuery))

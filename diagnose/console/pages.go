@@ -17,16 +17,16 @@ import (
 // page is one page of the console. All have sibling paths, so that links are relative.
 type page struct {
 	Path, Title string
-	// Refresh is the interval of live updates, in seconds. With 0, only its health is updated.
+	// Refresh is the interval of live updates, in seconds. With 0, the page updates only the servers' health.
 	Refresh int
 	// Section is the path of the navigation entry of a page that has none of its own.
 	Section string
-	// Tab is its label among the pages of its section. A page with a Section and no Tab is about one object.
+	// Tab is the page's label among the pages of its section. A page with a Section and no Tab is about one object.
 	Tab string
 
 	template string
-	byNode   bool // it needs the agents of each node
-	load     func(context.Context, *fleet, url.Values) (any, error)
+	byNode   bool                                                   // it needs the agents of each node
+	load     func(context.Context, *fleet, url.Values) (any, error) // returns view.Data
 }
 
 var pages = []page{
@@ -66,7 +66,8 @@ type view struct {
 // ListsProblems reports whether the page shows the findings, so that the layout need not summarize them.
 func (v *view) ListsProblems() bool { return v.State() == nil || v.Page.Path == "" }
 
-// Answering names the replicas that answered.
+// Answering returns the sorted names of the replicas that answered, such as "[a][b]". A page is loaded again when this
+// changes.
 func (v *view) Answering() string {
 	names := collect.Map(v.Replicas, func(r *replica) string { return "[" + r.Name + "]" }) // a name may be empty
 	return strings.Join(slices.Sorted(slices.Values(names)), "")
@@ -93,7 +94,8 @@ func (v *view) Tabs() []page {
 	})
 }
 
-// spiffeID is an ID in two parts. Own is the CA's trust domain, which tables do not repeat, or else empty.
+// spiffeID is a SPIFFE ID in two parts. For an ID in the CA's trust domain, Own is "spiffe://DOMAIN", which tables do
+// not repeat, and Rest is the path. For any other ID, Own is empty.
 type spiffeID struct{ Own, Rest string }
 
 // ID splits a SPIFFE ID.
@@ -104,6 +106,7 @@ func (v *view) ID(id string) spiffeID {
 	return spiffeID{Rest: id}
 }
 
+// servePage checks the session, asks the replicas for their status, and then loads and renders the requested page.
 func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	path, ok := c.session.page(r)
 	if !ok {

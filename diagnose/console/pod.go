@@ -21,6 +21,8 @@ type pod struct {
 	Invalid       string // why there is no report
 }
 
+// loadPod diagnoses the pod, machine or SPIFFE ID in the parameter "name". It shows errors on the page, beside the
+// form.
 func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	v := &pod{Name: query.Get("name"), Cluster: query.Get("cluster")}
 	if id := strings.TrimSpace(v.Name); client.IsID(id) {
@@ -41,13 +43,14 @@ func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
 			return v, nil
 		}
 	}
-	// why.Run would wait for an update that is on its way. A page says so instead.
+	// This calls why.Diagnose, because why.Run would wait for an update that is on its way. The page reports such an
+	// update instead.
 	facts := why.Facts{Request: q, Unasked: f.Unasked}
 	facts.Answers, err = gather(f, func(c *client.Conn) (*adminv1.InspectWorkloadResponse, error) {
 		return adminv1.NewInspectionClient(c).InspectWorkload(ctx, q)
 	})
 	if err != nil {
-		v.Invalid = err.Error() // often about the name, so the form stays
+		v.Invalid = err.Error() // often about the name, so the user needs the form to correct it
 		return v, nil
 	}
 	for _, r := range f.Replicas {
@@ -60,6 +63,7 @@ func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	return v, nil
 }
 
+// diagnoseIdentity sets the report for a SPIFFE ID or its path.
 func (v *pod) diagnoseIdentity(ctx context.Context, f *fleet, id string) (err error) {
 	if err := client.CheckID(id); err != nil {
 		return err

@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file works out how much each caller may send to a workload, for the graph. It builds sample requests from the
+// workload's rules, and decides them for each caller as a proxy would.
+
 // maxDecisions limits the calls of Decide for one workload of the graph. Beyond it, fewer requests are tried.
 const maxDecisions = 20_000
 
@@ -31,20 +34,20 @@ func (r reach) IsAll() bool { return r == reachAll }
 type trial struct {
 	policies *policy.Effective
 	queries  []policy.Query
-	partial  bool // the rules call for more queries
+	partial  bool // not all the requests that the rules call for are in queries
 }
 
 // newTrial builds requests or connections from the rules, on each port that the rules tell apart. It keeps as many as
-// the budget allows for this number of callers.
+// maxDecisions allows if each is decided for the given number of callers.
 func newTrial(w *workloads.Workload, e *policy.Effective, callers int) *trial {
 	set := e.Set()
-	most := max(1, maxDecisions/callers)
+	limit := max(1, maxDecisions/callers)
 	probes, more := witness.Probes(set)
 	t := &trial{policies: e, partial: more}
 	ports := witness.Ports(nil, set)
-	for _, p := range append(probes, portProbes(set, most+1)...) {
+	for _, p := range append(probes, portProbes(set, limit+1)...) {
 		for _, port := range ports {
-			if len(t.queries) == most {
+			if len(t.queries) == limit {
 				t.partial = true
 				return t
 			}
@@ -72,9 +75,9 @@ func (t *trial) reach(id trust.ID) reach {
 	return reachNone
 }
 
-// portProbes returns about most requests for Linkerd's routes, from each network that their grants name. It leaves out
-// the route of the kubelet's probes, which is open on nearly every pod.
-func portProbes(set *policy.Set, most int) (all []witness.Probe) {
+// portProbes returns about limit sample requests for Linkerd's routes, from each network that their grants name. It
+// leaves out the route of the kubelet's probes, which is open on nearly every pod.
+func portProbes(set *policy.Set, limit int) (all []witness.Probe) {
 	add := func(request policy.Clause, grants []*policy.Grant) {
 		from := policy.Match{Field: policy.FieldSourceIP}
 		for _, g := range grants {
@@ -83,7 +86,7 @@ func portProbes(set *policy.Set, most int) (all []witness.Probe) {
 			}
 		}
 		for p := range witness.Variants(append(request, from), set) {
-			if all = append(all, p); len(all) >= most {
+			if all = append(all, p); len(all) >= limit {
 				return
 			}
 		}
@@ -92,7 +95,7 @@ func portProbes(set *policy.Set, most int) (all []witness.Probe) {
 		add(nil, port.Grants)
 		for _, route := range port.Routes {
 			for _, rule := range route.Rules {
-				if route.Ref == policy.Default(policy.DefaultProbe) || len(all) >= most {
+				if route.Ref == policy.Default(policy.DefaultProbe) || len(all) >= limit {
 					break
 				}
 				for _, m := range collect.OrZero(rule.Matches) {
@@ -132,6 +135,7 @@ func requestFor(route *policy.Route, m policy.RouteMatch) (c policy.Clause) {
 	return c
 }
 
+// exampleOf returns a string that a value matches.
 func exampleOf(v policy.Value) string {
 	if v.Type == policy.Regex {
 		return cmp.Or(witness.Examples(v.Text)...)
@@ -163,7 +167,8 @@ func newAccountFilter(set *policy.Set) *accountFilter {
 	return f
 }
 
-// add keeps the last segment of each value, which is the only one that can be about the account.
+// add records the last path segment of each value, such as "web" for "cluster.local/ns/shop/sa/web". Only that segment
+// can name a service account.
 func (f *accountFilter) add(values []policy.Value) {
 	for _, v := range values {
 		v.Text = v.Text[strings.LastIndexByte(v.Text, '/')+1:]
@@ -176,19 +181,23 @@ func (f *accountFilter) add(values []policy.Value) {
 	}
 }
 
+// selects reports whether a policy may name the account. It tries each pattern both as a prefix and as a suffix.
 func (f *accountFilter) selects(account string) bool {
 	return f.exact[account] || slices.ContainsFunc(f.patterns, func(v policy.Value) bool {
 		return strings.HasPrefix(account, v.Text) || strings.HasSuffix(account, v.Text)
 	})
 }
 
-// reachOf returns the reach of each account, and whether a policy may name it. The accounts are sorted by namespace.
+// reachOf returns the reach of each account, whether a policy may name it, and the trial that it used. The accounts
+// must be sorted by namespace.
 func reachOf(
 	w *workloads.Workload, e *policy.Effective, own trust.Domain, accounts []account,
 ) (all []reach, named []bool, t *trial) {
 	filter := newAccountFilter(e.Set())
 	named = make([]bool, len(accounts))
-	callers := 1 // the one without mutual TLS
+	// Count the callers that need a decision: the one without mutual TLS, each account that a policy may name, and one
+	// for the other accounts of each namespace.
+	callers := 1
 	for i, a := range accounts {
 		named[i] = filter.selects(a.name)
 		if named[i] {
@@ -200,14 +209,14 @@ func reachOf(
 	}
 	t = newTrial(w, e, callers)
 	all = make([]reach, len(accounts))
-	stands := -1 // the account that stands for the unnamed ones of its namespace
+	sample := -1 // the index of the account whose reach serves for the unnamed ones of its namespace
 	for i, a := range accounts {
-		if !named[i] && stands >= 0 && accounts[stands].namespace == a.namespace {
-			all[i] = all[stands]
+		if !named[i] && sample >= 0 && accounts[sample].namespace == a.namespace {
+			all[i] = all[sample]
 		} else if id, err := trust.WorkloadID(own, a.namespace, a.name); err == nil {
 			all[i] = t.reach(id)
 			if !named[i] {
-				stands = i
+				sample = i
 			}
 		}
 	}

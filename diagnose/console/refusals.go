@@ -11,11 +11,13 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
+// refusal is a row of the list of refused requests.
 type refusal struct {
 	*adminv1.RecentRefusal
 	Replica string
 }
 
+// refusals is the data of the page that lists refused requests.
 type refusals struct {
 	listing[refusal]
 	Search string
@@ -23,7 +25,7 @@ type refusals struct {
 }
 
 func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	// Each replica may have all rows up to the end of the page.
+	// All rows up to the end of the page may come from one replica, so each replica is asked for that many.
 	request := &adminv1.ListRefusalsRequest{Search: query.Get("q"), Limit: uint32(pageOf(query) * pageSize)}
 	all, answers, err := fetchRefusals(ctx, f, request)
 	if err != nil {

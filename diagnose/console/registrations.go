@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 )
 
+// registrations is the data of the page that lists the workload registrations.
 type registrations struct {
 	listing[*adminv1.RegistrationInfo]
 	Search string
@@ -21,9 +22,11 @@ func loadRegistrations(ctx context.Context, f *fleet, query url.Values) (any, er
 	if err != nil {
 		return nil, f.explain(err)
 	}
-	matching := slices.DeleteFunc(resp.Registrations, // a server may ignore the request's fields
+	// A server may ignore the request's fields, so the search is applied here too.
+	matching := slices.DeleteFunc(resp.Registrations,
 		func(r *adminv1.RegistrationInfo) bool { return !f.search.MatchesRegistration(r) })
-	rows := append(make([]*adminv1.RegistrationInfo, resp.GetSkipped()), matching...) // the skipped ones are not shown
+	// paginateFirst needs all rows up to the page. Nil rows stand for those that the server skipped, and are not shown.
+	rows := append(make([]*adminv1.RegistrationInfo, resp.GetSkipped()), matching...)
 	total := len(rows) + int(resp.GetOmitted())
 	return &registrations{paginateFirst(rows, total, "registrations", query), query.Get("q")}, nil
 }

@@ -48,6 +48,7 @@ func serveAsset(w http.ResponseWriter, r *http.Request) {
 	http.ServeFileFS(w, r, files, "assets/"+name)
 }
 
+// render executes the named template, and sends the result with the given status code.
 func render(w http.ResponseWriter, code int, name string, data any) {
 	var b strings.Builder
 	if err := templates().ExecuteTemplate(&b, name, data); err != nil {
@@ -82,6 +83,7 @@ func timeOf(v any) time.Time {
 	return time.Time{}
 }
 
+// stamp formats a time for a template, as in "2025-01-31 14:00:00 UTC".
 func stamp(v any) string {
 	if t := timeOf(v); !t.IsZero() {
 		return t.UTC().Format(time.DateTime) + " UTC"
@@ -136,7 +138,7 @@ type segment struct {
 	Marked bool
 }
 
-// quoted splits a sentence, and marks what is in backquotes. One without a partner stays text.
+// quoted splits a sentence, and marks the parts that are in backquotes. A backquote without a partner stays text.
 func quoted(s string) (out []segment) {
 	for i, part := range strings.SplitN(s, "`", strings.Count(s, "`")/2*2+1) {
 		out = append(out, segment{part, i%2 == 1})
@@ -160,6 +162,7 @@ func fold(s string) folded {
 	return folded{Start: s}
 }
 
+// podMention matches a phrase such as "pod shop/web-0". Its group is the namespace and name.
 var podMention = regexp.MustCompile(`\bpod ([a-z0-9][a-z0-9-]*/[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?)`)
 
 // mentions splits a sentence, and marks the names of pods.

@@ -20,6 +20,7 @@ import (
 // ownersTimeout bounds the search for the identities of revoked serials, without which the list is still of use.
 const ownersTimeout = pageTimeout / 3
 
+// revocations is the data of the page that lists the revocations.
 type revocations struct {
 	listing[*chanceryv1.Revocation]
 	Search string
@@ -28,7 +29,7 @@ type revocations struct {
 	Lookup *lookup           // nil unless the search names a serial or an identity
 }
 
-// loadRevocations searches and pages in the console, because the RPC cannot.
+// loadRevocations fetches all revocations, and searches and pages them here, because the RPC cannot.
 func loadRevocations(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	resp, err := fetchRevocations(ctx, f)
 	if err != nil {
@@ -48,7 +49,7 @@ func loadRevocations(ctx context.Context, f *fleet, query url.Values) (any, erro
 	serial, _ := client.CleanSerial(v.Search)
 	rows := collect.Filter(resp.Revocations, func(r *chanceryv1.Revocation) bool {
 		p := r.GetPredicate()
-		id := p.GetSpiffeId() + v.Owners[p.GetSerial()]
+		id := p.GetSpiffeId() + v.Owners[p.GetSerial()] // at most one of the two is set
 		named := (path != "" && document.IdentityPath(id) == path) || (serial != "" && p.GetSerial() == serial)
 		return covering[r] || named || f.search.Matches(r.Id, p.GetSerial(), id, p.GetNode(), r.Reason, r.Actor)
 	})
@@ -89,7 +90,8 @@ func fetchOwners(ctx context.Context, f *fleet, all []*chanceryv1.Revocation) ma
 	if q.Serials == nil {
 		return nil
 	}
-	// An admin may revoke a certificate that has expired, for the sake of its renewals.
+	// Search back one lifetime from the first revocation, and a further DefaultMaxTTL. An admin may revoke a
+	// certificate that has already expired, in order to revoke its renewals.
 	lifetime := time.Duration(f.State().MaxTTL) * time.Second
 	q.Since = timestamppb.New(first.Add(-lifetime - ca.DefaultMaxTTL))
 	ctx, cancel := context.WithTimeout(ctx, ownersTimeout)

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/forecast"
 )
 
+// rotations is the data of the page about rotations.
 type rotations struct {
 	Current *rotation // nil if none is in progress
 	Past    []*rotation
@@ -25,6 +26,7 @@ type rotations struct {
 	Consumers *assurance
 }
 
+// rotation is one rotation or migration, with what it waits for.
 type rotation struct {
 	*chanceryv1.Rotation
 	// Laggards are the first of the consumers that the gate "consumers" waits for, and MoreLaggards counts the rest.
@@ -96,7 +98,7 @@ func (r *rotation) fetchWaits(ctx context.Context, f *fleet) {
 	}
 	r.Later = forecast.Longest(r.Later, r.Time)
 	r.Later = r.Later[:min(len(r.Later), overviewLaggards)]
-	const last = "~"
+	const last = "~" // sorts after the name of any pod
 	slices.SortStableFunc(r.Laggards, func(a, b forecast.Wait) int {
 		return cmp.Compare(cmp.Or(a.Row.Pod, last), cmp.Or(b.Row.Pod, last))
 	})
@@ -104,6 +106,7 @@ func (r *rotation) fetchWaits(ctx context.Context, f *fleet) {
 	r.limitLaggards(pageSize)
 }
 
+// limitLaggards keeps the first n laggards, and counts the others in MoreLaggards.
 func (r *rotation) limitLaggards(n int) {
 	if len(r.Laggards) > n {
 		r.Laggards, r.MoreLaggards = r.Laggards[:n], r.MoreLaggards+len(r.Laggards)-n
@@ -127,7 +130,7 @@ func (r *rotation) Group() string {
 // Phases returns the steps, with the position of the rotation.
 func (r *rotation) Phases() (all []phase) {
 	names := status.Phases(r.Kind, r.ToDomain != "" || r.Partial)
-	if !slices.Contains(names, r.Phase) { // of a newer server
+	if !slices.Contains(names, r.Phase) { // a phase that only a newer server knows
 		names = []string{r.Phase}
 	}
 	state := "done"

@@ -30,6 +30,7 @@ func rulesOf(set *policy.Set) (all []rule) {
 			}
 		}
 	}
+	// The remaining rows come from Linkerd's policies, which grant access by port and route.
 	for _, p := range set.Ports {
 		port := "any other port"
 		if p.Port != 0 {
@@ -55,6 +56,7 @@ func rulesOf(set *policy.Set) (all []rule) {
 	return all
 }
 
+// authorizationRules returns a row for each rule of a policy, or one row with a note if it is invalid or has none.
 func authorizationRules(a *policy.Authorization) (all []rule) {
 	base := rule{Action: a.Action, Policy: a.Ref, Index: -1, DryRun: a.DryRun}
 	switch {
@@ -77,6 +79,7 @@ func authorizationRules(a *policy.Authorization) (all []rule) {
 	return all
 }
 
+// clauseText describes a clause, in the form "FIELD is A or B, and FIELD is not C".
 func clauseText(c policy.Clause) string {
 	var parts []string
 	for _, m := range c {
@@ -95,6 +98,7 @@ func patterns(values []policy.Value, separator string) string {
 	return strings.Join(collect.Map(values, policy.Value.Pattern), separator)
 }
 
+// grantRule returns the row for one of Linkerd's grants. to describes the port and the route.
 func grantRule(g *policy.Grant, to string) rule {
 	row := rule{Action: policy.Allow, Policy: g.Ref, Index: -1, To: []string{to},
 		From: slices.Concat(g.IDs, g.Accounts, g.Names)}

@@ -33,7 +33,7 @@ func (s *servers) get(ctx context.Context) (conns []*client.Conn, fresh bool, er
 	return s.conns, fresh, s.err
 }
 
-// reset makes the next get dial again, if the connections have at least this age.
+// reset makes the next get dial again, if the connections have at least this age. It reports whether they have.
 func (s *servers) reset(age time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

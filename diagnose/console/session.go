@@ -54,6 +54,7 @@ func (s *session) redeem(token string) bool {
 	return true
 }
 
+// login exchanges the token in the URL for the cookie, and redirects the browser to the session's path.
 func (s *session) login(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Sec-Purpose") != "" { // a prefetch from the address bar would use up the token
 		http.Error(w, "A sign-in URL cannot be prefetched.", http.StatusServiceUnavailable)
@@ -82,7 +83,8 @@ func (s *session) page(r *http.Request) (name string, ok bool) {
 	return "", false
 }
 
-// refuse sends the user to the terminal. Only one URL is valid at a time, so requests cannot flood the terminal.
+// refuse serves a page that tells the user to look in the terminal, where it announces a sign-in URL. It announces none
+// while the last one is valid, so that requests cannot flood the terminal.
 func (s *session) refuse(w http.ResponseWriter, title string) {
 	if url, created := s.url(); created {
 		s.announce(url)

@@ -28,7 +28,7 @@ type milestone struct {
 	State    string              // of a key
 	// Expires is zero for a JWT key, and Planned is zero if the server plans no step.
 	Expires, Planned time.Time
-	Plan             string // with Planned, a verb that the time follows
+	Plan             string // a sentence, or with Planned a verb such as "Rotates", which the time follows
 }
 
 // tick is a mark on the axis.
@@ -37,7 +37,7 @@ type tick struct {
 	At    float64
 }
 
-// newTimeline takes rootMaxAge in seconds. It is nil if the server does not report it.
+// newTimeline builds the timeline of a server. rootMaxAge is in seconds, and nil if the server does not report it.
 func newTimeline(s *health.State, keys []*adminv1.JWTKeyInfo, rootMaxAge *int64) *timeline {
 	t := &timeline{now: s.Time, span: day}
 	for i := range s.Certs {
@@ -69,7 +69,8 @@ func newTimeline(s *health.State, keys []*adminv1.JWTKeyInfo, rootMaxAge *int64)
 	return t
 }
 
-// planFor mirrors the schedules of rotate/controller and ca/parent/renewal.
+// planFor returns when and how a certificate is renewed, as milestone.Planned and Plan. It repeats the schedules of
+// rotate/controller and ca/parent/renewal.
 func planFor(s *health.State, c *health.Certificate, rootMaxAge *int64) (time.Time, string) {
 	var never time.Time
 	half := c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 2)

@@ -44,7 +44,7 @@ type requestForm struct{ From, Port, Method, Path, Host, SourceIP, Headers, Clai
 type caller struct {
 	Name, Note, Link string
 	Decision         policy.Decision
-	OnTCP            policy.Outcome // as in explain.Explanation
+	OnTCP            policy.Outcome // the outcome if the port were plain TCP; see explain.Explanation
 }
 
 func loadWorkload(ctx context.Context, f *fleet, query url.Values) (any, error) {
@@ -88,9 +88,11 @@ func formOf(query url.Values) requestForm {
 	}
 }
 
+// describesRequest reports whether the form has a field that only an HTTP request has.
 func (r *requestForm) describesRequest() bool { return r.Method+r.Path+r.Host+r.Headers+r.Claims != "" }
 
-// query validates the form. Without a caller, the query is that of a plaintext one.
+// query validates the form, and turns it into a query for the policies. If the form names no caller, the query is for a
+// caller without mutual TLS.
 func (r *requestForm) query(
 	own trust.Domain, w *workloads.Workload, set *policy.Set, now time.Time,
 ) (q policy.Query, err error) {

@@ -65,6 +65,7 @@ type agentExam struct {
 	facts  agentFacts
 }
 
+// agentCheck is one check of an agent, with the name under which the report lists it.
 type agentCheck struct {
 	name string
 	run  func(context.Context)
@@ -81,6 +82,7 @@ func newAgentExam(s *agent.Settings, offline bool) *agentExam {
 	return e
 }
 
+// credentialCheck returns the check of what the agent authenticates with: its enrollment on a machine, or else a token.
 func (e *agentExam) credentialCheck() agentCheck {
 	if e.agent.Machine != nil {
 		return agentCheck{"enrollment", e.checkEnrollment}
@@ -96,7 +98,7 @@ func examineAgent(ctx context.Context, s *agent.Settings, offline bool) *status.
 		{"files", e.checkAgentFiles},
 	} {
 		if s.ServerRoots == "" && (check.name == "server" || check.name == "files") {
-			continue // there is no enrollment to name them
+			continue // a machine's server and roots come from its enrollment, which could not be loaded
 		}
 		check.run(ctx)
 		e.checked = append(e.checked, check.name)
@@ -148,6 +150,8 @@ func (e *agentExam) checkToken(ctx context.Context) {
 	}
 }
 
+// judgeToken reports a token that has expired, is in the last tenth of its lifetime, or belongs to another service
+// account than id.
 func judgeToken(subject string, c *claims, id trust.ID, now time.Time) (all []health.Finding) {
 	if c.Expires > 0 {
 		expiry := time.Unix(int64(c.Expires), 0)
@@ -192,7 +196,7 @@ func (e *agentExam) checkServer(ctx context.Context) {
 	}
 	pinned := client.OpenPinnedTrust(cache) // it ignores a file that it cannot load
 	e.cached = pinned.Bundle()
-	unreachable := map[string]string{} // by address, why
+	unreachable := map[string]string{} // the reason, by address
 	all := e.agent.Addresses()
 	for _, addr := range all {
 		if why := e.tryServer(ctx, addr, bundle, pinned); why != "" {
@@ -211,6 +215,7 @@ func (e *agentExam) checkServer(ctx context.Context) {
 }
 
 // tryServer connects to one server. It returns why the server is unreachable, and adds findings for other problems.
+// bundle holds the roots from the config's serverRoots.
 func (e *agentExam) tryServer(
 	ctx context.Context, addr string, bundle *trust.Bundle, pinned *client.PinnedTrust,
 ) (unreachable string) {
@@ -224,6 +229,7 @@ func (e *agentExam) tryServer(
 	want := trust.SystemID(e.agent.Domain(), "server")
 	config := trust.ClientTLS(want, trust.Only(bundle), func() *trust.Identity { return nil })
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
+		// If the cached bundle verifies the server, the agent works. The configured roots may still be outdated.
 		if e.cached != nil && client.VerifyServer(cs.PeerCertificates, e.cached) == nil {
 			if why := client.VerifyAnyServer(cs.PeerCertificates, bundle.Roots()); why != nil {
 				e.found("roots.outdated", health.Warning, "roots "+e.agent.ServerRoots, "do not verify server %s: %v",
@@ -287,7 +293,9 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 		e.found("agent.no-identity", health.Critical, subject, "serves no identity: %v", err)
 		return
 	}
-	_ = e.checkReady(ctx, subject) // an agent that its servers refuse still serves; its SVIDs suffice as a check
+	// An agent that its servers refuse still serves its SVIDs, so its readiness is checked too. If it cannot be asked,
+	// the check of the SVIDs is enough.
+	_ = e.checkReady(ctx, subject)
 	for _, svid := range got.SVIDs {
 		leaf := svid.Certificates[0]
 		e.facts.SVIDs = append(e.facts.SVIDs,
@@ -316,6 +324,7 @@ func judgeSVID(id string, notBefore, notAfter, now time.Time) []health.Finding {
 		health.Span(left), health.Span(lifetime))}
 }
 
+// checkAgentFiles checks the socket's directory, the roots file, and the directories that the config lists in files.
 func (e *agentExam) checkAgentFiles(context.Context) {
 	if dir := filepath.Dir(e.agent.Socket); !isPodsOwnVolume(dir) {
 		e.checkDirectory(dir, -1)

@@ -15,7 +15,8 @@ import (
 // serversEvery is about how often a connected agent tries all of its servers. Each try costs a server a handshake.
 const serversEvery = time.Hour
 
-// InsideAgent returns the agent.Doctor. It checks the files as Examine does, and asks the agent instead of its socket.
+// InsideAgent returns the checks that a running agent makes of itself. They cover the files as Examine does, but take
+// the agent's health from the agent instead of from its socket.
 func InsideAgent(s *agent.Settings) agent.Doctor {
 	serversDue := time.Now().Add(backoff.Jitter(serversEvery, 0.2))
 	return func(ctx context.Context, h agent.Health) []health.Finding {
@@ -23,6 +24,7 @@ func InsideAgent(s *agent.Settings) agent.Doctor {
 		e.credentialCheck().run(ctx)
 		e.checkAgentFiles(ctx)
 		e.judgeHealth(h)
+		// The servers are tried when that is due, and each time while the agent is disconnected.
 		if before := len(e.findings); !h.Connected || !e.now.Before(serversDue) {
 			e.checkServer(ctx)
 			serversDue = e.now // a finding is checked each time, until it is gone
@@ -34,6 +36,7 @@ func InsideAgent(s *agent.Settings) agent.Doctor {
 	}
 }
 
+// judgeHealth adds the findings for what a running agent reports about itself.
 func (e *agentExam) judgeHealth(h agent.Health) {
 	const subject = "the agent"
 	if h.Misannotated {

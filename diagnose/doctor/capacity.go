@@ -15,14 +15,18 @@ import (
 	"github.com/chancery-project/chancery/health"
 )
 
+// maxMetrics limits how many bytes of an agent's metrics are read.
 const maxMetrics = 16 << 20
 
+// agentSample matches a line such as `chancery_capacity_used{name="streams"} 12`. Its groups are the last word of the
+// metric, the value of the label, and the number.
 var agentSample = regexp.MustCompile(
 	`^chancery_(?:capacity|agent_delivery)_(used|limit|failing)\{(?:name|kind)="(\w+)"\} (\S+)$`)
 
 // checkCapacity reads the usage of a running agent's limits, and its failures to deliver, from its metrics.
 func (e *agentExam) checkCapacity(ctx context.Context) {
-	if e.agent.Metrics == "" || strings.HasSuffix(e.agent.Metrics, ":0") { // only the servers can report on it
+	// Without a fixed address, the metrics cannot be found. Only the servers can then report on the agent's limits.
+	if e.agent.Metrics == "" || strings.HasSuffix(e.agent.Metrics, ":0") {
 		return
 	}
 	values, err := scrapeAgent(ctx, e.agent.Metrics)

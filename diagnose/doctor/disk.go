@@ -43,12 +43,13 @@ func (e *exam) checkDisks(context.Context) {
 	}
 }
 
-// The minimum free space is a number of bytes, or a fraction of the disk if that is less.
+// Free space is low, or critical, below a number of bytes or below 1/fraction of the disk, whichever is less.
 const (
 	lowBytes, lowFraction           = 1 << 30, 10
 	criticalBytes, criticalFraction = 100 << 20, 50
 )
 
+// judgeFreeSpace reports a disk that is short of bytes or of inodes.
 func judgeFreeSpace(subject string, d sys.Disk) []health.Finding {
 	problem := fmt.Sprintf("has %s left of %s", text.Bytes(d.Available), text.Bytes(d.Size))
 	severity := health.OK

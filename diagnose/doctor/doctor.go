@@ -37,7 +37,9 @@ func Examine(ctx context.Context, file string, offline bool) (*status.Report, er
 	return withConfig(examineServer(ctx, s, file, offline, time.Now()), server.Check(ctx, data, file)), nil
 }
 
-// withConfig reports a config that cannot start, unless a finding with a more specific remedy may have the same cause.
+// withConfig adds a finding if the config cannot start. It adds none if the report has another critical finding, which
+// may have the same cause and has a more specific remedy. A process that is down is only a symptom, so it does not
+// count.
 func withConfig(r *status.Report, check *config.Check) *status.Report {
 	explained := slices.ContainsFunc(r.Findings, func(f health.Finding) bool {
 		isCause := f.Severity == health.Critical && f.ID != "server.down" && f.ID != "agent.down"

@@ -7,7 +7,7 @@ import (
 	"github.com/chancery-project/chancery/health"
 )
 
-// wrongDomain reports a config with a trust domain that the CA has never had.
+// wrongDomain adds a finding, and returns true, if the config has a trust domain that the CA has never had.
 func (e *exam) wrongDomain(doc *document.Document) bool {
 	err := e.settings.CheckDomain(doc)
 	if err != nil {

@@ -23,10 +23,10 @@ import (
 // file is a file or directory to check.
 type file struct {
 	what, path string
-	maxMode    os.FileMode
-	secret     bool // reading it compromises a part of the CA
-	required   bool // a server does not start without it
-	own        bool // it should belong to the server's user
+	maxMode    os.FileMode // the most permissive mode that causes no finding
+	secret     bool        // reading it compromises a part of the CA
+	required   bool        // a server does not start without it
+	own        bool        // it should belong to the server's user
 }
 
 // serverFiles returns the files that the config names. The comment of package server says what access to each
@@ -81,8 +81,10 @@ func (e *exam) serverFiles() []file {
 		if c.Issuer.TLS != "" {
 			key = plugged.TLS.KeyFile(c.Issuer.TLS)
 		}
-		_, unsaved := os.Stat(e.settings.SavedKeys()) // the check of the issuer files says if the saved key is enough
-		all = append(all, file{what: "issuer's key", path: key, maxMode: 0o640, required: unsaved != nil},
+		// The issuer's key file is required only while the server has not saved a copy. The check of the issuer files
+		// says whether a saved key is enough.
+		_, savedErr := os.Stat(e.settings.SavedKeys())
+		all = append(all, file{what: "issuer's key", path: key, maxMode: 0o640, required: savedErr != nil},
 			file{what: "saved issuer key", path: e.settings.SavedKeys(), maxMode: 0o600, own: true})
 	}
 	if p := c.Policy; p != nil {
@@ -94,7 +96,7 @@ func (e *exam) serverFiles() []file {
 		if p.MeshConfig != "" {
 			all = append(all, file{what: "mesh config", path: p.MeshConfig, maxMode: 0o644, required: true})
 		}
-		if p.JWKS.Roots != "" { // see checkOptionalFiles
+		if p.JWKS.Roots != "" { // not required here, because checkOptionalFiles reads it
 			all = append(all, file{what: "JWKS server roots", path: p.JWKS.Roots, maxMode: 0o644})
 		}
 	}
@@ -215,6 +217,8 @@ func judgeMode(f file, mode os.FileMode) (all []health.Finding) {
 	return all
 }
 
+// checkDirectory reports a directory that other users can write to or own. user is its expected owner, or negative if
+// that is unknown. Root may own any directory.
 func (e *exam) checkDirectory(dir string, user int64) {
 	info, err := os.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -224,7 +228,7 @@ func (e *exam) checkDirectory(dir string, user int64) {
 		return
 	}
 	mode := info.Mode().Perm()
-	if keys.Lent(info) { // a pod's volume
+	if keys.Lent(info) { // a pod's volume, which is writable by the pod's group
 		mode &^= 0o020
 	}
 	if disk, _ := sys.DiskOf(dir); mode&0o022 != 0 && !disk.ReadOnly { // Secret volumes are mode 0777, but read-only

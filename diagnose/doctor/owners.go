@@ -15,8 +15,9 @@ import (
 // maxWrongOwners bounds the files that one search names.
 const maxWrongOwners = 20
 
-// serverUser returns the UID that the server appears to run as, or -1. State that root owns in another user's directory
-// was left by a command, so the directory decides then.
+// serverUser returns the UID that the server appears to run as, or -1 if that is unknown. That is normally the owner of
+// the database or the audit log. If root owns that file in another user's state directory, a command that ran as root
+// has left it there, so the directory's owner is returned.
 func (e *exam) serverUser() int64 {
 	user := int64(-1)
 	created := cmp.Or(e.settings.State.SQLite, e.settings.AuditLog) // by the server's user
@@ -29,6 +30,7 @@ func (e *exam) serverUser() int64 {
 	return user
 }
 
+// wrongOwner adds the finding for a file that uid owns instead of the service's user.
 func (e *exam) wrongOwner(subject string, uid uint32, user int64) {
 	e.found("file.owner", health.Warning, subject, "is owned by %s, but the state by %s",
 		userName(uid), userName(uint32(user)))
@@ -64,11 +66,11 @@ type ownerSearch struct {
 	*exam
 	user  int64
 	seen  map[string]bool // paths that need no further finding
-	wrong int
+	wrong int             // how many files were found
 }
 
-// directory checks the entries whose names have a prefix. It follows no symlink below dir. A directory that cannot be
-// listed is reported by the check of its own owner and mode.
+// directory checks the entries of dir whose names start with prefix. It follows no symlink below dir. It ignores a
+// directory that cannot be listed, because the check of that directory's owner and mode reports it.
 func (s *ownerSearch) directory(ctx context.Context, dir, prefix string, recursive bool) {
 	entries, _ := os.ReadDir(dir)
 	for _, entry := range entries {
@@ -88,6 +90,8 @@ func (s *ownerSearch) directory(ctx context.Context, dir, prefix string, recursi
 	}
 }
 
+// check reports a file that another user owns and keeps private. A file that others may read is skipped, because the
+// files that Chancery creates are private.
 func (s *ownerSearch) check(path string, info fs.FileInfo) {
 	if int64(ownerOf(info)) == s.user || info.Mode()&0o044 != 0 { // the product's own files are private
 		return

@@ -21,6 +21,7 @@ const (
 	checkedProduction = "production list (except alert rules, and where backups and logs go)"
 )
 
+// productionOf returns what a server knows about its own readiness for production.
 func productionOf(in server.Examination) *status.Production {
 	return &status.Production{
 		Kubernetes: in.Settings.State.Kubernetes != nil, AuditStdout: in.Settings.AuditStdout,
@@ -43,11 +44,13 @@ func crossAdvice(in server.Examination) (lines []string) {
 	return lines
 }
 
-// addProductionAdvice names what a running CA lacks of the production guide, after the recovery key and in its order.
+// addProductionAdvice advises on each step of the production guide that a running CA lacks, in the guide's order. The
+// first step, the recovery key, is covered by advice.
 func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
 	if len(d.production) == 0 {
 		return
 	}
+	// Merge the replicas' reports. One replica's backup is enough, but each must be scraped and export its audit log.
 	all := status.Production{Scraped: true, AuditStdout: true}
 	for _, p := range d.production {
 		all.Kubernetes = p.Kubernetes
@@ -66,20 +69,20 @@ func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
 		}
 	}
 	var cluster portforward.Protection
-	var unread error
+	var readErr error
 	if all.Kubernetes {
-		cluster, unread = portforward.ProtectionOf(ctx, d.address)
+		cluster, readErr = portforward.ProtectionOf(ctx, d.address)
 	}
-	advise(unread != nil, fmt.Sprint("The backups and the namespaces' protection were not checked: ", unread), "",
+	advise(readErr != nil, fmt.Sprint("The backups and the namespaces' protection were not checked: ", readErr), "",
 		"Run `kubectl chancery doctor` as a cluster admin")
-	advise(unread == nil && time.Since(clock.Later(all.LastBackup, cluster.LastBackup)) > maxBackupAge,
+	advise(readErr == nil && time.Since(clock.Later(all.LastBackup, cluster.LastBackup)) > maxBackupAge,
 		"There is no backup from the last day, or it lacks the recovery key",
 		"Run `chancery backup -o FILE`, or enable chancery-backup.timer", "Run the CronJob chancery-backup")
 	advise(len(r.Installation.Replicas) < 2, "This CA has one server, so its outage stops all renewals",
 		"Add a second one", "Raise server.replicas")
 	advise(cluster.OnlyNode != "", "All servers run on node "+cluster.OnlyNode+", so its outage stops all renewals", "",
 		"Delete one of their pods once another node has room, or require separate nodes in server.affinity")
-	advise(all.Kubernetes && unread == nil && !cluster.Namespaces, "Deleting a namespace can destroy this CA", "",
+	advise(all.Kubernetes && readErr == nil && !cluster.Namespaces, "Deleting a namespace can destroy this CA", "",
 		"Set protectNamespaces=true")
 	advise(!all.Scraped, "Not every server's metrics were read in the last 10 minutes, so alerts may not fire",
 		"Give Prometheus the targets and the rules", "Set monitoring.enabled=true. If it is set, check that "+

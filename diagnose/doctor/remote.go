@@ -18,7 +18,8 @@ import (
 	"github.com/chancery-project/chancery/server"
 )
 
-// Inside is the server.Doctor. Because the state is known, its checks open neither the store nor a key store.
+// Inside runs the checks inside a running server; it is the server's server.Doctor. The server supplies its state, so
+// the checks open neither the store nor a key store.
 func Inside(ctx context.Context, in server.Examination) *status.Report {
 	e := &exam{settings: in.Settings, config: in.Config, routine: in.Routine, now: time.Now(), state: in.State}
 	r := e.run(ctx)
@@ -33,12 +34,14 @@ const diagnoseTimeout = time.Minute
 type diagnoses struct {
 	address string
 
-	mu              sync.Mutex // guards the rest
+	mu sync.Mutex // guards the rest
+	// places has a sentence for each replica, on where its checks ran. checked has the names of the checks.
 	places, checked []string
 	production      []*status.Production
 }
 
-// ask is a status.Examiner.
+// ask has one replica check itself, and returns its findings. It keeps the rest of the report in d. It is a
+// status.Examiner.
 func (d *diagnoses) ask(ctx context.Context, conn *client.Conn, _ *health.State) ([]health.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
 	defer cancel()

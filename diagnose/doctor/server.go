@@ -29,18 +29,18 @@ import (
 // checkedInstallation names the checks of status.Survey.
 const checkedInstallation = "replicas, nodes and agents"
 
-// exam holds the inputs and results of the checks of one server.
+// exam holds the inputs and results of the checks of one server. The checks of an agent embed it, with nil settings.
 type exam struct {
 	settings *server.Settings
 	config   string // path of the config file
-	offline  bool
-	routine  bool // see server.Examination
+	offline  bool   // --offline: do not contact the running server
+	routine  bool   // repeated for the metrics, so the issuance log's many files are skipped
 	now      time.Time
 
 	state    *health.State // nil if nothing is known
-	servers  diagnoses
+	servers  diagnoses     // the reports of the replicas, which check themselves
 	findings []health.Finding
-	checked  []string
+	checked  []string // the names of the checks that ran; nil before they run
 
 	recovered *document.Recovered // of the stored document, if this process has read it
 }
@@ -50,8 +50,9 @@ func examineServer(ctx context.Context, s *server.Settings, config string, offli
 	return (&exam{settings: s, config: config, offline: offline, now: now}).run(ctx)
 }
 
-// advice returns what is worth doing for a CA, which may be nil, although nothing is wrong.
+// advice returns what is worth doing for a CA although nothing is wrong. ca may be nil.
 func advice(ca *health.State, findings []health.Finding) (lines []string) {
+	// With this finding, the agents already know a recovery key that the CA lacks, so a new one is the wrong remedy.
 	agentsHaveOne := slices.ContainsFunc(findings, func(f health.Finding) bool {
 		return f.ID == "recovery-key.differs"
 	})
@@ -62,6 +63,8 @@ func advice(ca *health.State, findings []health.Finding) (lines []string) {
 	return lines
 }
 
+// run makes all checks and returns the report. It asks the running server first, because the checks of this host use
+// that server's state if there is one.
 func (e *exam) run(ctx context.Context) *status.Report {
 	r := e.askServer(ctx)
 	if e.checked == nil { // the local server has not answered, or is this process
@@ -108,16 +111,18 @@ func (e *exam) check(ctx context.Context) {
 	}
 }
 
+// found adds a finding. problem is a format for args.
 func (e *exam) found(id string, s health.Severity, subject, problem string, args ...any) {
 	e.findings = append(e.findings, health.Found(id, s, subject, problem, args...))
 }
 
+// unchecked adds a finding that something could not be checked.
 func (e *exam) unchecked(what string, err error) {
 	e.findings = append(e.findings, health.Unchecked(what, err))
 }
 
-// askServer surveys the installation, with this process's checks in place of the local server's own. The report is
-// empty if that server is not asked or does not answer.
+// askServer surveys the installation through the local admin socket. For the local server, it runs this process's
+// checks instead of using the server's own. The report is empty if that server is not asked or does not answer.
 func (e *exam) askServer(ctx context.Context) *status.Report {
 	if e.offline || e.state != nil {
 		return new(status.Report)
@@ -126,7 +131,7 @@ func (e *exam) askServer(ctx context.Context) *status.Report {
 	e.servers.address = socket
 	examine := func(ctx context.Context, conn *client.Conn, s *health.State) ([]health.Finding, error) {
 		findings, err := e.servers.ask(ctx, conn, s)
-		if conn.Relayed {
+		if conn.Relayed { // another replica, reached through the local server
 			return findings, err
 		}
 		e.state = s
@@ -228,7 +233,7 @@ func (e *exam) checkIssuanceLog(context.Context) {
 	if err == nil {
 		c, err = issuelog.ParseCheckpoint(data, public)
 	}
-	switch _, known := e.listedLog(""); {
+	switch _, hasEntry := e.listedLog(""); {
 	case errors.Is(err, fs.ErrPermission):
 		e.unchecked(subject, err)
 		return
@@ -236,7 +241,7 @@ func (e *exam) checkIssuanceLog(context.Context) {
 		e.unchecked(subject,
 			errors.New("it does not exist, and it is not known whether the authority document lists it"))
 		return
-	case errors.Is(err, fs.ErrNotExist) && !known: // a new server creates it at its first start
+	case errors.Is(err, fs.ErrNotExist) && !hasEntry: // a new server creates it at its first start
 		return
 	case err != nil:
 		e.found("issuance-log.unusable", health.Critical, subject, "cannot be opened: %v", err)
@@ -259,12 +264,13 @@ func (e *exam) checkIssuanceLog(context.Context) {
 		Checkpoint: modTime(filepath.Join(dir, issuelog.CheckpointFile))}
 }
 
-// listedLog returns the log key that the document lists for this server, and whether it lists the server. public is the
-// key of the server's own log, if known.
+// listedLog returns the key of the issuance log that the authority document lists for this server, and whether it has
+// an entry for the server at all. public is the key of the server's own log, or empty if that is unknown.
 func (e *exam) listedLog(public string) (key string, registered bool) {
 	if e.state == nil || e.state.Document == nil {
 		return "", false
 	}
+	// The entry is found by its key, or else by the replica's name, or else as the entry without a name.
 	for _, mine := range []func(health.Log) bool{
 		func(l health.Log) bool { return public != "" && l.Key == public },
 		func(l health.Log) bool { return l.Replica == e.settings.Store().Replica() && !l.Dead },
@@ -304,6 +310,7 @@ func (e *exam) checkMark(context.Context) {
 				"is missing, and the authority document lists this server, %s", e.settings.Store().Replica())
 		}
 	case err != nil && e.settings.MarkPredatesRecovery(e.recovered, sealer):
+		// A mark from before a recovery is expected to be unusable.
 	case err != nil:
 		e.found("mark.unusable", health.Critical, subject, "cannot be used: %v", err)
 	case e.state.Document.Version < m.Version:
@@ -312,6 +319,7 @@ func (e *exam) checkMark(context.Context) {
 	}
 }
 
+// running reports whether e.state comes from a running server, and not from the store.
 func (e *exam) running() bool { return e.state != nil && e.state.Running }
 
 // checkLocations reports secrets that are stored beside the keys that they protect, and state on a tmpfs.
@@ -346,6 +354,7 @@ func within(path, dir string) bool {
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator))
 }
 
+// resolveLinks resolves the symbolic links in a path, as far as the path exists.
 func resolveLinks(path string) string {
 	if r, err := filepath.EvalSymlinks(path); err == nil {
 		return r

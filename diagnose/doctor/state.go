@@ -26,6 +26,7 @@ import (
 )
 
 // This file reads the state from the store and from files, for a server that is stopped or cannot be queried.
+// "Plugged-in files" are an issuer's certificate and key that the admin supplies, in the config's issuer group.
 
 // keyTimeout bounds the opening of a key store.
 const keyTimeout = 20 * time.Second
@@ -111,8 +112,10 @@ func (e *exam) chain(doc *document.Document, td trust.Domain) (chain, roots []*x
 	if e.needsFiles(doc, td) {
 		chain = e.plugged(doc, td)
 	}
-	stored := !e.needsFiles(doc, td) || (e.settings.HasSavedKey(doc) && (chain == nil || !pki.Leads(chain, roots...)))
-	if a, err := doc.Active(td, document.KindIssuer); err == nil && stored {
+	// Use the document's chain, unless the issuer is only in the files. Even then, use it if the server has saved its
+	// key, and the files are unusable or do not lead to a trusted root.
+	useStored := !e.needsFiles(doc, td) || (e.settings.HasSavedKey(doc) && (chain == nil || !pki.Leads(chain, roots...)))
+	if a, err := doc.Active(td, document.KindIssuer); err == nil && useStored {
 		if chain, err = a.Path(); err != nil {
 			e.found("state.refused", health.Critical, e.stateName(), "cannot be used: %v", err)
 			return nil, roots
@@ -142,10 +145,11 @@ func (e *exam) needsFiles(doc *document.Document, td trust.Domain) bool {
 	return e.settings.Issuer != nil && (err != nil || !issuer.HasKey())
 }
 
-// plugged returns the chain in the plugged-in files, and checks that a server would accept them.
+// plugged returns the chain in the plugged-in files, and checks that a server would accept them. It returns nil if the
+// server would not sign with them yet.
 func (e *exam) plugged(doc *document.Document, td trust.Domain) []*x509.Certificate {
 	severity := health.Critical
-	if e.settings.HasSavedKey(doc) {
+	if e.settings.HasSavedKey(doc) { // the server can still sign with the key that it has saved
 		severity = health.Warning
 	}
 	dir, set := e.readPlugged(severity, doc.CurrentDomain(td))
@@ -191,14 +195,16 @@ func (e *exam) readPlugged(s health.Severity, td trust.Domain) (dir string, set 
 	return dir, set
 }
 
-// checkPlugged checks that a running server uses the current plugged-in files. It keeps the previous ones if it rejects
-// them.
+// checkPlugged checks that a running server uses the current plugged-in files. A server that rejects new files keeps
+// using the previous ones. It also runs checkWeak, for every kind of issuer.
 func (e *exam) checkPlugged(context.Context) {
 	e.checkWeak()
+	// IssuerFiles is set if the server has itself reported a problem with the files.
 	if e.settings.Issuer == nil || !e.running() || e.state.IssuerFiles != "" {
 		return
 	}
-	if e.state.RenewedBy != health.RenewedByFiles || e.state.Rotation != nil { // the server reports on those
+	// The server's own findings cover these cases.
+	if e.state.RenewedBy != health.RenewedByFiles || e.state.Rotation != nil {
 		return
 	}
 	dir, set := e.readPlugged(health.Warning, e.settings.Domain())
@@ -281,6 +287,7 @@ func (e *exam) keys(ctx context.Context, doc *document.Document, td trust.Domain
 	return out
 }
 
+// errToken is the reason why a key in a PKCS#11 token is not checked.
 var errToken = errors.New(
 	"the token is not opened while the server is down, because each wrong PIN counts; a running server " +
 		"reports on its keys")
@@ -293,7 +300,8 @@ func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (sources.KeyS
 	return e.settings.OpenKeys(ctx, sealer, slog.New(slog.DiscardHandler))
 }
 
-// tryKey makes a signature with an authority's key, and returns how long that took.
+// tryKey makes a signature with an authority's key, and returns how long that took. storeErr is the error of opening
+// keyStore. It matters only for a key that is kept there.
 func tryKey(ctx context.Context, a *document.Authority, td trust.Domain, sealer *keys.Sealer,
 	keyStore sources.KeyStore, storeErr error) (time.Duration, error) {
 	if a.KeyRef != "" && storeErr != nil {

@@ -26,7 +26,7 @@ func (d *diagnosis) checkAgent(from *answer, a *adminv1.InspectedAgent) {
 			"the agent's own identity %s is revoked, so it gets no certificates", a.GetSpiffeId())
 	}
 	r := a.GetReport()
-	if r == nil {
+	if r == nil { // without a report, check the SVIDs that the server has sent to the agent
 		d.unsure = true
 		d.add("proxy", Unknown, fixAgentLog,
 			"the agent did not report on its proxies, roots and policies: %s", a.GetNoReport())
@@ -44,6 +44,8 @@ func (d *diagnosis) checkAgent(from *answer, a *adminv1.InspectedAgent) {
 	} else if len(r.GetIdentities()) == 0 {
 		d.behind("svid", fixAgentLog, "the agent does not know it yet")
 	}
+	// reported has the paths of the IDs that the agent has reported on. A node agent should report on each of the pod's
+	// IDs.
 	reported := map[string]bool{pathOf(d.report.SPIFFEID): true}
 	for _, id := range identitiesOf(r) {
 		d.checkAgentIdentity(a.GetKind(), id)
@@ -60,10 +62,12 @@ func (d *diagnosis) checkAgent(from *answer, a *adminv1.InspectedAgent) {
 	d.checkAttestation(a)
 }
 
+// identitiesOf returns all identities in an agent's report, including those from registrations.
 func identitiesOf(r *adminv1.AgentReport) []*adminv1.AgentIdentity {
 	return slices.Concat(r.GetIdentities(), r.GetRegistered())
 }
 
+// checkAgentIdentity checks that an agent has an SVID for one identity, and that its last renewal succeeded.
 func (d *diagnosis) checkAgentIdentity(kind string, id *adminv1.AgentIdentity) {
 	of := ""
 	if id.GetName() != "" {
@@ -81,7 +85,9 @@ func (d *diagnosis) checkAgentIdentity(kind string, id *adminv1.AgentIdentity) {
 	}
 }
 
-// checkHeld compares an agent's SVID with the last one that any replica issued for it.
+// checkHeld compares an SVID that an agent holds with the last one that any replica issued for the same ID. kind is the
+// kind of agent. registered is set if the SVID comes from a registration, so that its ID may differ from the subject's
+// own.
 func (d *diagnosis) checkHeld(kind string, held *certificate, registered bool) {
 	who := "the agent holds"
 	registered = registered || kind == kindMachine
@@ -163,6 +169,7 @@ func generationOf(r *adminv1.AgentReport) (generation uint64, known bool) {
 	return generation, known
 }
 
+// checkBundle checks that the agent has the newest generation of the trust bundle that any replica has.
 func (d *diagnosis) checkBundle(a *adminv1.InspectedAgent) {
 	var server uint64
 	for _, from := range d.Answers {
@@ -170,7 +177,7 @@ func (d *diagnosis) checkBundle(a *adminv1.InspectedAgent) {
 	}
 	agent, known := generationOf(a.GetReport())
 	switch {
-	case !d.checkUpdate(a) || !known:
+	case !d.checkUpdate(a) || !known: // checkUpdate has added a finding, or there is nothing to compare
 	case server == 0:
 		d.add("bundle", Unknown, "run `chancery status`",
 			"the server has no bundle; the agent has generation %d", agent)
@@ -182,6 +189,7 @@ func (d *diagnosis) checkBundle(a *adminv1.InspectedAgent) {
 	}
 }
 
+// checkPolicies checks that the server, the agent and its proxies have the same generation of the policies.
 func (d *diagnosis) checkPolicies(a *adminv1.InspectedAgent) {
 	const fix = "run `chancery policy status`"
 	p := a.GetReport().GetPolicies()
@@ -195,7 +203,7 @@ func (d *diagnosis) checkPolicies(a *adminv1.InspectedAgent) {
 			cmp.Or(x.GetResource(), "the policies"), x.GetMessage())
 	}
 	switch {
-	case p == nil && a.GetKind() == kindMachine, len(p.GetRejections()) > 0:
+	case p == nil && a.GetKind() == kindMachine, len(p.GetRejections()) > 0: // a machine needs none; rejections are above
 	case p == nil && a.GetKind() == kindNode:
 		d.add("policies", Note, "", "no proxy of the pod has requested policies from the node agent")
 	case p == nil:

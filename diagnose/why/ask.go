@@ -37,7 +37,8 @@ func ParseSubject(subject, cluster string) (*adminv1.InspectWorkloadRequest, err
 }
 
 // Run asks the servers of an admin address and diagnoses their answers. If an update seems to be on its way, it asks
-// once more. dialErr is the error of client.DialAll, if any. The error is set only if no server answered.
+// once more. dialErr is the error of client.DialAll, if any. Run returns an error only if no server answered, or if ctx
+// is canceled.
 func Run(
 	ctx context.Context, address string, conns []*client.Conn, dialErr error,
 	q *adminv1.InspectWorkloadRequest,
@@ -62,6 +63,7 @@ type reply struct {
 	replicas *chanceryv1.ListReplicasResponse
 }
 
+// ask collects the answers of all connected servers, and the names of the live replicas that gave none.
 func ask(
 	ctx context.Context, address string, conns []*client.Conn, dialErr error,
 	q *adminv1.InspectWorkloadRequest,
@@ -93,6 +95,7 @@ func ask(
 	}
 	for i, r := range replies {
 		for _, x := range r.replicas.GetReplicas() {
+			// A server that has answered counts as asked, even if its own entry has another name than its answer.
 			if x.GetDeclaredDead() == nil && !answered[x.GetName()] && !(x.GetOwn() && errs[i] == nil) {
 				f.Unasked = append(f.Unasked, x.GetName())
 			}

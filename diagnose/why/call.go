@@ -20,7 +20,7 @@ const fixExplain = "run `chancery policy explain --from ID --to NAMESPACE/WORKLO
 
 // Call is a request or connection from a pod to a service.
 type Call struct {
-	Ends *adminv1.DescribeCallRequest
+	Ends *adminv1.DescribeCallRequest // the client's pod, and the service or host that it calls
 	// Request is what the client sends if the port speaks HTTP. An empty Host stands for the service's.
 	Request policy.Request
 	// Protocol is what the client speaks, if the user said so. A port's declared protocol takes precedence.
@@ -48,11 +48,12 @@ type CallDecision struct {
 type callDiagnosis struct {
 	diagnosis
 	Call
-	f         *callpath.Facts
+	f         *callpath.Facts // what the server knows about the call's path
 	decisions []CallDecision
 }
 
-// DiagnoseCall judges a server's facts about a call. Pods are the diagnoses of its pods, if there are any.
+// DiagnoseCall judges a server's facts about a call. pods are the diagnoses of the call's client and server pods, if
+// any.
 func DiagnoseCall(c Call, f *callpath.Facts, pods ...Report) CallReport {
 	d := &callDiagnosis{Call: c, f: f, decisions: []CallDecision{}}
 	d.report.Subject = "call from " + c.Ends.GetPodNamespace() + "/" + c.Ends.GetPod() + " to " + d.service()
@@ -91,6 +92,7 @@ func (d *callDiagnosis) markViewersCommands() {
 	}
 }
 
+// unchecked lists the possible causes of a failure that the server cannot see.
 func (d *callDiagnosis) unchecked() []string {
 	if d.f.Outside != nil {
 		return uncheckedOutside
@@ -111,6 +113,7 @@ func (d *callDiagnosis) unchecked() []string {
 	return all
 }
 
+// addPod adds one check that sums up the report on a pod.
 func (d *diagnosis) addPod(pod Report) {
 	status := map[Verdict]Status{Healthy: OK, Incomplete: Unknown, Unhealthy: Problem}[pod.Verdict]
 	fix := ""
@@ -149,6 +152,7 @@ func (d *callDiagnosis) checkClient() bool {
 	return true
 }
 
+// checkCapture warns that Cilium may replace a Service's address before the client's proxy sees it.
 func (d *callDiagnosis) checkCapture() {
 	if d.f.Cilium && d.f.Client.Proxy != callpath.None {
 		d.add("capture", Unknown, "install Cilium with socketLB.hostNamespaceOnly=true",
@@ -188,7 +192,7 @@ func (d *callDiagnosis) http() bool {
 	return d.Protocol != policy.TCP
 }
 
-// refusal says how a proxy refuses the call.
+// refusal describes how a proxy refuses the call: with the given status for HTTP, or else by closing the connection.
 func (d *callDiagnosis) refusal(proxy string, status int) string {
 	if d.http() {
 		return fmt.Sprintf("%s answers %d", proxy, status)
@@ -196,7 +200,8 @@ func (d *callDiagnosis) refusal(proxy string, status int) string {
 	return proxy + " closes the connection"
 }
 
-// checkEndpoints checks that the client has endpoints, and reports whether their policies decide next.
+// checkEndpoints checks that the client has endpoints, and reports whether the caller should check their policies next.
+// It returns false for an external service and for a call through a waypoint, which it checks itself.
 func (d *callDiagnosis) checkEndpoints() bool {
 	f := d.f
 	effect := "the connection is refused"
@@ -280,6 +285,7 @@ func (d *callDiagnosis) checkWaypoints() {
 			d.add("endpoints", Unknown, "", "the backends in cluster %s were not checked", w.Cluster)
 			continue
 		}
+		// Behind the waypoint, the backends see the waypoint as the client.
 		d.f.Client = w.Workload
 		for i := range d.f.Backends {
 			d.checkBackends(&d.f.Backends[i])
@@ -294,6 +300,7 @@ func (d *callDiagnosis) checkWaypoints() {
 	}
 }
 
+// admitsClient reports whether the backends would accept a call that the client makes directly, without the waypoint.
 func (d *callDiagnosis) admitsClient(b *callpath.Backends) bool {
 	if b.Proxy == callpath.None || b.Policies == nil {
 		return b.Proxy == callpath.None
@@ -302,6 +309,7 @@ func (d *callDiagnosis) admitsClient(b *callpath.Backends) bool {
 	return err == nil && e.Decide(d.query(b, d.usesMTLS(b))).Outcome == policy.Allowed
 }
 
+// checkExternal checks a call to an external service. effect describes what happens if no backend can be reached.
 func (d *callDiagnosis) checkExternal(effect string) {
 	f := d.f
 	switch v := enforcement.ExternalPermissions.Judge(f.Client.Enforcer(), 0, true); {

@@ -22,7 +22,7 @@ import (
 const maxPods = 4
 
 // ParseCall returns the request for a call from NAMESPACE/POD to [NAMESPACE/]SERVICE[:PORT] or HOST[:PORT]. A name such
-// as a.b may be either, and the server decides. cluster may be empty.
+// as a.b may be a service or a host, so the request has both readings and the server decides. cluster may be empty.
 func ParseCall(from, to, cluster string) (*adminv1.DescribeCallRequest, error) {
 	namespace, pod, _ := strings.Cut(from, "/")
 	if namespace == "" || pod == "" || strings.Contains(pod, "/") {
@@ -68,7 +68,8 @@ func outsideHost(name string) string {
 	return name
 }
 
-// serviceOfHost returns the service that a pod in a namespace reaches by a host name, or empty strings.
+// serviceOfHost returns the service that a pod in the namespace from reaches by a host name, or empty strings. It
+// accepts SERVICE, SERVICE.NAMESPACE, SERVICE.NAMESPACE.svc[.DOMAIN] and POD.SERVICE.NAMESPACE.svc[.DOMAIN].
 func serviceOfHost(host, from string) (namespace, service string) {
 	switch labels := strings.Split(strings.TrimSuffix(host, "."), "."); {
 	case len(labels) == 1:
@@ -114,7 +115,7 @@ func RunCall(
 	return DiagnoseCall(c, f, pods...), ctx.Err()
 }
 
-// describeCall returns the first server's facts, or else the first error.
+// describeCall returns the facts from the first server that answers. If none does, it returns the first error.
 func describeCall(
 	ctx context.Context, address string, conns []*client.Conn, q *adminv1.DescribeCallRequest,
 ) (_ *callpath.Facts, failure error) {

@@ -27,11 +27,12 @@ func backendsName(b *callpath.Backends) string {
 	return fmt.Sprint(name, ":", b.Port)
 }
 
+// describeBackends names a group of endpoints by its first, and says how many more it has.
 func describeBackends(b *callpath.Backends) string {
 	return text.Sample([]string{backendsName(b)}, b.Count)
 }
 
-// checkBackends follows the call to one kind of endpoint.
+// checkBackends checks the call to one group of endpoints: its transport, the server's identity, and then the policies.
 func (d *callDiagnosis) checkBackends(b *callpath.Backends) {
 	at := describeBackends(b)
 	var e *policy.Effective
@@ -86,15 +87,16 @@ func (d *callDiagnosis) usesMTLS(b *callpath.Backends) bool {
 	return false
 }
 
-// checkTransport compares the client's transport with what the server accepts, and reports whether they fit.
+// checkTransport reports whether the server accepts the client's transport, and adds a finding either way. e holds the
+// server's policies, and may be nil. mtls is set if the client uses mesh mTLS.
 func (d *callDiagnosis) checkTransport(b *callpath.Backends, e *policy.Effective, mtls bool) bool {
 	at := describeBackends(b)
 	client := d.f.Client.Proxy
-	rule := d.f.Port.TLS.Mode
-	mode := policy.Permissive
+	clientMode := d.f.Port.TLS.Mode
+	serverMode := policy.Permissive
 	var from *policy.Ref
 	if e != nil && b.Proxy != callpath.Linkerd {
-		mode, from = e.Mode(b.Port)
+		serverMode, from = e.Mode(b.Port)
 	}
 	by := "its PeerAuthentication"
 	effect := "the server's proxy closes the connection"
@@ -105,12 +107,12 @@ func (d *callDiagnosis) checkTransport(b *callpath.Backends, e *policy.Effective
 		effect += " and the client's answers 503"
 	}
 	const fixRule = "remove the DestinationRule's tls.mode, so that automatic mTLS applies"
-	switch strict := mode == policy.Strict && !mtls; {
+	switch strict := serverMode == policy.Strict && !mtls; {
 	case strict && client == callpath.None:
 		d.add("mtls", Problem, "inject a proxy into the client, or make the port PERMISSIVE",
 			"%s: %s is STRICT and the client has no proxy, so %s", at, by, effect)
-	case strict && client == callpath.Envoy && rule != mesh.Auto:
-		d.add("mtls", Problem, fixRule, "%s: %s is STRICT and a DestinationRule sets the mode %s, so %s", at, by, rule,
+	case strict && client == callpath.Envoy && clientMode != mesh.Auto:
+		d.add("mtls", Problem, fixRule, "%s: %s is STRICT and a DestinationRule sets the mode %s, so %s", at, by, clientMode,
 			effect)
 	case strict:
 		d.add("mtls", Problem, "give both the same kind of proxy, or make the port PERMISSIVE",
@@ -118,7 +120,7 @@ func (d *callDiagnosis) checkTransport(b *callpath.Backends, e *policy.Effective
 	case mtls && client == callpath.Envoy && b.Proxy != callpath.Envoy:
 		d.add("mtls", Problem, fixRule, "%s: a DestinationRule demands mesh mTLS and the server has no Envoy, so %s",
 			at, d.refusal("the client's proxy", 503))
-	case mtls && client == callpath.Envoy && mode == policy.Disable:
+	case mtls && client == callpath.Envoy && serverMode == policy.Disable:
 		d.add("mtls", Problem, fixRule, "%s: a DestinationRule demands mesh mTLS and %s is DISABLE, so %s", at, by,
 			d.refusal("the client's proxy", 503))
 	case mtls && terminatesTLS(b) && !d.declaresHTTP():
@@ -173,6 +175,7 @@ func (d *callDiagnosis) checkNaming(b *callpath.Backends, e *policy.Effective) b
 		source = "a DestinationRule"
 		fix = "correct the rule's subjectAltNames"
 	}
+	// same reports whether an accepted name is the server's identity, in any of the mesh's trust domains.
 	same := func(name string) bool {
 		domain, path, _ := strings.Cut(strings.TrimPrefix(name, "spiffe://"), "/")
 		return slices.Contains(d.f.TrustDomains, domain) && path == "ns/"+b.Namespace+"/sa/"+b.Account
@@ -197,6 +200,7 @@ func (d *callDiagnosis) checkNaming(b *callpath.Backends, e *policy.Effective) b
 	return false
 }
 
+// isRevoked reports whether the policies, which may be nil, deny a SPIFFE ID as revoked.
 func isRevoked(e *policy.Effective, name string) bool {
 	id, err := trust.ParseID(name)
 	return err == nil && e != nil && slices.ContainsFunc(e.Explain(policy.Query{Peer: policy.Peer{ID: id}}).Tried,
@@ -217,13 +221,14 @@ func (d *callDiagnosis) query(b *callpath.Backends, mtls bool) policy.Query {
 	protocol := b.Policies.Port(b.Port).Protocol
 	request := d.Call.Request
 	request.Host = cmp.Or(request.Host, d.f.Host)
+	// Decide whether the server's proxy sees an HTTP request. The empty cases leave the call a TCP connection.
 	switch {
 	case b.Proxy == callpath.Ztunnel && b.Service == "":
 		q.Capability = policy.Ztunnel
 	case terminatesTLS(b):
 		q.Capability = policy.HTTP
 		q.Request = &request
-	case d.f.Client.Proxy == callpath.Envoy && d.originatesTLS():
+	case d.f.Client.Proxy == callpath.Envoy && d.originatesTLS(): // the server's proxy sees only encrypted bytes
 	case protocol == policy.ProtocolOpaque || protocol == policy.ProtocolTLS:
 	case d.http() || protocol != policy.ProtocolDetect:
 		q.Capability = policy.HTTP
@@ -232,6 +237,7 @@ func (d *callDiagnosis) query(b *callpath.Backends, mtls bool) policy.Query {
 	return q
 }
 
+// declaresHTTP reports whether the Service declares the port as HTTP/1 or HTTP/2.
 func (d *callDiagnosis) declaresHTTP() bool {
 	return d.f.Port.Protocol == mesh.HTTP || d.f.Port.Protocol == mesh.HTTP2
 }
@@ -242,6 +248,7 @@ func terminatesTLS(b *callpath.Backends) bool {
 		gateway.Of(b.Policies.Workload.Labels, false).Terminates(b.Port)
 }
 
+// checkPolicies decides the call by the server's policies, and records the decision.
 func (d *callDiagnosis) checkPolicies(b *callpath.Backends, e *policy.Effective, mtls bool) {
 	at := describeBackends(b)
 	q := d.query(b, mtls)
@@ -274,7 +281,8 @@ func (d *callDiagnosis) checkPolicies(b *callpath.Backends, e *policy.Effective,
 	d.checkAssumptions(b, e, q, t.Decision.Outcome)
 }
 
-// misses says why the first few ALLOW rules do not match, if that is the reason of a denial.
+// misses says why the first few ALLOW rules do not match. It returns "" if a particular policy has decided the call,
+// because the lack of a match is then not the reason.
 func misses(t policy.Trace) string {
 	const most = 3
 	var all []string
@@ -286,7 +294,7 @@ func misses(t policy.Trace) string {
 	return strings.Join(all, "")
 }
 
-// checkAssumptions reports what the decision rests on and the real call may not share.
+// checkAssumptions reports the assumptions behind a decision that may not hold for the real call.
 func (d *callDiagnosis) checkAssumptions(
 	b *callpath.Backends, e *policy.Effective, q policy.Query, outcome policy.Outcome,
 ) {
@@ -304,6 +312,7 @@ func (d *callDiagnosis) checkAssumptions(
 		d.add("policy", Note, "give its claims with --claim, or verify one with the --jwt of `chancery policy explain`",
 			"the server verifies tokens, and the result is for a request without one")
 	}
+	// If nobody has declared the protocol, find out whether the decision would differ for a call that is not HTTP.
 	q.Capability = policy.TCP
 	if d.f.Port.Protocol == mesh.Unknown && d.Protocol == "" && !terminatesTLS(b) {
 		if t := e.Explain(q); t.Decision.Outcome != outcome {

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
+// uncheckedOutside lists what the server cannot see of a call to a host outside the mesh.
 var uncheckedOutside = []string{
 	"whether the host resolves and answers, and the NetworkPolicies and firewalls on the way",
 	"whether the client sends the host's name in HTTP or TLS, and whether its agent is new enough to recognize it",
@@ -120,6 +121,8 @@ func (d *callDiagnosis) entry() string {
 		protocol = "TCP"
 	}
 	name := strings.Trim(strings.NewReplacer(".", "-", ":", "-").Replace(host), "-") + fmt.Sprint("-", port)
+	// An entry opens an IP address through addresses, with a made-up host. It cannot open other addresses, such as
+	// loopback ones, or an invalid name.
 	target := fmt.Sprintf("hosts: [%q], resolution: DNS", host)
 	if ip, _ := netip.ParseAddr(host); ip.IsGlobalUnicast() || (ip.Is4() && ip.IsLinkLocalUnicast()) {
 		target = fmt.Sprintf("hosts: [%q], addresses: [%q]", name+".invalid", host)

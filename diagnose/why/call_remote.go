@@ -32,11 +32,11 @@ func (d *callDiagnosis) checkRemote(usable int) {
 			"the policies of the endpoints in other clusters were not evaluated")
 	case offered == "" && f.Global:
 		d.add("remote", Note, "", "the service is global, but no other cluster exports a ready endpoint with a proxy")
-	case offered == "":
+	case offered == "": // no other cluster has the service
 	case !f.Global:
 		d.add("remote", Note, "label the Service istio.io/global=true in the client's cluster",
 			"the service is local here, so the client does not use its endpoints in %s", offered)
-	case f.Client.Proxy == callpath.Ztunnel: // it has its own rules
+	case f.Client.Proxy == callpath.Ztunnel: // the remaining advice is about Envoy sidecars
 	case f.Client.Proxy != callpath.Envoy:
 		d.add("remote", Note, "inject a proxy into the client", "only an injected proxy uses the endpoints in %s", offered)
 	default:

@@ -68,17 +68,18 @@ type Report struct {
 	missing     bool // there is no such pod or machine
 }
 
-// diagnosis is the state of one call of Diagnose.
+// diagnosis is the state of one call of Diagnose. Its check methods add their findings to report. A holder is an agent
+// or a direct client that has a certificate for the subject.
 type diagnosis struct {
 	Facts
 	report Report
-	now    time.Time // the latest of the servers' clocks
-	issued []*certificate
+	now    time.Time      // the latest of the servers' clocks
+	issued []*certificate // the certificates that the replicas issued for the subject, the newest first
 
-	revoked   bool // the identity
+	revoked   bool // the subject's identity is revoked
 	usable    bool // some holder has a certificate that has not expired and is not revoked
-	unsure    bool // a holder that could not be asked may have one
-	connected int  // consumers that were compared
+	unsure    bool // a holder that could not be asked may have such a certificate
+	connected int  // how many proxies and workloads were compared with their agent
 }
 
 // Diagnose judges the facts.
@@ -111,11 +112,12 @@ func Diagnose(f Facts) Report {
 	return d.report
 }
 
+// add adds a check to the report. name is the check's stable name, and fix is the remedy, if there is one.
 func (d *diagnosis) add(name string, status Status, fix, format string, args ...any) {
 	d.report.Checks = append(d.report.Checks, Check{name, status, plain(fmt.Sprintf(format, args...)), plain(fix)})
 }
 
-// behind adds a problem that an update on its way would also cause.
+// behind adds a problem that may only mean that an update is still on its way. It makes Run ask again.
 func (d *diagnosis) behind(name, fix, format string, args ...any) {
 	d.report.Settling = true
 	d.add(name, Problem, fix, format, args...)
@@ -129,6 +131,7 @@ func fixRevoked(id string) string {
 	return "if that is no longer intended, run `chancery restore " + id + "`"
 }
 
+// first returns the first check with a status, or nil.
 func (d *diagnosis) first(status Status) *Check {
 	if i := slices.IndexFunc(d.report.Checks, func(c Check) bool { return c.Status == status }); i >= 0 {
 		return &d.report.Checks[i]
@@ -136,6 +139,8 @@ func (d *diagnosis) first(status Status) *Check {
 	return nil
 }
 
+// conclude sets the verdict and the summary for one pod or machine. The summary quotes the first problem, or else the
+// first check whose result is unknown.
 func (d *diagnosis) conclude() {
 	r := &d.report
 	problem := d.first(Problem)
@@ -168,11 +173,11 @@ func (d *diagnosis) conclude() {
 	}
 }
 
-// partlyChecked continues the subject of an incomplete report on several holders.
+// partlyChecked follows the subject in the summary of an incomplete report on several holders.
 const partlyChecked = "cannot be checked completely: "
 
-// concludeWith sets the verdict on a call or on several holders. The subject is continued by healthy if all is well,
-// and by incomplete before a check whose result is unknown.
+// concludeWith sets the verdict and the summary for a call or for several holders. The summary is subject+healthy if
+// all is well, and subject+incomplete+TEXT if the check with that text has an unknown result.
 func (d *diagnosis) concludeWith(subject, healthy, incomplete string) {
 	if problem := d.first(Problem); problem != nil {
 		d.report.judge(Unhealthy, subject, "has a problem: "+problem.Text)
@@ -189,6 +194,7 @@ func (r *Report) judge(v Verdict, subject, predicate string) {
 	r.Summary = plain(subject + " " + strings.TrimSuffix(predicate, ".") + ".")
 }
 
+// checkReplicas reports the replicas that could not be asked.
 func (d *diagnosis) checkReplicas() {
 	const fix = "start that replica, let the servers reach each other, or name all of them in --admin"
 	errors := strings.Join(d.Errors, "; ")
@@ -207,7 +213,7 @@ func (d *diagnosis) checkReplicas() {
 // partial reports whether a replica that did not answer may know more.
 func (d *diagnosis) partial() bool { return len(d.Unasked)+len(d.Errors) > 0 }
 
-// on names a replica, if there are several.
+// on returns " on replica NAME" for a message, or "" if there is only one replica.
 func (d *diagnosis) on(a *answer) string {
 	if len(d.Answers) == 1 && !d.partial() {
 		return ""

@@ -17,7 +17,8 @@ func (d *diagnosis) checkEnforcement() {
 			d.add("enforcement", Unknown, "use the server's version of this command", "the answer cannot be read")
 			return
 		}
-		if i == 0 || len(notices) < len(best) { // only one replica may know of a pod's own Envoy
+		// Take the answer with the fewest notices, because only one replica may know of a pod's own Envoy.
+		if i == 0 || len(notices) < len(best) {
 			best = notices
 		}
 	}
@@ -26,6 +27,7 @@ func (d *diagnosis) checkEnforcement() {
 	}
 }
 
+// addNotice adds a policy that is not enforced as written: as a problem if that leaves a gap, and otherwise as a note.
 func (d *diagnosis) addNotice(prefix string, n enforcement.Notice) {
 	if n.Gap() {
 		d.add("enforcement", Problem, fixEnforcement, "%s%s", prefix, n)

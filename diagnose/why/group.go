@@ -25,8 +25,9 @@ type Subject struct {
 func SubjectOf(text, namespace, cluster string) (Subject, error) {
 	s := Subject{Name: strings.TrimSpace(text), Cluster: cluster}
 	kind, name, hasKind := strings.Cut(s.Name, "/")
+	// Accept kubectl's longer names of kinds too, such as deployments.apps and pods.
 	switch kind = strings.TrimSuffix(strings.TrimSuffix(kind, ".apps"), "s"); {
-	case namespace == "" || (hasKind && kind == "node"):
+	case namespace == "" || (hasKind && kind == "node"): // the name is already complete
 	case !hasKind:
 		s.Name = namespace + "/" + s.Name
 	case kind == "pod" || kind == "deployment" || kind == "deploy":
@@ -38,8 +39,8 @@ func SubjectOf(text, namespace, cluster string) (Subject, error) {
 	return s, nil
 }
 
-// Diagnose is Run for a pod or a machine. If there is none of that name, it diagnoses each pod of such a Deployment or
-// node.
+// Diagnose diagnoses the pod or machine with the subject's name, as Run does. If there is none, it diagnoses each pod
+// of the Deployment or node with that name.
 func (s Subject) Diagnose(ctx context.Context, address string, conns []*client.Conn, dialErr error) (Report, error) {
 	q, err := ParseSubject(s.Name, s.Cluster)
 	var report Report
@@ -62,7 +63,8 @@ func (s Subject) Diagnose(ctx context.Context, address string, conns []*client.C
 	return diagnoseGroup(group, len(pods), reports), err
 }
 
-// Members describes the subject as a Deployment or a node, and returns its pods. It asks the first server that answers.
+// Members takes the subject for a Deployment or a node, and returns its pods. group names it, as in "Node a". The
+// answer comes from the first server that gives one.
 func (s Subject) Members(
 	ctx context.Context, conns []*client.Conn,
 ) (group string, _ []*adminv1.Member, err error) {
@@ -84,7 +86,8 @@ func (s Subject) Members(
 	return group, nil, err
 }
 
-// diagnoseGroup sums up the reports on a group's pods, which may be only the first of them.
+// diagnoseGroup sums up the reports on the pods of a Deployment or a node. pods is their number, which may exceed that
+// of the reports.
 func diagnoseGroup(group string, pods int, reports []Report) Report {
 	d := &diagnosis{report: Report{Subject: strings.ToLower(group)}}
 	healthy := 0

@@ -32,8 +32,8 @@ const fixAgentConnection = "check that the agent runs, and read its log for why 
 
 // checkHolders finds the agents and direct clients that hold the identity, and checks each.
 func (d *diagnosis) checkHolders() {
-	var unlisted *adminv1.InspectedAgent
-	covered := map[string]bool{} // by kind of agent, or by API
+	var unlisted *adminv1.InspectedAgent // an agent on the pod's node that is not in nodeAgents
+	covered := map[string]bool{}         // the holders that were checked, by kind of agent or by API
 	for _, a := range d.Answers {
 		for _, agent := range a.GetAgents() {
 			if agent.GetUnlisted() {
@@ -53,6 +53,7 @@ func (d *diagnosis) checkHolders() {
 	if d.checkRefusedAgent() {
 		return
 	}
+	// Report each kind of agent that was issued a certificate but is not connected.
 	for _, kind := range []string{kindSidecar, kindMachine, kindNode} {
 		last := collect.Find(d.issued, func(c *certificate) bool { return c.GetVia() == kind })
 		if last != nil && !covered[kind] {
@@ -65,7 +66,7 @@ func (d *diagnosis) checkHolders() {
 	}
 }
 
-// checkRefusedAgent reports an agent that is not connected because it is too old, and whether there is one.
+// checkRefusedAgent adds a finding, and returns true, if the server refuses the subject's agent as too old.
 func (d *diagnosis) checkRefusedAgent() bool {
 	for _, a := range d.Answers {
 		if r := collect.Find(a.GetRefusals(), refusesAgent); r != nil {
@@ -78,6 +79,7 @@ func (d *diagnosis) checkRefusedAgent() bool {
 	return false
 }
 
+// refusesAgent reports whether a refusal is that of an agent whose release is not supported.
 func refusesAgent(r *adminv1.RecentRefusal) bool { return r.GetReason() == hub.ReasonUnsupported }
 
 // absent adds a finding about a missing agent, which is certain only if every replica answered.
@@ -91,7 +93,8 @@ func (d *diagnosis) absent(fix, format string, args ...any) {
 	d.add("agent", Unknown, fix, "as far as the replicas that answered know, "+format, args...)
 }
 
-// disconnected reports an agent that was issued c and is gone. It is spare if the pod has another holder.
+// disconnected reports an agent that was issued c and is no longer connected. spare is set if the pod has another
+// holder, which makes the finding only a note.
 func (d *diagnosis) disconnected(c *certificate, spare bool) {
 	const format = "its %s agent is not connected; it was last issued %s"
 	if spare {
@@ -102,6 +105,8 @@ func (d *diagnosis) disconnected(c *certificate, spare bool) {
 	d.absent(fixAgentConnection, format, c.GetVia(), d.describe(c))
 }
 
+// noAgent explains why the subject has no holder at all. unlisted is an agent on the pod's node that is not in
+// nodeAgents, or nil.
 func (d *diagnosis) noAgent(unlisted *adminv1.InspectedAgent) {
 	const none = "no sidecar agent or direct client is known either"
 	p := d.pod()
@@ -156,7 +161,8 @@ func (d *diagnosis) checkClient(c *certificate) {
 	d.add("proxy", Unknown, "", "%s does not report which certificate and roots it uses", who)
 }
 
-// checkUsable reports whether a certificate is known to be valid, and adds a finding if not.
+// checkUsable reports whether a certificate is known to be valid, and adds a finding if not. who starts the finding's
+// sentence, as in "the agent holds". It sets d.usable unless the certificate is revoked or has expired.
 func (d *diagnosis) checkUsable(c *certificate, who, fix string) bool {
 	switch {
 	case c.GetRevoked():

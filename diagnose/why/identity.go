@@ -81,8 +81,8 @@ func (d *diagnosis) checkHolder(h *holder) {
 		d.add("holder", Note, "", "%s has no certificate for it that the server knows of", r.Subject)
 	}
 	for _, c := range r.Checks {
-		refusedHere := c.Name == "attestation" && !h.holds
-		if c.Status == Problem || c.Status == Unknown || refusedHere {
+		explainsLack := c.Name == "attestation" && !h.holds
+		if c.Status == Problem || c.Status == Unknown || explainsLack {
 			d.add(c.Name, c.Status, c.Fix, "%s: %s", r.Subject, c.Text)
 		}
 	}

@@ -13,7 +13,8 @@ import (
 const (
 	// maxDiagnosed limits the pods and machines that are diagnosed for one SPIFFE ID.
 	maxDiagnosed = 5
-	// maxListed is the longest page of certificates. Those of the ID sort before others that contain it as a prefix.
+	// maxListed limits the certificates that are fetched from a replica. The search also matches longer IDs that start
+	// with the wanted one, but those sort later.
 	maxListed = 1000
 )
 
@@ -83,7 +84,7 @@ func (f *identityFacts) findCertificates(ctx context.Context, all *client.Replic
 	f.silent = silent.All()
 	for _, a := range answers {
 		for _, x := range a.Value.GetIdentities() {
-			if x.GetSpiffeId() != f.id || x.GetVia() == "mint" {
+			if x.GetSpiffeId() != f.id || x.GetVia() == "mint" { // a minted certificate has no pod or machine
 				continue
 			}
 			name := x.GetPod()
@@ -112,7 +113,7 @@ func (f *identityFacts) readState(ctx context.Context, conn *client.Conn) error 
 	}
 	ours := lineage.Owns(f.id)
 	f.revoked = slices.ContainsFunc(revocations.GetRevocations(), func(r *chanceryv1.Revocation) bool {
-		id := r.GetPredicate().GetSpiffeId() // after a migration, it has the former trust domain
+		id := r.GetPredicate().GetSpiffeId() // one from before a migration names the former trust domain
 		return (id == f.id || (ours && id != "" && pathOf(id) == pathOf(f.id))) && r.GetRestored() == nil
 	})
 	registrations, err := adminv1.NewRegistrationsClient(conn).ListRegistrations(ctx,

@@ -29,7 +29,7 @@ func (d *diagnosis) checkConsumers(r *adminv1.AgentReport) {
 		case c.GetConnected():
 			d.connected++
 			d.checkConsumer(c, current, generation)
-		case len(svids) == 0:
+		case len(svids) == 0: // disconnected, and it never got an SVID
 		case current(svids[len(svids)-1]):
 			d.add("proxy", Note, "", "%s was sent the agent's SVID, and is no longer connected", consumerName(c))
 		default:
@@ -57,6 +57,8 @@ func consumerName(c *adminv1.AgentConsumer) string {
 	return "the proxy (" + c.GetName() + ")"
 }
 
+// checkConsumer compares one connected proxy or workload with its agent. current reports whether a certificate is one
+// of the agent's present SVIDs. generation is that of the agent's bundle.
 func (d *diagnosis) checkConsumer(c *adminv1.AgentConsumer, current func(*certificate) bool, generation uint64) {
 	who := consumerName(c)
 	svids := c.GetSvids()
@@ -73,19 +75,19 @@ func (d *diagnosis) checkConsumer(c *adminv1.AgentConsumer, current func(*certif
 		d.behind("proxy", "correct the secret's name in the proxy's config",
 			"%s requests %s, which does not exist for it", who, strings.Join(names, ", "))
 	}
-	waiting := slices.IndexFunc(svids, func(s *certificate) bool { return current(s) && !s.GetAcknowledged() })
-	has := slices.IndexFunc(svids, current)
+	unacked := slices.IndexFunc(svids, func(s *certificate) bool { return current(s) && !s.GetAcknowledged() })
+	held := slices.IndexFunc(svids, current)
 	switch {
-	case len(c.GetRejections()) > 0:
-	case waiting >= 0:
-		d.behind("proxy", fixProxyLog, "%s has not acknowledged %s", who, d.describe(svids[waiting]))
-	case has < 0 && len(svids) > 0:
+	case len(c.GetRejections()) > 0: // reported above
+	case unacked >= 0:
+		d.behind("proxy", fixProxyLog, "%s has not acknowledged %s", who, d.describe(svids[unacked]))
+	case held < 0 && len(svids) > 0:
 		d.behind("proxy", fixProxyLog+"; a new SVID is withheld until its root is acknowledged",
 			"%s still has %s, not the agent's SVID", who, d.describe(svids[len(svids)-1]))
 	case c.GetHasRoots() && c.GetBundleGeneration() < generation:
 		d.behind("proxy", fixProxyLog, "%s has acknowledged bundle generation %d, but the agent has %d", who,
 			c.GetBundleGeneration(), generation)
-	case has < 0:
+	case held < 0:
 		d.connected-- // there is no SVID to agree on
 		d.add("proxy", Note, "", "%s is connected, but has not been sent an SVID", who)
 	case !c.GetHasRoots():
@@ -100,7 +102,7 @@ func (d *diagnosis) checkConsumer(c *adminv1.AgentConsumer, current func(*certif
 		if i := slices.IndexFunc(svids, func(s *certificate) bool { return !current(s) }); i >= 0 {
 			older = fmt.Sprintf("; under another name it may still use %s", d.describe(svids[i]))
 		}
-		d.add("proxy", OK, "", "%s %s SVID %x and bundle generation %d%s", who, verb, svids[has].GetSerial(),
+		d.add("proxy", OK, "", "%s %s SVID %x and bundle generation %d%s", who, verb, svids[held].GetSerial(),
 			c.GetBundleGeneration(), older)
 	}
 }
@@ -114,7 +116,7 @@ func (d *diagnosis) checkPrograms() {
 			case seen[failure]:
 			case strings.HasPrefix(failure, syncwire.TheAgent+" "):
 				d.add("agent", Problem, "free or repair the disk, or correct the named file", "%s", failure)
-			case strings.Contains(failure, syncwire.LacksSVID) && a.Workloads != nil: // checkWorkloads has it
+			case strings.Contains(failure, syncwire.LacksSVID) && a.Workloads != nil: // checkWorkloads reports it
 			case strings.Contains(failure, syncwire.LacksSVID):
 				d.add("delivery", Problem, "fix the stated cause; restart a program that hangs", "%s", failure)
 			default:

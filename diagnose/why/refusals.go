@@ -14,7 +14,7 @@ import (
 const (
 	// recent is how long a refusal may count as a problem. Refused callers retry sooner than that.
 	recent = 10 * time.Minute
-	// remembered is how long one is mentioned.
+	// remembered is how long a refusal is mentioned at all.
 	remembered  = time.Hour
 	maxRefusals = 5
 )
@@ -41,6 +41,7 @@ var remedies = []struct{ prefix, fix string }{
 		"`chancery registration list`"},
 }
 
+// remedy returns the fix for a refusal's reason, or otherwise if remedies has none.
 func remedy(reason, otherwise string) string {
 	for _, r := range remedies {
 		if strings.HasPrefix(reason, r.prefix) {
@@ -58,15 +59,15 @@ func describeRefusal(r *adminv1.RecentRefusal) string {
 	return fmt.Sprintf("%s %s: %s: %s", times, text.Time(r.GetLast().AsTime()), r.GetReason(), r.GetDetail())
 }
 
-// checkRefusals reports the server's refusals. One is a problem if nothing was issued since, and either it is certainly
-// the subject's or the subject has no identity.
+// checkRefusals reports the requests that the servers have refused. A recent refusal is a problem if nothing was issued
+// since, and if either it certainly came from the subject or the subject has no usable certificate.
 func (d *diagnosis) checkRefusals() {
 	var all []*adminv1.RecentRefusal
 	for _, a := range d.Answers {
 		all = append(all, a.GetRefusals()...)
 	}
 	all = slices.DeleteFunc(all, func(r *adminv1.RecentRefusal) bool {
-		return d.now.Sub(r.GetLast().AsTime()) > remembered || refusesAgent(r) // checkHolders has the latter
+		return d.now.Sub(r.GetLast().AsTime()) > remembered || refusesAgent(r) // checkHolders reports those
 	})
 	slices.SortStableFunc(all, func(a, b *adminv1.RecentRefusal) int {
 		return b.GetLast().AsTime().Compare(a.GetLast().AsTime())
@@ -92,7 +93,8 @@ func (d *diagnosis) checkRefusals() {
 	}
 }
 
-// checkAttestation reports the callers that the agent refused. That is a problem only while no other is served.
+// checkAttestation reports the callers that the agent has refused. That is a problem only while the agent serves no
+// other caller.
 func (d *diagnosis) checkAttestation(a *adminv1.InspectedAgent) {
 	report := a.GetReport()
 	served := slices.ContainsFunc(report.GetConsumers(), (*adminv1.AgentConsumer).GetConnected)
@@ -100,7 +102,7 @@ func (d *diagnosis) checkAttestation(a *adminv1.InspectedAgent) {
 		age := report.GetTime().AsTime().Sub(r.GetLast().AsTime())
 		fix := remedy(r.GetReason(), fixAgentLog)
 		switch {
-		case age > remembered:
+		case age > remembered: // too old to mention
 		case a.GetKind() == kindNode && r.GetPod() == "":
 			if !served {
 				d.add("attestation", Note, fix, "the agent refused a process that it could not attribute to any pod %s",

@@ -48,11 +48,11 @@ func RunScope(ctx context.Context, all *client.Replicas) (reports []Report, unkn
 	return reports, unknown, err
 }
 
-// diagnoseEach returns the reports on the first maxInScope holders.
+// diagnoseEach returns the reports on the first maxInScope holders, which it diagnoses in parallel.
 func diagnoseEach(ctx context.Context, holders []holder, diagnose func(holder) Report) ([]Report, error) {
 	reports := make([]Report, min(len(holders), maxInScope))
 	var workers errgroup.Group
-	workers.SetLimit(syncwire.MaxQueries) // one agent may serve them all
+	workers.SetLimit(syncwire.MaxQueries) // all holders may share one agent, which limits its queries
 	for i, h := range holders[:len(reports)] {
 		workers.Go(func() error {
 			reports[i] = diagnose(h)
@@ -62,12 +62,14 @@ func diagnoseEach(ctx context.Context, holders []holder, diagnose func(holder) R
 	return reports, workers.Wait()
 }
 
-// diagnose is Run for one of several holders. A failure makes only its own report incomplete.
+// diagnose diagnoses one of several holders at the replicas that were reached.
 func (h holder) diagnose(ctx context.Context, all *client.Replicas) Report {
 	conns := collect.Map(all.Reached, func(r *client.Replica) *client.Conn { return r.Conn })
 	return h.diagnoseAt(ctx, all.Address, conns, all.Failure)
 }
 
+// diagnoseAt calls Run for the holder. It turns an error into an incomplete report, so that the other holders are still
+// diagnosed.
 func (h holder) diagnoseAt(ctx context.Context, address string, conns []*client.Conn, dialErr error) (report Report) {
 	q, err := ParseSubject(h.name, h.cluster)
 	if err == nil {

@@ -38,6 +38,7 @@ func (d *diagnosis) checkSubject() bool {
 	return true
 }
 
+// checkPod checks that the pod exists, is live and is scheduled, and reports whether further checks make sense.
 func (d *diagnosis) checkPod() bool {
 	p := d.pod()
 	switch {
@@ -72,6 +73,7 @@ func (d *diagnosis) checkPod() bool {
 	return false
 }
 
+// checkWatches reports a live pod, and each replica whose pod watch is down or has not seen the pod.
 func (d *diagnosis) checkWatches(p *adminv1.InspectedPod) {
 	fix := ""
 	if p.GetPhase() == "Pending" {
@@ -153,7 +155,7 @@ func (d *diagnosis) checkVolumes() {
 	}
 }
 
-// checkServers checks that some replica can issue. Callers fail over to it.
+// checkServers checks that some replica can issue. One is enough, because callers fail over to it.
 func (d *diagnosis) checkServers() {
 	ready := collect.Count(d.Answers, func(a *adminv1.InspectWorkloadResponse) bool { return a.GetNotReady() == "" })
 	status := Note

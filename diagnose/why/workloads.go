@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 )
 
+// deliveryFixes has the remedies for findings of status.CheckWorkloads, by their IDs.
 var deliveryFixes = map[string]string{
 	"pod.waiting":        "fix any problem above, and read the kubelet's errors with `kubectl describe pod`",
 	"proxy.not-injected": "check that the webhook chancery-inject exists, and replace the pod",

@@ -20,6 +20,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file holds the parent's admin commands: `downstream list`, `forget` and `allow`. A downstream server that
+// follows the parent has a record in the authority document. One that only gets issuers has no record, and is known by
+// its entries in DownstreamIssuers.
+
 // List describes the downstream servers, sorted by name. It does not block.
 func (s *Service) List() []*adminv1.DownstreamCluster {
 	doc := s.env.Authority.Document()
@@ -29,6 +33,7 @@ func (s *Service) List() []*adminv1.DownstreamCluster {
 	for i := range state.Downstream {
 		all = append(all, s.describe(doc, &state.Downstream[i]))
 	}
+	// Add the servers that have a valid issuer under a current root, even if they do not follow.
 	for _, b := range state.DownstreamIssuers {
 		if !now.Before(b.Until) || state.Get(document.KindRoot, b.Root) == nil {
 			continue
@@ -56,6 +61,7 @@ func (s *Service) contact(x *document.DownstreamServer) (last time.Time, connect
 	return x.Contact, false
 }
 
+// describe returns what `downstream list` shows for a server that follows.
 func (s *Service) describe(doc *document.Document, x *document.DownstreamServer) *adminv1.DownstreamCluster {
 	state := doc.Of(s.env.Domain)
 	last, connected := s.contact(x)
@@ -94,6 +100,7 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	return out
 }
 
+// adminService serves the Downstream admin API.
 type adminService struct {
 	adminv1.UnimplementedDownstreamServer
 	*Service
@@ -105,6 +112,7 @@ func (s *Service) Admin(f *Follower) adminv1.DownstreamServer {
 	return adminService{Service: s, follower: f}
 }
 
+// ListDownstream lists the downstream servers, and describes this CA's connection to its own parent.
 func (s adminService) ListDownstream(
 	ctx context.Context, _ *adminv1.ListDownstreamRequest,
 ) (*adminv1.ListDownstreamResponse, error) {
@@ -123,20 +131,22 @@ func (s adminService) ListDownstream(
 	}, nil
 }
 
+// ForgetDownstream calls Forget in the name of the caller.
 func (s adminService) ForgetDownstream(
 	ctx context.Context, q *adminv1.ChangeDownstreamRequest,
 ) (*adminv1.DownstreamCluster, error) {
 	return asCaller(ctx, s.Forget, q.GetName())
 }
 
+// AllowDownstream calls Allow in the name of the caller.
 func (s adminService) AllowDownstream(
 	ctx context.Context, q *adminv1.ChangeDownstreamRequest,
 ) (*adminv1.DownstreamCluster, error) {
 	return asCaller(ctx, s.Allow, q.GetName())
 }
 
-// Forget stops waiting for a downstream server. One that follows is also refused from then on. Its last CRLs stay, so
-// that its revocations do.
+// Forget makes rotations stop waiting for a downstream server. A server that follows is also refused from then on. Its
+// last CRLs are kept, so that its revocations stay in effect. Forget returns the server as it was before.
 func (s *Service) Forget(ctx context.Context, actor, name string) (*adminv1.DownstreamCluster, error) {
 	now := time.Now().UTC()
 	var ifStolen advice.Remedy
@@ -150,16 +160,16 @@ func (s *Service) Forget(ctx context.Context, actor, name string) (*adminv1.Down
 		ifStolen = advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x)
 		return nil
 	}
-	was, err := s.change(ctx, actor, "forget", name, forget)
+	before, err := s.change(ctx, actor, "forget", name, forget)
 	if err != nil {
 		return nil, err
 	}
-	was.IfStolen = ifStolen.String()
-	return was, nil
+	before.IfStolen = ifStolen.String()
+	return before, nil
 }
 
-// Allow deletes the record of a forgotten server, which can then join again. It refuses a credential from before a
-// compromise.
+// Allow undoes Forget, so that the server can connect again. It deletes the server's record, except for the parts that
+// must outlive it. It refuses a server whose credential is from before a compromise.
 func (s *Service) Allow(ctx context.Context, actor, name string) (*adminv1.DownstreamCluster, error) {
 	if err := s.checkAdmits(ctx); err != nil {
 		return nil, err
@@ -173,8 +183,8 @@ func (s *Service) Allow(ctx context.Context, actor, name string) (*adminv1.Downs
 		}
 		k := key{x.Cluster, x.Account}
 		switch {
-		case x.Join.Joined(): // it has no other way to authenticate
-			// Its CRLs stay, so that its revocations do, and so that its issuers are known.
+		case x.Join.Joined(): // its joined key is its only way to authenticate
+			// Its CRLs are kept, so that its revocations stay in effect and its issuers are known.
 			*x = document.DownstreamServer{
 				Cluster: k.cluster, Account: k.account, Join: x.Join, CRLs: x.CRLs, Changed: x.Changed,
 				JWTKeys: x.JWTKeys,
@@ -190,8 +200,8 @@ func (s *Service) Allow(ctx context.Context, actor, name string) (*adminv1.Downs
 	})
 }
 
-// change commits a command, and returns the server as it was before. do gets no record for a server that does not
-// follow.
+// change commits a command on the named server, and returns the server as it was before. do makes the change. It gets a
+// nil record for a server that does not follow.
 func (s *Service) change(
 	ctx context.Context, actor, command, name string, do func(*document.DomainState, *document.DownstreamServer) error,
 ) (*adminv1.DownstreamCluster, error) {
@@ -212,7 +222,8 @@ func (s *Service) change(
 	return before, nil
 }
 
-// commit tries a change, audits it and stores it.
+// commit applies a change to a copy of the document, so that a change that fails is not audited. It then writes the
+// audit record, and stores the change.
 func (s *Service) commit(ctx context.Context, actor, detail string, apply func(*document.Document) error) error {
 	a := s.env.Authority
 	a.Refresh(ctx) // validate against the newest document

@@ -19,27 +19,30 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// This file stores the parent's state in a downstream server's document.
+// This file stores the parent's state in a downstream server's document. "State" is the signed message in which the
+// parent sends its roots, rotation, revocations and CRLs. Each change is audited before it is stored.
 
 // retryWrite is the pause after a failed write.
 const retryWrite = 2 * time.Second
 
-// writer is the state of apply between passes.
+// writer is what apply remembers from one pass to the next.
 type writer struct {
-	doc     *document.Document // that the last pass saw
-	crls    distribute.Shared  // likewise
-	at      time.Time
-	failed  bool
-	audited map[string]bool // the events of a change that is not stored yet
-	refused error           // why the last state, or one of its revocations, could not be followed
-	raising bool            // the change in progress raises the CRL number
-	raised  time.Time       // when one last did
+	doc     *document.Document // the document that the last pass saw
+	crls    distribute.Shared  // the CRLs that the last pass saw
+	at      time.Time          // when the last pass ran
+	failed  bool               // the last pass could not store its change
+	audited map[string]bool    // events that are in the audit log, but whose change is not stored yet
+	refused error              // why the last state, or one of its revocations, could not be followed
+	raising bool               // the change in progress raises the CRL number
+	raised  time.Time          // when a change last raised the CRL number
 }
 
+// errUnaudited aborts a change that turns out to have other events than those that were audited. The next pass retries
+// it.
 var errUnaudited = errors.New("the authority document changed concurrently")
 
-// apply stores the state that has arrived. Otherwise it compares the document with the stored state again, because some
-// steps have to wait for an issuer or for the time.
+// apply stores the parent's state if a new one has arrived. Otherwise it checks the document against the stored state
+// again, because some steps have to wait for an issuer or for a point in time.
 func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	f.mu.Lock()
 	st := f.incoming
@@ -54,10 +57,11 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 		return
 	}
 	failure, err := f.write(ctx, w, st, now)
-	if err != nil && st != nil && len(st.CRLs) > 0 { // they may not fit, which must not hold up the roots
+	// The CRLs may not fit into the document. That must not hold up the roots, so try again without them.
+	if err != nil && st != nil && len(st.CRLs) > 0 {
 		without := *st
 		without.CRLs = nil
-		without.Revision = 0
+		without.Revision = 0                  // so that this revision does not count as applied
 		_, _ = f.write(ctx, w, &without, now) // the first error is reported
 	}
 	w.doc = doc
@@ -76,15 +80,18 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.failure = failure
-	if err == nil && w.refused == nil && f.incoming == st { // a refused revocation may only be ahead of this clock
+	// Keep the state for another pass if a part was refused: a revocation's time may only be ahead of this server's
+	// clock.
+	if err == nil && w.refused == nil && f.incoming == st {
 		f.incoming = nil
 	}
 }
 
-// write audits and stores the change that a state needs, if any. st is nil for the stored one. failure is the part that
-// cannot be followed.
+// write audits and stores the change that a state needs, if any. st is nil to use the stored state. failure is the part
+// of the state that cannot be followed, and err is a failure to audit or to store.
 func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Time) (failure, err error) {
 	a := f.config.Authority
+	// A trial on a copy yields the events, which must be audited before the change is made.
 	trial := a.Document().Clone()
 	trial.Version++
 	events, changed, failure := f.follow(trial, w, st, now)
@@ -124,22 +131,23 @@ func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Tim
 	return failure, nil
 }
 
-// follow makes a document follow a state, or the stored one if st is nil.
+// follow changes d to follow the parent's state st. It uses the stored state if st is nil or is not newer. events
+// describe the changes, for the audit log. failure is the part that cannot be followed.
 func (f *Follower) follow(
 	d *document.Document, w *writer, st *state, now time.Time,
 ) (events []string, changed bool, failure error) {
 	c := f.config
 	s := d.State(c.Domain)
-	have := s.Parent
-	p := have
-	arrived := st != nil && f.checkNewer(st, have) == nil
+	stored := s.Parent
+	p := stored
+	arrived := st != nil && f.checkNewer(st, stored) == nil
 	if arrived {
-		w.refused = f.checkSharedRoot(d, st, have)
+		w.refused = f.checkSharedRoot(d, st, stored)
 		if w.refused != nil {
 			return nil, false, w.refused
 		}
-		p = withLocalFields(st, have, c.Pin, d, now)
-		if p.Overrules(have) {
+		p = withLocalFields(st, stored, c.Pin, d, now)
+		if p.Overrules(stored) {
 			events = append(events, "following the parent: its recovery key has replaced the bundle key by "+p.Keys.Pin)
 			events = append(events, dropOverruledRevocations(s, st.Revocations)...)
 		}
@@ -147,7 +155,7 @@ func (f *Follower) follow(
 			p.Replaced = append(slices.Clip(p.Replaced), c.Stolen)
 			events = append(events, "following the parent: bundle key "+c.Stolen+" is declared stolen")
 		}
-		if have == nil || have.Pin != p.Pin {
+		if stored == nil || stored.Pin != p.Pin {
 			events = append(events, "following the parent: its bundle key "+p.Pin+" is pinned")
 		}
 		var revoked []string
@@ -156,8 +164,9 @@ func (f *Follower) follow(
 		if len(revoked) > 0 {
 			p.Stored = d.Version
 		}
-		changed = have == nil || !sameState(*have, *p)
-	} else if have == nil || have.Pin != c.Pin {
+		changed = stored == nil || !sameState(*stored, *p)
+	} else if stored == nil || stored.Pin != c.Pin {
+		// No state is stored under the configured pin, so there is nothing to follow.
 		return nil, false, nil
 	}
 	steps, err := phases.Follow(d, c.Domain, p, c.LeafTTL, now)
@@ -165,8 +174,8 @@ func (f *Follower) follow(
 		return nil, false, err
 	}
 	var before []document.IssuerCRL
-	if have != nil {
-		before = have.CRLs
+	if stored != nil {
+		before = stored.CRLs
 	}
 	own := c.Distribution.Shared().Own()
 	adopted := adoptEntries(d, s, before, own)
@@ -190,8 +199,9 @@ func sameState(a, b document.Parent) bool {
 	return sameCRLs && sameJSON(a, b)
 }
 
-// withLocalFields returns the state to store in d. Under the same pin it keeps what the parent cannot take back, unless
-// the recovery key has overruled that.
+// withLocalFields returns the state to store in d: st, with the fields that this server maintains itself. have is the
+// state that is stored now, or nil. Under the same pin, it keeps the CRLs, cross-signatures and revision of have, which
+// the parent must not take back. It drops them if the parent's recovery key has overruled have.
 func withLocalFields(st *state, have *document.Parent, pin string, d *document.Document, now time.Time) *document.Parent {
 	p := st.Parent
 	p.Pin = pin
@@ -228,8 +238,8 @@ func withLocalFields(st *state, have *document.Parent, pin string, d *document.D
 	return &p
 }
 
-// unfollow removes the parent's state once the pin has been removed from the config. A root rotation keeps it until it
-// finishes, because its gate parent would otherwise pass while a new config is rolled out.
+// unfollow removes the parent's state once the pin has been removed from the config. It keeps the state until a root
+// rotation has finished, because the rotation's gate "parent" would otherwise pass while a new config is rolled out.
 func (f *Follower) unfollow(ctx context.Context) {
 	a := f.config.Authority
 	td := f.config.Domain

@@ -13,8 +13,9 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// A cluster's report says which revocations it has applied, and comes with the CRLs that result. The report confirms
-// them only if the CRLs that the parent distributes have the same content. This file compares the two.
+// A cluster's report says which of the parent's revocations it has applied, and comes with the CRLs that result. The
+// parent may take those revocations as confirmed only if the CRLs that it stores and distributes have the same entries.
+// This file compares the CRLs that were sent with those that are stored.
 
 // crlOf returns the CRL of an issuer with the highest number, or nil.
 func crlOf(all []document.IssuerCRL, issuer string) (newest *document.IssuerCRL) {
@@ -42,7 +43,8 @@ func onlyOn(der []byte, others ...[]byte) []x509.RevocationListEntry {
 	})
 }
 
-// unlisted says which revoked certificates on a cluster's CRLs the stored ones lack, or "".
+// unlisted returns a message if a CRL that a cluster has sent lists certificates that the stored CRL of the same issuer
+// lacks. Otherwise it returns "".
 func unlisted(stored, sent []document.IssuerCRL) string {
 	for _, c := range sent {
 		have := crlOf(stored, c.Issuer)
@@ -58,7 +60,8 @@ func unlisted(stored, sent []document.IssuerCRL) string {
 	return ""
 }
 
-// recordDiscarded adds the issuers that only the earlier of two requests has, and keeps the newest.
+// recordDiscarded appends to ids the issuers that have a CRL in the earlier of two requests but not in the later one.
+// It keeps only the last maxIssuers IDs.
 func recordDiscarded(ids []string, earlier, later []document.IssuerCRL) []string {
 	for _, c := range earlier {
 		if crlOf(later, c.Issuer) == nil {
@@ -68,11 +71,14 @@ func recordDiscarded(ids []string, earlier, later []document.IssuerCRL) []string
 	return ids[max(0, len(ids)-maxIssuers):]
 }
 
-// lostIssuer names a valid issuer that a cluster's CA does not have, if something was revoked after its loss. x still
-// has the previous report. A CA that was restored from before a rotation has no CRL under the present roots at all.
+// lostIssuer returns a message if a cluster no longer sends the CRL of an issuer that is still valid, and something was
+// revoked after that loss. The cluster's CA was then replaced or restored, and cannot revoke that issuer's
+// certificates. x still has the previous report. A CA that was restored from before a rotation has no CRL under the
+// present roots at all.
 func lostIssuer(
 	s *document.DomainState, x *document.DownstreamServer, stored []document.IssuerCRL, r *received, now time.Time,
 ) string {
+	// A request with no applied revision and no CRL says nothing about which issuers the cluster has.
 	if (r.report.Applied == 0 && len(r.crls) == 0) || !distribute.MissedRevocation(s, x, now) {
 		return ""
 	}

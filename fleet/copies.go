@@ -13,12 +13,12 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// A restored backup of a cluster has the original's keys, and higher CRL numbers. The parent cannot tell whether the
-// original is gone. So it takes no CRL that would lift a revocation, and reports two CAs that run at once. reclaim.go
-// has the cluster's side.
+// This file is the parent's defense against a copy of a cluster's CA. A restored backup has the original's keys, and
+// higher CRL numbers. The parent cannot tell whether the original is gone. So it takes no CRL that would lift a
+// revocation, and it reports two CAs that run at once under one name ("twins"). reclaim.go has the cluster's side.
 
 const (
-	// linkLifetime is how long a stream counts after its last report.
+	// linkLifetime is how long after its last report a stream is regarded as live.
 	linkLifetime = 3 * heartbeat
 	// outrankedAfter is how long a CA has to raise its CRL number above the parent's, before that is a finding.
 	outrankedAfter = 10 * time.Second
@@ -26,13 +26,13 @@ const (
 	twinsText = "two CAs report under its name; stop the one that is a copy"
 )
 
-// link is a stream that has reported.
+// link is a stream from a cluster that has carried at least one report.
 type link struct {
-	first, last time.Time
-	received    received
+	first, last time.Time // when its first and its latest report arrived
+	received    received  // its latest request
 }
 
-// heard stores the request of a stream for Run.
+// heard records a request that has arrived on the stream l, and submits it.
 func (p *peer) heard(l *link, r received, now time.Time) {
 	if l.first.IsZero() {
 		l.first = now
@@ -44,7 +44,7 @@ func (p *peer) heard(l *link, r received, now time.Time) {
 	p.submit(l, now)
 }
 
-// closed removes a stream. If that leaves one of two CAs, its request is the cluster's again.
+// closed removes a stream. If it came from one of two twins, it submits the other twin's request again.
 func (p *peer) closed(l *link, now time.Time) {
 	twins := p.twins(now)
 	p.links = slices.DeleteFunc(p.links, func(o *link) bool { return o == l })
@@ -53,6 +53,8 @@ func (p *peer) closed(l *link, now time.Time) {
 	}
 }
 
+// submit makes the latest request on l the one that Run stores for the cluster. If there is a twin, it marks the
+// request and adds the twin's CRLs.
 func (p *peer) submit(l *link, now time.Time) {
 	r := l.received
 	for _, o := range p.twins(now) {
@@ -65,7 +67,7 @@ func (p *peer) submit(l *link, now time.Time) {
 }
 
 // twins returns two streams that come from different CAs, or nil. A CA has one leader, so its earlier stream is silent
-// once the next one has reported.
+// once its next one has reported. An earlier stream that reports after that must come from another CA.
 func (p *peer) twins(now time.Time) []*link {
 	for i, earlier := range p.links {
 		for _, later := range p.links[i+1:] {
@@ -78,20 +80,21 @@ func (p *peer) twins(now time.Time) []*link {
 	return nil
 }
 
-// checkKeepsEntries says why a CRL would lift a revocation, or "". Entries leave a CRL when their certificates expire,
-// which only the cluster knows. It is believed if it has not been restored since the stored CRL, and has received it.
+// checkKeepsEntries returns why the CRL c must be discarded because it would lift a revocation, or "" if it may be
+// stored. Entries rightly leave a CRL when their certificates expire, which only the cluster knows. The parent trusts
+// the cluster on that if the cluster has not been restored since the stored CRL, and has received that CRL back.
 func checkKeepsEntries(
 	s *document.DomainState, x *document.DownstreamServer, r *received, c document.IssuerCRL, now time.Time,
 ) string {
-	have := crlOf(s.HierarchyCRLs(), c.Issuer) // a copy may have joined under another name
-	if have == nil || have.Entries == 0 || now.After(have.Next) || !c.Supersedes(*have) {
+	stored := crlOf(s.HierarchyCRLs(), c.Issuer) // a copy may have joined under another name
+	if stored == nil || stored.Entries == 0 || now.After(stored.Next) || !c.Supersedes(*stored) {
 		return ""
 	}
 	// A lagging replica keeps the leader from confirming what it has received.
 	hasReceived := r.report.Applied >= x.Changed || len(r.report.Lagging) > 0
 	sameCA := !r.twins && crlOf(x.CRLs, c.Issuer) != nil &&
-		document.SameEpoch(pki.CRLNumber(pki.ParseCRL(c.CRL)), pki.CRLNumber(pki.ParseCRL(have.CRL)))
-	lifted := len(onlyOn(have.CRL, c.CRL))
+		document.SameEpoch(pki.CRLNumber(pki.ParseCRL(c.CRL)), pki.CRLNumber(pki.ParseCRL(stored.CRL)))
+	lifted := len(onlyOn(stored.CRL, c.CRL))
 	if lifted == 0 || (sameCA && hasReceived) {
 		return ""
 	}
@@ -121,8 +124,8 @@ func (s *Service) copyProblems(now time.Time) (out []health.Finding) {
 	return out
 }
 
-// outranked reports whether the only stream comes from a CA that has not signed the stored CRLs. The other CA may be
-// connected to another replica.
+// outranked reports whether the cluster's only stream sends CRLs with lower numbers than the stored ones, although it
+// has had time to raise them. Another CA has then signed the stored CRLs, and may be connected to another replica.
 func (p *peer) outranked(x *document.DownstreamServer, now time.Time) bool {
 	if len(p.links) != 1 {
 		return false

@@ -41,7 +41,8 @@ var (
 // errOtherRoot marks the CRL of an issuer under a root that the bundle lacks. Nobody needs it.
 var errOtherRoot = errors.New("its issuer is under none of the roots")
 
-// describe finds the issuer and the root of a CRL.
+// describe parses a CRL, and finds its issuer among issuers and its root in the bundle. It returns errOtherRoot if no
+// such chain exists.
 func describe(
 	der []byte, issuers []*x509.Certificate, b *trust.Bundle, now time.Time,
 ) (out document.IssuerCRL, _ *x509.RevocationList, _ error) {
@@ -70,7 +71,7 @@ func describe(
 	return out, list, errOtherRoot
 }
 
-// parseIssuers leaves out what does not parse. The CRLs of those issuers are then left out too.
+// parseIssuers parses certificates, and skips those that do not parse. The CRLs of those issuers are then left out too.
 func parseIssuers(ders [][]byte) (out []*x509.Certificate) {
 	for _, der := range ders {
 		if c, err := x509.ParseCertificate(der); err == nil {
@@ -80,7 +81,8 @@ func parseIssuers(ders [][]byte) (out []*x509.Certificate) {
 	return out
 }
 
-// verify returns the CRLs of a downstream server that every agent and proxy accepts, and why it refused another.
+// verify returns those CRLs of a downstream server that every agent and proxy would accept. refused says why the last
+// unusable CRL was left out. A CRL under an unknown root is left out without a reason.
 func verify(l siblings.Lists, b *trust.Bundle, now time.Time) (good []document.IssuerCRL, refused string) {
 	if len(l.CRLs) > maxIssuers || len(l.Issuers) > maxChains {
 		return nil, fmt.Sprintf("it sent %d CRLs and %d certificates; the limit is %d issuers",
@@ -107,9 +109,12 @@ func verify(l siblings.Lists, b *trust.Bundle, now time.Time) (good []document.I
 	return good, refused
 }
 
-// ownsName reports whether the first certificate of a verified chain cannot pose as another cluster's issuer. A CA
-// below a cluster's issuer could copy any name and key identifier, so unless a root has signed it, both must follow
-// from its key. Those of the issuers that the parent signs do, also below an intermediate that a restore has lost.
+// ownsName reports whether the first certificate of a verified chain cannot pose as another cluster's issuer. The chain
+// does not include the root.
+//
+// A CA below a cluster's issuer could copy any name and key identifier. So unless a root has signed the certificate,
+// both must be derived from its key. That holds for every issuer that the parent signs, even below an intermediate that
+// a restore has lost.
 func ownsName(chain []*x509.Certificate) bool {
 	c := chain[0]
 	if pki.SelfSigned(c) || len(chain) > maxChain {
@@ -124,6 +129,7 @@ func ownsName(chain []*x509.Certificate) bool {
 
 // checkPlain accepts only the form of CRL that Chancery signs. A proxy that cannot parse one CRL rejects the whole set.
 func checkPlain(list *x509.RevocationList, now time.Time) error {
+	// only reports whether each extension is one of the known ones, and occurs once.
 	only := func(all []pkix.Extension, known ...asn1.ObjectIdentifier) bool {
 		for _, e := range all {
 			i := slices.IndexFunc(known, e.Id.Equal)
@@ -148,8 +154,8 @@ func checkPlain(list *x509.RevocationList, now time.Time) error {
 }
 
 // merge returns the CRLs in have and more, with the highest number for each issuer, and whether it took one from more.
-// A CRL stays until its issuer expires or its root is removed, because agents refuse an update that takes a number
-// back. fits, if not nil, may refuse a CRL, given the set that would include it.
+// A CRL stays until its issuer expires or its root is no longer trusted, because agents refuse an update that lowers a
+// CRL's number. If fits is not nil, it is called with the set that would include a new CRL, and may refuse that CRL.
 func merge(
 	have, more []document.IssuerCRL, trusted func(root string) bool, now time.Time, fits func([]document.IssuerCRL) bool,
 ) (out []document.IssuerCRL, took bool) {
@@ -164,7 +170,7 @@ func merge(
 		if i < 0 {
 			next = append(next, c)
 		} else {
-			if fits != nil {
+			if fits != nil { // out must stay as it is if fits refuses
 				next = slices.Clone(out)
 			}
 			c.Added = out[i].Added
@@ -178,11 +184,13 @@ func merge(
 	return out, took
 }
 
+// entriesOf counts the revoked certificates on CRLs.
 func entriesOf(crls []document.IssuerCRL) int {
 	return collect.Sum(crls, func(c document.IssuerCRL) int { return c.Entries })
 }
 
-// allowance returns how many entries the CRLs of a server may have: what the others neither use nor have reserved.
+// allowance returns how many entries the CRLs of server x may have: maxEntries, less what each other server uses or has
+// reserved, but at least x's own reserve.
 func allowance(s *document.DomainState, x *document.DownstreamServer) int {
 	reserved := maxEntries / 2 / len(s.Downstream)
 	left := maxEntries

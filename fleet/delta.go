@@ -15,13 +15,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file sends only what has changed. A delta is a Zstandard frame whose dictionary is the previous state on the
-// same stream. The signature covers the whole state, so a delta needs no trust of its own.
+// This file lets the parent send only what has changed in its state. A delta is a Zstandard frame whose dictionary is
+// the previous state on the same stream. The signature covers the whole state, so a delta needs no trust of its own.
 
 // deltasHeader asks for deltas. Without it, a 0.8.0 parent sends the whole state each time.
 const deltasHeader = "chancery-deltas"
 
-// dictionaryID stands for the previous state.
+// dictionaryID is the Zstandard dictionary ID of the previous state.
 const dictionaryID = 1
 
 func askForDeltas(ctx context.Context) context.Context {
@@ -35,14 +35,15 @@ type responses struct {
 	sum   [sha256.Size]byte // of whole.State
 
 	mu      sync.Mutex
-	encoded map[[sha256.Size]byte]mem.SliceBuffer // by the sum of the previous state, or zero; guarded by mu
+	encoded map[[sha256.Size]byte]mem.SliceBuffer // by the previous state's sum, or zero for none; guarded by mu
 }
 
 func newResponses(whole *adminv1.FollowResponse) *responses {
 	return &responses{whole: whole, sum: sha256.Sum256(whole.GetState()), encoded: map[[sha256.Size]byte]mem.SliceBuffer{}}
 }
 
-// after returns the message for a stream that has the previous state, or the whole state if previous is nil.
+// after returns the encoded message for a stream whose last message was previous: a delta, or the whole state if
+// previous is nil.
 func (r *responses) after(previous *responses) (out mem.SliceBuffer, err error) {
 	var base [sha256.Size]byte
 	if previous != nil {
@@ -64,6 +65,8 @@ func (r *responses) after(previous *responses) (out mem.SliceBuffer, err error) 
 	return r.encoded[base], err
 }
 
+// makeDelta compresses next with previous as the dictionary. The window covers both, so that any part of previous can
+// be referred to.
 func makeDelta(previous, next []byte) ([]byte, error) {
 	window := zstd.MinWindowSize
 	for window < len(previous)+len(next) {

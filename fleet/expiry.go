@@ -11,21 +11,25 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
-// This file removes the records that no longer matter.
+// This file removes the parent's records of downstream servers that no longer matter.
 
 const (
 	expireEvery = time.Minute
 	// keepExpired is how long the record of a server stays after its last issuer has expired.
 	keepExpired = 30 * 24 * time.Hour
-	// keepForgotten is the same for a forgotten cluster. It lets an admin take back a mistake.
+	// keepForgotten is how long the record of a forgotten cluster stays after its last issuer has expired, and after
+	// the command. It lets an admin take back a mistake.
 	keepForgotten = time.Hour
 )
 
-// obsolete reports whether a record neither admits nor refuses anybody, and covers no valid certificate.
+// obsolete reports whether a record can be removed: it neither admits nor refuses a server, and the server's last
+// issuer expired long enough ago.
 func obsolete(x *document.DownstreamServer, now time.Time) bool {
 	switch {
+	// The config admits a server with a service account. Without its record, a forgotten one could return, and one with
+	// separate JWT keys would get the fleet's default.
 	case x.Join == nil && (!x.Forgotten.IsZero() || x.JWTKeys == document.Separate):
-		return false // the config would admit it again, on the fleet's terms
+		return false
 	case x.Forgotten.IsZero():
 		return !x.Join.Admits(now.Add(-keepExpired)) && now.Sub(clock.Later(x.Until, x.Contact)) > keepExpired
 	}

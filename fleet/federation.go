@@ -12,7 +12,8 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file passes the parent's federated bundles to the clusters, and names the clusters' own peers at the parent.
+// This file passes the parent's federated bundles to the clusters. It also tells the parent's admin about the federated
+// peers that the clusters have configured themselves.
 
 // maxNamed is how many clusters or IDs one sentence names.
 const maxNamed = 5
@@ -34,7 +35,8 @@ func federatedOf(d *document.Document, s *document.DomainState) (all []federated
 	return all
 }
 
-// inherit hands over the bundles of a verified state, or nil at the end of this replica's leadership.
+// inherit passes the federated bundles of a verified state to the federation controller. st is nil when this replica
+// stops being the leader.
 func (f *Follower) inherit(st *state) {
 	var in *federation.Inheritance
 	if st != nil {
@@ -46,8 +48,10 @@ func (f *Follower) inherit(st *state) {
 	f.config.Federation.Inherit(in)
 }
 
-// RotationNotes names the clusters' own federated peers that need an import if the root is replaced. With urgent, the
-// rotation may finish before their next fetch. A forgotten cluster's peers still trust the root, so they count too.
+// RotationNotes returns advice for a root rotation. It names the clusters' own federated peers that need an import of
+// the new bundle. Normally those are the peers of clusters without a bundle endpoint. With urgent it names all, because
+// the rotation may finish before their next fetch. A forgotten cluster's peers still trust the root, so they are
+// included.
 func (s *Service) RotationNotes(urgent bool) (notes []string) {
 	state := s.env.Authority.Document().Of(s.env.Domain)
 	now := time.Now()

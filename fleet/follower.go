@@ -29,8 +29,13 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
+// This file is the downstream server's side of the stream. While the replica is the leader, connect keeps a stream to
+// the parent open and puts each verified state in incoming. The loop in lead stores that state (see apply.go) and puts
+// a report in outgoing, which sendReports sends.
+
 const (
-	// heartbeat is how often an unchanged report is sent, and detailsEvery one in which only texts have changed.
+	// heartbeat is how often an unchanged report is sent. detailsEvery is how often a report is sent in which only
+	// details have changed, which no gate depends on.
 	heartbeat, detailsEvery = 30 * time.Second, 10 * time.Second
 	// settleTime is for how long after a change of the roots or the issuer the findings are collected on each tick.
 	settleTime = 3 * time.Second
@@ -65,12 +70,12 @@ type Follower struct {
 	send   chan struct{} // outgoing has changed
 
 	mu       sync.Mutex // guards the fields below
-	incoming *state     // not stored yet; nil if there is none
-	latest   *state     // the last that arrived in this leadership
-	outgoing *outgoing  // nil before the first
+	incoming *state     // a state that has arrived and is not stored yet; nil if there is none
+	latest   *state     // the last state that arrived since this replica became the leader
+	outgoing *outgoing  // the newest report; nil before the first
 	lost     error      // why there is no stream
-	lostAt   time.Time  // since when
-	contact  time.Time  // when a state last arrived; zero before the first of this leadership
+	lostAt   time.Time  // when the stream was lost
+	contact  time.Time  // when latest arrived; zero if it is nil
 	failure  error      // why the parent's state cannot be followed
 }
 
@@ -79,9 +84,9 @@ type outgoing struct {
 	report    document.Report
 	crls      siblings.Lists
 	inventory *document.Inventory
-	made      time.Time
-	findings  time.Time // when those of the report were collected
-	settled   time.Time // until when they are likely to change
+	made      time.Time // when the report was made
+	findings  time.Time // when the report's findings were collected
+	settled   time.Time // until when the findings are likely to change; see settleTime
 }
 
 // NewFollower returns a follower.
@@ -89,6 +94,7 @@ func NewFollower(c FollowerConfig) *Follower {
 	return &Follower{config: c, wake: make(chan struct{}, 1), send: make(chan struct{}, 1)}
 }
 
+// stored returns the parent's state in this CA's document, or nil if there is none.
 func (f *Follower) stored() *document.Parent {
 	return f.config.Authority.Document().Of(f.config.Domain).Parent
 }
@@ -101,7 +107,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		switch {
 		case f.config.Pin == "" && f.stored() == nil:
 			return task.Never, nil
-		case !a.IsLeader():
+		case !a.IsLeader(): // check again after a tick
 		case f.config.Pin == "":
 			f.unfollow(ctx)
 		default:
@@ -155,15 +161,15 @@ func (f *Follower) connect(ctx context.Context) {
 			err = cmp.Or(f.replaceCredential(ctx), err)
 		}
 		f.setLost(err)
-		if time.Since(began) > answerTime+maxReconnect {
+		if time.Since(began) > answerTime+maxReconnect { // the stream has worked for a while
 			retry.Reset()
 		}
 		return retry.Next(), nil
 	})
 }
 
-// replaceCredential makes the key with which this cluster uses its new join token. A copy of the cluster may do so too,
-// but the parent accepts the key only with that token.
+// replaceCredential makes a new key with which this cluster uses its new join token. A copy of the cluster may make one
+// too, but the parent accepts a key only together with that token.
 func (f *Follower) replaceCredential(ctx context.Context) error {
 	const event = "the parent has replaced this cluster's credential; joining with a new key"
 	c := f.config
@@ -178,6 +184,7 @@ func (f *Follower) replaceCredential(ctx context.Context) error {
 	return nil
 }
 
+// setLost records why the stream has closed, or with nil that it works. It logs only the changes between the two.
 func (f *Follower) setLost(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -191,7 +198,8 @@ func (f *Follower) setLost(err error) {
 	f.lost = err
 }
 
-// stream serves one stream until it fails, and reports whether the parent has answered.
+// stream opens one stream and receives states until it fails. It reports whether the parent has sent a valid state. It
+// starts to send reports after the first one.
 func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered bool, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -237,13 +245,14 @@ func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered 
 	}
 }
 
-// checkNewer refuses a state that would take the stored one back.
+// checkNewer returns an error if st is older than the stored state have, which may be nil, or is signed by a key that
+// has been replaced.
 func (f *Follower) checkNewer(st *state, have *document.Parent) error {
 	switch pin := f.config.Pin; {
 	case have == nil:
 	case slices.Contains(have.Replaced, pin):
 		return fmt.Errorf("bundle key %s was replaced by %s after its theft; correct parent.chancery.bundleKey", pin, have.Pin)
-	case have.Pin != pin:
+	case have.Pin != pin: // the config has a new pin, so the versions are not comparable
 	case st.keys.Epoch < have.Keys.Epoch:
 		return fmt.Errorf("the parent's recovery key has overruled bundle key %s", st.keys.Pin)
 	case st.keys.Epoch == have.Keys.Epoch && st.Version < have.Version:
@@ -254,7 +263,8 @@ func (f *Follower) checkNewer(st *state, have *document.Parent) error {
 	return nil
 }
 
-// sendReports sends the newest report whenever there is one. Recv returns the error of a stream that fails.
+// sendReports sends each new report, until ctx is canceled or a send fails. It sends the CRLs and the inventory only
+// when they have changed. It drops the error of a send, because Recv returns the stream's error.
 func (f *Follower) sendReports(ctx context.Context, stream adminv1.Parent_FollowClient) {
 	var sent *outgoing
 	for {
@@ -282,7 +292,7 @@ func (f *Follower) sendReports(ctx context.Context, stream adminv1.Parent_Follow
 	}
 }
 
-// report prepares a report if the parent needs one.
+// report builds this cluster's report, and hands it to sendReports unless it only repeats the last one.
 func (f *Follower) report(ctx context.Context, now time.Time) {
 	c := f.config
 	f.mu.Lock()
@@ -295,14 +305,15 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	next := &outgoing{report: c.Rotation.ReportForParent(), made: now, findings: last.findings, settled: last.settled}
 	next.inventory = f.inventory(last.inventory, now)
 	r := &next.report
+	// Applied is the revision of the parent's state that all replicas of this cluster have applied.
 	if p := f.stored(); p == nil || p.Pin != c.Pin {
 		r.Applied = 0
-	} else if r.Applied == 0 { // some replica has yet to apply a newer one
+	} else if r.Applied == 0 { // some replica has yet to apply the newest revision
 		r.Applied = last.report.Applied
 	} else if r.Applied != last.report.Applied {
 		c.Distribution.Settle(ctx)
 	}
-	next.crls = c.Distribution.Shared().Own() // at least as new as the evidence
+	next.crls = c.Distribution.Shared().Own() // read after the report, so that they are at least as new
 	r.LoadingCRLs = c.Distribution.LoadingCRLs()
 	r.Version = c.Version
 	r.Unenforced = c.Distribution.Unenforced()
@@ -311,9 +322,10 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	if failure != nil {
 		r.Failure = failure.Error()
 	}
+	// Collect the findings again at each heartbeat, and more often just after the roots or the issuer have changed.
 	every := heartbeat
-	was := &last.report
-	sameCA := r.Signing == was.Signing && r.IssuerExpiry.Equal(was.IssuerExpiry) && slices.Equal(r.Roots, was.Roots)
+	old := &last.report
+	sameCA := r.Signing == old.Signing && r.IssuerExpiry.Equal(old.IssuerExpiry) && slices.Equal(r.Roots, old.Roots)
 	if !sameCA { // the earlier findings may contradict this report
 		every = 0
 		next.settled = now.Add(settleTime)
@@ -346,7 +358,8 @@ func (o *outgoing) repeats(last *outgoing) bool {
 	return sameEssence && (!detailsDue || sameJSON(&o.report, &last.report))
 }
 
-// essence returns the part of a report that can pass or hold a gate.
+// essence returns the part of a report that the parent's gates depend on. Of Progress.Waiting, it keeps only whether it
+// is empty.
 func essence(r document.Report) document.Report {
 	out := document.Report{Roots: r.Roots, Signing: r.Signing, Applied: r.Applied, LoadingCRLs: r.LoadingCRLs}
 	out.JWTKeys = r.JWTKeys

@@ -12,13 +12,14 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// AwaitFirstState holds back a new cluster's first issuer until the parent's state is stored. Without that state, its
-// workloads would lack the parent's CRLs, and the new root of a rotation that no longer waits for them. It returns an
-// error if the stream fails, unless the parent's state is below format 11: such a parent has no state to send.
+// AwaitFirstState holds back a new cluster's first issuer until the parent's state is stored. Without that state, the
+// cluster's workloads would lack the parent's CRLs, and the new root of a rotation that no longer waits for them. It
+// returns an error if the stream fails. The exception is a parent whose document format is below 11, which has no state
+// to send and answers FailedPrecondition.
 func (f *Follower) AwaitFirstState(ctx context.Context) error {
 	for a := f.config.Authority; ; {
 		next := a.NextDocument()
-		if _, none := a.Document().Active(f.config.Domain, document.KindIssuer); none == nil || f.stored() != nil {
+		if _, noIssuer := a.Document().Active(f.config.Domain, document.KindIssuer); noIssuer == nil || f.stored() != nil {
 			return nil
 		}
 		f.mu.Lock()

@@ -14,7 +14,8 @@ import (
 
 // This file has what a downstream server's own status says about its parent.
 
-// Problems checks that a server follows its parent, and signs under one of its roots.
+// Problems returns the findings of a downstream server: it should follow its parent, and sign under one of the parent's
+// roots.
 func (f *Follower) Problems() (out []health.Finding) {
 	doc := f.config.Authority.Document()
 	issuer, err := doc.Active(f.config.Domain, document.KindIssuer)
@@ -27,7 +28,7 @@ func (f *Follower) Problems() (out []health.Finding) {
 	defer f.mu.Unlock()
 	out = append(out, recoveryKeyProblems(f.latest)...)
 	switch {
-	case !c.GetLeader() || c.GetConnected():
+	case !c.GetLeader() || c.GetConnected(): // only the leader has a stream
 	case f.lost == nil:
 		out = append(out, health.Retrying("connecting to the parent, which has not answered yet")...)
 	case time.Since(f.lostAt) < health.Grace("parent.unfollowed"):
@@ -44,7 +45,8 @@ func (f *Follower) Problems() (out []health.Finding) {
 	return out
 }
 
-// recoveryKeyProblems reports a followed recovery key that the parent's last state lacks. st may be nil.
+// recoveryKeyProblems returns a finding if this cluster follows a recovery key that the key history in the parent's
+// last state lacks. st may be nil.
 func recoveryKeyProblems(st *state) []health.Finding {
 	followed := func(s endorsement.Statement) bool { return endorsement.PinOf(s.Recovery) == st.keys.Recovery }
 	if st == nil || st.keys.Recovery == "" || slices.ContainsFunc(st.history, followed) {
@@ -54,8 +56,9 @@ func recoveryKeyProblems(st *state) []health.Finding {
 		"is the one that this cluster follows, but the parent's state lacks it")}
 }
 
-// CutOff reports whether the other clusters may have new issuers that the leader has not heard of. They may stop
-// waiting for it five minutes after its last report, and withdrawing the CRLs from Istio's sidecars takes three.
+// CutOff reports whether this replica is the leader, and is out of touch with the parent, so that other clusters may
+// have new issuers whose CRLs it lacks. Those clusters may stop waiting for this one five minutes after its last
+// report, and withdrawing the CRLs from Istio's sidecars takes three minutes.
 func (f *Follower) CutOff() bool {
 	if f.config.Pin == "" || !f.config.Authority.IsLeader() {
 		return false

@@ -7,8 +7,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// Every cluster processes each write that changes a CRL. A revocation or a rotation changes the CRLs of all clusters,
-// so a large fleet would be busy with the first ones while the others arrive. The parent therefore gathers them.
+// Every cluster processes each write of the parent that changes a CRL. A revocation or a rotation changes the CRLs of
+// all clusters, so a large fleet would be busy with the first new CRLs while the others arrive. The parent therefore
+// gathers the reports for a short time, and stores them in one write.
 
 const (
 	// gatherFrom is the smallest number of connected clusters for which that is worth a delay.

@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// A cluster tells its parent of its own peers and machines. The parent stores that, because the next command or the
-// other cluster may reach another replica.
+// A cluster's inventory tells its parent of the cluster's own federated peers, its machine IDs and its CA pin. The
+// parent stores it in the document, because an admin's next command, or another cluster, may reach another replica.
 
 const (
 	// maxMachineBytes limits the compressed machine IDs of one cluster, and maxFleetMachineBytes those of all.
@@ -22,7 +22,8 @@ const (
 	maxPeers = 2 * document.MaxDomains
 )
 
-// inventory returns this cluster's inventory. It is last itself if nothing has changed.
+// inventory returns this cluster's inventory. If nothing has changed it returns the pointer last, so that callers can
+// compare pointers.
 func (f *Follower) inventory(last *document.Inventory, now time.Time) *document.Inventory {
 	peers, endpoint := f.config.Federation.OwnPeers()
 	next := document.Inventory{
@@ -60,8 +61,8 @@ func parseInventory(data []byte, last document.Inventory) (v document.Inventory)
 	return v
 }
 
-// recordInventory stores the inventory of one server, and reports whether it has changed. Machine IDs take at most an
-// eighth of the document's limit, so that they never crowd out a CRL or a root.
+// recordInventory stores the inventory of one server, and reports whether it has changed. limit is the document's size
+// limit. The machine IDs of all clusters take at most an eighth of it, so that they never crowd out a CRL or a root.
 func recordInventory(s *document.DomainState, k key, r *received, limit int64) bool {
 	x := s.DownstreamOf(k.cluster, k.account)
 	if r == nil || x == nil || !x.Forgotten.IsZero() {

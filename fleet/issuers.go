@@ -22,9 +22,9 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// Services returns the gRPC service that signs issuers for downstream servers, and the stream by which they follow this
-// one. It fails if there are grants that this server cannot sign for, unless a rotation has caused that: each request
-// then fails.
+// Services returns two gRPC services: one signs issuers for downstream servers, and the other is the stream by which
+// they follow this CA. It fails if the config has grants although this CA cannot sign issuers. After any rotation it
+// does not fail, because the rotation may be the cause; each request then fails instead.
 func Services(
 	service *csr.Service, td trust.Domain, a *authority.Manager, grants map[trust.ID]csr.DownstreamGrant,
 	followed *Service,
@@ -34,26 +34,26 @@ func Services(
 	if err := followed.CheckSigner(); err != nil && len(grants) > 0 && neverRotated {
 		return nil, fmt.Errorf("issuers: %w", err)
 	}
-	of := map[trust.ID]csr.DownstreamGrant{}
-	for id, g := range grants { // as the config names the trust domain
-		of[id.WithDomain(td)] = g
+	byID := map[trust.ID]csr.DownstreamGrant{}
+	for id, g := range grants { // keyed in the trust domain that the config names
+		byID[id.WithDomain(td)] = g
 	}
-	c := csr.DownstreamConfig{Domain: td, Grants: of, Signer: issuerSigner{td, a}, Joined: followed}
+	c := csr.DownstreamConfig{Domain: td, Grants: byID, Signer: issuerSigner{td, a}, Joined: followed}
 	return []*grpc.ServiceDesc{csr.DownstreamService(service, c), csr.FollowService(service, c, followed.Follow)}, nil
 }
 
-// issuerSigner signs issuers for downstream servers. Each is recorded in the authority document before it is returned,
-// so that no replica retires its root, even months later.
+// issuerSigner signs issuers for downstream servers. It records each one in the authority document before returning it,
+// so that no replica retires the issuer's root while it is in use, even months later.
 type issuerSigner struct {
 	domain    trust.Domain
 	authority *authority.Manager
 }
 
-// DomainOf implements csr.IssuerSigner.
+// DomainOf returns the trust domain of an issuer under the root with the given ID. It implements csr.IssuerSigner.
 func (s issuerSigner) DomainOf(id string) (trust.Domain, error) {
 	doc := s.authority.Document()
 	current := doc.CurrentDomain(s.domain)
-	if id == "" { // the server does not follow this one
+	if id == "" { // a server that does not follow this CA names no root
 		return current, nil
 	}
 	root, err := s.signingRoot(doc, id)
@@ -63,8 +63,9 @@ func (s issuerSigner) DomainOf(id string) (trust.Domain, error) {
 	return root.DomainOf(current), nil
 }
 
-// signingRoot returns the root with an ID, or the active one for "", if it may sign for a downstream server. A server
-// that follows this one also gets an issuer under the new root of a rotation, which its own gates hold back.
+// signingRoot returns the root with an ID, or the active root for "", if that root may sign for a downstream server. A
+// server that follows this CA may also name the new root of a rotation. Its own gates keep it from using that issuer
+// too early.
 func (s issuerSigner) signingRoot(doc *document.Document, id string) (*document.Authority, error) {
 	root, err := doc.Active(s.domain, document.KindRoot)
 	if err != nil {
@@ -87,7 +88,8 @@ func (s issuerSigner) signingRoot(doc *document.Document, id string) (*document.
 	return root, nil
 }
 
-// SignIssuer implements csr.IssuerSigner.
+// SignIssuer signs an issuer under the root with the given ID, records it in the authority document, and returns its
+// chain including the root. It implements csr.IssuerSigner.
 func (s issuerSigner) SignIssuer(
 	ctx context.Context, id string, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
 ) ([]*x509.Certificate, error) {
@@ -99,20 +101,21 @@ func (s issuerSigner) SignIssuer(
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
 	}
-	above, err := s.authority.ClusterSigner(ctx, doc, root)
+	signer, err := s.authority.ClusterSigner(ctx, doc, root)
 	if err != nil { // such as an outage of the key store, which another replica may still reach
 		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
 	}
-	if err := pki.CheckPathLength(above.Path(), 1+terms.PathLen, above.Domain().String()); err != nil {
+	if err := pki.CheckPathLength(signer.Path(), 1+terms.PathLen, signer.Domain().String()); err != nil {
 		return nil, cannotSign(fmt.Errorf("the parent cannot sign an issuer with path length %d: %w", terms.PathLen, err))
 	}
 	terms.TTL = IssuerLifetime(doc.Of(s.domain), who, terms.TTL)
-	cert, err := above.SignSubordinate(ctx, pub, terms, who)
+	cert, err := signer.SignSubordinate(ctx, pub, terms, who)
 	if err != nil {
 		return nil, err
 	}
 	err = s.authority.ChangeQuietly(ctx, func(next *document.Document) error {
-		if now, err := s.signingRoot(next, id); err != nil || now.ID != root.ID {
+		// The root may have been replaced, or the caller forgotten, while the issuer was signed.
+		if current, err := s.signingRoot(next, id); err != nil || current.ID != root.ID {
 			return cmp.Or(err, fmt.Errorf("root %s no longer signs", root.ID))
 		}
 		state := next.State(s.domain)
@@ -134,10 +137,11 @@ func (s issuerSigner) SignIssuer(
 		return nil, fmt.Errorf("%w: cannot record the issuer in the authority document: %w", ca.ErrNotReady, err)
 	}
 	// The root lets the downstream server show a new one to its admin.
-	path := above.Path()
-	return slices.Concat([]*x509.Certificate{cert}, above.Chain(), path[len(path)-1:]), nil
+	path := signer.Path()
+	return slices.Concat([]*x509.Certificate{cert}, signer.Chain(), path[len(path)-1:]), nil
 }
 
+// cannotSign returns the denial for a request that this CA cannot sign an issuer for.
 func cannotSign(err error) *csr.Denial {
 	return &csr.Denial{Code: codes.FailedPrecondition, Reason: csr.ReasonNotReady, Detail: err.Error()}
 }

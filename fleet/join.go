@@ -37,6 +37,7 @@ const (
 // keyCredential starts the CredentialID of a joined server. Its CA pin follows.
 const keyCredential = "key="
 
+// AddDownstream calls Add in the name of the caller.
 func (s adminService) AddDownstream(
 	ctx context.Context, q *adminv1.AddDownstreamRequest,
 ) (*adminv1.AddDownstreamResponse, error) {
@@ -65,10 +66,10 @@ func (s *Service) Add(
 		Token: sum[:], Created: now, Expires: now.Add(ttl).Truncate(time.Second), MaxLifetime: lifetime,
 	}
 	a.Refresh(ctx) // for the newest terms
-	was := a.Document().Of(s.env.Domain).DownstreamOf(q.GetName(), document.JoinedAccount)
-	if was != nil && was.Join != nil && q.GetKeepIssuerLifetime() {
-		join.MaxLifetime = was.Join.MaxLifetime
-		join.Exact = was.Join.Exact
+	existing := a.Document().Of(s.env.Domain).DownstreamOf(q.GetName(), document.JoinedAccount)
+	if existing != nil && existing.Join != nil && q.GetKeepIssuerLifetime() {
+		join.MaxLifetime = existing.Join.MaxLifetime
+		join.Exact = existing.Join.Exact
 	}
 	var resp *adminv1.AddDownstreamResponse
 	apply := func(next *document.Document) (err error) {
@@ -99,6 +100,7 @@ func (s *Service) Add(
 	return resp, nil
 }
 
+// checkLifetime checks that d is between minLifetime and most. of names what it is the lifetime of.
 func checkLifetime(of string, d, most time.Duration) error {
 	if d < minLifetime || d > most {
 		return fmt.Errorf("the lifetime of %s must be between %s and %s, not %s",
@@ -123,7 +125,8 @@ func joinTerms(d *document.Document, td trust.Domain) (*adminv1.AddDownstreamRes
 	}, nil
 }
 
-// permitJoin stores a join token. A replaced server's issuers and CRLs stay in the record: they are still valid.
+// permitJoin stores a join token in the record of the named cluster, which it creates if necessary. If it replaces a
+// server, that server's issuers and CRLs stay in the record, because they are still valid.
 func permitJoin(d *document.Document, td trust.Domain, name string, join *document.DownstreamJoin, replace bool) error {
 	s := d.State(td)
 	d.BeginFleet(s)
@@ -148,6 +151,7 @@ func permitJoin(d *document.Document, td trust.Domain, name string, join *docume
 	return nil
 }
 
+// joinedID returns the SPIFFE ID under which a cluster that has joined with a token is known.
 func joinedID(d *document.Document, td trust.Domain, cluster string) trust.ID {
 	return trust.SystemID(d.CurrentDomain(td), "downstream/"+cluster)
 }
@@ -156,7 +160,8 @@ func unauthenticated(reason, format string, args ...any) error {
 	return &csr.Denial{Code: codes.Unauthenticated, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
-// Authenticate implements csr.JoinedServers. The first call with a valid join token stores the caller's key.
+// Authenticate identifies a cluster by its signed token; see join_token.go. The first call with a valid join token
+// stores the caller's key. It implements csr.JoinedServers.
 func (s *Service) Authenticate(ctx context.Context, token string) (csr.Caller, error) {
 	c, err := parseSigned(token)
 	if err != nil {
@@ -177,7 +182,8 @@ func (s *Service) Authenticate(ctx context.Context, token string) (csr.Caller, e
 	}, nil
 }
 
-// checkClaims accepts the key that has joined, and another key only with an unused join token.
+// checkClaims accepts the key with which the cluster has joined, and then returns true. It accepts another key only
+// with a valid, unused join token, and then returns false.
 func checkClaims(s *document.DomainState, c claims, now time.Time) (joined bool, _ error) {
 	x := s.DownstreamOf(c.Cluster, document.JoinedAccount)
 	sum := sha256.Sum256([]byte(c.Join))
@@ -211,7 +217,8 @@ func checkClaims(s *document.DomainState, c claims, now time.Time) (joined bool,
 	return false, nil
 }
 
-// namesParent reports whether a token is for this CA. One for an overruled key may have been given to a thief.
+// namesParent reports whether pin is that of this CA's bundle key, or of one of its predecessors. A key that the
+// recovery key has overruled does not count, because a token for it may have been given to a thief.
 func namesParent(s *document.DomainState, pin string) bool {
 	return pin == s.BundleKey.Pin() || slices.Contains(s.History().Predecessors(s.BundleKey.Public), pin)
 }
@@ -244,7 +251,8 @@ func (s *Service) useJoinToken(ctx context.Context, c claims, now time.Time) err
 	return nil
 }
 
-// MaxLifetime implements csr.JoinedServers.
+// MaxLifetime returns the longest lifetime of the issuers of a cluster that an admin has added, or 0 for any other. It
+// implements csr.JoinedServers.
 func (s *Service) MaxLifetime(cluster string) time.Duration {
 	x := s.env.Authority.Document().Of(s.env.Domain).DownstreamOf(cluster, document.JoinedAccount)
 	if x == nil || x.Join == nil {

@@ -15,15 +15,20 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file has the two tokens of a cluster that an admin adds. The join token is a secret that the parent accepts for
-// one key, the cluster's credential. That is its bundle key at first, and a new key once the parent has replaced that.
-// The cluster signs a short-lived token with it for each call. All its replicas have the key, and a restore keeps it.
+// This file has the two tokens of a cluster that an admin adds.
+//
+// The join token is a secret with which the cluster registers one key at the parent: its credential. The credential is
+// the cluster's bundle key at first, and a new key once the parent has refused that one. All the cluster's replicas
+// have the credential, and a restore keeps it.
+//
+// The signed token authenticates each call. It is short-lived, and has the form chdownstream1.CLAIMS.SIGNATURE, with
+// both parts in base64url.
 
 const (
 	// joinTokenPrefix lets people and secret scanners recognize a join token.
 	joinTokenPrefix = "chcluster1_"
 	signedPrefix    = "chdownstream1"
-	maxSigned       = 2 << 10
+	maxSigned       = 2 << 10 // the longest signed token, in bytes
 	// maxSkew is how far the time of a signed token may be from the parent's.
 	maxSkew = 5 * time.Minute
 )
@@ -45,12 +50,13 @@ func CheckName(name string) error {
 // claims are the content of a signed token.
 type claims struct {
 	Cluster string `json:"cluster"`
-	Parent  string `json:"parent"` // its CA pin, so that no other parent accepts the token
-	Key     []byte `json:"key"`
-	Time    int64  `json:"time"`
-	Join    string `json:"join,omitempty"`
+	Parent  string `json:"parent"`         // the parent's CA pin, so that no other parent accepts the token
+	Key     []byte `json:"key"`            // the public key that signs the token
+	Time    int64  `json:"time"`           // when it was signed, in Unix seconds
+	Join    string `json:"join,omitempty"` // the join token, if the cluster has one
 }
 
+// sign returns the signed token with these claims.
 func (c claims) sign(by *trust.BundleSigner) string {
 	c.Key = by.Public()
 	payload, _ := json.Marshal(c) // cannot fail
@@ -73,9 +79,11 @@ func parseSigned(token string) (c claims, _ error) {
 	return c, trust.VerifyDownstreamClaims(payload, signature, c.Key)
 }
 
-// SignedTokens returns the source of a cluster's tokens for the parent whose present key has a pin. It reads the file of the join token
-// each time. That file is needed only until the cluster has joined, so it may be missing. Once joined reports true, it
-// may also be unreadable or hold anything. A valid token is still sent, because an admin may have added the cluster again.
+// SignedTokens returns the source of a cluster's signed tokens. pin returns the pin of the parent's present key.
+//
+// The source reads joinTokenFile on each call. That file is needed only until the cluster has joined, so it may be
+// missing. Once joined reports true, it may also be unreadable or hold anything. A valid join token is still sent then,
+// because an admin may have added the cluster again.
 func SignedTokens(
 	cluster, joinTokenFile string, pin func() string, joined func() bool, signer func() (*trust.BundleSigner, error),
 ) func(context.Context) (string, error) {

@@ -21,24 +21,25 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Each CA enrolls machines by itself, also while its parent is away, so nothing can refuse an ID that another CA has
-// given out. The parent compares the IDs afterwards.
+// This file finds machine IDs that are in use in several clusters. Each CA enrolls machines by itself, even while its
+// parent is unreachable, so it cannot refuse an ID that another CA has given out. Instead, each cluster reports the
+// paths of its IDs in a compressed list ("packed"), and the parent compares the lists.
 
 const (
-	// rereadAfter is the shortest time between two readings of the machines, and rereadEach what each one adds.
+	// The machines are read again no sooner than after rereadAfter, plus rereadEach for each machine.
 	rereadAfter, rereadEach = 5 * time.Second, time.Millisecond
 	// maxRatio limits how much packed paths may expand, so that no cluster can exhaust the parent's memory.
 	maxRatio = 32
 )
 
-// MachineIDs follows the IDs of a CA's machines. It reads them only on demand.
+// MachineIDs keeps the packed list of a CA's machine IDs. It reads the machines only when the list is needed.
 type MachineIDs struct {
 	table   *rows.Table
 	current atomic.Bool // no machine has changed since the last reading
 
 	mu    sync.Mutex // guards the fields below
-	paths []byte
-	next  time.Time // of the next reading, at the earliest
+	paths []byte     // the packed list
+	next  time.Time  // of the next reading, at the earliest
 }
 
 // WatchMachines returns the IDs of a table's machines.
@@ -52,7 +53,7 @@ func WatchMachines(t *rows.Table) *MachineIDs {
 	return m
 }
 
-// packed returns the paths that each name one machine.
+// packed returns the packed list of the paths that should each name only one machine. The list may be slightly stale.
 func (m *MachineIDs) packed(now time.Time) []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -81,7 +82,8 @@ func namesOneMachine(path string, holders int) bool {
 	return err == nil && !isWorkload && meantToBeUnique
 }
 
-// packPaths compresses paths, but by no more than maxRatio.
+// packPaths joins paths with newlines and compresses them. It pads the result, so that it never expands by more than
+// maxRatio.
 func packPaths(paths []string) []byte {
 	if len(paths) == 0 {
 		return nil
@@ -91,10 +93,11 @@ func packPaths(paths []string) []byte {
 	w, _ := flate.NewWriter(&out, flate.DefaultCompression) // the level is valid, and a buffer takes everything
 	_, _ = io.WriteString(w, plain)
 	_ = w.Close()
-	padding := max(len(plain)/maxRatio+1-out.Len(), 0) // the reader stops before it
+	padding := max(len(plain)/maxRatio+1-out.Len(), 0) // the decompressor stops before the padding
 	return append(out.Bytes(), make([]byte, padding)...)
 }
 
+// unpackPaths reverses packPaths. It fails if the list expands by more than maxRatio.
 func unpackPaths(packed []byte) (string, error) {
 	if len(packed) == 0 {
 		return "", nil
@@ -107,10 +110,10 @@ func unpackPaths(packed []byte) (string, error) {
 	return string(plain), err
 }
 
-// comparison is the result of the last comparison of machine IDs.
+// comparison caches the result of the last comparison of machine IDs.
 type comparison struct {
 	mu     sync.Mutex
-	inputs [sha256.Size]byte
+	inputs [sha256.Size]byte // the hash of the lists that were compared
 	shared []string
 }
 
@@ -148,7 +151,7 @@ func (s *Service) machineProblems(now time.Time) (out []health.Finding) {
 	return out
 }
 
-// of describes each path that is on more than one list, in order.
+// of returns sharedPaths(lists). It compares the lists again only if they have changed.
 func (c *comparison) of(lists []machineList) []string {
 	sum := sha256.New()
 	for _, l := range lists {
@@ -164,8 +167,9 @@ func (c *comparison) of(lists []machineList) []string {
 	return c.shared
 }
 
+// sharedPaths describes each path that is on more than one list, in order, as in "/machine/a (east, west)".
 func sharedPaths(lists []machineList) (out []string) {
-	last := map[string]int{}
+	last := map[string]int{} // by path, the index of the last list that has it
 	holders := map[string][]string{}
 	for i, l := range lists {
 		plain, _ := unpackPaths(l.packed) // parseInventory has checked it

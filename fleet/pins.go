@@ -16,6 +16,7 @@ func PinOf(s *document.DomainState, cluster string) string {
 	return s.Parent.Pins[cluster]
 }
 
+// downstreamPins returns the CA pins that this CA's downstream servers have reported, by name. It skips forgotten ones.
 func downstreamPins(s *document.DomainState) map[string]string {
 	pins := map[string]string{}
 	for i := range s.Downstream {
@@ -26,7 +27,7 @@ func downstreamPins(s *document.DomainState) map[string]string {
 	return pins
 }
 
-// ownPin returns this CA's pin if one of its clusters has opted in, and otherwise "".
+// ownPin returns this CA's pin if one of its clusters exchanges global Services, and otherwise "".
 func (e Env) ownPin(s *document.DomainState) string {
 	if key := s.PublicBundleKey(); len(e.Global) > 0 && key != nil {
 		return endorsement.PinOf(key)
@@ -34,7 +35,7 @@ func (e Env) ownPin(s *document.DomainState) string {
 	return ""
 }
 
-// pins returns Parent.Pins.
+// pins returns the CA pins that the parent sends, by cluster: those of its downstream servers and of its own clusters.
 func (e Env) pins(s *document.DomainState) map[string]string {
 	pins := downstreamPins(s)
 	for _, cluster := range e.Global {

@@ -22,8 +22,9 @@ func (s *Service) Problems() []health.Finding {
 		s.machineProblems(now))
 }
 
-// hasOtherRoots reports whether a server signs under another root than the parent, or trusts one that the parent does
-// not. During a root rotation the gates judge that, unless it signs under a root that the parent does not list.
+// hasOtherRoots reports whether a server's report shows that it signs under another root than the parent, or trusts a
+// root that the parent does not. During a root rotation such differences are normal, and the gates judge them. Only
+// signing under a root that the parent does not list counts then.
 func hasOtherRoots(s *document.DomainState, r *document.Report) bool {
 	signing := s.Get(document.KindRoot, r.Signing)
 	if s.Rotation != nil && s.Rotation.Kind == document.KindRoot {
@@ -33,7 +34,8 @@ func hasOtherRoots(s *document.DomainState, r *document.Report) bool {
 		slices.ContainsFunc(r.Roots, func(id string) bool { return s.Get(document.KindRoot, id) == nil })
 }
 
-// lagOf returns the change that a server should have followed by now, if any.
+// lagOf describes the most serious change that a server should have followed by now, but has not. It returns the zero
+// Lag if there is none.
 func lagOf(s *document.DomainState, x *document.DownstreamServer, now time.Time) status.Lag {
 	if x.Report == nil {
 		return status.Lag{}
@@ -58,7 +60,8 @@ func lagOf(s *document.DomainState, x *document.DownstreamServer, now time.Time)
 	}
 	justRotated := len(s.Past) > 0 && !overdue(s.Past[0].Ended)
 	switch {
-	// In the phase issue, a new share changes the version but not the time.
+	// The phase issue is exempt. There, changing the share of the new trust domain raises r.Version but keeps r.Since,
+	// so the server would at once seem overdue.
 	case r != nil && r.Version > x.Applied() && overdue(r.Since) && r.Phase != document.PhaseIssue:
 		return status.Lag{Problem: "has not confirmed phase " + string(r.Phase) + ", begun at " + text.Time(r.Since)}
 	case x.Report.Signing != "" && hasOtherRoots(s, x.Report) && !justRotated:

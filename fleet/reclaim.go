@@ -14,22 +14,23 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// The parent's state includes its copy of this cluster's own CRLs. After a restore, or beside a copy of this CA, they
-// may list certificates that this CA knows nothing of, or have a higher number than its own. The cluster then takes
-// over those entries and that number, so that its next CRL replaces the parent's without lifting a revocation.
+// This file is a cluster's side of the defense in copies.go. The parent's state includes the parent's copy of this
+// cluster's own CRLs. After a restore, or while a copy of this CA runs, those CRLs may list certificates that this CA
+// knows nothing of, or have a higher number than its own. The cluster then takes over those entries and that number, so
+// that its next CRL replaces the parent's copy without lifting a revocation.
 
 // reclaimEvery is the shortest time between two raises of the CRL number that add no entry. Two CAs that run at once
 // would otherwise outbid each other without a pause.
 const reclaimEvery = time.Minute
 
-// crlFinder returns a function that finds the CRL in a list with the same issuer as another, or nil. It parses the list
+// crlFinder returns a function that finds the CRL in own that has the same issuer as a given CRL, or nil. It parses own
 // at most once.
 func crlFinder(own siblings.Lists) func(other *x509.RevocationList) []byte {
 	var byIssuer map[string][]byte
 	return func(other *x509.RevocationList) []byte {
 		if byIssuer == nil {
 			byIssuer = map[string][]byte{}
-			for _, der := range slices.Backward(own.CRLs) { // the first of each issuer counts
+			for _, der := range slices.Backward(own.CRLs) { // backward, so that an issuer's first CRL wins
 				byIssuer[string(pki.ParseCRL(der).AuthorityKeyId)] = der
 			}
 		}
@@ -37,21 +38,22 @@ func crlFinder(own siblings.Lists) func(other *x509.RevocationList) []byte {
 	}
 }
 
-// adoptEntries revokes by serial what only the parent's copies of this CA's CRLs list. before has the copies that were
-// stored until now.
+// adoptEntries adds a revocation by serial for each entry that only the parent's copy of one of this CA's CRLs has.
+// before holds the parent's copies that were stored until now.
 func adoptEntries(
 	d *document.Document, s *document.DomainState, before []document.IssuerCRL, own siblings.Lists,
 ) (events []string) {
 	revoked := collect.Set(s.Revocations, func(r document.Revocation) string { return r.Serial })
 	ownCRL := crlFinder(own)
 	for _, c := range s.Parent.CRLs {
-		if c.Entries == 0 || s.Get(document.KindIssuer, c.Issuer) == nil {
+		if c.Entries == 0 || s.Get(document.KindIssuer, c.Issuer) == nil { // empty, or the CRL of another CA
 			continue
 		}
-		// This CA has listed the entries of the previous copy, unless it was restored since. It drops them on expiry.
+		// An entry of the previous copy is not news: this CA has listed it, and may have dropped it because the
+		// certificate expired. That does not hold if this CA was restored since.
 		known := [][]byte{ownCRL(pki.ParseCRL(c.CRL))}
-		if was := crlOf(before, c.Issuer); was != nil && !restoredSince(s, was) {
-			known = append(known, was.CRL)
+		if previous := crlOf(before, c.Issuer); previous != nil && !restoredSince(s, previous) {
+			known = append(known, previous.CRL)
 		}
 		adopted := 0
 		for _, e := range onlyOn(c.CRL, known...) {
@@ -84,8 +86,9 @@ func restoredSince(s *document.DomainState, c *document.IssuerCRL) bool {
 	return number < last && !document.SameEpoch(number, last)
 }
 
-// raiseNumber makes this CA's next CRLs supersede those that another has signed with its keys. Unless mayOutbid is
-// set, it does so only if those lack an entry.
+// raiseNumber raises this CA's CRL number to that of the parent's copy, so that its next CRLs supersede those that a
+// copy of this CA has signed. It always does so if the parent's copy lacks one of this CA's entries. With mayOutbid, it
+// also does so if the copy merely has a higher number.
 func raiseNumber(s *document.DomainState, own siblings.Lists, mayOutbid bool) (events []string) {
 	ownCRL := crlFinder(own)
 	for _, c := range s.Parent.CRLs {
@@ -99,10 +102,10 @@ func raiseNumber(s *document.DomainState, own siblings.Lists, mayOutbid bool) (e
 			continue
 		}
 		mine := ownCRL(crl)
-		current := last.Content != "" && pki.CRLNumber(pki.ParseCRL(mine)) == last.Number
-		lacksEntry := current && len(onlyOn(mine, c.CRL)) > 0
+		mineIsLatest := last.Content != "" && pki.CRLNumber(pki.ParseCRL(mine)) == last.Number
+		lacksEntry := mineIsLatest && len(onlyOn(mine, c.CRL)) > 0
 		if lacksEntry || (mayOutbid && theirs > last.Number) {
-			s.CRL = nil
+			s.CRL = nil // makes the CA sign new CRLs
 			s.CRLNumber = theirs
 			events = append(events, fmt.Sprintf("following the parent: CRL numbers continue after %d, which a copy "+
 				"or an earlier state of this CA has used", theirs))

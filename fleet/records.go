@@ -26,7 +26,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file keeps the parent's records of its downstream servers.
+// This file keeps the parent's records of its downstream servers in the authority document. Each replica holds the
+// latest request of each server in memory (peer.received), and Run writes those requests in batches.
 
 const (
 	// writeEvery is the shortest time between two writes. Each stores all reports that have arrived.
@@ -53,7 +54,7 @@ func (s *Service) Run(ctx context.Context) error {
 	})
 }
 
-// store writes what this replica has received, if the document lacks it.
+// store writes the requests that this replica has received into the document, unless they change nothing.
 func (s *Service) store(ctx context.Context) error {
 	a := s.env.Authority
 	now := time.Now()
@@ -78,6 +79,7 @@ func (s *Service) store(ctx context.Context) error {
 		}
 		return nil
 	}
+	// Try the change on a copy first, to avoid a call to the store if nothing changes.
 	if record(a.Document().Clone()) == nil {
 		if err := a.Change(ctx, record); err != nil {
 			return err
@@ -85,8 +87,9 @@ func (s *Service) store(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for k, was := range peers {
-		if p := s.peers[k]; p.received == was.received {
+	// Forget the stored requests, except where a newer one has arrived meanwhile.
+	for k, stored := range peers {
+		if p := s.peers[k]; p.received == stored.received {
 			p.received = nil
 		}
 	}
@@ -97,8 +100,9 @@ func compareKeys(a, b key) int {
 	return strings.Compare(a.cluster+"/"+a.account, b.cluster+"/"+b.account)
 }
 
-// recordPeer updates the record of one server, and reports whether that is worth a write. If the document is full, its
-// CRLs may not grow.
+// recordPeer updates the record of one server from what this replica has received, and reports whether that is worth a
+// write. version is that of the document being written. full is set if the document is nearly full, so that the
+// server's CRLs may not grow.
 func recordPeer(s *document.DomainState, k key, p peer, version uint64, full bool, now time.Time) (changed bool) {
 	x := s.DownstreamOf(k.cluster, k.account)
 	r := p.received
@@ -114,10 +118,11 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 		return changed
 	}
 	refused := r.refused
-	most := allowance(s, x)
+	maxAllowed := allowance(s, x)
 	if r.twins {
 		refused = twinsText
 	}
+	// fits tells merge whether the server may have these CRLs. If not, it sets refused to the reason.
 	fits := func(all []document.IssuerCRL) bool {
 		n := entriesOf(all)
 		had := entriesOf(x.CRLs)
@@ -126,32 +131,34 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 			refused = fmt.Sprintf("it has had more than %d unexpired issuers", maxIssuers)
 		case n > had && full:
 			refused = "its CRLs do not fit, because the parent's authority document is nearly full"
-		case n > had && n > most:
-			refused = fmt.Sprintf("its CRLs list %d certificates, and the parent has room for %d of them", n, most)
+		case n > had && n > maxAllowed:
+			refused = fmt.Sprintf("its CRLs list %d certificates, and the parent has room for %d of them", n, maxAllowed)
 		default:
 			return true
 		}
 		return false
 	}
-	more := slices.Clone(r.crls)
-	for i := range more {
-		more[i].Added = version
-		x.Until = clock.Later(x.Until, more[i].Until)
+	sent := slices.Clone(r.crls)
+	for i := range sent {
+		sent[i].Added = version
+		x.Until = clock.Later(x.Until, sent[i].Until)
 	}
-	more = slices.DeleteFunc(more, func(c document.IssuerCRL) bool {
+	sent = slices.DeleteFunc(sent, func(c document.IssuerCRL) bool {
 		why := checkKeepsEntries(s, x, r, c, now)
 		refused = cmp.Or(refused, why)
 		return why != ""
 	})
-	slices.SortStableFunc(more, func(a, b document.IssuerCRL) int { return a.Entries - b.Entries })
-	crls, took := merge(x.CRLs, more, func(root string) bool { return s.Get(document.KindRoot, root) != nil }, now, fits)
+	// Merge the shortest CRLs first, so that as many as possible fit.
+	slices.SortStableFunc(sent, func(a, b document.IssuerCRL) int { return a.Entries - b.Entries })
+	crls, took := merge(x.CRLs, sent, func(root string) bool { return s.Get(document.KindRoot, root) != nil }, now, fits)
 	if took {
 		x.Changed = version
 	}
+	// Added is the version in which an issuer's CRL was added, or 0 if the cluster has since discarded that issuer.
 	for i := range crls {
 		c := &crls[i]
 		switch reported := crlOf(r.crls, c.Issuer) != nil; {
-		case reported && c.Added == 0: // a rollback has brought it back
+		case reported && c.Added == 0: // a rollback has brought a discarded issuer back
 			c.Added = version
 			x.Changed = version
 			changed = true
@@ -168,13 +175,15 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 	return changed
 }
 
+// sameJSON reports whether two values have the same JSON encoding.
 func sameJSON(a, b any) bool {
 	x, errX := json.Marshal(a)
 	y, errY := json.Marshal(b)
 	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
-// addRecord adds a server that has started to follow. It takes over the issuers that it got before.
+// addRecord adds the record of a server that has started to follow. The record takes the place of the server's entries
+// in DownstreamIssuers, and keeps their latest expiry.
 func addRecord(s *document.DomainState, k key, identity string) *document.DownstreamServer {
 	x := document.DownstreamServer{Cluster: k.cluster, Account: k.account}
 	s.DownstreamIssuers = slices.DeleteFunc(s.DownstreamIssuers, func(b document.DownstreamIssuers) bool {
@@ -194,8 +203,8 @@ func removeRecord(s *document.DomainState, k key) {
 	})
 }
 
-// checkAllowed refuses a server that an admin has forgotten or replaced. A forgotten cluster can sign tokens for any
-// of the accounts under `issuers`, so it cannot return under a new one.
+// checkAllowed refuses a server that an admin has forgotten or replaced. It also refuses any new account of a forgotten
+// cluster, because that cluster can sign tokens for all of the accounts under `issuers`.
 func checkAllowed(s *document.DomainState, k key, credential string) *csr.Denial {
 	x := s.DownstreamOf(k.cluster, k.account)
 	forgotten := func(o document.DownstreamServer) bool { return o.Cluster == k.cluster && !o.Forgotten.IsZero() }
@@ -211,6 +220,7 @@ func checkAllowed(s *document.DomainState, k key, credential string) *csr.Denial
 		"the parent has forgotten cluster %s. %s", s.DownstreamName(x), back)}
 }
 
+// keyOf returns the key of a caller's record. Its account is NAMESPACE/NAME, from the caller's SPIFFE ID.
 func keyOf(who audit.Requester) key {
 	k := key{cluster: who.Cluster}
 	if id, err := trust.ParseID(who.SPIFFEID); err == nil {
@@ -228,8 +238,8 @@ func CheckAllowed(s *document.DomainState, who audit.Requester) error {
 	return nil
 }
 
-// RecordIssuer records the issuer of a server that follows this one, or has done so, and reports whether that changed
-// anything. If the server has no record and gets none, ok is false.
+// RecordIssuer extends the record of a server that follows this CA, or once did, to cover a new issuer. It creates the
+// record if follows is set. ok is false if the server has no record and gets none.
 func RecordIssuer(
 	s *document.DomainState, who audit.Requester, issuer *x509.Certificate, follows bool, now time.Time,
 ) (changed, ok bool) {
@@ -239,7 +249,8 @@ func RecordIssuer(
 		x = addRecord(s, k, who.SPIFFEID)
 		changed = true
 	}
-	if x != nil && x.Until.Before(issuer.NotAfter) { // a little later, so that repeated requests cause no write
+	// Until is set a sixteenth of the lifetime past the expiry, so that a repeated request causes no write.
+	if x != nil && x.Until.Before(issuer.NotAfter) {
 		x.Until = issuer.NotAfter.Add(issuer.NotAfter.Sub(now) / 16).UTC()
 		changed = true
 	}

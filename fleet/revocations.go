@@ -15,16 +15,16 @@ import (
 // This file makes a downstream server's revocations mirror its parent's.
 
 const (
-	// maxAhead is how far in the future a followed revocation's cutoff may be. It cannot be undone, and revokes every
-	// new certificate until then.
+	// maxAhead is how far in the future the cutoff of a parent's revocation may be. A later one is refused, because it
+	// cannot be undone, and would revoke every new certificate until then.
 	maxAhead = time.Minute
-	// fromParent starts the actor of a followed revocation.
+	// fromParent is the prefix of the actor of each revocation that was copied from the parent.
 	fromParent = document.ActorParent + ", "
 )
 
-// followRevocations copies the parent's revocations, and whether they were restored. It compares their content,
-// because either side may have been restored from a backup. It never removes one, so a parent that has lost a
-// revocation lifts nothing.
+// followRevocations copies the parent's revocations, theirs, into d, along with whether they were restored. It compares
+// their content and not their versions, because either side may have been restored from a backup. It removes only
+// long-expired ones, so a parent that has lost a revocation lifts nothing. refused describes the last invalid one.
 func followRevocations(
 	d *document.Document, td trust.Domain, theirs []document.Revocation, now time.Time,
 ) (events []string, refused error) {
@@ -58,8 +58,8 @@ func followRevocations(
 	return events, refused
 }
 
-// dropOverruledRevocations removes the followed revocations that the real parent does not have, because a thief may
-// have made them.
+// dropOverruledRevocations removes the copied revocations that the parent does not have after a recovery, because the
+// thief of its bundle key may have made them.
 func dropOverruledRevocations(s *document.DomainState, theirs []document.Revocation) (events []string) {
 	real := map[string]string{}
 	for _, r := range theirs {
@@ -96,7 +96,8 @@ func mirror(own *document.Revocation, theirs document.Revocation, version uint64
 	return []string{"following the parent: " + event}
 }
 
-// restoreLost ends the followed revocations that the parent has lost, once it has restored their identity since.
+// restoreLost lifts each copied revocation that the parent has lost, if the parent has restored the same identity since
+// that revocation was made.
 func restoreLost(s *document.DomainState, theirs []document.Revocation) (events []string) {
 	listed := map[string]bool{}
 	restorations := map[string]document.Revocation{}
@@ -116,8 +117,8 @@ func restoreLost(s *document.DomainState, theirs []document.Revocation) (events 
 	return events
 }
 
-// checkRevocation validates a revocation. An identity counts by its path, so its trust domain may be one that this CA
-// has yet to migrate to.
+// checkRevocation validates a revocation from the parent. It accepts any trust domain, because an identity is matched
+// by its path, and the parent may name a trust domain that this CA has yet to migrate to.
 func checkRevocation(r *document.Revocation, now time.Time) error {
 	var domains []trust.Domain
 	if id, err := trust.ParseID(r.SPIFFEID); err == nil {

@@ -29,7 +29,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Rotation is what both sides ask a server's rotation controller.
+// This file is the parent's side of the stream. Follow sends the signed state (see state.go) whenever it changes, and
+// receive verifies the cluster's reports and leaves them for Run to store (see records.go).
+
+// Rotation is the part of a server's rotation controller that the parent's and the downstream side both use.
 type Rotation interface {
 	// CheckSignsIssuers returns an error unless this CA can sign the issuers of a further cluster. With ask, it may
 	// send a request to its parent CA.
@@ -71,10 +74,10 @@ type Service struct {
 	env  Env
 	wake chan struct{} // wakes Run
 
-	compared comparison
+	compared comparison // of the clusters' machine IDs
 
 	building notify.Mutex
-	signed   *signedState // guarded by building
+	signed   *signedState // the state that was last built; guarded by building
 
 	mu    sync.Mutex
 	peers map[key]*peer // guarded by mu, with their fields
@@ -85,25 +88,26 @@ type key struct{ cluster, account string }
 
 // peer is what this replica has received from a downstream server.
 type peer struct {
-	streams int
+	streams int     // how many are open
 	links   []*link // of the streams that have reported, the earliest first
-	// A new CRL causes a write in every cluster, and a report one in the parent.
+	// These limit the rates of requests without and with CRLs. A report causes a write in the parent, and a new CRL
+	// causes one in every cluster.
 	reports, crls *rate.Limiter
 
-	contact  time.Time
+	contact  time.Time // when the last request arrived
 	received *received // not yet compared with the document; nil if there is nothing
 }
 
 // received is a verified request.
 type received struct {
-	identity  string
+	identity  string // the caller's SPIFFE ID
 	report    document.Report
 	crls      []document.IssuerCRL
 	jwtKeys   []document.ReportedJWTKey
-	refused   string
+	refused   string // why one of its CRLs is unusable
 	inventory document.Inventory
-	// discarded has the issuers that the stream has stopped reporting. A running CA drops only those that it no longer
-	// needs, such as a prepared one.
+	// discarded has the issuers whose CRLs this stream has stopped sending. A running CA drops only those that it no
+	// longer needs, such as a prepared issuer.
 	discarded []string
 	twins     bool // another CA reports under the same name, and crls has those of both
 }
@@ -113,7 +117,8 @@ func NewService(e Env) *Service {
 	return &Service{env: e, wake: make(chan struct{}, 1), peers: map[key]*peer{}}
 }
 
-// Follow serves the stream of an authorized caller.
+// Follow serves the stream of an authorized caller. It sends the parent's state whenever that changes, until the stream
+// fails or the caller is no longer served.
 func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerStream) error {
 	k := key{c.Cluster, c.Namespace + "/" + c.ServiceAccount}
 	p, err := s.join(k)
@@ -126,7 +131,7 @@ func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerSt
 	go func() { cancel(s.receive(ctx, p, c.ID.String(), stream)) }()
 	ticker := time.Tick(tick)
 	var sent *signedState
-	var base *responses // of the next delta
+	var base *responses // the last message, which is the base of the next delta
 	for {
 		document := s.env.Authority.NextDocument()
 		statuses := s.env.StatusRecords.Changed()
@@ -170,11 +175,12 @@ func (s *Service) checkServes(k key, credential string) error {
 	return nil
 }
 
+// join counts a new stream of a downstream server, and returns its peer. It fails if the server has too many.
 func (s *Service) join(k key) (*peer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.peers[k]
-	if p == nil { // the config and the admins bound their number
+	if p == nil { // peers are never removed; the config and the admins bound their number
 		p = &peer{reports: rate.NewLimiter(2, 20), crls: rate.NewLimiter(rate.Every(5*time.Second), 20)}
 		s.peers[k] = p
 	}
@@ -185,6 +191,7 @@ func (s *Service) join(k key) (*peer, error) {
 	return p, nil
 }
 
+// leave undoes join.
 func (s *Service) leave(p *peer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -194,7 +201,7 @@ func (s *Service) leave(p *peer) {
 // receive verifies the requests of a stream, and hands them to Run.
 func (s *Service) receive(ctx context.Context, p *peer, identity string, stream grpc.ServerStream) error {
 	var lists siblings.Lists
-	var generation uint64 // of the bundle that last has verified lists against
+	var generation uint64 // of the bundle that lists were last verified against; 0 to verify them again
 	last := received{identity: identity}
 	l := new(link)
 	defer func() {
@@ -215,7 +222,7 @@ func (s *Service) receive(ctx context.Context, p *peer, identity string, stream 
 			return status.Errorf(codes.InvalidArgument, "the report must be a JSON object of at most %d bytes", maxReport)
 		}
 		limiter := p.reports
-		if len(q.GetCrls()) > 0 {
+		if len(q.GetCrls()) > 0 { // a request has CRLs only if they have changed
 			limiter = p.crls
 			lists = siblings.Lists{CRLs: q.GetCrls(), Issuers: q.GetIssuers()}
 			generation = 0

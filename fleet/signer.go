@@ -14,12 +14,13 @@ import (
 
 // This file tells admins when the parent cannot sign its clusters' issuers.
 
-// CheckSigner is Rotation.CheckSignsIssuers without a request to the parent CA.
+// CheckSigner returns an error unless this CA can sign the issuers of a further cluster. It sends no request to this
+// CA's own parent.
 func (s *Service) CheckSigner() error {
 	return s.env.Rotation.CheckSignsIssuers(context.Background(), false)
 }
 
-// checkAdmits refuses a command that would admit a cluster which then gets no issuer.
+// checkAdmits refuses a command that would admit a cluster for which this CA could not sign an issuer.
 func (s *Service) checkAdmits(ctx context.Context) error {
 	s.env.Authority.Refresh(ctx) // validate against the newest document
 	if err := s.env.Rotation.CheckSignsIssuers(ctx, true); err != nil {
@@ -28,8 +29,8 @@ func (s *Service) checkAdmits(ctx context.Context) error {
 	return nil
 }
 
-// signerProblems reports a parent whose clusters cannot renew their issuers, now or with its next intermediate. The
-// rotation reports a compromised one.
+// signerProblems reports a parent under an external root that cannot sign its clusters' issuers, now or with its next
+// intermediate. It skips a compromised intermediate, which the rotation reports.
 func (s *Service) signerProblems(now time.Time) []health.Finding {
 	doc := s.env.Authority.Document()
 	td := s.env.Domain
@@ -38,15 +39,15 @@ func (s *Service) signerProblems(now time.Time) []health.Finding {
 	if err != nil || root.HasKey() {
 		return nil
 	}
-	counts := slices.ContainsFunc(state.Downstream, func(x document.DownstreamServer) bool { return x.Counts(now) })
+	anyLive := slices.ContainsFunc(state.Downstream, func(x document.DownstreamServer) bool { return x.Counts(now) })
 	active := state.IssuerUnder(root.ID)
-	hasClusters := counts || state.NeedsIntermediate(now)
+	hasClusters := anyLive || state.NeedsIntermediate(now)
 	compromised := active != nil && active.Tainted != nil
 	if !hasClusters || compromised {
 		return nil
 	}
 	if _, err := doc.ClusterSigner(td, root); err != nil {
-		return health.List("downstream.intermediate", health.CriticalIf(counts), "this CA",
+		return health.List("downstream.intermediate", health.CriticalIf(anyLive), "this CA",
 			"cannot sign the issuers of its clusters", err.Error())
 	}
 	if next := doc.Prepared(td); next != nil {

@@ -18,7 +18,8 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// This file builds the state that the parent sends. All downstream servers get the same.
+// This file builds and signs the state that the parent sends. All downstream servers get the same one. A revision is
+// the document version of the last change that the clusters must apply.
 
 // state is the payload of FollowResponse.
 type state struct {
@@ -26,8 +27,8 @@ type state struct {
 	Revocations []document.Revocation `json:"revocations,omitempty"`
 	Federated   []federatedBundle     `json:"federated,omitempty"`
 
-	keys    endorsement.Trust   // under which a downstream server has verified it
-	history endorsement.History // that came with it; not verified
+	keys    endorsement.Trust   // the pinned keys with which a downstream server has verified the state
+	history endorsement.History // the key history that came with the state; not verified
 }
 
 // rebuildEvery bounds how late the state reflects the passing of time.
@@ -40,10 +41,11 @@ const maxGaps = 3
 type signedState struct {
 	inputs    inputs
 	made      time.Time
-	content   [sha256.Size]byte // without the version, so that a stored report alone sends nothing
+	content   [sha256.Size]byte // its hash without the version, so that storing a report sends nothing
 	responses *responses
 }
 
+// inputs are what a state is built from. The state is built again when they change.
 type inputs struct {
 	doc         *document.Document
 	crls        distribute.Shared
@@ -51,7 +53,7 @@ type inputs struct {
 	loading     bool   // Istio's sidecars or an absent agent in the parent's cluster may lack a CRL
 }
 
-// current returns the signed state.
+// current returns the signed state. It builds a new one if the inputs have changed, or after rebuildEvery.
 func (s *Service) current(now time.Time) (*signedState, error) {
 	s.building.Lock()
 	defer s.building.Unlock()
@@ -97,7 +99,7 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 		return nil, errors.New("its bundle key is changing")
 	}
 	st.Version = 0
-	content, _ := json.Marshal(st) // as above
+	content, _ := json.Marshal(st) // it was encoded without an error above
 	content = append(content, history...)
 	s.signed = &signedState{in, now, sha256.Sum256(content), newResponses(&adminv1.FollowResponse{
 		State: payload, Signature: signature, Key: signer.Public(), KeyHistory: history,
@@ -105,6 +107,7 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	return s.signed, nil
 }
 
+// stateOf builds the state from its inputs. The caller adds the JWT keys and the pins.
 func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 	p, err := phases.ParentOf(in.doc, td)
 	if err != nil {
@@ -138,12 +141,12 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 	}
 	gaps := in.crls.Gaps()
 	out.Gaps = gaps[:min(len(gaps), maxGaps)]
-	if in.loading {
+	if in.loading { // no CRL is known to have arrived everywhere in this cluster
 		in.lowest = 0
 	}
 	out.Pending = pending(s, in.lowest, now)
 	for _, r := range s.Revocations {
-		// Each CA has its own names for clusters and nodes.
+		// A revocation of a node is not passed on, because each CA has its own names for clusters and nodes.
 		if r.Node == "" && (r.Until == nil || now.Before(*r.Until)) {
 			out.Revocations = append(out.Revocations, r)
 		}
@@ -151,10 +154,11 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 	return out, nil
 }
 
-// pending lists the issuers of downstream servers whose CRL a replica of the parent, or another cluster, may lack.
-// Sidecars that are still loading CRLs, and absent agents, may lack any.
+// pending lists the issuers of downstream servers whose CRL a replica of the parent, or another cluster, may still
+// lack. replicas is the revision that all of the parent's replicas have acknowledged. A cluster that reports
+// LoadingCRLs may lack any CRL, because it has sidecars that are still loading CRLs, or absent agents.
 func pending(s *document.DomainState, replicas uint64, now time.Time) (ids []string) {
-	everywhere := uint64(math.MaxUint64)
+	everywhere := uint64(math.MaxUint64) // the revision that all clusters have applied
 	revoking := s.Revoking(now)
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.NeedsCRLs(revoking, now) {
@@ -180,7 +184,7 @@ func open(resp *adminv1.FollowResponse, keys endorsement.Trust) (*state, error) 
 		return nil, err
 	}
 	st := &state{keys: keys}
-	st.history, _ = endorsement.ParseHistory(resp.GetKeyHistory()) // it has the statements before an error
+	st.history, _ = endorsement.ParseHistory(resp.GetKeyHistory()) // on an error, it returns the statements before it
 	if err := json.Unmarshal(resp.GetState(), st); err != nil {
 		return nil, fmt.Errorf("reading the parent's state: %w", err)
 	}

@@ -16,15 +16,18 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file changes the terms of one cluster, and the defaults of the fleet.
+// This file changes the terms of one cluster, and the defaults of the fleet. The terms are the lifetime of the
+// cluster's issuers, and whether it shares its JWT keys.
 
+// SetDownstream calls Set in the name of the caller.
 func (s adminService) SetDownstream(
 	ctx context.Context, q *adminv1.SetDownstreamRequest,
 ) (*adminv1.DownstreamCluster, error) {
 	return asCaller(ctx, s.Set, q)
 }
 
-// Set changes the terms of a cluster, and returns it with the new ones. It keeps its credential and its issuers.
+// Set changes the terms of a cluster, and returns the cluster with the new terms. The cluster keeps its credential and
+// its issuers.
 func (s *Service) Set(
 	ctx context.Context, actor string, q *adminv1.SetDownstreamRequest,
 ) (after *adminv1.DownstreamCluster, _ error) {
@@ -58,6 +61,7 @@ func (s *Service) Set(
 	return after, err
 }
 
+// setLifetime fixes the lifetime of the issuers of a cluster that has joined with a token.
 func setLifetime(x *document.DownstreamServer, lifetime time.Duration) error {
 	if x.Join == nil {
 		return fmt.Errorf("cluster %s authenticates with a service account; change maxLifetime of its entry in "+
@@ -69,7 +73,8 @@ func setLifetime(x *document.DownstreamServer, lifetime time.Duration) error {
 	return nil
 }
 
-// IssuerLifetime returns the lifetime of a caller's next issuer. What an admin has set overrules what it asks for.
+// IssuerLifetime returns the lifetime of a caller's next issuer. A lifetime that an admin has set overrules the one
+// that the caller asked for.
 func IssuerLifetime(s *document.DomainState, who audit.Requester, asked time.Duration) time.Duration {
 	k := keyOf(who)
 	if x := s.DownstreamOf(k.cluster, k.account); x != nil && x.Join != nil && x.Join.Exact {
@@ -78,6 +83,7 @@ func IssuerLifetime(s *document.DomainState, who audit.Requester, asked time.Dur
 	return asked
 }
 
+// SetFleetDefaults calls SetDefaults in the name of the caller.
 func (s adminService) SetFleetDefaults(
 	ctx context.Context, q *adminv1.SetFleetDefaultsRequest,
 ) (*adminv1.FleetDefaults, error) {
@@ -105,7 +111,8 @@ func (s *Service) SetDefaults(
 	return after, err
 }
 
-// defaultsOf describes the fleet. Before its first cluster, those are the defaults that it will begin with.
+// defaultsOf describes the fleet's defaults. Before the first cluster is added, it describes those that the fleet will
+// begin with.
 func defaultsOf(d *document.Document, s *document.DomainState) *adminv1.FleetDefaults {
 	begun := *s
 	d.BeginFleet(&begun)
@@ -139,7 +146,7 @@ func unappliedOf(s *document.DomainState) map[string]string {
 	return all
 }
 
-// choose stores an admin's choice, if there is one.
+// choose stores an admin's choice to share or not. share is nil if the admin has made none.
 func choose(stored *document.Sharing, share *bool) {
 	switch {
 	case share == nil:
@@ -150,7 +157,7 @@ func choose(stored *document.Sharing, share *bool) {
 	}
 }
 
-// choiceText returns a choice for the audit log.
+// choiceText returns a choice as a flag for the audit log, such as " --share-jwt-keys=true", or "" if there is none.
 func choiceText(flag string, share *bool) string {
 	if share == nil {
 		return ""
@@ -158,7 +165,8 @@ func choiceText(flag string, share *bool) string {
 	return fmt.Sprintf(" --%s=%t", flag, *share)
 }
 
-// issuerLifetime returns nil for a server whose terms are in the config.
+// issuerLifetime returns the longest lifetime of a server's issuers. It is nil for a server whose terms are in the
+// config.
 func issuerLifetime(x *document.DownstreamServer) *durationpb.Duration {
 	if x.Join == nil {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
-// nearlyFull is the share of a limit that is critical. What does not fit is refused before a limit is used up.
+// nearlyFull is the share of a limit from which a finding is critical. It is below 1, because a request that does not
+// fit is refused before the limit is used up.
 const nearlyFull = 0.95
 
 // Capacity is the usage of a fixed limit.

@@ -14,7 +14,8 @@ type Entry struct {
 	Remedy     string
 }
 
-// entry also has an answer for an ID from a server of another release.
+// entry returns the catalogue's entry for an ID. For an unknown ID, as from a server of another release, it returns a
+// generic one.
 func entry(id string) Entry {
 	if i := slices.IndexFunc(Catalogue, func(e Entry) bool { return e.ID == id }); i >= 0 {
 		return Catalogue[i]
@@ -25,6 +26,7 @@ func entry(id string) Entry {
 	}
 }
 
+// The sets of severities that an entry can have.
 var (
 	warns     = []Severity{Warning}
 	criticals = []Severity{Critical}

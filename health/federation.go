@@ -57,6 +57,7 @@ func (s *State) judgeFederation() (all []Finding) {
 	for i := range s.Federation {
 		f := &s.Federation[i]
 		subject := "trust domain " + f.TrustDomain
+		// since is the time since the last successful fetch, or else since the server started.
 		switch since := s.Time.Sub(*cmp.Or(f.LastSuccess, s.Started, &s.Time)); {
 		case f.Error == "" && f.Since == nil:
 			all = append(all, Found("federation.failing", Unknown, subject,
@@ -94,12 +95,14 @@ func (s *State) judgeFederation() (all []Finding) {
 	return all
 }
 
+// refreshInterval returns how often the bundle should be fetched.
 func (f *Federated) refreshInterval() time.Duration {
 	hint := time.Duration(f.RefreshHint * float64(time.Second))
 	hint = cmp.Or(hint, refreshDefault)
 	return min(max(hint, refreshShortest), refreshLongest)
 }
 
+// because returns ": why" for the end of a message, or "" if there is no reason.
 func because(why string) string {
 	if why == "" {
 		return ""

@@ -29,6 +29,7 @@ func CriticalIf(critical bool) Severity {
 	return Warning
 }
 
+// rank orders severities from 0 to 2. Unknown ranks as OK.
 func (s Severity) rank() int { return max(0, slices.Index([]Severity{OK, Warning, Critical}, s)) }
 
 // ExitCode returns the exit code of status and doctor. Code 1 is reserved for a command that failed.
@@ -57,7 +58,8 @@ func Found(id string, s Severity, subject, problem string, args ...any) Finding 
 // Limits on the cases of one finding.
 const maxCases, maxCasesText = 10, 3000
 
-// List returns one finding whose cause is the first few cases, or nothing if there are none.
+// List returns one finding with the problem "PREDICATE: CASE; CASE", for the first few cases. It returns nothing if
+// there are no cases.
 func List(id string, s Severity, subject, predicate string, cases ...string) []Finding {
 	cause := text.Shorten(strings.Join(text.First(cases, maxCases), "; "), maxCasesText)
 	if cause == "" {
@@ -68,7 +70,7 @@ func List(id string, s Severity, subject, predicate string, cases ...string) []F
 	return []Finding{f}
 }
 
-// Warn is List for a warning.
+// Warn returns the finding of List, with the severity Warning.
 func Warn(id, subject, predicate string, cases ...string) []Finding {
 	return List(id, Warning, subject, predicate, cases...)
 }

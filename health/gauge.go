@@ -34,6 +34,7 @@ var findingsDesc = prometheus.NewDesc("chancery_findings",
 	"Findings of this server or agent, by their code in docs/reference/findings.md. Only `unchecked` is present "+
 		"while it is 0; it also counts a check that fails or hangs.", []string{"code", "severity"}, nil)
 
+// series is the pair of labels of one time series.
 type series struct {
 	code     string
 	severity Severity
@@ -51,11 +52,11 @@ type Gauge struct {
 	wake   chan struct{}
 	done   notify.Signal // a check has ended
 
-	mu      sync.Mutex // guards the fields below
-	counts  map[series]int
-	checked time.Time // when the check of counts began
-	failed  bool      // a later check has failed
-	next    time.Time // no check begins earlier
+	mu      sync.Mutex     // guards the fields below
+	counts  map[series]int // of the findings of the last successful check
+	checked time.Time      // when that check began
+	failed  bool           // a later check has failed
+	next    time.Time      // no check begins earlier
 }
 
 // NewGauge returns a gauge that has checked nothing yet.
@@ -76,13 +77,15 @@ func (g *Gauge) Run(ctx context.Context) error {
 	return nil
 }
 
+// due reports whether the pause after the last check is over.
 func (g *Gauge) due() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return !time.Now().Before(g.next)
 }
 
-// update stores the result of one check. After a failure the earlier findings stay, so that their alerts do.
+// update runs one check and stores its result. After a failure it keeps the earlier findings, so that their alerts keep
+// firing.
 func (g *Gauge) update(ctx context.Context) {
 	defer g.done.Notify()
 	began := time.Now()
@@ -119,7 +122,8 @@ func (g *Gauge) checkSafely(ctx context.Context) (_ []Finding, err error) {
 // Describe implements prometheus.Collector.
 func (g *Gauge) Describe(ch chan<- *prometheus.Desc) { ch <- findingsDesc }
 
-// Collect implements prometheus.Collector.
+// Collect asks Run for a check if one is due, waits up to maxWait for it, and exports the latest result. It implements
+// prometheus.Collector.
 func (g *Gauge) Collect(ch chan<- prometheus.Metric) {
 	if done := g.done.Next(); g.due() {
 		notify.Wake(g.wake)
@@ -133,6 +137,7 @@ func (g *Gauge) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
+// current returns the counts to export. A result that has failed or is too old adds one to "unchecked".
 func (g *Gauge) current() map[series]int {
 	g.mu.Lock()
 	defer g.mu.Unlock()

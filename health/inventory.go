@@ -21,7 +21,7 @@ type Inventory struct {
 }
 
 // Take returns the inventory. chain is the active chain, starting with the issuer, and is empty if there is no issuer
-// yet. If plugged is set, it comes from plugged-in files, and roots may include some that the document lacks.
+// yet. plugged is set if the chain comes from plugged-in files. roots may then include some that the document lacks.
 func Take(d *document.Document, td trust.Domain, chain, roots []*x509.Certificate, plugged bool,
 	now time.Time) (*Inventory, error) {
 	inv := &Inventory{RenewedBy: RenewedByServer, Stores: map[string]string{},
@@ -29,8 +29,9 @@ func Take(d *document.Document, td trust.Domain, chain, roots []*x509.Certificat
 	for _, l := range d.Logs {
 		inv.Document.Logs = append(inv.Document.Logs, Log{l.ID, l.Key, l.Replica, l.DeclaredDead != nil})
 	}
-	known := map[string]bool{}         // by certificate
+	known := map[string]bool{}         // the certificates that were added, by DER
 	tainted := map[string]*time.Time{} // by kind and ID
+	// add lists a certificate once, with the kind under which it is first added.
 	add := func(kind, state string, inUse bool, c *x509.Certificate) {
 		if id := string(c.Raw); !known[id] {
 			known[id] = true
@@ -41,7 +42,7 @@ func Take(d *document.Document, td trust.Domain, chain, roots []*x509.Certificat
 		}
 	}
 	state := d.Of(td)
-	states := map[string]string{}
+	states := map[string]string{} // the authorities' states, by ID
 	if state != nil {
 		if err := inv.read(state, states, tainted); err != nil {
 			return nil, err
@@ -74,7 +75,8 @@ func Take(d *document.Document, td trust.Domain, chain, roots []*x509.Certificat
 	return inv, nil
 }
 
-// read records the trust domain's entry in the document.
+// read fills inv from the trust domain's part of the document. It also fills states, by authority ID, and tainted, by
+// kind and ID.
 func (inv *Inventory) read(d *document.DomainState, states map[string]string, tainted map[string]*time.Time) error {
 	inv.Document.Generation = d.Generation
 	if key := d.PublicBundleKey(); key != nil {
@@ -97,7 +99,8 @@ func (inv *Inventory) read(d *document.DomainState, states map[string]string, ta
 		if a.Kind == document.KindRoot && a.State == document.StateActive && store == StoreElsewhere {
 			inv.RenewedBy = RenewedByImport
 		}
-		// A retired issuer may date from a clock that has been corrected since.
+		// Created is compared with the clock, so skip a retiring authority: it may date from a wrong clock that has
+		// been corrected since.
 		if a.State != document.StateRetiring &&
 			(inv.Document.Created == nil || a.Created.After(*inv.Document.Created)) {
 			inv.Document.Created = &a.Created

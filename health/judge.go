@@ -11,8 +11,9 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// Thresholds. Chancery renews at half of the lifetime, so a 7-day issuer or a 24-hour server certificate always has at
-// least 2/5 left. cert-manager renews with a third left, so plugged-in files warn only below a quarter.
+// Thresholds. The shares are of a certificate's lifetime that is left. Chancery renews at half of the lifetime, so a
+// 7-day issuer or a 24-hour server certificate always has at least 2/5 left. cert-manager renews with a third left, so
+// plugged-in files warn only below a quarter.
 const (
 	warnShare     = 1.0 / 3
 	warnFiles     = 1.0 / 4
@@ -83,6 +84,7 @@ func (s *State) unlessStarting(x Severity) Severity {
 	return x
 }
 
+// judgeServer reports a server that is not ready, has no active issuer, or cannot use its bundle key.
 func (s *State) judgeServer() (all []Finding) {
 	if s.NotReady != "" {
 		all = append(all, Found("server.not-ready", s.unlessStarting(Critical), "server of "+s.TrustDomain,
@@ -95,6 +97,7 @@ func (s *State) judgeServer() (all []Finding) {
 	return append(all, s.judgeBundleKey()...)
 }
 
+// judgeCertificate reports a certificate that has expired, is not yet valid, or is running out.
 func (s *State) judgeCertificate(c *Certificate) []Finding {
 	now := s.Time
 	left := c.NotAfter.Sub(now)
@@ -121,32 +124,36 @@ func (s *State) judgeCertificate(c *Certificate) []Finding {
 	return s.judgeLifetime(c, left)
 }
 
+// judgeLifetime reports a valid certificate in the active chain that has too little time left, or whose renewal is
+// overdue.
 func (s *State) judgeLifetime(c *Certificate, left time.Duration) []Finding {
 	lifetime := c.lifetime()
-	self := s.RenewedBy == RenewedByServer
-	warn := warnShare
+	selfRenewed := s.RenewedBy == RenewedByServer
+	warnBelow := warnShare
 	if s.RenewedBy == RenewedByFiles && c.Kind != KindServer {
-		warn = warnFiles
+		warnBelow = warnFiles
 	}
 	share := left.Seconds() / usableLifetime(c.Kind, lifetime).Seconds()
 	problem := fmt.Sprintf("has %s left, %.0f %% of its lifetime; it expires at %s",
 		Span(left), 100*share, text.Time(c.NotAfter))
-	if need := s.minRootLifetime(); c.Kind == KindRoot && self && left < need {
+	if need := s.minRootLifetime(); c.Kind == KindRoot && selfRenewed && left < need {
 		return []Finding{Found("root.too-short", Critical, c.Name(),
 			"%s, sooner than a new issuer and its certificates need (%s)", problem, Span(need))}
 	}
 	if share < criticalShare {
 		return []Finding{Found("certificate.ending", Critical, c.Name(), "%s", problem)}
 	}
+	// An issuer is due at half of its lifetime. For a 7-day issuer, that is after 3.5 days, and it is overdue 8.4 hours
+	// later.
 	late := s.Time.Sub(c.NotBefore.Add(lifetime / 2))
 	allowed := max(minOverdue, time.Duration(overdueShare*float64(lifetime)))
-	// After downtime or a jump of the clock, the rotation starts late.
+	// After downtime or a jump of the clock, the rotation starts late. It gets the same allowance from its own start.
 	renewing := s.Rotation != nil && s.Rotation.Kind == KindIssuer && s.Time.Sub(s.Rotation.Started).Abs() <= allowed
-	if c.Kind == KindIssuer && self && s.Running && late > allowed && !renewing && !s.Starting() {
+	if c.Kind == KindIssuer && selfRenewed && s.Running && late > allowed && !renewing && !s.Starting() {
 		return []Finding{Found("issuer.overdue", Critical, c.Name(), "should have been renewed %s ago, and %s",
 			Span(late), problem)}
 	}
-	if share < warn {
+	if share < warnBelow {
 		return []Finding{Found("certificate.ending", Warning, c.Name(), "%s", problem)}
 	}
 	return nil
@@ -164,6 +171,7 @@ func (s *State) minRootLifetime() time.Duration {
 	return need
 }
 
+// judgeKey reports a private key that fails, is slow, or is not being checked.
 func (s *State) judgeKey(k *Key) []Finding {
 	severity := CriticalIf(strings.HasPrefix(k.Name, KindIssuer+" ")) // a root key is needed only for the next issuer
 	subject := "key of " + k.Name
@@ -195,6 +203,7 @@ func (s *State) checkOverdue(k *Key) bool {
 	return s.Time.Sub(*k.Checked) > Grace("key.unwatched")
 }
 
+// judgeLogs reports problems with the audit log, the issuance log and their disks.
 func (s *State) judgeLogs() (all []Finding) {
 	all = append(all, judgeStorage(s.Storage, s.Time)...)
 	if a := s.AuditLog; a != nil {
@@ -259,15 +268,16 @@ func (s *State) judgeCRLs() (all []Finding) {
 	return all
 }
 
+// judgeClusters reports the clusters whose tokens the server cannot verify.
 func (s *State) judgeClusters() (all []Finding) {
-	some := slices.ContainsFunc(s.Clusters, func(c Cluster) bool { return c.NotReady == "" })
+	anyReady := slices.ContainsFunc(s.Clusters, func(c Cluster) bool { return c.NotReady == "" })
 	for _, c := range s.Clusters {
 		switch {
 		case c.NotReady == "" && c.LacksSigningKey:
 			all = append(all, Found("cluster.token-keys", Critical, "cluster "+c.Name,
 				"signs tokens with a key that its key set lacks"))
 		case c.NotReady == "":
-		case c.WasReady && some:
+		case c.WasReady && anyReady:
 			all = append(all, Found("cluster.lost", Warning, "cluster "+c.Name, "is no longer ready: %s", c.NotReady))
 		case c.WasReady:
 			all = append(all, Found("cluster.lost", Critical, "cluster "+c.Name,
@@ -286,6 +296,7 @@ const (
 	busy     = "BUSY"
 )
 
+// judgeRequests reports recent requests that failed because of the server.
 func (s *State) judgeRequests() (all []Finding) {
 	if s.Requests == nil {
 		return nil

@@ -23,7 +23,7 @@ func (s *State) judgeKubernetes() (all []Finding) {
 	}
 	switch e := s.Kubernetes.Naming; {
 	case e == "":
-	case !s.Kubernetes.Unread:
+	case !s.Kubernetes.Unread: // it has synced before
 		all = append(all, Found("naming.failing", Warning, "secure naming of trust domain "+s.TrustDomain,
 			"uses cached data: %s", e))
 	case !s.Starting():

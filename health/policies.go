@@ -16,7 +16,7 @@ type Policies struct {
 	InvalidNames []string `json:"invalidObjects,omitempty"` // the first few, with their errors
 	Rejected     int      `json:"rejected"`                 // workloads whose proxies reject the compiled policies
 	Rejections   []string `json:"rejections,omitempty"`     // the first few, with the proxies' errors
-	// workloads whose agents keep newer policies than this server has read
+	// Older counts the workloads whose agents keep newer policies than this server has read.
 	Older      int      `json:"older"`
 	OlderNames []string `json:"olderNames,omitempty"` // the first few, with the versions that they have
 

@@ -9,7 +9,7 @@ import (
 
 // This file takes the findings of a server's components into its State.
 
-// The IDs of the unknown results that have a field of their own.
+// The IDs of unknown results that Add stores in a field of the State. They are not in the catalogue.
 const (
 	retrying     = "retrying"
 	NamingUnread = "naming.unread"
@@ -25,13 +25,14 @@ func Retrying(failures ...string) (all []Finding) {
 	return all
 }
 
-// RetryingExcept is Retrying for the failures that are not among those of a finding.
+// RetryingExcept returns the results of Retrying for those failures that are not in reported, which a finding already
+// lists.
 func RetryingExcept(failures, reported []string) []Finding {
 	return Retrying(collect.Filter(failures, func(why string) bool { return !slices.Contains(reported, why) })...)
 }
 
-// Add records findings of components. Some are fields of the state, from which Judge derives their severity. It
-// returns s.
+// Add records the findings of the server's components, and returns s. It stores some kinds in fields of the state
+// instead of in Reported, because Judge derives their severity.
 func (s *State) Add(all ...Finding) *State {
 	for _, f := range all {
 		switch f.ID {
@@ -54,8 +55,8 @@ func (s *State) Add(all ...Finding) *State {
 	return s
 }
 
-// withReported adds the components' findings. One that was also derived from the state only contributes its remedy,
-// unless it is worse.
+// withReported adds the components' findings to all, which were derived from the state. If both have a finding with the
+// same ID and subject, the worse one is kept, with the component's remedy. Unknown results are never merged.
 func (s *State) withReported(all []Finding) []Finding {
 	derived := len(all)
 	for _, r := range s.Reported {

@@ -96,16 +96,16 @@ func (s *State) judgeRotation() (all []Finding) {
 		return nil
 	}
 	subject := r.Name()
-	most := longPause
+	maxPause := longPause
 	if r.Reason == string(document.ReasonCompromised) {
-		most = longPauseCompromised
+		maxPause = longPauseCompromised
 	}
 	since := s.Time.Sub(r.Since)
 	switch {
 	case r.Paused != nil && r.PausedBecause != "":
 		all = append(all, Found("rotation.paused", Warning, subject, "has paused in phase %s, because %s",
 			r.Phase, r.PausedBecause))
-	case r.Paused != nil && s.Time.Sub(*r.Paused) > most:
+	case r.Paused != nil && s.Time.Sub(*r.Paused) > maxPause:
 		all = append(all, Found("rotation.paused", Warning, subject, "has been paused for %s, by %s, in phase %s",
 			Span(s.Time.Sub(*r.Paused)), r.PausedBy, r.Phase))
 	case r.Paused == nil && since > r.phaseTimeout():
@@ -129,8 +129,8 @@ func (s *State) judgeRotation() (all []Finding) {
 	return all
 }
 
-// exposure continues a finding about a tainted authority with how long its root stays trusted, if that is known. r may
-// be nil.
+// exposure returns the end of a finding about a tainted authority: how long its root stays trusted. It returns "" if
+// that is unknown. r may be nil.
 func (r *Rotation) exposure(now time.Time) string {
 	if r == nil || r.TrustedUntil == nil {
 		return ""
@@ -162,7 +162,7 @@ func (r *Rotation) phaseTimeout() time.Duration {
 	return max(minPhaseTimeout, time.Duration(lateFactor**r.PhaseEstimate*float64(time.Second)))
 }
 
-// Awaited says what a gate waits for, after the words "waiting for". Most gates are named after that.
+// Awaited says what a gate waits for, to follow the words "waiting for". Most gates are named after what they wait for.
 func (g Gate) Awaited() string {
 	switch g.Name {
 	case "wait":
@@ -173,7 +173,7 @@ func (g Gate) Awaited() string {
 	return g.Name
 }
 
-// waitsFor lists the gates that have not passed.
+// waitsFor returns the end of a finding that lists the gates that have not passed, or "" if all have.
 func (r *Rotation) waitsFor() string {
 	var words []string
 	for _, g := range r.Gates {

@@ -51,8 +51,8 @@ type State struct {
 	Reported []Finding `json:"-"`
 }
 
-// TimeOrNil returns a time of this process for a State, or nil if it is zero. Its age stays right after a jump of the
-// clock.
+// TimeOrNil converts a time that this process has read from its clock for use in a State. It returns nil for the zero
+// time. It rebases the time, so that its age stays right after a jump of the clock.
 func TimeOrNil(t time.Time) *time.Time {
 	if t.IsZero() {
 		return nil
@@ -182,8 +182,9 @@ func NewCertificate(kind, state string, inUse bool, c *x509.Certificate, now tim
 	}
 }
 
-// usableLifetime estimates the part of a validity period that follows the signing. The backdate matters only for an
-// issuer of minutes, which would otherwise look nearly expired when it is new.
+// usableLifetime estimates the part of a validity period that follows the signing, by subtracting the backdating of
+// NotBefore. It does so only for an issuer that lasts under an hour, which would otherwise look nearly expired when it
+// is new.
 func usableLifetime(kind string, validity time.Duration) time.Duration {
 	if kind != KindIssuer || validity >= time.Hour {
 		return validity

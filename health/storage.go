@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// judgeStorage reports a failure of the logs' retention, and disks that are full, filling up or too small.
 func judgeStorage(s *usage.Status, now time.Time) (all []Finding) {
 	if s == nil {
 		return nil

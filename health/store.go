@@ -42,7 +42,7 @@ func (s *State) judgeConfirmation(st *Store) []Finding {
 			"has not confirmed the authority document for %s: %s", Span(since), cmp.Or(st.Error, "it does not respond"))
 		if s.NotReady == "" {
 			f.Meaning += " Issuance continues until the issuer expires, or for up to an hour during a root rotation."
-		} else { // as after a rollback
+		} else { // the server is not ready, as after a rollback of the store
 			f.Remedy = "Follow `server.not-ready`. Do not restart the server, which may have the only copy of the " +
 				"newest state in memory. `chancery state export -o FILE` saves it."
 		}
@@ -63,6 +63,7 @@ func (s *State) renewalDue() bool {
 	return false
 }
 
+// judgeReplica reports another replica whose status record is invalid, missing, old, dated in the future, or behind.
 func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	subject := "replica " + r.Name
 	if r.Failure != "" {
@@ -102,8 +103,9 @@ func (s *State) distrustsClocks(st *Store, r *Replica) bool {
 	})
 }
 
-// missedLastChange reports what the state alone shows of a replica that is behind. A server adds those that are behind
-// while the document changes, or that have acknowledged nothing since their start.
+// missedLastChange reports whether a replica has not acknowledged the newest document, although that has been unchanged
+// for the grace period. The state alone shows no more than that. A running server reports the other cases itself:
+// replicas that are behind while the document keeps changing, or that have acknowledged nothing since their start.
 func (s *State) missedLastChange(st *Store, r *Replica) bool {
 	behind := s.Document != nil && r.Acknowledged > 0 && r.Acknowledged < s.Document.Version
 	return behind && st.Changed != nil && s.Time.Sub(*st.Changed) > Grace("replica.behind")

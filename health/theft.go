@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// JudgeTheft returns what is left to do after a theft. peers are the federated trust domains.
+// JudgeTheft returns findings for the steps that are left after the theft of a key. peers are the federated trust
+// domains.
 func JudgeTheft(c advice.CA, peers document.FederatedDomains, now time.Time) []Finding {
 	all := judgeTainted(c, now)
 	if names := c.AbsentClusters(); len(names) > 0 {
@@ -26,7 +27,8 @@ func JudgeTheft(c advice.CA, peers document.FederatedDomains, now time.Time) []F
 	return all
 }
 
-// judgeTainted gives each tainted key the next step of its replacement. Judge words the problem.
+// judgeTainted returns a finding for each tainted key, whose remedy is the next step of its replacement. Judge has a
+// fuller text for the same problem, and takes only the remedy from this finding.
 func judgeTainted(c advice.CA, now time.Time) (all []Finding) {
 	tainted := collect.Filter(c.State.Authorities,
 		func(a document.Authority) bool { return a.Tainted != nil && !a.Expired(now) })

@@ -41,9 +41,10 @@ const (
 
 var errSilent = fmt.Errorf("no response for %s", silence)
 
-// follow keeps the source of a peer up to date until ctx is canceled. The source keeps its exports while the peer is
-// unreachable, because the pods may outlive their CA. It loses them when the fleet stops listing the peer, and when the
-// peer keeps refusing this cluster. A single refusal may concern only a bundle key that this CA has just replaced.
+// follow keeps the source s, which holds a peer's exports, up to date until ctx is canceled. The source keeps its
+// exports while the peer is unreachable, because the pods may outlive their CA. It loses them when the fleet stops
+// listing the peer, and when the peer keeps refusing this cluster. One refusal is not enough, because it may concern
+// only a bundle key that this CA has just replaced.
 func (x *Exchange) follow(ctx context.Context, s *global.Source) {
 	retry := backoff.Backoff{Initial: firstRetry, Max: maxRetry, Jitter: 0.2}
 	budget := rate.NewLimiter(readRate, readBurst)
@@ -56,7 +57,7 @@ func (x *Exchange) follow(ctx context.Context, s *global.Source) {
 		if x.pinOf(s.Name) != "" {
 			err = x.watch(ctx, s, budget)
 		}
-		if x.pinOf(s.Name) == "" {
+		if x.pinOf(s.Name) == "" { // the peer may have been removed during the stream
 			err = errUnlisted
 		}
 		refused := status.Code(err) == codes.PermissionDenied || status.Code(err) == codes.NotFound
@@ -105,6 +106,7 @@ func (x *Exchange) dial(ctx context.Context, s *global.Source, own *trust.Identi
 		grpc.WithContextDialer(network.NewDialer().To(s.Server)), grpc.WithAuthority(s.Server))
 }
 
+// verifyServer checks that the other side is a valid server of the fleet, and belongs to the named cluster.
 func (x *Exchange) verifyServer(other endorsement.Peer, cluster string) error {
 	if err := x.verifyChain(other); err != nil {
 		return err
@@ -145,6 +147,7 @@ func (x *Exchange) watch(ctx context.Context, s *global.Source, budget *rate.Lim
 		if err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}
+		// Verify the peer again for each response, because it may have been revoked or removed since the handshake.
 		server, _ := peer.FromContext(stream.Context())
 		other := endorsement.ServerOf(server.AuthInfo.(credentials.TLSInfo).State)
 		if err := x.verifyServer(other, s.Name); err != nil {
@@ -167,11 +170,13 @@ func (x *Exchange) watch(ctx context.Context, s *global.Source, budget *rate.Lim
 // receiver collects the responses of one stream, and applies each change as a whole.
 type receiver struct {
 	source  *global.Source
-	change  global.Exports
-	cost    int  // of change
-	started bool // the first change is applied
+	change  global.Exports // the part of the change that has arrived
+	cost    int            // of change
+	started bool           // the first change is applied
 }
 
+// take adds one response to the change, and applies the change if the response completes it. The first change of a
+// stream replaces all exports.
 func (r *receiver) take(resp *adminv1.WatchExportsResponse) error {
 	var batch global.Exports
 	if err := json.Unmarshal(resp.GetExports(), &batch); err != nil {

@@ -27,9 +27,10 @@ import (
 )
 
 const (
-	// heartbeat is how often a server sends an empty change, and silence how long its peer waits for any response.
+	// heartbeat is how often a server sends an empty change. silence is how long its peer waits for a complete change.
 	heartbeat, silence = 3 * time.Second, 10 * time.Second
-	// batchCost is the global.Export.Cost after which a response is sent, and maxResponse is what that can take.
+	// batchCost is the total global.Export.Cost after which a response is sent. maxResponse is the size in bytes that
+	// such a response can have.
 	batchCost, maxResponse = 2000, 1 << 20
 )
 
@@ -46,7 +47,7 @@ type Env struct {
 // Exchange is both sides: it serves the exports of this CA's clusters, and follows those of its peers.
 type Exchange struct {
 	env      Env
-	draining context.Context
+	draining context.Context // canceled by Drain
 	// Drain ends the streams of the peers, so that they move to another replica.
 	Drain func()
 

@@ -15,7 +15,8 @@ import (
 	"github.com/chancery-project/chancery/rotate/servercert"
 )
 
-// MaxStreams limits the streams of one peer to one replica. Each of the peer's replicas needs one for each own cluster.
+// MaxStreams limits the streams of one peer to one replica. Each of the peer's replicas needs one stream for each of
+// this CA's clusters.
 const MaxStreams = 64
 
 // Desc describes chancery.v1.GlobalServices.
@@ -27,7 +28,7 @@ func (x *Exchange) Desc() *grpc.ServiceDesc {
 	}
 }
 
-// serve authenticates the caller before it reads the request.
+// serve handles a call of WatchExports. It authenticates the caller before it reads the request.
 func (x *Exchange) serve(_ any, stream grpc.ServerStream) error {
 	caller, err := x.authenticate(stream.Context())
 	if err != nil {
@@ -54,6 +55,7 @@ func (x *Exchange) serve(_ any, stream grpc.ServerStream) error {
 	}
 }
 
+// countStream adds n to the count of a cluster's streams, and returns the new count.
 func (x *Exchange) countStream(cluster string, n int) int {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -61,7 +63,7 @@ func (x *Exchange) countStream(cluster string, n int) int {
 	return x.streams[cluster]
 }
 
-// authenticate returns the peer that the caller is a server of.
+// authenticate returns the name of the peer cluster that the calling server belongs to.
 func (x *Exchange) authenticate(ctx context.Context) (cluster string, _ error) {
 	other, err := servercert.OfCaller(ctx)
 	if err == nil {
@@ -79,7 +81,8 @@ func (x *Exchange) authenticate(ctx context.Context) (cluster string, _ error) {
 		"the calling cluster is not in this server's mesh.global.clusters, or the fleet does not list it")
 }
 
-// push sends the exports of a cluster, and then their changes.
+// push sends the exports of a cluster, and then their changes. At each heartbeat it authenticates the caller again, and
+// sends a change even if that is empty.
 func (x *Exchange) push(stream grpc.ServerStream, s *global.Source) error {
 	ctx := stream.Context()
 	beat := time.NewTicker(heartbeat)
@@ -91,7 +94,7 @@ func (x *Exchange) push(stream grpc.ServerStream, s *global.Source) error {
 		}
 		version = u.Version
 		for _, service := range u.Removed {
-			u.Put[service] = nil
+			u.Put[service] = nil // a nil export removes the service
 		}
 		if err := send(stream, u.Put); err != nil {
 			return err

@@ -9,9 +9,11 @@ import (
 	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
-// Holder is an agent, or one identity of a client without an agent. Its fields are stored.
+// Holder is an agent, or one identity of a client without an agent, as a server's ledger records it. Its fields are
+// stored as JSON.
 type Holder struct {
-	// Key is the same at every replica. That of an agent stands for its node, machine or pod, so it outlasts its table.
+	// Key identifies the holder, and is the same at every replica. An agent's key stands for its node, machine or pod,
+	// so it stays the same if the agent loses its consumer table.
 	Key     uint64
 	Agent   *Agent             `json:",omitempty"` // nil for a client
 	Client  dataplane.Enforcer `json:",omitempty"`
@@ -33,7 +35,7 @@ type Agent struct {
 	NodeKey                                     uint32 `json:",omitempty"`
 }
 
-// Workloads are those behind a holder.
+// Workloads are the workloads that a holder serves.
 type Workloads struct {
 	Leases []Lease `json:",omitempty"` // the worst first
 	// Omitted counts the workloads that are no worse than the last lease, and Unobserved those that cannot be judged.
@@ -42,7 +44,8 @@ type Workloads struct {
 	Mounted map[PodHash]uint32 `json:"-"`
 }
 
-// Lease is the SVID that one workload was delivered. Its times are Unix seconds, and 0 if it has no valid one.
+// Lease is the SVID that was delivered to one workload. Overdue is when its renewal is overdue, and Expires is its
+// expiry. Both are Unix seconds, and 0 if the workload has no valid SVID.
 type Lease struct {
 	Pod     PodHash `json:"P,omitzero"`  // if the holder is a node agent
 	Path    string  `json:"S,omitempty"` // of its SPIFFE ID, if the holder is a machine
@@ -65,10 +68,11 @@ type Renewal struct {
 	Overdue uint32
 }
 
-// PodHash is the form of csr.PodHash that can be compared.
+// PodHash is a hash of a pod's cluster and UID. It holds the result of csr.PodHash as an array, so that it can be a map
+// key.
 type PodHash [16]byte
 
-// HashPod computes csr.PodHash.
+// HashPod returns the hash of a pod, with the same bytes as csr.PodHash.
 func HashPod(cluster, uid string) PodHash {
 	text := append(make([]byte, 0, 128), "chancery pod\x00"...) // on the stack
 	sum := sha256.Sum256(append(append(append(text, cluster...), 0), uid...))

@@ -9,13 +9,14 @@ import (
 const Tolerance = time.Minute
 
 // Jump returns how far the wall clock was set forward between two results of time.Now. It is negative if the clock was
-// set back.
+// set back. Round(0) strips the monotonic reading, so this is the elapsed wall time less the elapsed monotonic time.
 func Jump(then, now time.Time) time.Duration { return now.Round(0).Sub(then.Round(0)) - now.Sub(then) }
 
 // Jumped reports whether the wall clock was set by more than Tolerance between two results of time.Now.
 func Jumped(then, now time.Time) bool { return Jump(then, now).Abs() > Tolerance }
 
-// Rebase converts an earlier result of time.Now to the present wall clock, so that its age survives serialization.
+// Rebase converts an earlier result of time.Now to the present wall clock, so that its age survives serialization. If
+// the clock was set forward by an hour since then, the result is an hour later.
 func Rebase(then time.Time) time.Time {
 	if jump := Jump(then, time.Now()); jump.Abs() > time.Second {
 		return then.Round(0).Add(jump)
@@ -45,7 +46,8 @@ func Earlier(a, b time.Time) time.Time {
 // checkEvery is how often At reads the wall clock.
 const checkEvery = 10 * time.Second
 
-// At calls f on its own goroutine once the wall clock reaches t, also by a jump, unless stop is called first.
+// At calls f on its own goroutine once the wall clock reaches t, unless stop is called first. Unlike a timer, it
+// notices within checkEvery that the clock has jumped past t.
 func At(t time.Time, f func()) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {

@@ -13,16 +13,21 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// This file decides whether a server can trust its wall clock. A witness is another clock that the server has read:
+// that of the store or of another replica. Each reading is carried forward by the monotonic clock, so it can be
+// compared with the wall clock at any later time.
+
 // Store is the name of the store among the witnesses. Replicas' names cannot contain a space.
 const Store = "the store"
 
 const (
-	// witnessLifetime is how long a reading counts. Replicas write their status records at least once a minute.
+	// witnessLifetime is how long a witness keeps its vote after it was read. Replicas write their status records at
+	// least once a minute.
 	witnessLifetime = 2 * time.Minute
 	// heartbeatAge is the highest age of a live replica's status record.
 	heartbeatAge = 70 * time.Second
-	// maxJumpWait and maxGapWait limit how long an unconfirmed clock delays irreversible work: after a jump, and after
-	// a start long after the last status record. The latter is usually just downtime.
+	// maxJumpWait limits how long irreversible work waits after a jump of the clock that no witness confirms.
+	// maxGapWait limits that wait after a start long after the last status record, which is usually just downtime.
 	maxJumpWait = 24 * time.Hour
 	maxGapWait  = time.Hour
 	// minGap is the longest downtime that raises no doubt.
@@ -37,11 +42,12 @@ var (
 	ErrDisputed = errors.New("the clocks disagree, and no majority shows which is right")
 )
 
-// reading is what a clock showed at a moment of this process's monotonic clock.
+// reading is one look at a clock. shown is what that clock showed, and at is this process's time.Now at that moment.
 type reading struct{ shown, at time.Time }
 
-// lead returns how far this process's wall clock is ahead of the clock that was read. The reading is extrapolated by
-// the monotonic clock, so a local jump shows at once, before any work is done with the new time.
+// lead returns how far this process's wall clock is ahead of the clock that was read. If that clock showed 12:00 five
+// minutes ago by the monotonic clock, and the wall clock now shows 12:15, the lead is ten minutes. A local jump
+// therefore shows at once, before any work is done with the new time.
 func (r reading) lead(now time.Time) time.Duration {
 	return now.Round(0).Sub(r.shown.Round(0).Add(now.Sub(r.at)))
 }
@@ -57,10 +63,10 @@ func (r reading) lead(now time.Time) time.Duration {
 // All methods are safe for concurrent use. A nil Monitor trusts the clock.
 type Monitor struct {
 	mu        sync.RWMutex
-	witnesses map[string]reading
-	own       reading   // this clock when it was last trusted
-	noticed   time.Time // when Tick first saw it jump from own; zero if it has not
-	record    reading   // the previous process's last status record, until it stops mattering
+	witnesses map[string]reading // by the name of the replica, or Store
+	own       reading            // this process's wall clock when it was last trusted
+	noticed   time.Time          // when Tick first saw it jump from own; zero if it has not
+	record    reading            // see Resume; zero once it raises no more doubt
 }
 
 // NewMonitor returns a Monitor without witnesses.
@@ -79,9 +85,12 @@ func (m *Monitor) Heard(witness string, shown time.Time) {
 	m.witnesses[witness] = reading{shown, time.Now()}
 }
 
-// Found records the time in a replica's status record of unknown age. If the record is recent by exactly one of this
-// clock and the store's, the replica votes for that one. Otherwise it keeps its vote if the record is recent by its own
-// earlier reading, as after a jump of this clock. Failing that, it may have stopped long ago, and has no vote.
+// Found records the time in a replica's status record whose age is unknown, and infers that replica's vote:
+//
+//   - If the record is recent by this clock but not by the store's, or the reverse, the replica agrees with that clock.
+//   - Otherwise, if the record is recent by the replica's own earlier reading, that reading stays in effect. This
+//     happens after a jump of this clock.
+//   - Otherwise the replica may have stopped long ago, and has no vote.
 func (m *Monitor) Found(replica string, written time.Time) {
 	if m == nil {
 		return
@@ -91,16 +100,17 @@ func (m *Monitor) Found(replica string, written time.Time) {
 	now := time.Now()
 	earlier, heard := m.witnesses[replica]
 	store, known := m.witnesses[Store]
+	// recent reports whether the record is recent by a clock that is lead behind this one.
 	recent := func(lead time.Duration) bool {
 		age := now.Round(0).Add(-lead).Sub(written)
 		return age > -Tolerance/2 && age < heartbeatAge
 	}
-	ours := recent(0)
-	stores := known && recent(store.lead(now))
+	byOurs := recent(0)
+	byStore := known && recent(store.lead(now))
 	switch {
-	case ours && !stores:
+	case byOurs && !byStore:
 		m.witnesses[replica] = reading{now, now}
-	case stores && !ours:
+	case byStore && !byOurs:
 		m.witnesses[replica] = store
 	case heard && recent(earlier.lead(now)):
 		m.witnesses[replica] = reading{now.Round(0).Add(-earlier.lead(now)), now}
@@ -109,14 +119,16 @@ func (m *Monitor) Found(replica string, written time.Time) {
 	}
 }
 
-// Resume records when this replica's previous process last wrote its status record.
+// Resume records when this replica's previous process last wrote its status record. A long gap since then may mean that
+// the clock is ahead; see Doubt.
 func (m *Monitor) Resume(written time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.record = reading{written, time.Now()}
 }
 
-// Tick accepts the present clock if it is confirmed, or has been doubted for long enough. Call it every few seconds.
+// Tick ends the doubts about the present clock once witnesses confirm it, or once they have lasted long enough. It also
+// forgets old witnesses. Call it every few seconds.
 func (m *Monitor) Tick() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -124,7 +136,7 @@ func (m *Monitor) Tick() {
 	maps.DeleteFunc(m.witnesses, func(_ string, r reading) bool { return now.Sub(r.at) > witnessLifetime })
 	jump := m.own.lead(now).Abs()
 	confirmed := m.count(now).confirmed()
-	if m.noticed.IsZero() {
+	if m.noticed.IsZero() { // reset below unless there is a jump
 		m.noticed = now
 	}
 	// Once as much time has passed as the clock skipped, whatever seemed to expire with the jump has really expired.
@@ -132,6 +144,7 @@ func (m *Monitor) Tick() {
 		m.own = reading{now, now}
 		m.noticed = time.Time{}
 	}
+	// The gap since the previous process's last record is doubted likewise: for its own length, up to maxGapWait.
 	wait := maxGapWait
 	if gap := m.record.lead(now); gap > minGap {
 		wait = min(gap, maxGapWait)
@@ -141,8 +154,9 @@ func (m *Monitor) Tick() {
 	}
 }
 
-// caughtUp reports whether this process started before the time of its last record, and has since jumped to about that
-// time. That is how the correction of a clock looks that was behind at boot. The caller holds mu.
+// caughtUp reports whether this process started with a clock before the time of its predecessor's last record, and the
+// clock has since jumped to about that time. That is the correction of a clock that was behind at boot, so it raises no
+// doubt. The caller holds mu.
 func (m *Monitor) caughtUp(now time.Time) bool {
 	gap := m.record.lead(now)
 	return !m.record.at.IsZero() && m.own.lead(now) > Tolerance && gap < m.own.lead(now)-Tolerance && gap <= maxGapWait
@@ -150,10 +164,14 @@ func (m *Monitor) caughtUp(now time.Time) bool {
 
 // vote is the result of comparing the clocks.
 type vote struct {
-	ours, rival   int // how many clocks agree with this one, itself included, and with the strongest other one
+	// ours counts the clocks that agree with this one, including itself. rival is the size of the largest group of
+	// clocks that agree with each other but not with this one.
+	ours, rival   int
 	storeDissents bool
 }
 
+// confirmed reports whether at least one witness agrees with this clock, this clock has the majority, and the store
+// does not disagree.
 func (v vote) confirmed() bool { return v.ours > max(v.rival, 1) && !v.storeDissents }
 
 // count compares the clocks. The caller holds mu.
@@ -162,7 +180,7 @@ func (m *Monitor) count(now time.Time) vote {
 	var others []time.Duration
 	for name, r := range m.witnesses {
 		switch lead := r.lead(now); {
-		case now.Sub(r.at) > witnessLifetime:
+		case now.Sub(r.at) > witnessLifetime: // too old to vote
 		case lead.Abs() <= Tolerance:
 			v.ours++
 		default:
@@ -208,7 +226,7 @@ func (m *Monitor) MaySign() error {
 // Dissenter is a witness whose clock disagrees with this one.
 type Dissenter struct {
 	Witness string
-	Ahead   time.Duration // of this clock; negative if it is behind
+	Ahead   time.Duration // how far the witness is ahead of this clock; negative if it is behind
 }
 
 // Name names the witness in messages.
@@ -235,7 +253,8 @@ func (m *Monitor) dissenters(now time.Time) (all []Dissenter) {
 	return all
 }
 
-// Offset describes how far one clock is ahead of another, whose name follows.
+// Offset describes how far one clock is ahead of another, as "5 min ahead of" or "5 min behind". The caller appends the
+// other clock's name.
 func Offset(ahead time.Duration) string {
 	if ahead < 0 {
 		return span(ahead) + " behind"
@@ -270,6 +289,7 @@ func (m *Monitor) Doubt() (d Doubt) {
 	if gap := m.record.lead(now); !m.record.at.IsZero() && gap > d.Ahead+minGap {
 		d = Doubt{gap, "the server started " + span(gap) + " after it last ran, or its clock is ahead", d.Jumped}
 	}
+	// A witness that is behind raises doubt unless it is outvoted. The store always does.
 	for _, x := range m.dissenters(now) {
 		if -x.Ahead > d.Ahead && (v.ours <= v.rival || x.Witness == Store) {
 			d = Doubt{-x.Ahead, "this server's clock is " + Offset(-x.Ahead) + " " + x.Name(), false}

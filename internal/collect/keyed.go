@@ -6,8 +6,8 @@ import (
 	"math/bits"
 )
 
-// This file indexes records by a key that they contain, in about 13 bytes each. A map repeats the key, and takes three
-// to four times as much.
+// This file indexes records by a key that they contain, in about 13 bytes for each record. A Go map stores the key
+// again, and takes three to four times as much.
 
 // Keyed is a hash table with linear probing. Like a map, it is not safe for concurrent use, and nil reads as empty. The
 // key of a record must not change while it is in a Keyed.
@@ -62,7 +62,8 @@ func (s *Keyed[K, T]) Delete(key K) {
 	if s.slots[gap] == nil {
 		return
 	}
-	// A search ends at an empty slot, so each later record whose search passes the gap moves into it.
+	// A search ends at the first empty slot, so the gap would hide later records. Move each record whose search would
+	// pass the gap into it.
 	for i := s.next(gap); s.slots[i] != nil; i = s.next(i) {
 		if s.distance(s.home(s.key(s.slots[i])), i) >= s.distance(gap, i) {
 			s.slots[gap] = s.slots[i]
@@ -98,6 +99,7 @@ func (s *Keyed[K, T]) find(key K) int {
 
 // home returns the slot where the search for a key starts.
 func (s *Keyed[K, T]) home(key K) int {
+	// The high half of the product is in [0, len(s.slots)), and needs no division.
 	i, _ := bits.Mul64(maphash.Comparable(s.seed, key), uint64(len(s.slots)))
 	return int(i)
 }
@@ -109,6 +111,7 @@ func (s *Keyed[K, T]) next(i int) int {
 	return i + 1
 }
 
+// distance returns the number of steps from one slot to another, wrapping around at the end.
 func (s *Keyed[K, T]) distance(from, to int) int { return (to - from + len(s.slots)) % len(s.slots) }
 
 func (s *Keyed[K, T]) grow() {

@@ -57,8 +57,8 @@ func FindPointer[T any](all []T, match func(*T) bool) *T {
 	return nil
 }
 
-// OrZero returns the list or, if it is empty, one with only the zero value. That suits alternatives of which none
-// means any.
+// OrZero returns the list or, if it is empty, a list with one zero value. It is for looping over alternatives, where an
+// empty list means "any".
 func OrZero[S ~[]T, T any](all S) S {
 	if len(all) == 0 {
 		return make(S, 1)

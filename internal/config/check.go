@@ -15,7 +15,8 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// Check collects what is known about whether a config starts. Its zero value looks at nothing but the config's text.
+// Check collects the results of checking whether a service would start with a config. The zero value assumes that the
+// service is not installed here, so only the config's text is checked.
 type Check struct {
 	Err     error // the first reason why the config certainly cannot start
 	Skipped []Skipped
@@ -32,7 +33,8 @@ type Skipped struct {
 	Reason string `json:"reason"`
 }
 
-// FindHost sets OnHost if one of the files that the service creates exists. Their owner is the service's user.
+// FindHost finds out whether the service is installed here, from files that the service creates. If one exists, it sets
+// OnHost. It also sets OtherUser if that file has another owner than this process's user.
 func (c *Check) FindHost(files ...string) {
 	for _, file := range files {
 		info, err := os.Stat(file)
@@ -49,7 +51,8 @@ func (c *Check) FindHost(files ...string) {
 	}
 }
 
-// Refuse records an error that names its key, unless it is nil.
+// Refuse records a reason why the config cannot start, unless err is nil or there already is one. err should name the
+// config key.
 func (c *Check) Refuse(err error) {
 	c.Err = cmp.Or(c.Err, err)
 }
@@ -71,7 +74,8 @@ func Inconclusive(err error) error {
 	return inconclusiveError{err}
 }
 
-// Host runs a test that needs the service's host, and reports whether it has passed.
+// Host runs a test of a config key that is meaningful only on the service's host, and reports whether it has passed.
+// Elsewhere, or if the service might not meet the same error, it records the key as skipped.
 func (c *Check) Host(key string, test func() error) bool {
 	if !c.OnHost {
 		c.Skip(key, errors.New("this user sees none of the service's state at the config's paths"))
@@ -86,8 +90,8 @@ func (c *Check) Host(key string, test func() error) bool {
 	return err == nil
 }
 
-// mayDiffer reports whether a starting service might not meet an error. Its unit decides which mounts are read-only,
-// and provides credentials and directories under /run.
+// mayDiffer reports whether a starting service might not meet the error that this process has met. For example, the
+// service's systemd unit decides which mounts are read-only, and provides credentials and directories under /run.
 func (c *Check) mayDiffer(err error) bool {
 	_, inconclusive := errors.AsType[inconclusiveError](err)
 	file, ofFile := errors.AsType[*fs.PathError](err)
@@ -96,7 +100,8 @@ func (c *Check) mayDiffer(err error) bool {
 	return inconclusive || provided || denied || errors.Is(err, syscall.EROFS)
 }
 
-// See skips those of some files that this process cannot read. The service starts without them.
+// See records as skipped each of the files that this process cannot read. It is for files without which the service
+// still starts.
 func (c *Check) See(files ...File) {
 	for _, f := range files {
 		if f.Path != "" {
@@ -151,7 +156,8 @@ func CanServeSocket(path string) error {
 	return CanMakeDir(filepath.Dir(path))
 }
 
-// CanListen fails if an address cannot be bound. If mayBeOwn, the running service may be the one that uses it.
+// CanListen fails if an address cannot be bound. mayBeOwn is set if the service may already be running, so that an
+// address in use proves nothing.
 func CanListen(address string, mayBeOwn bool) error {
 	l, err := network.Listen("tcp", address)
 	switch {

@@ -40,7 +40,8 @@ func Decode(data []byte, into any) error {
 	if err != nil {
 		return err
 	}
-	if err := yamldoc.CheckLiteral(data, "claims"); err != nil { // they decide who may enroll
+	// Claims decide who may enroll, so YAML must not reinterpret them.
+	if err := yamldoc.CheckLiteral(data, "claims"); err != nil {
 		return err
 	}
 	err = json.Unmarshal(doc, into, json.RejectUnknownMembers(true))

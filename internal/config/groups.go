@@ -12,9 +12,9 @@ import (
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
-// checkBlankGroups rejects an optional group that has no value, such as `jwt:`. Its author may mean on or off, and
-// guessing "on" would admit admins or create keys where only the group's keys were commented out. An explicit null means
-// off, because that is how Helm's values remove a default.
+// checkBlankGroups rejects an optional group that has no value, such as `jwt:`. Its author may mean on or off. Guessing
+// "on" would admit admins or create keys where the author has only commented out the group's keys. An explicit null
+// means off, because that is how Helm's values remove a default.
 func checkBlankGroups(data []byte, config reflect.Value) error {
 	for _, blank := range yamldoc.Blanks(data) {
 		v := valueAt(config, blank.Path)
@@ -26,8 +26,8 @@ func checkBlankGroups(data []byte, config reflect.Value) error {
 	return nil
 }
 
-// DescribeBlanks describes the keys of a decoded config that have no value, each with the value that applies. That is
-// the config's own, or else the one that defaults has for the end of its path.
+// DescribeBlanks describes the keys of a decoded config that have no value, each with the value that applies instead.
+// defaults maps the end of a key's path to the text of its default. For other keys, the value is taken from config.
 func DescribeBlanks(data []byte, config any, defaults map[string]string) (all []string) {
 	for _, blank := range yamldoc.Blanks(data, slices.Collect(maps.Keys(defaults))...) {
 		path := yamldoc.FieldPath(blank.Path)
@@ -62,6 +62,7 @@ func valueAt(v reflect.Value, path jsontext.Pointer) reflect.Value {
 	return v
 }
 
+// fieldByKey returns the field of a struct whose json tag has the name key, or the zero Value.
 func fieldByKey(v reflect.Value, key string) reflect.Value {
 	for _, f := range reflect.VisibleFields(v.Type()) {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name == key {

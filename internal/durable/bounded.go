@@ -16,8 +16,9 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// This file changes the files that a program can work without. It bounds the wait for a disk that hangs, and keeps each
-// file's last change until that has succeeded. Like the file system, its state belongs to the whole process.
+// This file changes files that a program can work without, such as caches. It bounds the wait for a disk that hangs,
+// and remembers each file's last change until that change has succeeded. Its state is global, because the whole process
+// shares the file system.
 
 // hangTimeout is how long a caller waits for the disk.
 const hangTimeout = 5 * time.Second
@@ -25,21 +26,22 @@ const hangTimeout = 5 * time.Second
 // ErrHangs means that a change is still pending. Its caller need not repeat it.
 var ErrHangs = errors.New("the disk does not respond")
 
-// pendingFile has a change that is running or has failed.
+// pendingFile is the state of a file whose change is running or has failed.
 type pendingFile struct {
-	change  func() error  // the latest
-	changes int           // counts them
+	change  func() error  // the latest change that was requested
+	changes int           // how many were requested, so that run notices a new one
 	done    chan struct{} // closed when the latest has returned; nil if none is running
-	err     error
+	err     error         // of the last attempt, or ErrHangs if a caller gave up waiting
 }
 
 var (
-	pendingMu    sync.Mutex // guards files and their fields
+	pendingMu    sync.Mutex // guards pendingFiles and their fields
 	pendingFiles = map[string]*pendingFile{}
 )
 
-// Bounded runs a change of a file after the running one, and in place of any that has yet to start. If the disk hangs,
-// it returns an error and the change happens later; callers for that directory then do not wait at all.
+// Bounded runs a change of a file, and waits for it for up to hangTimeout. The change runs after the one that is
+// running, and replaces any that has yet to start. If the disk hangs, Bounded returns ErrHangs and the change happens
+// later. While it hangs, callers for other files in that directory do not wait at all.
 func Bounded(path string, change func() error) error {
 	pendingMu.Lock()
 	defer pendingMu.Unlock()
@@ -58,13 +60,13 @@ func Bounded(path string, change func() error) error {
 		}
 	}
 	await(done, wait)
-	if f.done == done {
+	if f.done == done { // still running
 		f.err = fmt.Errorf("write %s: %w", path, ErrHangs)
 	}
 	return f.err
 }
 
-// await releases mu until done is closed or the limit has passed.
+// await releases pendingMu until done is closed or the limit has passed.
 func await(done <-chan struct{}, limit time.Duration) {
 	pendingMu.Unlock()
 	defer pendingMu.Lock()
@@ -74,7 +76,8 @@ func await(done <-chan struct{}, limit time.Duration) {
 	}
 }
 
-// start has the latest change run. mu is held.
+// start runs the latest change in the background, unless run is already active. It returns f.done. The caller holds
+// pendingMu.
 func (f *pendingFile) start(path string) chan struct{} {
 	if f.done == nil {
 		f.done = make(chan struct{})
@@ -83,6 +86,8 @@ func (f *pendingFile) start(path string) chan struct{} {
 	return f.done
 }
 
+// run runs the latest change, and repeats that as long as newer ones arrive. It forgets the file if the last one
+// succeeds.
 func (f *pendingFile) run(path string) {
 	pendingMu.Lock()
 	defer pendingMu.Unlock()
@@ -101,10 +106,10 @@ func (f *pendingFile) run(path string) {
 	}
 }
 
-// RemoveBounded is Bounded for the removal of a file, which need not exist.
+// RemoveBounded removes a file as a change of Bounded. The file need not exist.
 func RemoveBounded(path string) error {
 	return Bounded(path, func() error {
-		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) { // a read-only disk would not say so
+		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) { // on a read-only disk, Remove would fail anyway
 			return nil
 		}
 		return sys.Remove(path)
@@ -159,7 +164,8 @@ func (p Prefixes) has(path string) bool {
 	return slices.ContainsFunc(p, func(prefix string) bool { return prefix != "" && strings.HasPrefix(path, prefix) })
 }
 
-// Retry starts the failed changes again, and returns the last error of the first such file.
+// Retry starts the failed changes of the selected files again, without waiting. It returns the previous error of the
+// first of those files by name.
 func (p Prefixes) Retry() (first error) {
 	pendingMu.Lock()
 	defer pendingMu.Unlock()
@@ -172,8 +178,8 @@ func (p Prefixes) Retry() (first error) {
 	return first
 }
 
-// Close leaves the files to their next owner. It waits for the running changes unless they hang, and drops the failed
-// ones.
+// Close gives up the selected files, so that another component can take them over. It waits for their running changes
+// unless those hang, and forgets the failed ones.
 func (p Prefixes) Close() {
 	pendingMu.Lock()
 	defer pendingMu.Unlock()

@@ -29,7 +29,7 @@ type Kind string
 // The kinds of steps.
 const (
 	Create   Kind = "create"   // opens a file for writing, and makes it if it does not exist
-	Write    Kind = "write"    // of Data, at the file's end or place
+	Write    Kind = "write"    // writes Data at the file's current offset
 	Sync     Kind = "sync"     // of a file's content
 	Truncate Kind = "truncate" // to nothing
 	Rename   Kind = "rename"   // of Path to To
@@ -40,14 +40,15 @@ const (
 	Commit   Kind = "commit"  // of a database transaction, whose inner steps are not visible
 )
 
-// Step is one step.
+// Step describes one operation on the file system, for a hook.
 type Step struct {
 	Kind     Kind
-	Path, To string
+	Path, To string // To is set for Rename and Link
 	Data     []byte
 }
 
-// Around wraps a step. Calling do performs it; for a write, only the first n bytes, or all if n is negative.
+// Around is a hook that wraps a step. It calls do to perform the step. For a write, do writes only the first n bytes,
+// or all if n is negative.
 type Around func(s Step, do func(n int) error) error
 
 // injected holds the hooks by directory. It is nil outside of tests.
@@ -77,7 +78,7 @@ func Inject(dir string, a Around) (remove func()) {
 	return func() { set(nil) }
 }
 
-// Do performs a step that the caller implements.
+// Do performs a step that the caller implements in do, through the hook for its path if there is one.
 func Do(s Step, do func(n int) error) error {
 	all := injected.Load()
 	if all == nil {
@@ -98,7 +99,7 @@ func step(k Kind, path string, f func() error) error {
 // File is a file that is written to.
 type File struct{ *os.File }
 
-// OpenFile is os.OpenFile.
+// OpenFile opens a file for writing, like os.OpenFile. That is a step of the kind Create.
 func OpenFile(path string, flag int, mode os.FileMode) (f *File, err error) {
 	err = step(Create, path, func() error {
 		file, err := sys.OpenFile(path, flag, mode)
@@ -162,7 +163,7 @@ func RenameFile(from, to string) error {
 	return Do(Step{Kind: Rename, Path: from, To: to}, func(int) error { return sys.Between(from, to, os.Rename) })
 }
 
-// RenameFree is RenameFile to a name that must be free.
+// RenameFree renames a file atomically, and fails if the new name exists.
 func RenameFree(from, to string) error {
 	return Do(Step{Kind: Rename, Path: from, To: to}, func(int) error {
 		return sys.Between(from, to, sys.RenameNew)
@@ -197,6 +198,7 @@ func MakeDirs(path string) error {
 // MakeDirsUnsynced is like MakeDirs, for a caller that syncs the parent directories later.
 func MakeDirsUnsynced(path string) error { return makeDirs(path, func(string) error { return nil }) }
 
+// makeDirs creates a directory and its missing parents, and calls then for each one that it has created.
 func makeDirs(path string, then func(made string) error) error {
 	if err := sys.CheckDirectory(path); path != "" && (err == nil || errors.Is(err, sys.ErrOtherUsersLink)) {
 		return err
@@ -220,7 +222,7 @@ func makeDirs(path string, then func(made string) error) error {
 // The file must have one writer at a time; see ReplaceShared.
 func Replace(path string, data []byte, mode os.FileMode) error {
 	tmp := path + ".new"
-	// left by a crash, maybe with another mode
+	// Remove what a crash may have left, which may have another mode.
 	if err := RemoveFile(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -251,9 +253,10 @@ func ReplaceShared(path string, data []byte, mode os.FileMode) error {
 	return nil
 }
 
-// temporarySuffix matches what Replace and ReplaceShared append to a file's name.
+// temporarySuffix matches what Replace and ReplaceShared append to a file's name: ".new" and ".RANDOM.new".
 var temporarySuffix = regexp.MustCompile(`^(\.[A-Z2-7]{26,})?\.new$`)
 
+// replaceVia writes data to the new file tmp, and renames that to path.
 func replaceVia(tmp, path string, data []byte, mode os.FileMode) error {
 	if err := WriteNew(tmp, data, mode); err != nil {
 		return errors.Join(err, sys.IgnoreMissing(RemoveFile(tmp))) // it may fill the disk

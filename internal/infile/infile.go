@@ -46,6 +46,7 @@ func OpenGuarded(path string) (*os.File, error) { return open(path, sys.OpenFile
 // OpenRegular is like Open, but accepts only a regular file. It is for files that are read repeatedly.
 func OpenRegular(path string) (*os.File, error) { return openRegular(path, os.OpenFile) }
 
+// opener is os.OpenFile or sys.OpenFile.
 type opener func(string, int, fs.FileMode) (*os.File, error)
 
 func open(path string, openFile opener) (*os.File, error) {
@@ -60,7 +61,7 @@ func openRegular(path string, openFile opener) (*os.File, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, notRegular(path, info)
 	}
-	f, err := openFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	f, err := openFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO would otherwise block
 	if err != nil {
 		return nil, err
 	}

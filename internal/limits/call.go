@@ -16,10 +16,14 @@ import (
 	"google.golang.org/protobuf/protoadapt"
 )
 
+// This file reads the requests of one gRPC call in place of gRPC, so that each message is checked before it takes
+// memory. A large message takes a lease (see pool.go) on the server's wire pool while it is read, and on its decoded
+// pool while the handler uses it.
+
 const (
-	// expansion is the ratio of the limits on a decoded and an encoded message.
+	// expansion is how many times larger than Method.Message a message may be once it is decoded.
 	expansion = 4
-	// smallDecoded is the size of a decoded message that needs no lease.
+	// smallDecoded is the size up to which a decoded message needs no lease.
 	smallDecoded = 16 << 10
 	// prefixBytes is the size of what precedes a gRPC message: a compression flag and the length.
 	prefixBytes = 5
@@ -31,8 +35,9 @@ const (
 var errStalled = status.Error(codes.ResourceExhausted,
 	"the call held memory for too long while others waited for it; try again later")
 
-// transport is gRPC's own stream. Its public API has one size limit for all methods, and reads a whole message before
-// anything can see the length. TestLengthIsCheckedBeforeReading fails if a version of gRPC lacks these methods.
+// transport is the part of gRPC's internal stream that a call reads from. gRPC's public API would not do: it has one
+// size limit for all methods, and reads a whole message before anything can see the length.
+// TestLengthIsCheckedBeforeReading fails if a version of gRPC lacks these methods.
 type transport interface {
 	ReadMessageHeader([]byte) error
 	Read(n int) (mem.BufferSlice, error)
@@ -47,22 +52,23 @@ type call struct {
 	method  *Method
 	caller  Caller
 	owner   owner
-	conn    *conn // nil if it is not metered
-	account account
+	conn    *conn   // nil if it is not metered
+	account account // what the call makes its connection hold
 
 	ctx       context.Context
 	transport transport
-	slot      *lease
+	slot      *lease // of method.Slots; nil if the method has none
 	timeout   *time.Timer
 	prefix    [prefixBytes]byte
-	received  bool
-	reserved  int // the bytes of the next response that Build has counted
-	// message is the lease of the last message. A handler is done with that when it asks for the next.
+	received  bool // receiveOnly has been called
+	reserved  int  // the bytes of the next response that Build has counted
+	// message is the lease of the last decoded message. It is released when the handler asks for the next message.
 	message atomic.Pointer[lease]
 	ended   atomic.Bool
 }
 
-// begin admits a call, which must then be ended. It returns nil for one that it cannot bound.
+// begin admits a call, after which the caller must call end. It returns nil and no error for a call that it cannot
+// bound, which gRPC then reads by itself.
 func begin(ctx context.Context) (*call, error) {
 	c, _ := ctx.Value(callContextKey{}).(*call)
 	t, readable := grpc.ServerTransportStreamFromContext(ctx).(transport)
@@ -90,6 +96,7 @@ func begin(ctx context.Context) (*call, error) {
 	return c, nil
 }
 
+// end releases all that begin and the call's last message have taken.
 func (c *call) end() {
 	c.ended.Store(true)
 	c.message.Swap(nil).release()
@@ -120,7 +127,8 @@ func (c *call) receiveOnly(m any) error {
 	defer time.AfterFunc(requestTime, func() {
 		c.abort(status.Errorf(codes.DeadlineExceeded, "the request did not arrive within %v", requestTime))
 	}).Stop()
-	if a := &c.account; c.server.config.Calls == 0 { // otherwise the call counts already
+	// A call that waits for its request counts against the budget. With Config.Calls, tap has already counted it.
+	if a := &c.account; c.server.config.Calls == 0 {
 		c.conn.update(a, func() { a.waiting = callBytes })
 		defer c.conn.update(a, func() { a.waiting = 0 })
 	}
@@ -138,6 +146,8 @@ func (c *call) receiveOnly(m any) error {
 	return c.fail(status.Error(codes.Internal, "the call has more than one request"))
 }
 
+// fail aborts the call with err, which it first converts to a gRPC status. It returns nil and io.EOF unchanged, without
+// aborting.
 func (c *call) fail(err error) error {
 	if _, isStatus := status.FromError(err); err == nil || (errors.Is(err, io.EOF) && !isStatus) {
 		return err
@@ -168,6 +178,7 @@ func (c *call) readPrefix() (int64, error) {
 	return int64(binary.BigEndian.Uint32(c.prefix[1:])), nil
 }
 
+// read reads the next message into m, within the method's limit and the server's budget.
 func (c *call) read(m any) error {
 	length, err := c.readPrefix()
 	if err != nil {
@@ -179,8 +190,10 @@ func (c *call) read(m any) error {
 	}
 	n := int(length)
 	a := &c.account
-	unread := prefixBytes + n
-	if n > window { // the client cannot send the rest before Read opens the window
+	unread := prefixBytes + n // the bytes to take off the account once the message is read
+	// A message above the flow-control window needs a lease first. The client cannot send the rest of it until Read
+	// opens the window. The lease covers its bytes, so they are taken off the account in advance.
+	if n > window {
 		l, err := c.server.wire.wait(c.ctx, c.owner, n, c.evict)
 		if err != nil {
 			return err
@@ -195,6 +208,7 @@ func (c *call) read(m any) error {
 	} else if err != nil {
 		return err
 	}
+	// The overhead of the buffers shrinks in proportion to the unread bytes.
 	defer c.conn.update(a, func() {
 		a.unread = max(0, a.unread-unread)
 		a.overhead = int(int64(a.overhead) * int64(a.unread) / int64(a.unread+prefixBytes+n))
@@ -208,8 +222,11 @@ func (c *call) read(m any) error {
 	return c.decode(data, m)
 }
 
+// evict aborts a call whose lease a pool has taken away.
 func (c *call) evict() { c.abort(errStalled) }
 
+// decode unmarshals a message, if its estimated size in memory is within the limit. For a large one, it first waits for
+// a lease.
 func (c *call) decode(data []byte, into any) error {
 	m := messageOf(into)
 	if m == nil {
@@ -238,6 +255,7 @@ func (c *call) decode(data []byte, into any) error {
 	return nil
 }
 
+// messageOf returns v as a protobuf message of either API version, or nil if it is none.
 func messageOf(v any) proto.Message {
 	switch m := v.(type) {
 	case proto.Message:

@@ -30,9 +30,9 @@ func (u Usage) Near() bool { return u.Limit > 0 && float64(u.Used)/float64(u.Lim
 
 // DeclareCapacity adds a limit to a process's registry, which must not be a wrapped one. A nil registry is ignored.
 //
-// The name is in snake case, and ends in "_bytes" if it counts bytes. read is called for each scrape and status request,
-// so it must not block. It returns a limit of 0 while none applies. For a limit per namespace or caller, it returns the
-// fullest one. If a name is declared several times, the fullest counts too.
+// The name is in snake case, and ends in "_bytes" if it counts bytes. read is called for each scrape and status
+// request, so it must not block. It returns a limit of 0 while none applies. For a limit per namespace or caller, it
+// returns the usage of the fullest one. If a name is declared several times, only the fullest is reported.
 func DeclareCapacity(reg prometheus.Registerer, name string, read func() (used, limit int64)) {
 	if reg == nil {
 		return
@@ -69,6 +69,7 @@ type capacitySet struct {
 	limits []declared
 }
 
+// capacitySetOf returns a registry's capacitySet, which it registers on first use.
 func capacitySetOf(reg prometheus.Registerer) *capacitySet {
 	s := new(capacitySet)
 	err := reg.Register(s)
@@ -80,6 +81,8 @@ func capacitySetOf(reg prometheus.Registerer) *capacitySet {
 	return s
 }
 
+// read returns the usage of each limit that applies, sorted by name. Of limits with the same name, it keeps the
+// fullest.
 func (s *capacitySet) read() (all []Usage) {
 	s.mu.Lock()
 	limits := s.limits

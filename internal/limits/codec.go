@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// maxPooled is the largest message that gets a buffer from gRPC's pool. The next sizes there go up to 1 MiB for 33 KiB,
-// so an unsent response would take many times what it counts for.
+// maxPooled is the largest message that gets a buffer from gRPC's pool. Larger buffers there are coarse: a message of
+// 33 KiB gets 1 MiB. An unsent response would then take many times the memory that it is counted for.
 const maxPooled = 4 << 10
 
 type codec struct{ encoding.CodecV2 }
@@ -17,6 +17,7 @@ type codec struct{ encoding.CodecV2 }
 // Server's default, and other codecs must build on it.
 func NewCodec() encoding.CodecV2 { return codec{encoding.GetCodecV2(protocodec.Name)} }
 
+// Marshal encodes a large message into a buffer of exactly its size, and leaves other messages to gRPC's codec.
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	if m, ok := v.(proto.Message); ok {
 		if size := proto.Size(m); size > maxPooled {

@@ -16,12 +16,18 @@ import (
 	"google.golang.org/grpc/status"
 )
 
+// This file meters a gRPC connection. It watches the HTTP/2 frames in both directions, and keeps an account of the
+// bytes that each stream makes the process hold. The sums are leases (see pool.go) on two pools of the server: held for
+// the requests, and unsent for the responses. While held is over its size, heavy connections are not read. If that
+// lasts, the heaviest one loses calls.
+
 const (
 	// readBuffer is small because most connections are idle.
 	readBuffer = 1 << 10
-	// granule is the unit in which a connection reports to its pool, so that light ones never take the pool's lock.
+	// granule is the unit in which a connection reports its bytes to a pool. A connection below one granule is light,
+	// and never takes the pool's lock. Any other is heavy.
 	granule = 16 << 10
-	// pauseTime is how long a connection over the budget is not read, before the heaviest one gives way.
+	// pauseTime is how long a connection over the budget is not read, before the heaviest connection loses calls.
 	pauseTime = 2 * time.Second
 	pausePoll = 5 * time.Millisecond
 )
@@ -38,6 +44,7 @@ func (m meteredCredentials) Clone() credentials.TransportCredentials {
 	return meteredCredentials{m.TransportCredentials.Clone(), m.server}
 }
 
+// ServerHandshake does the handshake of the wrapped credentials, and returns a metered conn.
 func (m meteredCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	secured, info, err := m.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
@@ -58,36 +65,37 @@ func (m meteredCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 type conn struct {
 	net.Conn
 	caller        Caller
-	lease         *lease // of held
-	out           *lease // of unsent
-	turn          chan struct{}
+	lease         *lease        // on Server.held
+	out           *lease        // on Server.unsent
+	turn          chan struct{} // taken by the one call that polls in withRoom
 	logger        *slog.Logger
-	buffered      *bufio.Reader // gRPC has no buffer, so it reads no frame before it has handled the previous one
+	buffered      *bufio.Reader // gRPC has none, so it handles each frame before it reads the next
 	reads, writes scanner
 	opened        uint32 // the stream whose headers were read last
 
-	mu       sync.Mutex // guards the rest, and the accounts
-	streams  map[uint32]*account
-	held     int
-	unsent   int
-	progress time.Time // when the client last took a part of a response, or had none to take
+	mu       sync.Mutex          // guards the rest, and the accounts
+	streams  map[uint32]*account // by HTTP/2 stream ID
+	held     int                 // the sum of the accounts' totals
+	unsent   int                 // the sum of their unsent bytes
+	progress time.Time           // when the client last took a part of a response, or had none to take
 	closed   bool
-	shedding []*account // the calls that were told to end last
-	shedAt   time.Time
+	shedding []*account // the calls that shed has aborted last
+	shedAt   time.Time  // when it did
 }
 
-// account holds the bytes of one stream.
+// account counts the bytes that one stream makes the process hold.
 type account struct {
 	call     *call // nil until its handler has begun
 	fixed    int   // the call and its headers
-	unread   int   // negative while a message with a lease of its own arrives
+	unread   int   // received but not read; negative while a message with its own lease arrives
 	overhead int   // of the buffers of unread frames
 	waiting  int   // while the call waits for its request, or for room to respond
-	kept     int
-	unsent   int // not in total
+	kept     int   // as the handler has reported with Keep
+	unsent   int   // of responses that are not written yet; not part of total
 	closed   bool
 }
 
+// total returns what the stream counts for in conn.held.
 func (a *account) total() int {
 	if a.closed {
 		return 0
@@ -103,7 +111,8 @@ type meteredAddr struct {
 
 func (c *conn) RemoteAddr() net.Addr { return meteredAddr{c.Conn.RemoteAddr(), c} }
 
-// update changes an account. It does nothing on a connection that is not metered.
+// update runs a function that changes an account, and applies the difference to the connection's sums and leases. It
+// does nothing on a nil conn, which stands for a connection that is not metered.
 func (c *conn) update(a *account, change func()) {
 	if c == nil {
 		return
@@ -113,6 +122,7 @@ func (c *conn) update(a *account, change func()) {
 	c.updateLocked(a, change)
 }
 
+// updateLocked is update for a caller that holds mu.
 func (c *conn) updateLocked(a *account, change func()) {
 	held := a.total()
 	unsent := a.unsent
@@ -127,7 +137,7 @@ func (c *conn) updateLocked(a *account, change func()) {
 	c.add(&c.unsent, a.unsent-unsent, c.out)
 }
 
-// add changes one of the connection's sums, and its lease.
+// add adds n to one of the connection's sums. It resizes that sum's lease if the number of whole granules changes.
 func (c *conn) add(sum *int, n int, l *lease) {
 	granules := *sum / granule
 	*sum += n
@@ -163,18 +173,20 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
+// release gives up the connection's leases for good. The caller holds mu.
 func (c *conn) release() {
 	c.closed = true
 	c.lease.resize(0)
 	c.out.resize(0)
 }
 
-// abandon closes the connection while its lock is held.
+// abandon releases the leases, and closes the connection in the background. The caller holds mu.
 func (c *conn) abandon() {
 	c.release()
 	go c.Close() // TLS may wait to send an alert
 }
 
+// received accounts for a frame from the client. It then blocks the reader while the connection is over the budget.
 func (c *conn) received(f frame) {
 	if f.kind == http2.FrameHeaders {
 		c.opened = f.stream
@@ -196,14 +208,15 @@ func (c *conn) received(f frame) {
 	}
 }
 
+// heavy reports whether the connection is open and holds at least one granule.
 func (c *conn) heavy() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.held >= granule && !c.closed
 }
 
-// awaitRoom stops reading while the budget is exceeded, which is enough for a burst. If that lasts, the heaviest
-// connection must give way.
+// awaitRoom blocks while this connection is heavy and the budget is exceeded. That pause is enough for a burst. If it
+// lasts for pauseTime, the heaviest connection, which may be another one, loses calls.
 func (c *conn) awaitRoom() {
 	for start := time.Now(); c.heavy() && c.lease.crowded(); time.Sleep(pausePoll) {
 		if time.Since(start) < pauseTime {
@@ -215,8 +228,8 @@ func (c *conn) awaitRoom() {
 	}
 }
 
-// shed ends the heaviest calls, which hold half of the connection's bytes. If the client does not take their status
-// within pauseTime, the next call of shed closes the connection.
+// shed aborts the connection's heaviest calls, until they add up to half of its bytes. If the client does not take
+// their status within pauseTime, the next call of shed closes the connection.
 func (c *conn) shed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -236,13 +249,14 @@ func (c *conn) shed() {
 		rest -= a.total()
 		c.shedding = append(c.shedding, a)
 		if a.call != nil {
-			go a.call.abort(errHeavy) // it takes gRPC's locks
+			go a.call.abort(errHeavy) // abort takes gRPC's locks, so it must not run under mu
 		}
 	}
 	Logger(c.logger, c.caller.Name).Warn("ending calls that hold too much memory", "caller", c.caller.Name,
 		"calls", len(c.shedding), "bytes", c.held)
 }
 
+// sent accounts for a frame that was written to the client.
 func (c *conn) sent(f frame) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -287,6 +301,7 @@ type scanner struct {
 	skip   int // bytes until the next header
 }
 
+// scan consumes the next bytes of the connection, and calls found for each frame header that they complete.
 func (s *scanner) scan(p []byte, found func(frame)) {
 	for {
 		skipped := min(s.skip, len(p))
@@ -299,7 +314,7 @@ func (s *scanner) scan(p []byte, found func(frame)) {
 		h := &s.header
 		p = p[skipped+n:]
 		s.filled = 0
-		s.skip = int(binary.BigEndian.Uint32(h[:]) >> 8)
+		s.skip = int(binary.BigEndian.Uint32(h[:]) >> 8) // the length has 24 bits
 		found(frame{s.skip, http2.FrameType(h[3]), http2.Flags(h[4]), binary.BigEndian.Uint32(h[5:]) &^ (1 << 31)})
 	}
 }

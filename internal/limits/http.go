@@ -49,7 +49,8 @@ func (b *Bodies) Handler(next http.Handler) http.Handler {
 			return
 		}
 		from := owner{Host(r.RemoteAddr), r.RemoteAddr}
-		// Eviction interrupts a client that stalls. The controller must not be used once this handler has returned.
+		// A pool evicts a client that stalls by failing its reads. The controller must not be used once this handler
+		// has returned, so open is closed then.
 		var open guarded
 		defer open.close()
 		evict := func() { open.do(func() { _ = control.SetReadDeadline(time.Now()) }) }
@@ -88,11 +89,12 @@ func (b *Bodies) Handler(next http.Handler) http.Handler {
 	})
 }
 
+// tooDense returns the error for a request that would take too much memory once decoded.
 func tooDense(size, limit int) error {
 	return fmt.Errorf("it has too many elements, which would take %d bytes; the limit is %d", size, limit)
 }
 
-// guarded runs functions until it is closed.
+// guarded runs functions until it is closed, and ignores them afterwards. close waits for one that is running.
 type guarded struct {
 	mu     sync.Mutex
 	closed bool

@@ -14,7 +14,7 @@ import (
 // handler must report what it retains with Keep. At the end of the stream the error is io.EOF.
 func ReceiveIncrementally(stream grpc.ServerStream, read func(message io.Reader, size int64) error) error {
 	c, _ := stream.Context().Value(callContextKey{}).(*call)
-	if c == nil || c.transport == nil { // another server than Server, with its own limit
+	if c == nil || c.transport == nil { // the stream is not from a Server, so gRPC's own limit applies
 		var whole emptypb.Empty // all fields are unknown to it, and so are kept as they are
 		if err := stream.RecvMsg(&whole); err != nil {
 			return err
@@ -50,7 +50,7 @@ func (r callReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// consumed takes bytes that were read off the call's account.
+// consumed takes n bytes that were read off the call's account, with a proportional share of the buffers' overhead.
 func (c *call) consumed(n int) {
 	a := &c.account
 	c.conn.update(a, func() {

@@ -11,12 +11,12 @@ const (
 // JSONSize estimates the memory that decoding a JSON text takes. It does not validate the text, and fails only if that
 // is nested too deeply.
 func JSONSize(data []byte) (int, error) {
-	var inArray [maxDepth + 1]bool
+	var inArray [maxDepth + 1]bool // by depth, whether that level is an array
 	size := textCopies * len(data)
 	depth := 0
 	for i := 0; i < len(data); i++ {
 		switch c := data[i]; c {
-		case '"':
+		case '"': // skip the string
 			for i++; i < len(data) && data[i] != '"'; i++ {
 				if data[i] == '\\' {
 					i++

@@ -17,9 +17,12 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// A connection is pending until it has carried an authenticated call. On an HTTP listener, it always is.
+// This file limits the connections of a listener. A connection is pending until it has carried an authenticated call.
+// On an HTTP listener, it always is. Pending connections are limited in number and in memory. To make room, the
+// listener closes one from the source (usually a host) that holds the most.
 const (
-	// maxPending limits the pending connections of a gRPC listener, and the other connections of one caller.
+	// maxPending limits the pending connections of a gRPC listener. It also limits the authenticated connections of
+	// each caller.
 	maxPending = 1024
 	// maxPendingBytes limits their memory. Each counts as connectionBytes, plus what a gRPC client has sent.
 	maxPendingBytes = 32 << 20
@@ -27,10 +30,11 @@ const (
 	// filesPerPending is the number of file descriptors that a process needs for each pending connection of a listener.
 	// A server has up to eight TCP listeners, which therefore leave it half of its descriptors.
 	filesPerPending = 16
-	// youngTime is how long an honest client may need to authenticate.
+	// youngTime is how long an honest client may need to authenticate. A pending connection below that age is young.
 	youngTime = 5 * time.Second
-	// A full listener waits for young connections to leave, for up to acceptWait at once and a tenth of the time. Any
-	// more, and a flood would hold honest clients in the kernel's queue until they give up.
+	// acceptWait is the longest that a full listener waits at once for young connections to leave. In the long run, it
+	// waits for at most a tenth of the time. If it waited more, a flood would hold honest clients in the kernel's queue
+	// until they give up.
 	acceptWait = time.Second
 	// maxRefusals is the number of calls in a row that Refused allows a connection.
 	maxRefusals = 8
@@ -42,8 +46,8 @@ const (
 // full, it closes a connection of the host that has the most.
 func Listener(l net.Listener, connections int) net.Listener { return newListener(l, connections) }
 
-// RPCListener is Listener for a gRPC server. It exempts a connection once a handler has called Authenticated. source
-// names the origin of a connection; if it is nil, that is the remote host.
+// RPCListener limits the pending connections of a gRPC server, as Listener does. A connection is exempt once a handler
+// has called Authenticated. source names the origin of a connection; if it is nil, that is the remote host.
 func RPCListener(l net.Listener, source func(net.Conn) string) net.Listener {
 	bounded := newListener(l, maxPending)
 	bounded.rpc = true
@@ -55,16 +59,16 @@ func RPCListener(l net.Listener, source func(net.Conn) string) net.Listener {
 
 type listener struct {
 	net.Listener
-	most     int
-	rpc      bool
+	most     int  // the limit on pending connections
+	rpc      bool // it serves gRPC, so received bytes count too
 	source   func(net.Conn) string
-	patience *rate.Limiter // of pauses of pausePoll
+	patience *rate.Limiter // limits how often Accept may pause for pausePoll
 
-	mu       sync.Mutex  // guards the rest, and the connections' fields
-	pending  []*accepted // oldest first
-	bytes    int
-	bySource map[string]int // bytes
-	byCaller map[string]int // authenticated connections
+	mu       sync.Mutex     // guards the rest, and the connections' fields
+	pending  []*accepted    // oldest first
+	bytes    int            // the memory of the pending connections
+	bySource map[string]int // the same, by source
+	byCaller map[string]int // the number of authenticated connections, by caller
 }
 
 func newListener(l net.Listener, most int) *listener {
@@ -78,6 +82,7 @@ func newListener(l net.Listener, most int) *listener {
 	}
 }
 
+// Accept returns the next connection, and closes pending ones if that exceeds the limits.
 func (l *listener) Accept() (net.Conn, error) {
 	raw, err := l.Listener.Accept()
 	if err != nil {
@@ -107,8 +112,9 @@ func (l *listener) fullOfYoung() bool {
 	return full && time.Since(l.victim().since) < youngTime
 }
 
-// victim returns the oldest connection of the heaviest sources or, if that is young, a random one. Always taking the
-// oldest would let nobody finish while a fleet reconnects, and taking the newest would let nobody in during a flood.
+// victim returns the pending connection to close: the oldest one of the sources that hold the most or, if that is
+// young, a random one of theirs. Always taking the oldest would let no client finish while a fleet reconnects. Taking
+// the newest would let none in during a flood. The caller holds mu.
 func (l *listener) victim() *accepted {
 	most := slices.Max(slices.Collect(maps.Values(l.bySource)))
 	lighter := func(c *accepted) bool { return l.bySource[c.source] < most }
@@ -119,6 +125,7 @@ func (l *listener) victim() *accepted {
 	return heaviest[random.N(len(heaviest))]
 }
 
+// removePending stops counting a connection as pending, if it still is. The caller holds mu.
 func (l *listener) removePending(c *accepted) {
 	if c.pending.Swap(false) {
 		i := slices.Index(l.pending, c)
@@ -133,17 +140,18 @@ type accepted struct {
 	net.Conn
 	listener *listener
 	source   string
-	done     chan struct{}
+	done     chan struct{} // closed with the connection
 	closing  sync.Once
-	refusals atomic.Int32
+	refusals atomic.Int32 // calls in a row that have failed to authenticate
 
 	pending atomic.Bool // may be read without the lock
-	since   time.Time
-	bytes   int
-	caller  string // that it counts for, once it is authenticated
+	since   time.Time   // when it became pending
+	bytes   int         // its share of listener.bytes
+	caller  string      // its key in listener.byCaller, once it is authenticated
 }
 
-// charge adds to the memory of a pending connection, and closes as many as it takes to stay within the limits.
+// charge adds n bytes to the memory of a pending connection. It then closes as many pending connections as it takes to
+// stay within the limits, which may include this one.
 func (c *accepted) charge(n int) {
 	l := c.listener
 	var victims []*accepted

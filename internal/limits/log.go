@@ -28,11 +28,13 @@ func Logger(log *slog.Logger, caller string) *slog.Logger {
 	return slog.New(callerHandler{log.Handler(), logKey{log: log, caller: caller}})
 }
 
+// callerHandler is the handler of Logger.
 type callerHandler struct {
 	slog.Handler
 	key logKey
 }
 
+// Handle drops a record that exceeds the rate, and shortens the long attributes of any other.
 func (h callerHandler) Handle(ctx context.Context, r slog.Record) error {
 	h.key.message = r.Message
 	suppressed, ok := logRate.Allow(h.key)

@@ -11,6 +11,13 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// This file shares a limited quantity fairly among callers. The quantity is a pool, and the part that one call or
+// connection holds is a lease. "Heavier" means holding more. A pool is used in one of three ways:
+//
+//   - claim takes a slot at once, if necessary from a heavier caller.
+//   - wait takes bytes for a message once they are free.
+//   - resize only records what a connection already holds, and crowded tells it to pause.
+
 const (
 	// floor is the number of bytes that a caller can hold in a pool whatever the others do.
 	floor = 1 << 20
@@ -18,7 +25,7 @@ const (
 	stallTime = 5 * time.Second
 	// maxWait is how long a message waits for its turn.
 	maxWait = 8 * time.Second
-	// slotGrace is how long a slot is safe from a newcomer that holds as many.
+	// slotGrace is how long a slot is safe from a newcomer whose owner holds just one slot fewer.
 	slotGrace = time.Second
 	// recheck is the interval at which a waiter looks for a stalled holder.
 	recheck = 100 * time.Millisecond
@@ -47,8 +54,8 @@ type pool struct {
 type lease struct {
 	owner
 	pool    *pool
-	n       int
-	since   time.Time
+	n       int           // its size
+	since   time.Time     // when it was granted or last resized
 	evict   func()        // makes the holder stop; it must not block
 	granted chan struct{} // closed when a waiting lease is granted
 }
@@ -57,6 +64,7 @@ func newPool(size int) *pool {
 	return &pool{size: size, byCaller: map[string]int{}, leases: map[*lease]struct{}{}}
 }
 
+// add counts a lease as held. The caller holds mu.
 func (p *pool) add(l *lease) {
 	l.since = time.Now()
 	p.leases[l] = struct{}{}
@@ -64,6 +72,7 @@ func (p *pool) add(l *lease) {
 	p.byCaller[l.caller] += l.n
 }
 
+// remove stops counting a lease, if it is held. The caller holds mu.
 func (p *pool) remove(l *lease) {
 	if _, held := p.leases[l]; !held {
 		return
@@ -73,7 +82,7 @@ func (p *pool) remove(l *lease) {
 	collect.AddCount(p.byCaller, l.caller, -l.n)
 }
 
-// release may be called repeatedly, and on nil.
+// release returns a lease to its pool, and serves the waiters. It may be called repeatedly, and on nil.
 func (l *lease) release() {
 	if l == nil {
 		return
@@ -84,8 +93,8 @@ func (l *lease) release() {
 	l.pool.grant()
 }
 
-// heaviest returns the oldest lease of the heaviest connection of the heaviest caller, among those that are eligible,
-// and the weight of each connection.
+// heaviest picks one of the eligible leases: by the heaviest caller, then by that caller's heaviest connection, and
+// then the oldest. It returns nil if none is eligible. It also returns what each connection holds. The caller holds mu.
 func (p *pool) heaviest(eligible func(*lease) bool) (victim *lease, byOwner map[owner]int) {
 	byOwner = map[owner]int{}
 	for l := range p.leases {
@@ -103,8 +112,9 @@ func (p *pool) heaviest(eligible func(*lease) bool) (victim *lease, byOwner map[
 
 func anyLease(*lease) bool { return true }
 
-// claim takes a slot without waiting. If none is free, it takes that of a heavier owner, or that of an equal one after
-// slotGrace. Otherwise it returns nil.
+// claim takes a slot without waiting. If none is free, it evicts the lease that heaviest picks, provided that its
+// holder has at least two slots more than the newcomer, or one more and has had that slot for slotGrace. Otherwise it
+// returns nil.
 func (p *pool) claim(o owner, evict func()) *lease {
 	l := &lease{owner: o, pool: p, n: 1, evict: evict}
 	var victim *lease
@@ -112,6 +122,7 @@ func (p *pool) claim(o owner, evict func()) *lease {
 	if p.used >= p.size {
 		var byOwner map[owner]int
 		victim, byOwner = p.heaviest(anyLease)
+		// Within one caller, compare the connections. Otherwise compare the callers.
 		lead := byOwner[victim.owner] - byOwner[o]
 		if victim.caller != o.caller {
 			lead = p.byCaller[victim.caller] - p.byCaller[o.caller]
@@ -130,8 +141,9 @@ func (p *pool) claim(o owner, evict func()) *lease {
 	return l
 }
 
-// wait takes n bytes once they are free. A caller gets more than half of the pool only for a single message, and the
-// waiter whose caller holds the least goes first. A holder that stalls is evicted in favor of a waiter.
+// wait takes n bytes once they are free, and fails with errBusy after maxWait. A caller within its floor never waits. A
+// caller gets more than half of the pool only for a single message, and the waiter whose caller holds the least goes
+// first. A holder that stalls is evicted in favor of a waiter.
 func (p *pool) wait(ctx context.Context, o owner, n int, evict func()) (*lease, error) {
 	l := &lease{owner: o, pool: p, n: min(n, p.size), evict: evict}
 	p.mu.Lock()
@@ -162,12 +174,14 @@ func (p *pool) wait(ctx context.Context, o owner, n int, evict func()) (*lease, 
 	}
 }
 
+// withinShare reports whether a lease would be its caller's only one, or keep that caller within half of the pool.
 func (p *pool) withinShare(l *lease) bool {
 	held := p.byCaller[l.caller]
 	return held == 0 || held+l.n <= p.size/2
 }
 
-// grant serves the waiters in turn. One that does not fit blocks those after it, or small messages would starve it.
+// grant serves the waiters, starting with the one whose caller holds the least. If that one does not fit, it blocks the
+// others, because small messages would otherwise starve it. The caller holds mu.
 func (p *pool) grant() {
 	for len(p.waiting) > 0 {
 		next := -1
@@ -186,16 +200,16 @@ func (p *pool) grant() {
 	}
 }
 
-// evictStalled evicts the holders that have kept a waiter out for stallTime. A waiter that exceeds its share can evict
-// only its own caller's.
+// evictStalled evicts leases that are older than stallTime, until the waiter w is served or none is left. If w exceeds
+// its caller's share, only that caller's own leases are evicted.
 func (p *pool) evictStalled(w *lease) {
 	for {
 		var victim *lease
 		p.mu.Lock()
 		if slices.Contains(p.waiting, w) {
-			others := p.withinShare(w)
+			mayEvictOthers := p.withinShare(w)
 			victim, _ = p.heaviest(func(l *lease) bool {
-				return (others || l.caller == w.caller) && time.Since(l.since) >= stallTime
+				return (mayEvictOthers || l.caller == w.caller) && time.Since(l.since) >= stallTime
 			})
 		}
 		if victim == nil {
@@ -220,7 +234,8 @@ func (l *lease) resize(n int) {
 	}
 }
 
-// crowded reports whether what callers hold above their floor exceeds the pool, and the lease's caller is one of them.
+// crowded reports whether the lease's caller must hold back. That is so if it is above its floor, and the amounts that
+// all callers hold above their floors add up to more than the pool.
 func (l *lease) crowded() bool {
 	p := l.pool
 	p.mu.Lock()

@@ -31,10 +31,10 @@ type shape struct {
 }
 
 type fieldShape struct {
-	bytes   int // of each occurrence, without its content
-	packed  bool
+	bytes   int  // the cost of each occurrence, without its content
+	packed  bool // a list of scalars, which may be packed
 	isMap   bool
-	message *shape
+	message *shape // nil unless the field is a message or a map
 }
 
 var shapes sync.Map // *shape by protoreflect.MessageDescriptor
@@ -49,6 +49,7 @@ func decodedSize(data []byte, d protoreflect.MessageDescriptor) (int, error) {
 	return s.(*shape).measure(data, maxDepth)
 }
 
+// shapeOf computes the costs of a type of message. seen ends the recursion for types that contain themselves.
 func shapeOf(d protoreflect.MessageDescriptor, seen map[protoreflect.FullName]*shape) *shape {
 	if s := seen[d.FullName()]; s != nil {
 		return s
@@ -58,7 +59,7 @@ func shapeOf(d protoreflect.MessageDescriptor, seen map[protoreflect.FullName]*s
 	for i := range d.Fields().Len() {
 		field := d.Fields().Get(i)
 		f := fieldShape{isMap: field.IsMap()}
-		width := 8
+		width := 8 // of one value in Go: a number or pointer, unless it is a string or slice
 		switch field.Kind() {
 		case protoreflect.StringKind:
 			width = 16
@@ -83,12 +84,13 @@ func shapeOf(d protoreflect.MessageDescriptor, seen map[protoreflect.FullName]*s
 	return s
 }
 
+// measure estimates the decoded size of one message. depth is how many more levels of nesting are allowed.
 func (s *shape) measure(data []byte, depth int) (int, error) {
 	if depth == 0 {
 		return 0, errDeep
 	}
 	size := s.bytes
-	lastMap := protowire.Number(0)
+	lastMap := protowire.Number(0) // the map field whose mapBytes were last counted
 	for len(data) > 0 {
 		number, kind, tag := protowire.ConsumeTag(data)
 		if tag < 0 || kind == protowire.StartGroupType { // proto3 has no groups
@@ -112,7 +114,7 @@ func (s *shape) measure(data []byte, depth int) (int, error) {
 				lastMap = number
 			}
 		case kind == protowire.BytesType && f.packed:
-			size += 8 * n
+			size += 8 * n // each byte may be an element of 8 bytes
 		default: // unknown fields are kept as they are
 			size += tag + n
 		}

@@ -80,7 +80,8 @@ func NewWindowRate[K comparable](window time.Duration, burst int, report func(ke
 	return r
 }
 
-// Allow reports whether an event may happen now, and if so how many were refused since the last one.
+// Allow reports whether an event may happen now. If so, it also returns how many of the key's events were refused since
+// the last allowed one.
 func (r *Rate[K]) Allow(key K) (refused int, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -40,8 +40,8 @@ type Config struct {
 	Credentials credentials.TransportCredentials
 	// Calls limits the open calls of each caller, and makes them count against the budget. Zero means no limit.
 	Calls int
-	// Budget is the number of bytes for decoded messages in flight. Messages that are being read get half as much, and
-	// so does everything else that connections hold but responses, unless Held is set.
+	// Budget is the number of bytes for decoded messages in flight. Messages that are being read get half as much. Held
+	// is the number of bytes for what connections hold besides, except for responses. It defaults to half of Budget.
 	Budget, Held int
 	Logger       *slog.Logger // nil: nothing is logged
 }
@@ -92,9 +92,9 @@ type Server struct {
 	*grpc.Server
 	config              Config
 	methods             map[string]*Method // written only before Serve
-	wire, decoded, held *pool
-	unsent              *pool
-	building            chan struct{}
+	wire, decoded, held *pool              // for messages being read, decoded ones, and all else
+	unsent              *pool              // for responses that are not written yet
+	building            chan struct{}      // a semaphore of maxBuilding
 
 	mu    sync.Mutex // guards calls
 	calls map[callKey]int
@@ -126,7 +126,8 @@ func NewServer(c Config, options ...grpc.ServerOption) *Server {
 	return s
 }
 
-// RegisterService implements grpc.ServiceRegistrar.
+// RegisterService registers a service, and looks up the limits of its methods. It wraps the unary handlers, so that
+// their requests are read within those limits. It implements grpc.ServiceRegistrar.
 func (s *Server) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	limitsOf := func(method string) string {
 		name := "/" + desc.ServiceName + "/" + method
@@ -145,6 +146,7 @@ func (s *Server) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	s.Server.RegisterService(&bounded, impl)
 }
 
+// callerOf returns the caller that a handshake has named, or else the remote host.
 func callerOf(remote net.Addr, info credentials.AuthInfo) (c Caller) {
 	if identified, ok := info.(Identified); ok {
 		c = identified.Caller()
@@ -183,7 +185,7 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 	return context.WithValue(ctx, callContextKey{}, c), nil
 }
 
-// count adds to a caller's open calls, unless that would exceed a limit.
+// count adds n, which is 1 or -1, to a caller's open calls. It fails if that would exceed a limit.
 func (s *Server) count(c *call, n int) error {
 	if c.caller.Unlimited || (s.config.Calls == 0 && c.method.Calls == 0) {
 		return nil
@@ -205,6 +207,7 @@ func (s *Server) count(c *call, n int) error {
 	return nil
 }
 
+// unary wraps a generated handler. It runs the interceptors first, and only then lets the handler read the request.
 func (s *Server) unary(name string, handle grpc.MethodHandler) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
 		c, err := begin(ctx)
@@ -229,6 +232,7 @@ func (s *Server) unary(name string, handle grpc.MethodHandler) grpc.MethodHandle
 	}
 }
 
+// interceptStream admits a streaming call, and bounds its messages.
 func (s *Server) interceptStream(
 	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
 ) error {
@@ -243,6 +247,7 @@ func (s *Server) interceptStream(
 	return handle(srv, stream)
 }
 
+// boundedStream reads requests through its call, and counts its responses.
 type boundedStream struct {
 	grpc.ServerStream
 	call *call

@@ -8,17 +8,19 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Responses that a client has not taken have a pool of their own. While it is exceeded, a caller above its floor gets
-// no more of them. Reading never waits for this pool, because it takes a frame from the client to send more.
+// This file bounds the responses that clients have not yet taken. They have a pool of their own. While that pool is
+// exceeded, a caller above its floor gets no more responses. Reading never waits for this pool, because the server must
+// read the client's window updates before it can send more.
 const (
-	// maxUnsent is the size of that pool.
+	// maxUnsent is the size of the pool of unsent responses.
 	maxUnsent = 4 << 20
 	// frozenTime is how long a connection may take none of its responses while one of its own calls waits. If a call on
 	// another connection of its caller waits, the limit is stallTime.
 	frozenTime = 30 * time.Second
 	// maxBuilding is the number of responses that are built at once, and so may exceed the pool.
 	maxBuilding = 4
-	// maxWaiting is the most that a waiting response counts for. A large one, such as a CRL, is the server's doing.
+	// maxWaiting is the most that a waiting response counts for. A larger one, such as a CRL, is not the caller's
+	// fault.
 	maxWaiting = 512 << 10
 )
 
@@ -36,7 +38,7 @@ func (c *call) sending(response any) error {
 			c.reserved = 0
 		})
 	}
-	if c.reserved > 0 || !c.conn.mustWait(n) {
+	if c.reserved > 0 || !c.conn.mustWait(n) { // Build has already waited for room
 		count()
 		return nil
 	}
@@ -63,7 +65,8 @@ func Build[M any](ctx context.Context, build func() M) (m M, _ error) {
 	return m, err
 }
 
-// mustWait exempts a small response on a connection that keeps up, which may share its caller with one that does not.
+// mustWait reports whether a response of n bytes must wait for room. A small one on a connection that keeps up never
+// does, because another connection of the same caller may be the one that does not read.
 func (c *conn) mustWait(n int) bool {
 	c.mu.Lock()
 	light := c.unsent+n < granule
@@ -71,11 +74,12 @@ func (c *conn) mustWait(n int) bool {
 	return !light && c.out.crowded()
 }
 
-// withRoom runs a function that counts a response, once the caller has room for one. Meanwhile it closes the caller's
-// connections that take nothing: the status of a call would only queue behind their responses.
+// withRoom waits until the caller has room for a response, and then calls count, which must add that response to the
+// account. Meanwhile it closes the caller's connections that read nothing. Aborting their calls would not help, because
+// the status would only queue behind their responses.
 func (c *call) withRoom(ctx context.Context, count func()) error {
 	select {
-	case c.conn.turn <- struct{}{}: // one call of a connection polls
+	case c.conn.turn <- struct{}{}: // only one call of a connection polls; the others queue here
 		defer func() { <-c.conn.turn }()
 	case <-ctx.Done():
 	}
@@ -102,7 +106,8 @@ func (c *call) withRoom(ctx context.Context, count func()) error {
 	return status.FromContextError(ctx.Err()).Err()
 }
 
-// closeStalled closes the connections that keep a call of c waiting.
+// closeStalled closes the connections that keep a call of c waiting: c itself after frozenTime, or, if c keeps up, its
+// caller's other connections after stallTime.
 func (c *conn) closeStalled() {
 	if c.stalledFor(frozenTime) {
 		c.closeUnread()
@@ -122,6 +127,7 @@ func (c *conn) stalledFor(d time.Duration) bool {
 	return c.unsent >= granule && time.Since(c.progress) >= d
 }
 
+// closeUnread closes a connection whose client does not read its responses.
 func (c *conn) closeUnread() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

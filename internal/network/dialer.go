@@ -30,13 +30,15 @@ func ProxyFor(address string) *url.URL {
 	return proxy
 }
 
-// malformed is the scheme of a proxy whose address is invalid. Package httpproxy would ignore such an address, or take
-// a part of its password for the host.
+// malformed is the scheme that ProxyFor returns for an invalid HTTPS_PROXY, so that dialing fails. Package httpproxy
+// would ignore such an address, or take a part of its password for the host.
 const malformed = "malformed"
 
 var errMalformed = errors.New("HTTPS_PROXY is not an address such as http://proxy.example:3128; percent-encode " +
 	"characters such as /, # and % in its password")
 
+// wellFormed reports whether a proxy's address parses. An "@" after the host shows that an unescaped character in the
+// password has ended the host early.
 func wellFormed(proxy string) bool {
 	if !strings.Contains(proxy, "://") {
 		proxy = "http://" + proxy
@@ -90,7 +92,7 @@ func (d Dialer) To(server string) func(ctx context.Context, address string) (net
 	}
 }
 
-// checked returns what to ask the proxy for, in order.
+// checked returns the targets to ask the proxy for, in order: the server's name, or with d.Check its checked addresses.
 func (d Dialer) checked(ctx context.Context, server string) ([]string, error) {
 	if d.Check == nil {
 		return []string{server}, nil

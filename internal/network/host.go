@@ -14,6 +14,7 @@ type SimulatedHost interface {
 	StandIn(name string) any
 }
 
+// current returns the calling goroutine's simulated host, or nil.
 var current = func() SimulatedHost { return nil }
 
 // Simulate sets the function that returns the calling goroutine's host, or nil for the real one. Only
@@ -34,7 +35,7 @@ func DirectDialer(d *net.Dialer) func(ctx context.Context, network, address stri
 }
 
 // GRPCDialer returns the argument of grpc.WithContextDialer for a fixed network. It is nil on a real host, so that gRPC
-// dials by itself. It is for Unix sockets; package outbound dials all other addresses.
+// dials by itself. It is for Unix sockets; a Dialer dials all other addresses.
 func GRPCDialer(network string) func(ctx context.Context, address string) (net.Conn, error) {
 	h := current()
 	if h == nil {

@@ -50,6 +50,8 @@ func (d Dialer) tunnel(ctx context.Context, proxy *url.URL, target string) (net.
 	return tunnel, nil
 }
 
+// dialProxy connects to an http or https proxy. It verifies the latter with the system's roots, and then with
+// ProxyRoots.
 func (d Dialer) dialProxy(ctx context.Context, proxy *url.URL) (net.Conn, error) {
 	switch proxy.Scheme {
 	case "http":

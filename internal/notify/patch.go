@@ -8,8 +8,11 @@ import (
 	"hash/maphash"
 )
 
-// A patch is the CRC-32 of its result, followed by operations. Each starts with a varint: twice a length, plus one if
-// that many bytes follow. Otherwise a second varint is the offset from which they are copied.
+// This file computes and applies binary patches between two versions of a value. A patch is the CRC-32 of its result,
+// followed by operations of two kinds, whose numbers are varints:
+//
+//   - 2*N+1, followed by N bytes, inserts those bytes.
+//   - 2*N, followed by an offset, copies N bytes from that offset of the previous value.
 
 // minCopy is the length below which a copy saves nothing.
 const minCopy = 8
@@ -21,19 +24,22 @@ var (
 
 // Diff returns a patch that turns one value into another. It is short if they are JSON and share most objects.
 func Diff(from, to []byte) []byte {
+	// Cut from at each opening brace, and index the pieces by their hash.
 	offsets := make(map[uint64]int, min(bytes.Count(from, []byte("{")), 256))
 	for at, n := 0, 0; at < len(from); at += n {
 		n = nextObject(from[at:])
 		offsets[hashObject(from[at:at+n])] = at
 	}
 	patch := binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(to))
-	done := 0
+	done := 0 // how many bytes of to the patch covers so far
+	// insert covers to[done:end] with literal bytes.
 	insert := func(end int) {
 		if end > done {
 			patch = append(binary.AppendUvarint(patch, uint64(end-done)<<1|1), to[done:end]...)
 		}
 	}
-	// reuse copies what the values have in common around two offsets.
+	// reuse extends a match of from[source:] and to[at:] in both directions, and covers it with a copy if it is long
+	// enough.
 	reuse := func(source, at int) {
 		for source > 0 && at > done && from[source-1] == to[at-1] {
 			source--
@@ -49,7 +55,7 @@ func Diff(from, to []byte) []byte {
 			done = at + n
 		}
 	}
-	reuse(0, 0)
+	reuse(0, 0) // the common prefix
 	for at := done; at < len(to); {
 		n := nextObject(to[at:])
 		if source, ok := offsets[hashObject(to[at:at+n])]; ok {
@@ -57,7 +63,7 @@ func Diff(from, to []byte) []byte {
 		}
 		at = max(at+n, done)
 	}
-	reuse(len(from), len(to))
+	reuse(len(from), len(to)) // the common suffix
 	insert(len(to))
 	return patch
 }
@@ -70,7 +76,7 @@ func nextObject(b []byte) int {
 	return len(b)
 }
 
-// hashObject ignores what follows the first closing brace, because that depends on an object's position in its list.
+// hashObject hashes a piece up to its first closing brace. What follows depends on the object's position in its list.
 func hashObject(b []byte) uint64 {
 	object, _, _ := bytes.Cut(b, []byte("}"))
 	return maphash.Bytes(seed, object)

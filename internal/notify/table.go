@@ -5,15 +5,16 @@ import (
 	"sync"
 )
 
-// Table is the set. The zero value is ready and not yet known. It is safe for concurrent use. Values must not be
-// changed once they are in it.
+// Table is a map from strings to values, whose changes any number of readers can follow with Since. The zero value is
+// ready. It is "not known" until the first Apply, which lets readers tell an empty table from one that is not loaded
+// yet. It is safe for concurrent use. Values must not be changed once they are in it.
 type Table[V any] struct {
 	changed Signal
 
 	mu     sync.RWMutex // guards the rest
 	known  bool
 	values map[string]V
-	log    []string // the keys of the latest changes
+	log    []string // the keys of the latest changes; each adds one to the version
 	first  uint64   // the version before log[0]
 }
 
@@ -50,7 +51,7 @@ func (t *Table[V]) Apply(put map[string]V, removed []string) {
 		t.values[key] = v
 		t.log = append(t.log, key)
 	}
-	// A reader that is further behind than the table is large gets all of it.
+	// Trim the log. A reader that has missed more changes than the table has keys gets the whole table instead.
 	if keep := len(t.values) + 64; len(t.log) > 2*keep {
 		t.first += uint64(len(t.log) - keep)
 		t.log = append([]string(nil), t.log[len(t.log)-keep:]...)
@@ -74,7 +75,7 @@ func (t *Table[V]) Since(version uint64) (Update[V], <-chan struct{}) {
 	return t.SinceWhere(version, func(string) bool { return true })
 }
 
-// SinceWhere is Since for some keys. wanted must not call the table.
+// SinceWhere returns what Since does, but only for the keys that wanted accepts. wanted must not call the table.
 func (t *Table[V]) SinceWhere(version uint64, wanted func(key string) bool) (Update[V], <-chan struct{}) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

@@ -12,6 +12,7 @@ import (
 // out. Nothing that grants access may rely on the result. The error never quotes the token.
 func UnverifiedClaims(token string, claims any) error {
 	unsigned := token[:strings.LastIndexByte(token, '.')+1]
+	// The parser needs a list of algorithms. If the token has another, parse it again with that one.
 	jws, err := jose.ParseSignedCompact(unsigned, []jose.SignatureAlgorithm{jose.ES256, jose.RS256})
 	if other, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
 		jws, err = jose.ParseSignedCompact(unsigned, []jose.SignatureAlgorithm{other.Got})

@@ -40,7 +40,8 @@ func NewClient(roots *x509.CertPool, check func(*url.URL) error) Client {
 	return Client{HTTP: client, Check: check}
 }
 
-// KeySet fetches an issuer's key set by discovery. Only an issuer with plain HTTP may serve its keys that way.
+// KeySet fetches an issuer's key set by discovery. The keys must be served over HTTPS, unless the issuer's own URL is
+// plain HTTP.
 func (c Client) KeySet(ctx context.Context, issuer string) (io.ReadCloser, error) {
 	keys, err := c.KeysURL(ctx, issuer)
 	if err == nil && !strings.HasPrefix(issuer, "http://") && !strings.HasPrefix(keys, "https://") {

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// An idle server uses a few MB, so at Go's default the collector would run every few hundred requests. Allowing three
-// times as much garbage saves a tenth of the CPU, but with ten thousand agents it would waste a gigabyte. The GC
-// percentage therefore falls as the live heap grows.
+// This file tunes the garbage collector of a server. An idle server uses a few MB, so at Go's default the collector
+// would run every few hundred requests. Allowing three times as much garbage saves a tenth of the CPU, but with ten
+// thousand agents it would waste a gigabyte. The GC percentage therefore falls as the live heap grows.
 
 const (
 	// garbageTarget is the amount of garbage to allow, within the percentages below.
@@ -23,8 +23,9 @@ const (
 	burstWindow = 5 * time.Second
 )
 
-// BoundGarbage adjusts the GC percentage and the soft memory limit until ctx is canceled. If GOGC is set, the limit
-// only follows that of the control group. It keeps a GOMEMLIMIT.
+// BoundGarbage adjusts the GC percentage and the soft memory limit until ctx is canceled. If GOGC is set, it leaves the
+// percentage alone, and the limit only follows that of the control group. If GOMEMLIMIT is set, it leaves the limit
+// alone.
 func BoundGarbage(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		KeepMemoryLimit(ctx, nil)
@@ -35,7 +36,7 @@ func BoundGarbage(ctx context.Context) {
 	var normal normalSize
 	KeepMemoryLimit(ctx, func() int64 {
 		used := scanned()
-		if p := percent(used); p < set*9/10 || p > set*11/10 { // setting it stops the world
+		if p := percent(used); p < set*9/10 || p > set*11/10 { // setting it stops the world, so skip small changes
 			set = p
 			debug.SetGCPercent(p)
 		}
@@ -43,8 +44,9 @@ func BoundGarbage(ctx context.Context) {
 	})
 }
 
-// memoryLimit allows a burst less garbage than the percentage would. At the normal size, it leaves room for the lowest
-// percentage and for the runtime's own memory.
+// memoryLimit returns the soft limit for a live heap of used bytes, whose normal size is normal. A burst above the
+// normal size gets only 30 % of garbage, which is less than the GC percentage would allow. At the normal size, the
+// limit leaves room for the lowest percentage and for the runtime's own memory.
 func memoryLimit(used, normal uint64) int64 {
 	return int64(max(burstMemory, used*13/10+16<<20, normal*2+32<<20))
 }
@@ -55,6 +57,7 @@ type normalSize struct {
 	since             time.Time
 }
 
+// observe records the size of the live heap, and returns the normal size.
 func (n *normalSize) observe(used uint64, now time.Time) uint64 {
 	if now.Sub(n.since) >= burstWindow {
 		n.previous = n.current

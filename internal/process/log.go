@@ -18,7 +18,8 @@ const (
 // logs are the outputs of this process.
 var logs []Log
 
-// Log is an output of a long-running command. Its reader cannot stop the command.
+// Log is an output of a long-running command, such as its standard error. A reader that is slow or gone cannot stop the
+// command.
 type Log struct{ *LossyWriter }
 
 // NewLog returns a Log that writes to out. Call it before the process serves metrics.
@@ -29,7 +30,8 @@ func NewLog(out io.Writer) Log {
 	return l
 }
 
-// Write waits briefly unless the reader is behind, so that a crash does not lose the lines that explain it.
+// Write queues lines. If the reader has kept up so far, it then waits briefly until they are written, so that a crash
+// does not lose the lines that explain it.
 func (l Log) Write(lines []byte) (int, error) {
 	if l.await(0) {
 		defer l.await(logTimeout)
@@ -54,6 +56,7 @@ func FlushLogs() {
 	}
 }
 
+// droppedLines returns the metric that counts the lines that all Logs have dropped.
 func droppedLines() prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "chancery_output_lines_dropped_total",

@@ -29,21 +29,21 @@ var brokenPipes = make(chan os.Signal, 1)
 // lines, it writes a JSON record with their number.
 type LossyWriter struct {
 	out    io.Writer
-	limit  int          // replaces maxQueuedOutput
-	untold atomic.Int64 // lines that the reader has neither got nor been told of
+	limit  int          // of the queue, in bytes; 0 means maxQueuedOutput
+	untold atomic.Int64 // lines that were neither written nor reported in a gap record
 
-	mu       sync.Mutex // guards the rest
-	queue    []byte
+	mu       sync.Mutex    // guards the rest
+	queue    []byte        // lines that wait for drain
 	overflow int64         // lines that were dropped after those in queue
 	writing  chan struct{} // closed when drain returns; nil while it does not run
-	dropped  int64
+	dropped  int64         // all lines that were dropped
 	lastDrop time.Time
 
 	gap int64 // dropped lines that the reader has not been told of; owned by drain
 }
 
-// NewLossyWriter returns a writer to out. It counts the lines that an earlier process has left as dropped. From then
-// on, a closed pipe no longer ends the process.
+// NewLossyWriter returns a writer to out. left is the result of an earlier process's Flush; those lines count as
+// dropped. From then on, a closed pipe no longer ends the process.
 func NewLossyWriter(out io.Writer, left int64) *LossyWriter {
 	signal.Notify(brokenPipes, syscall.SIGPIPE)
 	w := &LossyWriter{out: out, gap: left}
@@ -113,6 +113,7 @@ func (w *LossyWriter) writeEach(lines []byte) (failed int64) {
 	return failed
 }
 
+// reportGap writes the record with the number of dropped lines, if there are any to report.
 func (w *LossyWriter) reportGap() {
 	if w.gap == 0 {
 		return
@@ -130,7 +131,7 @@ func (w *LossyWriter) Dropped() (int64, time.Time) {
 	return w.dropped, w.lastDrop
 }
 
-// Flush waits briefly for the queued lines, and returns how many it leaves without a trace.
+// Flush waits briefly for the queued lines. It returns how many lines were neither written nor reported as dropped.
 func (w *LossyWriter) Flush() (left int64) {
 	w.await(flushTime)
 	return w.untold.Load()

@@ -35,6 +35,8 @@ func MemoryLimit() int64 {
 	return cached.limit
 }
 
+// readCgroupLimit returns the lowest memory limit of this process's control group and its ancestors, or 0. root is the
+// root of the file system.
 func readCgroupLimit(root fs.FS) (lowest int64) {
 	groups, _ := fs.ReadFile(root, "proc/self/cgroup") // absent on other systems
 	mounts, _ := fs.ReadFile(root, "proc/self/mountinfo")
@@ -62,8 +64,9 @@ func readCgroupLimit(root fs.FS) (lowest int64) {
 	return lowest
 }
 
-// groupOf returns the process's path in the hierarchy that has the memory controller. A hybrid system lists both
-// versions, and has the controller in the first.
+// groupOf returns the process's path in the hierarchy that has the memory controller. groups is /proc/self/cgroup, with
+// lines such as "4:memory:/a/b" for cgroup v1 and "0::/a/b" for v2. A hybrid system lists both versions, and has the
+// controller in v1.
 func groupOf(groups string) (group string, v1 bool) {
 	for line := range strings.Lines(groups) {
 		switch f := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3); {
@@ -82,6 +85,9 @@ var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\13
 
 // mountOf returns the mount point that shows a group, and the group's absolute path below it. A container without a
 // cgroup namespace sees the host's path, and has only its own part of the hierarchy mounted.
+//
+// mounts is /proc/self/mountinfo. Its lines have the form "ID PARENT DEVICE ROOT MOUNT-POINT ... - TYPE SOURCE
+// OPTIONS".
 func mountOf(mounts, group string, v1 bool) (top, below string) {
 	for line := range strings.Lines(mounts) {
 		before, after, _ := strings.Cut(line, " - ")

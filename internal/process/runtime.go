@@ -37,9 +37,9 @@ func DeclareMemory(reg prometheus.Registerer) {
 	limits.DeclareCapacity(reg, "memory_bytes", func() (used, limit int64) { return MemoryInUse(), MemoryLimit() })
 }
 
-// softLimit returns Go's limit within that of the control group. It leaves a quarter for what Go does not count, such
-// as socket buffers and files that are being written. A process that needs more gets most of that quarter too, because
-// the collector would otherwise run without pause.
+// softLimit returns Go's soft limit for a control group's limit, which is 0 if there is none. It normally leaves a
+// quarter for what Go does not count, such as socket buffers and files that are being written. A process that needs
+// more may go up to nine tenths, because the collector would otherwise run without pause.
 func softLimit(limit, inUse int64) int64 {
 	if limit == 0 {
 		return math.MaxInt64
@@ -48,7 +48,8 @@ func softLimit(limit, inUse int64) int64 {
 }
 
 // KeepMemoryLimit adjusts Go's soft memory limit to the control group's after each collection, until ctx is canceled.
-// It keeps a GOMEMLIMIT. own, which may be nil, is called each time in any case, and may ask for a lower limit.
+// If GOMEMLIMIT is set, it leaves the limit alone. own may be nil. Otherwise it is called after each collection, even
+// with GOMEMLIMIT, and returns a further upper bound for the limit.
 func KeepMemoryLimit(ctx context.Context, own func() int64) {
 	adjust := os.Getenv("GOMEMLIMIT") == ""
 	if adjust {
@@ -61,10 +62,11 @@ func KeepMemoryLimit(ctx context.Context, own func() int64) {
 			limit = min(limit, own())
 		}
 		// Setting it stops the world, so skip small changes.
-		if was := debug.SetMemoryLimit(-1); adjust && (limit < was-was/50 || limit-limit/50 > was) {
+		if current := debug.SetMemoryLimit(-1); adjust && (limit < current-current/50 || limit-limit/50 > current) {
 			debug.SetMemoryLimit(limit)
 		}
-		// A burst of large requests can multiply the live heap within one collection, so each one is followed.
+		// A burst of large requests can multiply the live heap within one collection, so the limit is adjusted after
+		// each. The cleanup of an unreachable object signals the next collection.
 		runtime.AddCleanup(new([32]byte), func(c chan struct{}) { c <- struct{}{} }, collected)
 		if !clock.Await(ctx, collected) {
 			return

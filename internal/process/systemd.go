@@ -19,9 +19,9 @@ const notifySocketEnv = "NOTIFY_SOCKET"
 // NotifyReady tells systemd, under Type=notify, that the unit has started and dependent units may start.
 func NotifyReady() error { return notifySystemd("READY=1") }
 
-// NotifyWhenReady is NotifyReady for a process that must keep running even if it is not ready, which systemd would end
-// after its start timeout. It notifies once ready returns nil, or else after the timeout. In that case the unit's
-// status has the reason until the process is ready.
+// NotifyWhenReady tells systemd that the unit has started once ready returns nil, or else after the timeout. It is for
+// a process that must keep running even if it is not ready, which systemd would stop after its start timeout. After the
+// timeout, the unit's status has the reason until the process is ready.
 func NotifyWhenReady(ctx context.Context, ready func() error, timeout time.Duration, logger *slog.Logger) {
 	if os.Getenv(notifySocketEnv) == "" {
 		return

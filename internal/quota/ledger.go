@@ -33,13 +33,14 @@ func (l *Ledger[T]) Admits(x *T) bool {
 	return l.within == len(l.objects) || l.ByAge(x, l.objects[l.within]) < 0
 }
 
-// Replace exchanges an object that the ledger holds for another. Either may be nil. It calls moved for each object that
-// stops or starts being admitted, including those two, and in an order that never exceeds the limit. moved must not
-// use the ledger.
-func (l *Ledger[T]) Replace(old, now *T, moved func(x *T, admitted bool)) {
-	if old == now {
+// Replace exchanges old, which the ledger holds, for updated. Either may be nil. It calls moved for each object that
+// stops or starts being admitted, including those two, and in an order that never exceeds the limit. moved must not use
+// the ledger.
+func (l *Ledger[T]) Replace(old, updated *T, moved func(x *T, admitted bool)) {
+	if old == updated {
 		return
 	}
+	// Take the old object off the admitted ones.
 	var i int
 	if old != nil {
 		if i, _ = slices.BinarySearchFunc(l.objects, old, l.ByAge); i < l.within {
@@ -48,35 +49,38 @@ func (l *Ledger[T]) Replace(old, now *T, moved func(x *T, admitted bool)) {
 			moved(old, false)
 		}
 	}
+	// Update the list. Afterwards i is the index of the new object.
 	switch {
-	case now == nil:
+	case updated == nil:
 		l.objects = slices.Delete(l.objects, i, i+1)
-	case old != nil && l.ByAge(old, now) == 0: // an update, which needs to move no other object
-		l.objects[i] = now
+	case old != nil && l.ByAge(old, updated) == 0: // an update, which needs to move no other object
+		l.objects[i] = updated
 	default:
 		if old != nil {
 			l.objects = slices.Delete(l.objects, i, i+1)
 		}
-		if i = len(l.objects); i > 0 && l.ByAge(now, l.objects[i-1]) < 0 { // usually it is the newest
-			i, _ = slices.BinarySearchFunc(l.objects, now, l.ByAge)
+		if i = len(l.objects); i > 0 && l.ByAge(updated, l.objects[i-1]) < 0 { // usually it is the newest
+			i, _ = slices.BinarySearchFunc(l.objects, updated, l.ByAge)
 		}
-		l.objects = slices.Insert(l.objects, i, now)
+		l.objects = slices.Insert(l.objects, i, updated)
 	}
-	if now != nil && i < l.within {
+	// If the new object is among the admitted ones, it may displace the newest of them, or not fit itself.
+	if updated != nil && i < l.within {
 		l.within++
-		l.used = l.used.Plus(l.Cost(now))
+		l.used = l.used.Plus(l.Cost(updated))
 		for !l.used.Within(l.Limit) {
 			last := l.objects[l.within-1]
 			l.within--
 			l.used = l.used.Minus(l.Cost(last))
-			if last != now {
+			if last != updated {
 				moved(last, false)
 			}
 		}
 		if i < l.within {
-			moved(now, true)
+			moved(updated, true)
 		}
 	}
+	// Admit the refused objects that fit now.
 	for _, next := range l.Refused() {
 		used := l.used.Plus(l.Cost(next))
 		if !used.Within(l.Limit) {

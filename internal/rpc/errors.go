@@ -8,7 +8,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// dialPrefix matches what gRPC and package net put before the cause of a failed connection.
+// dialPrefix matches what gRPC and package net put before the cause of a failed connection, such as "transport: Error
+// while dialing: dial tcp 10.0.0.1:8443: connect: ".
 var dialPrefix = regexp.MustCompile(`^transport: (Error while dialing: (dial .*: connect: )?)?`)
 
 // Cause returns the message of a gRPC error. For a failed connection, it returns only why it failed.

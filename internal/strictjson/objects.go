@@ -17,7 +17,8 @@ const (
 )
 
 // EachObject reads a file of the form {formatKey: format, "objects": [...]} and of at most limit bytes, with one object
-// in memory at a time. It calls each only after it has found the whole file well-formed.
+// in memory at a time. It reads the file twice, so that it calls each only after it has found the whole file
+// well-formed.
 func EachObject[T any](path string, limit int, formatKey string, format int, each func(T)) error {
 	f, err := infile.OpenGuarded(path)
 	if err != nil {
@@ -61,7 +62,7 @@ func JoinObjects[T any](formatKey string, format int, objects []T, size func(T) 
 	return append(data, "]}"...), nil
 }
 
-// window limits the bytes that the decoder buffers for one value.
+// window limits the bytes that the decoder buffers for one value. readList refills left after each object.
 type window struct {
 	r    io.Reader
 	left int
@@ -76,6 +77,7 @@ func (w *window) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// readObjects makes one pass over a file of EachObject.
 func readObjects[T any](in *window, formatKey string, format int, each func(T)) error {
 	dec := newDecoder(in)
 	if t, err := dec.ReadToken(); err != nil {
@@ -83,7 +85,7 @@ func readObjects[T any](in *window, formatKey string, format int, each func(T)) 
 	} else if t.Kind() != '{' {
 		return errors.New("it is not a JSON object")
 	}
-	has := 0
+	fileFormat := 0
 	seen := map[string]bool{}
 	for {
 		t, err := dec.ReadToken()
@@ -98,7 +100,7 @@ func readObjects[T any](in *window, formatKey string, format int, each func(T)) 
 			err = fmt.Errorf("field %q occurs twice", name)
 		case name == formatKey:
 			seen[name] = true
-			err = next(dec, &has)
+			err = next(dec, &fileFormat)
 		case name == "objects":
 			seen[name] = true
 			err = readList(dec, in, each)
@@ -112,9 +114,10 @@ func readObjects[T any](in *window, formatKey string, format int, each func(T)) 
 	if _, err := dec.ReadToken(); !errors.Is(err, io.EOF) {
 		return errTrailing
 	}
-	return checkFormat(has, format)
+	return checkFormat(fileFormat, format)
 }
 
+// readList decodes the list of objects, which may be null, and calls each for every object.
 func readList[T any](dec *jsontext.Decoder, in *window, each func(T)) error {
 	if t, err := dec.ReadToken(); err != nil || t.Kind() == 'n' {
 		return err
@@ -136,6 +139,7 @@ func readList[T any](dec *jsontext.Decoder, in *window, each func(T)) error {
 	return err
 }
 
+// next strictly decodes the decoder's next value into v.
 func next(dec *jsontext.Decoder, v any) error {
 	text, err := dec.ReadValue()
 	if err != nil {

@@ -16,7 +16,8 @@ import (
 
 var errTrailing = errors.New("there is more than one JSON value")
 
-// strict makes a json.Decoder's checks without its copy of the input.
+// strict has the options of a json.Decoder that rejects unknown fields. Unlike a json.Decoder, jsonv2.Unmarshal does
+// not copy its input.
 var strict = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsonv2.RejectUnknownMembers(true))
 
 // newDecoder accepts the syntax that encoding/json does. It reads a *bytes.Buffer without copying it.
@@ -31,6 +32,7 @@ func Unmarshal(data []byte, v any) error {
 	if _, ok := errors.AsType[*json.SyntaxError](err); !ok {
 		return err
 	}
+	// Find out which kind of syntax error it is.
 	dec := newDecoder(bytes.NewBuffer(data))
 	switch cause := dec.SkipValue(); {
 	case cause == nil && len(bytes.TrimSpace(data[dec.InputOffset():])) > 0:

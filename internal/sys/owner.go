@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// owners maps the absolute path prefixes that were passed to KeepOwner to a FileID.
+// owners maps each absolute path prefix that was passed to KeepOwner to the FileID of its owner.
 var owners sync.Map
 
 // KeepOwner declares that dir holds the state of the user who owns it, as do the other paths, which may be files or
@@ -59,7 +59,8 @@ func DirectoryOwner(dir string) (FileID, bool) {
 	return id, ok && id.UID != 0 && info.Mode()&0o002 == 0
 }
 
-// ownerFor returns the user who gets a new file or directory. The longest matching prefix decides.
+// ownerFor returns the user who should own a new file or directory. The longest matching prefix in owners decides. A
+// new directory also matches the prefixes below it, because it is their missing parent.
 func ownerFor(path string, kind fs.FileMode) (owner FileID, ok bool) {
 	var abs, longest string
 	for key, value := range owners.Range {

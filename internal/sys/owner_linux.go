@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openOwned is openAsRoot with O_CREATE, for a file that goes to owner if it is new. Only O_EXCL proves that it is.
+// openOwned opens or creates a file, and gives it to owner if it is new. It first tries O_EXCL, because only that
+// proves that the file is new.
 func openOwned(path string, flag int, mode fs.FileMode, owner FileID) (*os.File, error) {
 	f, err := openAsRoot(path, flag|os.O_EXCL, mode)
 	if errors.Is(err, fs.ErrExist) && flag&os.O_EXCL == 0 {
@@ -42,8 +43,8 @@ func giveDirectory(path string) error {
 	return give(d, owner)
 }
 
-// give changes the owner of an open file. Where root cannot do that at all, as without CAP_CHOWN, in a user namespace or
-// on some network file systems, it is an ordinary user, and keeps its files.
+// give changes the owner of an open file. It ignores the errors of a root that cannot do so at all: without CAP_CHOWN,
+// in a user namespace, or on some network file systems. Such a root is like an ordinary user, and keeps its files.
 func give(f *os.File, owner FileID) error {
 	err := f.Chown(int(owner.UID), int(owner.GID))
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EINVAL) || errors.Is(err, errors.ErrUnsupported) {

@@ -8,10 +8,10 @@ import (
 	"syscall"
 )
 
-// The functions of this file are those of package os, with one difference for root on Linux: they fail with
-// ErrOtherUsersLink instead of following a symlink that another user owns in a directory that not only root can write.
-// Each directory on the way stays open until the operation is done, so the check cannot be raced. Links that root made,
-// such as /var/run and those in the kubelet's volumes, are followed.
+// This file has file operations like those of package os, with one difference for root on Linux. They fail with
+// ErrOtherUsersLink instead of following another user's symlink in a directory that other users can write. Each
+// directory on the way stays open until the operation is done, so the check cannot be raced. Links that root made, such
+// as /var/run and those in the kubelet's volumes, are followed.
 
 // ErrOtherUsersLink means that root was about to follow another user's symlink.
 var ErrOtherUsersLink = errors.New("root does not follow another user's symlink; use the path that it points to")
@@ -42,7 +42,7 @@ func At(path string, do func(name string) error) error {
 	return err
 }
 
-// Between is At for an operation with two paths, such as os.Rename.
+// Between calls do with safe names for two paths, as At does for one. It is for operations such as os.Rename.
 func Between(from, to string, do func(from, to string) error) error {
 	err := At(from, func(a string) error { return At(to, func(b string) error { return do(a, b) }) })
 	if e, ok := errors.AsType[*os.LinkError](err); ok {

@@ -10,6 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file resolves paths for root one element at a time, with O_NOFOLLOW, so that it can check who owns each symlink
+// before following it. path.go has the rule.
+
 // maxLinks is the kernel's limit of symlinks in one path.
 const maxLinks = 40
 
@@ -20,6 +23,7 @@ type walker struct {
 	exposed bool // another user can replace an element that was passed
 }
 
+// openat is unix.Openat with O_CLOEXEC, repeated after EINTR.
 func openat(dir int, name string, flag int, mode uint32) (int, error) {
 	for {
 		if fd, err := unix.Openat(dir, name, flag|unix.O_CLOEXEC|unix.O_LARGEFILE, mode); err != unix.EINTR {
@@ -28,6 +32,7 @@ func openat(dir int, name string, flag int, mode uint32) (int, error) {
 	}
 }
 
+// enter makes dir the current directory, and closes the previous one.
 func (w *walker) enter(dir int) {
 	w.close()
 	w.dir = dir
@@ -65,12 +70,15 @@ func (w *walker) parent(path string) (string, error) {
 	return names[len(names)-1], nil
 }
 
-// open opens an entry of the current directory, or the file that it is a trusted link to.
+// open opens an entry of the current directory. If that is a trusted symlink, it opens the link's target, and may
+// change the current directory.
 func (w *walker) open(name string, flag int, mode uint32) (int, error) {
 	var dir unix.Stat_t
 	if err := unix.Fstatat(w.dir, "", &dir, unix.AT_EMPTY_PATH); err != nil {
 		return -1, err
 	}
+	// writable: a user other than root can add entries. replaceable: such a user can also replace root's entries, which
+	// the sticky bit prevents in a directory that root owns.
 	writable := dir.Uid != 0 || dir.Mode&0o022 != 0
 	replaceable := writable && (dir.Uid != 0 || dir.Mode&unix.S_ISVTX == 0)
 	w.exposed = w.exposed || replaceable
@@ -135,7 +143,8 @@ func pin(path string) (name string, release func(), err error) {
 	return "", nil, &fs.PathError{Op: "open", Path: path, Err: err}
 }
 
-// OpenFile is like os.OpenFile; see ErrOtherUsersLink and KeepOwner.
+// OpenFile is like os.OpenFile. For root, it follows no other user's symlink, and gives a new file to the user that
+// KeepOwner has named.
 func OpenFile(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	if os.Geteuid() != 0 {
 		return os.OpenFile(path, flag, mode)
@@ -148,6 +157,7 @@ func OpenFile(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	return openAsRoot(path, flag, mode)
 }
 
+// openAsRoot opens a file without following another user's symlink.
 func openAsRoot(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	w := &walker{dir: unix.AT_FDCWD}
 	defer w.close()

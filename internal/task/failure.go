@@ -64,6 +64,7 @@ func (f *Failure) Since() time.Time {
 	return f.first
 }
 
+// fail records a failed attempt, and logs it if it is news.
 func (f *Failure) fail(ctx context.Context, err error) {
 	f.mu.Lock()
 	before := f.err
@@ -99,6 +100,7 @@ func (f *Failure) end(ctx context.Context) bool {
 	return true
 }
 
+// withdraw removes the failure from the context's Registry.
 func (f *Failure) withdraw(ctx context.Context) {
 	if r := registryOf(ctx); r != nil {
 		r.failures.Delete(f)
@@ -115,6 +117,7 @@ func (f *Failure) logRecovery() {
 	}
 }
 
+// problem returns the PROBLEM part of Message.
 func (f *Failure) problem() string {
 	problem, _, _ := strings.Cut(f.Message, ";")
 	return problem
@@ -135,8 +138,8 @@ func registryOf(ctx context.Context) *Registry {
 	return r
 }
 
-// Lasting describes the tasks whose attempts have failed for at least d, in order. A task without an attempt during the
-// last d counts as ended.
+// Lasting returns sorted descriptions of the tasks whose attempts have failed for at least d. A task without an attempt
+// during the last d is taken to have ended, and is left out.
 func (r *Registry) Lasting(d time.Duration) []string {
 	var all []string
 	for key := range r.failures.Range {

@@ -28,7 +28,8 @@ type Loop struct {
 	Delayed bool
 	// Wake starts a step with each value. See notify.Wake.
 	Wake <-chan struct{}
-	// Changed start a step. Each is called before a step, so a change during the step starts another.
+	// Changed are further signals that start a step. Each source is called before a step, so a change during the step
+	// starts another.
 	Changed Signals
 	// Spacing is the shortest pause after a step, so that a burst of signals starts only one more.
 	Spacing time.Duration
@@ -89,6 +90,7 @@ func (l Loop) RunTimed(ctx context.Context, step func(context.Context) (time.Dur
 	return nil
 }
 
+// restOfPeriod returns the time from now until Every has passed since start, or Never.
 func (l Loop) restOfPeriod(start time.Time) time.Duration {
 	if l.Every == 0 {
 		return Never
@@ -96,6 +98,7 @@ func (l Loop) restOfPeriod(start time.Time) time.Duration {
 	return l.Every - time.Since(start)
 }
 
+// signals returns the channels that start the next step. It must be called before the present step.
 func (l Loop) signals() []reflect.SelectCase {
 	all := []reflect.SelectCase{receive(l.Wake)}
 	for _, next := range l.Changed {

@@ -24,7 +24,7 @@ type Poller[T any] struct {
 	current atomic.Pointer[T]
 
 	polling     sync.Mutex // guards what follows
-	unconfirmed *T
+	unconfirmed *T         // with Confirm, the change that the last poll read
 }
 
 // Current returns the last good content, or the zero value if there was none.
@@ -61,6 +61,7 @@ func (p *Poller[T]) Poll(ctx context.Context) (changed bool) {
 	return changed
 }
 
+// update reads the files, and starts using their content if it has changed. The caller holds polling.
 func (p *Poller[T]) update() (changed bool, err error) {
 	previous := p.unconfirmed
 	p.unconfirmed = nil

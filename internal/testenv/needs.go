@@ -19,6 +19,7 @@ func Missing(t testing.TB, format string, args ...any) {
 	skipOrFail(t, RequireTools, format, args...)
 }
 
+// skipOrFail skips a test, or fails it if the environment variable requiredBy is "true".
 func skipOrFail(t testing.TB, requiredBy, format string, args ...any) {
 	t.Helper()
 	if os.Getenv(requiredBy) == "true" {

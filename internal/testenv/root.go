@@ -20,14 +20,15 @@ var (
 	overUsers = []capability{
 		{"CAP_CHOWN", 0}, {"CAP_DAC_OVERRIDE", 1}, {"CAP_FOWNER", 3}, {"CAP_KILL", 5}, {"CAP_SETGID", 6}, {"CAP_SETUID", 7},
 	}
-	// overMachine also let it set up namespaces, and inspect every process. Only a privileged container has them.
+	// overMachine also let root set up namespaces, and inspect every process. Only a privileged container has them.
 	overMachine = slices.Concat(overUsers, []capability{{"CAP_NET_ADMIN", 12}, {"CAP_SYS_PTRACE", 19}, {"CAP_SYS_ADMIN", 21}})
 )
 
 // IsRoot reports whether this process can act as other users, and on their files and processes.
 func IsRoot() bool { return have(overUsers) == nil }
 
-// IsPrivileged reports whether it can also set up namespaces, and inspect every process.
+// IsPrivileged reports whether this process has the powers of IsRoot, and can also set up namespaces and inspect every
+// process.
 func IsPrivileged() bool { return have(overMachine) == nil }
 
 // NeedRoot ends a test unless IsRoot.
@@ -46,9 +47,11 @@ func NeedPrivileges(t testing.TB) {
 	}
 }
 
-// The status is that of the main thread, on which a running test may act as another user. So it is read first.
+// initialStatus is read at startup, because it describes the main thread, on which a running test may later act as
+// another user.
 var initialStatus, errStatus = os.ReadFile("/proc/self/status")
 
+// have returns an error unless this process is root and has the wanted capabilities.
 func have(wanted []capability) error {
 	if os.Geteuid() != 0 {
 		return errors.New("needs root")
@@ -59,6 +62,7 @@ func have(wanted []capability) error {
 	return checkCapabilities(string(initialStatus), wanted)
 }
 
+// checkCapabilities looks for the wanted capabilities in the line CapEff of /proc/self/status.
 func checkCapabilities(status string, wanted []capability) error {
 	_, field, _ := strings.Cut(status, "\nCapEff:")
 	var effective uint64

@@ -13,7 +13,7 @@ const day = 24 * time.Hour
 // longUnits are the units that time.ParseDuration lacks.
 var longUnits = map[string]time.Duration{"d": day, "w": 7 * day, "y": 365 * day}
 
-// durationTerm matches the first number of a duration, and its unit.
+// durationTerm matches the first number of a duration and its unit, such as "1.5" and "d" in "1.5d12h".
 var durationTerm = regexp.MustCompile(`^([0-9.]+)([^0-9.+-]+)`)
 
 // ParseDuration is time.ParseDuration with three more units: d (24 hours), w (7 days) and y (365 days).
@@ -32,20 +32,21 @@ func ParseDuration(s string) (time.Duration, error) {
 		if m == nil {
 			return 0, invalid
 		}
+		// A term with a long unit is parsed as hours, and then multiplied: "1.5d" is "1.5h" times 24.
 		term := m[0]
-		hours := time.Duration(1)
+		factor := time.Duration(1)
 		if unit, ok := longUnits[m[2]]; ok {
 			term = m[1] + "h"
-			hours = unit / time.Hour
+			factor = unit / time.Hour
 		}
 		d, err := time.ParseDuration(term)
 		if err != nil {
 			return 0, invalid
 		}
-		if d > (math.MaxInt64-total)/hours {
+		if d > (math.MaxInt64-total)/factor {
 			return 0, fmt.Errorf("%q is too long; the longest duration is 292y", s)
 		}
-		total += d * hours
+		total += d * factor
 		rest = rest[len(m[0]):]
 	}
 	if negative {

@@ -29,12 +29,12 @@ func Phrase[N integer](n N, singular, plural string) string {
 	return fmt.Sprintf("%d %s", n, plural)
 }
 
-// List joins the first items with commas, and counts those beyond most, as in "a, b and 3 more".
+// List joins up to most items with commas, and counts the rest, as in "a, b and 3 more".
 func List(items []string, most int) string {
 	return Sample(items[:min(len(items), most)], len(items))
 }
 
-// Sample is List for a caller that has only some of the items, and knows their total.
+// Sample joins items with commas, and counts how many more there are in total, as in "a, b and 3 more".
 func Sample(items []string, total int) string {
 	if total <= len(items) {
 		return strings.Join(items, ", ")

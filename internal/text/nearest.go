@@ -10,12 +10,14 @@ func Nearest(word string, names []string) (nearest string) {
 		limit = 2
 	}
 	for _, name := range names {
-		if len(word) > len(name)+limit || len(name) <= limit { // any short word is close to a name of one letter
+		// Skip a name that is much shorter than the word. Also skip a very short name, because any short word is close
+		// to it.
+		if len(word) > len(name)+limit || len(name) <= limit {
 			continue
 		}
 		if d := Distance(strings.ToLower(word), strings.ToLower(name)); d <= limit {
 			nearest = name
-			limit = d - 1
+			limit = d - 1 // only a closer name can replace it
 		}
 	}
 	return nearest

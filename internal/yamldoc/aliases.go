@@ -17,7 +17,7 @@ const MaxExpansion = 4 << 20
 // nodeSize is charged for each value besides its text, so that empty values count too.
 const nodeSize = 8
 
-// Expansion returns the bytes that aliases add to a file, up to the first error, which Read reports.
+// Expansion returns the bytes that aliases add to a file. It counts only up to the first error, which Read reports.
 func Expansion(data []byte) int {
 	var e *expansion
 	if mayHaveAliases(data) {
@@ -35,6 +35,8 @@ func Expansion(data []byte) int {
 	return min(e.added.bytes, MaxExpansion)
 }
 
+// mayHaveAliases is a quick test that spares most texts a further parse. An alias needs both "&" and "*", and JSON has
+// none.
 func mayHaveAliases(text []byte) bool {
 	return bytes.IndexByte(text, '&') >= 0 && bytes.IndexByte(text, '*') >= 0 && !jsontext.Value(text).IsValid()
 }
@@ -44,16 +46,17 @@ type extent struct{ bytes, nodes int }
 
 func (x extent) plus(y extent) extent { return extent{x.bytes + y.bytes, x.nodes + y.nodes} }
 
-// entries counts a key and its value as one.
+// entries converts nodes to entries, as Entries counts them: a key and its value are one entry.
 func (x extent) entries() int { return x.nodes / 2 }
 
 // expansion measures the aliases of one file without expanding them.
 type expansion struct {
-	added extent
-	sizes map[*yaml.Node]extent // of the anchors that are complete
+	added extent                // what the aliases so far add to the file
+	sizes map[*yaml.Node]extent // the size of each anchored node that has been measured to its end
 }
 
-// add measures one part of the file, which may have limit entries with those of its aliases. The error is an *Error.
+// add measures the aliases of one part of the file. It fails if the part has more than limit entries, including those
+// that its aliases add. The error is an *Error.
 func (e *expansion) add(p part, limit int) error {
 	entries := Entries(p.text)
 	if entries <= limit && mayHaveAliases(p.text) {
@@ -69,9 +72,10 @@ func (e *expansion) add(p part, limit int) error {
 	return nil
 }
 
+// parse measures the aliases in a text.
 func (e *expansion) parse(text []byte) error {
 	e.sizes = map[*yaml.Node]extent{}
-	defer func() { e.sizes = nil }() // it keeps the tree alive
+	defer func() { e.sizes = nil }() // its keys would keep the parsed tree in memory
 	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var root yaml.Node
 		err := dec.Decode(&root)
@@ -87,6 +91,7 @@ func (e *expansion) parse(text []byte) error {
 	}
 }
 
+// size returns the size of a node with its aliases expanded, and adds what they contribute to e.added.
 func (e *expansion) size(n *yaml.Node) (extent, error) {
 	if n.Kind == yaml.AliasNode {
 		size, complete := e.sizes[n.Alias]

@@ -4,8 +4,8 @@ import (
 	"fmt"
 )
 
-// Limits on entries, as Entries counts them. The parser builds a tree that takes several hundred bytes for an entry of
-// two, so MaxFile alone does not bound memory.
+// Limits on entries, as Entries counts them. An entry can be two bytes of text, but takes several hundred bytes in the
+// parser's tree, so MaxFile alone does not bound memory.
 const (
 	// MaxObjectEntries limits one document, or one item of a List.
 	MaxObjectEntries = 150_000
@@ -15,9 +15,9 @@ const (
 	MaxConfigEntries = 50_000
 )
 
-// Entries estimates the keys and list items of YAML or JSON without parsing it. The text has at most three nodes for
-// each, and one more. It counts the indicators that can start a node, also inside quotes and comments, so that no
-// disagreement with the parser about where those end can hide a node.
+// Entries estimates the number of keys and list items in YAML or JSON without parsing it. The parsed text has at most
+// three nodes for each entry, plus one. Entries counts the characters that can start a node, even inside quotes and
+// comments. No disagreement with the parser about where those end can therefore hide a node.
 func Entries(text []byte) (n int) {
 	for i, c := range text {
 		switch c {
@@ -35,6 +35,7 @@ func Entries(text []byte) (n int) {
 	return n
 }
 
+// inWord reports whether a colon after c is inside a plain word, such as host:80 or an IPv6 address.
 func inWord(c byte) bool {
 	return c == ':' || ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
 }

@@ -14,22 +14,25 @@ import (
 )
 
 var (
+	// parser rewrites the YAML parser's messages as one plain line.
 	parser = strings.NewReplacer("yaml: ", "", "unmarshal errors:", "", "\n  ", " ", "\n", " ", " already set in map", " occurs twice")
-	lineOf = regexp.MustCompile(`\bline (\d+)(: |,)?`) // the position in a parser error
+	// lineOf matches the position in a parser's message, such as "line 3: ".
+	lineOf = regexp.MustCompile(`\bline (\d+)(: |,)?`)
 )
 
 // SyntaxError splits a YAML parser error into its line (from 1, or 0 if unknown) and its message.
-func SyntaxError(err error) (line int, said string) {
-	said = parser.Replace(fmt.Sprintf("%.4000s", err))
-	if m := lineOf.FindStringSubmatchIndex(said); m != nil {
-		line, _ = strconv.Atoi(said[m[2]:m[3]])
-		said = said[:m[0]] + said[m[1]:]
+func SyntaxError(err error) (line int, message string) {
+	message = parser.Replace(fmt.Sprintf("%.4000s", err))
+	if m := lineOf.FindStringSubmatchIndex(message); m != nil {
+		line, _ = strconv.Atoi(message[m[2]:m[3]])
+		message = message[:m[0]] + message[m[1]:]
 	}
-	said = strings.TrimSpace(said)
-	if !strings.Contains(err.Error(), "unmarshal errors:") { // unmarshal errors are about keys; the parser's other messages need this context
-		said = "invalid YAML: " + said
+	message = strings.TrimSpace(message)
+	// Unmarshal errors are about keys, and need no introduction. The parser's other messages do.
+	if !strings.Contains(err.Error(), "unmarshal errors:") {
+		message = "invalid YAML: " + message
 	}
-	return line, said
+	return line, message
 }
 
 // FieldError is an error from a type's own unmarshaler, whose message is shown as it is.
@@ -115,6 +118,7 @@ func exampleFields(t reflect.Type) string {
 	return strings.Join(names[:min(len(names), maxExampleFields)], ", ")
 }
 
+// kindName describes the YAML value that a Go type expects, to follow "should be".
 func kindName(t reflect.Type) string {
 	if t == nil {
 		return "a different type"

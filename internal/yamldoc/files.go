@@ -37,7 +37,7 @@ func Files(path string, names ...string) ([]string, error) {
 // listing is what was found so far below top.
 type listing struct {
 	top         string
-	also        []string
+	also        []string // base names that are listed whatever their extension
 	files       []string
 	directories int
 }
@@ -54,22 +54,23 @@ func (l *listing) add(dir string, within []fs.FileInfo) error {
 			continue
 		}
 		name := filepath.Join(dir, e.Name())
-		counts := slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name))) ||
+		wanted := slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name))) ||
 			slices.Contains(l.also, e.Name())
 		switch info, err := os.Stat(name); {
 		case err != nil && e.IsDir():
 			return err
-		case err != nil && !counts && e.Type() == fs.ModeSymlink:
+		case err != nil && !wanted && e.Type() == fs.ModeSymlink:
 			return fmt.Errorf("%s is a broken symlink, possibly to a policy directory; fix or remove it: %w", name, err)
-		case err != nil || info.Mode().IsRegular():
-			if counts {
+		case err != nil || info.Mode().IsRegular(): // a broken symlink is listed, so that reading it fails
+			if wanted {
 				l.files = append(l.files, name)
 			}
 		case !info.IsDir():
-			if counts {
+			if wanted {
 				return fmt.Errorf("%s should be a regular file", name)
 			}
 		case !slices.ContainsFunc(within, func(above fs.FileInfo) bool { return os.SameFile(above, info) }):
+			// It is a directory, and not a symlink back to one of its ancestors.
 			if err := l.add(name, append(within, info)); err != nil {
 				return err
 			}

@@ -7,18 +7,19 @@ import (
 	"fmt"
 )
 
-// ListFile describes a kind of file that holds more items than a manifest may. Its caller limits its size and Entries.
+// ListFile describes a kind of file that holds a list with more items than a manifest may have. The caller must limit
+// the file's size and its Entries.
 type ListFile struct {
 	// Key is the top-level key of a document's list. A document may also be the bare list, or one item.
 	Key string
-	// Literal is the name for CheckLiteral.
+	// Literal is a key below which YAML must not reinterpret values; see CheckLiteral.
 	Literal string
 	// MaxItems limits the documents of the file, and the items of a large one.
 	MaxItems int
 }
 
-// Values is like the function Values. In place of a document with more than MaxObjectEntries, it returns the document
-// without its items, and then a list of one item for each.
+// Values returns each document of a file as JSON. A document with more than MaxObjectEntries is returned in pieces:
+// first the document without its items, and then a list of one item for each item.
 func (f ListFile) Values(data []byte) ([][]byte, error) {
 	documents := split(data, f.MaxItems)
 	if len(documents) > f.MaxItems {
@@ -60,6 +61,7 @@ func (f ListFile) cut(document part) ([]part, error) {
 	return append([]part{{document.line, l.rest}}, l.items...), nil
 }
 
+// value converts one part to JSON, and applies CheckLiteral to it.
 func (f ListFile) value(p part, aliases *expansion) ([]byte, error) {
 	value, err := p.toJSON(aliases, MaxObjectEntries)
 	if err != nil || !bytes.Contains(p.text, []byte(f.Literal)) { // spares most parts another parse

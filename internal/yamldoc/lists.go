@@ -10,11 +10,14 @@ import (
 	"strings"
 )
 
+// This file reads a List that is too large to parse at once. It cuts the text into its items without parsing it, and
+// then parses one item at a time.
+
 // largeList is a List, such as the output of `kubectl get`, that has too many entries to be parsed at once.
 type largeList struct {
 	rest  []byte // the document without its items
 	items []part
-	// dashed is set if each item is a block sequence of one entry.
+	// dashed is set if each item's text starts with its dash, so that it parses as a list of one element.
 	dashed bool
 }
 
@@ -65,7 +68,8 @@ func explainAnchor(err error) error {
 	return err
 }
 
-// cut returns nil unless a document has more than MaxObjectEntries, and items.
+// cut separates the items of a document with more than MaxObjectEntries. It returns nil for a smaller document, and if
+// it finds no items.
 func cut(p part) *largeList {
 	if Entries(p.text) <= MaxObjectEntries {
 		return nil
@@ -109,7 +113,7 @@ func cutJSON(p part) *largeList {
 	}
 	l := new(largeList)
 	start := int(dec.InputOffset())
-	for line, counted := p.line, 0; dec.PeekKind() != ']'; {
+	for line, counted := p.line, 0; dec.PeekKind() != ']'; { // counted is the offset up to which line is current
 		item, err := dec.ReadValue()
 		if err != nil {
 			return nil
@@ -128,7 +132,7 @@ func cutJSON(p part) *largeList {
 	return l
 }
 
-// lineEnd is what may follow a key whose value starts on the next line.
+// lineEnd matches what may follow a key whose value starts on the next line: only spaces and a comment.
 var lineEnd = regexp.MustCompile(`^[ \t]*( #.*)?\n`)
 
 // cutBlock separates the items of a block sequence, up to one more than limit. The sequence is the value of a top-level
@@ -136,14 +140,14 @@ var lineEnd = regexp.MustCompile(`^[ \t]*( #.*)?\n`)
 // leaves a piece that does not parse, so it cannot change the meaning.
 func cutBlock(p part, key string, limit int) *largeList {
 	l := &largeList{dashed: true}
-	first := -1 // the offset of the sequence
+	first := -1 // the offset of the sequence; -1 until the key is found
 	if key == "" {
 		first = 0
 	}
-	start := 0
-	end := 0
-	n := p.line - 1
-	indent := -1
+	start := 0      // the offset of the current item
+	end := 0        // the offset of the current line
+	n := p.line - 1 // the number of the current line
+	indent := -1    // of the items' dashes; -1 before the first
 	for line := range bytes.Lines(p.text) {
 		n++
 		text := bytes.TrimLeft(line, " ")
@@ -155,16 +159,16 @@ func cutBlock(p part, key string, limit int) *largeList {
 			if rest, ok := bytes.CutPrefix(line, []byte(key+":")); ok && lineEnd.Match(rest) {
 				first = end + len(line)
 			}
-		case len(word) == 0 || word[0] == '#' || (indent >= 0 && depth > indent):
-		case dash && (indent < 0 || depth == indent):
+		case len(word) == 0 || word[0] == '#' || (indent >= 0 && depth > indent): // blank, or inside an item
+		case dash && (indent < 0 || depth == indent): // the next item
 			indent = depth
 			start = end
 			if len(l.items) <= limit {
 				l.items = append(l.items, part{line: n})
 			}
-		case indent < 0 || depth > 0:
+		case indent < 0 || depth > 0: // not a block sequence
 			return nil
-		default:
+		default: // the next top-level key
 			return l.withRest(p, first, end)
 		}
 		if end += len(line); indent >= 0 {
@@ -177,8 +181,9 @@ func cutBlock(p part, key string, limit int) *largeList {
 	return l.withRest(p, first, end)
 }
 
-// withRest sets the text around the items, which span the offsets from and to. It returns nil unless the text up to
-// them is complete, because the key could otherwise be part of a string.
+// withRest sets l.rest to the document without its items, which span the offsets from and to. It keeps their newlines,
+// so that errors have the right line. It returns nil unless the text before the items parses by itself, because the key
+// could otherwise be part of a string.
 func (l *largeList) withRest(p part, from, to int) *largeList {
 	if _, err := (part{p.line, p.text[:from]}).toJSON(new(expansion), MaxObjectEntries); err != nil {
 		return nil

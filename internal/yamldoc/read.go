@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
-// MaxFile bounds one file, in bytes, and MaxDocuments what it may hold.
+// MaxFile limits the bytes of one file, and MaxDocuments the objects that it may hold.
 const (
 	MaxFile      = 16 << 20
 	MaxDocuments = 20_000
@@ -129,7 +129,7 @@ func tooMany(line, limit int) error {
 
 var newline = []byte("\n")
 
-// plain returns a file's text with line feeds alone between its lines (YAML 1.2, section 5.4).
+// plain returns a file's text in UTF-8, with every line break as a single line feed (YAML 1.2, section 5.4).
 func plain(data []byte) []byte {
 	data = infile.UTF8(data)
 	for _, end := range []string{"\r\n", "\r"} {
@@ -140,27 +140,28 @@ func plain(data []byte) []byte {
 	return data
 }
 
-// marker is a line with which a document begins or ends.
+// marker matches a line with which a document begins or ends: "---" or "...".
 var marker = regexp.MustCompile(`^(---|\.\.\.)([ \t\n]|$)`)
 
-// directive is a line that may stand before a document (YAML 1.2, section 6.8).
+// directive matches a line that may stand before a document, such as "%YAML 1.2" (YAML 1.2, section 6.8).
 var directive = regexp.MustCompile(`^%(YAML|TAG)[ \t]`)
 
+// part is the unparsed text of one document, or of one item of a large list.
 type part struct {
-	line int
+	line int // in the file, where text starts
 	text []byte
 }
 
-// split splits at --- and ... lines, and stops when it has more than limit parts. Each part's line is its first with
-// content.
+// split cuts a file into documents at --- and ... lines, and stops when it has more than limit. Each part starts at its
+// first line with content. Documents without content are left out.
 func split(data []byte, limit int) []part {
 	var parts []part
-	var now part
+	var current part
 	end := func() {
-		if now.line > 0 {
-			parts = append(parts, now)
+		if current.line > 0 {
+			parts = append(parts, current)
 		}
-		now = part{}
+		current = part{}
 	}
 	data = plain(data)
 	n := 0
@@ -176,14 +177,14 @@ func split(data []byte, limit int) []part {
 			}
 			line = line[3:]
 		}
-		if now.line == 0 {
+		if current.line == 0 {
 			if trimmed := bytes.TrimSpace(line); len(trimmed) == 0 || trimmed[0] == '#' || directive.Match(line) {
 				continue
 			}
-			now.line = n
+			current.line = n
 			start = offset - len(line)
 		}
-		now.text = data[start:offset]
+		current.text = data[start:offset]
 	}
 	end()
 	return parts
@@ -193,8 +194,8 @@ func split(data []byte, limit int) []part {
 var asConverted = json.JoinOptions(jsontext.ReorderRawObjects(true), jsontext.CanonicalizeRawFloats(true),
 	jsontext.PreserveRawStrings(false), jsontext.EscapeForHTML(true), jsontext.EscapeForJS(true))
 
-// toJSON converts a part of at most limit entries to JSON. The conversion silently stops at the end of the first
-// document, and what follows could be a DENY policy, so trailing content is an error.
+// toJSON converts a part of at most limit entries to JSON. It fails if there is content after the first document,
+// because the conversion would silently drop that, and it could be a DENY policy.
 func (p part) toJSON(aliases *expansion, limit int) ([]byte, error) {
 	if err := aliases.add(p, limit); err != nil {
 		return nil, err
@@ -219,7 +220,7 @@ func (p part) toJSON(aliases *expansion, limit int) ([]byte, error) {
 	return text, nil
 }
 
-// discard is decoded without building a value.
+// discard is a target that accepts any YAML value without building it.
 type discard struct{}
 
 func (*discard) UnmarshalYAML(func(any) error) error { return nil }
@@ -237,6 +238,7 @@ type head struct {
 	Items []jsontext.Value `json:"items"`
 }
 
+// read returns the objects of one document: none if it is empty, and several if it is a list.
 func read(p part, aliases *expansion) ([]Document, error) {
 	if Entries(p.text) > MaxObjectEntries {
 		return readLarge(p, aliases)
@@ -262,7 +264,8 @@ func read(p part, aliases *expansion) ([]Document, error) {
 // maxListDepth limits the nesting of lists, each level of which is parsed again.
 const maxListDepth = 8
 
-// expand returns an object, or the objects of a list. Those of a nested list get the index of the outermost item.
+// expand returns the object h, whose JSON is text, or its items if it is a list. index is the object's Document.Item.
+// The objects of a nested list get the index of the outermost item.
 func (h *head) expand(line, index int, text []byte, depth int) ([]Document, error) {
 	if !strings.HasSuffix(h.Kind, "List") || h.Items == nil {
 		return []Document{h.document(line, index, text)}, nil
@@ -301,11 +304,11 @@ func (h *head) document(line, item int, text []byte) Document {
 // yamlError converts a YAML parser error to a line in the file. The parser counts from the start of the part, and
 // treats more characters than line feeds as line breaks.
 func yamlError(p part, err error) error {
-	line, said := SyntaxError(err)
-	return &Error{p.line + min(max(line-1, 0), bytes.Count(p.text, newline)), fmt.Errorf("%.1000s", said)}
+	line, message := SyntaxError(err)
+	return &Error{p.line + min(max(line-1, 0), bytes.Count(p.text, newline)), fmt.Errorf("%.1000s", message)}
 }
 
-// Decode reads the document into a struct with json tags, strictly: a field that is unknown, also by its case alone, is an error.
+// Decode reads the document into a struct with json tags. An unknown field is an error, even if only its case is wrong.
 func (d Document) Decode(into any) error {
 	return DecodingError(json.Unmarshal(d.JSON, into, json.RejectUnknownMembers(true)))
 }

@@ -18,8 +18,8 @@ type Blank struct {
 	Path jsontext.Pointer
 }
 
-// Blanks returns the blank keys of a file, which One must have accepted, so that it is within the limits.
-// A key whose path has one of the ends in strict is also blank with the value null or "".
+// Blanks returns the blank keys of a file. One must have accepted the file, so that it is within the limits. A key
+// whose path ends in one of the suffixes in strict also counts as blank if its value is null or "".
 func Blanks(data []byte, strict ...string) (all []Blank) {
 	eachScalar(data, func(key, value *yaml.Node, at jsontext.Pointer) {
 		null := value.Tag == "!!null"
@@ -33,8 +33,8 @@ func Blanks(data []byte, strict ...string) (all []Blank) {
 	return all
 }
 
-// CheckLiteral returns an error if YAML changes a value below a key with the given name, as it turns 0123 into 83 and NO
-// into false. One or Values must have accepted the file.
+// CheckLiteral returns an error if YAML would reinterpret an unquoted value below a key with the given name, as it
+// turns 0123 into 83 and NO into false. One or Values must have accepted the file.
 func CheckLiteral(data []byte, name string) (err error) {
 	eachScalar(data, func(_, value *yaml.Node, at jsontext.Pointer) {
 		unquoted := value.Style == 0 && value.Tag != "!!null"
@@ -51,9 +51,10 @@ func CheckLiteral(data []byte, name string) (err error) {
 	return err
 }
 
-// visit gets a scalar, its path, and its key if it is written directly after one.
+// visit is called with a scalar and its path. key is nil unless the scalar is written directly after a key.
 type visit func(key, value *yaml.Node, at jsontext.Pointer)
 
+// eachScalar calls f for each scalar value in a file, up to the first syntax error.
 func eachScalar(data []byte, f visit) {
 	for d := yaml.NewDecoder(bytes.NewReader(data)); ; {
 		var doc yaml.Node
@@ -64,6 +65,7 @@ func eachScalar(data []byte, f visit) {
 	}
 }
 
+// walk visits the scalars in n. It follows aliases and merge keys (<<).
 func (f visit) walk(key, n *yaml.Node, at jsontext.Pointer) {
 	switch n.Kind {
 	case yaml.ScalarNode:

@@ -10,7 +10,8 @@ import (
 	"unsafe"
 )
 
-// Goroutines inherit their profiler labels, so the address of a label set identifies a group of them.
+// labels and setLabels read and set the calling goroutine's profiler labels. Goroutines inherit those, so the address
+// of a label set identifies a group of goroutines.
 
 //go:linkname labels runtime/pprof.runtime_getProfLabel
 func labels() unsafe.Pointer
@@ -71,9 +72,10 @@ func SetProcess(offset time.Duration) error {
 	return installed
 }
 
-// runtimeNow is the function that time.Now would call.
+// runtimeNow is the runtime's function that time.Now called before install redirected it.
 var runtimeNow func() (sec int64, nsec int32, mono int64)
 
+// now takes the place of runtimeNow. It adds the offsets of the process and of the calling goroutine's Clock.
 func now() (sec int64, nsec int32, mono int64) {
 	sec, nsec, mono = runtimeNow()
 	sec += processOffset.Load()

@@ -11,12 +11,15 @@ import (
 	"unsafe"
 )
 
+// supported makes a failure of install fail the test, instead of skipping it.
 const supported = true
 
+// installed is the error of install, or nil.
 var installed = install()
 
-// install makes the CALL of time.runtimeNow in time.Now call now instead.
+// install patches the machine code of time.Now, so that its CALL of time.runtimeNow calls now instead.
 func install() error {
+	// A CALL is the opcode, followed by a 32-bit offset from the next instruction.
 	const opCall, callSize = 0xe8, 5
 	entry := reflect.ValueOf(time.Now).UnsafePointer()
 	for at := entry; runtime.FuncForPC(uintptr(at)).Entry() == uintptr(entry); at = unsafe.Add(at, 1) {
@@ -28,6 +31,7 @@ func install() error {
 		}
 		closure := &target // a func value points to the address of its code
 		runtimeNow = *(*func() (int64, int32, int64))(unsafe.Pointer(&closure))
+		// The code is read-only. Make two pages writable, because the instruction may cross a page boundary.
 		size := os.Getpagesize()
 		pages := unsafe.Slice((*byte)(unsafe.Add(at, -int(uintptr(at)%uintptr(size)))), 2*size)
 		if err := syscall.Mprotect(pages, syscall.PROT_READ|syscall.PROT_WRITE|syscall.PROT_EXEC); err != nil {

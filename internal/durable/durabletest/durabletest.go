@@ -1,8 +1,8 @@
-// Package durabletest owns faults for tests of what is written: it fails any one step of package durable, in each way in which
-// a disk does, and rebuilds what a crash of the process or of the machine leaves after any step.
+// Package durabletest injects disk faults into tests. It can fail any one step of package durable, in each way in which
+// a disk fails. It can also rebuild the files that a crash of the process or of the machine would leave after any step.
 //
-// It refuses to be used outside tests. Its model of a disk is as unkind as POSIX allows: what was not synced is
-// there, or not, or in part, or as zeros, each file and each name by itself.
+// Only tests may use it. Its model of a disk is the worst that POSIX allows: data that was not synced may be present,
+// missing, partly present or zeros, independently for each file and each directory.
 package durabletest
 
 import (
@@ -37,10 +37,10 @@ const (
 	Crash    Mode = "crash"               // the process ends before the step; no later step is done
 )
 
-// Modes are all of them.
+// Modes lists every Mode.
 var Modes = []Mode{Fail, FailDone, Torn, Full, Crash}
 
-// ErrInjected is in every error that is made up here, but for Full.
+// ErrInjected is wrapped by every injected error, except for that of the mode Full.
 var ErrInjected = errors.New("made up by a test")
 
 // Disk records the steps below a directory and fails one of them.
@@ -48,14 +48,14 @@ type Disk struct {
 	dir string
 	t   testing.TB
 
-	mu     sync.Mutex // guards all below; held while a step is done
+	mu     sync.Mutex // guards the fields below; held during a step
 	n      int        // steps so far
-	at     int        // which one fails; below 0: none
+	at     int        // the number of the step that fails; negative for none
 	mode   Mode
-	dead   bool
-	failed durable.Step
+	dead   bool              // the process has ended by a Crash
+	failed durable.Step      // the step that failed
 	base   map[string][]byte // files at the beginning; nil content for directories
-	trace  []event
+	trace  []event           // the steps that were done, and the marks
 }
 
 // event is a step that was done, or a mark.
@@ -64,7 +64,7 @@ type event struct {
 	mark any
 }
 
-// Watch begins to record the steps below a directory. What lies there counts as durable.
+// Watch starts to record the steps below a directory. The files that are already there count as durable.
 func Watch(t testing.TB, dir string) *Disk {
 	t.Helper()
 	d := &Disk{dir: dir, t: t, at: -1}
@@ -77,7 +77,7 @@ func Watch(t testing.TB, dir string) *Disk {
 	return d
 }
 
-// FailAt fails the step with a number, counted from 0 at the beginning.
+// FailAt makes step n fail. The first step after Watch has the number 0.
 func (d *Disk) FailAt(n int, mode Mode) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -106,13 +106,15 @@ func (d *Disk) Dead() bool {
 	return d.dead
 }
 
-// Mark records something that is true from here on, such as that a caller was told of a success; see Left.Marks.
+// Mark records a fact that holds from here on, such as that a caller was told of a success. A later crash has it in
+// Left.Marks.
 func (d *Disk) Mark(x any) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.trace = append(d.trace, event{mark: x})
 }
 
+// around is the durable.Around hook. It counts the step, fails it if it is the chosen one, and records what was done.
 func (d *Disk) around(s durable.Step, do func(n int) error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -121,11 +123,11 @@ func (d *Disk) around(s durable.Step, do func(n int) error) error {
 	}
 	n := d.n
 	err := error(nil)
-	most := -1
+	most := -1 // how many bytes to write; negative for all
 	d.n++
 	writesHalf := d.mode == Torn || d.mode == Full
 	if n == d.at && len(s.Data) == 0 && writesHalf {
-		d.at = -1 // the same as Fail
+		d.at = -1 // there is no data to cut, and the mode Fail covers a plain failure
 	}
 	if n == d.at {
 		d.failed = s
@@ -151,7 +153,7 @@ func (d *Disk) around(s durable.Step, do func(n int) error) error {
 	if most >= 0 {
 		s.Data = s.Data[:most]
 	}
-	// A real sync would only take time: what counts as durable is decided here.
+	// Skip real syncs, which would only take time: replay decides what is durable.
 	if s.Kind != durable.Sync && s.Kind != durable.SyncDir {
 		if err := do(most); err != nil {
 			return err
@@ -161,7 +163,8 @@ func (d *Disk) around(s durable.Step, do func(n int) error) error {
 	return err
 }
 
-// Copy copies what is in the directory now, as the kernel has it, for a start beside a process that counts as dead.
+// Copy returns a copy of the directory as it is now, including unsynced data. A test can start a new process on the
+// copy, as if the running one had died.
 func (d *Disk) Copy() string {
 	d.t.Helper()
 	files, err := read(d.dir)
@@ -175,7 +178,7 @@ func (d *Disk) Copy() string {
 	return to
 }
 
-// WithoutSyncs makes the steps below a directory faster.
+// WithoutSyncs skips the syncs below a directory, which makes tests faster, until remove is called.
 func WithoutSyncs(dir string) (remove func()) {
 	return durable.Inject(dir, func(s durable.Step, do func(n int) error) error {
 		if s.Kind == durable.Sync || s.Kind == durable.SyncDir {
@@ -202,16 +205,17 @@ func read(dir string) (map[string][]byte, error) {
 
 // Left is what is left on the disk after a crash.
 type Left struct {
-	Dir   string // a copy
-	Marks []any  // that came before the crash
+	Dir   string // a directory with those files
+	Marks []any  // the marks that were recorded before the crash
 	name  string
 }
 
 // String says which crash it was.
 func (l *Left) String() string { return l.name }
 
-// Crashes gives what is left of the steps so far by a crash after each of them: of the process, when the kernel has all that was
-// written, and of the machine, in several ways, of which some are drawn at random. Every stride-th step is taken.
+// Crashes calls each with the files that a crash would leave after every stride-th step so far. It simulates a crash of
+// the process, which loses nothing that was written, and several crashes of the machine, some of them at random.
+// machine tells the two apart. Crashes that leave the same files and marks are reported once.
 func (d *Disk) Crashes(stride int, each func(machine bool, l *Left)) {
 	d.mu.Lock()
 	trace := slices.Clone(d.trace)
@@ -220,10 +224,10 @@ func (d *Disk) Crashes(stride int, each func(machine bool, l *Left)) {
 	seen := map[string]bool{} // many crashes leave the same
 	for at := 0; at <= len(trace); at += stride {
 		if stride == 1 && at > 0 && trace[at-1].mark != nil {
-			continue // as before the mark
+			continue // the crash before this mark has covered it
 		}
 		end := at
-		for end < len(trace) && trace[end].mark != nil { // true by now, too
+		for end < len(trace) && trace[end].mark != nil { // marks right after the step hold too
 			end++
 		}
 		var after durable.Step
@@ -242,7 +246,7 @@ func (d *Disk) Crashes(stride int, each func(machine bool, l *Left)) {
 					continue
 				}
 				steps[at-1].step.Data = after.Data[:len(after.Data)/2]
-				marks = nil // none but those before the write
+				marks = nil // an unfinished write has only the marks before it
 				for _, e := range trace[:at] {
 					if e.mark != nil {
 						marks = append(marks, e.mark)
@@ -267,20 +271,22 @@ func (d *Disk) Crashes(stride int, each func(machine bool, l *Left)) {
 	}
 }
 
-// kindness says what becomes of what was not synced.
+// kindness is one kind of crash. It says how much of the unsynced data survives.
 type kindness struct {
 	name    string
-	machine bool
+	machine bool                                     // the machine crashes, and not only the process
 	midway  bool                                     // in the middle of the last write
-	bytes   func(pending int) (kept int, zeros bool) // of a file's bytes
-	names   func(pending int) (kept int)             // of a directory's changes
+	bytes   func(pending int) (kept int, zeros bool) // how many of a file's pending bytes survive, and as zeros?
+	names   func(pending int) (kept int)             // how many of a directory's pending changes survive
 }
 
+// kept and lost are values of kindness.bytes. all and none are values of kindness.names.
 func kept(n int) (int, bool) { return n, false }
 func lost(int) (int, bool)   { return 0, false }
 func all(n int) int          { return n }
 func none(int) int           { return 0 }
 
+// kindnesses returns the kinds of crash to try after one step: four fixed ones, and three that seed selects.
 func kindnesses(seed uint64) []kindness {
 	out := []kindness{
 		{"the process ends", false, false, kept, all},
@@ -306,17 +312,17 @@ func kindnesses(seed uint64) []kindness {
 	return out
 }
 
-// inode is a file or a directory.
+// inode is a file or a directory in the model of a disk.
 type inode struct {
 	isDir   bool
-	synced  []byte
-	pending []durable.Step    // of a file, since its last sync
-	names   map[string]*inode // of a directory, by base name
-	durable map[string]*inode // likewise, as of its last sync
-	changes []change          // since then
+	synced  []byte            // a file's content at its last sync
+	pending []durable.Step    // a file's writes and truncations since then
+	names   map[string]*inode // a directory's present entries
+	durable map[string]*inode // its entries at its last sync
+	changes []change          // its changes since then
 }
 
-// change is a change of a directory's names, made at one stroke.
+// change is an atomic change of a directory's entries. A rename sets both remove and add.
 type change struct {
 	remove string
 	add    string
@@ -327,12 +333,13 @@ func directory() *inode {
 	return &inode{isDir: true, names: map[string]*inode{}, durable: map[string]*inode{}}
 }
 
-// tree is a disk.
+// tree is the model of a disk, whose root is the directory dir.
 type tree struct {
 	dir  string
 	root *inode
 }
 
+// at returns the inode at a path, or nil.
 func (f *tree) at(path string) *inode {
 	node := f.root
 	rel, err := filepath.Rel(f.dir, path)
@@ -348,6 +355,7 @@ func (f *tree) at(path string) *inode {
 	return node
 }
 
+// change applies a change to the directory that contains path, and records it as unsynced.
 func (f *tree) change(path string, c change) {
 	up := f.at(filepath.Dir(path))
 	if c.remove != "" {
@@ -383,6 +391,7 @@ func (d *Disk) replay(trace []event, k kindness) *tree {
 	return f
 }
 
+// do applies one step to the model.
 func (f *tree) do(s durable.Step) {
 	node := f.at(s.Path)
 	base := filepath.Base(s.Path)
@@ -410,7 +419,7 @@ func (f *tree) do(s durable.Step) {
 	}
 }
 
-// weight of a step in what is pending: the bytes of a write; a truncation is one.
+// weight returns how much a step adds to a file's pending data: the bytes of a write, or 1 for a truncation.
 func weight(s durable.Step) int {
 	if s.Kind == durable.Truncate {
 		return 1
@@ -418,7 +427,8 @@ func weight(s durable.Step) int {
 	return len(s.Data)
 }
 
-// content returns the file after the first of what is pending, up to a weight. Instead of the bytes it may have zeros.
+// content returns the file's content if its pending steps survive up to a total weight of most. With zeros, the
+// surviving writes leave zeros instead of their data.
 func (n *inode) content(most int, zeros bool) []byte {
 	data := slices.Clone(n.synced)
 	for _, s := range n.pending {
@@ -438,6 +448,7 @@ func (n *inode) content(most int, zeros bool) []byte {
 	return data
 }
 
+// crash drops the unsynced data below n that does not survive a crash of the kind k.
 func (n *inode) crash(k kindness) {
 	if !n.isDir {
 		pending := collect.Sum(n.pending, weight)

@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SmallDisk mounts a real file system of a few bytes, or skips the test where that is not allowed.
+// SmallDisk mounts a tmpfs of the given size and returns its directory. It skips the test where mounting is not
+// allowed.
 func SmallDisk(t testing.TB, bytes int) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -25,7 +26,7 @@ func SmallDisk(t testing.TB, bytes int) string {
 	return dir
 }
 
-// Fill takes all room that is left on a disk; what it returns gives it back.
+// Fill uses up the free space of the disk that dir is on. remove frees that space again.
 func Fill(t testing.TB, dir string) (remove func()) {
 	t.Helper()
 	path := filepath.Join(dir, "filling")

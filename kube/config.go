@@ -82,13 +82,15 @@ type failingTransport struct{ err error }
 // RoundTrip implements http.RoundTripper.
 func (t failingTransport) RoundTrip(*http.Request) (*http.Response, error) { return nil, t.err }
 
+// load reads a config. If the path was passed to Tolerate and the config is invalid, it returns one whose requests all
+// fail with the reason.
 func load(path string) (*rest.Config, error) {
 	cfg, err := read(path)
-	_, is := tolerated.Load(path)
-	if err == nil && is {
+	_, tolerate := tolerated.Load(path)
+	if err == nil && tolerate {
 		_, err = rest.TLSConfigFor(cfg)
 	}
-	if err == nil || !is {
+	if err == nil || !tolerate {
 		return cfg, err
 	}
 	failing := failingTransport{fmt.Errorf("%w; correct it, and restart the server", err)}
@@ -97,6 +99,7 @@ func load(path string) (*rest.Config, error) {
 	}, nil
 }
 
+// read reads a kubeconfig, or the in-cluster config for an empty path. It refuses one that would not verify the server.
 func read(path string) (*rest.Config, error) {
 	if path == "" {
 		cfg, err := rest.InClusterConfig()

@@ -15,9 +15,11 @@ import (
 )
 
 // A CRD may preserve unknown fields, so an API server can return any JSON that a tenant wrote. client-go fails the
-// whole list or watch if it cannot decode one object. This file removes the two ways to cause that.
+// whole list or watch if it cannot decode one object. This file removes the two ways to cause that: a stray field such
+// as "apiversion" (exactKind), and extreme nesting (depthLimiter).
 
-// codecs are client-go's serializers, but find an object's kind case-sensitively.
+// codecs are client-go's serializers, with these changes: the JSON one finds an object's kind case-sensitively, and the
+// watches use less memory (see frames.go and protobuf.go).
 type codecs struct {
 	runtime.NegotiatedSerializer
 	infos []runtime.SerializerInfo
@@ -41,8 +43,8 @@ func newCodecs(scheme *runtime.Scheme) codecs {
 	return c
 }
 
-// SupportedMediaTypes returns a new jsonStream each time, so that no two watches share one. Other requests leave it
-// unused.
+// SupportedMediaTypes returns the serializers with a new jsonStream each time, because that has state and no two
+// watches may share one. Other requests do not use it.
 func (c codecs) SupportedMediaTypes() []runtime.SerializerInfo {
 	infos := slices.Clone(c.infos)
 	for i := range infos {
@@ -68,8 +70,8 @@ func (exactKind) Interpret(data []byte) (*schema.GroupVersionKind, error) {
 	return new(head.GroupVersionKind()), nil
 }
 
-// maxDepth is far deeper than any valid field. An API server stores objects up to Go's limit of 10,000 levels, which
-// the list or event around such an object then exceeds.
+// maxDepth is far deeper than any valid field. An API server stores objects that are nested up to the limit of Go's
+// decoder, 10,000 levels. The list or event around such an object then exceeds that limit.
 const maxDepth = 500
 
 // depthLimiter empties the arrays and objects that are nested maxDepth deep in JSON responses.
@@ -86,7 +88,7 @@ func (d depthLimiter) RoundTrip(req *http.Request) (*http.Response, error) {
 // WrappedRoundTripper lets client-go reach the transport, to close its idle connections.
 func (d depthLimiter) WrappedRoundTripper() http.RoundTripper { return d.next }
 
-// shallowBody overwrites what is nested too deep with spaces.
+// shallowBody is a JSON response body in which all that is nested too deep is overwritten with spaces.
 type shallowBody struct {
 	io.ReadCloser
 	depth           int
@@ -110,7 +112,7 @@ func (b *shallowBody) Read(p []byte) (int, error) {
 		case c == '}' || c == ']':
 			b.depth--
 		}
-		if min(before, b.depth) >= maxDepth {
+		if min(before, b.depth) >= maxDepth { // keeps the brackets at maxDepth themselves
 			p[i] = ' '
 		}
 	}

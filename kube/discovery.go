@@ -17,7 +17,7 @@ import (
 // discoveryAge is how long the watches of absent kinds share a response of API discovery.
 const discoveryAge = 12 * time.Second
 
-// discovery gets a path of API discovery.
+// discovery fetches a path of the API server's discovery, such as /apis.
 type discovery func(ctx context.Context, path string) ([]byte, error)
 
 func discoveryOf(client rest.Interface) discovery {
@@ -40,6 +40,7 @@ type discovered struct {
 	err  error
 }
 
+// of returns a discovery that answers from the cache, and calls get for a path that is missing or too old.
 func (r *recentDiscovery) of(get discovery) discovery {
 	return func(ctx context.Context, path string) ([]byte, error) {
 		r.mu.Lock()
@@ -54,8 +55,9 @@ func (r *recentDiscovery) of(get discovery) discovery {
 	}
 }
 
-// confirmAbsent returns nil only if API discovery confirms that the kind is served in no version. A proxy in front of
-// the API server can also return 404, and that must not remove restrictions.
+// confirmAbsent returns nil only if API discovery confirms that the kind is served in no version. A 404 alone is not
+// enough: a proxy in front of the API server can also return one, and taking the kind for absent would drop the
+// restrictions of its objects. cause is the error of the list.
 func (get discovery) confirmAbsent(ctx context.Context, k *Kind, cause error) error {
 	var groups metav1.APIGroupList
 	if err := get.decode(ctx, "/apis", "APIGroupList", &groups); err != nil {
@@ -89,6 +91,7 @@ func (get discovery) advertised(ctx context.Context, groupVersion, resource stri
 	return slices.ContainsFunc(all.APIResources, func(r metav1.APIResource) bool { return r.Name == resource }), err
 }
 
+// decode fetches a path, and checks that the response has the expected kind.
 func (get discovery) decode(ctx context.Context, path, kind string, into any) error {
 	body, err := get(ctx, path)
 	if err != nil {

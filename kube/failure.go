@@ -12,8 +12,8 @@ type Failer interface {
 	Failing() (since time.Time, err error)
 }
 
-// DescribeFailure describes a watch that has not listed its resource yet, or has failed for at least long. It returns
-// one line, or none.
+// DescribeFailure describes a watch that has not listed its resource yet, or has failed for at least the duration long.
+// It returns one line, or none if the watch is healthy.
 func DescribeFailure(w Failer, listed bool, long time.Duration, resource, cluster string) []string {
 	switch since, err := w.Failing(); {
 	case err != nil && (!listed || time.Since(since) >= long):

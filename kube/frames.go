@@ -10,7 +10,8 @@ import (
 )
 
 // client-go reads a JSON watch through two buffers, which keep the size of the largest event until the watch ends. One
-// large object of each kind would so cost a server 50 MB. This file keeps large events out of both.
+// large object of each kind would therefore cost a server 50 MB. This file keeps large events out of both buffers:
+// frameReader gives client-go a tiny placeholder frame, and jsonStream.Decode decodes the real event in its place.
 
 // largeEvent is the size above which an event is not left in a buffer.
 const largeEvent = 64 << 10
@@ -19,7 +20,7 @@ const largeEvent = 64 << 10
 type jsonStream struct {
 	runtime.Framer
 	runtime.Serializer
-	large []byte // the event that the last frame stands for, or nil
+	large []byte // the event that the last frame was a placeholder for, or nil
 }
 
 func (s *jsonStream) NewFrameReader(body io.ReadCloser) io.ReadCloser {
@@ -36,12 +37,13 @@ func (s *jsonStream) Decode(
 	return s.Serializer.Decode(frame, defaults, into)
 }
 
+// frameReader splits the body of a watch into its JSON events.
 type frameReader struct {
 	io.Closer
 	stream  *jsonStream
-	source  io.Reader // of decoder
+	source  io.Reader // what decoder reads from
 	decoder *json.Decoder
-	rest    []byte // of the current frame
+	rest    []byte // the unread part of the current frame
 }
 
 // Read returns the next frame, or a part of it and io.ErrShortBuffer.
@@ -54,7 +56,8 @@ func (r *frameReader) Read(p []byte) (int, error) {
 		r.rest = event
 		if len(event) > largeEvent {
 			r.stream.large = event
-			r.rest = []byte("0") // a frame that no other decoder accepts
+			r.rest = []byte("0") // the placeholder, which no other decoder would accept as an event
+			// Replace the decoder, whose buffer has grown, and keep what it has read ahead.
 			ahead, _ := io.ReadAll(r.decoder.Buffered())
 			r.source = io.MultiReader(bytes.NewReader(ahead), r.source)
 			r.decoder = json.NewDecoder(r.source)

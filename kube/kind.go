@@ -18,7 +18,7 @@ const (
 	absentPause  = 3 * time.Second
 	failedPause  = 2 * time.Second
 	restartPause = time.Second
-	// optionalPause replaces the first two for an optional kind, for which nothing waits.
+	// optionalPause replaces absentPause and failedPause for an optional kind, for which nothing waits.
 	optionalPause = time.Minute
 )
 
@@ -41,7 +41,8 @@ type KindWatch struct {
 	Hint   func(error) error
 	Logger *slog.Logger
 
-	// stillAbsent spares the probes of an absent kind, by a request that the kinds of a View share. Optional.
+	// stillAbsent reports whether an absent kind is still absent, which spares its probes. It uses a request that all
+	// kinds of a View share. Optional.
 	stillAbsent func(context.Context) bool
 
 	mu     sync.Mutex // guards the rest
@@ -99,6 +100,7 @@ func (k *KindWatch) Run(ctx context.Context) {
 		if k.Optional && w == nil {
 			pause = optionalPause
 		}
+		// Pause. For an absent kind, keep pausing as long as the cheap check says that it still is.
 		absent := w == nil && err == nil && k.stillAbsent != nil
 		for clock.Sleep(ctx, backoff.Jitter(pause, 0.1)) && absent && k.stillAbsent(ctx) {
 		}
@@ -122,6 +124,7 @@ func (k *KindWatch) probe(ctx context.Context) (_ *Watch, err error) {
 	return nil, k.NotFound(ctx, err)
 }
 
+// markAbsent records that the kind is absent, and calls OnAbsent if that is news.
 func (k *KindWatch) markAbsent() {
 	k.mu.Lock()
 	first := !k.absent
@@ -148,7 +151,8 @@ func (k *KindWatch) follow(ctx context.Context, w *Watch) {
 	}
 }
 
-// watchFailed is the Hint of each watch. A 404 is no failure yet: the next probe decides.
+// watchFailed is the Hint of each watch. After a 404 it stops the watch without recording a failure, so that the next
+// probe decides.
 func (k *KindWatch) watchFailed(err error) error {
 	if !apierrors.IsNotFound(err) {
 		_, err = k.fail(err)
@@ -160,7 +164,7 @@ func (k *KindWatch) watchFailed(err error) error {
 	return err
 }
 
-// fail records a failure and returns it with its remedy.
+// fail records a failure. It returns whether that is the first in a row, and the error with its remedy.
 func (k *KindWatch) fail(err error) (first bool, _ error) {
 	if k.Hint != nil {
 		err = k.Hint(err)

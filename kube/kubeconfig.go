@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
-// CheckKubeconfig refuses a kubeconfig that client-go, which has no limits, would block on or exhaust memory with. It
-// leaves a missing file to client-go, and also an inherited pipe, which can be read only once.
+// CheckKubeconfig refuses a kubeconfig that would make client-go block or exhaust memory, because client-go has no
+// limits. It leaves a missing file to client-go. It also skips an inherited pipe, which can be read only once.
 func CheckKubeconfig(path string) error {
 	if infile.Inherited(path) {
 		return nil

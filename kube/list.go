@@ -20,13 +20,15 @@ const (
 	// maxPageBytes bounds a page of several objects. A larger one is requested again with fewer objects.
 	maxPageBytes = 8 << 20
 
+	// protobufPrefix starts each Kubernetes object in protobuf.
 	protobufPrefix = "k8s\x00"
 )
 
 var errPageTooLarge = errors.New("the page is too large")
 
-// list reads all pages and trims each before it requests the next. It ignores the reflector's options: at
-// resourceVersion 0 an API server disregards the limit and sends everything in one response.
+// list is the reflector's list function. It reads all pages, and trims each before it requests the next. It ignores the
+// reflector's options, because at resourceVersion 0 an API server disregards the limit and sends everything in one
+// response.
 func (r *run) list(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {
 	all := &internalversion.List{}
 	trim := r.listTrim()
@@ -62,7 +64,7 @@ func (w *Watch) Each(ctx context.Context, namespace string, visit func(runtime.O
 		if err != nil || options.Continue == "" {
 			return m.GetResourceVersion(), err
 		}
-		if size < maxPageBytes/4 {
+		if size < maxPageBytes/4 { // the pages are small again, so undo any reduction
 			options.Limit = min(options.Limit*2, pageSize)
 		}
 	}
@@ -91,6 +93,7 @@ func (w *Watch) page(ctx context.Context, namespace string, o metav1.ListOptions
 	return page, len(data), w.decodePage(data, page)
 }
 
+// decodePage decodes a page in protobuf or JSON.
 func (w *Watch) decodePage(data []byte, page runtime.Object) error {
 	if !bytes.HasPrefix(data, []byte(protobufPrefix)) {
 		// The decoder assumes a missing kind, and so would take a proxy's "{}" for an empty list.

@@ -15,7 +15,7 @@ const (
 	offsetLifetime = 15 * time.Minute
 )
 
-// These cover the whole process, so that no client or watch can be left out of its metrics.
+// These are global, so that no client or watch of the process can be left out of its metrics.
 var (
 	running sync.Map // of *Watch, as keys
 	offsets sync.Map // of offset, by the API server's host and port
@@ -40,7 +40,8 @@ func FailingWatches() map[Watched]int {
 	return out
 }
 
-// Optional keeps a watch's lack of permission out of FailingWatches and the log's warnings. It returns w.
+// Optional marks a watch that may lack permission. That is then not counted by FailingWatches, and is not logged as a
+// warning. It returns w.
 func Optional(w *Watch) *Watch {
 	w.optional = true
 	return w
@@ -48,6 +49,7 @@ func Optional(w *Watch) *Watch {
 
 func (w *Watch) mayFail(err error) bool { return w.optional && apierrors.IsForbidden(err) }
 
+// offset is how far this process's clock was ahead of an API server's, and when that was measured.
 type offset struct {
 	ahead    time.Duration
 	measured time.Time
@@ -83,7 +85,8 @@ func (c clockReader) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	took := time.Since(sent)
 	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil && took <= maxRoundTrip {
-		// The header is truncated to seconds, and was written at some time during the round trip.
+		// The header was written at some time during the round trip, and is truncated to seconds. Compare the middle of
+		// the round trip with the middle of that second.
 		offsets.Store(req.URL.Host, offset{sent.Add(took / 2).Sub(date.Add(time.Second / 2)), sent})
 	}
 	return resp, nil

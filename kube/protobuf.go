@@ -29,16 +29,16 @@ func (f bufferedFramer) NewFrameReader(body io.ReadCloser) io.ReadCloser {
 	}{bufio.NewReaderSize(body, watchBuffer), body})
 }
 
-// eventDecoder decodes a watch event whose object points into the frame. client-go decodes that object before it reads
-// the next frame.
+// eventDecoder decodes a watch event without copying its object, which therefore points into the frame. That is safe
+// because client-go decodes the object before it reads the next frame.
 type eventDecoder struct{ runtime.Serializer }
 
 func (d eventDecoder) Decode(
 	data []byte, defaults *schema.GroupVersionKind, into runtime.Object,
 ) (runtime.Object, *schema.GroupVersionKind, error) {
 	if event, ok := into.(*metav1.WatchEvent); ok {
-		kind := Field(data, 1)
-		object := Field(Field(data, 2), 1)
+		kind := Field(data, 1)             // WatchEvent.type
+		object := Field(Field(data, 2), 1) // WatchEvent.object.raw
 		if kind != nil && object != nil {
 			*event = metav1.WatchEvent{Type: string(kind), Object: runtime.RawExtension{Raw: object}}
 			return event, &schema.GroupVersionKind{}, nil
@@ -47,7 +47,8 @@ func (d eventDecoder) Decode(
 	return d.Serializer.Decode(data, defaults, into)
 }
 
-// objectDecoder decodes an object of a known kind. Generated decoders copy whatever they keep.
+// objectDecoder decodes an object of a known kind straight from its envelope. That is safe because the generated
+// decoders copy all that they keep.
 type objectDecoder struct {
 	runtime.Serializer
 	scheme *runtime.Scheme
@@ -57,8 +58,8 @@ func (d objectDecoder) Decode(
 	data []byte, defaults *schema.GroupVersionKind, into runtime.Object,
 ) (runtime.Object, *schema.GroupVersionKind, error) {
 	if envelope, ok := bytes.CutPrefix(data, []byte(protobufPrefix)); ok && into == nil {
-		head := Field(envelope, 1)
-		body := Field(envelope, 2)
+		head := Field(envelope, 1) // runtime.Unknown.typeMeta, with apiVersion and kind
+		body := Field(envelope, 2) // runtime.Unknown.raw
 		kind := schema.FromAPIVersionAndKind(string(Field(head, 1)), string(Field(head, 2)))
 		o, _ := d.scheme.New(kind)
 		if u, ok := o.(interface{ Unmarshal([]byte) error }); ok && body != nil && u.Unmarshal(body) == nil {

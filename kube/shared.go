@@ -12,8 +12,9 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// sharedWatch feeds several Watches of one kind from one request. It holds no objects, since each reader keeps only the
-// part that it needs. So it lists again when a reader joins, which after the start only a new leader's publisher does.
+// sharedWatch feeds several Watches of one kind, its readers, from one request. It holds no objects, because each
+// reader keeps only the part that it needs. It must therefore list again when a reader joins. After startup, only the
+// publisher of a new leader joins.
 type sharedWatch struct {
 	mu      sync.Mutex // guards the rest
 	readers readers
@@ -41,10 +42,10 @@ func (s *sharedWatch) serve(r *run) {
 	}
 }
 
-// readers are those of one request. One that has left ignores all calls.
+// readers are the runs that one request feeds. A run that has ended ignores all calls.
 type readers []*run
 
-// trimmed has an object as each of the readers has trimmed it.
+// trimmed holds one object in the form of each reader, in the order of the readers.
 type trimmed []runtime.Object
 
 // start lists and watches for the readers, and returns a function that ends that.
@@ -73,6 +74,7 @@ func (all readers) start() (stop func()) {
 	}
 }
 
+// trim applies each reader's Trim to an object.
 func (all readers) trim(o runtime.Object) (out trimmed) {
 	for _, r := range all {
 		out = append(out, r.trim(o))
@@ -80,6 +82,7 @@ func (all readers) trim(o runtime.Object) (out trimmed) {
 	return out
 }
 
+// listTrim returns a function that applies each reader's trimming of one list.
 func (all readers) listTrim() func(runtime.Object) runtime.Object {
 	trims := collect.Map(all, (*run).listTrim)
 	return func(o runtime.Object) runtime.Object {
@@ -91,6 +94,7 @@ func (all readers) listTrim() func(runtime.Object) runtime.Object {
 	}
 }
 
+// replace gives each reader its own form of a full list.
 func (all readers) replace(list []trimmed) {
 	own := make([]any, len(list))
 	for i, r := range all {
@@ -101,6 +105,7 @@ func (all readers) replace(list []trimmed) {
 	}
 }
 
+// fail records a failure of the source at each reader.
 func (all readers) fail(err error) error {
 	for _, r := range all {
 		r.fail(err)
@@ -108,7 +113,7 @@ func (all readers) fail(err error) error {
 	return err
 }
 
-// mirror gives the readers the health of their source.
+// mirror copies the health of the source, the Watch that makes the requests, to the readers.
 func (all readers) mirror(source *Watch) {
 	for _, r := range all {
 		r.update(func(w *Watch) {

@@ -17,9 +17,9 @@ import (
 // Kind is a kind of object, and the Go type that it is decoded into.
 type Kind struct {
 	Group, Kind, Resource string
-	versions              []string // in order of preference
-	object, list          runtime.Object
-	protobuf              bool
+	versions              []string       // in order of preference
+	object, list          runtime.Object // an empty object and an empty list
+	protobuf              bool           // it is built into Kubernetes, and is served in protobuf
 }
 
 // The kinds that several parts of a server read. Every API server has them.
@@ -41,6 +41,7 @@ func JSONKind[T any](group, kind, resource string, versions ...string) *Kind {
 	return &Kind{group, kind, resource, versions, any(new(T)).(runtime.Object), new(listOf[T]), false}
 }
 
+// listOf is the list type of a JSONKind.
 type listOf[T any] struct {
 	metav1.TypeMeta `json:",inline"`
 	metav1.ListMeta `json:"metadata"`
@@ -93,7 +94,7 @@ func (v *View) WatchKind(k *Kind, w *KindWatch, newWatch func() *Watch) {
 		w.Versions = append(w.Versions, v.bind(k, version, newWatch()))
 	}
 	w.NotFound = func(ctx context.Context, err error) error {
-		if k.protobuf {
+		if k.protobuf { // a built-in kind is never absent
 			return err
 		}
 		return discoveryOf(w.Versions[0].Client).confirmAbsent(ctx, k, err)
@@ -103,6 +104,7 @@ func (v *View) WatchKind(k *Kind, w *KindWatch, newWatch func() *Watch) {
 	}
 }
 
+// bind points w at one version of a kind, and returns it.
 func (v *View) bind(k *Kind, version string, w *Watch) *Watch {
 	config := rest.CopyConfig(v.config)
 	if !k.protobuf {
@@ -133,7 +135,7 @@ func (k *kept[T]) DeepCopyObject() runtime.Object { return k }
 
 // Reader receives objects in a form of its own.
 type Reader[T any] struct {
-	// Parse reduces an object to that form. The other fields are as in a Watch.
+	// Parse reduces an object to the reader's form. Put, Drop and Replace are called as those of a Watch are.
 	Parse     func(runtime.Object) T
 	Put, Drop func(T)
 	Replace   func([]T)

@@ -57,7 +57,7 @@ type Watch struct {
 	mu      sync.Mutex // guards the rest
 	failing error
 	since   time.Time // when failing became non-nil
-	synced  bool
+	synced  bool      // the first list has completed
 	open    bool      // a watch is delivering changes
 	current time.Time // when the callbacks were last known to be up to date, if not open
 }
@@ -106,6 +106,7 @@ func (w *Watch) Run(ctx context.Context) {
 	<-ctx.Done()
 }
 
+// start starts the reflector in the background.
 func (r *run) start() {
 	w := r.w
 	source := &cache.ListWatch{ListWithContextFunc: r.list, WatchFuncWithContext: r.watch}
@@ -161,6 +162,7 @@ func (r *run) update(f func(w *Watch)) {
 	}
 }
 
+// fail records a failure, and logs it if it is the first in a row. It returns the error with its remedy.
 func (r *run) fail(err error) error {
 	if r.w.Hint != nil && r.ctx.Err() == nil {
 		err = r.w.Hint(err)
@@ -203,6 +205,7 @@ func (r *run) call(f func()) error {
 	return nil
 }
 
+// trim applies the Watch's Trim, if it has one.
 func (r *run) trim(o any) runtime.Object {
 	if r.w.Trim == nil {
 		return o.(runtime.Object)
@@ -225,6 +228,7 @@ func (r *run) Update(o any) error { return r.Add(o) }
 func (r *run) Delete(o any) error { return r.call(func() { r.w.Drop(r.trim(o)) }) }
 func (r *run) Resync() error      { return nil }
 
+// Transformer returns the function that trims the objects of a streaming list as they arrive.
 func (r *run) Transformer() cache.TransformFunc {
 	trim := r.listTrim()
 	return func(o any) (any, error) { return trim(o.(runtime.Object)), nil }
@@ -236,6 +240,7 @@ func (r *run) UpdateResourceVersion(version string) {
 	}
 }
 
+// Replace passes a complete list to the callbacks, and marks the watch as synced.
 func (r *run) Replace(list []any, version string) error {
 	if r.w.List == nil {
 		return nil

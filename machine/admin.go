@@ -17,7 +17,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// evictionPages begins the tokens of the pages of evictions, which follow those of machines.
+// evictionPages is the prefix of a page token for the evictions. ListMachines pages through the machines first, and
+// then through the evictions.
 const evictionPages = "evicted:"
 
 // Service implements chancery.v1.Machines.
@@ -26,6 +27,7 @@ type Service struct {
 	*Registry
 }
 
+// describe returns a machine as the admin API shows it.
 func (r *Registry) describe(name string, m *document.Machine) *adminv1.EnrolledMachine {
 	id, _ := r.id(m.Path)
 	return &adminv1.EnrolledMachine{
@@ -35,7 +37,8 @@ func (r *Registry) describe(name string, m *document.Machine) *adminv1.EnrolledM
 	}
 }
 
-// ListMachines implements chancery.v1.Machines.
+// ListMachines returns one page of the enrolled machines, or of the blocked ones after those. Without a page size, it
+// returns both in full.
 func (s Service) ListMachines(
 	ctx context.Context, q *adminv1.ListMachinesRequest,
 ) (resp *adminv1.ListMachinesResponse, err error) {
@@ -58,7 +61,7 @@ func (s Service) ListMachines(
 		if next != "" {
 			return resp, nil
 		}
-		if size > 0 && len(page) > 0 {
+		if size > 0 && len(page) > 0 { // the evictions start on a page of their own
 			resp.NextPageToken = evictionPages
 			return resp, nil
 		}
@@ -92,7 +95,7 @@ func (s Service) changeMachine(ctx context.Context, verb, name string, f func(*r
 	return nil
 }
 
-// AllowMachine implements chancery.v1.Machines.
+// AllowMachine removes the block of an evicted machine, so that it can enroll again.
 func (s Service) AllowMachine(
 	ctx context.Context, q *adminv1.AllowMachineRequest,
 ) (*adminv1.AllowMachineResponse, error) {
@@ -106,7 +109,7 @@ func (s Service) AllowMachine(
 		})
 }
 
-// GetCAPin implements chancery.v1.Machines.
+// GetCAPin returns the fingerprint of the bundle key, with which a machine verifies the server when it enrolls.
 func (s Service) GetCAPin(ctx context.Context, _ *adminv1.GetCAPinRequest) (*adminv1.GetCAPinResponse, error) {
 	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "machine ca-pin"); err != nil {
 		return nil, err

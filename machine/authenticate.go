@@ -15,7 +15,8 @@ import (
 	"github.com/chancery-project/chancery/machine/join"
 )
 
-// Authenticate implements csr.Machines.
+// Authenticate identifies a machine by a token that it has signed with its enrolled key, and records the contact. It
+// implements csr.Machines.
 func (r *Registry) Authenticate(ctx context.Context, token string) (csr.Caller, error) {
 	c, err := r.verify(ctx, token)
 	var m *document.Machine
@@ -33,7 +34,8 @@ func (r *Registry) Authenticate(ctx context.Context, token string) (csr.Caller, 
 	}
 	r.returned(c.Name, m)
 	id, err := r.id(m.Path)
-	// Ends is not the token's expiry: a stream need not reconnect for a new token, because eviction closes it.
+	// Expiry is the enrollment's and not the token's: a stream need not reconnect for a new token, because an eviction
+	// closes it.
 	return csr.Caller{ID: id, Machine: c.Name, MachineUID: c.UID, Expiry: m.Expires}, err
 }
 
@@ -47,9 +49,9 @@ func (r *Registry) verify(ctx context.Context, token string) (join.Claims, error
 	if err != nil {
 		return join.Claims{}, deny(codes.Unauthenticated, csr.ReasonTokenMalformed, "%v", err)
 	}
-	version := r.document().Version // first, or it could be newer than the lookup
+	version := r.document().Version // read before the lookup, so that the lookup is at least as new
 	m, err := r.enrolled(t.Name, t.UID)
-	if err != nil && t.Version > version {
+	if err != nil && t.Version > version { // the machine may have enrolled at a replica that is ahead
 		if err = r.catchUp(ctx); err == nil {
 			m, err = r.enrolled(t.Name, t.UID)
 		}
@@ -65,7 +67,7 @@ func (r *Registry) verify(ctx context.Context, token string) (join.Claims, error
 	return t.Claims, nil
 }
 
-// Enrolled implements csr.Machines.
+// Enrolled returns a denial unless the machine with this name and UID is still enrolled. It implements csr.Machines.
 func (r *Registry) Enrolled(name, uid string) error {
 	if rows.Enrolled(r.env.Rows, name, uid, time.Now()) {
 		return nil
@@ -74,6 +76,7 @@ func (r *Registry) Enrolled(name, uid string) error {
 	return err
 }
 
+// enrolled returns the machine with this name and UID, or a denial that says why there is none.
 func (r *Registry) enrolled(name, uid string) (*document.Machine, error) {
 	switch m := live(r.env.Rows, name, time.Now()); {
 	case m == nil:

@@ -2,7 +2,8 @@ package machine
 
 import "log/slog"
 
-// BrokenMethodsOf is BrokenMethods for a server that does not run. c may be nil.
+// BrokenMethodsOf reads the files of a config's enrollment methods, and returns the errors that Registry.BrokenMethods
+// would. It needs no running server. c may be nil.
 func BrokenMethodsOf(c *Config) (map[string]error, error) {
 	if c == nil {
 		return nil, nil

@@ -95,6 +95,7 @@ func (c *Config) methods(logger *slog.Logger) (map[string]*method, error) {
 	return all, nil
 }
 
+// parse validates a method's config, and builds its verifier.
 func (c MethodConfig) parse(logger *slog.Logger) (m *method, err error) {
 	m = &method{name: c.Name, group: c.Group}
 	if err := checkName("name", c.Name); err != nil {

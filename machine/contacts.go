@@ -15,12 +15,16 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
+// This file tracks when each machine last contacted a server. A replica keeps its own contacts exactly, in memory. It
+// writes one to the store only when the stored time lags by the resolution, because a write for each contact would
+// overload the store. The purge of stale machines relies on the stored times.
+
 // enrollment identifies one enrollment of a machine.
 type enrollment struct{ name, uid string }
 
 // contacts holds when this replica last heard from each machine. The store has only a coarse copy.
 type contacts struct {
-	overdue chan struct{} // a machine has returned that may be purged before the next regular write
+	overdue chan struct{} // wakes Run: a machine has returned that may be purged before the next write
 	saved   time.Time     // see saveContacts; only Run uses it
 
 	mu   sync.Mutex
@@ -34,7 +38,8 @@ func (r *Registry) Seen(name, uid string) {
 	r.contacts.last[enrollment{name, uid}] = time.Now().UTC().Truncate(time.Second)
 }
 
-// returned records a contact, and has it stored at once if the machine is about to be purged.
+// returned records a contact. If the stored contact is older than half of the purge period, it has the new one stored
+// at once, so that the machine is not purged.
 func (r *Registry) returned(name string, m *document.Machine) {
 	r.Seen(name, m.UID)
 	if after := r.document().Purge.After; after > 0 && time.Since(m.Seen()) > after/2 {
@@ -49,8 +54,9 @@ func (r *Registry) lastSeen(name string, m *document.Machine) time.Time {
 	return clock.Later(m.Seen(), r.contacts.last[enrollment{name, m.UID}])
 }
 
-// resolution returns how far a stored contact may lag. It grows with the fleet, which keeps the bytes written in a day
-// about constant. It follows the document, not the config, so that replicas with different configs agree.
+// resolution returns how far a stored contact may lag: one second for each machine, from an hour to a day. Growing with
+// the number of machines keeps the bytes written in a day about constant. It is shorter if the purge needs that. It
+// takes the purge period from the document and not from the config, so that replicas with different configs agree.
 func (r *Registry) resolution() time.Duration {
 	lag := min(max(time.Duration(rows.Machines.Len(r.env.Rows))*time.Second, time.Hour), 24*time.Hour)
 	if after := r.document().Purge.After; after > 0 {
@@ -81,8 +87,9 @@ func (c *contacts) snapshot(v rows.View) map[enrollment]time.Time {
 	return all
 }
 
-// lagOf returns how far the stored contact of a machine is behind a newer one. The first contact after a recovery is
-// always due, because it tells all replicas that the machine has returned.
+// lagOf returns how far the stored contact of a machine is behind this replica's. recovered is when the CA was last
+// recovered. The first contact after that has the largest possible lag, because storing it tells all replicas that the
+// machine has returned.
 func lagOf(v rows.View, e enrollment, contact, recovered time.Time) time.Duration {
 	stored, ok := rows.Seen(v, e.name, e.uid)
 	if !ok {
@@ -94,10 +101,11 @@ func lagOf(v rows.View, e enrollment, contact, recovered time.Time) time.Duratio
 	return max(contact.Sub(stored), time.Until(stored)) // a stored time in the future is that of a wrong clock
 }
 
-// dueBatches returns the contacts to store now, starting with those that are closest to a purge.
+// dueBatches returns the contacts to store now, in batches, starting with the shard that lags most.
 //
 // The Kubernetes store rewrites a whole shard to change one row. So a contact that is due takes along the others of its
-// shard, and from then on they fall due together. Recent ones are left out, so that a returning machine costs one row.
+// shard, and from then on they fall due together. Those that lag by less than a third of the resolution are left out,
+// so that a returning machine costs one row.
 func dueBatches(
 	v rows.View, all map[enrollment]time.Time, resolution time.Duration, recovered time.Time,
 ) (due [][]enrollment) {
@@ -115,8 +123,8 @@ func dueBatches(
 	}
 	batches := slices.SortedFunc(maps.Values(byShard), func(a, b batch) int { return cmp.Compare(b.lag, a.lag) })
 	for i, b := range batches {
-		// One shard in each round may be a little early. That spreads the shards over the rounds, so that the
-		// document, which is written whole, rarely carries the changes of several.
+		// In each round, the first shard may be written a twentieth of the resolution early. That spreads the shards
+		// over the rounds, so that the document, which is written whole, rarely carries the changes of several.
 		if early := i == 0 && b.lag >= resolution-resolution/20; b.lag >= resolution || early {
 			due = slices.AppendSeq(due, slices.Chunk(b.machines, pruneBatch))
 		}
@@ -126,7 +134,7 @@ func dueBatches(
 
 // storeContacts writes the contacts that the store lags behind.
 func (r *Registry) storeContacts(ctx context.Context) error {
-	if r.env.Replica.Clock().MayLead() != nil { // it would replace true times with wrong ones
+	if r.env.Replica.Clock().MayLead() != nil { // a wrong clock would replace true times with wrong ones
 		return nil
 	}
 	all := r.contacts.snapshot(r.env.Rows)
@@ -140,7 +148,7 @@ func (r *Registry) storeContacts(ctx context.Context) error {
 		if err := r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
 			tx.Share = shareOfJoins // a full store must not make its machines look stale
 			for _, e := range machines {
-				if lagOf(tx, e, all[e], recovered) >= resolution/3 {
+				if lagOf(tx, e, all[e], recovered) >= resolution/3 { // another replica may have stored one meanwhile
 					m := rows.Machines.Get(tx, e.name)
 					m.LastSeen = all[e]
 					rows.Machines.Put(tx, e.name, m)

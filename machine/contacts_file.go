@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
-// saveContacts writes the contacts to this replica's disk, at most once in an interval.
+// saveContacts writes the contacts to this replica's disk, at most once in an interval. Each line is "NAME UID
+// UNIX-TIME".
 func (r *Registry) saveContacts(interval time.Duration) {
 	if r.env.ContactsFile == "" || time.Since(r.contacts.saved) < interval {
 		return

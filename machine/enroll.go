@@ -39,7 +39,8 @@ type candidate struct {
 	share      int              // see Registry.add
 	replaces   bool             // whether it may replace an earlier enrollment of the same subject
 
-	// check returns a denial if the entries do not allow the credential, or else whether it has been used.
+	// check returns a denial if the stored rows do not allow the credential. Otherwise it reports whether the
+	// credential has been used.
 	check func(v rows.View, now time.Time) (used bool, denial *csr.Denial)
 	// spend records the use of the credential.
 	spend func(tx *rows.Tx, now time.Time)
@@ -48,28 +49,28 @@ type candidate struct {
 // errRetried means that an earlier call has enrolled the same key with the same credential.
 var errRetried = errors.New("already enrolled")
 
-// admit returns nil if the entries let the candidate enroll, and otherwise errRetried or a *csr.Denial.
+// admit returns nil if the stored rows let the candidate enroll, and otherwise errRetried or a *csr.Denial.
 func (c *candidate) admit(v rows.View, now time.Time) error {
 	used, denial := c.check(v, now)
-	have := live(v, c.name, now)
-	same := have != nil && have.Method == c.machine.Method && have.Subject == c.machine.Subject
+	existing := live(v, c.name, now)
+	sameSubject := existing != nil && existing.Method == c.machine.Method && existing.Subject == c.machine.Subject
 	switch {
 	case denial != nil:
 		return denial
-	case used && same && bytes.Equal(have.Key, c.machine.Key):
+	case used && sameSubject && bytes.Equal(existing.Key, c.machine.Key):
 		return errRetried
 	case used:
 		return deny(codes.Unauthenticated, csr.ReasonTokenReplayed,
 			"the token has already enrolled a machine; each enrollment needs a new one")
-	case have != nil && !(same && c.replaces):
+	case existing != nil && !(sameSubject && c.replaces):
 		return deny(codes.AlreadyExists, csr.ReasonMachineName,
-			"another machine has been enrolled as %s since %s; %s", c.name, text.Time(have.Enrolled),
-			replaceAdvice(c.name, have))
+			"another machine has been enrolled as %s since %s; %s", c.name, text.Time(existing.Enrolled),
+			replaceAdvice(c.name, existing))
 	}
 	return nil
 }
 
-// admitNow is admit for one version of a table.
+// admitNow calls admit with a consistent view of the table as it is now.
 func (c *candidate) admitNow(t *rows.Table) (err error) {
 	t.Read(func(v rows.View) { err = c.admit(v, time.Now()) })
 	return err
@@ -86,6 +87,8 @@ func (r *Registry) Enroll(ctx context.Context, call *csr.EnrollCall) (proto.Mess
 	return resp, nil
 }
 
+// enroll verifies the request's credential, checks that the machine may enroll, and stores it. A TPM's first request
+// only gets a challenge.
 func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*adminv1.EnrollResponse, error) {
 	q, err := readRequest(call)
 	if err != nil {
@@ -135,6 +138,7 @@ func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*adminv1.E
 	}, nil
 }
 
+// readRequest reads an EnrollRequest, and checks that the key to be enrolled has signed it.
 func readRequest(call *csr.EnrollCall) (*adminv1.EnrollRequest, error) {
 	q := new(adminv1.EnrollRequest)
 	var problem string

@@ -22,11 +22,13 @@ import (
 const (
 	// confirmTimeout is how long an eviction waits for the other replicas.
 	confirmTimeout = 15 * time.Second
-	// everyMethod is the Method of an eviction that exempts no method. No method can have this name.
+	// everyMethod is the Method of an eviction that blocks its subject in all methods, including the machine's own. No
+	// method can have this name.
 	everyMethod = "*"
 )
 
-// EvictMachine implements chancery.v1.Machines.
+// EvictMachine removes a machine and its unused join tokens. Depending on its method, it also blocks the machine from
+// enrolling again; see the package comment. It then waits for the other replicas to apply the change.
 func (s Service) EvictMachine(
 	ctx context.Context, q *adminv1.EvictMachineRequest,
 ) (*adminv1.EvictMachineResponse, error) {
@@ -50,12 +52,12 @@ func (s Service) EvictMachine(
 		}
 		resp = &adminv1.EvictMachineResponse{Node: node}
 		version = tx.Document().Version
-		if m.Method == methodJoinToken {
+		if m.Method == methodJoinToken { // its token is spent, so it needs no block
 			return nil
 		}
 		resp.Subject = m.Subject
 		if e := s.blockOf(name, m, q.GetBlockSubject()); e != nil {
-			if rows.LimitOf(ctx) != nil && !q.GetBlockSubject() { // machines beyond the limit may share the subject
+			if rows.LimitOf(ctx) != nil && !q.GetBlockSubject() { // machines of other scopes may share the subject
 				e.Subject = ""
 			}
 			rows.Evictions.Put(tx, name, e)
@@ -75,10 +77,10 @@ func (s Service) EvictMachine(
 	return resp, nil
 }
 
-// blockOf returns what keeps an evicted machine from enrolling again, or nil.
+// blockOf returns the record that keeps an evicted machine from enrolling again, or nil if none is needed.
 //
-// A CI job shares its subject with every other job of its repository. It is recognized as an OIDC machine with a
-// lifetime or a generated name. A generated name never recurs, so it needs no block.
+// A CI job shares its subject with every other job of its repository, so its subject is not blocked. It is recognized
+// as an OIDC machine with a lifetime or a generated name. A generated name never recurs, so it needs no block either.
 func (r *Registry) blockOf(name string, m *document.Machine, blockSubject bool) *document.Eviction {
 	e := &document.Eviction{Method: m.Method, Subject: m.Subject, Time: time.Now().UTC().Truncate(time.Second)}
 	switch method := r.methods[m.Method]; {
@@ -103,6 +105,7 @@ func (m *method) checkEvictions(v rows.View, name string, got proof.Result) *csr
 		return refuse(name, e)
 	}
 	for _, e := range rows.Evictions.Find(v, rows.OfSubject(got.Subject)) {
+		// If this method's machines share subjects, its own evictions block only the name.
 		if !m.sharesSubjects || e.Value.Method != m.name {
 			return refuse(e.Name, e.Value)
 		}

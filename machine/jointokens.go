@@ -30,8 +30,9 @@ import (
 const (
 	methodJoinToken = rows.MethodJoinToken
 	maxTokenTTL     = 30 * 24 * time.Hour
-	// secretSize is that of the expiry in Unix seconds followed by 24 random bytes. With the expiry, a token that was
-	// pruned is still refused as expired, not as unknown.
+	// secretSize is the length of a join token's secret: the expiry in 8 bytes of Unix seconds, followed by 24 random
+	// bytes. Because the secret has the expiry, a token that was pruned is still refused as expired, and not as
+	// unknown.
 	secretSize = 8 + 24
 )
 
@@ -66,7 +67,7 @@ func (r *Registry) byJoinToken(ctx context.Context, q *adminv1.EnrollRequest) (*
 		return nil, deny(codes.Unauthenticated, csr.ReasonJoinToken, "join token %s does not exist", id)
 	}
 	t, denial := find(r.env.Rows, time.Now())
-	if denial != nil && denial.Reason == csr.ReasonJoinToken {
+	if denial != nil && denial.Reason == csr.ReasonJoinToken { // another replica may just have created it
 		if err := r.catchUp(ctx); err != nil {
 			return nil, err
 		}
@@ -92,7 +93,8 @@ func (r *Registry) byJoinToken(ctx context.Context, q *adminv1.EnrollRequest) (*
 	}, nil
 }
 
-// spentBy refuses an expired token, unless it has enrolled this key: that machine missed the response and is retrying.
+// spentBy handles an expired token. If the token has enrolled this key, that machine has missed the response and is
+// retrying, so spentBy returns the token as used. Otherwise it refuses the token.
 func spentBy(v rows.View, id string, key []byte, expires time.Time) (*document.JoinToken, *csr.Denial) {
 	for _, m := range rows.Machines.Find(v, rows.EnrolledBy(id)) {
 		if bytes.Equal(m.Value.Key, key) {
@@ -103,7 +105,7 @@ func spentBy(v rows.View, id string, key []byte, expires time.Time) (*document.J
 		text.Time(expires))
 }
 
-// CreateJoinToken implements chancery.v1.Machines.
+// CreateJoinToken creates a single-use token that enrolls one machine. The store gets only the hash of its secret.
 func (s Service) CreateJoinToken(
 	ctx context.Context, q *adminv1.CreateJoinTokenRequest,
 ) (*adminv1.CreateJoinTokenResponse, error) {
@@ -180,6 +182,7 @@ func (r *Registry) newToken(
 		cmp.Or(checkName("name", t.Name), groupErr, pathErr, selectorErr, join.CheckServers(content.Servers))
 }
 
+// tokenInfo returns a join token as the admin API shows it.
 func (r *Registry) tokenInfo(id string, t *document.JoinToken) *adminv1.JoinTokenInfo {
 	spiffeID, _ := r.id(t.Path)
 	return &adminv1.JoinTokenInfo{
@@ -188,7 +191,7 @@ func (r *Registry) tokenInfo(id string, t *document.JoinToken) *adminv1.JoinToke
 	}
 }
 
-// ListJoinTokens implements chancery.v1.Machines.
+// ListJoinTokens returns one page of the join tokens, without their secrets.
 func (s Service) ListJoinTokens(
 	ctx context.Context, q *adminv1.ListJoinTokensRequest,
 ) (*adminv1.ListJoinTokensResponse, error) {
@@ -206,12 +209,13 @@ func (s Service) ListJoinTokens(
 	return resp, nil
 }
 
-// DeleteJoinToken implements chancery.v1.Machines.
+// DeleteJoinToken deletes a join token that has not been used.
 func (s Service) DeleteJoinToken(
 	ctx context.Context, q *adminv1.DeleteJoinTokenRequest,
 ) (*adminv1.DeleteJoinTokenResponse, error) {
 	id := q.GetId()
-	if b, err := hex.DecodeString(id); err != nil || len(b) != 6 { // it may be a secret, so it is not logged
+	// A mistaken argument may be a whole token, so it is refused before it is logged.
+	if b, err := hex.DecodeString(id); err != nil || len(b) != 6 {
 		return nil, status.Error(codes.InvalidArgument, "expected a token's ID from `chancery join-token list`")
 	}
 	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, "join-token delete "+id); err != nil {

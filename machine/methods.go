@@ -24,8 +24,8 @@ type method struct {
 	name, group string
 	kind        string // its key in the config
 	lifetime    time.Duration
-	// sharesSubjects is set if a name template tells apart several machines of one subject. An eviction then spares
-	// the others.
+	// sharesSubjects is set if a name template tells apart several machines of one subject. Evicting one of them then
+	// does not block the others.
 	sharesSubjects bool
 
 	oidc *proof.OIDC
@@ -34,6 +34,7 @@ type method struct {
 	tpm  *proof.TPM
 }
 
+// checkFiles returns an error if a file that the method's config names cannot be used.
 func (m *method) checkFiles() error {
 	switch {
 	case m.x509 != nil:
@@ -48,7 +49,8 @@ func (m *method) checkFiles() error {
 	return nil
 }
 
-// outlastsMachines reports whether a copy of an instance's document can still enroll after its machine was removed.
+// outlastsMachines reports whether an AWS method accepts an instance's document for longer than its machine stays
+// enrolled. A copy of the document could then enroll again after the machine has expired or was purged.
 func (m *method) outlastsMachines(purgeAfter time.Duration) bool {
 	outlasts := func(d time.Duration) bool { return d > 0 && m.aws.MaxAge() > d }
 	return m.aws != nil && (outlasts(m.lifetime) || outlasts(purgeAfter))
@@ -99,7 +101,8 @@ func (r *Registry) byMethod(ctx context.Context, q *adminv1.EnrollRequest) (*can
 	if err != nil {
 		return nil, err
 	}
-	// Many machines may share the subject of an OIDC token, such as the jobs of a repository.
+	// Without a name template, the name is generated from the subject. For OIDC it is generated from the machine's key
+	// instead, because many machines may share a subject, such as the jobs of a repository.
 	holder := []byte(got.Subject)
 	if m.oidc != nil {
 		holder = q.GetKey()
@@ -118,7 +121,7 @@ func (r *Registry) byMethod(ctx context.Context, q *adminv1.EnrollRequest) (*can
 		},
 		spend: func(tx *rows.Tx, _ time.Time) { rows.UsedTokens.Put(tx, got.Use, new(got.Expires.UTC())) },
 	}
-	if m.aws != nil {
+	if m.aws != nil { // its document can be reused, so checkInstance prevents a replay
 		c.replaces = false
 		c.spend = func(*rows.Tx, time.Time) {}
 		c.check = func(v rows.View, now time.Time) (bool, *csr.Denial) {
@@ -129,8 +132,9 @@ func (r *Registry) byMethod(ctx context.Context, q *adminv1.EnrollRequest) (*can
 	return c, nil
 }
 
-// checkInstance lets the first enrollment of an EC2 instance win, across all methods. Every process on the instance can
-// read its document, so a second one proves nothing.
+// checkInstance lets only the first enrollment of an EC2 instance succeed, across all methods. Every process on the
+// instance can read its document, so a second enrollment proves nothing. retried is set if the same key has already
+// enrolled.
 func (c *candidate) checkInstance(v rows.View, now time.Time) (retried bool, _ *csr.Denial) {
 	for _, have := range rows.Machines.Find(v, rows.OfInstance(c.machine.Subject)) {
 		switch m := have.Value; {
@@ -146,6 +150,7 @@ func (c *candidate) checkInstance(v rows.View, now time.Time) (retried bool, _ *
 	return retried, nil
 }
 
+// verify checks the request's credential with the method's verifier.
 func (m *method) verify(
 	ctx context.Context, q *adminv1.EnrollRequest, b proof.Binding, mac proof.MACKey,
 ) (proof.Result, error) {
@@ -166,7 +171,7 @@ func (m *method) verify(
 	}
 }
 
-// generatedName names a machine of a method without a name template.
+// generatedName names a machine of a method without a name template: METHOD-HASH, with a hash of holder.
 func generatedName(method string, holder []byte) string {
 	sum := sha256.Sum256(holder)
 	return fmt.Sprintf("%s-%x", text.Clip(method, 64), sum[:8])

@@ -17,9 +17,12 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// A stored contact proves little by itself: it is also old after an outage, a restore or a jump of the clock. So a
-// machine is purged only if it was absent for a whole period in which the servers were watching; see
-// document.PurgeWatch. Each of those events starts that period again.
+// This file purges the machines that have not connected for machines.purgeAfter. An old stored contact proves little by
+// itself, because contacts are also old after an outage, a restore or a jump of the clock. So a machine is purged only
+// if it was absent for a whole period in which the servers were running.
+//
+// The leader records that period in the document as the "watch" (document.PurgeWatch): Since is when it began, and the
+// leader keeps advancing Until. Each of the events above starts the watch again.
 
 // Events of the audit log.
 const (
@@ -29,8 +32,8 @@ const (
 
 const (
 	minPurgeAfter = time.Minute
-	// purgeSteps divides the purge period. Contacts are stored once in each step, and the watch twice. A step without
-	// the watch is an interruption.
+	// purgeSteps divides the purge period into steps. Contacts are stored once in each step, and the watch twice. If
+	// the watch was not advanced for a whole step, it was interrupted.
 	purgeSteps = 10
 	// settleRounds is how many rounds in a row the leader must find all replicas healthy before it purges. Meanwhile
 	// machines reconnect, and replicas store their contacts.
@@ -39,7 +42,7 @@ const (
 	maxSilence = 3 * statusrecord.HeartbeatInterval
 )
 
-// round returns the interval of the background work.
+// round returns the interval of the background work: pruneEvery, or a quarter of a step if that is shorter.
 func (r *Registry) round() time.Duration {
 	if after := cmp.Or(r.document().Purge.After, r.purgeAfter); after > 0 {
 		return min(pruneEvery, after/(4*purgeSteps))
@@ -50,7 +53,7 @@ func (r *Registry) round() time.Duration {
 // purge is one round of the leader: it advances the watch and, once that is safe, removes stale machines.
 func (r *Registry) purge(ctx context.Context, now time.Time) error {
 	settled := r.settled
-	r.settled = 0
+	r.settled = 0 // any early return below starts the count again
 	if err := r.keepWatch(ctx, now); err != nil || r.purgeAfter == 0 {
 		return err
 	}
@@ -62,8 +65,8 @@ func (r *Registry) purge(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	watch := r.document().Purge
-	cutoff := now.Add(-watch.After - watch.After/purgeSteps) // a stored contact lags by up to a step
-	if watch.After != r.purgeAfter || watch.Since.After(cutoff) {
+	cutoff := now.Add(-watch.After - watch.After/purgeSteps)      // a stored contact lags by up to a step
+	if watch.After != r.purgeAfter || watch.Since.After(cutoff) { // the watch has not yet lasted a whole period
 		return nil
 	}
 	stale, _ := rows.Unseen(r.env.Rows, cutoff, pruneBatch)
@@ -77,8 +80,8 @@ func (r *Registry) purge(ctx context.Context, now time.Time) error {
 	return r.remove(ctx, stale, watch, cutoff)
 }
 
-// confirmReplicas stores a new version and waits for every replica to read it. One that has just lost the store still
-// has a recent status record.
+// confirmReplicas stores a new version of the document, and waits for every replica to read it. That detects a replica
+// that has only just lost the store, whose status record is still recent.
 func (r *Registry) confirmReplicas(ctx context.Context) error {
 	var version uint64
 	if err := r.env.Replica.ChangeAsLeader(ctx, func(d *document.Document) error {
@@ -93,11 +96,12 @@ func (r *Registry) confirmReplicas(ctx context.Context) error {
 	return nil
 }
 
-// keepWatch advances the document's watch, starts it again, or removes it.
+// keepWatch advances the document's watch, starts it again, or removes it if purging is off.
 func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
 	now = now.UTC().Truncate(time.Second) // compare by the wall clock, which can jump
 	old := r.document().Purge
 	step := r.purgeAfter / purgeSteps
+	// The watch starts again, unless a case below says otherwise.
 	next := document.PurgeWatch{After: r.purgeAfter, Since: now, Until: now}
 	why := ""
 	switch gap := now.Sub(old.Until); {
@@ -109,10 +113,10 @@ func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
 		why = "machines.purgeAfter is new, or the state was restored"
 	case gap.Abs() > step:
 		why = "the servers were down, or the clock has jumped"
-	case gap < step/2:
+	case gap < step/2: // not yet due
 		return nil
 	case r.fleetIsSilent(now):
-		if old.Since.Before(old.Until) {
+		if old.Since.Before(old.Until) { // log only the first restart in a row
 			why = "no machine has connected for half of machines.purgeAfter"
 		}
 	default:
@@ -131,8 +135,8 @@ func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// fleetIsSilent reports whether there are several machines and none has been seen for long. It is then more likely that
-// they cannot reach the servers than that all are gone.
+// fleetIsSilent reports whether there are several machines, and none has been seen for half of the purge period. It is
+// then more likely that they cannot reach the servers than that all are gone.
 func (r *Registry) fleetIsSilent(now time.Time) bool {
 	absent, seen := rows.Unseen(r.env.Rows, now.Add(-r.purgeAfter/2), 2)
 	return seen == 0 && len(absent) > 1
@@ -151,7 +155,8 @@ func (r *Registry) checkReplicas(now time.Time) error {
 	return nil
 }
 
-// remove deletes those of the machines that are still unseen since the cutoff. It blocks none of them.
+// remove deletes those of the named machines that have still not been seen since the cutoff, and audits that before and
+// after. It does not block them from enrolling again.
 func (r *Registry) remove(ctx context.Context, names []string, watch document.PurgeWatch, cutoff time.Time) error {
 	var records []audit.Record
 	uids := map[string]string{}

@@ -31,10 +31,12 @@ const (
 	pruneBatch = 1000 // entries in one change
 	// keepUsed is how long a used OIDC token is remembered after its expiry, because replicas' clocks differ.
 	keepUsed = 5 * time.Minute
-	// Enrollments per second and replica. Each is a write of the store, and must leave turns for other changes.
+	// writeRate and writeBurst limit the enrollments per second at one replica. Each is a write to the store, which
+	// other changes need too.
 	writeRate, writeBurst = 50, 100
-	// Percentages of the limit of the rows. Methods leave room for an admin's join tokens, and a token that was created
-	// should work.
+	// These are the percentages of the rows' size limit up to which entries may be added: by a method, by creating a
+	// join token, and by using one. Methods leave room for an admin's join tokens, and a token that was created should
+	// work.
 	shareOfMethods, shareOfNewTokens, shareOfJoins = 90, 100, 110
 )
 
@@ -59,16 +61,16 @@ type Env struct {
 // Registry manages the machines. It is safe for concurrent use.
 type Registry struct {
 	env      Env
-	servers  []string
+	servers  []string // the config's Servers
 	methods  map[string]*method
-	writes   *rate.Limiter
+	writes   *rate.Limiter // of enrollments
 	reload   reloader
 	verified tokenCache
 	contacts contacts
 	unknown  unknown
 
 	purgeAfter time.Duration // 0: never
-	settled    int           // healthy rounds in a row; only Run uses it
+	settled    int           // the leader's healthy rounds in a row; see settleRounds; only Run uses it
 }
 
 // Open returns a registry and registers its metrics. c may be nil.
@@ -148,7 +150,7 @@ func (r *Registry) Run(ctx context.Context) error {
 	nextRound := time.Now().Add(r.round())
 	loop := task.Loop{Every: r.round(), Delayed: true, Wake: r.contacts.overdue}
 	return loop.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
-		if time.Now().Before(nextRound) {
+		if time.Now().Before(nextRound) { // woken early by a returning machine
 			if storing.Err() == nil { // a failure waits for the next round
 				storing.Record(ctx, r.storeContacts(ctx))
 			}

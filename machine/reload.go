@@ -18,8 +18,9 @@ const (
 	reloadTimeout = 2 * time.Second
 )
 
-// catchUp returns nil once this replica has everything that was stored before the call. Otherwise it cannot tell that a
-// machine or token does not exist, and the error makes the caller try another replica.
+// catchUp reloads the store, and returns nil once this replica has everything that was stored before the call. Without
+// that, the replica cannot be sure that a machine or token does not exist, so the error makes the client try another
+// replica.
 func (r *Registry) catchUp(ctx context.Context) error {
 	start := time.Now()
 	r.reload.wait(ctx)
@@ -33,8 +34,8 @@ func (r *Registry) catchUp(ctx context.Context) error {
 	return notReady(cmp.Or(outage, errors.New("the store did not answer in time")))
 }
 
-// reloader reads the store for callers whose machine or join token another replica may just have stored. Anyone can
-// claim that, so callers share loads, and loads are spaced out.
+// reloader reads the store for clients whose machine or join token another replica may just have stored. Any
+// unauthenticated client can claim that, so the clients share loads, and loads are at least reloadPause apart.
 type reloader struct {
 	load func(context.Context)
 
@@ -55,6 +56,7 @@ func (r *reloader) wait(ctx context.Context) {
 	clock.Await(ctx, done)
 }
 
+// run does the scheduled load, and releases its waiters.
 func (r *reloader) run() {
 	r.mu.Lock()
 	done := r.next

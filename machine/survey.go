@@ -23,7 +23,8 @@ func (r *Registry) recovered() time.Time {
 	return time.Time{}
 }
 
-// Survey compares the enrolled machines with those that are connected to this replica. It is nil if there are none.
+// Survey counts the enrolled machines, and lists those that are not connected to this replica. It returns nil if no
+// machine is enrolled.
 func (r *Registry) Survey(ctx context.Context, connected func(name string) bool) *adminv1.MachineSurvey {
 	r.contacts.mu.Lock()
 	contacts := maps.Clone(r.contacts.last)
@@ -40,6 +41,8 @@ func (r *Registry) Survey(ctx context.Context, connected func(name string) bool)
 			return
 		}
 		contact := contacts[enrollment{name, uid}]
+		// Has it connected since the last recovery? A stored time far in the future comes from a wrong clock, and
+		// proves nothing.
 		returned := contact.After(recovered) || (seen.After(recovered) && seen.Sub(now) <= maxSilence)
 		seen = clock.Later(seen, contact)
 		out.Unconnected = append(out.Unconnected, &adminv1.UnconnectedMachine{
@@ -53,7 +56,8 @@ func (r *Registry) Survey(ctx context.Context, connected func(name string) bool)
 	return out
 }
 
-// Expected reports whether an enrollment exists, and its machine is not declared to come and go.
+// Expected reports whether a machine should always be connected: it is enrolled, has no lifetime, and is not subject to
+// purging.
 func (r *Registry) Expected(name, uid string) bool {
 	m := live(r.env.Rows, name, time.Now())
 	return m != nil && m.UID == uid && m.Expires.IsZero() && r.purgeAfter == 0

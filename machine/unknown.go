@@ -14,12 +14,13 @@ import (
 	"github.com/chancery-project/chancery/machine/join"
 )
 
-// A restore drops the machines that enrolled after the backup, with their keys. The server cannot authenticate them, so
-// anyone can claim to be one. The report is therefore limited in size, and to the time after a restore.
+// This file reports machines that a restore has dropped, because they enrolled after the backup. Their keys are gone
+// too, so the server cannot authenticate them, and anyone can claim to be one. The report is therefore limited in size,
+// and to the time after a restore.
 const (
 	maxUnknown      = 20
-	keepUnknown     = 15 * time.Minute // after the last call; an agent retries much more often
-	reportUnknownBy = 30 * 24 * time.Hour
+	keepUnknown     = 15 * time.Minute    // after the last call; an agent retries much more often
+	reportUnknownBy = 30 * 24 * time.Hour // after the restore
 )
 
 // unknown holds the names of the refused machines that a restore may have dropped.
@@ -36,7 +37,8 @@ func (r *Registry) recordUnknown(c join.Claims) {
 	if d.Imported == nil || now.Sub(d.Imported.Time) > reportUnknownBy || !join.ValidName(c.Name) {
 		return
 	}
-	// The state has seen these enrollments, so it has removed them on purpose.
+	// Skip an enrollment that the present or the restored state has seen, or that was evicted. It was removed on
+	// purpose.
 	seenBy := func(version uint64) bool { return document.SameEpoch(c.Version, version) && c.Version <= version }
 	if seenBy(d.Version) || seenBy(d.Imported.Version) || rows.UsedTokens.Get(r.env.Rows, rows.EvictedID(c.UID)) != nil {
 		return

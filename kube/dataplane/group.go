@@ -17,7 +17,8 @@ type Group struct {
 // One returns the group of one workload.
 func One(name string) Group { return Group{1, []string{name}} }
 
-// With returns the group with one more pod. It allocates only if the pod becomes an example.
+// With returns the group with one more pod. It allocates only if the pod becomes an example, or is in another namespace
+// than the last example.
 func (g Group) With(namespace, name string) Group {
 	if len(g.Examples) == MaxExamples {
 		last := g.Examples[MaxExamples-1]

@@ -32,7 +32,7 @@ func OfPod(labels, annotations map[string]string) Enforcer {
 		return Waypoint
 	case annotations["sidecar.istio.io/status"] != "" || labels["gateway.istio.io/managed"] != "":
 		return Istio
-	case labels["security.istio.io/tlsMode"] == "istio":
+	case labels["security.istio.io/tlsMode"] == "istio": // Istio's label for mutual TLS, without its sidecar
 		return OwnEnvoy
 	case annotations["ambient.istio.io/redirection"] == "enabled":
 		return Ztunnel
@@ -74,7 +74,7 @@ var ownApplications = []string{
 	"chancery", "chancery-agent", "chancery-backup", "chancery-guard", "chancery-prepare", "chancery-test",
 }
 
-// beyondInjection reports whether the webhook never gives the pod a proxy. A Node owns the static pods.
+// beyondInjection reports whether the webhook never gives the pod a proxy. A pod that a Node owns is a static pod.
 func (p Pod) beyondInjection() bool {
 	return p.HostNetwork || p.OwnerKind == "Node" || p.Namespace == "kube-system" ||
 		slices.Contains(ownApplications, p.Labels["app.kubernetes.io/name"])
@@ -100,6 +100,7 @@ func OfClient(api, caller, requested string) Enforcer {
 	case api != "istio":
 		return None
 	case path(caller) != path(requested) || strings.HasSuffix(caller, "/sa/"+ZtunnelAccount):
+		// Only ztunnel requests the identities of others.
 		return Ztunnel
 	}
 	return Istio

@@ -43,10 +43,13 @@ func read(ctx context.Context, request *rest.Request, into any) error {
 	return nil
 }
 
-// installed returns the release as the cluster's objects show it, and a text that changes whenever it is changed. It
-// does not use Helm's records, which a rendered chart lacks. The agents' placement is left out.
+// installed returns the release as the cluster's objects show it. version is a text that changes whenever the release
+// does. It does not use Helm's records, because a chart that was rendered and applied has none. The result lacks the
+// agents' node selector, affinity and tolerations.
 func (c cluster) installed(ctx context.Context, agentNamespace string) (r Release, version string, err error) {
-	get := func(path string) *corev1.ConfigMap { // the other kinds have its metadata too
+	// get returns an object, or nil if it is missing or an error has occurred. It decodes every kind as a ConfigMap,
+	// which is enough for the metadata.
+	get := func(path string) *corev1.ConfigMap {
 		o := new(corev1.ConfigMap)
 		if err != nil {
 			return nil
@@ -80,7 +83,7 @@ func (c cluster) installed(ctx context.Context, agentNamespace string) (r Releas
 	return r, version, err
 }
 
-// each visits a collection, and keeps only one page of it in memory.
+// each visits the objects of a core resource in all namespaces, and keeps only one page of them in memory.
 func each[T any](ctx context.Context, c cluster, resource, selector string, visit func(*T)) error {
 	for next := ""; ; {
 		var page struct {

@@ -11,13 +11,18 @@ import (
 	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
+// This file lists the features of a release. For each, it says how to find the feature in a Release, and how to
+// recognize a pod that uses it. A feature can have several instances, such as one for each remote cluster. The methods
+// of pod that serve as feature.usedBy take the instance, and most ignore it.
+
 // feature is something that a release provides and that workloads may depend on.
 type feature struct {
 	name   string // followed by the instance, if there are several
 	values string // the chart values that turn it on
 	// in returns the instances that a release has. A plain switch has one, which is empty.
 	in func(*Release) []string
-	// usedBy is nil if the feature's users are outside the cluster. It then always counts as in use.
+	// usedBy reports whether a pod uses an instance. It is nil if the feature's users are outside the cluster. The
+	// feature then always counts as in use.
 	usedBy func(p *pod, instance string) bool
 	// evident is set if a pod's spec proves the use. Otherwise the pod only has the means.
 	evident bool
@@ -25,7 +30,8 @@ type feature struct {
 
 const defaultRootNamespace = "istio-system"
 
-// features is ordered from the general to the specific.
+// features is ordered from the general to the specific, because an uninstall counts each pod only for the first feature
+// that it uses. The columns are name, values, in, usedBy and evident.
 var features = []feature{
 	{"the servers", "server.enabled", when(func(r *Release) bool { return r.Server != nil }), (*pod).isClient, false},
 	{"the node agents", "agent.enabled", when(func(r *Release) bool { return r.Agent != nil }), (*pod).usesAgent, true},
@@ -100,6 +106,7 @@ func (r *Release) Features() (all []string) {
 
 func (f *feature) title(instance string) string { return strings.TrimSpace(f.name + " " + instance) }
 
+// when returns a feature.in for a plain switch.
 func when(on func(*Release) bool) func(*Release) []string {
 	return func(r *Release) []string {
 		if on(r) {
@@ -109,12 +116,13 @@ func when(on func(*Release) bool) func(*Release) []string {
 	}
 }
 
-// key is a feature that any of these keys of the servers' config turns on.
+// key returns a feature.in for a switch that any of these keys of the servers' config turns on.
 func key(paths ...string) func(*Release) []string {
 	return when(func(r *Release) bool { return slices.ContainsFunc(paths, r.has) })
 }
 
-// rootNamespace counts the default also without the group, so that turning the group off is reported only once.
+// rootNamespace returns a feature.in whose instance is the root namespace of a config group. Without the group it
+// returns the default namespace, so that turning the group off is not also reported as a change of that namespace.
 func rootNamespace(group string) func(*Release) []string {
 	return func(r *Release) []string {
 		if r.Server == nil {
@@ -124,6 +132,7 @@ func rootNamespace(group string) func(*Release) []string {
 	}
 }
 
+// rootsMap returns the name of the ConfigMaps in which the roots are published, if they are.
 func rootsMap(r *Release) []string {
 	if !r.has("publishing.configMaps") {
 		return nil
@@ -131,7 +140,7 @@ func rootsMap(r *Release) []string {
 	return []string{cmp.Or(stringAt(r.Server, "publishing.configMaps.name"), "chancery-roots")}
 }
 
-// nodeAgents returns the service accounts of the first cluster, which is the servers' own.
+// nodeAgents returns the service accounts of the node agents of the first cluster, which is the servers' own.
 func nodeAgents(r *Release) []string {
 	if clusters := listAt(r.Server, "clusters"); len(clusters) > 0 {
 		return stringsAt(clusters[0], "nodeAgents")
@@ -139,6 +148,7 @@ func nodeAgents(r *Release) []string {
 	return nil
 }
 
+// remoteClusters returns the names of all clusters but the servers' own.
 func remoteClusters(r *Release) (names []string) {
 	for i, cluster := range listAt(r.Server, "clusters") {
 		if i > 0 {
@@ -148,7 +158,8 @@ func remoteClusters(r *Release) (names []string) {
 	return names
 }
 
-// brokers returns service accounts rather than SPIFFE IDs, which change in a migration.
+// brokers returns the agents' brokers as NAMESPACE/ACCOUNT. Their SPIFFE IDs would not do, because those change in a
+// migration.
 func brokers(r *Release) (accounts []string) {
 	if r.Agent == nil {
 		return nil
@@ -161,10 +172,10 @@ func brokers(r *Release) (accounts []string) {
 	return accounts
 }
 
-// pod is a pod, in a cluster with a release in a namespace.
+// pod is a pod, with the namespace of the release that it may depend on.
 type pod struct {
 	*corev1.Pod
-	release string
+	release string // the release's namespace
 }
 
 // Environment variables with the address of a proxy's CA or policy server.
@@ -182,21 +193,23 @@ func (p *pod) isOwn() bool {
 	return p.isAgent() || (p.Namespace == p.release && strings.HasPrefix(p.Labels[nameLabel], "chancery"))
 }
 
-// isInjected looks for the container, because anyone can copy or remove the label that dataplane.OfPod reads.
+// isInjected reports whether the pod has Chancery's proxy. It looks for the container, because anyone can copy or
+// remove the label that dataplane.OfPod reads.
 func (p *pod) isInjected(string) bool {
 	return slices.ContainsFunc(p.Spec.InitContainers, func(c corev1.Container) bool {
 		return c.Name == "chancery-proxy"
 	})
 }
 
-// isMeshed also covers an Envoy of the user's own, which has the label for automatic mTLS. Istio's sidecars have that
-// label too, but istiod configures them.
+// isMeshed reports whether the servers configure the pod's proxy: an injected one, or the user's own Envoy with the
+// label for automatic mTLS. Istio's sidecars have that label too, but istiod configures them.
 func (p *pod) isMeshed(string) bool {
 	labeled := p.Labels["security.istio.io/tlsMode"] == "istio"
 	ownEnvoy := labeled && p.hasAgent() && dataplane.OfPod(p.Labels, p.Annotations) != dataplane.Istio
 	return ownEnvoy || p.isInjected("")
 }
 
+// usesAgent reports whether the pod has a volume of the node agent, through the CSI driver or a hostPath.
 func (p *pod) usesAgent(string) bool {
 	hostDirs := []string{"/run/chancery", "/run/chancery-broker"}
 	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
@@ -205,17 +218,19 @@ func (p *pod) usesAgent(string) bool {
 	})
 }
 
-// hasAgent also covers a sidecar agent, which needs a token for the servers.
+// hasAgent reports whether the pod uses the node agent, or has the token that a sidecar agent needs.
 func (p *pod) hasAgent() bool {
 	return p.usesAgent("") || projects(func(s *corev1.VolumeProjection) bool {
 		return s.ServiceAccountToken != nil && s.ServiceAccountToken.Audience == "chancery"
 	})(p, "")
 }
 
+// isClient reports whether the pod gets certificates from the release, through an agent or directly.
 func (p *pod) isClient(string) bool {
 	return p.hasAgent() || dials(istioVariables...)(p, "") || dials(linkerdVariables...)(p, "")
 }
 
+// runsAs reports whether the pod has the service account NAMESPACE/NAME.
 func (p *pod) runsAs(account string) bool {
 	return p.Namespace+"/"+p.Spec.ServiceAccountName == account
 }
@@ -226,7 +241,8 @@ func (p *pod) mountsConfigMap(name string) bool {
 	return slices.ContainsFunc(p.Spec.Volumes, mounted) || projects(projected)(p, "")
 }
 
-// dials selects the pods in which one of these variables names a Service of the release.
+// dials returns a feature.usedBy for the pods in which one of these environment variables names a Service of the
+// release, as in chancery.NAMESPACE.svc:8443.
 func dials(variables ...string) func(*pod, string) bool {
 	return func(p *pod, _ string) bool {
 		for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
@@ -245,6 +261,7 @@ func dials(variables ...string) func(*pod, string) bool {
 	}
 }
 
+// projects returns a feature.usedBy for the pods with a projected volume that has a matching source.
 func projects(match func(*corev1.VolumeProjection) bool) func(*pod, string) bool {
 	return func(p *pod, _ string) bool {
 		return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {

@@ -45,15 +45,15 @@ func (r Removal) String() string {
 // Impact is what a plan would take from its users.
 type Impact struct {
 	Removals []Removal
-	// Token is the value of force that accepts exactly these removals from the release as it is now. Unlike a plain
-	// switch, it has no effect once it is left behind in reused values or in Git.
+	// Token is the chart value force that accepts exactly these removals from the release as it is now. Unlike
+	// force=true, a token that is left behind in reused values or in Git does not accept a later removal.
 	Token string
 }
 
 // Assess compares a plan with the installed release. It lists pods only if the plan removes something.
 func Assess(ctx context.Context, client rest.Interface, plan *Plan) (*Impact, error) {
 	c := cluster{client, plan.Namespace}
-	installed, version, err := c.installed(ctx, plan.AgentNamespace)
+	installed, tokenInput, err := c.installed(ctx, plan.AgentNamespace)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func Assess(ctx context.Context, client rest.Interface, plan *Plan) (*Impact, er
 			return nil, err
 		}
 		if len(nodes) > 0 {
-			version += strings.Join(slices.Sorted(maps.Keys(nodes)), " ")
+			tokenInput += strings.Join(slices.Sorted(maps.Keys(nodes)), " ")
 			removed = append(removed, Removal{feature: feature{
 				name: "the agent of " + text.Count(len(nodes), "node"), evident: true,
 				values: "agent.nodeSelector, agent.affinity, agent.tolerations",
@@ -80,7 +80,7 @@ func Assess(ctx context.Context, client rest.Interface, plan *Plan) (*Impact, er
 		}
 	}
 	for _, r := range removed {
-		version += "\n" + r.feature.title(r.instance)
+		tokenInput += "\n" + r.feature.title(r.instance)
 	}
 	if slices.ContainsFunc(removed, func(r Removal) bool { return r.feature.usedBy != nil }) {
 		uninstall := plan.Target.Server == nil && plan.Target.Agent == nil
@@ -88,11 +88,11 @@ func Assess(ctx context.Context, client rest.Interface, plan *Plan) (*Impact, er
 			return nil, err
 		}
 	}
-	sum := sha256.Sum256([]byte(version))
+	sum := sha256.Sum256([]byte(tokenInput))
 	return &Impact{inUse(removed), fmt.Sprintf("remove-%x", sum[:4])}, nil
 }
 
-// countUser adds a pod to the removals that affect it, or only to the first of them.
+// countUser adds a pod to the removals that affect it. With onlyFirst, it adds the pod only to the first of them.
 func countUser(all []Removal, p *pod, onlyFirst bool) {
 	if p.isOwn() {
 		return
@@ -107,6 +107,7 @@ func countUser(all []Removal, p *pod, onlyFirst bool) {
 	}
 }
 
+// inUse drops the removals that are known to affect no pod.
 func inUse(all []Removal) []Removal {
 	return slices.DeleteFunc(all, func(r Removal) bool { return r.feature.usedBy != nil && r.pods.Workloads == 0 })
 }

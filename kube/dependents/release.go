@@ -121,6 +121,7 @@ func (a *Agent) runsOn(node *corev1.Node) bool {
 	return labels.SelectorFromValidatedSet(a.NodeSelector).Matches(labels.Set(node.Labels))
 }
 
+// tolerates reports whether a toleration matches a taint.
 func tolerates(t corev1.Toleration, taint corev1.Taint) bool {
 	return (t.Effect == "" || t.Effect == taint.Effect) && (t.Key == "" || t.Key == taint.Key) &&
 		(t.Operator == corev1.TolerationOpExists || t.Value == taint.Value)
@@ -132,9 +133,11 @@ var operators = map[corev1.NodeSelectorOperator]selection.Operator{
 	corev1.NodeSelectorOpGt: selection.GreaterThan, corev1.NodeSelectorOpLt: selection.LessThan,
 }
 
+// meets reports whether labels meet all requirements of a node selector term.
 func meets(set labels.Set, all []corev1.NodeSelectorRequirement) bool {
 	return !slices.ContainsFunc(all, func(r corev1.NodeSelectorRequirement) bool {
-		// It also returns a requirement for a value that is no valid label, as a long node name is.
+		// The error is ignored. NewRequirement still returns a requirement for a value that is no valid label value,
+		// such as a long node name.
 		parsed, _ := labels.NewRequirement(r.Key, operators[r.Operator], r.Values)
 		return parsed == nil || !parsed.Matches(set)
 	})

@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// socketAliases returns the further names of the agents' socket.
 func socketAliases(r *Release) []string {
 	if r.Agent == nil {
 		return nil
@@ -13,7 +14,7 @@ func socketAliases(r *Release) []string {
 	return stringsAt(r.Agent.Config, "socketAliases")
 }
 
-// readsSPIFFEIDs looks at the first cluster, which is the servers' own.
+// readsSPIFFEIDs reports whether the servers read ClusterSPIFFEIDs in the first cluster, which is their own.
 func readsSPIFFEIDs(r *Release) bool {
 	clusters := listAt(r.Server, "clusters")
 	return len(clusters) > 0 && at(clusters[0], "clusterSPIFFEIDs") != nil

@@ -33,13 +33,14 @@ func newClient(cluster *kube.View) (*client, error) {
 	return &client{core}, err
 }
 
+// create creates the Event for a notice.
 func (c *client) create(ctx context.Context, n Notice) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if n.UID == "" {
 		n.UID, err = c.uid(ctx, n)
 		if err != nil || n.UID == "" {
-			return err // or it was deleted meanwhile
+			return err // nil if the object was deleted meanwhile
 		}
 	}
 	now := text.Time(time.Now())

@@ -63,7 +63,7 @@ func Message[P fmt.Stringer](intro string, problems []P) string {
 
 type digest [12]byte
 
-// digest omits the API version, on which replicas may disagree.
+// digest identifies a notice, and names its Event. It omits the API version, on which replicas may disagree.
 func (n Notice) digest() digest {
 	data, _ := json.Marshal([]string{n.Kind, n.Namespace, n.Name, n.UID, n.Reason, n.Message})
 	sum := sha256.Sum256(data)
@@ -77,14 +77,14 @@ type Recorder struct {
 	create  func(context.Context, Notice) error
 	log     *slog.Logger
 
-	limit      *rate.Limiter
+	limit      *rate.Limiter // for the whole cluster
 	namespaces *limits.Rate[string]
-	due        map[digest]time.Time // of the notices that were tried
-	warned     time.Time
+	due        map[digest]time.Time // when each notice that was tried is written again
+	warned     time.Time            // when a failure was last logged
 }
 
-// New returns a Recorder, which contacts the API server only in Run. An empty kubeconfig means in-cluster. notices
-// returns all current problems, and is called only while this replica is the leader.
+// New returns a Recorder, which contacts the API server only in Run. notices returns all current problems, and is
+// called only while this replica is the leader.
 func New(cluster *kube.View, notices func() []Notice, leader func() bool, log *slog.Logger) (*Recorder, error) {
 	c, err := newClient(cluster)
 	if err != nil {
@@ -132,7 +132,8 @@ func (r *Recorder) writeDue(ctx context.Context) {
 	}
 }
 
-// queues returns the notices that are due by namespace: new ones first, and errors before warnings.
+// queues returns the notices that are due, by namespace: new ones first, and errors before warnings. It also forgets
+// the notices whose problems are gone.
 func (r *Recorder) queues() map[string][]Notice {
 	type waiting struct {
 		Notice
@@ -161,6 +162,7 @@ func (r *Recorder) queues() map[string][]Notice {
 	return queues
 }
 
+// write creates one Event, and schedules its next attempt.
 func (r *Recorder) write(ctx context.Context, n Notice) {
 	err := r.create(ctx, n)
 	if err == nil || apierrors.IsAlreadyExists(err) {

@@ -57,7 +57,8 @@ func RenewsOnDemand(annotations map[string]string) bool {
 	return err == nil && !renews
 }
 
-// PodAnnotations holds the values as the pod has them. The zero value chooses nothing.
+// PodAnnotations holds the unparsed annotations with which a pod chooses its key type and its SVIDs' lifetime. The zero
+// value chooses nothing.
 type PodAnnotations struct{ KeyType, TTL string }
 
 // AnnotationsOf copies the values from a pod's annotations. It cuts them short if they are too long to be valid.

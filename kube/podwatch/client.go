@@ -17,7 +17,7 @@ import (
 
 // Client reads the pods of one API server.
 type Client struct {
-	brief, detailed, whole decoder
+	brief, detailed, whole decoder // for briefPod, detailedPod and corev1.Pod
 	view                   *kube.View
 }
 
@@ -47,13 +47,16 @@ func NewClient(cfg *rest.Config, transport *http.Client) (c Client, err error) {
 	return c, err
 }
 
-// briefPod is a pod whose containers, volumes and managed fields are not decoded from protobuf. They are most of it.
+// briefPod is a pod that skips its containers, volumes and managed fields when it is decoded from protobuf. They make
+// up most of a pod.
 type briefPod struct{ corev1.Pod }
 
-// needsWhole reports whether the record of an encoded pod depends on its volumes and containers: see waitOf and
-// volumes.Use. It spares the injected pods that run.
+// needsWhole reports whether an encoded pod must be decoded in full, because its record depends on its volumes and
+// containers. That is so for a pending pod with a volume of the driver (see waitOf), and for any pod with a volume of
+// files (see volumes.Use). A running pod that is merely injected has no such volume. The search for substrings may say
+// yes too often, which is harmless.
 func needsWhole(data []byte) bool {
-	const spec, status, phase = 2, 3, 1
+	const spec, status, phase = 2, 3, 1 // protobuf field numbers
 	if string(kube.Field(kube.Field(data, status), phase)) == string(corev1.PodPending) {
 		return bytes.Contains(data, []byte(volumes.Driver))
 	}
@@ -62,7 +65,7 @@ func needsWhole(data []byte) bool {
 	return has(volumes.Driver) && (has(volumes.PEM) || has(volumes.PKCS12))
 }
 
-// Unmarshal decodes the fields that a record needs.
+// Unmarshal decodes the fields that a record needs. The numbers are those of Kubernetes' protobuf messages.
 func (p *briefPod) Unmarshal(data []byte) error {
 	if needsWhole(data) {
 		return p.Pod.Unmarshal(data)
@@ -86,7 +89,7 @@ func (p *briefPod) Unmarshal(data []byte) error {
 	})
 }
 
-// decodeOnly passes some fields of a message to its decoder, which merges them.
+// decodeOnly passes each wanted field of a message to merge, a generated Unmarshal method that adds it to its receiver.
 func decodeOnly(message []byte, merge func([]byte) error, wanted ...protowire.Number) error {
 	return eachField(message, func(n protowire.Number, field []byte) error {
 		if slices.Contains(wanted, n) {
@@ -96,7 +99,7 @@ func decodeOnly(message []byte, merge func([]byte) error, wanted ...protowire.Nu
 	})
 }
 
-// eachField visits the fields of a message, each with its tag.
+// eachField calls visit with the number and the encoding, including the tag, of each field of a protobuf message.
 func eachField(message []byte, visit func(protowire.Number, []byte) error) error {
 	for len(message) > 0 {
 		n, _, size := protowire.ConsumeField(message)

@@ -65,6 +65,7 @@ func (p *detailedPod) Unmarshal(data []byte) error {
 	if err := p.briefPod.Unmarshal(data); err != nil || needsWhole(data) {
 		return err
 	}
+	// These are the numbers of the protobuf fields.
 	const metadata, generateName, spec, containers, hostname, subdomain, name, image = 1, 2, 2, 2, 16, 17, 1, 2
 	p.GenerateName = string(kube.Field(kube.Field(data, metadata), generateName))
 	return eachField(kube.Field(data, spec), func(n protowire.Number, field []byte) error {

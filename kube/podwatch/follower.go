@@ -40,8 +40,8 @@ type Follower struct {
 	queue  []Change
 	all    bool      // it needs all pods, and nothing is queued
 	busy   time.Time // when the handler got its current batch; zero if it has none
-	synced bool
-	fault  error
+	synced bool      // the handler has had all pods once
+	fault  error     // the handler's last panic; nil after a batch succeeds
 	since  time.Time // of fault
 }
 
@@ -51,7 +51,7 @@ func (w *Watch) Subscribe(name string, needs Needs, h Handler) *Follower {
 	return &Follower{watch: w, name: name, handler: h, wake: make(chan struct{}, 1)}
 }
 
-// enqueue and restart require the watch's lock.
+// enqueue queues a change, or restarts a follower that is too far behind. The caller holds the watch's lock.
 func (f *Follower) enqueue(c Change) {
 	if f.all || len(f.queue) == maxQueued {
 		f.restart()
@@ -61,6 +61,7 @@ func (f *Follower) enqueue(c Change) {
 	notify.Wake(f.wake)
 }
 
+// restart makes the handler get all pods again, in place of the queued changes. The caller holds the watch's lock.
 func (f *Follower) restart() {
 	f.queue = nil
 	f.all = true
@@ -90,7 +91,7 @@ func (f *Follower) locked(do func()) {
 	do()
 }
 
-// deliver passes on what is due, and returns false after a fault.
+// deliver passes the queued changes, or all pods, to the handler. It returns false if the handler has panicked.
 func (f *Follower) deliver() (ok bool) {
 	var changes []Change
 	var pods []*Pod
@@ -121,7 +122,7 @@ func (f *Follower) deliver() (ok bool) {
 	return true
 }
 
-// finish records the outcome of a batch.
+// finish records the outcome of a batch. panicked is the result of recover.
 func (f *Follower) finish(replaced bool, panicked any) {
 	first := false
 	f.locked(func() {

@@ -8,7 +8,8 @@ import (
 // maxInterned is the length of the longest string that is interned, which bounds what the table holds on to.
 const maxInterned = 128
 
-// interned has the last string with each hash. A collision only costs a copy.
+// interned is a cache of strings, with one slot for each hash. A collision replaces the earlier string, which only
+// costs a copy.
 var (
 	interned [1 << 15]atomic.Pointer[string]
 	seed     = maphash.MakeSeed()

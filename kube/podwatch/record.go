@@ -21,7 +21,7 @@ type Pod struct {
 	Addresses       []netip.Addr
 	// Running means that its phase is Pending or Running. Ready is false once it is being deleted.
 	Running, Ready bool
-	Pending        bool  // its phase
+	Pending        bool  // its phase is Pending
 	Wait           *Wait // nil unless it may be waiting for Chancery
 
 	created  int64     // in Unix seconds
@@ -33,7 +33,7 @@ type Pod struct {
 type optional struct {
 	proxies []Proxy
 	details string    // see detailsOf
-	shared  *optional // owns details, and stays known to the watch while this refers to it
+	shared  *optional // keeps the shared details in the watch's weak map
 }
 
 func (o *optional) equal(to *optional) bool {
@@ -76,7 +76,8 @@ func (p *Pod) GetObjectKind() schema.ObjectKind { return schema.EmptyObjectKind 
 // DeepCopyObject returns p, which is immutable.
 func (p *Pod) DeepCopyObject() runtime.Object { return p }
 
-// Record reduces a pod to its record. If the watch has an equal one, that is the result.
+// Record reduces a pod to its record. If the watch already has an equal record, Record returns that one, so that
+// callers can detect a change by comparing pointers.
 func (w *Watch) Record(o *corev1.Pod) *Pod {
 	p := &Pod{
 		Template: w.templates.of(o, &w.needs), Name: o.Name, UID: string(o.UID), Node: Intern(o.Spec.NodeName),
@@ -117,7 +118,7 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 		return old // most updates change only other parts of the status
 	}
 	p.Name = old.Name
-	p.UID = old.UID // indexes still refer to these strings
+	p.UID = old.UID // reuse the strings, because indexes still refer to the old ones
 	return p
 }
 

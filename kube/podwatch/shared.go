@@ -7,11 +7,12 @@ import (
 	"weak"
 )
 
-// sharedValues lets records share equal values. It holds them weakly.
+// sharedValues lets records share equal values. It holds them weakly, so a value is freed with the last record that
+// uses it.
 type sharedValues[T any] struct {
 	mu      sync.Mutex // guards the rest
 	known   map[[sha256.Size]byte]weak.Pointer[T]
-	sweepAt int
+	sweepAt int // the size of known at which the freed values are removed
 }
 
 // get returns the value with this hash, and creates it if no record has it.

@@ -36,17 +36,17 @@ type Template struct {
 	Labels map[string]string
 	// LabelsDropped marks a pod whose labels exceed MaxMetadata and are not kept.
 	LabelsDropped bool
-	// HostNetwork is set if the labels are needed.
+	// HostNetwork marks a pod in the host's network. It is set only with Needs.Labels, Needs.Mesh or Needs.Ports.
 	HostNetwork bool
 	// Injected marks a pod that Chancery has given a proxy.
 	Injected bool
 	// Injectable marks a pod without any proxy that has not opted out. OptedIn marks one whose own label asks for one.
 	Injectable, OptedIn bool
-	// Frozen: see volumes.Use.
+	// Frozen marks a pod that mounts its SVID by a subPath, and so never sees a renewal.
 	Frozen bool
 	// Sidecar marks a pod with Istio's sidecar, which a gateway is not. Ambient marks one that ztunnel serves.
 	Sidecar, Ambient bool
-	// OnDemand: see names.RenewsOnDemand.
+	// OnDemand marks a pod that declares that its Istio sidecar does not renew; see names.RenewsOnDemand.
 	OnDemand bool
 	// Probe and KeysInMemory are the annotations chancery.dev/probe and chancery.dev/keys-in-memory. They are set with
 	// Needs.Labels, and cut short if they are too long to be valid.
@@ -79,6 +79,7 @@ var meshDomains = []string{"istio.io/", "kuma.io/", "chancery.dev/", "service.ku
 // MeshEntries returns the labels or annotations of meshes and of Kubernetes' topology, or nil.
 func MeshEntries(all map[string]string) map[string]string { return entriesOf(all, meshDomains...) }
 
+// entriesOf returns the entries whose keys contain one of the domains, or nil.
 func entriesOf(all map[string]string, domains ...string) (kept map[string]string) {
 	for key, value := range all {
 		if slices.ContainsFunc(domains, func(d string) bool { return strings.Contains(key, d) }) {
@@ -96,9 +97,10 @@ func Owner(kind, name string, labels map[string]string) (_, _ string) {
 	return kind, name
 }
 
-// templates finds the Template that equals a new one.
+// templates holds the Templates that records use, so that equal ones are shared.
 type templates struct{ sharedValues[Template] }
 
+// of returns the shared Template of a pod, with the fields that needs asks for.
 func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	t := Template{Namespace: o.Namespace, Account: o.Spec.ServiceAccountName, Choices: names.AnnotationsOf(o.Annotations)}
 	t.Injected = dataplane.OfPod(o.Labels, nil) == dataplane.Injected
@@ -145,13 +147,15 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	})
 }
 
+// isInjectable reports whether a pod has no proxy, although it could get one and has not opted out.
 func isInjectable(o *corev1.Pod) bool {
 	_, static := o.Annotations[corev1.MirrorPodAnnotationKey]
 	return !static && dataplane.OfPod(o.Labels, o.Annotations) == dataplane.None &&
 		!dataplane.OptedOut(dataplane.Pod{Namespace: o.Namespace, Labels: o.Labels, HostNetwork: o.Spec.HostNetwork})
 }
 
-// sum identifies a Template. The hash resists collisions, because tenants choose its input.
+// sum returns a hash that identifies a Template. It must cover every field. It resists collisions, because tenants
+// choose its input.
 func (t *Template) sum() [sha256.Size]byte {
 	data := make([]byte, 0, 1024)
 	number := func(n int) { data = binary.AppendUvarint(data, uint64(n)) }
@@ -187,7 +191,8 @@ func (t *Template) sum() [sha256.Size]byte {
 	return sha256.Sum256(data)
 }
 
-// linkerdVariable returns the first value of a variable, which is the injector's, unless it is too long to keep.
+// linkerdVariable returns the first value of an environment variable in a pod, which is the one that Linkerd's injector
+// has set. It skips values that are too long to keep.
 func linkerdVariable(o *corev1.Pod, name string) string {
 	for _, c := range slices.Concat(o.Spec.InitContainers, o.Spec.Containers) {
 		for _, e := range c.Env {
@@ -199,6 +204,7 @@ func linkerdVariable(o *corev1.Pod, name string) string {
 	return ""
 }
 
+// portsOf returns the value of Template.Ports.
 func portsOf(o *corev1.Pod) string {
 	probe := func(p *corev1.Probe) *corev1.Probe {
 		if p == nil || p.HTTPGet == nil {

@@ -13,19 +13,20 @@ import (
 	"github.com/chancery-project/chancery/kube/volumes"
 )
 
-// Wait describes a scheduled pod that needs Chancery, and of whose own containers none has started.
+// Wait describes a scheduled pod that needs Chancery, and none of whose own containers has started.
 type Wait struct {
 	Since int64 // in Unix seconds
-	// Proxy is why its proxy holds it back. If it is empty, the pod waits for Chancery only if it lacks one of its
-	// Volumes. Its status looks the same while it waits for an image or for another volume.
+	// Proxy is the reason why the injected proxy holds the pod back. If it is empty, the pod's status does not show
+	// what it waits for: an image or another volume looks the same. It then waits for Chancery only if the driver has
+	// not mounted all of its Volumes.
 	Proxy   string
-	Volumes int
+	Volumes int // how many of the driver's volumes the pod mounts
 }
 
 // maxReason bounds a reason in a container's status.
 const maxReason = 64
 
-// waitOf returns nil for a pod that cannot be waiting for Chancery.
+// waitOf describes what a pod may be waiting for. It returns nil for a pod that cannot be waiting for Chancery.
 func waitOf(o *corev1.Pod) *Wait {
 	if o.Status.Phase != corev1.PodPending || o.Spec.NodeName == "" {
 		return nil
@@ -43,10 +44,10 @@ func waitOf(o *corev1.Pod) *Wait {
 		switch {
 		case c.Name == dataplane.ProxyContainer || c.Name == dataplane.InitContainer:
 			w.Proxy = cmp.Or(w.Proxy, faultOf(c))
-			if c.State.Running != nil && c.RestartCount == 0 { // the time before may have gone to an image
+			if c.State.Running != nil && c.RestartCount == 0 { // the time until now may have gone to pulling images
 				w.Since = max(w.Since, c.State.Running.StartedAt.Unix())
 			}
-		case c.State.Waiting == nil || c.RestartCount > 0:
+		case c.State.Waiting == nil || c.RestartCount > 0: // one of the pod's own containers has started
 			return nil
 		case strings.Contains(c.State.Waiting.Message, `"`+volumes.Gate+`"`):
 			w.Proxy = cmp.Or(w.Proxy, "it is not ready")
@@ -58,6 +59,7 @@ func waitOf(o *corev1.Pod) *Wait {
 	return &w
 }
 
+// scheduledAt returns when a pod was scheduled, or else created, in Unix seconds.
 func scheduledAt(o *corev1.Pod) int64 {
 	at := o.CreationTimestamp.Unix()
 	for _, c := range o.Status.Conditions {

@@ -38,7 +38,7 @@ type Change struct{ Old, New *Pod }
 type Needs struct {
 	// Labels adds the labels and Pod.Addresses.
 	Labels bool
-	// Mesh adds those too, Pod.Ready, and the fields that Template lists.
+	// Mesh adds the labels and addresses too, and also Pod.Ready and the fields that Template marks as set with it.
 	Mesh bool
 	// Ports adds Template.Ports, and labels of any size.
 	Ports bool
@@ -65,7 +65,7 @@ type Watch struct {
 
 	mu        sync.RWMutex      // guards the rest, and the state of followers
 	pods      map[string]*Names // by namespace
-	listed    bool
+	listed    bool              // the first list has completed
 	followers map[*Follower]bool
 }
 
@@ -113,7 +113,8 @@ func (s Shared) Open(cluster, kubeconfig string, log *slog.Logger) (*Watch, erro
 // View returns the view through which the owners of the watch read the cluster's other kinds.
 func (w *Watch) View() *kube.View { return w.config.Client.view }
 
-// View is like Open, for a reader that needs no pods.
+// View returns the view of the cluster's shared watch or, if there is none, a new one. It is for a reader that needs no
+// pods. s may be nil.
 func (s Shared) View(cluster, kubeconfig string) (*kube.View, error) {
 	if s != nil && s(cluster) != nil {
 		return s(cluster).View(), nil
@@ -131,6 +132,7 @@ func (w *Watch) Need(n Needs) {
 	if n.Proxies != nil {
 		own.Proxies = n.Proxies
 	}
+	// Use the cheapest decoder that has all the needed fields.
 	d := w.config.Client.brief
 	if own.Ports || own.Proxies != nil {
 		d = w.config.Client.whole
@@ -148,6 +150,7 @@ func (w *Watch) Run(ctx context.Context) { w.watch.Run(ctx) }
 // Lag returns for how long changes may have been missed, which is zero while the watch is open.
 func (w *Watch) Lag(now time.Time) (lag time.Duration, listed bool) { return w.watch.Lag(now) }
 
+// trim reduces any of the decoded forms of a pod to its record.
 func (w *Watch) trim(o runtime.Object) runtime.Object {
 	switch o := o.(type) {
 	case *briefPod:
@@ -209,10 +212,11 @@ func (w *Watch) Drop(p *Pod) {
 	if known {
 		w.announce(Change{Old: old})
 	} else if w.config.Changed != nil {
-		w.config.Changed([]Change{{Old: p}}) // it is gone all the same
+		w.config.Changed([]Change{{Old: p}}) // the watch did not have this pod, but it is gone all the same
 	}
 }
 
+// remove deletes a pod that the watch has. The caller holds mu.
 func (w *Watch) remove(p *Pod) {
 	w.pods[p.Namespace].Delete(p.Name)
 	if w.pods[p.Namespace].Len() == 0 {
@@ -231,7 +235,7 @@ func (w *Watch) Replace(all []*Pod) {
 		if old := before[p.Namespace].Get(p.Name); old != p {
 			changes = append(changes, Change{old, p})
 		}
-		before[p.Namespace].Delete(p.Name)
+		before[p.Namespace].Delete(p.Name) // what remains in before has been deleted
 	}
 	w.mu.Unlock()
 	for _, names := range before {
@@ -250,6 +254,7 @@ func (w *Watch) Replace(all []*Pod) {
 	}
 }
 
+// announce passes a change to Config.Changed, and then queues it for each follower.
 func (w *Watch) announce(c Change) {
 	if w.config.Changed != nil {
 		w.config.Changed([]Change{c})

@@ -36,7 +36,7 @@ type template struct {
 // inAttributes is part of the path of every attribute of a volume.
 const inAttributes = ".csi.volumeAttributes."
 
-// CheckObject is Check for the JSON of a pod or of a workload with a pod's template.
+// CheckObject returns the mistakes that Check finds in the JSON of a pod, or of a workload with a pod's template.
 func CheckObject(data []byte) []string {
 	if !strings.Contains(string(data), Driver) {
 		return nil
@@ -78,7 +78,7 @@ func Check(pod *corev1.PodSpec) (mistakes []string) {
 			case m.isWhole() && format == PEM && (group == nil || *group == 0) && refusesOpenKey(c, m.MountPath):
 				add("PostgreSQL in container %.63q refuses the key, whose mode is 0644; "+
 					"set the pod's securityContext.fsGroup, and not to 0", c.Name)
-			case !m.outdates():
+			case !m.outdates(): // the container sees updates, or needs none
 			case hasFiles:
 				add("container %.63q mounts a subPath, which gets no renewals, so the files expire; "+
 					"mount the whole volume", c.Name)
@@ -94,6 +94,7 @@ func Check(pod *corev1.PodSpec) (mistakes []string) {
 // maxAttributes bounds the attributes of a volume that are checked.
 const maxAttributes = 10
 
+// checkAttributes calls add for each attribute of a volume that is invalid or ignored.
 func checkAttributes(attributes map[string]string, add func(format string, args ...any)) {
 	_, hasFiles := attributes[Files]
 	keys := slices.Sorted(maps.Keys(attributes))
@@ -114,9 +115,12 @@ func checkAttributes(attributes map[string]string, add func(format string, args 
 	}
 }
 
+// postgresImage matches the images of PostgreSQL's server, such as docker.io/library/postgres:17.
 var postgresImage = text.NewPattern(`(^|/)(postgres|postgresql|postgis|pgvector|timescaledb(-ha)?)([:@][^/]*)?$`)
 
-// refusesOpenKey reports whether a container gives the key in dir to PostgreSQL's server or to its client library.
+// refusesOpenKey reports whether a container seems to give the key in dir to PostgreSQL, which refuses a key that
+// others can read. That is so if its settings name the key as ssl_key_file. In a PostgreSQL image, it is also so if
+// they name it as sslkey, or if the server runs and the settings name no key file at all.
 func refusesOpenKey(c *corev1.Container, dir string) bool {
 	words := slices.Concat(c.Command, c.Args)
 	runsServer := len(words) == 0 || strings.HasPrefix(words[0], "-") || path.Base(words[0]) == "postgres"
@@ -124,12 +128,12 @@ func refusesOpenKey(c *corev1.Container, dir string) bool {
 		words = append(words, e.Name+"="+e.Value)
 	}
 	settings := strings.Join(words, " ")
-	names := func(setting string) bool {
+	setsToKey := func(setting string) bool {
 		key := regexp.QuoteMeta(path.Join(dir, "svid_key.pem"))
 		found, _ := regexp.MatchString(`(?i)`+setting+`[ ='"]+`+key, settings)
 		return found
 	}
 	namesNoKey := !strings.Contains(settings, "key_file") && !strings.Contains(settings, "key-file")
-	return names("ssl[_-]key[_-]file") ||
-		(postgresImage.MatchString(c.Image) && (names("sslkey") || (runsServer && namesNoKey)))
+	return setsToKey("ssl[_-]key[_-]file") ||
+		(postgresImage.MatchString(c.Image) && (setsToKey("sslkey") || (runsServer && namesNoKey)))
 }

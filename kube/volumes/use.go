@@ -42,6 +42,8 @@ type mount struct {
 	finishes  bool // the container runs to completion before the others start
 }
 
+// mountsOf yields the mounts of a volume in all of a pod's containers. An init container with a RestartPolicy is a
+// sidecar, and does not finish.
 func mountsOf(pod *corev1.PodSpec, volume string) iter.Seq[mount] {
 	return func(yield func(mount) bool) {
 		for list, containers := range [][]corev1.Container{pod.InitContainers, pod.Containers} {
@@ -57,9 +59,11 @@ func mountsOf(pod *corev1.PodSpec, volume string) iter.Seq[mount] {
 	}
 }
 
+// isWhole reports whether the container mounts the whole volume, and not a subPath.
 func (m mount) isWhole() bool { return path.Clean(m.SubPath+m.SubPathExpr) == "." }
 
-// outdates reports whether the container keeps what the volume had at its start.
+// outdates reports whether the mount goes stale: a subPath keeps what the volume had when the container started, which
+// matters if the container keeps running.
 func (m mount) outdates() bool { return !m.isWhole() && !m.finishes }
 
 // onlyTrusts reports whether the subPath has only roots or CRLs.

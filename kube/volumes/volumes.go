@@ -22,8 +22,9 @@ const DefaultMemory = 256 << 20
 // Heap returns the memory that the driver itself needs for a number of volumes with files.
 func Heap(volumes int) int64 { return 40<<20 + int64(volumes)*256<<10 }
 
-// CRLLimit returns the size that the CRLs may have in DER, if withCRLs of a driver's volumes each get a copy. Their
-// files count against the driver's memory limit. A volume has two sets of files after each update.
+// CRLLimit returns the size that the CRLs may have in DER, so that a driver stays within its memory limit. withCRLs of
+// its volumes each get a copy in PEM, and their files count against that limit. A volume has two sets of files after
+// each update.
 func CRLLimit(limit int64, volumes, withCRLs int) int64 {
 	const sets, derPerLine, pemPerLine = 2, 48, 65
 	return (limit - Heap(volumes)) / sets / int64(max(withCRLs, 1)) * derPerLine / pemPerLine

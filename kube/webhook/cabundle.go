@@ -79,6 +79,7 @@ func (b *Bundle) Keep(ctx context.Context, roots []byte) (changed bool, err erro
 	return true, b.explain(err)
 }
 
+// explain adds the remedy to an error of the API server.
 func (b *Bundle) explain(err error) error {
 	switch {
 	case err == nil:

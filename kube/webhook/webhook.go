@@ -44,13 +44,13 @@ type Env struct {
 // Server is one webhook. A nil Server does nothing.
 type Server struct {
 	Env
-	Name    string // in logs and the address file
+	Name    string // in logs and the address file, such as "injection"
 	Address string
-	Key     string // of Address in the config
+	Key     string // the config key that sets Address, for errors
 	Path    string
 	Handler http.Handler
 	Bundle  *Bundle
-	// Others are the webhook for further clusters, by their name. They share this one's address.
+	// Others are the same webhook for further clusters, by cluster name. They are served at this one's address.
 	Others map[string]*Server
 
 	listener net.Listener
@@ -111,8 +111,8 @@ const (
 func (s *Server) maintain(ctx context.Context) error {
 	s.failure.Logger = s.Logger
 	s.failure.Message = "cannot update the " + s.Name + " webhook configuration; retrying"
-	var written []byte
-	var due time.Time
+	var written []byte // the roots of the last attempt
+	var due time.Time  // when to try again even if the roots are unchanged
 	return task.Loop{Every: pollEvery, Failure: &s.failure}.Run(ctx, func(ctx context.Context) error {
 		if !s.Authority.IsLeader() {
 			return task.ErrIdle
@@ -123,7 +123,7 @@ func (s *Server) maintain(ctx context.Context) error {
 		}
 		roots := trust.EncodeCertificates(b.All()...)
 		if bytes.Equal(roots, written) && !time.Now().After(due) {
-			return s.failure.Err()
+			return s.failure.Err() // no attempt, so the last result stands
 		}
 		written = roots
 		changed, err := s.Bundle.Keep(ctx, roots)

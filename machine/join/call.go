@@ -29,7 +29,7 @@ const (
 	enrollTimeout = 20 * time.Second
 )
 
-// enrollment is what a server returned.
+// enrollment is what a server has returned so far: first its bundle, and then its response.
 type enrollment struct {
 	signed     *chanceryv1.SignedBundle
 	bundle     *trust.Bundle
@@ -79,7 +79,8 @@ func (j *joiner) enroll(ctx context.Context, server string) (*enrollment, error)
 	return e, nil
 }
 
-// fetchBundle returns a server's bundle, once the pin or the roots have verified both.
+// fetchBundle returns a server's bundle. It first checks the bundle's key against the pin, or the server against the
+// roots, and then the server against the bundle.
 func (j *joiner) fetchBundle(ctx context.Context, server string) (*enrollment, error) {
 	ctx, cancel := context.WithTimeout(ctx, bundleTimeout)
 	defer cancel()
@@ -98,6 +99,7 @@ func (j *joiner) fetchBundle(ctx context.Context, server string) (*enrollment, e
 	if j.roots != nil {
 		err = client.VerifyAnyServer(info.State.PeerCertificates, j.roots)
 	}
+	// The pinned key may have been replaced since. The key history then leads from it to the present key.
 	want := endorsement.Pinned(j.pin).Follow(signed.GetKeyHistory()).Pin
 	if got := trust.KeyFingerprint(signed.GetKey()); err == nil && j.pin != "" && got != want {
 		err = fmt.Errorf("it belongs to another CA: its pin is %s; expected %s", got, j.pin)
@@ -115,7 +117,7 @@ func (j *joiner) fetchBundle(ctx context.Context, server string) (*enrollment, e
 	return e, nil
 }
 
-// parseBundle completes an enrollment from its signed bundle.
+// parseBundle verifies the signature of e.signed, and sets e.bundle and e.endorsed from it.
 func (j *joiner) parseBundle(e *enrollment) error {
 	s := e.signed
 	err := trust.SignedBundle{Bundle: s.GetBundle(), Signature: s.GetSignature(), Key: s.GetKey()}.Verify(nil)
@@ -141,8 +143,8 @@ func (j *joiner) parseBundle(e *enrollment) error {
 	return err
 }
 
-// dial leaves verification to the config's VerifyConnection or the caller: a server is identified by its SPIFFE ID, so
-// any address that reaches it works.
+// dial returns a connection without the usual check of the host name. A server is identified by its SPIFFE ID, so any
+// address that reaches it works. The config's VerifyConnection, or else the caller, must verify the server.
 func dial(server string, config *tls.Config) (*grpc.ClientConn, error) {
 	config.MinVersion = tls.VersionTLS13
 	config.InsecureSkipVerify = true

@@ -138,7 +138,7 @@ func Join(ctx context.Context, o Options) (*Machine, error) {
 	return m, nil
 }
 
-// joiner validates the options.
+// joiner validates the options, and returns the joiner for them.
 func (o *Options) joiner() (j *joiner, err error) {
 	j = &joiner{servers: o.Servers, certificate: o.Certificate, request: &adminv1.EnrollRequest{Method: o.Method}}
 	switch {
@@ -168,6 +168,7 @@ func (o *Options) joiner() (j *joiner, err error) {
 	return j, CheckServers(j.servers)
 }
 
+// useToken takes the servers, the pin and the credential from a printed join token.
 func (j *joiner) useToken(printed string) error {
 	t, err := ParseJoinToken(printed)
 	if err != nil {
@@ -242,7 +243,7 @@ func (j *joiner) retry(ctx context.Context) (*enrollment, error) {
 			again = again || transient(err)
 			first := failed[i] == nil
 			cutShort := ctx.Err() != nil
-			if first || !cutShort {
+			if first || !cutShort { // an attempt that was cut short would hide the cause
 				failed[i] = fmt.Errorf("server %s: %w", server, rpc.Plain(err))
 			}
 			if first && !cutShort && transient(err) {
@@ -275,7 +276,7 @@ func (e *enrollment) save(dir string, key ed25519.PrivateKey, servers []string) 
 	if err := durable.ReplaceShared(m.RootsFile(), e.bundle.PEM(), 0o644); err != nil {
 		return nil, err
 	}
-	// The agent prefers a pin file to its bundle, so that of an earlier enrollment would make it refuse this CA.
+	// The agent prefers a pin file to its bundle. The pin file of an earlier enrollment would make it refuse this CA.
 	if old, _ := endorsement.ReadPin(m.RootsFile()); old != trust.KeyFingerprint(e.signed.GetKey()) {
 		if err := remove(endorsement.PinFile(m.RootsFile())); err != nil {
 			return nil, err
@@ -290,7 +291,7 @@ func (e *enrollment) save(dir string, key ed25519.PrivateKey, servers []string) 
 	return m, remove(filepath.Join(dir, pendingFile))
 }
 
-// pin replaces the pinned trust state, which may be that of another CA.
+// pin writes the bundle to file as the pinned trust state. It first removes the old state, which may be another CA's.
 func (e *enrollment) pin(file string) error {
 	if err := remove(file); err != nil {
 		return err

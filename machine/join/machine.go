@@ -96,6 +96,7 @@ func Load(stateDir string) (*Machine, error) {
 	return m, nil
 }
 
+// machine validates the stored form, and converts it to a Machine.
 func (s *storedMachine) machine(dir string) (*Machine, error) {
 	id, err := trust.ParseID(s.ID)
 	if err != nil {

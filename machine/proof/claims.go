@@ -15,8 +15,8 @@ import (
 // claims are the attributes of a credential, as decoded JSON with json.Number.
 type claims map[string]any
 
-// values returns the scalars of a claim. A dot in the name selects a member of an object, unless it is part of a
-// member's name.
+// values returns the scalar values of a claim. A dot in the name selects a member of an object, as in
+// google.compute_engine.zone. A member whose own name contains dots is found too.
 func (c claims) values(name string) []string {
 	if v, ok := c[name]; ok {
 		return scalars(v)
@@ -31,6 +31,7 @@ func (c claims) values(name string) []string {
 	return nil
 }
 
+// scalars returns a JSON value as strings: one for a scalar, all elements for a list, and none for an object.
 func scalars(v any) (out []string) {
 	switch v := v.(type) {
 	case string:
@@ -64,7 +65,7 @@ func (p *Patterns) UnmarshalJSON(data []byte) error {
 		return yamldoc.FieldError("expected a value or a list; write a nested claim as a.b.c")
 	}
 	list, _ := v.([]any)
-	for _, element := range append(list, v) {
+	for _, element := range append(list, v) { // v itself, or each element of a list
 		if n, ok := element.(json.Number); ok && (len(n) > 15 || strings.ContainsAny(n.String(), ".eE")) {
 			return yamldoc.FieldError("write this number in quotes, or YAML may round it")
 		}
@@ -79,6 +80,8 @@ type rules struct {
 	id, name template
 }
 
+// newRules compiles the accepted values of claims, in which * matches any text, and parses the templates for the ID and
+// the name.
 func newRules(checks map[string]Patterns, id, name string) (r rules, err error) {
 	r.checks = map[string]*regexp.Regexp{}
 	for claim, patterns := range checks {
@@ -126,7 +129,7 @@ func (r rules) checkClaims(kind string, known []string) error {
 	return nil
 }
 
-// apply returns a result with Path and Name.
+// apply checks a credential's claims, and returns a Result in which only Path and Name are set.
 func (r rules) apply(c claims) (out Result, err error) {
 	for _, name := range slices.Sorted(maps.Keys(r.checks)) {
 		switch values := c.values(name); {

@@ -38,6 +38,7 @@ type crlFile struct {
 	err  error
 }
 
+// read returns the CRLs in the file.
 func (f *crlFile) read(path string) ([]*x509.RevocationList, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -48,6 +48,7 @@ func InstanceIdentity(ctx context.Context) ([]byte, error) {
 	return signed, nil
 }
 
+// sessionToken requests an IMDSv2 session token. Its error includes the likely cause.
 func sessionToken(ctx context.Context, endpoint string) (string, error) {
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
@@ -62,7 +63,7 @@ func sessionToken(ctx context.Context, endpoint string) (string, error) {
 	switch {
 	case !connected.Load():
 		hint = " (it is unreachable)"
-	case errors.Is(err, context.DeadlineExceeded): // the hop limit drops only this response
+	case errors.Is(err, context.DeadlineExceeded): // a low hop limit drops just this response
 		hint = " (it does not answer; a container needs a hop limit of 2)"
 	}
 	return "", fmt.Errorf("requesting a session token from the EC2 metadata service%s: %w", hint, err)
@@ -79,7 +80,8 @@ func statusHint(err error) string {
 	return ""
 }
 
-// fetchMetadata uses no proxy and follows no redirect, because either would disclose a credential.
+// fetchMetadata makes one request to the metadata service, with one header. It uses no proxy and follows no redirect,
+// because either would disclose a credential.
 func fetchMetadata(ctx context.Context, method, address, header, value string) (string, error) {
 	request, err := http.NewRequestWithContext(ctx, method, address, nil)
 	if err != nil {

@@ -30,7 +30,7 @@ type Binding struct {
 	MachineKey []byte // the public key to enroll
 }
 
-// message returns the signed bytes. They must never change.
+// message returns the bytes that a proof signs. Their format must never change.
 func (b Binding) message(at time.Time) []byte {
 	return fmt.Appendf(nil, "chancery enrollment v1\n%x\n%x\n%d\n", b.BundleKey, b.MachineKey, at.Unix())
 }
@@ -86,6 +86,7 @@ func certificatesAmong(data []byte) ([]*x509.Certificate, error) {
 	return trust.ParseCertificates(only)
 }
 
+// algorithmOf returns the signature algorithm of a proof with a key, for verifying and for signing.
 func algorithmOf(key crypto.PublicKey) (x509.SignatureAlgorithm, crypto.SignerOpts) {
 	switch key := key.(type) {
 	case *mldsa.PublicKey:
@@ -102,6 +103,7 @@ func algorithmOf(key crypto.PublicKey) (x509.SignatureAlgorithm, crypto.SignerOp
 	return x509.UnknownSignatureAlgorithm, crypto.SHA256
 }
 
+// verify checks that the proof is recent, and that the leaf's key has signed it for this binding.
 func (p Possession) verify(leaf *x509.Certificate, b Binding, now time.Time) error {
 	if key, ok := leaf.PublicKey.(*rsa.PublicKey); ok && key.N.BitLen() < 2048 {
 		return refuse(ReasonCertificate, "the RSA key has %d bits; at least 2048 are required", key.N.BitLen())

@@ -41,6 +41,7 @@ type Result struct {
 	Expires time.Time
 }
 
+// refuse returns the denial of a credential.
 func refuse(reason, format string, args ...any) error {
 	return &csr.Denial{Code: codes.Unauthenticated, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }

@@ -48,6 +48,7 @@ type connectionError struct{ error }
 
 func (e connectionError) Unwrap() error { return e.error }
 
+// busy reports whether an HTTP status means that the service is throttling or failing.
 func busy(status int) bool { return status == http.StatusTooManyRequests || status >= 500 }
 
 // transient reports whether a service was busy, failing or unreachable.

@@ -11,8 +11,9 @@ import (
 	"github.com/chancery-project/chancery/trust/idpath"
 )
 
-// A template is a list of path segments with at most one placeholder each. That limit, and the rule that a value cannot
-// add a segment, keep different claim values from rendering the same text.
+// A template derives a machine's ID or name from claims, as in /gce/{project}/vm-{name|lower}. It is a list of path
+// segments with at most one placeholder each. That limit, and the rule that a value cannot add a segment, keep
+// different claim values from rendering the same text.
 type template []segment
 
 // segment is PREFIX{CLAIM|FILTER|...}SUFFIX, or only a prefix.
@@ -22,13 +23,16 @@ type segment struct {
 }
 
 var (
+	// segmentSyntax matches the first segment and its slash. In "vm-{name|lower}.x/", the groups are "vm-",
+	// "name|lower" and ".x".
 	segmentSyntax = regexp.MustCompile(`^([\w.-]*)(?:\{([^{}]+)\}([\w.-]*))?(?:/|$)`)
-	plainValue    = regexp.MustCompile(`^[\w.-]+$`)
-	pathValue     = regexp.MustCompile(`^[\w./-]+$`)
+	// plainValue and pathValue match what a placeholder may render to, without and with the filter path.
+	plainValue = regexp.MustCompile(`^[\w.-]+$`)
+	pathValue  = regexp.MustCompile(`^[\w./-]+$`)
 )
 
-// filters transform a claim's value. Two more affect how it is read and written: first selects one of several values,
-// and path allows slashes.
+// filters transform a claim's value. The filters first and path leave it unchanged, because segment.value handles them:
+// first selects the first of several values, and path allows slashes.
 var filters = map[string]func(string) string{
 	"user":   func(s string) string { return s[:max(0, strings.LastIndex(s, "@"))] },
 	"domain": func(s string) string { _, domain, _ := strings.CutLast(s, "@"); return domain },
@@ -38,6 +42,7 @@ var filters = map[string]func(string) string{
 	"path":   func(s string) string { return s },
 }
 
+// parseTemplate parses segments that are separated by slashes.
 func parseTemplate(text string) (t template, _ error) {
 	for rest, paths := text, 0; rest != ""; {
 		m := segmentSyntax.FindStringSubmatch(rest)
@@ -67,6 +72,7 @@ func parseTemplate(text string) (t template, _ error) {
 	return t, nil
 }
 
+// parseIDTemplate parses the template for the path of a SPIFFE ID, which may be empty.
 func parseIDTemplate(text string) (template, error) {
 	if text == "" {
 		return nil, nil
@@ -96,6 +102,7 @@ func (t template) example() (path string) {
 	return path
 }
 
+// parseNameTemplate parses the template for a machine's name, which may be empty.
 func parseNameTemplate(text string) (template, error) {
 	t, err := parseTemplate(text)
 	unfit := len(t) == 1 && (t[0].claim == "" || slices.Contains(t[0].filters, "path"))
@@ -132,6 +139,7 @@ func (t template) path(c claims) (string, error) {
 	return path, nil
 }
 
+// render fills in the placeholders, and joins the segments with slashes.
 func (t template) render(c claims) (string, error) {
 	var out []string
 	for _, s := range t {
@@ -144,6 +152,7 @@ func (t template) render(c claims) (string, error) {
 	return strings.Join(out, "/"), nil
 }
 
+// value returns the text for the segment's placeholder, or "" if it has none.
 func (s segment) value(c claims) (string, error) {
 	if s.claim == "" {
 		return "", nil

@@ -36,8 +36,8 @@ func GCEToken(ctx context.Context, audience string) (string, error) {
 	return cleanToken(token)
 }
 
-// singleAttempt is a transport whose transient failures Google's client does not retry, because that client would report
-// only the deadline when time runs out. It uses no proxy.
+// singleAttempt is a transport that keeps Google's client from retrying transient failures, because that client would
+// report only the deadline when time runs out. The function retry repeats them instead. It uses no proxy.
 type singleAttempt struct{}
 
 func (singleAttempt) RoundTrip(request *http.Request) (*http.Response, error) {
@@ -47,7 +47,7 @@ func (singleAttempt) RoundTrip(request *http.Request) (*http.Response, error) {
 		err = fmt.Errorf("status %d (the server is throttling or failing)", response.StatusCode)
 	}
 	if err != nil {
-		return nil, connectionError{errors.New(err.Error())} // the client inspects wrapped errors
+		return nil, connectionError{errors.New(err.Error())} // hide the cause, which the client would retry
 	}
 	return response, nil
 }

@@ -60,15 +60,16 @@ type Endorsement struct {
 	Chain [][]byte // DER, the key's certificate first; may be empty
 }
 
-// TPM verifies endorsement keys and their possession. It keeps no state between a challenge and its answer: the secret
-// is a MAC of the key, the binding and the time. It is safe for concurrent use.
+// TPM verifies endorsement keys and their possession. It keeps no state between a challenge and its answer, because the
+// challenge's secret is a MAC of the key, the binding and the time, which it can compute again. It is safe for
+// concurrent use.
 type TPM struct {
 	config TPMConfig
 	rules  rules
 	parsed atomic.Pointer[manufacturers]
 }
 
-// manufacturers is the last contents of the roots file, so that a request does not cost parsing hundreds of CAs.
+// manufacturers caches the parsed roots file, so that a request does not cost parsing hundreds of CAs.
 type manufacturers struct {
 	file []byte
 	pool *x509.CertPool
@@ -104,7 +105,8 @@ func (t *TPM) CheckFiles() (err error) {
 	return err
 }
 
-// Challenge returns a challenge for an accepted key. Errors are of type *csr.Denial.
+// Challenge returns a secret that is encrypted to an accepted endorsement key, so that only that TPM can read it.
+// Errors are of type *csr.Denial.
 func (t *TPM) Challenge(e Endorsement, b Binding, mac MACKey, now time.Time) (tpm.Challenge, error) {
 	key, _, err := t.accept(e, now)
 	if err != nil {
@@ -117,12 +119,12 @@ func (t *TPM) Challenge(e Endorsement, b Binding, mac MACKey, now time.Time) (tp
 	return c, nil
 }
 
-// Activate returns the secret of a challenge that was made at a time, for this binding.
+// Activate runs on the machine. It has the TPM decrypt the secret of a challenge that was made for b at the time at.
 func Activate(d *tpm.Device, c tpm.Challenge, b Binding, at time.Time) ([]byte, error) {
 	return d.Activate(b.message(at), c)
 }
 
-// Verify checks the secret of a challenge that was made at a time. Errors are of type *csr.Denial.
+// Verify checks the secret of a challenge that was made at the time at. Errors are of type *csr.Denial.
 func (t *TPM) Verify(e Endorsement, b Binding, mac MACKey, secret []byte, at, now time.Time) (Result, error) {
 	key, r, err := t.accept(e, now)
 	if err != nil {
@@ -167,6 +169,7 @@ func (t *TPM) accept(e Endorsement, now time.Time) (*tpm.EndorsementKey, Result,
 	return key, r, err
 }
 
+// listed returns the claims of a key that is in the method's keysFile.
 func (t *TPM) listed(key *tpm.EndorsementKey) (claims, error) {
 	labels, err := readFile(t.config.KeysFile, parseKeyList)
 	if err != nil {
@@ -205,6 +208,7 @@ func parseKeyList(data []byte) (map[string]string, error) {
 	return labels, nil
 }
 
+// roots returns the manufacturers' CAs. It parses their file only if that has changed.
 func (t *TPM) roots() (*x509.CertPool, error) {
 	data, err := infile.Read(t.config.Roots, maxManufacturers)
 	if err != nil {
@@ -222,6 +226,7 @@ func (t *TPM) roots() (*x509.CertPool, error) {
 	return pool, nil
 }
 
+// certified returns the claims of a key whose certificate chains to the method's roots.
 func (t *TPM) certified(key *tpm.EndorsementKey, chain [][]byte, now time.Time) (claims, error) {
 	roots, err := t.roots()
 	if err != nil {

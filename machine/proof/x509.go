@@ -104,7 +104,7 @@ func (x *X509) Verify(p Possession, b Binding, now time.Time) (Result, error) {
 		return Result{}, err
 	}
 	if x.config.CRLs != "" {
-		for _, path := range paths {
+		for _, path := range paths { // one unrevoked path is enough
 			if err = checkCRLs(path, crls, now); err == nil {
 				break
 			}
@@ -124,6 +124,7 @@ func (x *X509) Verify(p Possession, b Binding, now time.Time) (Result, error) {
 	return r, nil
 }
 
+// parseChain parses the certificates that a machine has sent, within the limits on their number and size.
 func parseChain(ders [][]byte, parse func([]byte) (*x509.Certificate, error)) ([]*x509.Certificate, error) {
 	if len(ders) == 0 || len(ders) > maxChain {
 		return nil, refuse(ReasonCertificate, "the chain has %d certificates; send 1 to %d", len(ders), maxChain)
@@ -142,6 +143,7 @@ func parseChain(ders [][]byte, parse func([]byte) (*x509.Certificate, error)) ([
 	return certs, nil
 }
 
+// verifyChain returns the paths from a machine's client certificate to the roots.
 func verifyChain(ders [][]byte, roots *x509.CertPool, now time.Time) ([][]*x509.Certificate, error) {
 	certs, err := parseChain(ders, x509.ParseCertificate)
 	if err != nil {
@@ -153,6 +155,7 @@ func verifyChain(ders [][]byte, roots *x509.CertPool, now time.Time) ([][]*x509.
 	return findPaths(certs, roots, x509.ExtKeyUsageClientAuth, now)
 }
 
+// findPaths returns the paths from certs[0] to the roots, through the other certs.
 func findPaths(
 	certs []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage, now time.Time,
 ) ([][]*x509.Certificate, error) {
@@ -191,11 +194,13 @@ func checkCRLs(path []*x509.Certificate, crls []*x509.RevocationList, now time.T
 	return nil
 }
 
+// notReady returns the denial for a fault of the server, after which the machine may try again.
 func notReady(err error) error {
 	return &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonNotReady, Detail: err.Error()}
 }
 
-// withPlainSerials rewrites serials as tools print them, such as 0A:1B, in the form of claimsOf.
+// withPlainSerials returns the checks with their serials in the form that claimsOf uses. For example, 0A:1B becomes
+// a1b.
 func withPlainSerials(checks map[string]Patterns) map[string]Patterns {
 	if len(checks["serial"]) == 0 {
 		return checks
@@ -213,6 +218,7 @@ func withPlainSerials(checks map[string]Patterns) map[string]Patterns {
 	return checks
 }
 
+// claimsOf returns a certificate's attributes, under the names in certificateClaims.
 func claimsOf(c *x509.Certificate) claims {
 	out := claims{
 		"subject.o": c.Subject.Organization, "subject.ou": c.Subject.OrganizationalUnit, "dns": c.DNSNames,

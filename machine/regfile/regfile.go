@@ -27,7 +27,7 @@ const (
 
 var (
 	yamlFile     = yamldoc.ListFile{Key: "registrations", Literal: "probes", MaxItems: adminv1.MaxEntries}
-	slashComment = regexp.MustCompile(`(?m)(^|\s)//`)
+	slashComment = regexp.MustCompile(`(?m)(^|\s)//`) // finds a // comment, but not the // of a URL
 )
 
 // File is the contents of a file.
@@ -39,9 +39,10 @@ type File struct {
 	Unsupported []string
 }
 
-// Input joins files into one, with the limits of one. SPIRE's entries refer to each other, so they are converted last.
+// Input collects several files as if they were one, and applies the size limits to their sum. SPIRE's entries refer to
+// each other across files, so Convert converts them once all are added.
 type Input struct {
-	own   []*adminv1.FileEntry
+	own   []*adminv1.FileEntry // registrations in Chancery's own format
 	spire []*spireEntry
 	size  int
 }
@@ -57,7 +58,7 @@ func (in *Input) Add(prefix string, data []byte) error {
 		return err
 	}
 	var own, spire []jsontext.Value
-	listed := false
+	listed := false // some document has a list, even an empty one
 	for _, d := range documents {
 		a, b, err := itemsOf(d)
 		if err != nil {
@@ -111,7 +112,7 @@ func itemsOf(document jsontext.Value) (own, spire []jsontext.Value, err error) {
 	case '[':
 		err = json.Unmarshal(document, &own)
 		return own, nil, err
-	case '{':
+	case '{': // handled below
 	default:
 		return nil, nil, errors.New("expected a list of registrations, or the output of " +
 			"`spire-server entry show -output json`")
@@ -123,7 +124,7 @@ func itemsOf(document jsontext.Value) (own, spire []jsontext.Value, err error) {
 	if err := json.Unmarshal(document, &top); err != nil {
 		return nil, nil, yamldoc.DecodingError(err)
 	}
-	if top.Registrations == nil && top.Entries == nil {
+	if top.Registrations == nil && top.Entries == nil { // a single registration
 		return []jsontext.Value{document}, nil, nil
 	}
 	var lists struct {
@@ -157,6 +158,7 @@ type item struct {
 	Probes       ports `json:"probes"`
 	KeysInMemory bool  `json:"keysInMemory"`
 
+	// `registration list -o json` prints these. They are accepted and ignored.
 	Created  jsontext.Value `json:"created"`
 	Machines uint32         `json:"machines"`
 }
@@ -164,7 +166,7 @@ type item struct {
 // ports is a list of probes, or a single one. YAML makes a bare port a number.
 type ports []string
 
-// UnmarshalJSON implements json.Unmarshaler.
+// UnmarshalJSON accepts a number, a string, or a list of those.
 func (p *ports) UnmarshalJSON(data []byte) error {
 	var all []jsontext.Value
 	if jsontext.Value(data).Kind() != '[' {
@@ -184,6 +186,7 @@ func (p *ports) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
+// parseItem converts one registration of a file to a request.
 func parseItem(data jsontext.Value) (*adminv1.CreateRegistrationRequest, error) {
 	var r item
 	if err := json.Unmarshal(data, &r, json.RejectUnknownMembers(true)); err != nil {
@@ -205,7 +208,7 @@ func parseItem(data jsontext.Value) (*adminv1.CreateRegistrationRequest, error) 
 // list is a list of strings, or a single one.
 type list []string
 
-// UnmarshalJSON implements json.Unmarshaler.
+// UnmarshalJSON accepts a string or a list of strings.
 func (l *list) UnmarshalJSON(data []byte) error {
 	if data[0] == '"' {
 		data = fmt.Appendf(nil, "[%s]", data)
@@ -219,7 +222,7 @@ func (l *list) UnmarshalJSON(data []byte) error {
 // lifetime is a number of seconds, written as such or as a duration.
 type lifetime int64
 
-// UnmarshalJSON implements json.Unmarshaler.
+// UnmarshalJSON accepts 90, "90" and "90s".
 func (l *lifetime) UnmarshalJSON(data []byte) error {
 	written := strings.Trim(string(data), `"`)
 	if written == "null" || written == "" {

@@ -17,6 +17,10 @@ import (
 	"github.com/chancery-project/chancery/trust/hostname"
 )
 
+// This file converts SPIRE's registration entries. In SPIRE, an entry's parent is the SPIFFE ID of the agent that
+// serves it, or an alias that other entries give to one or several agents. Here, a registration has a target instead: a
+// machine or a group.
+
 const (
 	spireServer = "/spire/server"
 	spireAgents = "/spire/agent/"
@@ -62,7 +66,7 @@ type spireID struct {
 
 func (id spireID) String() string { return "spiffe://" + id.TrustDomain + id.Path }
 
-// UnmarshalJSON implements json.Unmarshaler. `entry show` writes an object, and `entry create -data` reads a string.
+// UnmarshalJSON accepts both forms of an ID: `entry show` writes an object, and `entry create -data` reads a string.
 func (id *spireID) UnmarshalJSON(data []byte) error {
 	type object spireID
 	var written string
@@ -102,13 +106,14 @@ type spireEntry struct {
 	prefix string // names the file
 }
 
-// decodedFields are the fields of spireEntry, and those that only describe the record.
+// decodedFields are the fields that need no note: those of spireEntry, and those that only describe SPIRE's record.
 var decodedFields = []string{
 	"id", "spiffe_id", "parent_id", "selectors", "hint", "dns_names", "x509_svid_ttl", "jwt_svid_ttl", "created_at",
 	"revision_number", "entry_id", "additional_attributes",
 }
 
-// otherFields explains the fields that a registration lacks. Without an essential one, it would grant more.
+// otherFields explains the fields of an entry that a registration lacks. A field is essential if the registration would
+// grant more without it. An entry with such a field is unsupported.
 var otherFields = map[string]struct {
 	essential bool
 	why       string
@@ -129,7 +134,7 @@ var otherFields = map[string]struct {
 	},
 }
 
-// selectorTypes maps the start of SPIRE's selectors to that of ours.
+// selectorTypes maps the prefixes of SPIRE's selectors to those of Chancery's.
 var selectorTypes = map[string]string{
 	"unix:uid:": "uid:", "unix:user:": "user:", "unix:path:": "path:", "unix:sha256:": "sha256:",
 	"unix:gid:": "gid:", "unix:group:": "group:", "unix:supplementary_gid:": "gid:",
@@ -145,7 +150,7 @@ func (e *spireEntry) String() string {
 	return fmt.Sprintf("%sentry %.60s (%.100s)", e.prefix, e.ID, e.SPIFFEID.Path)
 }
 
-// namesNodes reports whether the entry gives agents another ID, for other entries to have as their parent.
+// namesNodes reports whether the entry is an alias of agents, which other entries can have as their parent.
 func (e *spireEntry) namesNodes() bool { return e.Parent.Path == spireServer || e.namesOneNode() }
 
 // namesOneNode recognizes the entry that `spire-server token generate -spiffeID` creates.
@@ -177,7 +182,8 @@ func (in *Input) addSPIRE(prefix string, items []jsontext.Value) error {
 func (in *Input) Convert(given map[string]Target) (*File, error) {
 	f := &File{Entries: in.own}
 	entries := in.spire
-	// SPIRE's agents give a workload its SVIDs in this order, so it keeps its default.
+	// SPIRE's agents give a workload its SVIDs in the order of the entry IDs. Keeping that order keeps its default
+	// SVID.
 	slices.SortStableFunc(entries, func(a, b *spireEntry) int { return strings.Compare(a.ID, b.ID) })
 	p := newParents(entries, given)
 	for _, parent := range slices.Sorted(maps.Keys(given)) {
@@ -203,7 +209,7 @@ func (in *Input) Convert(given map[string]Target) (*File, error) {
 	return f, nil
 }
 
-// addEntry adds an entry's registration, if it needs one, and returns how the result differs.
+// addEntry adds an entry's registration, if it needs one. It returns notes on how the result differs from the entry.
 func (f *File) addEntry(e *spireEntry, p *parents) (notes []string, _ error) {
 	if e.selectsPods() {
 		return checkPods(e)
@@ -222,7 +228,8 @@ func (f *File) addEntry(e *spireEntry, p *parents) (notes []string, _ error) {
 	return notes, nil
 }
 
-// convert returns an entry's registration without its target, and how it differs. It never drops a selector.
+// convert returns an entry's registration without its target, and notes on how it differs from the entry. It fails
+// rather than drop a selector.
 func convert(e *spireEntry) (q *adminv1.CreateRegistrationRequest, notes []string, err error) {
 	q = &adminv1.CreateRegistrationRequest{
 		SpiffeId: e.SPIFFEID.String(), Hint: e.Hint, DnsNames: e.DNSNames, TtlSeconds: int64(e.TTL),
@@ -282,8 +289,8 @@ func (e *spireEntry) otherNotes() (notes []string, _ error) {
 	return notes, nil
 }
 
-// keepsMeaning reports whether a selector's value would match the same processes here. Our selectors are trimmed, and a
-// label's key ends at the first '='.
+// keepsMeaning reports whether a selector's value would match the same processes in Chancery as in SPIRE. Chancery
+// trims spaces from a selector, and ends a label's key at the first '='.
 func keepsMeaning(key, value string) bool {
 	name, _, _ := strings.Cut(value, ":")
 	return value == strings.TrimSpace(value) && (key != "label" || !strings.Contains(name, "="))
@@ -297,14 +304,15 @@ func isZero(v jsontext.Value) bool {
 
 // parents maps the parents of entries, by path, to machines and groups.
 type parents struct {
-	given     map[string]Target
-	machines  map[string]string // the name that an entry gives a single agent, by its ID and by that of the entry
-	groups    map[string]bool   // IDs that entries give to several agents
-	workloads map[string]bool
-	taken     map[Target]string // the parent for which each was derived
-	noted     map[string]bool
+	given     map[string]Target // by the flag --parent
+	machines  map[string]string // the alias of a single agent, by the agent's ID and by the alias itself
+	groups    map[string]bool   // the aliases of several agents
+	workloads map[string]bool   // the IDs that entries give to workloads
+	taken     map[Target]string // the parent from which each target was derived
+	noted     map[string]bool   // the parents that have a note
 }
 
+// newParents sorts the IDs that the entries give out into those of single agents, groups of agents, and workloads.
 func newParents(entries []*spireEntry, given map[string]Target) *parents {
 	p := &parents{
 		given: given, machines: map[string]string{}, groups: map[string]bool{}, workloads: map[string]bool{},
@@ -331,7 +339,8 @@ func newParents(entries []*spireEntry, given map[string]Target) *parents {
 	return p
 }
 
-// targetOf returns the target of a parent's entries, and notes it the first time if it is derived.
+// targetOf returns the machine or group for a parent's entries. Unless --parent has named one, it derives the target
+// from the parent's path, and adds a note the first time. For example, the alias /web/eu becomes the group web-eu.
 func (p *parents) targetOf(parent string, notes *[]string) (Target, error) {
 	if t, ok := p.given[parent]; ok {
 		return t, nil

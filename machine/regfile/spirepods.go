@@ -21,7 +21,8 @@ func (e *spireEntry) selectsPods() bool {
 	return false
 }
 
-// checkPods returns the notes on an entry for pods, or an error if they would lose their ID or DNS names.
+// checkPods handles an entry for pods, which gets no registration. Pods get the ID of their service account anyway. It
+// returns notes if that is the entry's ID, and an error if the pods would lose their ID or DNS names.
 func checkPods(e *spireEntry) (notes []string, _ error) {
 	id, err := trust.ParseID(e.SPIFFEID.String())
 	if err != nil {
@@ -33,9 +34,11 @@ func checkPods(e *spireEntry) (notes []string, _ error) {
 	for _, s := range e.Selectors {
 		others = append(others, s.Type+":"+s.Value)
 	}
+	// starts reports whether a selector has a prefix. By the time it is called, others no longer has those in own.
 	starts := func(prefix string) bool {
 		return slices.ContainsFunc(others, func(s string) bool { return strings.HasPrefix(s, prefix) })
 	}
+	// proven: the selectors name exactly the namespace and the account of the ID.
 	proven := slices.Contains(others, own[0]) && slices.Contains(others, own[1])
 	others = slices.DeleteFunc(others, func(s string) bool { return slices.Contains(own, s) })
 	switch {

@@ -92,7 +92,8 @@ func (g *Registry) DeleteRegistration(
 	}, nil
 }
 
-// lostPlace warns if a deleted registration leaves its SPIFFE ID to a newer one, as when it is changed by hand.
+// lostPlace warns if a deleted registration leaves its SPIFFE ID to a newer one. That happens when an admin changes a
+// registration by creating another and deleting the first, which loses its place in the order.
 func lostPlace(v rows.View, deleted *document.Registration) []string {
 	for _, e := range rows.Registrations.Find(v, rows.TargetOf(deleted)) {
 		if e.Value.Path == deleted.Path && e.Value.Created.After(deleted.Created) {
@@ -109,7 +110,7 @@ func (g *Registry) describer() func(id string, r *document.Registration) *adminv
 	t := g.config.Rows
 	now := time.Now()
 	revoked := g.config.Revocations.Revoked()
-	inGroup := map[string]int{}
+	inGroup := map[string]int{} // caches the number of machines of each group
 	domain := t.Document().CurrentDomain(g.config.Domain)
 	return func(id string, r *document.Registration) *adminv1.RegistrationInfo {
 		machines, counted := inGroup[r.Group]

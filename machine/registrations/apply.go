@@ -36,6 +36,7 @@ func (g *Registry) ApplyRegistrations(
 	resp := new(adminv1.ApplyRegistrationsResponse)
 	now := time.Now().UTC()
 	resp.PrunedByPrefix = len(q.GetPrunePrefixes()) > 0
+	// prune reports whether a registration is deleted if the file does not list it.
 	prune := func(e entry) bool {
 		covers := func(prefix string) bool { return prefix != "" && idpath.Under(prefix, e.Value.Path) }
 		return (q.GetPrune() && !resp.PrunedByPrefix) || slices.ContainsFunc(q.GetPrunePrefixes(), covers)
@@ -101,6 +102,7 @@ func (g *Registry) readEntries(
 	return nil, joinRefusals(problems)
 }
 
+// joinRefusals returns one refusal with a line for each of the first maxProblems, and the first one's reason.
 func joinRefusals(all []*access.Rejection) *access.Rejection {
 	lines := []string{all[0].Message}
 	for _, r := range all[1:min(len(all), maxProblems)] {
@@ -115,7 +117,7 @@ func joinRefusals(all []*access.Rejection) *access.Rejection {
 // applyPlan is the difference between the registrations and a file.
 type applyPlan struct {
 	changes             []change
-	unchanged, unlisted int
+	unchanged, unlisted int // unlisted: not in the file, and not pruned
 }
 
 // planApply compares the existing registrations, oldest first, with the wanted ones. A wanted one takes the place of an
@@ -147,9 +149,9 @@ func planApply(existing, wanted []entry, prune func(entry) bool, now time.Time) 
 		switch {
 		case !found:
 			r := *w.Value
-			r.Created = now.Add(time.Duration(i))
+			r.Created = now.Add(time.Duration(i)) // a nanosecond apart, to keep the file's order
 			p.changes = append(p.changes, change{after: entry{Name: w.Name, Value: &r}})
-		case old.Name == w.Name:
+		case old.Name == w.Name: // an ID is a hash of the contents
 			p.unchanged++
 		default:
 			p.changes = append(p.changes, replacing(old, w.Value))

@@ -34,8 +34,8 @@ func invalid(reason string, err error) *access.Rejection {
 	return &access.Rejection{Code: codes.InvalidArgument, Reason: reason, Message: err.Error()}
 }
 
-// failed returns the status for the error of a command, and writes one audit record of it. The log may already have the
-// command's changes, and must not suggest that they were made.
+// failed returns the gRPC status for the error of a command, and writes one audit record about it. That record is
+// needed because the log may already have the command's changes, and must not suggest that they were made.
 func (g *Registry) failed(actor, command string, err error) error {
 	if errors.Is(err, rows.ErrFull) || errors.Is(err, rows.ErrTooLarge) {
 		err = access.Reject(ReasonLimit, "%v", err)
@@ -54,10 +54,11 @@ func (g *Registry) failed(actor, command string, err error) error {
 // entry is a registration with its ID.
 type entry = rows.Entry[document.Registration]
 
-// change creates after, deletes before, or replaces one with the other. The missing one is zero.
+// change is the creation of after, the deletion of before, or the replacement of before with after. An absent side is
+// the zero entry.
 type change struct{ before, after entry }
 
-// record returns the audit record of one change. That of the whole request follows, and has the outcome.
+// record returns the audit record of one change. A record for the whole request follows those of its changes.
 func (c change) record(actor string) audit.Record {
 	id := cmp.Or(c.before.Name, c.after.Name)
 	return audit.Record{Event: audit.Admin, Actor: actor, Target: id, Detail: c.String()}
@@ -100,8 +101,9 @@ func summary(r *document.Registration) string {
 	return description
 }
 
-// transact plans changes and, unless dryRun is set, audits and stores them. It plans twice, because the audit log
-// comes first, and stores nothing if the plans differ.
+// transact plans changes and, unless dryRun is set, audits and stores them. The audit log must be written before the
+// store, so it calls plan twice: in a trial, whose changes it audits, and in the real transaction. It stores nothing if
+// the two plans differ.
 func (g *Registry) transact(
 	ctx context.Context, actor, command string, dryRun bool, plan func(*rows.Tx) ([]change, error),
 ) (changes []change, err error) {
@@ -142,7 +144,8 @@ func (g *Registry) transact(
 	return changes, nil
 }
 
-// audit records each change. It waits for the disk only now and then, which also covers the earlier records.
+// audit records each change. It waits for the disk only at every perSync-th record and at the end, which also makes the
+// earlier records durable.
 func (g *Registry) audit(ctx context.Context, actor, command string, changes []change) error {
 	const perSync = 500
 	for i, c := range changes {
@@ -185,7 +188,8 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 		if c.before.Value != nil {
 			rows.RecordUpdate(tx, c.after.Name, time.Now())
 		}
-		// After a rollback, these keep the `state downgrade` of 0.8.0 from choosing a format that lacks such fields.
+		// These flags mark a document whose registrations use newer fields. After a rollback to 0.8.0, they keep its
+		// `state downgrade` from choosing a format that lacks those fields.
 		d := tx.Document()
 		d.RegistrationPrograms = d.RegistrationPrograms || r.DescribesPrograms()
 		d.RegistrationTerms = d.RegistrationTerms || r.HasTerms()
@@ -193,7 +197,8 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 	return nil
 }
 
-// admit checks a new registration against the others of its target.
+// admit checks that a new registration is no duplicate, and is within its target's limit. others are the target's
+// registrations, by keyOf.
 func admit(others map[string]entry, r *document.Registration) error {
 	if other, found := others[keyOf(r)]; found {
 		return access.Reject(ReasonConflict, "registration %s has the same SPIFFE ID, target and selectors; "+
@@ -206,15 +211,16 @@ func admit(others map[string]entry, r *document.Registration) error {
 	return nil
 }
 
-// grantOf is the same for the registrations that give one SPIFFE ID on one machine or group.
+// grantOf returns a key that is equal for the registrations that give the same SPIFFE ID on the same machine or group.
 func grantOf(r *document.Registration) string { return targetOf(r) + " " + r.Path }
 
-// keyOf is the same for registrations that cannot both exist.
+// keyOf returns a key that is equal for registrations that cannot both exist: the same grant with the same selectors.
 func keyOf(r *document.Registration) string {
 	return grantOf(r) + "\n" + strings.Join(r.Selectors, "\n")
 }
 
-// replacing returns the change that puts r in the place of a registration.
+// replacing returns the change that puts r in the place of a registration. r gets the old one's creation time, and so
+// its place in the order.
 func replacing(before entry, r *document.Registration) change {
 	after := *r
 	after.Created = before.Value.Created

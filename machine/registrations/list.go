@@ -68,7 +68,8 @@ func (g *Registry) filter(v rows.View, q *adminv1.ListRegistrationsRequest) (row
 		return nil, err
 	}
 	domain := v.Document().CurrentDomain(g.config.Domain).URI()
-	path := strings.TrimPrefix(q.GetSpiffeId(), domain) // JSON escapes none of a valid path's characters
+	// Where searches the stored JSON for the path. JSON escapes none of a valid path's characters.
+	path := strings.TrimPrefix(q.GetSpiffeId(), domain)
 	return rows.Registrations.Where(v, path, func(id string, r *document.Registration) bool {
 		spiffeID := domain + r.Path
 		if q.GetSpiffeId() != "" && q.GetSpiffeId() != spiffeID {

@@ -23,7 +23,7 @@ import (
 // Config configures a Registry.
 type Config struct {
 	Rows       *rows.Table
-	Domain     trust.Domain // the key of the lineage
+	Domain     trust.Domain // as in the config; the key of the CA's state in the document
 	Profile    *ca.Profile  // of workloads
 	Log        *audit.Log
 	ActorOf    access.ActorFunc
@@ -58,7 +58,7 @@ type Scope interface {
 type Registry struct {
 	adminv1.UnimplementedRegistrationsServer
 	config   Config
-	advanced notify.Signal // with every document
+	advanced notify.Signal // signaled for every new version of the document
 
 	mu      sync.Mutex // guards the rest; taken inside the table's lock
 	domain  trust.Domain
@@ -67,9 +67,9 @@ type Registry struct {
 	groups  map[rows.Tag][]listed         // a cache, because all machines of a group ask at once
 }
 
-// waiter is shared by the streams of one machine until its list changes.
+// waiter is shared by the streams of one machine that wait for a change of its registrations.
 type waiter struct {
-	machine string
+	machine string // of the machine, and of its group
 	tags    []rows.Tag
 	changed chan struct{}
 }
@@ -103,7 +103,7 @@ func targetsOf(name string, m *document.Machine) []rows.Tag {
 	return []rows.Tag{rows.OnMachine(name), rows.OnGroup(m.Group)}
 }
 
-// notify wakes only the machines whose lists a new document changes.
+// notify is called with each new version of the rows. It wakes only the waiters whose registrations may have changed.
 func (g *Registry) notify(d *document.Document, changes []rows.Changed) {
 	defer g.advanced.Notify()
 	g.mu.Lock()
@@ -162,7 +162,7 @@ func (g *Registry) find(v rows.View, tag rows.Tag) (all []listed) {
 	return all
 }
 
-// Advanced returns a channel that is closed when a newer version is in use, whatever it changes.
+// Advanced returns a channel that is closed when a newer version of the document is in use, whatever it changes.
 func (g *Registry) Advanced() <-chan struct{} { return g.advanced.Next() }
 
 // Of returns a machine's registrations, and a channel that is closed when they may have changed. The oldest is first,

@@ -16,8 +16,9 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// warnOfTeams tells a central admin of the changes that lock a team out, or prune its registrations. If the command can
-// ask its user, it rejects them instead.
+// warnOfTeams warns a central admin, who has no scope, of changes that lock a team out of a machine or prune a team's
+// registrations. If the command can ask its user for confirmation, it rejects the changes instead, so that the command
+// asks.
 func (g *Registry) warnOfTeams(ctx context.Context, changes ...change) error {
 	if g.config.Teams == nil || rows.LimitOf(ctx) != nil {
 		return nil

@@ -27,11 +27,12 @@ import (
 type Names interface {
 	// Await waits briefly until Check can decide.
 	Await(context.Context)
-	// Check is that of csr.Names.
+	// Check returns a denial if a registration may not have these names, as csr.Names.Check does.
 	Check(dns []string, commonName string) *csr.Denial
 }
 
-// Terms implements csr.TermsSource.
+// Terms returns the names, lifetimes and key type that a registration sets for its SVIDs, and whether it exists. It
+// implements csr.TermsSource.
 func (g *Registry) Terms(registration string) (csr.Terms, bool) {
 	if registration == csr.MachineRegistration {
 		return csr.Terms{}, true
@@ -101,7 +102,7 @@ func checkLifetime(kind string, ttl int64) error {
 		kind, value, ca.MinTTL, text.FlagValue(ca.RootTTLLimit))
 }
 
-// validate parses a request, and checks its names as signing will.
+// validate parses a request, and applies the same checks to its names that signing will.
 func (g *Registry) validate(
 	ctx context.Context, q *adminv1.CreateRegistrationRequest,
 ) (*document.Registration, *access.Rejection) {
@@ -118,8 +119,8 @@ func (g *Registry) validate(
 	return r, g.checkNames(ctx, r)
 }
 
-// CheckIdentity applies the rules of a registration to an identity that has no machine, and returns a request with its
-// ID and names.
+// CheckIdentity applies the rules of a registration to an identity that belongs to no machine. It returns a ca.Request
+// with the identity's ID and names.
 func (g *Registry) CheckIdentity(
 	ctx context.Context, identity string, dns []string, commonName string,
 ) (ca.Request, *access.Rejection) {
@@ -143,7 +144,8 @@ func (g *Registry) IsMachine(id trust.ID) bool {
 		slices.ContainsFunc(rows.JoinTokens.Find(g.config.Rows), givesID)
 }
 
-// checkNames checks a registration against the caller's scope, and then against the limits of all names.
+// checkNames checks a registration against the caller's scope, if it has one. It then checks the DNS names and the
+// common name against Config.Names and the issuer's name constraints.
 func (g *Registry) checkNames(ctx context.Context, r *document.Registration) *access.Rejection {
 	if limit := rows.LimitOf(ctx); limit != nil {
 		if refused := limit.(Scope).CheckRegistration(r); refused != nil {
@@ -155,7 +157,8 @@ func (g *Registry) checkNames(ctx context.Context, r *document.Registration) *ac
 	}
 	g.config.Names.Await(ctx)
 	if d := g.config.Names.Check(r.DNSNames, r.CommonName); d != nil {
-		// Clients take other codes for a failure of the connection or of their own credential.
+		// The denial's own code is dropped, because clients would take it for a failure of the connection or of their
+		// credential.
 		return access.Reject(d.Reason, "%s", d.Detail)
 	}
 	if issuer, err := g.config.Authority.Issuer(); err == nil {

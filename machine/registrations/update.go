@@ -23,7 +23,8 @@ func (g *Registry) UpdateRegistration(
 	}
 	command := fmt.Sprintf("registration update %.80q", q.GetId())
 	before := entry{Name: q.GetId()}
-	// Inside a transaction, so that a replica sees what another has just created. An ID's contents never change.
+	// Read it in a transaction, so that this replica sees what another has just created. The result stays valid,
+	// because an ID's contents never change.
 	if err := g.config.Rows.Change(ctx, func(tx *rows.Tx) (err error) {
 		before.Value, err = get(tx, before.Name)
 		return err
@@ -40,7 +41,7 @@ func (g *Registry) UpdateRegistration(
 	}
 	c := replacing(before, r)
 	if _, err := g.transact(ctx, actor, command, false, func(tx *rows.Tx) ([]change, error) {
-		if _, err := get(tx, before.Name); err != nil || c.after.Name == before.Name {
+		if _, err := get(tx, before.Name); err != nil || c.after.Name == before.Name { // or the update changes nothing
 			return nil, err
 		}
 		return []change{c}, nil
@@ -50,6 +51,7 @@ func (g *Registry) UpdateRegistration(
 	return g.describeChanges([]change{c})[0], nil
 }
 
+// get returns a registration, or the rejection for an unknown ID.
 func get(v rows.View, id string) (*document.Registration, error) {
 	r := rows.Registrations.Get(v, id)
 	if r == nil {
@@ -74,7 +76,7 @@ func merge(
 		switch field := to.Descriptor().Fields().ByName(protoreflect.Name(name)); {
 		case field == nil:
 			return nil, fmt.Errorf("this server does not know the field %.80q", name)
-		case name == "machine" || name == "group":
+		case name == "machine" || name == "group": // setting one clears the other
 			merged.Machine = q.GetValues().GetMachine()
 			merged.Group = q.GetValues().GetGroup()
 		case from.Has(field):

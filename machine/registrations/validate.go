@@ -48,7 +48,8 @@ func (g *Registry) parse(q *adminv1.CreateRegistrationRequest) (*document.Regist
 	}, nil
 }
 
-// idOf derives a registration's ID from its contents, so that an ID never changes its meaning.
+// idOf derives a registration's ID from its contents, so that an ID never changes its meaning. The optional parts are
+// hashed only if they are set.
 func idOf(r *document.Registration) string {
 	contents := fmt.Appendf(nil, "chancery registration v1\n%s\n%s\n%s\n%s\n%s", r.Path, r.Machine, r.Group,
 		r.Hint, strings.Join(r.Selectors, "\n"))

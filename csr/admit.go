@@ -20,7 +20,8 @@ func (s *Service) admissionRequest(c caller) admission.Request {
 	return admission.Request{Node: c.nodeKey(), Identity: s.canonical(c.ID).String(), Expiry: c.svidExpiry}
 }
 
-// notAdmitted maps the errors of package admission.
+// notAdmitted turns an error of package admission into a denial. The error is a *admission.Busy, or that of the call's
+// context. For nil, the result is nil.
 func notAdmitted(err error) *Denial {
 	if err == nil {
 		return nil

@@ -25,6 +25,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file finds out who a caller is, from a token or from a client certificate. A token gives a new attestation: the
+// record, in each SVID, of the cluster, the pod and the time of its holder's last token. A renewal by certificate
+// copies the attestation of the old SVID, and so is possible only for a limited time.
+
 // DefaultMaxRenewalAge is how long after its last token an SVID may renew by certificate.
 const DefaultMaxRenewalAge = 24 * time.Hour
 
@@ -55,6 +59,7 @@ type callCredentials struct {
 	downstream bool // the call is one of DownstreamService or FollowService
 }
 
+// remoteOf returns the network address of the client, or "".
 func remoteOf(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
 		return p.Addr.String()
@@ -107,7 +112,7 @@ type caller struct {
 	forPod     string // UID of the pod that a refused request named; unverified
 }
 
-// authenticate identifies the caller, whose connection then no longer gives way to others.
+// authenticate identifies the caller. On success, it also protects the caller's connection; see keepConnection.
 func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 	c, d := s.identify(ctx)
 	if d == nil {
@@ -116,6 +121,7 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 	return c, d
 }
 
+// keepConnection exempts the call's connection from the listener's limits on unauthenticated connections.
 func (c caller) keepConnection(ctx context.Context) {
 	limits.Authenticated(ctx, c.ID.String()+" "+c.location())
 }
@@ -146,9 +152,12 @@ func (s *Service) identify(ctx context.Context) (caller, *Denial) {
 	cred.downstream = downstream
 	var c caller
 	if cred.token != "" {
-		if c, denial = s.byToken(ctx, cred); denial == nil || !c.ID.IsZero() { // a verified caller is told why
+		// A denial that comes with an ID is for a valid token whose holder is not served here. The caller gets that
+		// denial, and its certificate is not tried.
+		if c, denial = s.byToken(ctx, cred); denial == nil || !c.ID.IsZero() {
 			return c, denial
 		}
+		// The certificate is tried only if the token was rejected, or could not be verified now.
 		if (denial.Code != codes.Unauthenticated && denial.Reason != ReasonNotReady) || len(cred.certs) == 0 {
 			return caller{remote: cred.remote}, denial
 		}
@@ -161,7 +170,7 @@ func (s *Service) identify(ctx context.Context) (caller, *Denial) {
 		return c, nil
 	}
 	if denial != nil && certDenial.Code == codes.Unauthenticated {
-		// of two permanent denials, the token's is more informative
+		// The certificate is rejected too. Report the token's denial, which is more informative.
 		denial = &Denial{
 			Code: denial.Code, Reason: denial.Reason, RetryAfter: denial.RetryAfter,
 			Detail: denial.Detail + "; and the client certificate: " + certDenial.Error(),
@@ -171,8 +180,8 @@ func (s *Service) identify(ctx context.Context) (caller, *Denial) {
 	return caller{remote: cred.remote}, certDenial
 }
 
-// authenticateApart runs authenticate on a separate goroutine. Parsing tokens and certificates grows the stack to many
-// times what an idle stream needs, and a grown stack stays with its goroutine.
+// authenticateApart runs authenticate on a separate goroutine, for long-lived streams. Parsing tokens and certificates
+// grows the stack to many times what an idle stream needs, and a grown stack stays with its goroutine.
 func (s *Service) authenticateApart(ctx context.Context) (c caller, d *Denial) {
 	var failed any
 	done := make(chan struct{})
@@ -198,6 +207,7 @@ func (s *Service) warnOfToken(c caller, d *Denial) {
 	}
 }
 
+// byToken has the cluster that the call names verify the call's token.
 func (s *Service) byToken(ctx context.Context, cred callCredentials) (caller, *Denial) {
 	name, cluster, denial := s.cluster(cred.cluster)
 	if denial != nil {
@@ -222,9 +232,10 @@ func (s *Service) tokenCaller(who Caller, name string, cred callCredentials) (ca
 	}
 	who.AttestedAt = time.Now()
 	c := caller{Caller: who, remote: cred.remote}
-	only := s.clusters[name].DownstreamAccount
-	if only != "" && (!cred.downstream || only != who.Namespace+"/"+who.ServiceAccount) {
-		return c, hasOwnCA(name, only)
+	caAccount := s.clusters[name].DownstreamAccount
+	// A cluster with its own CA may call only the services for downstream CAs, and only as that CA's account.
+	if caAccount != "" && (!cred.downstream || caAccount != who.Namespace+"/"+who.ServiceAccount) {
+		return c, hasOwnCA(name, caAccount)
 	}
 	if len(cred.certs) > 0 {
 		c.svidExpiry = cred.certs[0].NotAfter
@@ -291,6 +302,7 @@ func (s *Service) byCertificate(ctx context.Context, cred callCredentials) (call
 	if err := checkAlive(ctx, cluster.Cluster, namespace, account, att); err != nil {
 		return caller{}, asDenial(err)
 	}
+	// Record this SVID as an ancestor, so that revoking it also revokes the new one.
 	att.Ancestry = att.Ancestry.Next(hex.EncodeToString(cred.certs[0].SerialNumber.Bytes()))
 	return caller{
 		remote: cred.remote, attestation: *att, shown: cred.certs[0], paths: paths, svidExpiry: cred.certs[0].NotAfter,
@@ -361,17 +373,20 @@ func (s *Service) notTainted(paths [][]*x509.Certificate) *Denial {
 		paths[0][0].SerialNumber)
 }
 
-// stillAllowed repeats the checks just before signing, because a request may have waited in the queue or in its batch.
+// stillAllowed repeats the checks for revocation, taint and enrollment just before signing, because a request may have
+// waited in the queue or in its batch.
 func (s *Service) stillAllowed(id trust.ID, c caller) *Denial {
 	if d := cmp.Or(s.notRevoked(id, c.shown), s.notTainted(c.paths), s.stillEnrolled(c)); d != nil {
 		return d
 	}
-	if _, err := s.authority.Issuers(); err != nil { // for example, one that has since learned of a taint
+	if _, err := s.authority.Issuers(); err != nil { // the replica may have learned of a taint meanwhile
 		return notReady(err)
 	}
 	return nil
 }
 
+// asDenial returns the *Denial in err, and gives a transient one a retry hint if it has none. Any other error becomes
+// an internal error.
 func asDenial(err error) *Denial {
 	if d, ok := errors.AsType[*Denial](err); ok {
 		if d.Code == codes.Unavailable && d.RetryAfter == 0 {

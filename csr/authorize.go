@@ -12,17 +12,17 @@ type certRequest struct {
 	csr      []byte // DER
 	identity string // empty: the caller's own
 	lifetime time.Duration
-	api      string
+	api      string          // apiNative, apiIstio or apiLinkerd
 	agent    []byte          // ID of the consumer table that will track the certificate; empty for a client without one
 	pod      string          // UID of the pod that a node agent requests it for
 	linkerd  *linkerdRequest // replaces csr
-	keyTypes []string        // that the client can generate on request
-	trial    bool            // it asks for a trial certificate
+	keyTypes []string        // the key types that the client can generate if it is asked to
+	trial    bool            // it asks for a short-lived certificate from a rotation's next issuer
 	replaces []byte          // key identifier of the issuer of the client's current SVID; empty if it is unknown
 
 	registration string    // ID of the registration that a machine requests it for
-	expiry       time.Time // as in caller.svidExpiry
-	invalid      *Denial   // why the API could not decode the request, if the others of its batch go on
+	expiry       time.Time // of the client's current SVID; unverified, and used only for admission
+	invalid      *Denial   // set if this request could not be decoded; the rest of its batch goes on
 }
 
 // order is an authorized request, ready for package ca.
@@ -55,8 +55,11 @@ func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, r c
 	o.request.DeriveName = s.derivesNames != nil && s.derivesNames()
 	if r.trial {
 		o.request.TTL = min(s.profile.Lifetime(lifetime), trialTTL)
-		o.request.Requester.Method += " (trial)" // an auditor must be able to tell it from a breach of invariant 4
+		// Only a trial certificate may come from an issuer before every client has its root. An auditor must be able to
+		// recognize one.
+		o.request.Requester.Method += " (trial)"
 	}
+	// A registration, of a machine or of a pod, may grant an ID that is not a service account's.
 	if c.Machine != "" || !o.account.IsZero() {
 		o.profile = s.machineProfile
 	}

@@ -21,20 +21,22 @@ const maxSigners = 8
 // batch paces the requests of one call, which share an admission slot and a deadline.
 type batch struct {
 	*Service
-	issuers *IssuerCall // nil if the server has none
+	issuers *IssuerCall // nil if the server has no issuer
 	caller  caller
 
 	reissue *hub.ReissueCall // not nil if the server asked for these renewals
 	several bool             // the call has more than one request
 	urgent  bool             // one of the requests is urgent
-	cutoff  time.Time        // no request but the first is begun after it; zero for none
+	cutoff  time.Time        // after this time, only the first request is begun; zero for no limit
 }
 
-// admit applies the rate limits to each request, and reports whether the rest got a slot. The batch is as urgent as its
-// most urgent request.
+// admit applies the rate limits to each request, and then waits for one slot for the requests that are within the
+// limits. It returns a result for each request, and whether it got the slot. The batch is as urgent as its most urgent
+// request.
 func (b *batch) admit(ctx context.Context, requests []certRequest) (results []result, admitted bool) {
 	b.several = len(requests) > 1
-	if end, ok := ctx.Deadline(); ok { // answer in time, so that a slow key's work is not wasted
+	// Keep the last tenth of the time for the answer, so that a slow key's work is not wasted.
+	if end, ok := ctx.Deadline(); ok {
 		b.cutoff = end.Add(-time.Until(end) / 10)
 	}
 	results = make([]result, len(requests))
@@ -74,7 +76,8 @@ func (b *batch) checkRate(ctx context.Context, r *certRequest, entry admission.R
 	return nil, none
 }
 
-// proceed runs before the nth request of a step. It returns a denial if there is no time left for it.
+// proceed runs before the nth request of the batch is authorized, and again before it is signed. It lets urgent callers
+// overtake the batch, and returns a denial if there is no time left. The first request always proceeds.
 func (b *batch) proceed(ctx context.Context, n int) *Denial {
 	if n == 0 {
 		return nil
@@ -98,7 +101,8 @@ type signature struct {
 // errUnsigned is the result of a request whose signing panicked.
 var errUnsigned = &Denial{Code: codes.Internal, Reason: ReasonInternal, Detail: "signing did not finish"}
 
-// signAll redeems the token of each request. An external key spends its time waiting, so it gets several at once.
+// signAll redeems the token of each request. With a key in another process or device, most of the time is spent
+// waiting. So helpers sign concurrently, each with an admission slot of its own.
 func (b *batch) signAll(ctx context.Context, linted []*result, tokens []*ca.Token) []signature {
 	signed := slices.Repeat([]signature{{denial: errUnsigned}}, len(linted))
 	var next atomic.Int64
@@ -140,7 +144,8 @@ func (b *batch) sign(ctx context.Context, n int, o *order, token *ca.Token) sign
 	return signature{cert: cert}
 }
 
-// beginReissue finds out whether an agent renews these SVIDs because the server has asked it to.
+// beginReissue sets b.reissue if the call is part of a re-issue, in which the server tells its agents in turn to
+// replace their SVIDs early.
 func (b *batch) beginReissue(requests []certRequest) {
 	renews := func(r certRequest) bool { return r.api == apiNative && !r.expiry.IsZero() }
 	if slices.ContainsFunc(requests, renews) {
@@ -148,9 +153,10 @@ func (b *batch) beginReissue(requests []certRequest) {
 	}
 }
 
-// endReissue reports how many requests need no further attention, so that the next agent gets its turn, and whether the
-// server was too busy for others. A caller's own rate limit holds up no other agent, but all node agents are one
-// identity.
+// endReissue tells the hub how many requests of a re-issue were answered, so that the next agent gets its turn, and
+// whether the server was too busy for any. A request that exceeded its caller's own rate limit counts as answered,
+// because that limit holds up no other agent. All node agents share one identity, so for them only the node's limit is
+// their own.
 func (b *batch) endReissue(results []result) {
 	if b.reissue == nil {
 		return
@@ -158,10 +164,10 @@ func (b *batch) endReissue(results []result) {
 	answered := 0
 	overloaded := false
 	for _, r := range results {
-		own := r.limit == admission.NodeScope || (r.limit == admission.IdentityScope && !b.isNodeAgent(b.caller))
+		ownLimit := r.limit == admission.NodeScope || (r.limit == admission.IdentityScope && !b.isNodeAgent(b.caller))
 		switch {
 		case r.awaitsKey(): // the agent keeps its turn
-		case r.denial == nil || r.denial.Code != codes.ResourceExhausted || own:
+		case r.denial == nil || r.denial.Code != codes.ResourceExhausted || ownLimit:
 			answered++
 		default:
 			overloaded = true

@@ -32,7 +32,7 @@ func rawCertificates(certs []*x509.Certificate) [][]byte {
 
 // BundleSource supplies the bundle and its signer. *distribute.BundleSource implements it.
 type BundleSource interface {
-	// Bundle returns the roots of this moment.
+	// Bundle returns the current bundle.
 	Bundle() (*trust.Bundle, error)
 	// Signer returns the bundle signer, or why there is none. It returns the same pointer as long as the key is the
 	// same.
@@ -44,7 +44,8 @@ type BundleSource interface {
 // Bundles signs bundles with the bundle key. Its methods are safe for concurrent use. A nil *Bundles signs nothing.
 type Bundles struct {
 	source BundleSource
-	last   atomic.Pointer[signedBundle]
+	// last is reused while the bundle, the key and the key's history are unchanged.
+	last atomic.Pointer[signedBundle]
 }
 
 // signedBundle is the bundle that was signed last.
@@ -68,15 +69,15 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	if s == nil {
 		return nil, errNoBundleKey
 	}
-	by, err := s.source.Signer()
+	signer, err := s.source.Signer()
 	if err != nil {
 		return nil, err
 	}
 	history := s.source.KeyHistory()
-	was := s.last.Load()
-	sameKey := was != nil && was.by == by && bytes.Equal(was.message.GetKeyHistory(), history)
-	if sameKey && sameGenerationAndRoots(was.bundle, b) {
-		return was.message, nil
+	cached := s.last.Load()
+	sameKey := cached != nil && cached.by == signer && bytes.Equal(cached.message.GetKeyHistory(), history)
+	if sameKey && sameGenerationAndRoots(cached.bundle, b) {
+		return cached.message, nil
 	}
 	roots := EncodeRoots(b)
 	roots.ServersEndorsed = true // clients then require servers that the bundle key endorses
@@ -88,16 +89,16 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 		return nil, fmt.Errorf("the bundle of %s is %d bytes long; the limit is %d",
 			b.Domain(), len(encoded), trust.MaxSignedBundle)
 	}
-	x := by.Sign(encoded)
-	if err := by.Err(x.Signature); err != nil {
+	x := signer.Sign(encoded)
+	if err := signer.Err(x.Signature); err != nil {
 		return nil, err
 	}
 	m := &chanceryv1.SignedBundle{Bundle: x.Bundle, Signature: x.Signature, Key: x.Key, KeyHistory: history}
-	s.last.Store(&signedBundle{b, by, m})
+	s.last.Store(&signedBundle{b, signer, m})
 	return m, nil
 }
 
-// Newest returns the bundle of this moment with its signature.
+// Newest returns the current bundle with its signature.
 func (s *Bundles) Newest() (*chanceryv1.SignedBundle, error) {
 	if s == nil {
 		return nil, errNoBundleKey

@@ -28,7 +28,7 @@ type Caller struct {
 
 	CredentialID string    // "JTI=<uuid>" of a token, as in the API server's own audit log; or the SVID's serial
 	AttestedAt   time.Time // when the caller last authenticated with a token
-	Expiry       time.Time // when the credential stops counting; zero if not known
+	Expiry       time.Time // when the credential is no longer accepted; zero if not known
 	TokenExpired bool      // the token has expired, and was accepted because the API server is unreachable
 }
 

@@ -14,20 +14,21 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Chains holds what all responses of one issuer share, in the formats of both APIs.
+// Chains holds what all responses of one issuer share, in the formats of both APIs. It is encoded once for each issuer,
+// and is immutable.
 type Chains struct {
 	issuer *ca.Issuer
-	ski    string
-	calls  *evidence.Calls // those that go by this issuer now
-	pem    []string        // intermediates, one an element; then all roots in one
-	der    [][]byte        // intermediates
+	ski    string          // the issuer's ID
+	calls  *evidence.Calls // counts the calls in progress that use this issuer
+	pem    []string        // for Istio's API: an element for each intermediate, then one with all roots
+	der    [][]byte        // for the native API: the intermediates
 	bundle *chanceryv1.Bundle
 }
 
-// ChainCache holds the chains of the issuer of the moment. Its zero value is empty.
+// ChainCache keeps the Chains of the issuer that was used last. Its zero value is empty.
 type ChainCache struct{ p atomic.Pointer[Chains] }
 
-// Of returns the chains of an issuer; l counts the calls that go by it.
+// Of returns the Chains of an issuer. The ledger l supplies the counter of the issuer's calls.
 func (c *ChainCache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 	if r := c.p.Load(); r != nil && r.issuer == i {
 		return r
@@ -45,10 +46,10 @@ func (c *ChainCache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 // Issuer returns the issuer.
 func (r *Chains) Issuer() *ca.Issuer { return r.issuer }
 
-// Calls counts the calls that go by the issuer.
+// Calls returns the counter of the calls in progress that use the issuer. Rotations wait for those calls.
 func (r *Chains) Calls() *evidence.Calls { return r.calls }
 
-// Leave ends a call that began by the issuer; nil for one that found none.
+// Leave removes a finished call from that counter. r is nil for a call that found no issuer.
 func (r *Chains) Leave() {
 	if r != nil {
 		r.calls.Leave()
@@ -63,12 +64,13 @@ func (r *Chains) Leaf(c *ca.Certificate) evidence.Leaf {
 // Bundle returns the roots. Callers must not change it.
 func (r *Chains) Bundle() *chanceryv1.Bundle { return r.bundle }
 
-// Istio returns the chain of a leaf in DER as Istio's clients know it: an element for each certificate, the last with all roots.
+// Istio returns the chain of a leaf, which is given in DER, as Istio's clients expect it: a PEM element for each
+// certificate, and a last one with all roots.
 func (r *Chains) Istio(leaf []byte) []string {
 	return append(append(make([]string, 0, len(r.pem)+1), encodePEM(leaf)), r.pem...)
 }
 
-// encodePEM returns what encoding/pem does for a certificate, without that package's streams and their buffers.
+// encodePEM encodes a certificate exactly as encoding/pem does, but avoids that package's streams and their buffers.
 func encodePEM(der []byte) string {
 	const perLine = 48 // bytes, which make 64 characters
 	var text strings.Builder

@@ -32,10 +32,11 @@ func (s *Service) addChoices(ctx context.Context, c caller, r certRequest, g *gr
 		return 0, d
 	}
 	keyType, ttl, err := chosen.Parse()
+	// Raise a shorter lifetime to minPodTTL, or to the profile's default if that is less.
 	if ttl > 0 {
 		ttl = max(ttl, min(minPodTTL, s.profile.DefaultTTL()))
 	}
-	g.terms.KeyType = cmp.Or(g.terms.KeyType, ca.KeyType(keyType))
+	g.terms.KeyType = cmp.Or(g.terms.KeyType, ca.KeyType(keyType)) // a registration's choice wins
 	if err == nil && g.terms.KeyType != "" {
 		err = s.profile.CheckChoice(g.terms.KeyType)
 	}
@@ -54,6 +55,7 @@ func (s *Service) podChoices(ctx context.Context, c caller, r certRequest, g *gr
 	}
 	namespace := c.Namespace
 	name := c.PodName
+	// A node agent asks for another pod, whose name the request does not have.
 	if r.pod != "" {
 		namespace, _, _ = cmp.Or(g.account, g.id).Workload()
 		name = ""

@@ -26,12 +26,13 @@ func denied(code codes.Code, reason, format string, args ...any) *Denial {
 	return &Denial{Code: code, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
+// revoked returns the denial for an identity that is revoked.
 func revoked(id trust.ID) *Denial {
 	return denied(codes.PermissionDenied, ReasonRevoked,
 		"%s is revoked; it gets no certificate until an admin restores it", id)
 }
 
-// refusal maps the errors of package ca.
+// refusal turns an error of package ca into a denial.
 func refusal(err error) *Denial {
 	switch {
 	case errors.Is(err, ca.ErrKey):
@@ -46,23 +47,23 @@ func refusal(err error) *Denial {
 
 // denied writes a denial to the audit log and the server log. Nothing was signed, so it does not wait for the disk.
 // Anyone can cause denials, so their rate is limited and the excess is summarized. Server errors have a separate limit,
-// so that unauthenticated callers cannot hide them.
+// so that unauthenticated callers cannot hide them. asked is the identity that the request named, if any.
 func (s *Service) denied(c caller, asked string, d *Denial) {
 	s.recordRefusal(c, asked, d)
 	s.observeRefused(c, asked, d)
-	bound := s.denials
+	limiter := s.denials
 	level := slog.LevelInfo
 	summary := &s.unlogged
 	if d.Code == codes.Internal || d.Code == codes.Unavailable {
-		bound = s.faults
+		limiter = s.faults
 		level = slog.LevelError
 	} else if c.ID.IsZero() && d.Reason == ReasonMachineUnknown {
-		bound = s.unenrolled
+		limiter = s.unenrolled
 		summary = &s.unenrolledCounts
 	} else if c.ID.IsZero() {
-		bound = s.anonymous
+		limiter = s.anonymous
 	}
-	if !bound.Allow(c.source()) {
+	if !limiter.Allow(c.source()) {
 		s.metrics.deniedUnlogged.Inc()
 		summary.Add(s.log, d.Reason, c.remote)
 		return

@@ -22,7 +22,7 @@ import (
 // maxIssuerCSR limits a CSR in DER. One with an ML-DSA-87 key is under 8 kB.
 const maxIssuerCSR = 16 << 10
 
-// parentService is the gRPC service of FollowService. Its messages are the handler's.
+// parentService is the gRPC service of FollowService. The handler that is passed to FollowService defines its messages.
 const parentService = "chancery.v1.Parent"
 
 // DownstreamGrant limits the issuer certificates of one downstream CA.
@@ -40,8 +40,8 @@ type DownstreamConfig struct {
 	Joined JoinedServers
 }
 
-// IssuerSigner signs the issuers of downstream CAs, under the root with an ID or, for "", the active one. Its errors may
-// be of type *Denial.
+// IssuerSigner signs the issuers of downstream CAs. The argument root is the ID of the root to sign under, or "" for
+// the active one. Errors may be of type *Denial.
 type IssuerSigner interface {
 	// DomainOf returns the trust domain of a root.
 	DomainOf(root string) (trust.Domain, error)
@@ -63,8 +63,9 @@ func DownstreamService(s *Service, c DownstreamConfig) *grpc.ServiceDesc {
 	})
 }
 
-// FollowService returns the stream by which downstream servers follow this one, for NewServer. Its callers are those of
-// DownstreamService, and the handler's context ends as that of NodeStream does.
+// FollowService returns the stream by which downstream servers follow this one, for NewServer. It accepts the same
+// callers as DownstreamService. The handler's context is canceled when the credential expires, the identity is revoked,
+// the replica is cut off or the server stops.
 func FollowService(
 	s *Service, c DownstreamConfig, handle func(context.Context, Caller, grpc.ServerStream) error,
 ) *grpc.ServiceDesc {
@@ -77,7 +78,8 @@ func FollowService(
 	return c.acceptJoined(s.checkedStream("issuers", parentService, "Follow", check, handle))
 }
 
-// grant authorizes a downstream CA.
+// grant authorizes a downstream CA, and returns the limits of its issuers. A server that has joined with a join token
+// needs no entry in Grants.
 func (c DownstreamConfig) grant(who Caller) (DownstreamGrant, *Denial) {
 	grant, ok := c.Grants[who.ID.WithDomain(c.Domain)] // a migration does not change the caller's grant
 	switch {
@@ -99,6 +101,7 @@ func (c DownstreamConfig) grant(who Caller) (DownstreamGrant, *Denial) {
 	return grant, nil
 }
 
+// sign handles a call of SignIssuer.
 func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *Denial) {
 	grant, d := c.grant(call.Caller)
 	if d != nil {

@@ -25,9 +25,11 @@ type JoinedServers interface {
 // downstreamCall is in the context of the calls that downstream servers make.
 type downstreamCall struct{ joined JoinedServers }
 
+// downstreamKey is the context key of a downstreamCall.
 type downstreamKey struct{}
 
-// acceptJoined lets the methods of a service authenticate joined servers, and those of a DownstreamAccount.
+// acceptJoined wraps the handlers of a service so that their contexts carry a downstreamCall. Service.identify accepts
+// joined servers, and the tokens of a cluster's DownstreamAccount, only in such a context.
 func (c DownstreamConfig) acceptJoined(service *grpc.ServiceDesc) *grpc.ServiceDesc {
 	for i, m := range service.Streams {
 		service.Streams[i].Handler = func(server any, stream grpc.ServerStream) error {

@@ -18,18 +18,24 @@ const MaxFederated = 100
 // FederatedBundles signs the federated bundles for agents, once per change. The zero value is ready to use, and it is
 // safe for concurrent use.
 type FederatedBundles struct {
-	mu      notify.Mutex // guards all below; held while a key store signs
-	own     trust.Domain
-	bundles []*trust.Bundle
-	looked  uint64 // version of the document that said so last
-	by      *trust.BundleSigner
-	message *chanceryv1.SignedFederation
+	// mu guards the other fields, which are the last signed message and what it was made from. It is held while a key
+	// store signs.
+	mu             notify.Mutex
+	own            trust.Domain    // the trust domain of the agents
+	bundles        []*trust.Bundle // sorted by trust domain
+	checkedVersion uint64          // the newest version of the authority document that is known to have these bundles
+	by             *trust.BundleSigner
+	message        *chanceryv1.SignedFederation
 }
 
-// Signed returns all federated bundles, whose generations are their sequence numbers, signed by the bundle key for the
-// agents of a trust domain. It returns the same message while the bundles, the domain and the key are unchanged. A new
-// message carries the document's version. After skipped document versions it is always new: agents may have received
-// other content from another server in between, and would reject the old message as a rollback.
+// Signed returns one message with all federated bundles, signed by the bundle key for the agents of trust domain own.
+// version is that of the authority document that the bundles come from. A bundle's generation is sent as its sequence
+// number.
+//
+// A message carries the version at which it was signed. It is reused while the bundles, the domain and the key are
+// unchanged, unless this server has skipped a version. Suppose that it signed at version 5 and next sees version 7.
+// Another server may have sent other bundles at version 6, and its agents would reject the message of version 5 as a
+// rollback.
 func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*trust.Bundle,
 	by *trust.BundleSigner) (*chanceryv1.SignedFederation, error) {
 	f.mu.Lock()
@@ -38,8 +44,8 @@ func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*t
 		return strings.Compare(a.Domain().String(), b.Domain().String())
 	})
 	same := slices.EqualFunc(sorted, f.bundles, sameGenerationAndRoots)
-	if f.message != nil && same && own == f.own && by == f.by && version <= f.looked+1 {
-		f.looked = max(f.looked, version)
+	if f.message != nil && same && own == f.own && by == f.by && version <= f.checkedVersion+1 { // no version was skipped
+		f.checkedVersion = max(f.checkedVersion, version)
 		return f.message, nil
 	}
 	if n := len(sorted); n > MaxFederated {
@@ -66,7 +72,7 @@ func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*t
 	f.own = own
 	f.bundles = sorted
 	f.by = by
-	f.looked = version
+	f.checkedVersion = version
 	f.message = &chanceryv1.SignedFederation{Federation: x.Federation, Signature: x.Signature, Key: x.Key}
 	return f.message, nil
 }

@@ -15,15 +15,16 @@ import (
 type grant struct {
 	by      *Chains // of the issuer that signs it
 	id      trust.ID
-	att     *ca.Attestation
-	exact   bool     // requested by name, so a migration must not change its trust domain
-	terms   Terms    // of a registration
-	account trust.ID // of the pod, if a pod's registration is granted
+	att     *ca.Attestation // goes into the certificate
+	exact   bool            // requested by name, so a migration must not change its trust domain
+	terms   Terms           // of a registration
+	account trust.ID        // of the pod, if a pod's registration is granted
 }
 
 // identity returns the ID to issue, its issuer and its attestation: the caller's own or, for a node agent, that of a
-// pod on its node (ImpersonatedIdentity). The caller's own identity is issued in the trust domain that the migration
-// plan assigns. One requested by name, over Istio's API or by a node agent, is issued exactly or not at all.
+// pod on its node (ImpersonatedIdentity). During a migration to another trust domain, an identity is normally issued in
+// the domain that the migration's plan assigns (planned). One that is requested by name over Istio's API, or by a node
+// agent that names no pod, is issued in the requested domain or not at all (exactly).
 func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
 	if c.Machine == "" && r.pod != "" && r.registration == syncwire.PodRegistration {
 		return s.podRegistration(ctx, call, c, r)
@@ -47,6 +48,7 @@ func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, r ce
 		}
 		return exactly(call, id, &c.attestation)
 	}
+	// The caller names another identity but no pod, as ztunnel does. Its node must run some pod of that account.
 	namespace, account, ok := id.Workload()
 	switch {
 	case id.Reserved() || !ok:

@@ -14,20 +14,24 @@ import (
 
 // IssuerCache caches the state that all calls with one pair of issuers share. The zero value is ready to use.
 type IssuerCache struct {
-	last          atomic.Pointer[IssuerCall]
+	last          atomic.Pointer[IssuerCall] // for the pair that was used last
 	first, second ChainCache
-	held, trial   ChainCache
+	held, trial   ChainCache // for IssuerCall.held, and for the issuer of trial certificates
 }
 
 // IssuerCall selects the issuer for a call. During a migration there are two, one for each trust domain, and a call
 // sees both from the same document version. It is shared and immutable.
 type IssuerCall struct {
 	pair          *authority.Pair
-	first, second *Chains
-	held          *Chains // see authority.Pair.Held; may be nil
+	first, second *Chains // second is nil unless the pair has a second issuer
+	// held is a rotation's previous issuer while failures hold that rotation, and otherwise nil. It keeps signing for
+	// the identities that have not moved to the successor.
+	held *Chains
 }
 
-// Of returns the IssuerCall for a pair. The ledger counts calls in progress, so each needs a matching Leave.
+// Of begins a call with a pair of issuers, and is meant to run in the callback of evidence.Enter. It counts the call
+// for the second and the held issuer, and returns the first issuer's counter, which evidence.Enter increments. Each
+// call needs a matching Leave.
 func (c *IssuerCache) Of(p *authority.Pair, l *evidence.Ledger) (*IssuerCall, *evidence.Calls) {
 	r := c.last.Load()
 	if r == nil || r.pair != p {
@@ -83,6 +87,7 @@ func (c *IssuerCall) As(id trust.ID) (_ *Chains, denied, err error) {
 	return c.of(i), nil, nil
 }
 
+// of returns the Chains of one of the pair's two issuers.
 func (c *IssuerCall) of(i *ca.Issuer) *Chains {
 	if i == c.pair.Second.Issuer {
 		return c.second
@@ -99,6 +104,7 @@ func (c *IssuerCall) ParseID(name string) (trust.ID, error) {
 	return id, fmt.Errorf("%s is not in trust domain %s", id, strings.Join(c.names(), " or "))
 }
 
+// names returns the CA's trust domains, for an error message.
 func (c *IssuerCall) names() []string {
 	b := c.pair.First.Bundle()
 	names := []string{b.Domain().String()}

@@ -34,7 +34,7 @@ func (s *Service) istioService() *grpc.ServiceDesc {
 //
 // Without an issuer, or if the audit log cannot be written, it is Unavailable (Istio's own CA says Internal here).
 //
-// The answer's chain has the leaf first, each intermediate an element, all roots in the last element.
+// The answer's chain has an element for the leaf, one for each intermediate, and a last one with all roots.
 func (s *Service) createCertificate(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 	start := time.Now()
 	call := &istioCall{read: read}
@@ -61,6 +61,7 @@ func (*istioCall) authenticate(ctx context.Context, s *Service) (caller, *Denial
 	return s.authenticateUnrevoked(ctx)
 }
 
+// requests reads the call's message, which has a single request.
 func (call *istioCall) requests(c caller) ([]certRequest, error) {
 	r := &call.request
 	if err := call.read(r); err != nil {

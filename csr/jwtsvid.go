@@ -51,8 +51,11 @@ type JWTKeySource interface {
 	Active() (*JWTKey, error)
 }
 
-// audienceLifetimes is a JWTKeySource whose tokens' lifetimes depend on their audiences. Its key has the longest.
+// audienceLifetimes is implemented by a JWTKeySource whose tokens' lifetimes depend on their audiences. The TTL of its
+// JWTKey is then the longest of those lifetimes.
 type audienceLifetimes interface {
+	// Lifetime returns the lifetime of a token for these audiences. chosen is the lifetime that a registration or an
+	// admin has set, if any.
 	Lifetime(audiences []string, chosen time.Duration) time.Duration
 }
 
@@ -110,7 +113,8 @@ func (s *Service) issueJWT(
 	if err != nil {
 		return nil, notReady(err)
 	}
-	key = new(*key) // its TTL may only shrink: a retired key stays published for that long
+	// Adjust the TTL in a copy. It may only shrink, because a retired key stays published for just that long.
+	key = new(*key)
 	if source, ok := keys.(audienceLifetimes); ok {
 		key.TTL = min(key.TTL, source.Lifetime(r.GetAudiences(), g.terms.JWTTTL))
 	}

@@ -80,7 +80,7 @@ func (s *certifier) certify(ctx context.Context, read func(proto.Message) error)
 		return nil, linkerdError(c, r.denial, b.issuers != nil)
 	}
 	return &identity.CertifyResponse{
-		LeafCertificate: r.cert.DER, IntermediateCertificates: r.order.by.Native(nil)[1:],
+		LeafCertificate: r.cert.DER, IntermediateCertificates: r.order.by.Native(nil)[1:], // without the leaf
 		ValidUntil: timestamppb.New(r.cert.NotAfter),
 	}, nil
 }
@@ -92,6 +92,7 @@ type linkerdCall struct {
 	csr     *pkcs10.Request
 }
 
+// authenticate checks the form of the request, and then verifies the token in it.
 func (call *linkerdCall) authenticate(ctx context.Context, s *Service) (_ caller, d *Denial) {
 	call.csr, d = parseCertify(&call.request)
 	if d != nil {
@@ -110,6 +111,7 @@ func (call *linkerdCall) authenticate(ctx context.Context, s *Service) (_ caller
 	return c, s.notRevoked(c.ID, nil)
 }
 
+// requests returns the call's single request, if it names the DNS identity of the token's service account.
 func (call *linkerdCall) requests(c caller) ([]certRequest, error) {
 	name, d := call.nameOf(c.Caller)
 	if d != nil {
@@ -175,6 +177,7 @@ func onlyDNS(r *pkcs10.Request, name string) error {
 	}
 	der := cryptobyte.String(r.SAN)
 	var names, first cryptobyte.String
+	// The sequence must have exactly one element: a dNSName, which has tag 2.
 	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() ||
 		!names.ReadASN1(&first, cbasn1.Tag(2).ContextSpecific()) || !names.Empty() || string(first) != name {
 		return fmt.Errorf("the CSR must have exactly one subject alternative name, the DNS name %.253q", name)

@@ -112,6 +112,8 @@ func (s *LinkerdServer) PolicyPeer(ctx context.Context) (LinkerdPeer, error) {
 // peerCheck is a further condition on a verified certificate.
 type peerCheck func(id trust.ID, paths [][]*x509.Certificate) *Denial
 
+// peer verifies the client certificate of a call and applies check. If the result is Unauthenticated, it closes the
+// connection shortly.
 func (s *LinkerdServer) peer(ctx context.Context, check peerCheck) (LinkerdPeer, error) {
 	p, d := s.service.verifyPeer(ctx, check)
 	if d == nil {
@@ -125,6 +127,8 @@ func (s *LinkerdServer) peer(ctx context.Context, check peerCheck) (LinkerdPeer,
 	return LinkerdPeer{}, d.status(d.message(caller{}))
 }
 
+// verifyPeer verifies the client certificate in ctx and applies check. On success, it exempts the connection from the
+// listener's limits on unauthenticated connections.
 func (s *Service) verifyPeer(ctx context.Context, check peerCheck) (LinkerdPeer, *Denial) {
 	certs := peerCertificates(ctx)
 	if len(certs) == 0 {
@@ -175,7 +179,8 @@ func (o optionalALPN) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthI
 		State:          c.ConnectionState(),
 		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},
 	}
-	// A proxy connects to every replica, and may call only one. So its certificate alone keeps a connection open.
+	// A proxy connects to every replica, and may call only one. So verify its certificate now, only to exempt the
+	// connection from the limits on unauthenticated ones. Each call is still checked.
 	ctx := peer.NewContext(context.Background(), &peer.Peer{Addr: raw.RemoteAddr(), AuthInfo: info})
 	_, _ = o.service.verifyPeer(ctx, func(trust.ID, [][]*x509.Certificate) *Denial { return nil })
 	return c, info, nil

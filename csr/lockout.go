@@ -9,8 +9,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file tells the ledger which clients are alive but get no certificate, so that rotations wait for them, and
-// which consumers are meant to get none, so that rotations do not.
+// This file informs the ledger, which tracks who holds which certificates, and whom a rotation therefore waits for. A
+// rotation must wait for a client that is alive but fails to get a certificate. It must not wait for one that is gone,
+// revoked or evicted.
 
 // PodIndex is implemented by a Cluster that may watch pods.
 type PodIndex interface {
@@ -19,7 +20,8 @@ type PodIndex interface {
 	Running(hash []byte, namespace, account string) (running, known bool)
 }
 
-// running reports whether a client still needs the identity that it was issued. A revoked one is not waited for.
+// running reports whether a client still needs the identity that it was issued. A revoked identity counts as not
+// running, so that no rotation waits for it. known is false if the server cannot tell, as when pods are not watched.
 func (s *Service) running(c evidence.Client) (running, known bool) {
 	id, err := trust.ParseID(c.Identity)
 	revoked := s.distributor.Revoked()
@@ -34,7 +36,8 @@ func (s *Service) running(c evidence.Client) (running, known bool) {
 	return pods.Running(c.Pod, namespace, account)
 }
 
-// excluded reports whether a consumer's machine has lost its enrollment, or its only identity is revoked.
+// excluded reports whether a consumer's machine has lost its enrollment, or its only identity is revoked. A node agent
+// is never excluded, because it holds the identities of many pods.
 func (s *Service) excluded(identity string, o evidence.Origin) bool {
 	if o.Machine != "" {
 		return s.machines != nil && s.machines.Enrolled(o.Machine, o.MachineUID) != nil
@@ -44,12 +47,15 @@ func (s *Service) excluded(identity string, o evidence.Origin) bool {
 
 // nodeIndex is implemented by a Cluster that may watch Nodes.
 type nodeIndex interface {
+	// NodeKey returns a hash of a Node's UID, or 0 if the Node is not known.
 	NodeKey(name string) uint32
+	// NodeGivenUp reports whether a Node is deleted, or Kubernetes has marked it as shut down.
 	NodeGivenUp(name string) bool
+	// GoneWithNode reports whether both a Node and the pod that ran on it no longer exist.
 	GoneWithNode(evidence.Placement) bool
 }
 
-// nodes implements evidence.Nodes.
+// nodes implements evidence.Nodes, from the clusters' watches of Nodes and from the revocations.
 type nodes struct{ *Service }
 
 func (n nodes) GivenUp(cluster, node string) bool {
@@ -66,7 +72,8 @@ func (n nodes) Revoked(cluster, node string, issued time.Time) bool {
 	return n.distributor.Revoked().Node(cluster, node, issued)
 }
 
-// nodeKey returns evidence.Origin.NodeKey for a caller, or 0 if its Node is unknown.
+// nodeKey returns the hash of the UID of a caller's Node, or 0 if that Node is unknown. It is unrelated to
+// caller.nodeKey, which is a name.
 func (s *Service) nodeKey(c caller) uint32 {
 	if index, ok := s.clusters[c.Cluster].Cluster.(nodeIndex); ok {
 		return index.NodeKey(c.Node)
@@ -96,7 +103,8 @@ func (c caller) client(identity string, exact bool) evidence.Client {
 	}
 }
 
-// recordRefusal skips transient refusals, and those of workloads that are meant to get no certificate.
+// recordRefusal tells the ledger of a refusal that locks a client out, so that rotations keep waiting for that client.
+// It skips transient refusals, and those of workloads that are meant to get no certificate.
 func (s *Service) recordRefusal(c caller, asked string, d *Denial) {
 	if c.Method == MethodEnroll {
 		return
@@ -106,6 +114,7 @@ func (s *Service) recordRefusal(c caller, asked string, d *Denial) {
 		s.ledger.RefusedDomain(c.client(asked, true))
 	case ReasonRevoked, ReasonSVIDRevoked, ReasonPodGone, ReasonAccountGone, ReasonNotOnNode, ReasonNoCredential,
 		ReasonRegistration, ReasonMachineUnknown, ReasonAudience, ReasonJWTDisabled, reasonChoice:
+	// Any final refusal with another reason may be a lockout.
 	default:
 		switch d.Code {
 		case codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.FailedPrecondition:

@@ -77,6 +77,7 @@ func (s *Service) stillEnrolled(c caller) *Denial {
 	return s.notRevoked(c.ID, nil)
 }
 
+// streamWithContext is a stream whose context has been replaced.
 type streamWithContext struct {
 	grpc.ServerStream
 	ctx context.Context

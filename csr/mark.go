@@ -11,8 +11,9 @@ import (
 	"github.com/chancery-project/chancery/api/syncwire"
 )
 
-// A replica that has lost its store learns only from agents that it has missed changes, such as revocations. So it
-// reads their high-water marks on every call, even one that it turns away.
+// An agent's calls carry its high-water mark: the highest version of the authority document that it has seen. A replica
+// that has lost its store learns only from these marks that it has missed changes, such as revocations. So it reads the
+// mark of every call, even of one that it redirects to another replica.
 
 // markTime bounds how long reading a mark delays a redirect.
 const markTime = time.Second
@@ -27,7 +28,8 @@ func markOf(ctx context.Context) *chanceryv1.DocumentMark {
 	return m
 }
 
-// takeRedirectedMark reads the mark of a call that is turned away before authentication.
+// takeRedirectedMark reads the mark of a call that is turned away before authentication. The hub runs the callback,
+// which authenticates the caller, only if the mark is ahead of this replica.
 func (s *Service) takeRedirectedMark(ctx context.Context) {
 	s.agents.ObserveHighWaterMark(ctx, markOf(ctx), func() bool {
 		ctx, cancel := context.WithTimeout(ctx, markTime)

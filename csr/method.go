@@ -32,8 +32,8 @@ func method(
 	}
 }
 
-// enterAndAuthenticate takes the one snapshot that supplies a call's leaf, chain and bundle, and authenticates the
-// caller. The snapshot must be released with Leave, even after a denial.
+// enterAndAuthenticate calls enter, and then authenticates the caller. The snapshot must be released with Leave, even
+// after a denial.
 func (s *Service) enterAndAuthenticate(ctx context.Context) (*IssuerCall, caller, *Denial) {
 	r, d := s.enter()
 	if d != nil {
@@ -43,7 +43,8 @@ func (s *Service) enterAndAuthenticate(ctx context.Context) (*IssuerCall, caller
 	return r, c, d
 }
 
-// enter takes the snapshot of the issuers.
+// enter takes the one snapshot of the issuers that supplies a call's leaf, chain and bundle. The call counts as in
+// progress, and rotations wait for it, until the snapshot is released with Leave.
 func (s *Service) enter() (*IssuerCall, *Denial) {
 	var err error
 	r := evidence.Enter(s.ledger, func() (*IssuerCall, *evidence.Calls) {
@@ -59,7 +60,8 @@ func (s *Service) enter() (*IssuerCall, *Denial) {
 	return r, nil
 }
 
-// authenticateUnrevoked authenticates the caller and denies revoked identities.
+// authenticateUnrevoked authenticates the caller and denies revoked identities. It also passes the call's high-water
+// mark to the hub; see mark.go.
 func (s *Service) authenticateUnrevoked(ctx context.Context) (caller, *Denial) {
 	c, d := s.authenticate(ctx)
 	s.agents.ObserveHighWaterMark(ctx, markOf(ctx), func() bool { return d == nil })

@@ -11,11 +11,11 @@ import (
 // authenticator (token, mtls, machine, enroll, downstream, none) and outcome (ok or a reason constant).
 type Metrics struct {
 	requests       *prometheus.HistogramVec
-	byOutcome      map[string]prometheus.Counter
-	denied         prometheus.Counter // all other outcomes
+	byOutcome      map[string]prometheus.Counter // the counters of ok, busy, not_ready and internal
+	denied         prometheus.Counter            // all other outcomes
 	deniedUnlogged prometheus.Counter
 	panics         prometheus.Counter
-	handshakes     prometheus.Counter // refused
+	handshakes     prometheus.Counter // TLS handshakes that were refused
 	recent         *Tally
 }
 
@@ -40,7 +40,8 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 			Help: "Connections closed because the TLS handshake queue was overloaded; agents retry.",
 		}),
 	}
-	// The histogram has too many label sets to create them all, and a series that appears has no increase to alert on.
+	// Alerts use this counter, whose series all exist from the start. The histogram has too many label sets to create
+	// them in advance, and Prometheus sees no increase in a series that has just appeared.
 	results := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_csr_requests_total",
 		Help: "Requests by result: ok, denied (the caller or its request), busy, not_ready or internal.",
@@ -63,5 +64,5 @@ func (m *Metrics) observe(api, authenticator, outcome string, took time.Duration
 	m.requests.WithLabelValues(api, authenticator, outcome).Observe(took.Seconds())
 }
 
-// Recent counts the outcomes of requests, ok or a reason constant.
+// Recent returns the counts of requests by outcome, which is ok or a reason constant.
 func (m *Metrics) Recent() *Tally { return m.recent }

@@ -20,12 +20,13 @@ func (s *Service) MintJWT(
 	if err := cmp.Or(checkAudiences(audiences), keys.Await(ctx)); err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	now := time.Now() // before the key is read, as in issueJWT
+	// Take the time before the key is read, so that no token outlives the key's retirement by more than its TTL.
+	now := time.Now()
 	key, err := keys.Active()
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	key = new(*key)
+	key = new(*key) // a copy, whose TTL may only shrink
 	key.TTL = min(key.TTL, ttl)
 	if source, ok := keys.(audienceLifetimes); ok {
 		key.TTL = min(key.TTL, source.Lifetime(audiences, ttl))

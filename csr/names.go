@@ -39,8 +39,8 @@ type TermsSource interface {
 type Names interface {
 	// Check returns a denial unless a workload may have these names now. commonName may be empty.
 	Check(dns []string, commonName string) *Denial
-	// OfPod returns the DNS names of a pod, given its PodHash, and the reason for the first name that it leaves out.
-	// It fails only for a pod that has opted in.
+	// OfPod returns the DNS names of a pod, given its PodHash. omitted is the reason for the first name that it leaves
+	// out. failure means that the names are not known now, and is set only for a pod that has opted in to names.
 	OfPod(cluster string, hash []byte) (dns []string, omitted, failure *Denial)
 	// PodsChanged returns a channel that is closed when OfPod may have other results, or nil if pods get no names.
 	PodsChanged() <-chan struct{}
@@ -60,7 +60,7 @@ func (s *Service) addNames(c caller, o *order) *Denial {
 	dns := o.terms.DNSNames
 	commonName := o.terms.CommonName
 	switch {
-	case len(dns) > 0 || commonName != "":
+	case len(dns) > 0 || commonName != "": // a registration has chosen the names
 		if s.names == nil {
 			return &Denial{Code: codes.PermissionDenied, Reason: ReasonNameNotAllowed, Detail: "no names are issued"}
 		}
@@ -70,7 +70,7 @@ func (s *Service) addNames(c caller, o *order) *Denial {
 		if !o.account.IsZero() && hostname.FirstThatFits(dns) != "" {
 			o.request.DeriveName = false // a pod's registration chooses its common name by its DNS names, as in SPIRE
 		}
-	case s.names != nil && c.Machine == "" && o.att != nil && len(o.att.PodHash) > 0:
+	case s.names != nil && c.Machine == "" && o.att != nil && len(o.att.PodHash) > 0: // the SVID is a pod's
 		var omitted, failure *Denial
 		if dns, omitted, failure = s.names.OfPod(o.att.Cluster, o.att.PodHash); omitted != nil {
 			s.nameOmitted(c, o, omitted)
@@ -121,10 +121,12 @@ func (s *Service) podNamesOf(c caller) hub.PodNames {
 type callerPods struct {
 	names   Names
 	cluster string
-	own     []byte
-	node    *callerNode // may be nil
+	own     []byte      // the PodHash of the caller's pod
+	node    *callerNode // nil unless the caller is a node agent
 }
 
+// PodNames returns the DNS names of all these pods, or nil while the list would be incomplete. The channel is closed
+// when the names may have changed.
 func (p *callerPods) PodNames() (*chanceryv1.PodNames, <-chan struct{}) {
 	changed := p.names.PodsChanged()
 	hashes := [][]byte{p.own}

@@ -19,10 +19,11 @@ import (
 
 const (
 	apiNative = hub.Native
-	maxBatch  = 100
+	maxBatch  = 100 // requests in one call of Issue
 )
 
-// nativeService describes chancery.v1.Issuance. It replaces the generated description; see method.
+// nativeService describes chancery.v1.Issuance, which Chancery's agents call. It replaces the generated description,
+// whose handlers would read a request before its caller is authenticated.
 func (s *Service) nativeService() *grpc.ServiceDesc {
 	return &grpc.ServiceDesc{
 		ServiceName: chanceryv1.Issuance_ServiceDesc.ServiceName, Metadata: chanceryv1.Issuance_ServiceDesc.Metadata,
@@ -54,11 +55,12 @@ func (s *Service) sync(_ any, g grpc.ServerStream) error {
 type syncCall struct {
 	agent      hub.Caller
 	stream     grpc.ServerStream
-	release    func()
-	refuseBusy func(error) error
+	release    func()            // must be called when the stream ends
+	refuseBusy func(error) error // logs that there are too many streams, and returns the error for the agent
 }
 
-// openSync is apart from sync because its frame is large; see hub.Hub.Serve.
+// openSync authenticates a call of Sync, and describes its caller to the hub. It is a separate function because its
+// stack frame is large, and must not stay on the stack of each idle stream; see hub.Hub.Serve.
 func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 	if err := s.redirect(g.Context()); err != nil {
 		return nil, err
@@ -100,7 +102,7 @@ func (s *Service) getBundle(_ any, g grpc.ServerStream) error {
 type nativeCall struct {
 	read    func(proto.Message) error
 	request chanceryv1.IssueRequest
-	decoded time.Time
+	decoded time.Time // the start of the latency that is measured for each request
 }
 
 func (*nativeCall) authenticate(ctx context.Context, s *Service) (caller, *Denial) {
@@ -152,6 +154,7 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 	resp.SignedBundle, _ = s.bundles.Signed(shared.Issuer().Bundle()) // from the same snapshot; a failure is logged
 	for _, r := range results {
 		resp.Results = append(resp.Results, b.encode(&r))
+		// These two answers are normal steps of the protocol, so they are neither counted nor logged.
 		if r.awaitsKey() || outcome(r.denial) == reasonNoTrial {
 			continue
 		}
@@ -165,12 +168,13 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 	return resp, nil
 }
 
+// encode returns the wire form of one request's result.
 func (b *batch) encode(x *result) *chanceryv1.Result {
 	if d := x.denial; d != nil {
 		refusal := &chanceryv1.Refusal{
 			Code: uint32(d.Code), Reason: d.Reason, Message: d.message(b.caller), KeyType: d.keyType,
 		}
-		// With a hint, the agent would keep a compromised SVID for another minute.
+		// A re-issue gets no retry hint. With one, the agent would keep a compromised SVID for another minute.
 		if d.RetryAfter > 0 && b.reissue == nil {
 			refusal.RetryAfter = durationpb.New(d.RetryAfter)
 		}

@@ -17,9 +17,9 @@ const (
 	revocationPoll = time.Second
 )
 
-// nodeStreams holds the services from NodeStream.
+// nodeStreams holds the state of the streaming services that checkedStream has described.
 type nodeStreams struct {
-	services []string
+	services []string      // their gRPC names, to which maxNodeMessage applies
 	stopping chan struct{} // closed when the server stops
 }
 
@@ -33,7 +33,8 @@ func (s *Service) NodeStream(
 	return s.checkedStream(api, service, name, s.checkNodeAgent, handle)
 }
 
-// checkedStream is NodeStream for the callers that check accepts.
+// checkedStream describes a streaming API that only callers who pass check may open. The handler's context ends as
+// NodeStream describes.
 func (s *Service) checkedStream(
 	api, service, name string, check func(caller) *Denial, handle func(context.Context, Caller, grpc.ServerStream) error,
 ) *grpc.ServiceDesc {
@@ -61,6 +62,7 @@ func (s *Service) checkedStream(
 	}}
 }
 
+// checkNodeAgent denies a caller that is not a node agent, or whose identity is revoked.
 func (s *Service) checkNodeAgent(c caller) *Denial {
 	cluster, ok := s.clusters[c.Cluster].Cluster.(interface{ CheckNodeAgent(Caller) error })
 	if !ok {

@@ -13,7 +13,8 @@ import (
 )
 
 // ReasonCutOff tells a client that prefers a synced replica to try another, because this one has lost the API server or
-// is behind (see package handover). The client may then come back without the preference.
+// is behind: it cannot publish what another replica has (see package handover). The client may then come back without
+// the preference.
 const ReasonCutOff = "REPLICA_CUT_OFF"
 
 // The causes of ReasonCutOff.
@@ -63,8 +64,9 @@ func (s *Service) streamAge(c caller) time.Duration {
 	return s.maxAge
 }
 
-// onCutOff calls f when this replica next hands its agents over or is cut off from the caller's cluster, unless stop
-// was called.
+// onCutOff arranges for f to be called when this replica next hands its agents over to other replicas, or is cut off
+// from the API server of the caller's cluster. f gets the error that tells an agent to reconnect. stop cancels the
+// arrangement.
 func (s *Service) onCutOff(c caller, f func(error)) (stop func()) {
 	move := func(when context.Context, cause string) func() bool {
 		return context.AfterFunc(when, func() { f(hub.Move(cause + "; reconnect")) })
@@ -78,8 +80,8 @@ func (s *Service) onCutOff(c caller, f func(error)) (stop func()) {
 	return func() { stopBehind(); stopLost() }
 }
 
-// untilCutOff returns the stream with a context that is canceled as in onCutOff, so that the agent moves to a synced
-// replica if there is any. The cause is the error to return.
+// untilCutOff returns the stream with a context that is canceled at the next handover or outage, so that the agent
+// moves to a synced replica if there is any. The cause is the error to return.
 func (s *Service) untilCutOff(c caller, g grpc.ServerStream) (_ grpc.ServerStream, release func()) {
 	ctx, cancel := context.WithCancelCause(g.Context())
 	stop := s.onCutOff(c, cancel)

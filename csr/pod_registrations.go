@@ -8,8 +8,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// registeringCluster is a Cluster whose pods may have registrations.
+// registeringCluster is a Cluster whose pods may have registrations. A registration gives a pod a further SPIFFE ID,
+// besides that of its service account.
 type registeringCluster interface {
+	// PodRegistration returns the service account of the pod with this UID on the caller's node, and the terms of the
+	// pod's registration for the ID with this path.
 	PodRegistration(caller Caller, uid, path string) (namespace, account string, _ Terms, _ error)
 }
 
@@ -32,14 +35,14 @@ func (s *Service) podRegistration(ctx context.Context, call *IssuerCall, c calle
 	if err != nil {
 		return grant{}, notAllowed("%v", err)
 	}
-	own, d := s.podIdentity(ctx, call, c, account, r.pod)
+	ofAccount, d := s.podIdentity(ctx, call, c, account, r.pod)
 	if d == nil {
 		d = s.notRevoked(account, nil)
 	}
 	if d != nil {
 		return grant{}, d
 	}
-	g, d := planned(call, id, own.att)
+	g, d := planned(call, id, ofAccount.att)
 	g.terms = terms
 	g.account = account
 	return g, d

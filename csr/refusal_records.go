@@ -14,7 +14,7 @@ import (
 
 // This file bounds the audit records of refused requests, which any caller can cause at will.
 
-// refusalShare is the inverse of the share of records that one source can use.
+// refusalShare limits one source to a fifth of the rate and of the burst.
 const refusalShare = 5
 
 // RefusalRate limits records in total and for each source, so that no source can hide the others.

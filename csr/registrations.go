@@ -55,7 +55,8 @@ func (s *Service) registeredIdentity(call *IssuerCall, c caller, r certRequest) 
 	return g, d
 }
 
-// registeredAs grants a registration's ID, in the form that the request names.
+// registeredAs grants id, the ID of a registration. If the request names an identity, that must have the same path.
+// Over Istio's API, it is then issued in exactly the trust domain that was named.
 func registeredAs(call *IssuerCall, c caller, r certRequest, id trust.ID) (grant, *Denial) {
 	if r.identity == "" {
 		return planned(call, id, &c.attestation)
@@ -81,6 +82,7 @@ func (s *Service) machineOf(c caller) hub.Machine {
 	return callerMachine{s.registrations, c.Machine, c.MachineUID}
 }
 
+// callerMachine implements hub.Machine: it supplies the registrations of the machine that has opened a Sync stream.
 type callerMachine struct {
 	source    Registrations
 	name, uid string
@@ -90,7 +92,8 @@ func (m callerMachine) Registrations() (*chanceryv1.MachineRegistrations, <-chan
 	return m.source.Of(m.name, m.uid)
 }
 
-// Advanced implements hub.Advancing.
+// Advanced implements hub.Advancing. The channel is closed when the source uses a newer version, even if the machine's
+// registrations are the same. It is nil if the source does not report that.
 func (m callerMachine) Advanced() <-chan struct{} {
 	if source, ok := m.source.(hub.Advancing); ok {
 		return source.Advanced()

@@ -36,9 +36,9 @@ func decodePEM(s string) ([]byte, *Denial) {
 	return block.Bytes, nil
 }
 
-// parseCSR validates a DER request and returns its public key, the only part that is used. Any names must denote id,
-// in one of the CA's trust domains.
-func parseCSR(der []byte, id trust.ID, says func(name string) bool) (crypto.PublicKey, *Denial) {
+// parseCSR validates a DER request and returns its public key, the only part that is used. Any names must denote id, in
+// one of the CA's trust domains; denotesID decides that for each name.
+func parseCSR(der []byte, id trust.ID, denotesID func(name string) bool) (crypto.PublicKey, *Denial) {
 	req, d := readCSR(der)
 	if d == nil {
 		d = checkPossession(req)
@@ -46,7 +46,7 @@ func parseCSR(der []byte, id trust.ID, says func(name string) bool) (crypto.Publ
 	if d != nil {
 		return nil, d
 	}
-	if err := checkNames(req, id, says); err != nil {
+	if err := checkNames(req, id, denotesID); err != nil {
 		return nil, &Denial{Code: codes.PermissionDenied, Reason: ReasonCSRNames, Detail: err.Error()}
 	}
 	return req.PublicKey, nil
@@ -63,7 +63,8 @@ func readCSR(der []byte) (*pkcs10.Request, *Denial) {
 	return req, nil
 }
 
-// checkPossession checks the key before the signature, whose cost grows with the key's size.
+// checkPossession verifies that the CSR is signed by its own key. It checks the key's type before the signature, whose
+// cost grows with the key's size.
 func checkPossession(req *pkcs10.Request) *Denial {
 	if _, err := ca.TypeOf(req.PublicKey); err != nil {
 		return badCSR("the CSR's key: %v", err)
@@ -80,13 +81,13 @@ func badCSR(format string, args ...any) *Denial {
 
 // checkNames accepts a request without names, or with the identity as the only URI SAN or as the common name. It
 // ignores the empty organization that Istio's agents send.
-func checkNames(req *pkcs10.Request, id trust.ID, says func(name string) bool) error {
+func checkNames(req *pkcs10.Request, id trust.ID, denotesID func(name string) bool) error {
 	for _, a := range req.Subject {
 		if len(a.Value) == 0 {
 			continue
 		}
 		isText := a.Tag == cbasn1.UTF8String || a.Tag == cbasn1.PrintableString || a.Tag == cbasn1.IA5String
-		if !isText || !says(string(a.Value)) {
+		if !isText || !denotesID(string(a.Value)) {
 			return fmt.Errorf("the CSR's subject has %s; leave the subject empty, the identity is %s",
 				pki.DescribeAttribute(a.OID, a.Value), id)
 		}
@@ -94,12 +95,12 @@ func checkNames(req *pkcs10.Request, id trust.ID, says func(name string) bool) e
 	if req.SAN == nil {
 		return nil
 	}
-	return onlyURI(req.SAN, id, says)
+	return onlyURI(req.SAN, id, denotesID)
 }
 
-// onlyURI parses the subject alternative names itself, because crypto/x509 silently skips some name types, and drops an
-// empty fragment and the scheme's case from URIs.
-func onlyURI(value []byte, id trust.ID, says func(name string) bool) error {
+// onlyURI accepts subject alternative names that are at most one URI, which denotes id. It parses the extension itself,
+// because crypto/x509 silently skips some name types, and drops an empty fragment and the scheme's case from URIs.
+func onlyURI(value []byte, id trust.ID, denotesID func(name string) bool) error {
 	der := cryptobyte.String(value)
 	var names cryptobyte.String
 	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
@@ -111,9 +112,9 @@ func onlyURI(value []byte, id trust.ID, says func(name string) bool) error {
 		switch {
 		case !names.ReadAnyASN1(&name, &tag):
 			return fmt.Errorf("cannot parse the CSR's subject alternative names")
-		case tag != cbasn1.Tag(6).ContextSpecific():
+		case tag != cbasn1.Tag(6).ContextSpecific(): // uniformResourceIdentifier
 			return fmt.Errorf("the CSR requests %s; only the SPIFFE ID as a URI is issued", pki.DescribeSAN(tag, name))
-		case !says(string(name)):
+		case !denotesID(string(name)):
 			return fmt.Errorf("the CSR requests the URI %.120q; the identity is %s", []byte(name), id)
 		case !first:
 			return fmt.Errorf("the CSR has more than one URI; an SVID has exactly one, %s", id)

@@ -15,8 +15,9 @@ const (
 	trialTTL = 5 * time.Minute
 )
 
-// chooseIssuer changes the issuer of a grant in the two cases that depend on the request: a trial certificate comes
-// from the successor, and an identity that has not moved stays with the predecessor while failures hold a rotation.
+// chooseIssuer changes the issuer of a grant in two cases that occur during a rotation. A trial certificate, with which
+// an agent probes its peers, comes from the successor before that signs other SVIDs. And while failures hold the
+// rotation, an identity whose current SVID is not from the successor stays with the predecessor, call.held.
 func (s *Service) chooseIssuer(ctx context.Context, call *IssuerCall, r certRequest, g *grant) *Denial {
 	switch {
 	case r.trial:
@@ -29,8 +30,10 @@ func (s *Service) chooseIssuer(ctx context.Context, call *IssuerCall, r certRequ
 		}
 		g.by = s.chains.trial.Of(successor, s.ledger)
 	case call.held == nil || call.pair.Moved(hex.EncodeToString(r.replaces)):
+		// No rotation is held, or the client's SVID is from the successor already.
 		return nil
 	case g.exact && g.id.Domain() != call.held.Issuer().Domain():
+		// The predecessor cannot sign in the trust domain that the request insists on.
 		return nil
 	default:
 		g.by = call.held

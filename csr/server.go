@@ -38,15 +38,18 @@ const (
 	maxSiblingMessage = 64 << 10 // of GetCRLs, which needs no credential either
 	maxHeaders        = 64 << 10 // per call, read before authentication; the largest token is 16 kB
 	maxStreams        = 250      // concurrent calls of one connection
-	drainTime         = 10 * time.Second
-	ageGrace          = 30 * time.Second // for calls of a connection that has reached its age
+	// drainTime is the time for the calls in progress when the server stops.
+	drainTime = 10 * time.Second
+	// ageGrace is the time for the calls of a connection that has reached its maximum age.
+	ageGrace = 30 * time.Second
 	// streamWorkers is the number of long-lived goroutines, whose stacks are already grown. Further calls get new
 	// goroutines.
 	streamWorkers = 32
 	// writeBuffer is per connection. Write buffers are pooled, but a broadcast makes nearly all connections write at
 	// once, and with gRPC's 32 kB default, 10,000 agents would take 320 MB.
 	writeBuffer = 4 << 10
-	// budget is the memory for the decoded requests in flight on a listener. It has room for the largest of a ztunnel.
+	// budget is the memory for the decoded requests in flight on a listener. It has room for the largest request of a
+	// ztunnel.
 	budget = 32 << 20
 )
 
@@ -56,7 +59,7 @@ type Server struct {
 	health *health.Server
 	agents *hub.Hub
 	nodes  chan struct{} // closed to end the node agents' other streams; may be nil
-	delay  time.Duration // of the drain
+	delay  time.Duration // how long it keeps serving after it has reported not ready
 
 	stopping atomic.Bool
 }
@@ -179,7 +182,7 @@ func (s *Service) recoverUnary(
 	return handle(ctx, request)
 }
 
-// recovered must be deferred directly.
+// recovered logs a panic, and sets err to an internal error. It calls recover, so it must be deferred directly.
 func (s *Service) recovered(method string, err *error) {
 	if p := recover(); p != nil {
 		s.metrics.panics.Inc()

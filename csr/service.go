@@ -34,7 +34,7 @@ type Distributor interface {
 	OwnIssuer(*x509.Certificate) bool
 	// Endorse returns the bundle key's endorsement of the server's certificate, for clients that ask for it.
 	Endorse(*x509.Certificate) []byte
-	// Checkpoints returns those of the issuance logs, for native responses.
+	// Checkpoints returns the signed checkpoints of the issuance logs, for native responses.
 	Checkpoints() []string
 }
 
@@ -65,7 +65,7 @@ type Config struct {
 	// DrainDelay is how long a stopping server keeps serving while it reports not ready, so that load balancers can
 	// notice.
 	DrainDelay time.Duration
-	// OldRoot is optional.
+	// OldRoot supplies the server's certificate for clients that may still lack a rotation's new root. Optional.
 	OldRoot OldRoot
 	// MinTLSVersion is a version constant of crypto/tls. 0 means TLS 1.3.
 	MinTLSVersion uint16
@@ -94,25 +94,25 @@ type Service struct {
 	sampler     *ca.Sampler
 	logger      *slog.Logger
 	metrics     *Metrics
-	denials     RefusalRate // limits audit records of denials of authenticated callers
-	anonymous   RefusalRate // limits those of unauthenticated callers
-	unlogged    RefusalCounts
+	denials     RefusalRate   // limits audit records of denials of authenticated callers
+	anonymous   RefusalRate   // limits those of unauthenticated callers
+	unlogged    RefusalCounts // summarizes the denials that exceed a limit
 	// Machines that are not enrolled keep asking. They have a slower rate and summary, and so hide no other caller.
 	unenrolled       RefusalRate
 	unenrolledCounts RefusalCounts
-	faults           RefusalRate // limits those of server errors
+	faults           RefusalRate // limits audit records of server errors
 	chains           IssuerCache
 	bundles          *Bundles
-	agents           *hub.Hub
-	ledger           *evidence.Ledger
-	maxAge           time.Duration // of connections
+	agents           *hub.Hub         // serves the Sync streams
+	ledger           *evidence.Ledger // tracks who holds which certificates, for the gates of rotations
+	maxAge           time.Duration    // of connections
 	drainDelay       time.Duration
 	oldRoot          OldRoot // may be nil
 	minTLS           uint16
 	nodes            nodeStreams
 
 	registrations  Registrations
-	machineProfile *ca.Profile
+	machineProfile *ca.Profile // for machines, and for the registrations of pods
 	observer       Observer    // may be nil
 	names          Names       // may be nil
 	derivesNames   func() bool // may be nil

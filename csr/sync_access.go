@@ -18,7 +18,8 @@ type machineContacts interface {
 	Seen(name, uid string)
 }
 
-// syncAccess implements hub.Access for the caller of a Sync stream.
+// syncAccess implements hub.Access for the caller of a Sync stream. A stream is authenticated once, so the hub uses it
+// to notice that the caller has lost its access since.
 type syncAccess struct {
 	service *Service
 	caller  caller
@@ -28,15 +29,17 @@ func (a *syncAccess) Revoked() bool {
 	return a.service.distributor.Revoked().Identity(a.caller.ID.String())
 }
 
+// Check returns the error that closes the stream, once its credential no longer authenticates the caller. If that
+// cannot be decided now, the stream stays open.
 func (a *syncAccess) Check() error {
-	if d := a.denial(); d != nil && d.Code != codes.Unavailable { // a check that is undecided closes nothing
+	if d := a.denial(); d != nil && d.Code != codes.Unavailable { // Unavailable means undecided
 		return d.status(d.message(a.caller))
 	}
 	return nil
 }
 
-// denial repeats the parts of the authentication that can change and need no lookup. A token stays valid when its
-// identity is revoked.
+// denial repeats the parts of the authentication that can change and need no lookup. It also records that a machine is
+// connected. A caller with a token keeps its stream when its identity is revoked; Revoked then limits what it gets.
 func (a *syncAccess) denial() *Denial {
 	s := a.service
 	c := &a.caller

@@ -27,7 +27,8 @@ type outcomeCounts struct {
 	seconds, minutes tallyWindow
 }
 
-// tallyWindow is a ring of slots, each of which counts one unit of time.
+// tallyWindow is a ring of slots, each of which counts the events of one second or of one minute. The argument now of
+// its methods is the number of those units since the Tally was created.
 type tallyWindow struct {
 	slots  [slots]uint64
 	newest int64 // unit of time that was counted last

@@ -24,7 +24,8 @@ import (
 // closeDelay lets the answers on a connection arrive before it is closed.
 const closeDelay = time.Second
 
-// credentials returns the TLS of the main listener.
+// credentials returns the TLS credentials of the main listener. They report each client that rejects the server's
+// certificate to the ledger, and to the observer if that is a HandshakeObserver.
 func (s *Service) credentials(own func() *trust.Identity) credentials.TransportCredentials {
 	failed := s.ledger.Failed
 	if o, ok := s.observer.(HandshakeObserver); ok {
@@ -46,7 +47,8 @@ type HandshakeObserver interface {
 }
 
 // tlsConfig presents the server's certificate. During a root rotation, clients get the certificate under the old root,
-// because they may verify the server with a copy of the roots. Agents that follow the bundle say so, and get own.
+// because they may verify the server with a copy of the roots. Agents that follow the bundle announce that by ALPN, and
+// get the current certificate, from own.
 func (s *Service) tlsConfig(own func() *trust.Identity) *tls.Config {
 	config := trust.ServerTLS(own)
 	config.MinVersion = cmp.Or(s.minTLS, config.MinVersion)
@@ -70,7 +72,7 @@ func (s *Service) tlsConfig(own func() *trust.Identity) *tls.Config {
 type observed struct {
 	credentials.TransportCredentials
 	failed func(remote, reason string)
-	remedy string
+	remedy string // what the admin should do about such a client; becomes part of the reason
 }
 
 func (o observed) Clone() credentials.TransportCredentials {
@@ -86,6 +88,7 @@ func (o observed) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo,
 	return c, info, err
 }
 
+// conn is a connection that remembers which certificate the server presented on it.
 type conn struct {
 	net.Conn
 	presented *trust.Identity // set during the handshake
@@ -100,6 +103,7 @@ type connAddr struct {
 
 func (c *conn) LocalAddr() net.Addr { return connAddr{c.Conn.LocalAddr(), c} }
 
+// closeAfter closes the connection after a delay. Only the first call has an effect.
 func (c *conn) closeAfter(d time.Duration) {
 	c.closing.Do(func() { time.AfterFunc(d, func() { c.Close() }) })
 }

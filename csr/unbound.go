@@ -13,8 +13,9 @@ type UnboundCluster interface {
 	AccountAlive(ctx context.Context, namespace, account, uid string) error
 }
 
-// checkAlive checks that the workload of an attestation still exists. An attestation with a node but no pod is not a
-// VM's: a node agent requested that SVID, and it does not renew itself where pods are watched.
+// checkAlive checks that the workload of an attestation still exists. For a VM, whose attestation has neither a pod nor
+// a node, that is its ServiceAccount. An attestation with a node but no pod belongs to an SVID that a node agent
+// requested. It goes to Alive, which refuses it where pods are watched.
 func checkAlive(ctx context.Context, c Cluster, namespace, account string, att *ca.Attestation) error {
 	if u, ok := c.(UnboundCluster); ok && len(att.PodHash) == 0 && att.Node == "" {
 		return u.AccountAlive(ctx, namespace, account, att.AccountUID)

@@ -10,8 +10,8 @@
 // After an outage, SVIDs that are about to expire are thus renewed first, then callers without one are served, then
 // the rest in order of expiry.
 //
-// The expiry comes from the request or from the unverified client certificate: verifying that would add a fifth to
-// the cost of an issuance just when the server is overloaded. Lying gains nothing, since any caller can get a real
+// The expiry comes from the request or from the unverified client certificate: verifying that would add a fifth to the
+// cost of an issuance just when the server is overloaded. A false expiry gains nothing, since any caller can get a real
 // SVID that expires in five seconds, and its node still has one turn per round.
 //
 // A request is rejected if it waits too long or the queue is full. In a full queue, a request that is due late, or is
@@ -80,12 +80,12 @@ type Admission struct {
 	identity *limits.Rate[string]
 	node     *limits.Rate[string]
 
-	mu       sync.Mutex // guards all below
-	inFlight int
-	queued   int
+	mu       sync.Mutex        // guards all below
+	inFlight int               // slots that are taken
+	queued   int               // items in waiting
 	waiting  *Queue[chan bool] // each receives one value: true when it gets a slot, false when it is evicted
 	yielded  []chan struct{}   // batches that wait to get their slot back; see Yield
-	pace     pace
+	pace     pace              // computes the retry hints
 }
 
 // New returns an admission with all slots free.
@@ -120,7 +120,7 @@ func (a *Admission) Acquire(ctx context.Context, r Request) error {
 	return a.Enter(ctx, r)
 }
 
-// Enter is Acquire without the rate limits.
+// Enter waits for a slot as Acquire does, but does not apply the rate limits.
 func (a *Admission) Enter(ctx context.Context, r Request) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -135,14 +135,14 @@ func (a *Admission) Enter(ctx context.Context, r Request) error {
 	now := time.Now()
 	due := due(r.Expiry, now)
 	if a.queued >= a.config.MaxQueue {
-		last := a.waiting.GivesWay(r.Node, due)
-		if last == nil {
+		evicted := a.waiting.GivesWay(r.Node, due)
+		if evicted == nil {
 			defer a.mu.Unlock()
 			return a.full()
 		}
-		a.waiting.Remove(last)
+		a.waiting.Remove(evicted)
 		a.queued--
-		last.Value <- false
+		evicted.Value <- false
 	}
 	if a.queued == 0 {
 		a.pace.begin(now)
@@ -175,6 +175,7 @@ func (a *Admission) maxWaitFor(ctx context.Context) time.Duration {
 	return a.config.MaxWait
 }
 
+// wait blocks until a queued request gets a slot, is evicted, has waited too long or is canceled.
 func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
 	maxWait := a.maxWaitFor(ctx)
 	timer := time.NewTimer(maxWait)
@@ -194,7 +195,7 @@ func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	select {
-	case admitted := <-item.Value: // at the same moment
+	case admitted := <-item.Value: // the verdict came just as the wait ended
 		if admitted {
 			return nil
 		}
@@ -213,7 +214,7 @@ func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
 	return ctx.Err()
 }
 
-// Release passes the slot to the next queued request, or frees it.
+// Release passes the slot to a batch that has yielded its own, or else to the next queued request, or frees it.
 func (a *Admission) Release() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -234,7 +235,8 @@ func (a *Admission) serve(next *Item[chan bool]) {
 	next.Value <- true
 }
 
-// State returns the number of requests in progress, the number waiting, and how many of those are in the queue.
+// State returns the number of requests in progress, and the number of queued ones twice: from the counter, and from the
+// queue itself. The two must be equal.
 func (a *Admission) State() (inFlight, queued, waiting int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

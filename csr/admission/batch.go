@@ -18,8 +18,8 @@ const (
 // Allow charges one request to the rate limits, or returns why it is refused. Together with Enter, it is Acquire for a
 // batch, whose requests count singly but share a slot.
 //
-// A request that can wait, and is not urgent, leaves half of each burst to the others. Otherwise a re-issue would take
-// every token from new pods.
+// canWait is set for a renewal that the server itself has asked for (a re-issue). Unless it is urgent, such a request
+// leaves half of each burst to the others. Otherwise a re-issue would take every token from new pods.
 func (a *Admission) Allow(r Request, canWait bool) (*Busy, Scope) {
 	spare := canWait && !r.Urgent()
 	if b := limitedByName(a.identity, spare, "identity ", r.Identity); b != nil {
@@ -49,7 +49,8 @@ func (a *Admission) TryEnter() bool {
 }
 
 // Yield lets urgent requests overtake a batch, which calls it between its requests while it holds a slot. If an urgent
-// request is next in the queue, that gets the slot, and Yield returns with the next one that becomes free.
+// request is next in the queue, that request gets the batch's slot, and Yield blocks until the batch has the next slot
+// that becomes free.
 func (a *Admission) Yield() {
 	a.mu.Lock()
 	if next := a.waiting.peek(); next == nil || time.Until(next.due) > dueWithoutSVID {

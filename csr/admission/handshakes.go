@@ -73,9 +73,9 @@ func (b *limitedCredentials) ServerHandshake(raw net.Conn) (net.Conn, credential
 type conn struct {
 	net.Conn
 	limitedCredentials *limitedCredentials
-	shaking            bool
-	begun              bool
-	holds              bool
+	shaking            bool // the handshake has not ended yet
+	begun              bool // the handshake has had a slot before, so work has been spent on it
+	holds              bool // it has a slot now
 }
 
 // Read releases the slot while it blocks, and acquires one when data has arrived.
@@ -111,41 +111,44 @@ func (c *conn) end() {
 
 // slotQueue is where connections wait for a slot.
 type slotQueue struct {
-	mu         sync.Mutex // guards all
-	free       int
-	begun, new list.List // of chan struct{}, closed when the slot is granted
+	mu   sync.Mutex // guards all
+	free int
+	// The connections that wait, each as a chan struct{} that is closed when it gets a slot. Those whose handshake has
+	// begun are served before the new ones.
+	begun, new list.List
 }
 
-// enter waits for a slot. A handshake in progress waits without a timeout, so that its work is not wasted. The number
-// of those is bounded by the slots and the replies in flight.
-func (l *slotQueue) enter(begun bool, most time.Duration, closed <-chan struct{}) bool {
+// enter waits for a slot, and reports whether it got one. A new connection gives up after maxWait, or when it is
+// closed. A handshake that has begun waits without a timeout, so that its work is not wasted. The number of those is
+// bounded by the slots and the replies in flight.
+func (l *slotQueue) enter(begun bool, maxWait time.Duration, closed <-chan struct{}) bool {
 	l.mu.Lock()
 	if l.free > 0 {
 		l.free--
 		l.mu.Unlock()
 		return true
 	}
-	mine := make(chan struct{})
+	granted := make(chan struct{})
 	if begun {
-		l.begun.PushBack(mine)
+		l.begun.PushBack(granted)
 		l.mu.Unlock()
-		<-mine
+		<-granted
 		return true
 	}
-	element := l.new.PushBack(mine)
+	element := l.new.PushBack(granted)
 	l.mu.Unlock()
-	timer := time.NewTimer(most)
+	timer := time.NewTimer(maxWait)
 	defer timer.Stop()
 	select {
-	case <-mine:
+	case <-granted:
 		return true
 	case <-timer.C:
-	case <-closed: // by the listener, which no longer counts its memory
+	case <-closed: // the listener has closed it, and no longer accounts for its memory
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	select {
-	case <-mine: // at the same moment
+	case <-granted: // the slot came just as the wait ended
 		return true
 	default:
 		l.new.Remove(element)

@@ -36,9 +36,9 @@ type Item[T any] struct {
 	Value          T
 	node, identity string
 	due            time.Time
-	number         uint64
-	heapIndex      int // in its identity's heap
-	allIndex       int // in Queue.all
+	number         uint64 // its position in the order of arrival
+	heapIndex      int    // in its identity's heap
+	allIndex       int    // in Queue.all
 }
 
 // NewQueue returns an empty queue.
@@ -122,24 +122,25 @@ func (q *Queue[T]) GivesWay(node string, due time.Time) *Item[T] {
 	if len(q.all) == 0 {
 		return nil
 	}
-	crowd := 1 // including the new request
+	// crowd and due describe the worst candidate so far. At first that is the new request, which adds 1 to its node.
+	crowd := 1
 	if n := q.nodes.byKey[node]; n != nil {
 		crowd += n.count
 	}
-	var last *Item[T]
+	var worst *Item[T]
 	for range sampleSize {
 		item := q.all[random.N(len(q.all))]
 		n := q.nodes.byKey[item.node].count
 		if crowded(n, crowd) || (!crowded(crowd, n) && item.due.After(due)) {
-			last = item
+			worst = item
 			crowd = n
 			due = item.due
 		}
 	}
-	return last
+	return worst
 }
 
-// crowded reports whether a node has many items, compared to another one.
+// crowded reports whether a node with n items has far more than a node with other items.
 func crowded(n, other int) bool { return n > 2*other+8 }
 
 // All returns all items, in no order.
@@ -149,18 +150,18 @@ func (q *Queue[T]) All() iter.Seq[*Item[T]] { return slices.Values(q.all) }
 type level[T any] struct {
 	order  entries[T] // a heap
 	byKey  map[string]*entry[T]
-	round  uint64
+	round  uint64              // the round in progress
 	served map[string]struct{} // keys that were served in this round, even if they have no items left
 }
 
-// entry is a key with items, either its own or those of the keys below it.
+// entry is a node or an identity that has items.
 type entry[T any] struct {
 	key        string
-	round      uint64 // in which it is next served
-	heapIndex  int    // in the heap; -1 until it is inserted
-	count      int    // of a node: items of all its identities
-	identities *level[T]
-	items      items[T]
+	round      uint64    // in which it is next served
+	heapIndex  int       // in the heap; -1 until it is inserted
+	count      int       // of a node: items of all its identities
+	identities *level[T] // set only for a node
+	items      items[T]  // set only for an identity
 }
 
 // first returns the item that the entry's next turn would serve.

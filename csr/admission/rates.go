@@ -37,7 +37,7 @@ func (r Rate) perName() *limits.Rate[string] {
 	return limits.NewSeparateRate[string](rate.Limit(r.PerSecond), r.burst(), maxLimiters)
 }
 
-// limitedByName is limited for the bucket of one name.
+// limitedByName takes a token from the bucket of one identity or node, as limited does. A nil l sets no limit.
 func limitedByName(l *limits.Rate[string], spare bool, what, name string) *Busy {
 	if l == nil {
 		return nil
@@ -45,7 +45,8 @@ func limitedByName(l *limits.Rate[string], spare bool, what, name string) *Busy 
 	return limited(l.Bucket(name), spare, what, name)
 }
 
-// limited takes a token, or returns why not. If spare is set, half of the burst must remain.
+// limited takes a token, or returns why not. If spare is set, half of the burst must remain. what and name describe the
+// bucket in the error, such as "node " and the node's name.
 func limited(l *rate.Limiter, spare bool, what, name string) *Busy {
 	if l == nil {
 		return nil

@@ -28,13 +28,13 @@ type Cluster struct {
 	Name  string
 	Ready func() error // nil if keys are loaded and pods are synced
 	Run   func(context.Context) error
-	// Failures returns what fails but has not made it unready yet.
+	// Failures describes the failures that have not made the cluster unready yet.
 	Failures func() []string
 	// LacksSigningKey reports whether the key set is known to lack the key that signs pods' tokens.
 	LacksSigningKey func() bool
 	// OnTerminated registers, before Run, a function to call for each terminated pod.
 	OnTerminated func(func(pod []byte, hostPath bool))
-	// Pods is the watch that all users of its pods share; nil if they are not watched.
+	// Pods is the watch of the cluster's pods, which all parts of the server share. It is nil if pods are not watched.
 	Pods   *podwatch.Watch
 	seen   atomic.Bool // was ready once
 	opened time.Time
@@ -68,7 +68,8 @@ func (cs *Clusters) Open(
 // SurviveFiles makes an invalid jwksFile or kubeconfig stop only its cluster, as it does in a running server.
 func (cs *Clusters) SurviveFiles() { cs.survives = true }
 
-// Check predicts Open, without a request. survives stands for SurviveFiles, and inServer is set in a server's process.
+// Check reports the errors that Open would return, without calling an API server. survives says whether the server will
+// call SurviveFiles, and inServer is set in a server's process.
 func (cs *Clusters) Check(check *config.Check, survives, inServer bool) {
 	for i, c := range cs.configs {
 		key := fmt.Sprintf("clusters[%d]", i)
@@ -87,6 +88,8 @@ func (cs *Clusters) Check(check *config.Check, survives, inServer bool) {
 		check.Host(key, func() error {
 			_, err := cs.open(i, nil, nil)
 			outsidePod := c.InCluster && os.Getenv("KUBERNETES_SERVICE_HOST") == ""
+			// A failure here does not show that the server will fail if the check lacks the pod that the server will
+			// have, or if the server survives an invalid file.
 			if (outsidePod && !inServer) || (!outsidePod && survives) {
 				return config.Inconclusive(err)
 			}
@@ -95,6 +98,7 @@ func (cs *Clusters) Check(check *config.Check, survives, inServer bool) {
 	}
 }
 
+// authConfig translates the config of the ith cluster. It does not set the Client.
 func (cs *Clusters) authConfig(i int, logger *slog.Logger, reg prometheus.Registerer) podauth.Config {
 	c := cs.configs[i]
 	return podauth.Config{
@@ -141,7 +145,7 @@ func PodWatches(all []*Cluster) podwatch.Shared {
 	}
 }
 
-// WasReady reports whether it was ready once since the start.
+// WasReady reports whether the cluster has been ready at some time since the server started.
 func (c *Cluster) WasReady() bool { return c.seen.Load() }
 
 func (c *Cluster) gauge() prometheus.Collector {
@@ -157,16 +161,17 @@ func (c *Cluster) gauge() prometheus.Collector {
 	})
 }
 
-// Blocking returns what keeps a server with these clusters from being ready. Once one has been ready, the others count
-// only during StartupWait, or while needed returns a reason.
+// Blocking returns what keeps a server with these clusters from being ready, or nil. A cluster that has never been
+// ready blocks the server. Once another cluster has been ready, it blocks only during StartupWait, or while needed
+// returns a reason why the server cannot do without it.
 func Blocking(all []*Cluster, needed func(cluster string) error) (first error) {
-	some := false
+	anyReady := false
 	for _, c := range all {
-		some = c.Blocks() == nil || some
+		anyReady = c.Blocks() == nil || anyReady // Blocks comes first, because it records each cluster's readiness
 	}
 	for _, c := range all {
 		err := c.Blocks()
-		if err != nil && some && time.Since(c.opened) >= StartupWait {
+		if err != nil && anyReady && time.Since(c.opened) >= StartupWait {
 			why := needed(c.Name)
 			if why == nil {
 				continue
@@ -178,7 +183,7 @@ func Blocking(all []*Cluster, needed func(cluster string) error) (first error) {
 	return first
 }
 
-// Blocks returns why the cluster has never been ready, or nil.
+// Blocks returns why the cluster has never been ready, or nil. It records a ready cluster for WasReady.
 func (c *Cluster) Blocks() error {
 	err := c.Ready()
 	if err == nil {

@@ -79,14 +79,15 @@ func (c *Config) checkDownstream() error {
 	return nil
 }
 
-// readable reports whether this server may act on the cluster's objects.
+// readable reports whether this server may act on the cluster's objects: it has access to the API server, and the
+// cluster does not have a CA of its own.
 func (c *Config) readable() bool {
 	return (c.Kubeconfig != "" || c.InCluster) && c.DownstreamAccount == ""
 }
 
 // Clusters holds the validated cluster configs.
 type Clusters struct {
-	survives    bool // see SurviveFiles
+	survives    bool // an invalid file stops only its own cluster; set by SurviveFiles
 	configs     []Config
 	reviews     []podauth.Mode  // parallel to configs
 	renewalAges []time.Duration // likewise; 0 = the default

@@ -19,20 +19,21 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
-// cluster holds the reserved names and the Services of one cluster.
+// cluster holds the reserved names and the Services of one cluster. The reserved names are the API server's host, and
+// the hosts that the API server calls, such as webhooks.
 type cluster struct {
-	named sync.Map // the *podwatch.Pod of each pod that has opted in, by UID
+	named sync.Map // the *podwatch.Pod of each pod that has opted in to DNS names, by UID
 
 	Cluster
 	apiServer     string        // its host
-	calledWatches []*kube.Watch // of calledKinds
+	calledWatches []*kube.Watch // one for each of calledKinds
 	serviceWatch  *kube.Watch   // nil unless pods get names
 	pods          *podwatch.Follower
-	changed       func()
-	stored        storedNames
+	changed       func()      // signals that the names of pods may have changed
+	stored        storedNames // the copy of reserved that survives a restart
 
 	mu       sync.RWMutex                   // guards the rest
-	called   map[string]map[string][]string // hosts by kind and object name
+	called   map[string]map[string][]string // the hosts that the API server calls, by kind and object name
 	reserved reserved                       // derived from called
 	services map[string]map[string]*object  // by namespace and name
 }
@@ -63,6 +64,7 @@ func newCluster(config Cluster, services bool, changed func(), logger *slog.Logg
 	return c
 }
 
+// hint adds the remedy to an error that is caused by a missing permission.
 func hint(err error) error {
 	if apierrors.IsForbidden(err) {
 		return fmt.Errorf("%w; let the server list and watch it, or set dnsNames.enabled in the chart", err)
@@ -105,8 +107,9 @@ func (c *cluster) servicesCurrent(now time.Time) error {
 	return c.lagging(c.serviceWatch, now)
 }
 
-// lagging returns an error if a watch's state may no longer be used. If it broke together with the pod watch, the API
-// server is unreachable, and its last state counts for as long as that of pods does.
+// lagging returns an error if a watch's state may no longer be used. A watch may be broken for maxLag. If the pod watch
+// is broken too, the API server is unreachable, and the length of that outage is added to the allowance until it
+// reaches MaxOutage.
 func (c *cluster) lagging(w *kube.Watch, now time.Time) error {
 	allowed := maxLag
 	if outage, listed := c.Pods.Lag(now); listed && outage < c.MaxOutage {
@@ -118,13 +121,15 @@ func (c *cluster) lagging(w *kube.Watch, now time.Time) error {
 	return fmt.Errorf("cluster %s: %w", c.Name, cmp.Or(w.Err(), errors.New(w.Resource+" may be out of date")))
 }
 
+// owner returns who a name is reserved for in this cluster, or "".
 func (c *cluster) owner(name string) string {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return cmp.Or(c.reserved.owner(name), c.stored.names.owner(name))
 }
 
-// updateCalled applies an event or, if all is set, a list.
+// updateCalled records the hosts in webhook configurations, CRDs or APIServices, and rebuilds the reserved names if
+// they differ. objects is the object of one event or, if all is set, the complete list of the kind.
 func (c *cluster) updateCalled(kind string, objects []runtime.Object, deleted, all bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,7 +163,7 @@ func (c *cluster) updateCalled(kind string, objects []runtime.Object, deleted, a
 	c.changed()
 }
 
-// updateServices applies an event or, if all is set, a list.
+// updateServices records Services. objects is the Service of one event or, if all is set, the complete list.
 func (c *cluster) updateServices(objects []runtime.Object, deleted, all bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

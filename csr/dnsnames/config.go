@@ -25,7 +25,7 @@ type Config struct {
 
 // Settings is a validated Config.
 type Settings struct {
-	configured    bool
+	configured    bool // the server's config has the group
 	allow, deny   []pattern
 	services      bool
 	clusterDomain string
@@ -49,6 +49,7 @@ func Parse(c *Config) (s Settings, err error) {
 		return s, err
 	}
 	s.services = c.Services
+	// Validate the domain as the end of a Service's name.
 	s.clusterDomain, err = hostname.Parse("svc." + cmp.Or(c.ClusterDomain, "cluster.local"))
 	if err != nil {
 		return s, fmt.Errorf("dnsNames.clusterDomain: %w", err)
@@ -63,6 +64,7 @@ type pattern string
 func parsePatterns(key string, texts []string) (all []pattern, _ error) {
 	for i, text := range texts {
 		p := normalize(text)
+		// Validate a pattern by a name that it matches. That must be a DNS name or a common name.
 		sample := p
 		if first, _, _ := strings.Cut(p, "."); first == "*" || first == "**" {
 			sample = "a" + p[len(first):]
@@ -82,7 +84,8 @@ func normalize(name string) string {
 	return strings.TrimRight(strings.ToLower(strings.TrimSpace(name)), ".")
 }
 
-// matches reports whether the pattern includes a name or, for a wildcard, all that it covers.
+// matches reports whether the pattern includes a name. If the name is itself a wildcard, the pattern must include all
+// that it covers: *.example.org matches the name *.example.org, but db.example.org does not.
 func (p pattern) matches(name string) bool {
 	first, parent, _ := strings.Cut(string(p), ".")
 	switch _, nameParent, _ := strings.Cut(name, "."); first {
@@ -94,7 +97,8 @@ func (p pattern) matches(name string) bool {
 	return name == string(p)
 }
 
-// overlaps reports whether the pattern includes a name or, for a wildcard, any that it covers.
+// overlaps is like matches, but for a wildcard name it is enough that the pattern includes one name that it covers:
+// db.example.org overlaps the name *.example.org.
 func (p pattern) overlaps(name string) bool {
 	_, parent, _ := strings.Cut(string(p), ".")
 	return p.matches(name) || (name == "*."+parent && !strings.HasPrefix(string(p), "*"))

@@ -46,16 +46,16 @@ type Cluster struct {
 	MaxOutage time.Duration
 }
 
-// Guard implements csr.Names.
+// Guard decides which names workloads may have. It implements csr.Names.
 type Guard struct {
 	settings         Settings
-	own              reserved
-	historyErr       error
+	own              reserved // the names of the servers, and Env.Others
+	historyErr       error    // why the servers' former names cannot be read; no name is issued then
 	clusters         []*cluster
 	withoutAPIServer string // a cluster without API server access, if any
 
 	needed  chan struct{} // closed to start the watches
-	need    func()
+	need    func()        // closes needed, once
 	changed notify.Signal
 }
 
@@ -94,7 +94,8 @@ func (s Settings) Open(env Env) (*Guard, error) {
 	return g, nil
 }
 
-// CheckClusters fails if the settings need the Services of clusters, unless there are some and all are watched.
+// CheckClusters returns an error if pods are to get the names of their Services, but watched is false. watched says
+// that the server has clusters, and can reach the API server of each.
 func (s Settings) CheckClusters(watched bool) error {
 	if s.services && !watched {
 		return errors.New("dnsNames.services needs clusters, each with kubeconfig or inCluster")
@@ -127,9 +128,11 @@ func (g *Guard) Await(ctx context.Context) {
 	}
 }
 
-// Check implements csr.Names.
+// Check returns a denial unless a workload may have these names now. commonName may be empty. A name that is known to
+// be reserved is refused finally, even while other reserved names are unknown.
 func (g *Guard) Check(dns []string, commonName string) *csr.Denial {
-	unavailable := g.available(time.Now(), nil) // first, so that the names are checked against what it has found current
+	// Check the watches first, so that the names are compared with a state that is at least as new as that check.
+	unavailable := g.available(time.Now(), nil)
 	for _, name := range append(slices.Clip(dns), commonName) {
 		if name == "" {
 			continue
@@ -141,8 +144,8 @@ func (g *Guard) Check(dns []string, commonName string) *csr.Denial {
 	return unavailable
 }
 
-// available returns a denial unless all reserved names are known. For a pod of a cluster, own, the last known names of
-// another cluster that is lost suffice.
+// available returns a denial unless all reserved names are known. own is the cluster of the pod that the names are for,
+// or nil for a registration. For a pod, the stored names of another cluster that cannot be reached are good enough.
 func (g *Guard) available(now time.Time, own *cluster) *csr.Denial {
 	g.need()
 	err := g.historyErr

@@ -13,8 +13,10 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
-// This file keeps a lost cluster from stopping the names of other clusters' pods, also after a restart.
+// This file stores each cluster's reserved names on disk. If a cluster's API server is lost, the pods of the other
+// clusters thus still get their names, also after a restart of the server.
 
+// maxStored limits the size of the file, in bytes.
 const maxStored = 16 << 20
 
 // storedNames is the file with a cluster's reserved names. The cluster's lock guards names.
@@ -25,6 +27,7 @@ type storedNames struct {
 	names  reserved // nil until they are loaded or all kinds are listed
 }
 
+// restore loads the names that an earlier process has stored in file, and makes store write to that file.
 func (c *cluster) restore(file string, logger *slog.Logger) {
 	c.stored = storedNames{file: file, logger: logger, opened: time.Now()}
 	var names reserved
@@ -53,7 +56,8 @@ func (c *cluster) store() {
 	}
 }
 
-// lostButKnown reports whether the API server cannot be reached, and its reserved names were known before.
+// lostButKnown reports whether the API server cannot be reached, and its reserved names were known before. It is false
+// during the first clusters.StartupWait, in which the cluster may still answer.
 func (c *cluster) lostButKnown(now time.Time) bool {
 	lag, listed := c.Pods.Lag(now)
 	c.mu.RLock()

@@ -12,7 +12,8 @@ import (
 
 const admissionGroup = "admissionregistration.k8s.io"
 
-// calledKinds name the hosts that an API server calls, and authenticates by their names.
+// calledKinds are the kinds whose objects make an API server call a host, such as a webhook. The API server
+// authenticates that host by its DNS name, so no workload may have the name.
 var calledKinds = []*kube.Kind{
 	kube.JSONKind[object](admissionGroup, "MutatingWebhookConfiguration", "mutatingwebhookconfigurations", "v1"),
 	kube.JSONKind[object](admissionGroup, "ValidatingWebhookConfiguration", "validatingwebhookconfigurations", "v1"),
@@ -54,6 +55,7 @@ type serviceRef struct {
 // DeepCopyObject implements runtime.Object.
 func (o *object) DeepCopyObject() runtime.Object { return new(*o) }
 
+// trim reduces a Service, or an object of calledKinds, to an *object with only the metadata that is needed.
 func trim(in runtime.Object) runtime.Object {
 	var o object
 	if s, isService := in.(*corev1.Service); isService {

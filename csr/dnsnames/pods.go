@@ -15,13 +15,14 @@ import (
 
 const (
 	// optInLabel, with the value "true", gives a pod the names of its Services.
-	optInLabel       = "chancery.dev/dns-names"
+	optInLabel = "chancery.dev/dns-names"
+	// statefulSetLabel is set by Kubernetes on the pods of a StatefulSet. Its value is the pod's name.
 	statefulSetLabel = "statefulset.kubernetes.io/pod-name"
 )
 
 func optedIn(p *podwatch.Pod) bool { return p != nil && p.Labels[optInLabel] == "true" }
 
-// PodsChanged implements csr.Names.
+// PodsChanged returns a channel that is closed when OfPod may have other results, or nil if pods get no names.
 func (g *Guard) PodsChanged() <-chan struct{} {
 	if !g.settings.services {
 		return nil
@@ -29,7 +30,9 @@ func (g *Guard) PodsChanged() <-chan struct{} {
 	return g.changed.Next()
 }
 
-// OfPod implements csr.Names. The oldest Service comes first, so that a new one does not change the first name.
+// OfPod returns the names of the Services that select a pod, if the pod has opted in. The oldest Service comes first,
+// so that a new one does not change the first name. omitted is the reason for the first name that is left out. failure
+// is set if the Services or the reserved names are not known now.
 func (g *Guard) OfPod(clusterName string, hash []byte) (dns []string, omitted, failure *csr.Denial) {
 	i := slices.IndexFunc(g.clusters, func(c *cluster) bool { return c.Name == clusterName })
 	if !g.settings.services || i < 0 {
@@ -81,6 +84,7 @@ func (g *Guard) Names(f func(holder string, dns []string, commonName string)) {
 func (g *Guard) namesOf(s *object, pod *podwatch.Pod) []string {
 	short := s.Name + "." + s.Namespace + ".svc"
 	names := []string{short, short + "." + g.settings.clusterDomain}
+	// Under a headless Service, a StatefulSet's pod also has a name of its own, such as db-0.db.prod.svc.
 	if s.Spec.ClusterIP == "None" && pod.Labels[statefulSetLabel] == pod.Name {
 		names = append(names, pod.Name+"."+names[0], pod.Name+"."+names[1])
 	}

@@ -12,7 +12,8 @@ import (
 )
 
 // serviceKeys returns NAME.NAMESPACE if a name may resolve to that Service or to one of its pods, under any cluster
-// domain. A name with several labels "svc" has several keys.
+// domain. For example, web.prod, web.prod.svc and web-0.web.prod.svc.cluster.local all have the key web.prod. A name
+// with several labels "svc" has several keys.
 func serviceKeys(name string) (keys []string) {
 	labels := strings.Split(name, ".")
 	if len(labels) == 2 {
@@ -33,7 +34,7 @@ func builtIn(name string) string {
 	}
 	keys := serviceKeys(name)
 	if !strings.Contains(name, ".") {
-		keys = []string{name + ".default"}
+		keys = []string{name + ".default"} // a single label is a bare Service name, such as kubernetes
 	}
 	for _, key := range keys {
 		switch service, _, _ := strings.Cut(key, "."); {
@@ -54,7 +55,8 @@ func builtIn(name string) string {
 // Service.
 type reserved map[string]string
 
-// add reserves a host name. That of a Service is reserved in each form that has its namespace.
+// add reserves a host name, and the wildcard that covers it. A Service's name is reserved in every form that includes
+// its namespace.
 func (r reserved) add(host, owner string) {
 	host = normalize(host)
 	r[host] = owner
@@ -92,8 +94,8 @@ func isServiceName(name string) bool { return strings.Count(name, ".") > 1 && se
 
 const maxHistory = 1 << 20
 
-// rememberNames adds the server's names to a file with one in each line, and returns all that it has. Clients may
-// still dial a name that has left the config.
+// rememberNames adds the server's current names to a file that has a name in each line, and returns all names in that
+// file. Clients may still dial a name that has left the config.
 func rememberNames(file string, current []string, logger *slog.Logger) ([]string, error) {
 	data, err := infile.Read(file, maxHistory)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

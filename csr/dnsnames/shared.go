@@ -8,8 +8,9 @@ import (
 	"github.com/chancery-project/chancery/trust/hostname"
 )
 
-// SharedFirstNames returns each name that would be the common name of several service accounts if it came from their
-// pods' Services. The accounts are sorted.
+// SharedFirstNames finds the common names that would not identify one service account. With `defaultCommonName: dns`, a
+// pod's common name is its first DNS name that fits, and one Service can select the pods of several accounts. The
+// result maps each such name to its accounts, which are sorted.
 func (g *Guard) SharedFirstNames() map[string][]string {
 	accounts := map[string][]string{}
 	for _, c := range g.clusters {

@@ -24,7 +24,7 @@ type accountWatch struct {
 	client *Client
 	pods   *podWatch
 	watch  *kube.Watch
-	gets   calls[string]
+	gets   calls[string] // direct lookups, each of which returns a UID
 
 	mu   sync.RWMutex
 	uids map[accountName]string
@@ -73,24 +73,24 @@ func (w *accountWatch) update(o runtime.Object, deleted bool) {
 
 const accountsPermission = "the server needs permission to get, list and watch serviceaccounts"
 
-// check returns a denial if a ServiceAccount was deleted, if uid is set and the account was created again, or if it
-// cannot tell. It asks the API server unless the index has the account and is current, or is the best there is during
-// an outage. w may be nil.
+// check returns a denial if a ServiceAccount was deleted, if uid is set and the account now has another UID, or if that
+// cannot be determined. The index answers if it has the account, and its watch is synced or the API server is down.
+// Otherwise check asks the API server. w is nil if ServiceAccounts are not checked.
 func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) error {
 	if w == nil {
 		return nil
 	}
-	matches := func(have string) bool { return have != "" && (uid == "" || uid == have) }
+	matches := func(foundUID string) bool { return foundUID != "" && (uid == "" || uid == foundUID) }
 	w.mu.RLock()
-	have := w.uids[accountName{namespace, name}]
+	foundUID := w.uids[accountName{namespace, name}]
 	w.mu.RUnlock()
 	now := time.Now()
 	lag, listed := w.watch.Lag(now)
-	known := listed && lag < w.pods.maxOutage && matches(have)
+	known := listed && lag < w.pods.maxOutage && matches(foundUID)
 	if _, outage := w.pods.outage(now); known && (lag < maxBroken || outage) {
 		return nil
 	}
-	have, err := w.gets.shared(ctx, namespace+"/"+name, func(ctx context.Context) (string, error) {
+	foundUID, err := w.gets.shared(ctx, namespace+"/"+name, func(ctx context.Context) (string, error) {
 		var a corev1.ServiceAccount
 		err := w.client.core.Get().Namespace(namespace).Resource("serviceaccounts").Name(name).Do(ctx).Into(&a)
 		if apierrors.IsNotFound(err) ||
@@ -100,7 +100,7 @@ func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) e
 		return string(a.UID), err
 	})
 	switch {
-	case matches(have):
+	case matches(foundUID):
 		return nil
 	case apierrors.IsForbidden(err):
 		return deny(codes.Unavailable, csr.ReasonPodUnknown, "cannot look up the ServiceAccount: %s", accountsPermission)
@@ -125,7 +125,8 @@ func (c *Cluster) AccountDeleted(namespace, name string) bool {
 
 var _ csr.UnboundCluster = (*Cluster)(nil)
 
-// AccountAlive implements csr.UnboundCluster. The ServiceAccount is all that ties a VM to the cluster.
+// AccountAlive checks that an SVID without a pod, such as a VM's, may be renewed. The ServiceAccount is all that ties a
+// VM to the cluster, so it must still exist.
 func (c *Cluster) AccountAlive(ctx context.Context, namespace, account, uid string) error {
 	if !c.unbound {
 		return deny(codes.Unauthenticated, csr.ReasonTokenNoPod,

@@ -21,15 +21,16 @@ func newCalls[T any](limit int, timeout time.Duration) calls[T] {
 	return calls[T]{make(chan struct{}, limit), timeout, new(singleflight.Group)}
 }
 
-// run calls f.
+// run waits for a slot, and calls f in it.
 func (c calls[T]) run(ctx context.Context, f func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	select {
 	case c.slots <- struct{}{}:
 		defer func() { <-c.slots }()
-		// The calls before may have ended because their time was over, and so is ours, whether or not its timer has fired: a
-		// server that hangs is not asked once more for nothing.
+		// The slot may have become free because an earlier call timed out, at about the time when this one does.
+		// Compare with the deadline, whose timer may not have fired yet, so as not to ask a hanging server once more
+		// for nothing.
 		if deadline, _ := ctx.Deadline(); time.Now().Before(deadline) {
 			return f(ctx)
 		}

@@ -8,8 +8,9 @@ import (
 	"github.com/chancery-project/chancery/kube/names"
 )
 
-// PodChoices returns what a pod has chosen for its SVIDs. It asks the API server if the watch lacks the pod, because a
-// first SVID would otherwise keep the wrong key until its renewal. name and node may be empty.
+// PodChoices returns the annotations by which a pod chooses the key type and the lifetime of its SVIDs. It asks the API
+// server if the watch lacks the pod, because a first SVID would otherwise keep the wrong key until its renewal. name
+// and node may be empty.
 func (c *Cluster) PodChoices(
 	ctx context.Context, namespace, name, node string, hash []byte,
 ) (none names.PodAnnotations, _ error) {

@@ -25,7 +25,8 @@ type Client struct {
 }
 
 // NewClient makes a client from a kubeconfig file; an empty path means the service account of the pod that we run in.
-// The file is trusted: it may name programs to run for credentials, and who can change it can be anybody in the cluster.
+// The file is trusted: it may name programs to run for credentials, and whoever can change it can impersonate any
+// workload of the cluster.
 func NewClient(path string) (*Client, error) {
 	cfg, err := kube.Config(path)
 	if err != nil {
@@ -62,7 +63,7 @@ func newClient(cfg *rest.Config) (*Client, error) {
 	return &Client{core: core, authn: auth, pods: pods, scheme: scheme, params: runtime.NewParameterCodec(scheme)}, nil
 }
 
-// kinds are the kinds of objects that we know.
+// kinds returns a scheme with the kinds of objects that the client sends or decodes.
 func kinds() *runtime.Scheme {
 	s := runtime.NewScheme()
 	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Pod{}, &corev1.PodList{},

@@ -60,7 +60,7 @@ func (m Mode) String() string {
 type Config struct {
 	// Name is the cluster's name, as callers send it in the clusterid header.
 	Name string
-	// Issuer and Audiences are those of [satoken.Config].
+	// Issuer is the exact "iss" of the cluster's tokens, and a token needs one of Audiences.
 	Issuer    string
 	Audiences []string
 	// AdditionalIssuers are accepted besides Issuer. With Discovery each has its own keys; otherwise they share the
@@ -69,10 +69,10 @@ type Config struct {
 	// OtherIssuers are the issuers of other clusters, whose tokens are never sent to this cluster's API server.
 	OtherIssuers []string
 	// JWKSFile holds the cluster's public keys, a JSON Web Key Set. It is read again every 2 s; a bad one leaves the
-	// last good keys in force. Empty: the keys come from Client. Trusted: who can change it can be anybody in the
-	// cluster.
+	// last good keys in force. If it is empty, the keys come from Client. Whoever can change the file can impersonate
+	// any workload of the cluster.
 	JWKSFile string
-	// AwaitJWKSFile makes an invalid JWKSFile no error of New. The cluster is then not ready until it is corrected.
+	// AwaitJWKSFile lets New succeed although JWKSFile is invalid. The cluster is then not ready until it is corrected.
 	AwaitJWKSFile bool
 
 	// Discovery fetches the keys from Issuer by OpenID Connect discovery instead. DiscoveryCAFile holds the roots that
@@ -82,8 +82,8 @@ type Config struct {
 
 	// CheckAccounts refuses identities whose ServiceAccount was deleted. It has no effect without Client.
 	CheckAccounts bool
-	// Client talks to the cluster's API server; see NewClient. With it pods are watched. Nil: nothing is watched, and a
-	// token is good until it expires, whatever became of its pod. Trusted like JWKSFile.
+	// Client talks to the cluster's API server; see NewClient. With it pods are watched. If it is nil, nothing is
+	// watched, and a token is good until it expires, whatever became of its pod. It is trusted like JWKSFile.
 	Client *Client
 	// TokenReview says when the API server is asked about a token. Fallback and Always need Client.
 	TokenReview Mode
@@ -110,19 +110,20 @@ type Cluster struct {
 	name      string
 	audiences []string
 	mode      Mode
-	unbound   bool // tokens without a pod are accepted
-	agents    map[string]bool
+	unbound   bool            // tokens without a pod are accepted
+	agents    map[string]bool // the service accounts of node agents, by NAMESPACE/NAME
 
 	tokens   *satoken.Verifier
-	linkerd  *satoken.Verifier  // of csr.LinkerdAudience
+	linkerd  *satoken.Verifier  // like tokens, but for csr.LinkerdAudience
 	client   *Client            // nil if the cluster has no API server for us
 	pods     *podWatch          // nil if pods are not watched
 	accounts *accountWatch      // nil if ServiceAccounts are not checked
-	optedIn  *optedInNamespaces // nil without injection
+	optedIn  *optedInNamespaces // nil unless WatchInjection was called
 	watches  []*kube.Watch      // besides those of live pods and Nodes
-	reviews  calls[satoken.Answer]
-	gets     calls[*pod]
-	lists    calls[podList]
+	// These limit the direct requests to the API server: TokenReviews, gets of a pod, and lists of pods.
+	reviews calls[satoken.Answer]
+	gets    calls[*pod]
+	lists   calls[podList]
 
 	connected   period // ends when the replica is cut off
 	pastReviews pastReviews
@@ -222,7 +223,7 @@ func (c *Cluster) tokensConfig(cfg Config) satoken.Config {
 		out.Additional = append(out.Additional, issuer)
 	}
 	switch {
-	case c.mode == Always:
+	case c.mode == Always: // no keys are used
 	case cfg.Discovery:
 		out.Poll = apiPoll
 		out.Keys = discovery{cfg.Issuer, cfg.DiscoveryCAFile}.keySet
@@ -314,13 +315,14 @@ func (c *Cluster) Authenticate(ctx context.Context, token string) (csr.Caller, e
 	return caller, err
 }
 
-// AuthenticateLinkerd implements csr.LinkerdCluster.
+// AuthenticateLinkerd is like Authenticate, but accepts only tokens for csr.LinkerdAudience.
 func (c *Cluster) AuthenticateLinkerd(ctx context.Context, token string) (csr.Caller, error) {
 	caller, err := c.authenticate(ctx, c.linkerd, token)
 	c.metrics.verified(err)
 	return caller, err
 }
 
+// authenticate verifies a token with tokens, and checks that its pod and its ServiceAccount still exist.
 func (c *Cluster) authenticate(ctx context.Context, tokens *satoken.Verifier, token string) (csr.Caller, error) {
 	now := time.Now()
 	caller, err := c.verify(ctx, tokens, token, now)

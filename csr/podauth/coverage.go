@@ -19,6 +19,7 @@ const ztunnel = "ztunnel"
 // NodesNeedingAgents returns the nodes that have live pods, if the cluster is configured with a node agent other than
 // ztunnel. It omits those that Kubernetes has given up. synced is false if the watch is too stale to tell.
 func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
+	// accounts has the namespace and name of each service account whose pods open a Sync stream.
 	accounts := map[[2]string]bool{}
 	for agent := range c.agents {
 		if namespace, account, _ := strings.Cut(agent, "/"); account != ztunnel {
@@ -41,8 +42,8 @@ func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 		node := NodeWithPods{Name: name}
 		for _, p := range index.agents {
 			switch account := [2]string{p.Namespace, p.Account}; {
-			case !accounts[account] || !live(p):
-			case p.Labels["app"] == ztunnel:
+			case !accounts[account] || !live(p): // not a live agent
+			case p.Labels["app"] == ztunnel: // a ztunnel whose service account has another name
 				delete(accounts, account)
 			default:
 				node.AgentPod = max(node.AgentPod, p.Namespace+"/"+p.Name) // the same one at each call
@@ -52,6 +53,7 @@ func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 			nodes = append(nodes, node)
 		}
 	}
+	// Every configured node agent has turned out to be a ztunnel.
 	if len(accounts) == 0 {
 		return nil, true
 	}

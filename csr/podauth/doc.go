@@ -2,7 +2,7 @@
 // tokens with that cluster's keys only, and watches its pods, so that a typical request needs no API call.
 //
 //	client, err := NewClient("kubeconfig.yaml")
-//	cluster, err := publish.NewWriter(signer.ControllerConfig{
+//	cluster, err := New(Config{
 //		Name:      "Kubernetes",
 //		Issuer:    "https://kubernetes.default.svc",
 //		Audiences: []string{"istio-ca"},

@@ -15,6 +15,9 @@ import (
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
+// This file watches Nodes, to tell rotations which nodes they need not wait for. Kubernetes has "given up" a node if
+// its Node is deleted, or is marked as shut down.
+
 const (
 	// taintShutdown is set by the cloud's controller while the machine is switched off.
 	taintShutdown = "node.cloudprovider.kubernetes.io/shutdown"
@@ -25,8 +28,8 @@ const (
 // nodeState is what the watch keeps of a Node.
 type nodeState struct {
 	name     string
-	key      uint32 // see evidence.Origin.NodeKey
-	shutDown bool
+	key      uint32 // a hash of its UID, which tells it from a later Node of the same name
+	shutDown bool   // it is not Ready, and has the shutdown or the out-of-service taint
 }
 
 // NodeKey returns a hash of the UID of the Node with a name, or 0 if none is known. It does not block.
@@ -39,8 +42,9 @@ func (c *Cluster) NodeKey(name string) uint32 {
 	return c.pods.nodes[name].key
 }
 
-// GoneWithNode reports whether a Node no longer exists, even if another has its name, and a pod that it had has
-// finished or is deleted. It is false if that is unknown. It does not block.
+// GoneWithNode reports whether both the Node and the pod in which a consumer was last seen are gone. A later Node of
+// the same name does not count as that Node. The pod must have finished or been deleted. The result is false if either
+// is unknown. It does not block.
 func (c *Cluster) GoneWithNode(at evidence.Placement) bool {
 	w := c.pods
 	if w == nil {
@@ -74,7 +78,7 @@ func (c *Cluster) NodeGivenUp(name string) bool {
 	return c.pods.givenUp(name, time.Now())
 }
 
-// givenUp requires mu to be held.
+// givenUp implements NodeGivenUp. The caller holds mu.
 func (w *podWatch) givenUp(name string, now time.Time) bool {
 	if name == "" || !w.knowsNodes(now) {
 		return false
@@ -88,11 +92,13 @@ func (w *podWatch) givenUp(name string, now time.Time) bool {
 	return !w.awaited[name] && isCurrent(w.watch.Lag(now))
 }
 
+// knowsNodes reports whether the watch of Nodes works and is up to date.
 func (w *podWatch) knowsNodes(now time.Time) bool {
 	_, err := w.nodeWatch.Failing()
 	return err == nil && isCurrent(w.nodeWatch.Lag(now))
 }
 
+// isCurrent takes the results of a watch's Lag, and reports whether that watch is up to date.
 func isCurrent(lag time.Duration, listed bool) bool { return listed && lag <= maxNodeLag }
 
 // recordCaller records that a node is in use, in case neither watch has shown that yet.
@@ -110,7 +116,7 @@ func (w *podWatch) recordCaller(node string) {
 	}
 }
 
-// putNode requires mu to be held for writing.
+// putNode records that a Node exists. The caller holds mu for writing.
 func (w *podWatch) putNode(node nodeState) {
 	w.nodes[node.name] = node
 	delete(w.awaited, node.name)
@@ -119,7 +125,7 @@ func (w *podWatch) putNode(node nodeState) {
 	}
 }
 
-// dropNode requires mu to be held for writing.
+// dropNode records that a Node was deleted. The caller holds mu for writing.
 func (w *podWatch) dropNode(name string) {
 	delete(w.nodes, name)
 	delete(w.awaited, name)

@@ -63,17 +63,18 @@ type PodState struct {
 	WatchError  string // why the watch cannot be relied on
 	LookupError string // why the API server could not be asked; the pod is then described from the watch
 
+	// Found says that the pod exists, InWatch that the watch has it with the same UID, and Live that it may get SVIDs.
 	Found, InWatch, Live             bool
 	UID, Node, ServiceAccount, Phase string
 	AccountDeleted                   bool
 	AccountError                     string // why the ServiceAccount could not be checked
 
-	NodeAgents    []string // as configured, but ztunnel's only if it may serve the pod
+	NodeAgents    []string // the configured accounts; ztunnel's only if it may serve the pod
 	NodeAgentPods []string // NAMESPACE/NAME of their pods on this pod's node
 	// Addresses are those of the pod and of NodeAgentPods, to recognize their unauthenticated requests.
 	Addresses []string
 
-	VolumeMistakes []string // in its use of the CSI driver's volumes
+	VolumeMistakes []string // mistakes in the pod's use of the CSI driver's volumes
 }
 
 // InspectPod describes a pod. It asks the API server too, because the watch does not have terminated pods.

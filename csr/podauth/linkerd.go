@@ -42,10 +42,10 @@ type linkerdRoots struct {
 	namespace string
 	watch     *kube.Watch
 
-	mu      sync.Mutex // guards the rest
-	parsed  map[[sha256.Size]byte][]string
-	roots   []string  // of the ConfigMap; nil if it has none
-	changed time.Time // the latest time at which it can have got them
+	mu      sync.Mutex                     // guards the rest
+	parsed  map[[sha256.Size]byte][]string // the key IDs of roots, by the hash of their PEM text
+	roots   []string                       // the key IDs of the roots in the ConfigMap; nil if it has none
+	changed time.Time                      // when the ConfigMap got these roots, at the latest
 }
 
 // WatchLinkerd makes the cluster track the roots of Linkerd proxies, given the namespace of their control plane. Call
@@ -60,6 +60,7 @@ func (c *Cluster) WatchLinkerd(namespace string) bool {
 		Fields: "metadata.name=" + names.LinkerdConfigMap,
 		Object: &corev1.ConfigMap{}, List: func() runtime.Object { return &corev1.ConfigMapList{} },
 		Put: l.put, Drop: func(runtime.Object) { l.put(&corev1.ConfigMap{}) },
+		// The list has at most one ConfigMap. A missing one counts as empty.
 		Replace: func(all []runtime.Object) { l.put(append(all, &corev1.ConfigMap{})[0]) },
 		Hint: func(err error) error {
 			if apierrors.IsForbidden(err) {
@@ -75,6 +76,8 @@ func (c *Cluster) WatchLinkerd(namespace string) bool {
 	return true
 }
 
+// put records the ConfigMap's roots. The time of their change comes from its managed fields, or else is the time at
+// which this process sees it.
 func (l *linkerdRoots) put(o runtime.Object) {
 	m := o.(*corev1.ConfigMap)
 	roots := l.parse(m.Data[names.LinkerdKey])
@@ -111,7 +114,9 @@ func (l *linkerdRoots) parse(text string) []string {
 	return ids
 }
 
-// proxiesOf returns a pod's proxies, including native sidecars, except those whose roots come from elsewhere.
+// proxiesOf returns a pod's proxies, including native sidecars. A proxy with literal roots in its spec has Roots. One
+// that reads Linkerd's ConfigMap has only Started, because its roots are those of the ConfigMap at that time. A proxy
+// whose roots come from elsewhere is left out.
 func (l *linkerdRoots) proxiesOf(p *corev1.Pod) (all []podwatch.Proxy) {
 	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
 		var v corev1.EnvVar
@@ -135,6 +140,7 @@ func (l *linkerdRoots) proxiesOf(p *corev1.Pod) (all []podwatch.Proxy) {
 	return all
 }
 
+// startOf returns when a container started, or the zero time if it is not running.
 func startOf(p *corev1.Pod, container string) time.Time {
 	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
 		if s.Name == container && s.State.Running != nil {
@@ -190,7 +196,8 @@ func (c *Cluster) LinkerdHolders() ([]phases.Holder, error) {
 	return all, nil
 }
 
-// ShowsRoots implements csr.LinkerdCluster.
+// ShowsRoots reports whether the pod with a csr.PodHash is live, and has a proxy whose roots are known from its spec or
+// from Linkerd's ConfigMap.
 func (c *Cluster) ShowsRoots(hash []byte) bool {
 	w := c.pods
 	if w == nil || w.linkerd == nil || len(hash) != len(podHash{}) {

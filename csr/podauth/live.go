@@ -18,10 +18,10 @@ import (
 // maxListed bounds the pods of one namespace on one node that we ask for; the kubelet's default is 110 in all.
 const maxListed = 1000
 
-// podList is an answer to a list; all is false if there was more.
+// podList is the API server's answer to a list of pods.
 type podList struct {
 	pods []*pod
-	all  bool
+	all  bool // false if the list was cut off at maxListed
 }
 
 // checkPod checks that the pod of a token lives, and fills in its node.
@@ -57,7 +57,7 @@ func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Tim
 	return nil
 }
 
-// check checks a pod that is known to be the right one. An empty node is any node.
+// check returns a denial unless the pod is live, and has the given service account and node. An empty node is any node.
 func (p *pod) check(account, node string, now time.Time) error {
 	switch {
 	case p.Account != account:

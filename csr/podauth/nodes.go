@@ -18,8 +18,11 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
-// maxNodeLag is how long the watch may be broken before an outage begins. Node agents then no longer get a list as
-// complete, because they evict every pod that it lacks.
+// This file serves node agents. It indexes the pods by node, decides whether an agent may act for a pod, and builds the
+// list of its node's pods that each agent is sent.
+
+// maxNodeLag is how long the pod watch may be broken before an outage begins. From then on, the list for a node agent
+// carries an error. An agent evicts every pod that a list without an error lacks.
 const maxNodeLag = 5 * time.Second
 
 // maxLabelBytes limits the labels of a pod, which the server keeps and sends to the pod's node agent. A pod with more is
@@ -28,7 +31,7 @@ const maxLabelBytes = 32 << 10
 
 // labelBytes returns the memory that labels take.
 func labelBytes(labels map[string]string) (n int) {
-	const entry = 64
+	const entry = 64 // estimated overhead of a map entry
 	for key, value := range labels {
 		n += entry + len(key) + len(value)
 	}
@@ -43,7 +46,7 @@ func (p *pod) tooManyLabels() bool { return p.LabelsDropped || labelBytes(p.Labe
 // nodeIndex holds the pods of one node.
 type nodeIndex struct {
 	pods    []*pod                   // sorted by UID
-	agents  []*pod                   // those of pods whose service account is in nodeAgents
+	agents  []*pod                   // the subset of pods whose service account is in nodeAgents
 	list    atomic.Pointer[nodeList] // nil until it is requested after a change
 	changed notify.Signal
 	deleted bool // its Node was seen, and has been deleted
@@ -52,7 +55,7 @@ type nodeIndex struct {
 // nodeList is a node's pods as its agent gets them.
 type nodeList struct {
 	chanceryv1.NodePods
-	epoch uint64 // of the pods' registrations
+	epoch uint64 // the registrar's Epoch when the list was built
 }
 
 func (n *nodeIndex) find(uid string) (int, bool) {
@@ -63,6 +66,7 @@ func (n *nodeIndex) dropAgent(uid string) {
 	n.agents = slices.DeleteFunc(n.agents, func(p *pod) bool { return p.UID == uid })
 }
 
+// announce drops the cached list, and wakes the streams of the node's agents.
 func (n *nodeIndex) announce() {
 	n.list.Store(nil)
 	n.changed.Notify()
@@ -103,7 +107,7 @@ func (w *podWatch) putOnNode(old, p *pod) {
 	}
 }
 
-// removeFromNode requires mu to be held for writing.
+// removeFromNode removes a pod, and its node's index if that is then empty. The caller holds mu for writing.
 func (w *podWatch) removeFromNode(p *pod) {
 	n := w.byNode[p.Node]
 	if n == nil {
@@ -148,7 +152,8 @@ func (c *Cluster) checkNodeAgent(caller csr.Caller, wanted string) error {
 	return nil
 }
 
-// PodOnNode implements csr.NodeCluster.
+// PodOnNode checks that the caller is a node agent, and that its node runs this live pod. A missing pod or account
+// gives PermissionDenied instead of Unauthenticated, because the caller's own credential is valid.
 func (c *Cluster) PodOnNode(ctx context.Context, caller csr.Caller, namespace, account, uid string) error {
 	if err := c.checkNodeAgent(caller, namespace+"/"+account); err != nil {
 		return err
@@ -163,8 +168,9 @@ func (c *Cluster) PodOnNode(ctx context.Context, caller csr.Caller, namespace, a
 	return refuse(csr.ReasonNotOnNode, "node %s runs no live pod of %s/%s with UID %.80q", caller.Node, namespace, account, uid)
 }
 
-// NodePods implements csr.NodeCluster. During an outage it returns the last known pods along with an error.
-// The result must not be changed: it is the same pointer until the pods change.
+// NodePods returns the pods of a node agent's node, and a channel that is closed when they change. During an outage it
+// returns the last known pods along with an error. The result must not be changed: it is the same pointer until the
+// pods change.
 func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan struct{}) {
 	out := &chanceryv1.NodePods{Node: caller.Node}
 	if err := c.checkNodeAgent(caller, "the pods of its node"); err != nil {
@@ -186,11 +192,11 @@ func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan stru
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	n := w.byNode[caller.Node]
-	own := false
+	hasCallerPod := false
 	if n != nil {
-		_, own = n.find(caller.PodUID)
+		_, hasCallerPod = n.find(caller.PodUID)
 	}
-	if !own {
+	if !hasCallerPod {
 		out.Error = cmp.Or(out.Error, "the agent's own pod is not among the pods of its node")
 		return out, nil
 	}
@@ -217,7 +223,8 @@ func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan stru
 	return out, n.changed.Next()
 }
 
-// probedAddress returns the address of a pod that declares a listener. Each address costs its agent one more list.
+// probedAddress returns the address of a pod that declares a listener for its agent to probe, and otherwise "". Other
+// pods' addresses are left out, because the agent gets one more list whenever an address is assigned.
 func probedAddress(p *pod) string {
 	if p.Probe == "" || len(p.Addresses) == 0 {
 		return ""

@@ -10,12 +10,17 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
+// This file decides what a replica may do while its pod watch is broken. After maxNodeLag (5 s) an outage begins, in
+// which the pods that the watch last saw are still served. After maxBroken (60 s) the replica is cut off, and agents
+// prefer other replicas. After maxOutage the watch's last state is no longer used.
+
 const (
 	// DefaultMaxOutage is how long known pods are served after the pod watch broke.
 	DefaultMaxOutage = 24 * time.Hour
 	// MinMaxOutage is the lower bound of Config.MaxOutage. A watch that is broken for less still counts as synced.
 	MinMaxOutage = maxBroken
-	// expiredLease is how long an expired token counts once accepted, which bounds the streams that it opens.
+	// expiredLease is how long an expired token is treated as valid once it has been accepted, which bounds the streams
+	// that it opens.
 	expiredLease = 5 * time.Minute
 )
 
@@ -67,7 +72,7 @@ func (c *Cluster) verify(ctx context.Context, tokens *satoken.Verifier, token st
 	return caller, nil
 }
 
-// CutOff implements csr.OutageCluster.
+// CutOff reports whether the pod watch has been broken for maxBroken or longer.
 func (c *Cluster) CutOff() bool {
 	if c.pods == nil {
 		return false
@@ -76,7 +81,7 @@ func (c *Cluster) CutOff() bool {
 	return listed && lag >= maxBroken
 }
 
-// Failures reports a broken pod watch, also before Ready does.
+// Failures reports a broken pod watch in the time before the replica is cut off. After that, Ready reports it.
 func (c *Cluster) Failures() []string {
 	if _, broken := c.pods.outage(time.Now()); !broken || c.CutOff() {
 		return nil
@@ -84,18 +89,18 @@ func (c *Cluster) Failures() []string {
 	return []string{"cluster " + c.name + ": the pod watch is broken"}
 }
 
-// UntilCutOff implements csr.OutageCluster.
+// UntilCutOff returns a context that is canceled when the replica is next cut off.
 func (c *Cluster) UntilCutOff() context.Context { return c.connected.context() }
 
-// announceOutages cancels the contexts of UntilCutOff at the start of each outage, until ctx is canceled.
+// announceOutages cancels the contexts of UntilCutOff each time the replica is cut off, until ctx is canceled.
 func (c *Cluster) announceOutages(ctx context.Context) {
-	was := false
+	wasCutOff := false
 	for range clock.Ticks(ctx, maxNodeLag) {
-		is := c.CutOff()
-		if is && !was {
+		isCutOff := c.CutOff()
+		if isCutOff && !wasCutOff {
 			c.connected.end()
 		}
-		was = is
+		wasCutOff = isCutOff
 	}
 }
 

@@ -35,7 +35,9 @@ func (c *Cluster) checkOwnToken(ctx context.Context, file string) {
 	}
 }
 
-// hasUnknownKey relies on the key being looked up before the audience is checked, which is never ours.
+// hasUnknownKey reports whether the token in a file is signed by a key that the cluster's key set lacks. The server's
+// own token is for another audience, so it never verifies. But Verify looks up the key first, so the reason of the
+// denial shows whether the key is known.
 func (c *Cluster) hasUnknownKey(ctx context.Context, file string) bool {
 	token, err := infile.Read(file, 64<<10)
 	if err != nil {

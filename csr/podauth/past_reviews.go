@@ -15,8 +15,8 @@ const minPrune = 1024
 type pastReviews struct {
 	mu      sync.Mutex
 	answers map[[sha256.Size]byte]satoken.Answer // by the digest of audiences and token
-	latest  map[reviewedPod][sha256.Size]byte
-	pruneAt int
+	latest  map[reviewedPod][sha256.Size]byte    // the key in answers of each pod's last token
+	pruneAt int                                  // the size of latest at which put prunes next
 }
 
 type reviewedPod struct{ uid, audiences string }

@@ -19,14 +19,16 @@ import (
 const (
 	// maxBroken is how long the watch may be broken and still count as synced. After that the replica is cut off.
 	maxBroken = 60 * time.Second
-	// deletionLeeway is how long after its deletion time a pod still counts; the API server's own leeway for tokens.
+	// deletionLeeway is how long after its deletion time a pod is still live. It is the API server's own leeway for
+	// tokens.
 	deletionLeeway = 60 * time.Second
-	// maxGone bounds the memory of deleted pods.
+	// maxGone is how many deleted pods are remembered.
 	maxGone = 4096
 )
 
 type podName struct{ namespace, name string }
 
+// podHash is the result of csr.PodHash, by which an SVID names its pod.
 type podHash [16]byte
 
 // nodeAccount is a service account on a node, for which a node agent requests an SVID.
@@ -39,6 +41,7 @@ func (p *pod) nodeAccount() nodeAccount { return nodeAccount{p.Node, p.Namespace
 
 func (p *pod) proxies() []podwatch.Proxy { return (*podwatch.Pod)(p).Proxies() }
 
+// alive reports whether a pod may get SVIDs: it has not finished, and is at most deletionLeeway past its deletion time.
 func (p *pod) alive(now time.Time) bool {
 	at, deleted := (*podwatch.Pod)(p).Deletion()
 	return p.Running && (!deleted || !now.After(at.Add(deletionLeeway)))
@@ -51,9 +54,9 @@ func (w *podWatch) hashOf(uid string) podHash { return podHash(csr.PodHash(w.clu
 // podWatch indexes the pods of a cluster for issuance.
 type podWatch struct {
 	cluster   string
-	maxOutage time.Duration // see Config.MaxOutage
+	maxOutage time.Duration // how long the index is used after the watch broke
 	logger    *slog.Logger
-	linkerd   *linkerdRoots // see Cluster.WatchLinkerd
+	linkerd   *linkerdRoots // nil unless Cluster.WatchLinkerd was called
 	shared    *podwatch.Watch
 	watch     interface { // shared, except in tests
 		Run(context.Context)
@@ -65,9 +68,9 @@ type podWatch struct {
 	mu     sync.RWMutex // guards the rest
 	byHash *collect.Keyed[podHash, pod]
 	byNode map[string]*nodeIndex // without pods that have no node yet
-	gone   map[podHash]struct{}  // pods that were seen and are no more; UIDs do not come back
-	ring   []podHash             // the same in order of their end, as a ring
-	next   int                   // where the ring goes on
+	gone   map[podHash]struct{}  // pods that were seen and are gone; a UID is never reused
+	ring   []podHash             // the keys of gone, as a ring buffer
+	next   int                   // the oldest element of ring, once that is full
 
 	nodes   map[string]nodeState // the Nodes that exist
 	awaited map[string]bool      // nodes that have had a caller, and whose Node was never seen
@@ -115,7 +118,8 @@ func (w *podWatch) size() int {
 	return w.byHash.Len()
 }
 
-// named returns the pod of a name and UID, or that it is gone. Neither: it was not seen, or the index is too old.
+// named looks up a pod by its name and UID. gone is set if the watch has seen that pod disappear. If p is nil and gone
+// is false, the watch cannot tell: it has not seen the pod, or the index is too old.
 func (w *podWatch) named(n podName, uid string, now time.Time) (p *pod, gone bool) {
 	if p := w.shared.Get(n.namespace, n.name); p != nil && p.UID == uid {
 		return w.ifUsable((*pod)(p), now), false
@@ -126,7 +130,7 @@ func (w *podWatch) named(n podName, uid string, now time.Time) (p *pod, gone boo
 	return nil, gone
 }
 
-// hashed is named for the hash of a UID.
+// hashed looks up a pod by the hash of its UID. Its results mean the same as those of named.
 func (w *podWatch) hashed(h podHash, now time.Time) (p *pod, gone bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
@@ -159,20 +163,20 @@ func (w *podWatch) runs(at nodeAccount, now time.Time) bool {
 	return w.usable(now) && w.livesAt(at, now)
 }
 
-// livesAt is runs for an index of any age. mu is held.
+// livesAt reports whether the index, however old, has a live pod with that node and account. The caller holds mu.
 func (w *podWatch) livesAt(at nodeAccount, now time.Time) bool {
 	n := w.byNode[at.node]
 	return n != nil && slices.ContainsFunc(n.pods, func(p *pod) bool { return p.nodeAccount() == at && p.alive(now) })
 }
 
-// apply takes the changes of one event or list.
+// apply updates the index with the changes of one event or list.
 func (w *podWatch) apply(changes []podwatch.Change) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range changes {
 		old := (*pod)(c.Old)
 		p := (*pod)(c.New)
-		if old != nil && (p == nil || p.UID != old.UID) {
+		if old != nil && (p == nil || p.UID != old.UID) { // deleted, or replaced under the same name
 			if known := w.byHash.Get(old.Hash); known != nil {
 				w.removeFromNode(known)
 				w.byHash.Delete(old.Hash)
@@ -185,7 +189,7 @@ func (w *podWatch) apply(changes []podwatch.Change) {
 	}
 }
 
-// bury remembers that a pod is gone, in place of the one that is so longest. mu is held for writing.
+// bury remembers that a pod is gone. Beyond maxGone, it forgets the oldest such pod. The caller holds mu for writing.
 func (w *podWatch) bury(h podHash) {
 	if _, ok := w.gone[h]; ok {
 		return

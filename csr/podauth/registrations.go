@@ -10,10 +10,11 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
-// registrar renders the registrations of pods. Its methods do not block, and do not call the Cluster.
+// registrar supplies the registrations of pods: the further SPIFFE IDs that ClusterSPIFFEID objects give them. Its
+// methods do not block, and do not call the Cluster.
 type registrar interface {
-	// Epoch returns a number that changes whenever Listed may have another result for the same record. The error is why
-	// the registrations are not known.
+	// Epoch returns a number that changes whenever Listed may have another result for an unchanged pod. The error is
+	// why the registrations are not known.
 	Epoch() (uint64, error)
 	// Listed returns a pod's registrations for its agent.
 	Listed(*podwatch.Pod) []*chanceryv1.PodRegistration
@@ -49,7 +50,7 @@ func (c *Cluster) PodRegistration(
 	switch p, gone := c.pods.hashed(c.pods.hashOf(uid), time.Now()); {
 	case c.registrar == nil:
 		err = refuse(csr.ReasonRegistration, "cluster %s has no clusterSPIFFEIDs in the server's config", c.name)
-	case !gone && (p == nil || p.Node == ""):
+	case !gone && (p == nil || p.Node == ""): // the watch may be behind, so the agent should retry
 		err = deny(codes.Unavailable, csr.ReasonPodUnknown, "the pod watch has no pod with UID %.80q on a node", uid)
 	case gone || p.Node != caller.Node:
 		err = refuse(csr.ReasonNotOnNode, "node %s runs no live pod with UID %.80q", caller.Node, uid)

@@ -34,7 +34,8 @@ func (c *Cluster) reviewer(audiences []string) func(context.Context, string) (sa
 	}
 }
 
-// review asks the API server about a token. If there is no answer during an outage, the last one for the token stands.
+// review asks the API server about a token. If there is no answer during an outage, it returns the last answer that
+// accepted the token.
 func (c *Cluster) review(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
 	start := time.Now()
 	scope := strings.Join(audiences, " ")
@@ -54,7 +55,7 @@ func (c *Cluster) review(ctx context.Context, token string, audiences []string) 
 		c.pastReviews.forget(scope, token)
 		return satoken.Answer{}, err
 	case outage:
-		if time.Since(start) >= podTimeout {
+		if time.Since(start) >= podTimeout { // the request hung, instead of failing at once
 			c.reviewHung.Store(time.Now().UnixNano())
 		}
 		if a, ok := c.pastReviews.get(scope, token); ok {
@@ -73,6 +74,7 @@ func (c *Cluster) requestReview(ctx context.Context, token string, audiences []s
 	return c.reviews.shared(ctx, strings.Join(audiences, " ")+" "+token, ask)
 }
 
+// askReview makes the request itself. requestReview adds the limit on concurrent calls and the timeout.
 func (c *Cluster) askReview(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
 	start := time.Now()
 	status, err := c.client.reviewToken(ctx, authn.TokenReviewSpec{Token: token, Audiences: audiences})
@@ -84,8 +86,8 @@ func (c *Cluster) askReview(ctx context.Context, token string, audiences []strin
 	return satoken.Answer{Caller: caller, Audiences: status.Audiences}, err
 }
 
-// readReview reads an answer. An API server that does not know audiences would leave status.audiences empty and have
-// checked nothing; that is a refusal.
+// readReview returns the caller that a TokenReview has authenticated, or a denial. An API server that does not know
+// audiences would leave status.audiences empty and have checked nothing; that is a refusal.
 func readReview(s *authn.TokenReviewStatus, audiences []string) (csr.Caller, error) {
 	refuse := func(format string, args ...any) (csr.Caller, error) {
 		return csr.Caller{}, deny(codes.Unauthenticated, csr.ReasonTokenReview, "TokenReview: "+format, args...)

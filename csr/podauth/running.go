@@ -6,8 +6,9 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
-// Running implements csr.PodIndex. It uses the last known state while the watch is broken, and assumes that a pod
-// runs until pods have been listed.
+// Running reports whether the pod with a csr.PodHash is live, and it or another live pod on its node has the service
+// account. For a node agent, that is the pod whose identity it has requested. known is false if pods are not watched.
+// It uses the last known state while the watch is broken, and assumes that a pod runs until pods have been listed.
 func (c *Cluster) Running(hash []byte, namespace, account string) (running, known bool) {
 	w := c.pods
 	now := time.Now()
@@ -72,6 +73,7 @@ func (c *Cluster) LivePodsOn(node string) (all []*podwatch.Pod) {
 	return all
 }
 
+// stays reports whether a pod has not finished and is not being deleted. Unlike alive, it allows no leeway.
 func (p *pod) stays() bool {
 	_, deleted := (*podwatch.Pod)(p).Deletion()
 	return p.Running && !deleted

@@ -13,7 +13,7 @@ import (
 
 // finishedPod is what is kept of a pod in a final phase.
 type finishedPod struct {
-	hash             []byte
+	hash             []byte // its csr.PodHash
 	exited, hostPath bool
 }
 

@@ -15,16 +15,17 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
-// Unserved is a live pod that may be waiting for Chancery, whose volume is frozen, or that runs without the proxy that
-// it asks for.
+// Unserved is a live pod that Chancery may be failing to serve. It may be waiting for Chancery (Wait), it mounts its
+// SVID by a subPath and so never sees a renewal (Frozen), or it runs without the proxy that it asks for.
 type Unserved struct {
 	*podwatch.Pod
+	// LacksProxy is set if the pod or its Namespace has opted in to injection, but the pod has no proxy.
 	LacksProxy bool
 	// OptedInLater is when its Namespace opted in, if the pod had been created by then.
 	OptedInLater time.Time
 }
 
-// UnservedPods returns those pods, by node. Pods must be watched.
+// UnservedPods returns the Unserved pods by node, except on nodes that Kubernetes has given up. Pods must be watched.
 func (c *Cluster) UnservedPods() map[string][]Unserved {
 	w := c.pods
 	now := time.Now()
@@ -101,8 +102,8 @@ func (c *Cluster) WatchInjection() {
 	c.watches = append(c.watches, c.pods.shared.View().Watch(kube.Namespaces, watch))
 }
 
-// lastWritten returns when a key of an object was last set at the latest, or the zero time. Changing a key makes the
-// writer its manager, with a new time.
+// lastWritten returns a time by which a label or a data key of an object had its current value, or the zero time. It
+// reads the object's managed fields: changing a key makes the writer its manager, with a new time.
 func lastWritten(m *metav1.ObjectMeta, key string) (written time.Time) {
 	for _, e := range m.ManagedFields {
 		if e.Time != nil && e.Time.After(written) && e.FieldsV1 != nil &&

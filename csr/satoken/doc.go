@@ -1,7 +1,7 @@
 // Package satoken verifies Kubernetes service-account tokens. A [Verifier] holds one issuer's key set and returns the
 // caller that a token identifies.
 //
-//	tokens, err := jwt.New(Config{
+//	tokens, err := New(Config{
 //		Issuer:    "https://kubernetes.default.svc",
 //		Audiences: []string{"istio-ca"},
 //		Keys:      func(context.Context) (io.ReadCloser, error) { return os.Open("jwks.json") },

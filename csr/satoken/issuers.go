@@ -50,8 +50,8 @@ func (v *Verifier) keysFor(p *parsedToken) *keyring {
 }
 
 // mayReview reports whether a token of an unlisted issuer may be sent in a TokenReview. Another cluster's token is not
-// sent, since it is a bearer credential. Neither is one whose issuer is an accepted audience, which makes it a pod's
-// default token.
+// sent, since it is a bearer credential. Neither is a token whose issuer is also an accepted audience: a pod's default
+// token has its issuer as its audience, and would be accepted.
 func (v *Verifier) mayReview(issuer string) bool {
 	return v.requestReview != nil && !slices.Contains(v.otherIssuers, issuer) && !slices.Contains(v.audiences, issuer)
 }

@@ -20,7 +20,9 @@ import (
 )
 
 const (
-	minReload     = 10 * time.Second // minimum interval for loads caused by tokens; maximum after a failure
+	// minReload is the shortest time between loads that tokens with an unknown key cause. It is also the longest that
+	// run waits after a failed load.
+	minReload     = 10 * time.Second
 	reloadTimeout = 10 * time.Second
 )
 

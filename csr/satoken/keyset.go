@@ -68,10 +68,10 @@ func (s keySet) find(kid string, alg jose.SignatureAlgorithm) *key {
 	var found *key
 	for _, k := range s {
 		switch {
-		case !k.supports(alg) || (kid != "" && k.id != kid):
+		case !k.supports(alg) || (kid != "" && k.id != kid): // not a candidate
 		case kid != "":
 			return k
-		case found != nil:
+		case found != nil: // the token has no key ID, and several keys fit
 			return nil
 		default:
 			found = k

@@ -32,8 +32,8 @@ type Config struct {
 	Issuer string
 	// Additional lists the cluster's other issuers.
 	Additional []Issuer
-	// OtherIssuers lists the issuers of other clusters. Ask is not called for their tokens, unless this cluster lists the
-	// issuer too.
+	// OtherIssuers lists the issuers of other clusters. Review is not called for their tokens, unless this cluster
+	// lists the issuer too.
 	OtherIssuers []string
 	// Audiences lists the accepted audiences; a token needs one of them. It must not include the issuer, which is the
 	// API server's audience: every pod's default token would be accepted.
@@ -187,7 +187,7 @@ func (v *Verifier) Verify(ctx context.Context, token string, now time.Time) (csr
 }
 
 // VerifySince is like Verify, but also accepts a token that was valid at since and has expired by now. The result's
-// Ends is then in the past.
+// Expiry is then in the past.
 func (v *Verifier) VerifySince(ctx context.Context, token string, since, now time.Time) (csr.Caller, error) {
 	t, err := v.lookup(ctx, token, since, now)
 	if err != nil {

@@ -52,18 +52,21 @@ type RequesterConfig struct {
 // Settings is a validated Config. It is nil if nothing is signed.
 type Settings struct {
 	cluster    clusters.Config
-	pods       string // signer name; empty for none
-	lifetime   time.Duration
-	named      string
-	requesters map[string]*ca.Profile
-	root       bool
+	pods       string                 // the signer name for PodCertificateRequests; empty for none
+	lifetime   time.Duration          // of pod certificates
+	named      string                 // the signer name for CertificateSigningRequests; empty for none
+	requesters map[string]*ca.Profile // by user; each profile only holds that user's ID patterns
+	root       bool                   // NamedConfig.IncludeRoot
 }
 
-// The API rejects a NotBefore five minutes or more in the past, by its own clock.
+// maxBackdate leaves a margin, because the API server rejects a NotBefore five minutes or more in the past, by its own
+// clock.
 const maxBackdate = 3 * time.Minute
 
+// minLifetime is the shortest lifetime that the API server accepts for a pod certificate.
 const minLifetime = time.Hour
 
+// signerForm matches a signer name, DOMAIN/NAME, such as chancery.dev/workload.
 var signerForm = text.NewPattern(`^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/[a-zA-Z0-9]([-a-zA-Z0-9._:]{0,200}[a-zA-Z0-9])?$`)
 
 // CheckSigner checks a signer name.

@@ -24,9 +24,9 @@ import (
 // status update.
 //
 // A request that may succeed later is left untouched and retried indefinitely with backoff, because a Failed condition
-// makes the kubelet give up on the pod. If a status update fails, it is repeated with the same certificate. Only after
-// a server exits in between is a second one signed; the first is logged, was never delivered, and counts until it
-// expires.
+// makes the kubelet give up on the pod. If a status update fails, it is repeated with the same certificate. A second
+// one is signed only if the first has become too old to write, or the replica stops signing in between. The first is
+// then in the log and was never delivered, but rotations wait until it expires.
 //
 // Only the leader signs. Nodes are queued fairly, and only a few requests are processed at a time.
 

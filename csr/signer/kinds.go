@@ -22,6 +22,7 @@ func (podRequests) resource() string      { return "podcertificaterequests" }
 func (podRequests) empty() runtime.Object { return &certificatesv1.PodCertificateRequest{} }
 func (podRequests) list() runtime.Object  { return &certificatesv1.PodCertificateRequestList{} }
 
+// read gives the result an object only if the request is undecided and is not being deleted.
 func (podRequests) read(o runtime.Object) *request {
 	p, ok := o.(*certificatesv1.PodCertificateRequest)
 	if !ok {
@@ -83,6 +84,8 @@ func (signingRequests) resource() string      { return "certificatesigningreques
 func (signingRequests) empty() runtime.Object { return &certificatesv1.CertificateSigningRequest{} }
 func (signingRequests) list() runtime.Object  { return &certificatesv1.CertificateSigningRequestList{} }
 
+// read gives the result an object only if the request is approved, undecided and not being deleted. Such a request has
+// no node, so its user is the key for fair queuing.
 func (signingRequests) read(o runtime.Object) *request {
 	c, ok := o.(*certificatesv1.CertificateSigningRequest)
 	if !ok {
@@ -98,6 +101,7 @@ func (signingRequests) read(o runtime.Object) *request {
 	return r
 }
 
+// hasCondition reports whether a condition is true. One without a status counts as true.
 func hasCondition(c *certificatesv1.CertificateSigningRequest, t certificatesv1.RequestConditionType) bool {
 	return slices.ContainsFunc(c.Status.Conditions, func(x certificatesv1.CertificateSigningRequestCondition) bool {
 		return x.Type == t && cmp.Or(x.Status, corev1.ConditionTrue) == corev1.ConditionTrue

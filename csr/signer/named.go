@@ -22,7 +22,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// Named is an approved CertificateSigningRequest.
+// Named is an approved CertificateSigningRequest. It is called so because it names its identity, whereas a
+// PodCertificateRequest gets that of its pod.
 type Named struct {
 	Object   string   // name and UID of the request, for the audit log
 	User     string   // its creator, as authenticated by the API server
@@ -49,6 +50,7 @@ func (s *Signer) Named(ctx context.Context, n Named) (*Signed, *Refusal) {
 	return signed, r
 }
 
+// named does the work of Named. requested is the identity that the CSR names, if it got that far, for the audit log.
 func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Signed, requested string, _ *Refusal) {
 	allowed := s.config.Requesters[n.User]
 	if allowed == nil {
@@ -128,7 +130,7 @@ func rejectCA(der []byte) error {
 		return fmt.Errorf("cannot parse the PKCS #10 request: %w", err)
 	}
 	for _, e := range x.Extensions {
-		if !e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 19}) {
+		if !e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 19}) { // basicConstraints
 			continue
 		}
 		var constraints struct {
@@ -167,7 +169,7 @@ func namesOf(req *pkcs10.Request) (uris []string, err error) {
 		switch {
 		case !names.ReadAnyASN1(&name, &tag):
 			return nil, errors.New("cannot parse the request's subject alternative names")
-		case tag != cbasn1.Tag(6).ContextSpecific():
+		case tag != cbasn1.Tag(6).ContextSpecific(): // uniformResourceIdentifier
 			return nil, fmt.Errorf("the request asks for %s; only a SPIFFE ID as a URI is issued",
 				pki.DescribeSAN(tag, name))
 		case len(uris) > 0:

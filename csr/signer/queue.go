@@ -53,14 +53,14 @@ type request struct {
 	node, identity       string // keys for fair queuing
 	object               runtime.Object
 
-	signed   *Signed  // signed, but not written yet
-	refusal  *Refusal // final, but not written yet
-	since    time.Time
-	attempts int
+	signed   *Signed                   // signed, but not written yet
+	refusal  *Refusal                  // final, but not written yet
+	since    time.Time                 // when it was first queued
+	attempts int                       // that have failed
 	item     *admission.Item[*request] // nil unless it is queued
-	working  bool
-	retry    *time.Timer // fires at the next attempt
-	err      error       // of the last attempt
+	working  bool                      // a worker is processing it
+	retry    *time.Timer               // fires at the next attempt
+	err      error                     // of the last attempt
 }
 
 func (r *request) key() string { return r.namespace + "/" + r.name }
@@ -72,8 +72,8 @@ type signerQueue struct {
 	signer string
 	watch  *kube.Watch
 
-	mu         sync.Mutex // guards the rest
-	requests   map[string]*request
+	mu         sync.Mutex          // guards the rest
+	requests   map[string]*request // all pending ones, by key, also those in progress or waiting for a retry
 	queue      *admission.Queue[*request]
 	wake       chan struct{} // signals the workers that the queue may have items
 	overflowed bool          // requests were dropped at maxWaiting
@@ -146,6 +146,7 @@ func (q *signerQueue) add(o runtime.Object) {
 		return
 	}
 	old := q.requests[r.key()]
+	// A new version of a request that is still pending keeps its place, and any decision that is not written yet.
 	if old != nil && old.uid == r.uid && r.object != nil {
 		old.object = r.object
 		return
@@ -235,6 +236,8 @@ func (q *signerQueue) work(ctx context.Context) {
 	}
 }
 
+// next takes a request from the queue for a worker. It also returns the request's object, which the watch may replace
+// once mu is released.
 func (q *signerQueue) next() (*request, runtime.Object) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

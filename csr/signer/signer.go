@@ -98,13 +98,14 @@ type issueRequest struct {
 	minLifetime, maxLifetime time.Duration // bounds on NotAfter - NotBefore; 0 for none
 	root                     bool          // append the roots to the chain
 	requester                audit.Requester
-	node                     string
+	node                     string // where the holder is, for the ledger
 }
 
 // sign issues a certificate and records it in the ledger.
 func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	var id trust.ID
 	var err error
+	// Choose the issuer, and count the call as in progress, so that a rotation waits for it.
 	shared := evidence.Enter(s.config.Agents.Ledger(), func() (*csr.Chains, *evidence.Calls) {
 		var issuer *ca.Issuer
 		issuer, id, err = s.issuerFor(o)
@@ -168,8 +169,8 @@ func (s *Signer) issuerFor(o issueRequest) (*ca.Issuer, trust.ID, error) {
 	return issuer, o.id, err
 }
 
-// recordIssued records a certificate. It counts until it expires, because there is no evidence of when a pod starts to
-// use the next one.
+// recordIssued records a certificate. Rotations wait until it expires, because there is no evidence of when a pod
+// starts to use the next one.
 func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate, shared *csr.Chains) {
 	s.config.Sampler.Offer(cert)
 	name := id.String()
@@ -179,8 +180,8 @@ func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate,
 	}, shared.Leaf(cert))
 }
 
-// draft drafts the certificate. Lifetime bounds include backdating, which only a draft reveals, so it corrects the TTL
-// by the difference and drafts again.
+// draft drafts the certificate. The bounds on its lifetime include the backdating, which only a draft reveals. So draft
+// corrects the TTL and tries again: if a TTL of 1h gives a lifetime of 1h1m, the next TTL is 59m.
 func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, error) {
 	r := ca.Request{ID: id, PublicKey: o.key, TTL: o.ttl, Attestation: o.attestation, Requester: o.requester}
 	r.DeriveName = s.config.DerivesNames != nil && s.config.DerivesNames()
@@ -196,7 +197,7 @@ func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, er
 		switch lifetime := d.Certificate().NotAfter.Sub(d.Certificate().NotBefore); {
 		case lifetime <= o.maxLifetime && lifetime >= o.minLifetime:
 			return d, nil
-		case lifetime < o.minLifetime && !d.Certificate().NotAfter.Before(i.NotAfter()):
+		case lifetime < o.minLifetime && !d.Certificate().NotAfter.Before(i.NotAfter()): // the chain expires too soon
 			return nil, tooShort(i, o.minLifetime)
 		default: // too long by the backdating, or too short because a new issuer limits backdating
 			r.TTL += o.maxLifetime - lifetime
@@ -211,6 +212,7 @@ func tooShort(i *ca.Issuer, minLifetime time.Duration) error {
 		ca.ErrNotReady, text.Time(i.NotAfter()), text.Duration(minLifetime))
 }
 
+// result encodes an issued certificate with its chain. leaf is its parsed draft.
 func (s *Signer) result(
 	o issueRequest, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer,
 ) *Signed {

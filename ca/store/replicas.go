@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// This file has SQLite's lease, status records and watch, followed by the checks of limits that all engines share.
+
+// recordSchema creates the table of status records, which is called note.
 const recordSchema = `
 CREATE TABLE IF NOT EXISTS note (replica TEXT PRIMARY KEY, data BLOB NOT NULL)`
 
@@ -17,7 +20,8 @@ type lease struct {
 	until  time.Time
 }
 
-// Acquire implements Lease, by this machine's clock.
+// Acquire acquires or renews the lease for holder, if it is free, has expired by this machine's clock, or is holder's
+// already. by is the resulting holder.
 func (s *SQLite) Acquire(ctx context.Context, holder string, lifetime time.Duration) (held bool, by string, err error) {
 	if err = CheckLease(holder, lifetime); err == nil {
 		err = s.usable(ctx)
@@ -61,6 +65,7 @@ func (s *SQLite) PutStatusRecord(ctx context.Context, replica string, data []byt
 	if err := CheckStatusRecord(replica, data); err != nil {
 		return fmt.Errorf("writing a replica status record to %s: %w", s.path, err)
 	}
+	// The statement writes no row if MaxStatusRecords other replicas have one.
 	const statement = `INSERT INTO note (replica, data) SELECT ?1, ?2 WHERE (SELECT count(*) FROM note WHERE replica != ?1) < ?3
 		ON CONFLICT (replica) DO UPDATE SET data = excluded.data`
 	res, err := s.db.ExecContext(ctx, statement, replica, Blob(data), MaxStatusRecords)
@@ -87,6 +92,8 @@ func (s *SQLite) StatusRecords(ctx context.Context) (map[string][]byte, error) {
 	return all, nil
 }
 
+// records reads all status records. The query returns the size of an oversized record without its data, and one row
+// more than the limit, so that ScanStatusRecords can reject both cases.
 func (s *SQLite) records(ctx context.Context) (map[string][]byte, error) {
 	const query = `SELECT replica, length(data), iif(length(data) <= ?, data, NULL) FROM note LIMIT ?`
 	rows, err := s.db.QueryContext(ctx, query, MaxStatusRecord, MaxStatusRecords+1)
@@ -123,13 +130,15 @@ func (s *SQLite) WatchEach(ctx context.Context, document, records func()) error 
 	})
 }
 
-// OwnChange implements Watcher. No other handle can write.
+// OwnChange returns the last version that this handle wrote. No other handle can write.
 func (s *SQLite) OwnChange() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.version
 }
 
+// watch calls changed at the start and after each write, and says whether the document, the status records or both have
+// changed.
 func (s *SQLite) watch(ctx context.Context, changed func(document, records bool)) error {
 	var version, noted uint64
 	for first := true; ; first = false {
@@ -192,8 +201,8 @@ func CheckDocument(old, next uint64, data []byte) error {
 	return nil
 }
 
-// CheckStoredStatusRecord validates a stored status record before its bytes are read, given how many were read before
-// it.
+// CheckStoredStatusRecord validates a stored status record before its bytes are read, given how many other records were
+// read before it.
 func CheckStoredStatusRecord(replica string, size int64, before int) error {
 	if before >= MaxStatusRecords {
 		return fmt.Errorf("more than %d replica status records", MaxStatusRecords)

@@ -41,7 +41,7 @@ type Rows interface {
 // ShardWrite is the new content of a shard.
 type ShardWrite struct {
 	Shard int
-	Stamp string // that the shard must have
+	Stamp string // the stamp that the shard must have; "" if it must not exist yet
 	Rows  []Row
 	// Changes, unless it is nil, turns the stored rows into Rows. An engine may write either.
 	Changes []Row
@@ -70,7 +70,8 @@ func RowsOf(s Document) Rows {
 	return noRows{}
 }
 
-// DocumentLimit returns how many bytes of entries a document can hold in a store, beside rotations and revocations.
+// DocumentLimit returns how many bytes of entries, such as machines and registrations, may be kept in the document
+// itself instead of in rows. The limit leaves room for rotations and revocations, and an engine may set its own.
 func DocumentLimit(s Document) int {
 	if less, ok := s.(interface{ DocumentLimit() int }); ok {
 		return less.DocumentLimit()
@@ -78,6 +79,7 @@ func DocumentLimit(s Document) int {
 	return 4608 << 10
 }
 
+// noRows is the Rows of a store that has none.
 type noRows struct{}
 
 var errNoRows = errors.New("the store does not support rows")

@@ -23,7 +23,7 @@ import (
 type SQLite struct {
 	db   *sql.DB
 	path string
-	lock *os.File
+	lock *os.File    // the lock file, which keeps other processes out
 	file os.FileInfo // of the database, as opened
 
 	mu            sync.Mutex     // guards the next four
@@ -54,6 +54,7 @@ func CreateSQLite(ctx context.Context, path string) (*SQLite, error) {
 	return openSQLite(ctx, path)
 }
 
+// openSQLite takes the lock, opens the database file, and creates any missing tables.
 func openSQLite(ctx context.Context, path string) (*SQLite, error) {
 	lock, err := lockFile(path + ".lock")
 	if err != nil {
@@ -144,7 +145,8 @@ func (s *SQLite) Replace(ctx context.Context, old, next uint64, data []byte) err
 		`UPDATE document SET version = ?, data = ? WHERE id = 1 AND version = ?`, next, Blob(data), old)
 }
 
-// change runs a statement that stores a version, or changes no row after a concurrent change.
+// change runs a statement that stores a version of the document, and wakes the watchers. If the statement changes no
+// row, another write came first, and change returns ErrConflict. doing names the operation in errors.
 func (s *SQLite) change(ctx context.Context, version uint64, doing, statement string, args ...any) error {
 	var res sql.Result
 	err := durable.Do(durable.Step{Kind: durable.Commit, Path: s.path}, func(int) (err error) {

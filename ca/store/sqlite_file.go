@@ -12,8 +12,9 @@ import (
 )
 
 // SQLite opens its files by name and follows any symlink, so root could be led to write another database; see
-// sys.ErrOtherUsersLink. The file is therefore identified first, and compared with SQLite's before anything is written.
-// SQLite itself follows no link to its side files, and as root gives them the database's owner.
+// sys.ErrOtherUsersLink. The file is therefore first opened safely (identify), and compared with the one that SQLite
+// has opened before anything is written (checkOpened). The side files, such as the write-ahead log, need no check:
+// SQLite follows no link to them, and as root gives them the database's owner.
 
 // identify returns the file that path safely leads to. The caller holds the lock file, because closing a descriptor
 // drops the locks that SQLite has on the same file.

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/internal/durable"
 )
 
+// rowSchema creates a table with the stamp of each shard, and one with the rows. It is appended to other statements.
 const rowSchema = `;
 CREATE TABLE IF NOT EXISTS shard (id INTEGER PRIMARY KEY, stamp TEXT NOT NULL);
 CREATE TABLE IF NOT EXISTS entry (
@@ -19,7 +20,7 @@ CREATE TABLE IF NOT EXISTS entry (
 // PrepareRows implements Rows. Opening the database has created the tables.
 func (s *SQLite) PrepareRows(ctx context.Context) error { return s.usable(ctx) }
 
-// ShardStamp implements Rows.
+// ShardStamp implements Rows. Here and below, substr bounds what is read from a database that is not trusted.
 func (s *SQLite) ShardStamp(ctx context.Context, shard int) (stamp string, err error) {
 	err = s.db.QueryRowContext(ctx, `SELECT substr(stamp, 1, 64) FROM shard WHERE id = ?`, shard).Scan(&stamp)
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {
@@ -62,6 +63,7 @@ func (s *SQLite) WriteShard(ctx context.Context, w ShardWrite) (string, error) {
 	return stamp, nil
 }
 
+// writeShard compares the shard's stamp with w.Stamp, and then stores the new stamp and the rows, in one transaction.
 func (s *SQLite) writeShard(ctx context.Context, w ShardWrite, stamp string) error {
 	if err := s.checkFile(); err != nil {
 		return err

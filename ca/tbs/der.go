@@ -28,7 +28,8 @@ func (e *encoder) result() ([]byte, error) {
 // raw appends bytes that are already encoded.
 func (e *encoder) raw(der ...byte) { e.out = append(e.out, der...) }
 
-// element writes an element whose contents are what the function appends.
+// element writes an element whose contents are what the function appends. It reserves one byte for the length. From 128
+// bytes on, DER needs the long form, so it then inserts the length's bytes before the contents.
 func (e *encoder) element(tag cbasn1.Tag, contents func()) {
 	e.raw(byte(tag), 0)
 	start := len(e.out)
@@ -56,6 +57,7 @@ func (e *encoder) text(tag cbasn1.Tag, contents string) {
 
 // oid writes an object identifier, whose first two arcs share one number.
 func (e *encoder) oid(oid asn1.ObjectIdentifier) {
+	// An arc is written in base 128, with the top bit set on all bytes but the last.
 	arc := func(n int) {
 		for shift := (bits.Len(uint(n)|1) - 1) / 7 * 7; shift > 0; shift -= 7 {
 			e.raw(0x80 | byte(n>>shift))
@@ -75,7 +77,7 @@ func (e *encoder) integer(tag cbasn1.Tag, n *big.Int) {
 	b := cryptobyte.NewBuilder(nil)
 	b.AddASN1BigInt(n)
 	e.raw(byte(tag))
-	e.raw(b.BytesOrPanic()[1:]...)
+	e.raw(b.BytesOrPanic()[1:]...) // without the builder's own tag
 }
 
 func (e *encoder) booleanTrue() { e.raw(byte(cbasn1.BOOLEAN), 1, 0xff) }

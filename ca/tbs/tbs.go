@@ -50,7 +50,7 @@ var (
 	OIDClientAuth = asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 3, 2}
 )
 
-// Octets returns the contents of an OID in DER, as readers of DER compare it.
+// Octets returns an OID in DER without its tag and length, for comparison with the contents of a parsed element.
 func Octets(oid asn1.ObjectIdentifier) string {
 	b := cryptobyte.NewBuilder(nil)
 	b.AddASN1ObjectIdentifier(oid)
@@ -180,7 +180,7 @@ func (t *Template) addExtensions(e *encoder) {
 	e.extension(OIDBasic, true, func() { t.addBasic(e) })
 	e.extension(OIDSKI, false, func() { e.bytes(cbasn1.OCTET_STRING, t.SKI) })
 	e.authorityKeyID(t.AKI)
-	// RFC 5280 section 4.1.2.6: critical when the subject is empty.
+	// RFC 5280 section 4.1.2.6: critical when the subject is empty, which takes two bytes.
 	e.extension(OIDSAN, len(t.Subject) == 2, func() { t.addSAN(e) })
 	if t.Attestation != nil {
 		e.extension(OIDAttestation, false, func() { e.raw(t.Attestation...) })
@@ -212,6 +212,7 @@ func (t *Template) addBasic(e *encoder) {
 	})
 }
 
+// addSAN writes the subject alternative names. The tags are 2 for a DNS name, 6 for a URI and 7 for an IP address.
 func (t *Template) addSAN(e *encoder) {
 	e.sequence(func() {
 		if t.FirstDNS != "" {
@@ -227,6 +228,8 @@ func (t *Template) addSAN(e *encoder) {
 	})
 }
 
+// keyUsage writes the usages as a BIT STRING. DER numbers its bits from the top of the first byte, drops trailing zero
+// bits, and begins with the number of unused bits in the last byte.
 func (e *encoder) keyUsage(usage x509.KeyUsage) {
 	var bits [2]byte
 	last := 0

@@ -27,7 +27,7 @@ const (
 )
 
 // Backup stores an export of the state in c.BackupNamespace and reads it back. Only then does it replace the latest
-// backup, and delete the dated ones beyond keep.
+// backup, and delete all but the newest keep of the dated ones.
 func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now time.Time, out io.Writer) error {
 	if keep < 1 {
 		return fmt.Errorf("the number of backups to keep is %d; it must be at least 1", keep)
@@ -107,11 +107,12 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	return k.prune(ctx, c.BackupNamespace, name, keep)
 }
 
-// checkLatest returns an error unless an export of the state may replace the latest backup, which may be empty or
-// damaged.
+// checkLatest returns an error unless an export of the state may replace the latest backup. A latest backup that is
+// missing or damaged may always be replaced.
 func checkLatest(c Config, state *document.Document, latest []byte, sealer *keys.Sealer, now time.Time) error {
 	_, last, err := backup.OpenExport(latest, sealer)
-	if err != nil { // a new CA has a new sealing key too, so the comparison must work without the old one
+	// Read the backup unverified: if the CA was replaced, so was the sealing key, and that case must be caught.
+	if err != nil {
 		last, err = backup.UnverifiedDocument(latest)
 	}
 	if err != nil {
@@ -143,6 +144,7 @@ func exportState(ctx context.Context, c Config, sealer *keys.Sealer, now time.Ti
 	return backup.Compress(export)
 }
 
+// backupSecret returns a Secret with a backup, or a part of one. kind is the value of backupLabel.
 func backupSecret(name, kind string, packed []byte) *corev1.Secret {
 	return &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{backupLabel: kind}},

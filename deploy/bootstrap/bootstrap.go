@@ -37,11 +37,12 @@ type Config struct {
 	RestoreFrom     string // Secret in Namespace with a backup; if set, no CA is ever created
 	RecoverFrom     string // Secret in Namespace that describes the theft of a server
 
-	Sources *server.Sources  // of the config that the servers are about to get; nil if unknown
-	Plan    *dependents.Plan // nil if unknown
+	Sources *server.Sources  // the key sources of the servers' next config; nil if unknown
+	Plan    *dependents.Plan // the release that Helm is about to apply; nil if unknown
 }
 
-// Prepare verifies the existing CA, restores one, or prepares for a new one.
+// Prepare verifies the existing CA, restores one, or prepares for a new one. To prepare, it creates the sealing key and
+// an empty state with a marker, which allows Init to create the root.
 func Prepare(ctx context.Context, c Config, out io.Writer) error {
 	k, err := connect(c.State)
 	if err != nil {
@@ -52,6 +53,7 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+	// theftIsOver is set if RecoverFrom names a recovery that the backup to restore already includes.
 	theftIsOver := false
 	if c.RecoverFrom != "" {
 		theftIsOver, err = k.recoverTheft(ctx, c, key, out)
@@ -82,7 +84,7 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 			c.State.Namespace, c.Namespace, names.KeySecret)
 	case hasCA:
 		return verify(ctx, c, sealer, out)
-	case !marked:
+	case !marked: // no earlier attempt has prepared the state
 		if err := k.checkNoEarlierCA(ctx, c); err != nil {
 			return err
 		}
@@ -120,6 +122,8 @@ func openState(ctx context.Context, c Config, sealer *keys.Sealer) (*document.Do
 	return doc, nil
 }
 
+// verify checks that the servers of the new release can open the existing CA, start and sign. It leaves the document
+// unchanged.
 func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) error {
 	doc, err := openState(ctx, c, sealer)
 	if err != nil {
@@ -142,6 +146,8 @@ func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) e
 	return nil
 }
 
+// checkDomain returns an error unless td is one of the trust domains that the CA has or has had. what names the
+// document in the error.
 func checkDomain(doc *document.Document, td trust.Domain, what string) error {
 	if _, ok := doc.LineageKey(td); ok {
 		return nil
@@ -166,11 +172,11 @@ func Init(ctx context.Context, s *server.Settings, readRoots func() ([]*x509.Cer
 		switch hasCA, marked, err := k.state(ctx); {
 		case err != nil:
 			return err
-		case hasCA && marked:
+		case hasCA && marked: // the root has just been created, so withdraw the permission to create one
 			return k.setMarker(ctx, nil)
 		case hasCA:
 			return auditRestore(ctx, s)
-		case !marked:
+		case !marked: // Prepare has not allowed a new CA
 			return fmt.Errorf("namespace %s holds no CA; restore the state (docs/operate/recovery.md) or, during "+
 				"the first install, see the log of the Job chancery-prepare", k.config.Namespace)
 		case s.State.Replica == names.FirstServer:
@@ -185,6 +191,7 @@ func Init(ctx context.Context, s *server.Settings, readRoots func() ([]*x509.Cer
 			}
 			continue
 		}
+		// The other servers wait for the first one.
 		if !clock.Sleep(ctx, time.Second) {
 			return ctx.Err()
 		}

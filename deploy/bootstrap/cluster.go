@@ -26,6 +26,7 @@ type cluster struct {
 	config kubestore.Config
 }
 
+// connect returns a client for the cluster that holds the state. It sends no request.
 func connect(c kubestore.Config) (*cluster, error) {
 	cfg, client, err := kube.Client(c.Kubeconfig)
 	if err != nil {
@@ -64,6 +65,8 @@ func (k *cluster) create(ctx context.Context, resource, namespace string, o runt
 	return nil
 }
 
+// state reports whether the state's Secret holds a CA, and whether it has the marker by which Prepare allows Init to
+// create one.
 func (k *cluster) state(ctx context.Context) (hasCA, marked bool, err error) {
 	s := new(corev1.Secret)
 	_, err = k.get(ctx, "secrets", k.config.Namespace, k.config.Name, s)
@@ -94,12 +97,14 @@ func (k *cluster) createNamespace(ctx context.Context) error {
 	err = k.create(ctx, "namespaces", "", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: k.config.Namespace, Labels: map[string]string{"pod-security.kubernetes.io/enforce": "restricted"},
 	}})
-	if apierrors.IsForbidden(err) { // the hook of an upgrade, which has that permission only if the namespace is missing
+	// The hook of an upgrade may create namespaces only if this one is missing, so a refusal means that it exists.
+	if apierrors.IsForbidden(err) {
 		return nil
 	}
 	return err
 }
 
+// setMarker sets the marker of the state's Secret to "true", or removes it if value is nil.
 func (k *cluster) setMarker(ctx context.Context, value any) error {
 	return k.annotate(ctx, k.config.Namespace, k.config.Name, map[string]any{names.Marker: value})
 }

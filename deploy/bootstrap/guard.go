@@ -73,6 +73,7 @@ func (k *cluster) expiredPublishedRoots(ctx context.Context, namespace string) e
 	return advice.ExpiredRoots(roots, time.Now())
 }
 
+// forgetRollback tells the admin how to delete Helm's record of a refused rollback, which blocks later upgrades.
 func forgetRollback(plan *dependents.Plan) string {
 	return fmt.Sprintf("Before any other Helm command, delete Helm's record of this rollback with "+
 		"`kubectl -n %s delete secret -l owner=helm,name=%s,status=pending-rollback`.", plan.Namespace, plan.Name)

@@ -44,6 +44,7 @@ func backupSecrets(name string, packed []byte) (all []*corev1.Secret) {
 	return all
 }
 
+// partsOf returns the names of the Secrets that continue the backup in s.
 func partsOf(s *corev1.Secret) []string { return strings.Fields(s.Annotations[partsAnnotation]) }
 
 func setParts(s *corev1.Secret, parts []string) {
@@ -67,7 +68,8 @@ func (k *cluster) readBackup(ctx context.Context, namespace string, first *corev
 	return packed, nil
 }
 
-// openRestore opens the backup that begins with the data of the Secret c.RestoreFrom.
+// openRestore opens the backup to restore. data is the content of the Secret c.RestoreFrom. If that ends too early, the
+// backup continues in the Secrets with the suffixes -01, -02 and so on.
 func (k *cluster) openRestore(
 	ctx context.Context, c Config, data []byte, sealer *keys.Sealer,
 ) (*document.Export, *document.Document, error) {

@@ -23,11 +23,15 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
+// This file recovers a CA after the theft of a server. The admin describes the theft in a Secret, and names that in the
+// Helm value recoverFrom. The recovery rewrites the state, and seals it with a new sealing key.
+
 const (
 	// recoveredFrom is the annotation of the state that names the Secret of the last recovery. Each name is used once,
 	// so the value may stay set, and another name restarts the servers.
 	recoveredFrom = "chancery.dev/recovered-from"
-	// recoveryReport is the annotation of that Secret with the output.
+	// recoveryReport is the annotation of that Secret that holds the recovery's output. It shows that the recovery has
+	// run.
 	recoveryReport = "chancery.dev/recovery-report"
 	// nextKeyField holds the new sealing key until the state is sealed with it.
 	nextKeyField = "next.key"
@@ -40,7 +44,8 @@ const (
 // The new key is stored first, in a field of its own, and takes the old one's place last. So another attempt can finish
 // after any interruption.
 //
-// It reports true if a lost CA is about to be restored with saved values, which name a recovery from before the backup.
+// past is true if there is nothing to recover: a lost CA is about to be restored with saved Helm values, and those
+// still name a recovery that took place before the backup.
 func (k *cluster) recoverTheft(ctx context.Context, c Config, key *corev1.Secret, out io.Writer) (past bool, _ error) {
 	source := new(corev1.Secret)
 	state := new(corev1.Secret)
@@ -52,11 +57,11 @@ func (k *cluster) recoverTheft(ctx context.Context, c Config, key *corev1.Secret
 	if _, err := k.get(ctx, "secrets", k.config.Namespace, k.config.Name, state); err != nil {
 		return false, err
 	}
-	asked := found && source.Annotations[recoveryReport] == ""
+	asked := found && source.Annotations[recoveryReport] == "" // the Secret describes a recovery that has not run
 	switch used := state.Annotations[recoveredFrom] == c.RecoverFrom; {
 	case used && asked:
 		return false, fmt.Errorf("the name of %s was used for an earlier recovery; for another theft, choose a new name", name)
-	case used:
+	case used: // this recovery is complete
 		return false, nil
 	case len(state.Data) == 0 && c.RestoreFrom != "" && !asked:
 		return true, nil
@@ -85,14 +90,18 @@ func (k *cluster) recoverTheft(ctx context.Context, c Config, key *corev1.Secret
 	return false, k.markRecovered(ctx, c)
 }
 
+// markRecovered records in the state's Secret that the recovery named by c.RecoverFrom is complete.
 func (k *cluster) markRecovered(ctx context.Context, c Config) error {
 	return k.annotate(ctx, k.config.Namespace, k.config.Name, map[string]any{recoveredFrom: c.RecoverFrom})
 }
 
+// setKeys sets fields of the sealing key's Secret. A nil value removes its field.
 func (k *cluster) setKeys(ctx context.Context, c Config, fields map[string]any) error {
 	return k.patch(ctx, c.Namespace, names.KeySecret, map[string]any{"data": fields})
 }
 
+// theftOf reads the description of a theft from the admin's Secret, whose keys are since and, optionally, ticket and
+// force.
 func theftOf(c Config, source *corev1.Secret) (t backup.Theft, err error) {
 	for field := range source.Data {
 		if field != "since" && field != "ticket" && field != "force" {
@@ -165,6 +174,8 @@ func (k *cluster) promoteKey(ctx context.Context, c Config, st store.Store, key 
 	return k.setKeys(ctx, c, map[string]any{keyField: next, nextKeyField: nil})
 }
 
+// storeRecovered replaces the state with the recovered one, sealed with the new key, and returns the lines of the
+// report. If the new key already opens the state, an interrupted attempt has done that, and nothing is written.
 func storeRecovered(ctx context.Context, st store.Store, t backup.Theft) (report []string, _ error) {
 	stolen, err := keys.ParseSealer(t.StolenKeys, keyField)
 	if err != nil {

@@ -18,6 +18,10 @@ import (
 	"github.com/chancery-project/chancery/kube/names"
 )
 
+// This file decides what a restore stores. Up to three documents are involved: the backup to restore, the existing
+// state, and the cluster's latest scheduled backup. The result starts from one of the first two, and keeps the taints,
+// revocations and evictions of all three.
+
 // existingState is the annotation of the Secret with the backup by which an admin decides about a stored state whose
 // changes the restore would undo.
 const (
@@ -34,10 +38,10 @@ type restoration struct {
 	config    Config
 	sealer    *keys.Sealer
 	export    *document.Export
-	backup    *document.Document // of export
-	choice    string             // the value of existingState
+	backup    *document.Document // the document in export
+	choice    string             // the admin's decision: keepState, replaceState or ""
 	latest    *document.Document // the cluster's latest backup, or nil
-	latestErr error              // why that could not be read
+	latestErr error              // why the latest backup could not be read
 }
 
 // write stores the backup, or the existing state, as the start of a new epoch, and describes the result.
@@ -45,6 +49,7 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 	var current *document.Document
 	var existing backup.State
 	stored, err := rows.Load(ctx, st, r.sealer)
+	// A document that comes with an error is readable, but its rows (machines and registrations) are damaged.
 	if stored != nil {
 		current = stored.Document
 		existing = backup.State{Name: "the stored state", Partial: err != nil}
@@ -53,7 +58,7 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 	remedy := fmt.Sprintf("to replace it with the backup, run `kubectl -n %s delete secrets --all`",
 		r.config.State.Namespace)
 	switch {
-	case errors.Is(err, store.ErrMissing):
+	case errors.Is(err, store.ErrMissing): // the store is empty, as it usually is for a restore
 	case err != nil:
 		return "", fmt.Errorf("cannot open the existing CA: %w; %s", err, remedy)
 	case backup.Compare(current, r.backup) == backup.Unrelated:
@@ -67,8 +72,8 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 	if err := expiredRoots(r.config, next); err != nil {
 		lines = append(lines, fmt.Sprintf("Warning: no server becomes ready, because %v.", err))
 	}
-	// Which volumes survive is unknown here. A server that has its log revives its entry, one without registers anew,
-	// and rotations do not wait for those that never start.
+	// Declare every replica's log dead, because it is unknown which volumes have survived. A server that has its log
+	// revives its entry, one without registers anew, and rotations do not wait for servers that never start.
 	for i := range next.Logs {
 		if next.Logs[i].DeclaredDead == nil {
 			next.Logs[i].DeclaredDead = &now
@@ -112,6 +117,7 @@ func (r restoration) plan(existing backup.State, now time.Time) (*document.Docum
 	lines := []string{fmt.Sprintf("Restored the CA of %s from the backup of %s.", r.config.Domain,
 		text.Time(r.export.Time))}
 	lines = slices.Concat(lines, damageLines(existing), keptLines(kept), lostLines(losses))
+	// Add the warnings about the latest backup, without the losses that are listed already.
 	listed := slices.Sorted(slices.Values(lines))
 	return restored, append(lines, slices.DeleteFunc(r.compareLatest(r.backup, restored, now), func(line string) bool {
 		_, found := slices.BinarySearch(listed, line)
@@ -119,8 +125,9 @@ func (r restoration) plan(existing backup.State, now time.Time) (*document.Docum
 	})...), nil
 }
 
-// keeps reports whether the existing state stays. Unless an admin has decided, it returns an error if keeping that
-// state and restoring the backup would differ in something that an admin has changed.
+// keeps reports whether the existing state stays. losses is what a restore of the backup would undo. The admin's choice
+// decides if there is one. Otherwise, if a change by an admin would be lost, keeps returns an error that asks for that
+// choice. If none would, the state stays only if it descends from the backup.
 func (r restoration) keeps(existing backup.State, losses []backup.Loss) (bool, error) {
 	if r.choice != "" {
 		return r.choice == keepState, nil
@@ -144,7 +151,8 @@ func (r restoration) keeps(existing backup.State, losses []backup.Loss) (bool, e
 		strings.Join(lines, "\n"), annotate, replaceState, keepState)
 }
 
-// planKeep is plan for an existing state that stays. restored has the entries that replace damaged ones.
+// planKeep returns the document to store, and the lines of the report, if the existing state stays. restored is what a
+// restore would have stored. It supplies the machines and registrations if the existing ones are damaged.
 func (r restoration) planKeep(
 	existing backup.State, restored *document.Document, now time.Time,
 ) (*document.Document, []string, error) {
@@ -163,15 +171,15 @@ func (r restoration) planKeep(
 		return nil, nil, err
 	}
 	origin := &base
-	switch was := existing.Imported; {
+	switch lastImport := existing.Imported; {
 	case existing.Partial: // the result lacks the entries of later backups, so it must not pass for their descendant
 		origin = r.backup
 		next.Imported.Version = r.backup.Version
 		next.Imported.Exported = r.export.Time
-	case was != nil && r.latest != nil && document.SameEpoch(was.Version, r.latest.Version):
+	case lastImport != nil && r.latest != nil && document.SameEpoch(lastImport.Version, r.latest.Version):
 		// A document records one ancestor, and the next backup needs the one that relates it to the latest.
-		next.Imported.Version = was.Version
-		next.Imported.Exported = was.Exported
+		next.Imported.Version = lastImport.Version
+		next.Imported.Exported = lastImport.Exported
 	}
 	why := "which descends from the backup and has all of its contents"
 	if r.choice == keepState {
@@ -200,6 +208,7 @@ func (r restoration) compareLatest(base, next *document.Document, now time.Time)
 		return nil
 	}
 	const effect = "Scheduled backups fail until you restore it or delete that Secret."
+	// The list has one element if the latest backup is of this CA, and none otherwise.
 	for _, latest := range r.latestState() {
 		return append([]string{fmt.Sprintf("Warning: %s holds a later backup. %s", name, effect)},
 			lostLines(backup.Losses(latest, base, next, now))...)

@@ -27,9 +27,10 @@ const (
 	// usedAt is the annotation of a Secret that was restored. Each is restored once, so that a value left in the release
 	// cannot bring back an old state.
 	usedAt = "chancery.dev/restored-at"
-	// usedData is the hash of the data that was restored.
+	// usedData is the annotation with the hash of the data that was restored.
 	usedData = "chancery.dev/restored-sha256"
-	// restoreReport holds the output of the restore, because Helm deletes a hook that has succeeded.
+	// restoreReport is the annotation that holds the output of the restore, because Helm deletes a hook that has
+	// succeeded.
 	restoreReport = "chancery.dev/restore-report"
 	maxReport     = 128 << 10
 	// restoreActor is recorded in the document and in the audit logs.
@@ -55,9 +56,9 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 	hasCA := len(state.Data) > 0
 	used := restoredAt(source)
 	switch {
-	case hasCA && !found && state.Annotations[names.RestoredFrom] == c.RestoreFrom:
+	case hasCA && !found && state.Annotations[names.RestoredFrom] == c.RestoreFrom: // restored, and deleted since
 		return verify(ctx, c, sealer, out)
-	case hasCA && used != "":
+	case hasCA && used != "": // restored by an earlier Helm command
 		if err := k.checkRestored(ctx, c, source, sealer); err != nil {
 			return err
 		}
@@ -184,6 +185,8 @@ func auditRestore(ctx context.Context, s *server.Settings) error {
 	if by == nil || (by.Actor != restoreActor && by.Actor != recoverActor) {
 		return nil
 	}
+	// The upper 32 bits of a version are its epoch, which a restore raises. A server whose high-water mark is in this
+	// epoch has run since the restore.
 	if m, err := replica.ReadHighWaterMark(s.Store().MarkFile(), s.Domain(), st.Sealer); err == nil &&
 		m.Version>>32 >= st.Document.Version>>32 {
 		return nil

@@ -16,8 +16,8 @@ import (
 // maxLease is the longest time for which a leader takes the lease.
 const maxLease = time.Minute
 
-// checkSources refuses new sources with which the running servers could not sign after their restart. Without a
-// running server it refuses nothing, so that any repair can be installed.
+// checkSources refuses the key sources of a new config if with them the running servers could not sign after their
+// restart. Without a running server it refuses nothing, so that any repair can be installed.
 func checkSources(ctx context.Context, c Config, doc *document.Document) error {
 	if c.Sources == nil {
 		return nil

@@ -10,6 +10,8 @@ import (
 	"github.com/chancery-project/chancery/kube/names"
 )
 
+// checkNoEarlierCA returns an error if the cluster has a trace of an earlier CA, such as a server's volume, published
+// roots or a backup. A CA whose state was lost must be restored, not silently replaced with a new one.
 func (k *cluster) checkNoEarlierCA(ctx context.Context, c Config) error {
 	for _, o := range names.Traces(c.Namespace, c.BackupNamespace) {
 		found, err := k.get(ctx, o.Resource, o.Namespace, o.Name, nil)
@@ -32,9 +34,10 @@ func (k *cluster) checkNoEarlierCA(ctx context.Context, c Config) error {
 	return nil
 }
 
-// mayBeUsed reports whether a server may have run with a claim. Without Helm's hook order, the StatefulSet creates its
-// claims while Prepare starts. Such a claim is no older than the state's namespace, and no server has left a status
-// record there. If a claim was restored with an old volume, Init finds the high-water mark and still creates no root.
+// mayBeUsed reports whether a server may have run with a PersistentVolumeClaim. If the chart is applied without Helm,
+// the StatefulSet creates its claims while Prepare starts, so a claim alone is no trace. It counts as unused if it is
+// no older than the state's namespace, and no server has left a status record there. If a claim was restored with an
+// old volume, Init finds the high-water mark and still creates no root.
 func (k *cluster) mayBeUsed(ctx context.Context, o names.Trace) (bool, error) {
 	namespace := new(corev1.Namespace)
 	claim := new(corev1.PersistentVolumeClaim)

@@ -35,7 +35,7 @@ func Parse(c Config) (*Settings, error) {
 // Shared reports whether several servers may work on the store.
 func (p *Settings) Shared() bool { return p.config.shared() }
 
-// Replica is this server's name among them.
+// Replica returns this server's name among the replicas that share the store.
 func (p *Settings) Replica() string { return p.config.Replica }
 
 // Kind says which kind of store it is: sqlite, postgres or kubernetes, as in the config.
@@ -93,7 +93,7 @@ func (p *Settings) open(ctx context.Context, logger *slog.Logger, create bool) (
 	}
 	switch c := p.config; {
 	case c.Postgres != nil:
-		if st, ok := network.StandIn[store.Store](c.Postgres.URL); ok {
+		if st, ok := network.StandIn[store.Store](c.Postgres.URL); ok { // only in a simulated network
 			return st, nil
 		}
 		open := postgres.Open
@@ -115,7 +115,7 @@ func (p *Settings) open(ctx context.Context, logger *slog.Logger, create bool) (
 	return some(store.OpenSQLite(ctx, p.config.SQLite))
 }
 
-// errDir is about state.dir.
+// errDir marks an error that concerns state.dir, so that Explain can name the config file.
 type errDir struct{ error }
 
 // checkDir ensures that the state directory exists before the store is created or written. The SQLite store checks its
@@ -164,7 +164,8 @@ func (p *Settings) Read(ctx context.Context) (data []byte, version uint64, err e
 	return data, version, err
 }
 
-// WithStore is like Read, but calls f with the store or a copy of it.
+// WithStore calls f with the store, for reading, and needs neither its lock nor write access. For SQLite, f gets a
+// copy.
 func (p *Settings) WithStore(ctx context.Context, f func(store.Document) error) error {
 	if !p.Shared() {
 		return store.ReadCopy(ctx, p.config.SQLite, func(st *store.SQLite) error { return f(st) })

@@ -55,7 +55,8 @@ func (s *Store) Replace(ctx context.Context, old, next uint64, data []byte) erro
 	})
 }
 
-// swap stores data as version next if the stored version is old, 0 for none.
+// swap stores data as version next if the stored version is old, which is 0 for an empty Secret. It reads the Secret,
+// compares the version, and patches on condition that the resourceVersion is still the same.
 func (s *Store) swap(ctx context.Context, old, next uint64, data []byte) error {
 	if err := store.CheckDocument(old, next, data); err != nil {
 		return err
@@ -83,12 +84,12 @@ func (s *Store) swap(ctx context.Context, old, next uint64, data []byte) error {
 			}
 			return nil
 		}
-		// The write may have succeeded although its response was lost or client-go resent it; the change ID tells. A
-		// request still in flight cannot be detected.
+		// The write may have succeeded although its response was lost or client-go resent it; it did if the Secret has
+		// this call's change ID. A request still in flight cannot be detected.
 		if d, loadErr := s.document(ctx); loadErr == nil && bytes.Equal(d.change, packed[changeField]) {
 			return nil
 		}
-		// The conflict may concern only labels.
+		// After a conflict, try again: the other write may have changed only labels, and not the version.
 		if !apierrors.IsConflict(err) || !pause(ctx, n) {
 			return err
 		}
@@ -99,7 +100,7 @@ func (s *Store) swap(ctx context.Context, old, next uint64, data []byte) error {
 type stored struct {
 	data     []byte
 	version  uint64 // 0 if the Secret holds no document
-	change   []byte
+	change   []byte // the ID of the write that stored it
 	resource string // its resourceVersion
 }
 

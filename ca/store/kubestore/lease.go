@@ -12,13 +12,13 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// The longest lease duration that is honored, whatever the Lease says.
+// maxLeaseDuration is the longest lease duration that is honored, whatever the Lease says.
 const maxLeaseDuration = time.Minute
 
 // record is the part of a Lease that its holder writes. Other changes, such as to labels, are not renewals.
 type record struct {
 	holder            string
-	seconds, changes  int32
+	seconds, changes  int32 // leaseDurationSeconds and leaseTransitions
 	acquired, renewed time.Time
 }
 
@@ -76,7 +76,7 @@ func (s *Store) acquire(ctx context.Context, holder string, lifetime time.Durati
 	now := metav1.NowMicro()
 	next := leaseSpec{holder, int32((lifetime + time.Second - 1) / time.Second), have.changes, &now, &now}
 	if have.holder != holder {
-		next.LeaseTransitions = min(max(have.changes, 0), math.MaxInt32-1) + 1
+		next.LeaseTransitions = min(max(have.changes, 0), math.MaxInt32-1) + 1 // add 1, without overflow
 	} else if !have.acquired.IsZero() {
 		next.AcquireTime = &metav1.MicroTime{Time: have.acquired}
 	}
@@ -90,6 +90,7 @@ func (s *Store) GiveUp(ctx context.Context, holder string) error {
 	})
 }
 
+// giveUp clears the Lease's holder, if that is holder.
 func (s *Store) giveUp(ctx context.Context, holder string) error {
 	lease, err := s.lease(ctx)
 	if err != nil {
@@ -124,6 +125,7 @@ func (r record) duration() time.Duration {
 	return min(max(time.Duration(r.seconds)*time.Second, time.Second), maxLeaseDuration)
 }
 
+// recordOf extracts the record from a Lease. The holder's name is untrusted, so it is cut to a name's length.
 func recordOf(lease *coordination.Lease) (r record) {
 	spec := lease.Spec
 	if spec.HolderIdentity != nil {

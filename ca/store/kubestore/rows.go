@@ -31,10 +31,12 @@ var _ store.Rows = (*Store)(nil)
 
 func shardName(name string, shard int) string { return name + "-rows-" + strconv.Itoa(shard) }
 
-// DocumentLimit returns the limit for store.DocumentLimit. The document must fit in 1 MiB after compression.
+// DocumentLimit returns how many bytes of entries the document may hold. It is lower than in other stores, because the
+// document must fit in 1 MiB after compression.
 func (s *Store) DocumentLimit() int { return 768 << 10 }
 
-// onShard is like do, for the Secret of a shard.
+// onShard runs a call on the Secret of a shard, as do does. If the call is forbidden, the error names the permissions
+// that shards need.
 func (s *Store) onShard(ctx context.Context, doing string, shard int, call func(context.Context, object) error) error {
 	o := object{s.core, "Secret", "secrets", shardName(s.name, shard)}
 	return s.do(ctx, doing, o, func(ctx context.Context) error {
@@ -47,6 +49,7 @@ func (s *Store) onShard(ctx context.Context, doing string, shard int, call func(
 	})
 }
 
+// request aims a request at one of the store's objects.
 func (s *Store) request(r *rest.Request, o object) *rest.Request {
 	return r.MaxRetries(retries).Namespace(s.namespace).Resource(o.resource).Name(o.name)
 }
@@ -75,7 +78,7 @@ func (s *Store) apply(o object) *rest.Request {
 		Param("force", "true").Body(body)
 }
 
-// PrepareRows implements store.Rows, with a dry run.
+// PrepareRows checks that this process may read and write shards. It reads the first one, and creates it in a dry run.
 func (s *Store) PrepareRows(ctx context.Context) error {
 	if _, err := s.ShardStamp(ctx, 0); err != nil {
 		return err

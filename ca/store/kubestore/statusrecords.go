@@ -27,7 +27,7 @@ func (s *Store) PutStatusRecord(ctx context.Context, replica string, data []byte
 	})
 }
 
-// StatusRecordLimit returns the limit for store.StatusRecordLimit.
+// StatusRecordLimit returns the size limit of one status record, which is lower than in other stores.
 func (s *Store) StatusRecordLimit() int { return MaxStatusRecord }
 
 func checkRecord(replica string, data []byte) error {
@@ -97,7 +97,7 @@ func (s *Store) DeleteStatusRecord(ctx context.Context, replica string) error {
 	})
 }
 
-// records reads the Secret, whose contents are untrusted.
+// records returns the status records by replica, and the resourceVersion of their Secret. Its contents are untrusted.
 func (s *Store) records(ctx context.Context) (all map[string][]byte, resource string, err error) {
 	secret := &corev1.Secret{}
 	if err := s.get(ctx, s.recordsSecret(), secret); err != nil {

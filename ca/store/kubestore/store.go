@@ -66,8 +66,9 @@ type Config struct {
 func (c *Config) Paths() []*string { return []*string{&c.Kubeconfig} }
 
 var (
-	namespaceForm = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
-	nameForm      = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
+	namespaceForm = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`) // a DNS label
+	// nameForm matches DNS labels that are joined by dots, such as chancery-state.prod.
+	nameForm = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 )
 
 // maxName leaves room for a suffix in an object's name.
@@ -94,19 +95,19 @@ func (c *Config) Check() error {
 // Store is a store.Store. Except for Watch, no request to the API server outlives the call that made it.
 type Store struct {
 	namespace, name string
-	core, coord     rest.Interface
+	core, coord     rest.Interface // the API groups of Secrets and of Leases
 	scheme          *runtime.Scheme
 	client          interface{ CloseIdleConnections() }
 	log             *slog.Logger
-	life            context.Context // until Close
+	life            context.Context // canceled by Close
 	cancel          context.CancelFunc
 
-	packed   atomic.Int64            // see PackedSize
+	packed   atomic.Int64            // the compressed size of the document, as last read or written
 	written  atomic.Pointer[written] // the last document that this handle wrote
 	reported atomic.Value            // a string: the resourceVersion that the document's watch reported last, if any
 
 	mu   sync.Mutex // guards seen, never held over a request
-	seen observed   // of the lease
+	seen observed   // the Lease's last state, and since when it has had it
 }
 
 var _ store.Store = (*Store)(nil)
@@ -249,6 +250,7 @@ func (s *Store) do(ctx context.Context, doing string, o object, call func(contex
 	if err == nil && s.life.Err() == nil {
 		err = call(ctx)
 	}
+	// ErrMissing and ErrConflict are definite results. Otherwise report a Close or a canceled context as the cause.
 	switch {
 	case errors.Is(err, store.ErrMissing), errors.Is(err, store.ErrConflict):
 	case s.life.Err() != nil:

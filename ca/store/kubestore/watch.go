@@ -30,7 +30,8 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 	}
 }
 
-// WatchEach implements store.Watcher.
+// WatchEach watches the two Secrets, and calls document or records when one may have changed. It calls both at the
+// start.
 func (s *Store) WatchEach(ctx context.Context, document, records func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var following sync.WaitGroup
@@ -58,7 +59,8 @@ type written struct {
 	version  uint64
 }
 
-// OwnChange implements store.Watcher.
+// OwnChange returns the document's version if the last change that the watch reported was this handle's own write,
+// which it recognizes by the resourceVersion. Otherwise it returns 0.
 func (s *Store) OwnChange() uint64 {
 	if w := s.written.Load(); w != nil && w.resource != "" && s.reported.Load() == w.resource {
 		return w.version

@@ -52,6 +52,7 @@ var parameters = []string{
 // paths are the parameters that name files.
 var paths = []string{"sslrootcert", "sslcert", "sslkey", "passfile"}
 
+// schemaName matches a lower-case SQL identifier, such as chancery_prod.
 var schemaName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,62}$`)
 
 // Check validates the config without connecting.
@@ -82,7 +83,7 @@ func (c Config) parse() (target, error) {
 	if err != nil {
 		return t, fmt.Errorf("url: %w", err)
 	}
-	// With TLS or without: the hosts are the same.
+	// The default sslmode depends on the hosts. To learn them, parse the URL without TLS first.
 	mode := query.Get("sslmode")
 	query.Set("sslmode", "disable")
 	probe, err := parseURL(with(c.URL, query))
@@ -143,6 +144,7 @@ func splitURL(s string) (url.Values, error) {
 	}
 	authority, database, _ := strings.Cut(before, "/")
 	user := authority[:max(0, strings.LastIndex(authority, "@"))]
+	// An @ in the database's name suggests a password with an unescaped slash.
 	if strings.Contains(user, ":") || strings.Contains(database, "@") || query.Has("password") || query.Has("sslpassword") {
 		return nil, errors.New(
 			"appears to contain a password; put the password in passwordFile so that it cannot leak with the " +
@@ -181,7 +183,7 @@ func splitURL(s string) (url.Values, error) {
 	return query, nil
 }
 
-// with returns a URL with other parameters.
+// with returns the URL s, with query in place of its parameters.
 func with(s string, query url.Values) string {
 	before, _, _ := strings.Cut(s, "?")
 	return before + "?" + query.Encode()
@@ -192,13 +194,14 @@ func parseURL(s string) (*pgx.ConnConfig, error) {
 	c, err := pgx.ParseConfigWithOptions(s, pgx.ParseConfigOptions{ParseConfigOptions: pgconn.ParseConfigOptions{ConnStringAllowedKeys: parameters}})
 	if parse, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {
 		text := parse.Error()
-		return nil, errors.New(text[strings.LastIndex(text, "`: ")+1+len(": "):])
+		return nil, errors.New(text[strings.LastIndex(text, "`: ")+1+len(": "):]) // what follows the quoted URL
 	}
 	return c, err
 }
 
-// isPublicBundle reports whether a file is a general bundle of public roots, such as the system's or a copy of it. Those
-// have many roots, among them that of Let's Encrypt. A provider's bundle for its databases has one or the other at most.
+// isPublicBundle reports whether a file is a general bundle of public roots, such as the system's or a copy of it.
+// Those have many roots, among them that of Let's Encrypt. A cloud provider's bundle for its databases may have many
+// roots or that root, but not both.
 func isPublicBundle(path string) bool {
 	const many = 20
 	data, _ := os.ReadFile(path) // pgx reports a failure
@@ -218,6 +221,7 @@ func isLocal(host string) bool {
 	return socket || host == "localhost" || loopback
 }
 
+// at returns the address of a host and port, or the path of its Unix socket.
 func at(host string, port uint16) string {
 	_, address := pgconn.NetworkAddress(host, port)
 	return address

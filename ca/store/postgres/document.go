@@ -54,7 +54,8 @@ func (s *Store) Replace(ctx context.Context, old, next uint64, data []byte) erro
 	})
 }
 
-// change runs a statement that changes one row, or none after a concurrent change.
+// change runs a statement that should change one row. If it changes none, another write came first, and change returns
+// ErrConflict.
 func (s *Store) change(ctx context.Context, statement string, args ...any) error {
 	n, err := s.exec(ctx, nil, statement, args...)
 	if err == nil && n != 1 {

@@ -98,6 +98,7 @@ func (s *Store) migrate(ctx context.Context) error {
 	return nil
 }
 
+// migrateFrom upgrades the tables from version v. For version 0 it first creates the schema and the version table.
 func (s *Store) migrateFrom(ctx context.Context, tx pgx.Tx, v int) error {
 	var all []string
 	if v == 0 {

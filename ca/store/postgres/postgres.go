@@ -41,13 +41,13 @@ type Store struct {
 	log    *slog.Logger
 
 	sql    statements
-	pooled atomic.Bool   // see detectPooler
-	own    atomic.Uint64 // see OwnChange
+	pooled atomic.Bool   // a pooler has rejected the startup parameters, so connections omit them
+	own    atomic.Uint64 // the version in the last reported change, if this handle made it; otherwise 0
 
 	callTimeout, keepAlive time.Duration // tests shorten both
 
 	closing sync.Once
-	life    context.Context // until Close
+	life    context.Context // canceled by Close
 	cancel  context.CancelFunc
 }
 
@@ -91,6 +91,7 @@ func open(ctx context.Context, c Config, prepare func(*Store, context.Context) e
 	}
 	pc, err := t.poolConfig()
 	if err == nil {
+		// Build the config anew for each connection, so that a changed password file takes effect.
 		pc.BeforeConnect = func(_ context.Context, cc *pgx.ConnConfig) error {
 			now, err := s.connConfig()
 			if err == nil {
@@ -122,14 +123,14 @@ func (s *Store) call(ctx context.Context, doing string, f func(context.Context) 
 	if s.isClosed() {
 		err = store.ErrClosed
 	} else if err == nil {
-		if err = f(limited); s.detectPooler(err) {
+		if err = f(limited); s.detectPooler(err) { // try again, now without the startup parameters
 			err = f(limited)
 		}
 	}
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrMissing):
+	case errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrMissing): // a definite result
 	case s.isClosed():
 		err = store.ErrClosed
 	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
@@ -202,16 +203,20 @@ type statements struct {
 	updateRecord, lockRecords, countRecords, insertRecord, drop, list string
 	listen, writers, version                                          string
 
-	wrote string // begins the payload of this handle's changes of the document; the version follows
+	// wrote begins the payload of each notification for a document that this handle has written. It has a random part
+	// that identifies the handle, and the version follows it: "document RANDOM 42".
+	wrote string
 }
 
 // newStatements builds the SQL. A change and its NOTIFY are one statement, and so one transaction.
 func newStatements(t target) statements {
+	// in fills in the placeholders, such as @schema.
 	in := func(s string) string {
 		return strings.NewReplacer("@schema", pgx.Identifier{t.schema}.Sanitize(), "@channel", t.channel(),
 			"@most", strconv.Itoa(store.MaxStatusRecords), "@document", strconv.Itoa(store.MaxDocument),
 			"@note", strconv.Itoa(store.MaxStatusRecord)).Replace(s)
 	}
+	// notifying adds the NOTIFY to a change of status records, and stored adds it to a change of the document.
 	notifying := func(change string) string {
 		return in(`WITH changed AS (` + change + ` RETURNING 1)
 			SELECT pg_notify('@channel', '` + recordsPayload + `') FROM changed`)
@@ -226,8 +231,11 @@ func newStatements(t target) statements {
 		load:    in(`SELECT version, octet_length(data), CASE WHEN octet_length(data) <= @document THEN data END FROM @schema.document WHERE id = 1`),
 		create:  stored(`INSERT INTO @schema.document (id, version, data) VALUES (1, $1, $2) ON CONFLICT DO NOTHING`),
 		replace: stored(`UPDATE @schema.document SET version = $1, data = $2 WHERE id = 1 AND version = $3`),
-		// Asking for a held lease writes nothing; "now" is the prior state. The row lock decides between concurrent
-		// takers. A lease that lasts longer than any can be asked for dates from before the clock was set back.
+		// The arguments of acquire are the holder and the lifetime in milliseconds. It returns the lease's holder,
+		// whether the caller now has it, and whether another holder had it before the statement. "now" is that prior
+		// state: if another has the lease, nothing is written. "new" takes or renews the lease, and the row lock
+		// decides between concurrent takers. A lease can be asked for 60 s at most, so one with more than 61 s left
+		// dates from before the clock was set back, and counts as expired.
 		acquire: in(`WITH now AS (SELECT holder, holder <> $1 AND until > clock_timestamp()
 				AND until <= clock_timestamp() + interval '61 seconds' AS taken FROM @schema.lease WHERE id = 1),
 			new AS (INSERT INTO @schema.lease AS l (id, holder, until)
@@ -244,7 +252,7 @@ func newStatements(t target) statements {
 		drop:         notifying(`DELETE FROM @schema.note WHERE replica = $1`),
 		list:         in(`SELECT left(replica, 300), octet_length(data), CASE WHEN octet_length(data) <= @note THEN data END FROM @schema.note LIMIT @most + 1`),
 		listen:       in(`LISTEN @channel`),
-		// xmin is the transaction that last wrote a row.
+		// poll compares the results of writers. xmin is the transaction that last wrote a row.
 		writers: in(`SELECT concat((SELECT xmin FROM @schema.document)),
 			concat((SELECT string_agg(xmin::text, ' ' ORDER BY replica) FROM @schema.note))`),
 		version: in(`SELECT version FROM @schema.schema_version`),

@@ -21,7 +21,7 @@ func (s *Store) Acquire(ctx context.Context, holder string, lifetime time.Durati
 			if err != nil {
 				return err
 			}
-			// Otherwise it was free and another replica won it; the holder is not known yet.
+			// If neither is set, the lease was free and another replica won it just now. Ask again to learn who.
 			if held || taken {
 				return nil
 			}

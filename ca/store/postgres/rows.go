@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// rowTables is not a migration, because a higher schema version would prevent a rollback, and would need the
-// owner's role for an upgrade that may never store a row.
+// rowTables creates the tables of shards and their rows. It is not a migration, because a higher schema version would
+// prevent a rollback, and would need the owner's role for an upgrade that may never store a row.
 const rowTables = `
 	CREATE TABLE IF NOT EXISTS @schema.shard (
 		id integer PRIMARY KEY,
@@ -39,6 +39,7 @@ func (s *Store) PrepareRows(ctx context.Context) error {
 }
 
 func (s *Store) prepareRows(ctx context.Context) error {
+	// The query counts the two tables, and checks the role's privileges on those that exist.
 	const tables = `SELECT count(*), coalesce(bool_and(
 			has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'INSERT') AND
 			has_table_privilege(c.oid, 'UPDATE') AND (c.relname = 'shard' OR has_table_privilege(c.oid, 'DELETE'))), true)
@@ -95,6 +96,8 @@ func (s *Store) LoadShard(ctx context.Context, shard int) (all []store.Row, err 
 // WriteShard implements store.Rows. It is one statement, in which the rows change only if the stamp did. The lock on
 // the stamp serializes writers, and one that waited for it finds another stamp.
 func (s *Store) WriteShard(ctx context.Context, w store.ShardWrite) (string, error) {
+	// The arguments are the shard ($1), its new and its expected stamp ($2, $3), the keys and values to write ($4, $5),
+	// and the keys to delete ($6). claim is the compare-and-swap of the stamp.
 	claim := `UPDATE @schema.shard SET stamp = $2 WHERE id = $1 AND left(stamp, 64) = $3`
 	if w.Stamp == "" {
 		claim = `INSERT INTO @schema.shard AS s (id, stamp) VALUES ($1, $2)
@@ -102,6 +105,7 @@ func (s *Store) WriteShard(ctx context.Context, w store.ShardWrite) (string, err
 	}
 	changes := w.Changes
 	obsolete := `key = ANY ($6::text[])`
+	// Without a list of changes, write all rows and delete every other one.
 	if changes == nil {
 		changes = w.Rows
 		obsolete = `key NOT IN (SELECT unnest($4::text[] || $6::text[]))`

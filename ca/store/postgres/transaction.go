@@ -20,8 +20,8 @@ var overrides = map[string]string{
 	"statement_timeout": callTimeout.String(), "lock_timeout": callTimeout.String(), "idle_in_transaction_session_timeout": (2 * callTimeout).String(),
 }
 
-// settings repeats the overrides in each transaction, because poolers do not keep session state. It also turns synchronous
-// commit on, without which a crash could roll the document back.
+// settings is a statement that repeats the overrides in each transaction, because poolers do not keep session state. It
+// also turns synchronous commit on, without which a crash could roll the document back.
 var settings = func() string {
 	sql := `SELECT CASE WHEN pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off'
 		THEN pg_catalog.set_config('synchronous_commit', 'on', true) END`
@@ -44,8 +44,9 @@ func (s *Store) connConfig() (*pgx.ConnConfig, error) {
 // password, an unknown database, too many connections, and a start or shutdown.
 var otherRefusals = []string{"28", "3D", "53", "57"}
 
-// detectPooler reports whether err may be the first rejection of the startup parameters. Later connections omit them.
-// Each pooler has its own text and code for that, so any unexplained refusal counts.
+// detectPooler reports whether err may come from a connection pooler that rejects the startup parameters. It does so
+// only once: it sets s.pooled, so that later connections omit them, and the caller tries again. Each pooler has its own
+// text and code for that, so any unexplained refusal counts.
 func (s *Store) detectPooler(err error) bool {
 	_, connecting := errors.AsType[*pgconn.ConnectError](err)
 	refusal, refused := errors.AsType[*pgconn.PgError](err)

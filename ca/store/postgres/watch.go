@@ -42,7 +42,8 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 	return s.watch(ctx, func(string) { changed() })
 }
 
-// WatchEach implements store.Watcher.
+// WatchEach calls document or records, as each notification's payload says. It calls both for any other payload, such
+// as the empty one that stands for a missed notification.
 func (s *Store) WatchEach(ctx context.Context, document, records func()) error {
 	return s.watch(ctx, func(payload string) {
 		if payload != recordsPayload {
@@ -59,7 +60,8 @@ func (s *Store) WatchEach(ctx context.Context, document, records func()) error {
 	})
 }
 
-// OwnChange implements store.Watcher.
+// OwnChange returns the document's version if the last change that was reported is this handle's own write, and
+// otherwise 0.
 func (s *Store) OwnChange() uint64 { return s.own.Load() }
 
 // watch calls changed with each notification's payload, and with "" when one may have been missed.
@@ -90,7 +92,8 @@ func (s *Store) watch(ctx context.Context, changed func(payload string)) error {
 }
 
 // listen calls changed once it is listening and after each notification, until the connection is lost or ctx is
-// canceled. It returns an error if it could not start listening.
+// canceled. On a connection that gets no notifications, it polls instead. It returns an error if it could not start
+// listening, or if polling fails.
 func (s *Store) listen(ctx context.Context, changed func(payload string)) error {
 	conn, err := s.dial(ctx)
 	if err != nil {
@@ -142,8 +145,9 @@ func (s *Store) listen(ctx context.Context, changed func(payload string)) error 
 	}
 }
 
-// getsNotifications sends one to conn from another connection. Behind a pooler in transaction mode, LISTEN succeeds but
-// delivers nothing. The channel is a new one, so that no other client of that pooler gets stray notifications later.
+// getsNotifications reports whether conn receives a test notification that is sent from another connection. Behind a
+// pooler in transaction mode, LISTEN succeeds but delivers nothing. The channel is a new one, so that no other client
+// of that pooler gets stray notifications later.
 func (s *Store) getsNotifications(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	channel := pgx.Identifier{"chancery_" + rand.Text()}.Sanitize()
 	err := s.bounded(ctx, func(ctx context.Context) error {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Proxy is a TCP port that leads to a store, until the test ends, and that can be cut like a cable.
+// Proxy forwards TCP connections to a store until the test ends, and can simulate network failures.
 type Proxy struct {
 	Addr string // host:port
 
@@ -15,12 +15,12 @@ type Proxy struct {
 	listener    net.Listener
 
 	mu    sync.Mutex        // guards what follows
-	conns map[net.Conn]bool // false: lost
-	cut   bool
-	gate  chan struct{} // while it is open nothing comes through; nil: all does
+	conns map[net.Conn]bool // the open connections; false for those that Lose has made dead
+	cut   bool              // new connections are closed at once
+	gate  chan struct{}     // set by Hang; forwarding waits until it is closed
 }
 
-// NewProxy makes one that leads to an address.
+// NewProxy returns a proxy that forwards to an address.
 func NewProxy(t testing.TB, network, to string) *Proxy {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -36,7 +36,7 @@ func NewProxy(t testing.TB, network, to string) *Proxy {
 	return p
 }
 
-// Cut ends all connections, and each new one.
+// Cut closes all connections, and each new one until Mend.
 func (p *Proxy) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,7 +47,7 @@ func (p *Proxy) Cut() {
 	}
 }
 
-// Hang lets nothing through, on old connections or new ones, and ends none.
+// Hang holds back all data, on old and new connections, until Mend. It closes none.
 func (p *Proxy) Hang() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -56,7 +56,7 @@ func (p *Proxy) Hang() {
 	}
 }
 
-// Lose makes the connections that there are dead, without a word to either end; new ones work.
+// Lose makes the existing connections drop their data silently. New ones work.
 func (p *Proxy) Lose() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -65,7 +65,7 @@ func (p *Proxy) Lose() {
 	}
 }
 
-// Mend lets all through again; what was held back comes first.
+// Mend undoes Cut and Hang. The data that was held back is delivered first.
 func (p *Proxy) Mend() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -73,6 +73,7 @@ func (p *Proxy) Mend() {
 	p.open()
 }
 
+// open releases the data that Hang holds back. The caller holds mu.
 func (p *Proxy) open() {
 	if p.gate != nil {
 		close(p.gate)
@@ -92,7 +93,7 @@ func (p *Proxy) accept() {
 	}
 }
 
-// add takes a connection into the books, or ends it.
+// add registers a connection. If the proxy is cut, it closes the connection instead and returns false.
 func (p *Proxy) add(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -104,6 +105,7 @@ func (p *Proxy) add(c net.Conn) bool {
 	return true
 }
 
+// lead connects a client to the store, and forwards in both directions until one of them ends.
 func (p *Proxy) lead(in net.Conn) {
 	defer p.forget(in)
 	out, err := net.Dial(p.network, p.to)
@@ -121,6 +123,7 @@ func (p *Proxy) lead(in net.Conn) {
 	<-done
 }
 
+// copy forwards one direction. in is the client's connection, whose entry in conns says whether the pair is dead.
 func (p *Proxy) copy(to io.Writer, from io.Reader, in net.Conn) {
 	buf := make([]byte, 64<<10)
 	for {
@@ -130,7 +133,7 @@ func (p *Proxy) copy(to io.Writer, from io.Reader, in net.Conn) {
 		works := p.conns[in]
 		p.mu.Unlock()
 		if !works && err == nil {
-			continue // into nowhere
+			continue // drop the data
 		}
 		if gate != nil {
 			<-gate

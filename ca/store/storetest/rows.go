@@ -48,6 +48,7 @@ func shards(t *testing.T, c Config) {
 		}
 	}
 	stamps := []string{""}
+	// Each step has the shard's new rows and, optionally, the same write as a list of changes.
 	for _, step := range [][2]string{{"a=1 b=2"}, {"a=3 c=4", "a=3 b c=4 x"}, {"a=3 c=4"}, {"d=5"}, {""}} {
 		w := store.ShardWrite{Shard: 1, Stamp: stamps[len(stamps)-1], Rows: rowsOf(step[0]), Changes: rowsOf(step[1])}
 		stamp, err := a.WriteShard(ctx, w)

@@ -29,6 +29,8 @@ func hasStatusRecords(t *testing.T, s store.StatusRecords, want map[string]strin
 	}
 }
 
+// statusRecords checks that records are written, replaced and deleted across handles, that the store copies their
+// bytes, and that they are independent of the document.
 func statusRecords(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	a := all[0]
@@ -70,6 +72,7 @@ var (
 	badNames  = []string{"", "A", "a_b", "-a", "a-", ".a", "a.", "a/b", "../a", "a b", "a\x00", "ä", "%41", strings.Repeat("a", store.MaxName+1)}
 )
 
+// boundsOfStatusRecords checks the limits on a record's name and size.
 func boundsOfStatusRecords(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	s := all[0]
@@ -89,6 +92,7 @@ func boundsOfStatusRecords(t *testing.T, c Config) {
 	hasStatusRecords(t, all[1], want)
 }
 
+// manyStatusRecords checks concurrent first writes, and the limit on the number of records.
 func manyStatusRecords(t *testing.T, c Config) {
 	all := open(t, c, 4)
 	ctx := context.WithoutCancel(t.Context())
@@ -117,7 +121,7 @@ func manyStatusRecords(t *testing.T, c Config) {
 		want[name] = name
 	}
 	refused(t, c, "one note too many", all[1].PutStatusRecord(ctx, "one-more", []byte("x")), nil)
-	must(t, all[1].PutStatusRecord(ctx, "replica-7", []byte("again"))) // one that is there is no more
+	must(t, all[1].PutStatusRecord(ctx, "replica-7", []byte("again"))) // an update adds no record
 	want["replica-7"] = "again"
 	hasStatusRecords(t, all[2], want)
 	must(t, all[2].DeleteStatusRecord(ctx, "replica-8"))
@@ -127,7 +131,7 @@ func manyStatusRecords(t *testing.T, c Config) {
 	hasStatusRecords(t, all[0], want)
 }
 
-// holding fails the test unless a call of Acquire gives what is wanted.
+// holding calls Acquire for holder, and fails the test unless wantBy then has the lease.
 func holding(t *testing.T, s store.Lease, holder string, lifetime time.Duration, wantBy string) {
 	t.Helper()
 	held, by, err := s.Acquire(t.Context(), holder, lifetime)
@@ -137,6 +141,7 @@ func holding(t *testing.T, s store.Lease, holder string, lifetime time.Duration,
 	}
 }
 
+// lease checks that the lease has one holder at a time, and that only the holder can release it.
 func lease(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	a := all[0]
@@ -146,13 +151,13 @@ func lease(t *testing.T, c Config) {
 	holding(t, a, "a", time.Minute, "a")
 	holding(t, b, "b", time.Minute, "a")
 	holding(t, a, "a", time.Minute, "a")
-	must(t, b.GiveUp(ctx, "b")) // it is not his
+	must(t, b.GiveUp(ctx, "b")) // b is not the holder
 	holding(t, b, "b", time.Minute, "a")
 	must(t, a.GiveUp(ctx, "a"))
 	must(t, a.GiveUp(ctx, "a"))
 	holding(t, b, "b", time.Minute, "b") // at once
 	holding(t, a, "a", time.Minute, "b")
-	// It goes by the name: after a restart a replica has it still.
+	// The lease belongs to a name, not to a handle, so a replica still has it after a restart.
 	holding(t, a, "b", time.Minute, "b")
 	must(t, b.GiveUp(ctx, "b"))
 	for _, name := range goodNames {
@@ -161,8 +166,8 @@ func lease(t *testing.T, c Config) {
 	}
 }
 
-// leaseExpires: a lease that is not kept goes to who asks, no sooner than its time is over; who had it learns that. One
-// that is kept does not.
+// leaseExpires checks that another holder gets a lease that is not renewed, but not before it has expired, and that a
+// lease that is renewed stays with its holder.
 func leaseExpires(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	a := all[0]
@@ -170,7 +175,7 @@ func leaseExpires(t *testing.T, c Config) {
 	const lifetime = time.Second
 	began := time.Now()
 	holding(t, a, "a", time.Minute, "a")
-	holding(t, a, "a", lifetime, "a") // from now on, also if it was to last longer
+	holding(t, a, "a", lifetime, "a") // a renewal may also shorten the lease
 	eventually(t, "b has the lease", func() (bool, error) {
 		held, by, err := b.Acquire(t.Context(), "b", time.Minute)
 		if err == nil && !held && by != "a" {
@@ -182,7 +187,7 @@ func leaseExpires(t *testing.T, c Config) {
 		t.Errorf("b took over after %s", took)
 	}
 	holding(t, a, "a", lifetime, "b")
-	must(t, a.GiveUp(t.Context(), "a")) // what he does not have any more
+	must(t, a.GiveUp(t.Context(), "a")) // a is no longer the holder
 	holding(t, a, "a", lifetime, "b")
 	must(t, b.GiveUp(t.Context(), "b"))
 
@@ -193,7 +198,7 @@ func leaseExpires(t *testing.T, c Config) {
 	}
 }
 
-// leaseContention: of all who ask at the same moment one has it, and all others hear who.
+// leaseContention checks that exactly one of many concurrent callers gets the lease, and that the others learn who.
 func leaseContention(t *testing.T, c Config) {
 	const askers = 12
 	all := open(t, c, 4)
@@ -223,7 +228,7 @@ func leaseContention(t *testing.T, c Config) {
 				must(t, all[0].GiveUp(ctx, name))
 				continue
 			}
-			// The next round is about one whose time is over.
+			// In odd rounds, let the lease expire instead.
 			holding(t, all[0], name, time.Second, name)
 			eventually(t, "the lease is free", func() (bool, error) {
 				held, _, err := all[1].Acquire(ctx, "next", time.Second)
@@ -234,6 +239,7 @@ func leaseContention(t *testing.T, c Config) {
 	}
 }
 
+// boundsOfLease checks the limits on the holder's name and on the lease's duration.
 func boundsOfLease(t *testing.T, c Config) {
 	s := open(t, c, 1)[0]
 	ctx := t.Context()

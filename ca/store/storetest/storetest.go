@@ -17,17 +17,19 @@ import (
 
 // Config says what the suite may expect.
 type Config struct {
-	// New makes an empty store, of its own for each test, and returns what opens it: each time another handle on the same one, as
-	// another process would have it. The suite closes the handles.
+	// New creates an empty store for one test, and returns a function that opens it. Each call of that function returns
+	// another handle on the same store, as another process would have. The suite closes the handles.
 	New func(t *testing.T) (open func(t *testing.T) store.Store)
 	// Alone is set for a store that one process holds: one handle at a time is opened.
 	Alone bool
 	// MaxDocument and MaxStatusRecord are the most bytes that the engine takes. Default: store.MaxDocument,
 	// store.MaxStatusRecord.
 	MaxDocument, MaxStatusRecord int
-	// Name is what each error says: which store it was. A part of it that is the same for all that New makes.
+	// Name is a text that every error must contain, because it names the store. It must be the same for all stores that
+	// New creates.
 	Name string
-	// Cut makes an empty store and opens two handles on it; the connections of the first can be cut. Nil where there are none.
+	// Cut creates an empty store and opens two handles on it, the first of them through the proxy. It is nil for an
+	// engine without connections.
 	Cut func(t *testing.T) (over *Proxy, first, second store.Store)
 }
 
@@ -54,7 +56,7 @@ func Run(t *testing.T, c Config) {
 	}
 }
 
-// open opens n handles on a new store, or one time n the same where there can be one only.
+// open returns n handles on a new store. With Config.Alone, they are all the same handle.
 func open(t *testing.T, c Config, n int) []store.Store {
 	t.Helper()
 	opener := c.New(t)
@@ -88,7 +90,8 @@ func holds(t *testing.T, s store.Document, version uint64, data []byte) {
 	}
 }
 
-// refused fails the test unless an error names the store, and is want, or none of those that callers tell apart if want is nil.
+// refused fails the test unless err names the store and wraps want. If want is nil, err must be an error that wraps
+// none of the errors that package store defines for callers to test for.
 func refused(t *testing.T, c Config, what string, err, want error) {
 	t.Helper()
 	wanted := want == nil || errors.Is(err, want)
@@ -117,6 +120,7 @@ func eventually(t *testing.T, what string, ok func() (bool, error)) {
 	}
 }
 
+// document checks that Create and Replace are compare-and-swap operations, across handles.
 func document(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	s := all[0]
@@ -141,6 +145,7 @@ func document(t *testing.T, c Config) {
 	}
 }
 
+// versions checks that versions must rise and stay in range, and that large ones are stored exactly.
 func versions(t *testing.T, c Config) {
 	s := open(t, c, 1)[0]
 	ctx := t.Context()
@@ -161,6 +166,7 @@ func versions(t *testing.T, c Config) {
 	}
 }
 
+// content checks that any bytes are stored unchanged, and that the store shares no buffer with its caller.
 func content(t *testing.T, c Config) {
 	s := open(t, c, 1)[0]
 	ctx := t.Context()
@@ -170,11 +176,11 @@ func content(t *testing.T, c Config) {
 	}
 	own := bytes.Clone(each)
 	must(t, s.Create(ctx, 1, own))
-	clear(own) // what a store is given remains its giver's
+	clear(own) // the store must have copied its input
 	holds(t, s, 1, each)
 	got, _, err := s.Load(ctx)
 	must(t, err)
-	clear(got) // and the other way round
+	clear(got) // and its output
 	holds(t, s, 1, each)
 	for i, data := range [][]byte{{0}, []byte(`\x00`), []byte("\r\n"), []byte("\xff\xfe\x80"), []byte(`'"%s$1`), {}, nil, each} {
 		v := uint64(i) + 2
@@ -183,6 +189,7 @@ func content(t *testing.T, c Config) {
 	}
 }
 
+// largest checks the limit on the document's size.
 func largest(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	s := all[0]
@@ -204,6 +211,7 @@ func largest(t *testing.T, c Config) {
 	holds(t, s, 2, data[1:])
 }
 
+// reopen checks what a new handle finds after the first one was closed.
 func reopen(t *testing.T, c Config) {
 	opener := c.New(t)
 	ctx := t.Context()
@@ -224,14 +232,14 @@ func reopen(t *testing.T, c Config) {
 	}
 	want := "a" // Close does not give it up
 	if c.Alone {
-		want = "b" // who had it had the store
+		want = "b" // the lease ends with the only process
 	}
 	if held, by, err := again.Acquire(ctx, "b", time.Minute); held != c.Alone || by != want || err != nil {
 		t.Errorf("the lease: %t, by %q, %v; want it by %q", held, by, err, want)
 	}
 }
 
-// ended returns what a call gave, or an error if it has not ended after a time.
+// ended runs a call and returns its error, or another error if it has not returned after waitTimeout.
 func ended(what string, call func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- call() }()
@@ -243,7 +251,7 @@ func ended(what string, call func() error) error {
 	}
 }
 
-// calls are all methods that take a context and end by themselves.
+// calls returns a call of each method of a Store except Watch and Close, by name.
 func calls(s store.Store) map[string]func(context.Context) error {
 	return map[string]func(context.Context) error{
 		"Load":               func(ctx context.Context) error { _, _, err := s.Load(ctx); return err },

@@ -20,6 +20,7 @@ type watcher struct {
 	stop context.CancelFunc
 }
 
+// watching runs Watch on a store until the test ends.
 func watching(t *testing.T, s store.Store) *watcher {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -33,7 +34,8 @@ func watching(t *testing.T, s store.Store) *watcher {
 	return w
 }
 
-// sees waits until, after a call, the store is as told. Without a call it never looks.
+// sees waits until ok reports true. It calls ok only after Watch has reported a change, so a change that is not
+// reported fails the test.
 func (w *watcher) sees(t *testing.T, what string, ok func() (bool, error)) {
 	t.Helper()
 	deadline := time.After(waitTimeout)
@@ -48,7 +50,8 @@ func (w *watcher) sees(t *testing.T, what string, ok func() (bool, error)) {
 			t.Fatalf("%s: Watch has not told of it after %s; %v", what, waitTimeout, last)
 		}
 		var done bool
-		for done, last = ok(); last != nil && time.Now().Before(end); done, last = ok() { // as a user does: it was told, so it looks
+		// Retry a failed read, as a replica does: Watch will not report the same change again.
+		for done, last = ok(); last != nil && time.Now().Before(end); done, last = ok() {
 			time.Sleep(10 * time.Millisecond)
 		}
 		if done {
@@ -73,6 +76,8 @@ func (w *watcher) seesStatusRecord(t *testing.T, replica, text string) {
 	})
 }
 
+// watch checks that Watch reports every change of the document and of the status records, by any handle, and that it
+// returns nil when its context is canceled.
 func watch(t *testing.T, c Config) {
 	all := open(t, c, 3)
 	own := all[0]
@@ -80,7 +85,7 @@ func watch(t *testing.T, c Config) {
 	ctx := t.Context()
 	w := watching(t, own)
 	idle := watching(t, all[2]) // a second one, which changes nothing
-	<-w.news                    // it has begun: from here on each change is told of by itself
+	<-w.news                    // the initial call; any later one is caused by a change
 	<-idle.news
 	must(t, own.Create(ctx, 1, []byte("one")))
 	w.seesVersion(t, 1)
@@ -213,6 +218,7 @@ func slowWatcher(t *testing.T, c Config) {
 	}
 }
 
+// endedContext checks that a call with a canceled or expired context fails with that error, and changes nothing.
 func endedContext(t *testing.T, c Config) {
 	s := open(t, c, 1)[0]
 	cancelled, stop := context.WithCancel(t.Context())
@@ -231,6 +237,7 @@ func endedContext(t *testing.T, c Config) {
 	holding(t, s, "y", time.Minute, "y")
 }
 
+// closed checks that all calls return ErrClosed after Close, and that other handles keep working.
 func closed(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	s := all[0]
@@ -249,7 +256,7 @@ func closed(t *testing.T, c Config) {
 	}
 }
 
-// closeEnds: Close ends Watch, and calls that are at work.
+// closeEnds checks that Close ends Watch, and the calls that are in progress.
 func closeEnds(t *testing.T, c Config) {
 	s := open(t, c, 1)[0]
 	must(t, s.Create(t.Context(), 1, documentOf(1)))
@@ -281,7 +288,8 @@ func closeEnds(t *testing.T, c Config) {
 	refused(t, c, "Watch while it is closed", ended("Watch", func() error { return <-w.done }), store.ErrClosed)
 }
 
-// cutOff: while its connection is cut a handle's calls fail, and with it again they work; what was changed meanwhile is told of.
+// cutOff checks that a handle's calls fail while its connections are cut, that they work again afterwards, and that
+// Watch then reports what has changed meanwhile.
 func cutOff(t *testing.T, c Config) {
 	if c.Cut == nil {
 		t.Skip("this store has no connection")
@@ -313,7 +321,7 @@ func cutOff(t *testing.T, c Config) {
 	must(t, ended("Watch", func() error { return <-w.done }))
 }
 
-// hang: while nothing comes through a connection, calls end with their context, and Close ends.
+// hang checks that calls end with their context, and that Close returns, while the connections deliver nothing.
 func hang(t *testing.T, c Config) {
 	if c.Cut == nil {
 		t.Skip("this store has no connection")

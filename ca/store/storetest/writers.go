@@ -14,11 +14,12 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
-// documentOf returns a document that says which version it is, in each part, so that a mix shows.
+// documentOf returns a document that repeats its version throughout, so that a mix of two documents is detected.
 func documentOf(version uint64) []byte {
 	return bytes.Repeat(fmt.Appendf(nil, "version %020d;", version), 100+int(version%7)*400)
 }
 
+// manyCreate checks that exactly one of many concurrent calls of Create succeeds.
 func manyCreate(t *testing.T, c Config) {
 	all := open(t, c, 4)
 	var mu sync.Mutex
@@ -44,20 +45,21 @@ func manyCreate(t *testing.T, c Config) {
 	}
 }
 
-// entry is what a writer adds to the document.
+// entry is what a writer adds to the document: its Nth entry, with the version that the addition creates.
 type entry struct {
 	Writer, N int
 	Version   uint64
 }
 
-// History is a document, [] at first, to which writers add, each from its own handle, so that a lost update shows.
+// History detects lost updates. Writers append entries to a document, which is a JSON array and must start as [], and
+// Check compares the result with the writes that were confirmed.
 type History struct {
-	// Patient is set where calls may fail for a while: a writer tries again until its context ends, and looks whether what failed
-	// has happened.
+	// Patient is set if calls may fail for a while. A writer then retries until its context ends, and checks whether
+	// the failed write has taken effect.
 	Patient bool
 
 	mu   sync.Mutex
-	told []entry // what was confirmed
+	told []entry // the entries whose writes were confirmed
 }
 
 // Write adds n entries by compare-and-swap, as often as it takes.
@@ -67,7 +69,7 @@ func (h *History) Write(ctx context.Context, s store.Document, writer, n int) er
 		switch {
 		case err == nil:
 			i++
-		case errors.Is(err, store.ErrConflict):
+		case errors.Is(err, store.ErrConflict): // try again
 		case !h.Patient || ctx.Err() != nil:
 			return err
 		default:
@@ -79,7 +81,7 @@ func (h *History) Write(ctx context.Context, s store.Document, writer, n int) er
 	return nil
 }
 
-// add adds an entry, unless it is there: a try before, of which nothing is known, may have done it.
+// add appends a writer's nth entry, unless an earlier attempt with an unknown outcome has already done so.
 func (h *History) add(ctx context.Context, s store.Document, writer, n int) error {
 	data, v, err := s.Load(ctx)
 	if err != nil {
@@ -112,6 +114,7 @@ func (h *History) confirm(e entry) {
 	h.told = append(h.told, e)
 }
 
+// entries decodes a document, and checks that its last entry has the document's version.
 func entries(data []byte, version uint64) (all []entry, err error) {
 	if err := json.Unmarshal(data, &all); err != nil {
 		return nil, fmt.Errorf("version %d: %w", version, err)
@@ -122,7 +125,8 @@ func entries(data []byte, version uint64) (all []entry, err error) {
 	return all, nil
 }
 
-// Check says what of the document is not one history with all that was confirmed in it.
+// Check returns an error unless the document has one entry for each version after first, no entry twice, and every
+// entry that was confirmed.
 func (h *History) Check(ctx context.Context, s store.Document, first uint64) error {
 	data, v, err := s.Load(ctx)
 	if err != nil {
@@ -165,6 +169,7 @@ func (h *History) Confirmed() int {
 	return len(h.told)
 }
 
+// manyWriters checks that concurrent writers lose no update.
 func manyWriters(t *testing.T, c Config) {
 	const writers, each = 8, 12
 	all := open(t, c, 4)
@@ -206,7 +211,7 @@ func confirmed(t *testing.T, c Config) {
 			if v == last {
 				return
 			}
-			if i > 1 { // who only reads
+			if i > 1 { // these handles only read
 				continue
 			}
 			if err := all[i].Replace(ctx, v, v+1, documentOf(v+1)); err == nil {

@@ -38,7 +38,7 @@ type Cluster struct {
 
 	dir     string
 	program func(name string) []string // how to run one of PostgreSQL's programs
-	owner   *syscall.Credential        // nil: the one that we are
+	owner   *syscall.Credential        // the user that it runs as; nil for the current one
 	cmd     *exec.Cmd                  // nil while it is down
 	exited  chan struct{}              // closed when cmd has ended
 }
@@ -87,7 +87,7 @@ func New(t testing.TB) *Cluster {
 	return c
 }
 
-// Launch is New for a program that is no test. Who calls it calls Remove.
+// Launch starts a cluster for a program that is not a test. The caller must call Remove.
 func Launch() (*Cluster, error) {
 	program, err := locate()
 	if err != nil {
@@ -96,7 +96,7 @@ func Launch() (*Cluster, error) {
 	return newCluster(program)
 }
 
-// find is locate for a test.
+// find calls locate, and skips or fails the test if PostgreSQL cannot be run.
 func find(t testing.TB) func(string) []string {
 	t.Helper()
 	if testing.Short() {
@@ -112,8 +112,9 @@ func find(t testing.TB) func(string) []string {
 	return program
 }
 
-// locate returns how PostgreSQL's programs are run: the oldest supported ones in a stage that has them, or else those of
-// the pinned tool, or what the system has.
+// locate returns a function that gives the command line for one of PostgreSQL's programs. It prefers the oldest
+// supported version if the CI stage has asked for that, then the pinned version in .tools, and then the newest one on
+// the system.
 func locate() (func(string) []string, error) {
 	tools := os.Getenv("CHANCERY_TOOLS")
 	if _, file, _, ok := runtime.Caller(0); ok && tools == "" {
@@ -138,7 +139,7 @@ func locate() (func(string) []string, error) {
 	return nil, fmt.Errorf("there is no PostgreSQL in %s or /usr/lib/postgresql; install it with test/tools/install.sh postgresql", tools)
 }
 
-// version is that in /usr/lib/postgresql/VERSION/bin/initdb.
+// version returns the number in a path of the form /usr/lib/postgresql/VERSION/bin/initdb.
 func version(path string) int {
 	n, _ := strconv.Atoi(filepath.Base(filepath.Dir(filepath.Dir(path))))
 	return n
@@ -174,7 +175,7 @@ func newCluster(program func(string) []string) (_ *Cluster, err error) {
 	return c, c.startOnAnyPort()
 }
 
-// startOnAnyPort starts it on a port that nobody else has taken in the meantime.
+// startOnAnyPort starts the cluster on a free port. It tries another if some other process takes the port first.
 func (c *Cluster) startOnAnyPort() (err error) {
 	for range 5 {
 		c.Port, err = freePort()
@@ -218,7 +219,7 @@ func (c *Cluster) Standby(t testing.TB) *Cluster {
 	return s
 }
 
-// TLS makes it speak TLS on its port, as localhost (and not as 127.0.0.1), and returns the file of the CA.
+// TLS turns on TLS with a certificate for localhost, which is not valid for 127.0.0.1. It returns the file of the CA.
 func (c *Cluster) TLS(t testing.TB) string {
 	t.Helper()
 	ca, cert, key := certificate(t)
@@ -243,7 +244,7 @@ func (c *Cluster) Write(t testing.TB, files map[string]string) {
 	}
 }
 
-// Reload makes it read its configuration again, and waits until a parameter has its new value.
+// Reload makes the cluster read its configuration again, and waits until a parameter has its new value.
 func (c *Cluster) Reload(t testing.TB, parameter, value string) {
 	t.Helper()
 	c.Exec(t, "postgres", "SELECT pg_reload_conf()")
@@ -261,7 +262,7 @@ func (c *Cluster) Reload(t testing.TB, parameter, value string) {
 	}
 }
 
-// write writes a file of the cluster's, as its own.
+// write writes a file in the data directory, owned by the cluster's user.
 func (c *Cluster) write(name, text string) error {
 	path := filepath.Join(c.data(), name)
 	err := os.WriteFile(path, []byte(text), 0o600)
@@ -271,7 +272,7 @@ func (c *Cluster) write(name, text string) error {
 	return err
 }
 
-// add adds to a file of the cluster's; what is said last counts.
+// add appends to a file in the data directory. In a config file, the last setting of a parameter wins.
 func (c *Cluster) add(name, text string) error {
 	f, err := os.OpenFile(filepath.Join(c.data(), name), os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
@@ -325,7 +326,7 @@ func freePort() (int, error) {
 	return l.Addr().(*net.TCPAddr).Port, nil
 }
 
-// Start starts it again, after Shutdown or Kill.
+// Start starts the cluster again, after Shutdown or Kill.
 func (c *Cluster) Start(t testing.TB) {
 	t.Helper()
 	if err := c.start(); err != nil {
@@ -333,6 +334,7 @@ func (c *Cluster) Start(t testing.TB) {
 	}
 }
 
+// start runs the server, and waits until it accepts a connection.
 func (c *Cluster) start() error {
 	log, err := os.OpenFile(c.log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -379,7 +381,7 @@ func (c *Cluster) start() error {
 	}
 }
 
-// URL returns that of a database on the Unix socket, where no role needs a password.
+// URL returns the URL of a database on the Unix socket, where no role needs a password.
 func (c *Cluster) URL(database, role string) string {
 	return (&url.URL{Scheme: "postgres", User: url.User(role), Path: "/" + database,
 		RawQuery: url.Values{"host": {c.Socket}, "port": {strconv.Itoa(c.Port)}}.Encode()}).String()
@@ -423,7 +425,8 @@ func (c *Cluster) Connect(t testing.TB, database, role string) *pgx.Conn {
 	return conn
 }
 
-// Shutdown stops it, as pg_ctl does: smart (waits for clients), fast (ends their connections) or immediate.
+// Shutdown stops the cluster in one of pg_ctl's modes: smart (waits for clients), fast (ends their connections) or
+// immediate.
 func (c *Cluster) Shutdown(t testing.TB, mode string) {
 	t.Helper()
 	sig, ok := map[string]syscall.Signal{"smart": syscall.SIGTERM, "fast": syscall.SIGINT, "immediate": syscall.SIGQUIT}[mode]
@@ -463,14 +466,15 @@ func (c *Cluster) kill() {
 // Pause stops all its processes where they are (SIGSTOP), until Resume.
 func (c *Cluster) Pause() { c.stop() }
 
-// Resume lets them go on.
+// Resume continues the processes that Pause has stopped.
 func (c *Cluster) Resume() {
 	for _, pid := range c.processes() {
 		syscall.Kill(pid, syscall.SIGCONT)
 	}
 }
 
-// stop stops all its processes, the one that makes them first, and returns them.
+// stop sends SIGSTOP to all of the cluster's processes, and returns their IDs. The main process comes first, so that it
+// starts no others meanwhile.
 func (c *Cluster) stop() []int {
 	syscall.Kill(c.cmd.Process.Pid, syscall.SIGSTOP)
 	all := c.processes()
@@ -480,7 +484,7 @@ func (c *Cluster) stop() []int {
 	return all
 }
 
-// processes returns those of the cluster: the first and its children, which have no children.
+// processes returns the IDs of the main process and of its children, which have no children themselves.
 func (c *Cluster) processes() []int {
 	all := []int{c.cmd.Process.Pid}
 	stats, _ := filepath.Glob("/proc/[0-9]*/stat")
@@ -494,7 +498,8 @@ func (c *Cluster) processes() []int {
 	return all
 }
 
-// stat returns what a process is after its name: state, parent, and more; nothing if it has ended.
+// stat returns the fields of a /proc/PID/stat file that follow the name: the state, the parent's ID and so on. It
+// returns nil if the process is gone.
 func stat(file string) []string {
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -504,13 +509,13 @@ func stat(file string) []string {
 	return strings.Fields(rest)
 }
 
-// alive says whether a process runs. One that waits for its parent to hear of its end does not.
+// alive reports whether a process exists and is not a zombie.
 func alive(pid int) bool {
 	f := stat(fmt.Sprintf("/proc/%d/stat", pid))
 	return len(f) > 0 && f[0] != "Z" && f[0] != "X"
 }
 
-// Log returns what it has logged.
+// Log returns the server's log.
 func (c *Cluster) Log(t testing.TB) string {
 	t.Helper()
 	data, err := os.ReadFile(c.log())
@@ -520,7 +525,7 @@ func (c *Cluster) Log(t testing.TB) string {
 	return string(data)
 }
 
-// Remove ends it and removes its directory.
+// Remove kills the cluster and removes its directory.
 func (c *Cluster) Remove() {
 	c.kill()
 	os.RemoveAll(c.dir)

@@ -7,7 +7,7 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// certificate makes a CA and, of it, a certificate and key for localhost; all as PEM.
+// certificate returns a new CA, and a server certificate for localhost from that CA with its key, all in PEM.
 func certificate(t testing.TB) (ca, cert, key string) {
 	t.Helper()
 	root := pkitest.New(t, "database CA", nil)

@@ -29,10 +29,12 @@ var (
 		"bundlemap", "cfssl", "combined", "envoy", "json", "pem", "pkcs12", "spiffe", "text", "yaml", "ztunnel",
 	}
 
-	// fileArgument matches a usage line with an argument, unlike the value of a flag, that names a file or a program.
+	// fileArgument matches a usage line in which an argument names a file or a program, such as "inspect FILE" or
+	// "check [FILE]". It does not match the value of a flag, as in "doctor -c FILE".
 	fileArgument = regexp.MustCompile(`(^\S+|[A-Z]) \[?(FILE|DIR|IN\b)|CHAIN|RELOAD-COMMAND`)
 
-	// fileFlags lists the flags that name any file, with their command if the name has other meanings too.
+	// fileFlags lists the flags whose value is a file. A flag that means something else in other commands is listed
+	// with its command.
 	fileFlags = []string{
 		"admin", "admin-credentials", "bootstrap", "capture-socket", "cert", "certificate", "checkpoint", "csr", "file",
 		"https-cert-dir", "issuer", "join-file", "jwks", "jwt", "key", "kubeconfig", "kuma-config", "linkerd-config",
@@ -58,7 +60,8 @@ func walk(cmd *cobra.Command, f func(*cobra.Command)) {
 	}
 }
 
-// addCompletions adds shell completion for a command's flag values and arguments. Others complete to nothing.
+// addCompletions adds shell completion for a command's flag values and arguments. Flags and arguments that it does not
+// know complete to nothing.
 func addCompletions(cmd *cobra.Command) {
 	values := map[string][]string{
 		"against":    {"agents"},
@@ -70,6 +73,7 @@ func addCompletions(cmd *cobra.Command) {
 	if commandName(cmd) == "revoke" {
 		values["reason"] = distribute.Reasons()
 	}
+	// Offer the formats that the flag's own help text mentions.
 	for _, name := range []string{"output", "format"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.DefValue != "" { // the -o of `state export` is a file
 			words := strings.FieldsFunc(f.Usage, func(r rune) bool { return strings.ContainsRune(" ,;:()", r) })

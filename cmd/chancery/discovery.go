@@ -22,6 +22,9 @@ import (
 	"github.com/chancery-project/chancery/server"
 )
 
+// This file finds the server for a command line that names none, in the order that discoveryHelp describes, and sets -c
+// or --admin as if the user had given it. "The package" is the deb or the rpm, whose configs are in packageDir.
+
 // packageDir holds the configs of the deb and the rpm. Tests change it.
 var packageDir = "/etc/chancery"
 
@@ -41,8 +44,8 @@ var (
 	// otherConfig lists the commands whose -c is not a server's config.
 	otherConfig = []string{"agent", "authority ceremony"}
 
-	// neverDev lists the commands that create or overwrite state. Only `state import`, which needs the trust domain
-	// as a confirmation, uses the package's config.
+	// neverDev lists the commands that never fall back to the dev server, because they create or overwrite state. Of
+	// these, only `state import`, which needs the trust domain as a confirmation, falls back to the package's config.
 	neverDev = []string{"server", "authority init", "bootstrap init", "state import", "state move"}
 
 	// unannounced lists the commands that do not name a server found by fallback: those that only read, and `server`,
@@ -78,7 +81,8 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 	switch {
 	case !usesServer(cmd) || flags.Changed("config") || flags.Changed("admin"):
 		return false
-	case cmd.LocalFlags().Lookup("kubeconfig") != nil: // policy commands, which would merge in the server's policies
+	// A policy command would merge the server's policies with its other input, so it gets a server only without any.
+	case cmd.LocalFlags().Lookup("kubeconfig") != nil:
 		noInput := len(args) == 0 && !flags.Changed("file") && !flags.Changed("kubeconfig")
 		return noInput || (cmd.Name() == "diff" && slices.Contains(args, "@server"))
 	case flags.Changed("log"): // only `log audit` needs a server besides the logs
@@ -100,6 +104,7 @@ func passAdminOptions(cmd *cobra.Command) {
 // the command reports that itself, after it has checked its arguments.
 func findServer(cmd *cobra.Command, args []string) error {
 	passAdminOptions(cmd)
+	// `chancery agent` without flags uses the enrollment that `chancery join` has left.
 	bareAgent := commandName(cmd) == "agent" && !cmd.Flags().Changed("config") && !cmd.Flags().Changed("state-dir")
 	if bareAgent && cli.IsRegular(join.File(enrollmentDir)) {
 		return cmd.Flags().Set("state-dir", enrollmentDir)
@@ -109,6 +114,8 @@ func findServer(cmd *cobra.Command, args []string) error {
 			return err
 		}
 	}
+	// If a command that takes both flags has only a config, look up its admin socket now. An invalid config must not
+	// keep the admin from reaching a server that is still running.
 	config := cmd.Flags().Lookup("config")
 	address := cmd.Flags().Lookup("admin")
 	takesBoth := usesServer(cmd) && address != nil
@@ -133,7 +140,8 @@ func findServer(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// socketDespiteMistake returns the admin socket of an invalid config file if its server is running, or else "".
+// socketDespiteMistake returns the admin socket of an invalid config file if its server is running, or else "". It then
+// prints mistake, the error in the file, as a warning.
 func socketDespiteMistake(cmd *cobra.Command, config string, mistake error) string {
 	if !cli.IsRegular(config) {
 		return ""
@@ -164,6 +172,7 @@ func selectDefault(cmd *cobra.Command) error {
 	}
 	config := os.Getenv(cli.ConfigEnv)
 	socket := ""
+	// found describes the chosen server to the user.
 	found := fmt.Sprintf("the server configured in %s (from %s)", config, cli.ConfigEnv)
 	switch {
 	case config != "":
@@ -174,6 +183,7 @@ func selectDefault(cmd *cobra.Command) error {
 		return nil
 	case slices.Contains(neverDev, name) && name != "state import":
 		return nil
+	// The dev server may not be used or is not running, so try the package's config.
 	case slices.Contains(neverDev, name) || client.Probe(cmd.Context(), dev.DefaultAdmin()) != nil:
 		if config = packageConfig(name); config == "" {
 			return nil
@@ -189,7 +199,7 @@ func selectDefault(cmd *cobra.Command) error {
 	}
 	// Setting the Value leaves the flag marked as not given, so suggested commands do not repeat it.
 	switch {
-	case flags.Changed("log"): // excludes -c
+	case flags.Changed("log"): // --log excludes -c, so set --admin
 		settings, mistake := server.Load(config)
 		if mistake == nil {
 			return flags.Lookup("admin").Value.Set(settings.AdminSocket())
@@ -198,6 +208,7 @@ func selectDefault(cmd *cobra.Command) error {
 			return flags.Lookup("admin").Value.Set(socket)
 		}
 		return mistake
+	// Address the dev server by its socket, unless the command reads a config for its logs or to check it.
 	case socket != "" && flags.Lookup("admin") != nil && flags.Lookup("log") == nil && name != "doctor":
 		return flags.Lookup("admin").Value.Set(socket)
 	}
@@ -221,8 +232,8 @@ func packageConfig(command string) string {
 	return serverFile
 }
 
-// hasServerState reports whether a server has been set up with a config. In doubt it has, so that the command reports
-// what it cannot read.
+// hasServerState reports whether a server has been set up with a config. It also returns true if the config cannot be
+// loaded, so that the command goes on to report that error.
 func hasServerState(config string) bool {
 	if isMissing(config) {
 		return false

@@ -69,7 +69,8 @@ func wrapHelp(root *cobra.Command) {
 	})
 }
 
-// serverChoice matches the alternatives in a usage line that findServer makes optional.
+// serverChoice matches the alternatives in a usage line that findServer makes optional, such as "-c FILE|--admin
+// ADDRESS". completeHelp puts them in brackets.
 var serverChoice = regexp.MustCompile(` ((?:DIR\||-f FILE\.\.\.\|--kubeconfig FILE\|)?-c FILE\|--admin ADDRESS)`)
 
 // completeHelp applies to a command's help what all commands share, and adds its examples.

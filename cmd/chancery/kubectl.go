@@ -16,6 +16,9 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
+// This file makes the binary a kubectl plugin when it is installed as kubectl-chancery. Commands then reach the servers
+// through the kubeconfig's cluster, and the commands that their output suggests begin with `kubectl chancery`.
+
 const (
 	pluginName = "kubectl-chancery"
 	pluginHelp = "Commands reach the servers in the cluster of your kubeconfig, and need a ClusterRoleBinding to\n" +
@@ -60,6 +63,7 @@ func findCluster(cmd *cobra.Command, args []string) error {
 	}
 	flags := cmd.Flags()
 	admin := flags.Lookup("admin")
+	// The policy commands have a --kubeconfig of their own, which names a source of policies and not the servers.
 	ownKubeconfig := cmd.LocalFlags().Lookup("kubeconfig") != nil && flags.Changed("kubeconfig")
 	if ownKubeconfig && flags.Changed("context") {
 		return errors.New("--context cannot be combined with this command's --kubeconfig, which reads policies " +
@@ -76,6 +80,7 @@ func findCluster(cmd *cobra.Command, args []string) error {
 	default:
 		address = portforward.Scheme
 	}
+	// The command uses no server, or one that is not reached through a cluster.
 	if !strings.HasPrefix(address, portforward.Scheme) {
 		if (address != "" || flags.Changed("config")) &&
 			(flags.Changed("context") || (flags.Changed("kubeconfig") && !ownKubeconfig)) {
@@ -114,6 +119,7 @@ func suggester(root *cobra.Command) func(string) string {
 			names = append(names, commandName(cmd))
 		}
 	})
+	// This matches "chancery status" at the start of a word, with or without a kubectl before it.
 	command := regexp.MustCompile("(?:(^|[\\s`(])(?:kubectl )?)chancery (" + strings.Join(names, "|") + `)\b`)
 	chart := strings.NewReplacer(chartRemedies...)
 	return func(text string) string {

@@ -70,8 +70,9 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	return execute(ctx, newRoot(), args, stdin, stdout, stderr)
 }
 
+// execute runs a root command with the given arguments and streams, prints its error, and returns the exit code.
 func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	ownsProcess := stderr == os.Stderr
+	ownsProcess := stderr == os.Stderr // false in tests, which must leave signals and global loggers alone
 	if isPlugin(os.Args[0]) {
 		stderr = asPlugin(cmd, stderr)
 	}

@@ -23,7 +23,9 @@ var targetFlags = map[string][]string{
 	"spire pods":          {"pod-namespace"},
 }
 
-// handleRepeatedFlags keeps a command line from losing a value in silence. Cobra reports any error in that line later.
+// handleRepeatedFlags looks for a single-valued flag that is given several different values, of which cobra would
+// silently keep the last. It makes the command run for each value of one of targetFlags, and warns of any other. It
+// ignores errors in the command line, which cobra reports later.
 func handleRepeatedFlags(root *cobra.Command, args []string) {
 	cmd, rest, err := root.Find(args)
 	if err != nil {
@@ -41,10 +43,10 @@ func handleRepeatedFlags(root *cobra.Command, args []string) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		_, isList := f.Value.(pflag.SliceValue)
 		switch {
-		case len(given[f]) < 2 || isList || f.Value.Type() == "stringToString":
+		case len(given[f]) < 2 || isList || f.Value.Type() == "stringToString": // no value is lost
 		case slices.Contains(targetFlags[commandName(cmd)], f.Name):
 			runForEach(cmd, f, given[f])
-		default: // the values may be secrets
+		default: // do not print the values, which may be secrets
 			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --%s takes one value, so only the last one is used.\n", f.Name)
 		}
 	})

@@ -18,7 +18,8 @@ import (
 )
 
 // services lists the commands that run until they are stopped, each with the flag that makes it a service, if it needs
-// one. Without --write, the output of `svid watch` is its result, so it loses none of it and ends with its reader.
+// one. For example, `svid watch` is a service only with --write. Otherwise its output is its result, so none may be
+// dropped, and it must end when its reader does.
 var services = map[string]string{
 	"server": "", "agent": "", "csi": "", "dev": "", "ui": "", "proxy certificates": "", "proxy drain": "",
 	"proxy probes": "", "proxy run": "", "svid watch": "write", "spire follow": "watch", "spire share": "watch",
@@ -55,6 +56,7 @@ func hasTerminal() bool {
 	return err == nil
 }
 
+// untilTerminalCloses returns a context that is canceled once a SIGHUP has arrived and the terminal is gone.
 func untilTerminalCloses(ctx context.Context, hangups <-chan os.Signal) context.Context {
 	ctx, stop := context.WithCancelCause(ctx)
 	go func() {

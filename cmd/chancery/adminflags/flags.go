@@ -69,8 +69,8 @@ func ClientOptions(cmd *cobra.Command) client.Options {
 	}}
 }
 
-// Again returns the flags that select the same server in a suggested command, with a leading space. It is empty if none
-// was given.
+// Again returns the flags that select the same server, for use in a command that the output suggests. The result has a
+// leading space, as in " -c server.yaml", and is empty if the user gave no such flag.
 func (f *Flags) Again() (flags string) {
 	switch {
 	case f.cmd != nil && f.cmd.Flags().Parsed() && !f.cmd.Flags().Changed("admin") && !f.cmd.Flags().Changed("config"):
@@ -121,7 +121,8 @@ func (f *Flags) Path(ctx context.Context) (string, error) {
 		}
 		return s.AdminSocket(), nil
 	case f.Dev != "" && client.Probe(ctx, f.Dev) == nil:
-		if f.cmd != nil { // a flag was given with an empty value; otherwise the root command has filled in Socket
+		// A command gets here only if a flag was given with an empty value. Otherwise the root command has set Socket.
+		if f.cmd != nil {
 			fmt.Fprintf(f.cmd.ErrOrStderr(), "Using the dev server in %s.\n", filepath.Dir(f.Dev))
 			f.Socket = f.Dev
 		}

@@ -44,6 +44,7 @@ func CSICommand() *cobra.Command {
 			g, ctx := errgroup.WithContext(cmd.Context())
 			c.Memory = csi.NewMemory(ctx)
 			g.Go(func() error { return csi.Serve(ctx, c) })
+			// Serve the same driver a second time, under the name that pods of SPIRE's chart refer to.
 			if asSPIFFE {
 				second := c
 				second.Name = csi.SPIFFEDriverName

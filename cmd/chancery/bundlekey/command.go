@@ -1,4 +1,6 @@
-// Package bundlekey implements `chancery bundle-key` and `chancery recovery-key`.
+// Package bundlekey implements `chancery bundle-key` and `chancery recovery-key`. The bundle key signs the CA's trust
+// bundles, and clients pin it by its fingerprint (its pin). The recovery key is kept offline, and can replace a stolen
+// bundle key.
 package bundlekey
 
 import (
@@ -111,6 +113,7 @@ func await(ctx context.Context, o *adminflags.Options, st *status, progress io.W
 		}
 		shown = st.GetWaiting()
 	}
+	// The key is no longer the next one. Unless it is or was the active key, its rotation was aborted.
 	if s := summarize(st); pin != "" && s.Pin != pin && !slices.Contains(s.EarlierPins, pin) {
 		return nil, fmt.Errorf("the rotation to key %s was aborted", pin)
 	}

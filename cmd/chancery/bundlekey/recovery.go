@@ -55,7 +55,9 @@ func createCommand(dev string) *cobra.Command {
 	})
 }
 
-// nameRecoveryKey returns the statement for the key in a file. It creates a missing file, unless the CA would refuse.
+// nameRecoveryKey returns the statement that makes the key in file the CA's recovery key. If the CA has one already,
+// replace must be the file of that key, which signs the statement. If file is missing, a new key is written to it,
+// unless the CA would refuse the statement.
 func nameRecoveryKey(st *status, file, replace string, force bool) (s endorsement.Statement, _ error) {
 	history, _ := endorsement.ParseHistory(st.GetKeyHistory())
 	last := history.Last()
@@ -68,6 +70,7 @@ func nameRecoveryKey(st *status, file, replace string, force bool) (s endorsemen
 		return s, err
 	}
 	s = endorsement.Statement{Kind: endorsement.Introduce, Key: st.GetKey(), Recovery: endorsement.PublicKey(key)}
+	// Agents may follow a recovery key that this state lacks, as after the restore of an old backup.
 	followed := st.GetOtherRecoveryKeys()
 	agentsIgnore := len(followed) > 0 && !slices.Contains(followed, endorsement.PinOf(s.Recovery))
 	switch {

@@ -13,7 +13,8 @@ const (
 	ConfigEnv = "CHANCERY_CONFIG" // the path of its config file
 )
 
-// Interruptible returns the result of read, or returns when ctx is canceled, which does not end a read of a terminal.
+// Interruptible calls read and returns its result, but returns early if ctx is canceled. A read of a terminal cannot be
+// canceled itself, so it is then left running.
 func Interruptible(ctx context.Context, read func() ([]byte, error)) ([]byte, error) {
 	var data []byte
 	done := make(chan error, 1)

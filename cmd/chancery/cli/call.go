@@ -28,8 +28,8 @@ func Call[Client, Request, Response any](
 // domainTimeout bounds the call for a server's trust domain.
 const domainTimeout = 10 * time.Second
 
-// FullID returns the SPIFFE ID that an argument names. A path is in the current trust domain of the server, whose admin
-// address is needed only then.
+// FullID returns the SPIFFE ID that an argument names. If the argument is only a path, such as /ns/shop/sa/web, FullID
+// asks the server at address for its current trust domain.
 func FullID(ctx context.Context, arg string, address func(context.Context) (string, error)) (string, error) {
 	if err := client.CheckID(arg); err != nil || !strings.HasPrefix(arg, "/") {
 		return arg, err

@@ -101,8 +101,10 @@ func prefix(cmd *cobra.Command) string {
 }
 
 var (
+	// docsPath matches the path of a manual page at the start of a word, such as docs/operate/admin.md.
 	docsPath = regexp.MustCompile(`(^|[\s(])(docs/[\w/-]+\.md)`)
-	// release matches the versions that have a tag, unlike "devel" and Go's pseudo-versions.
+	// release matches the versions that have a tag, such as v1.2.3 or 1.2.3-rc.1, unlike "devel" and Go's
+	// pseudo-versions.
 	release = regexp.MustCompile(`^v?(\d+\.\d+\.\d+(?:-[a-z]+[.\d]*)?)$`)
 )
 

@@ -89,6 +89,7 @@ func Wrap(line string, width, indent int) (rows []string) {
 	if indent > width/2 {
 		indent = 0
 	}
+	// quoted says whether the rest of the line begins inside backquotes.
 	for quoted := false; columns(line) > width; {
 		end := breakAt(line, width, indent, quoted)
 		rest := strings.TrimLeft(line[end:], " ")
@@ -106,6 +107,7 @@ func Wrap(line string, width, indent int) (rows []string) {
 // breakAt returns where to break a line that is too long. It prefers the last space that fits outside backquotes and
 // after the label, so that a command stays whole. quoted says whether the line begins inside backquotes.
 func breakAt(line string, width, indent int, quoted bool) int {
+	// last is the last space that fits, and preferred the last such space outside backquotes and after the label.
 	var last, preferred int
 	for i, c := range line {
 		if c == '`' {

@@ -54,6 +54,7 @@ func (a *agents) run(ctx context.Context) error {
 	return g.Wait()
 }
 
+// openAgent creates the agent of one Unix user. Its identity is that user's service account in the namespace dev.
 func (a *agents) openAgent(uid uint32) (*agent.Embedded, error) {
 	account := accountOf(uid)
 	file := func(kind string) string { return a.path(fmt.Sprintf("%s.%s.%d", socketName, kind, uid)) }
@@ -96,7 +97,7 @@ func (a *agents) export(metrics *prometheus.Registry, user string) {
 // unchecked is a collector whose metrics may have the names of others, with more labels.
 type unchecked struct{ prometheus.Collector }
 
-// Describe implements prometheus.Collector.
+// Describe describes no metrics, which makes the registry skip its check for conflicting ones.
 func (unchecked) Describe(chan<- *prometheus.Desc) {}
 
 // printSVIDs prints each new SVID of a user until ctx is canceled.

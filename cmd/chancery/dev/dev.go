@@ -163,8 +163,8 @@ func (d *dev) settings() (*server.Settings, error) {
 	return server.Load(file)
 }
 
-// writeConfig replaces the config file, and keeps the previous one if it may have edits. A checksum tells those from
-// the effects of other flags.
+// writeConfig replaces the config file, and keeps the previous one if it may have edits. A file without edits still
+// matches the checksum in its first line, even if this run's flags give another config.
 func (d *dev) writeConfig(file string, config []byte) error {
 	const header = "# `chancery dev` replaces this file at each start. Checksum: %08x\n%s"
 	stamped := func(body []byte) []byte { return fmt.Appendf(nil, header, crc32.ChecksumIEEE(body), body) }

@@ -90,6 +90,7 @@ func (u *users) agentFor(conn net.Conn) (*handoff, error) {
 	return u.agentOf(peer.UID)
 }
 
+// refuse is the attestor of the server that gets the connections without an agent. It always fails, with the reason.
 func (u *users) refuse(_ context.Context, p socket.Peer) (sds.Source, error) {
 	if _, err := u.agentOf(p.UID); err != nil {
 		return nil, err

@@ -127,8 +127,8 @@ func (a *addFlags) add(ctx context.Context, c adminv1.DownstreamClient, args []s
 	return nil
 }
 
-// replaceRoot starts the rotation that ends the stolen issuer. It has no deadline, because the cluster cannot follow it
-// before it has the new values.
+// replaceRoot starts the rotation of the root, after which the cluster's stolen issuer is no longer trusted. It has no
+// deadline, because the cluster cannot follow it before it has the new values.
 func replaceRoot(cmd *cobra.Command, parent *adminflags.Flags, q *chanceryv1.StartRotationRequest) error {
 	started, err := cli.Call(cmd.Context(), parent.Path, callTimeout, chanceryv1.NewAdminClient,
 		chanceryv1.AdminClient.StartRotation, q)
@@ -146,7 +146,8 @@ func replaceRoot(cmd *cobra.Command, parent *adminflags.Flags, q *chanceryv1.Sta
 	return nil
 }
 
-// checkServer applies the rule of the config's key, and refuses a listen address.
+// checkServer validates --server as an address in a config. It also refuses one that only a listener can use, such as
+// 0.0.0.0:8443.
 func checkServer(address string) error {
 	if address == "" {
 		return errors.New("--server is required: the address at which the cluster reaches this CA, such as " +

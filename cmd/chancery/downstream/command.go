@@ -50,6 +50,7 @@ func subcommand(do action, cmd *cobra.Command) *cobra.Command {
 	return o.AddTo(cmd)
 }
 
+// run connects to the server that o selects, and performs the action.
 func (do action) run(cmd *cobra.Command, o *adminflags.Options, args []string) error {
 	err := o.Server.CallConn(cmd.Context(), callTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return do(ctx, adminv1.NewDownstreamClient(conn), args, cmd.OutOrStdout(), o.Format)
@@ -77,6 +78,8 @@ func listCommand() *cobra.Command {
 	})
 }
 
+// forget is the action of `downstream forget`. If the server shared its JWT keys, it waits until the other clusters
+// have dropped them.
 func forget(ctx context.Context, c adminv1.DownstreamClient, args []string, out io.Writer, format string) error {
 	was, err := c.ForgetDownstream(ctx, &adminv1.ChangeDownstreamRequest{Name: args[0]})
 	if err != nil {
@@ -90,7 +93,7 @@ func forget(ctx context.Context, c adminv1.DownstreamClient, args []string, out 
 	return cmp.Or(cli.Print(out, format, result, func(out io.Writer) { printForgotten(out, was) }), incomplete)
 }
 
-// printForgotten says what forgetting means for a server in the state that it had.
+// printForgotten explains the effects of forgetting a server. was is its record from before.
 func printForgotten(out io.Writer, was *adminv1.DownstreamCluster) {
 	then := "If it is still listed in `issuers`, it counts again once it renews its issuer."
 	if was.GetUnjoined() {

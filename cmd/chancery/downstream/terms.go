@@ -20,6 +20,10 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// This file has the commands that change the terms of downstream clusters: their issuers' lifetime, and whether they
+// share their JWT keys. The fleet is the parent with all its clusters. To exclude a cluster is to make the rest of the
+// fleet stop accepting its JWT keys.
+
 const (
 	shareFlag  = "share-jwt-keys"
 	shareUsage = "the whole fleet accepts the cluster's JWT-SVIDs; =false excludes it (default: the fleet's)"
@@ -37,7 +41,7 @@ func choice(cmd *cobra.Command, flag string) *bool {
 	return &value
 }
 
-// printSharing says what a cluster's choice means.
+// printSharing says whether a cluster shares its JWT keys, and warns of the risk if it does.
 func printSharing(out io.Writer, name string, shares bool) {
 	if shares {
 		fmt.Fprintf(out, "The fleet accepts the JWT keys that cluster %s reports.\n%s\nTo exclude it, run "+
@@ -47,7 +51,7 @@ func printSharing(out io.Writer, name string, shares bool) {
 	}
 }
 
-// printUnapplied says where the fleet's settings are not in effect.
+// printUnapplied prints, for each named cluster in which the fleet's settings are not in effect, the reason.
 func printUnapplied(out io.Writer, unapplied map[string]string, names ...string) {
 	for _, name := range names {
 		if why := unapplied[name]; why != "" {
@@ -180,6 +184,7 @@ func awaitExclusion(ctx context.Context, c adminv1.DownstreamClient, excluded st
 		list, err := c.ListDownstream(ctx, new(adminv1.ListDownstreamRequest))
 		var behind []string
 		for _, x := range list.GetClusters() {
+			// The cluster follows this CA, is not forgotten, and may still have workloads.
 			counts := x.GetFollows() && x.GetForgotten() == nil && x.GetCountsUntil().AsTime().After(time.Now())
 			if counts && !x.GetCurrent() && x.GetName() != excluded {
 				behind = append(behind, process.Printable(x.GetName()))

@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
-// block is one PEM block, as `inspect -o json` has it.
+// block describes one object of the input, such as a PEM block or a token. It is an element of `inspect -o json`.
 type block struct {
 	// Type is certificate, request, CRL, JWT-SVID, SPIFFE bundle, private key (not shown), or the PEM type.
 	Type        string     `json:"type"`
@@ -63,7 +63,7 @@ func decode(data []byte) ([]block, error) {
 	}
 	all := make([]block, len(blocks))
 	var cas, roots []*x509.Certificate
-	var described []*block
+	var described []*block // parallel to cas
 	for i, b := range blocks {
 		all[i] = inspectBlock(b)
 		if c, err := x509.ParseCertificate(b.Bytes); err == nil && all[i].CA {
@@ -177,6 +177,7 @@ func (b *block) checkPeriod(from, until, now time.Time) {
 	}
 }
 
+// find adds a finding: a reason for a validator to reject the object.
 func (b *block) find(format string, args ...any) {
 	b.Findings = append(b.Findings, fmt.Sprintf(format, args...))
 }

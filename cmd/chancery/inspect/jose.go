@@ -21,13 +21,14 @@ var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.ES256, jose.ES384, jose.ES512, jose.PS256, jose.PS384, jose.PS512,
 }
 
-// tokenPrefix matches what precedes a token that was copied from JSON, a script or a request.
+// tokenPrefix matches what precedes a token that was copied from JSON, a script or a request, such as a quote or
+// "Authorization: Bearer ".
 var tokenPrefix = text.NewPattern(`(?i)^["']?(authorization:\s*)?["']?(bearer\s+)?`)
 
 // decodeJOSE describes a JWT-SVID, a SPIFFE bundle or a bundle map. For any other text, it returns the error other.
 func decodeJOSE(text string, other error) ([]block, error) {
 	switch token := strings.TrimRight(tokenPrefix().ReplaceAllString(text, ""), `"'`); {
-	case strings.HasPrefix(token, "ey") && strings.Count(token, ".") == 2:
+	case strings.HasPrefix(token, "ey") && strings.Count(token, ".") == 2: // `{"` in base64
 		return inspectToken(strings.Join(strings.Fields(token), ""), time.Now())
 	case strings.HasPrefix(text, "{") && strings.Contains(text, `"trust_domains"`):
 		bundles, err := spiffebundle.ParseMap([]byte(text))

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// endorsedTPM implements join.TPM.
+// endorsedTPM implements join.TPM: a TPM with the certificate chain of its endorsement key.
 type endorsedTPM struct {
 	*tpm.Device
 	chain [][]byte
@@ -55,7 +55,8 @@ func chainOf(d *tpm.Device, given []*x509.Certificate) (chain [][]byte, _ error)
 	if err != nil {
 		return nil, err
 	}
-	leaf := given[max(0, slices.IndexFunc(given, d.Key.CertifiedBy))] // a file may also have that of the ECC key
+	// Pick the certificate of the key in use. A file may also have that of the TPM's ECC key.
+	leaf := given[max(0, slices.IndexFunc(given, d.Key.CertifiedBy))]
 	for _, c := range tpm.Chain(leaf, slices.Concat(given, intermediates)) {
 		chain = append(chain, c.Raw)
 	}
@@ -84,6 +85,8 @@ func (t endorsedTPM) Endorsement() *adminv1.TPMProof {
 	return &adminv1.TPMProof{EndorsementKey: t.Key.DER, Chain: t.chain}
 }
 
+// Activate answers the server's challenge, which only the TPM with the endorsement key can decrypt. The answer is bound
+// to the CA's bundle key and to the machine's key.
 func (t endorsedTPM) Activate(c *adminv1.TPMChallenge, bundleKey, machineKey []byte) ([]byte, error) {
 	return proof.Activate(t.Device,
 		tpm.Challenge{CredentialBlob: c.GetCredentialBlob(), EncryptedSeed: c.GetEncryptedSeed()},

@@ -141,8 +141,10 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 	return incompleteTaint(args[0], list, silent.Failed...)
 }
 
-// confirmTaint makes list count the agents of every replica. A repeated taint changes nothing, and waits for the agents
-// of the replica that gets it.
+// confirmTaint sets list.AgentsBehind to the number of agents, at all replicas, that have not acknowledged the taint.
+// It returns the replicas that could not be asked. A replica that is reached directly gets the taint again, which
+// changes nothing but waits for that replica's agents. One that is reached through another replica is only asked to
+// wait.
 func (o *options) confirmTaint(ctx context.Context, key string, list *adminv1.JWTKeyList) client.Silence {
 	replicas, err := client.FindReplicas(ctx, o.Server.Path)
 	if err != nil {
@@ -159,7 +161,7 @@ func (o *options) confirmTaint(ctx context.Context, key string, list *adminv1.JW
 			}
 			return adminv1.NewJWTKeysClient(r.Conn).TaintJWTKey(ctx, &adminv1.TaintJWTKeyRequest{Id: key})
 		})
-	if err == nil { // otherwise silent names them all
+	if err == nil { // after an error, silent names all replicas
 		behind := uint32(0)
 		for _, a := range answers {
 			behind += a.Value.GetAgentsBehind()

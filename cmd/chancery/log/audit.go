@@ -84,7 +84,7 @@ type inUse struct {
 	Agents   []string  `json:"agents"`  // the agents that serve it
 	Problem  string    `json:"problem"` // how it differs from the log
 
-	hash   string // of the certificate; hex
+	hash   string // SHA-256 of the certificate, in hex
 	logged bool   // the log has an intent for it
 }
 
@@ -153,6 +153,7 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 	return found
 }
 
+// fault returns how the certificate differs from the logs, or "" if it matches.
 func (c *inUse) fault() string {
 	if !c.logged {
 		return "no log has this serial"
@@ -185,7 +186,8 @@ func mergeReports(served *chanceryv1.ListServedResponse) []*inUse {
 // maxSerials is how many serials fit one request.
 const maxSerials = 20_000
 
-// lookUp marks the certificates that a log contains.
+// lookUp searches one log for the certificates. It marks those that have an intent there as logged, and sets Problem
+// where the log disagrees with what the agent serves.
 func lookUp(ctx context.Context, r reader, certs []*inUse) error {
 	wanted := map[string][]*inUse{}
 	for _, c := range certs {

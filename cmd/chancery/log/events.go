@@ -87,10 +87,12 @@ type event struct {
 // events are the records of several audit logs.
 type events struct {
 	all     []event
-	more    bool // older matches were omitted
-	missing []error
+	more    bool    // older matches were omitted
+	missing []error // why some records could not be read
 }
 
+// readEvents asks every replica for its matching records. Without a running server, it reads the audit log that the
+// config names.
 func readEvents(ctx context.Context, selected *adminflags.Flags, q *adminv1.ListAuditRecordsRequest) (*events, error) {
 	found := new(events)
 	preferServer(ctx, selected)

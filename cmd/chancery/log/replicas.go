@@ -52,8 +52,8 @@ func (all *replicas) close() {
 	}
 }
 
-// unreached returns an error for each replica in the authority document that was not asked for what. If there is one,
-// the connection errors follow.
+// unreached returns an error for each replica in the authority document that the address does not reach. what names the
+// data that was wanted, such as "audit log". If any replica is missing, the connection errors follow.
 func (all *replicas) unreached(what string, includeDead bool) (missing []error) {
 	for _, l := range all.Unreached() {
 		if !l.GetDead() {
@@ -70,7 +70,7 @@ func (all *replicas) unreached(what string, includeDead bool) (missing []error) 
 	return missing
 }
 
-// each asks every replica for what, and returns an error for each live replica that did not answer.
+// each calls ask for every replica that was reached, and returns an error for each live replica that did not answer.
 func (all *replicas) each(ctx context.Context, what string, ask func(context.Context, *replica) error) []error {
 	missing := all.unreached(what, false)
 	for _, r := range all.reached {

@@ -147,8 +147,8 @@ func (s *sources) open(ctx context.Context) (readers []reader, missing []error, 
 	return readers, missing, nil
 }
 
-// listed returns the directory of the configured log. Other replicas' logs in the authority document are reported as
-// missing.
+// listed returns the directory of the configured log. It adds that log's public key, from the authority document, to
+// keys. The other replicas' logs in the document are reported as missing.
 func (s *sources) listed(ctx context.Context, keys map[string]string) (dirs []string, missing []error, err error) {
 	settings, err := server.Load(s.server.Config)
 	if err != nil {

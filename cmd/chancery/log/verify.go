@@ -107,7 +107,7 @@ func (v *verification) replicas(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	earlier, _, _ := bytes.Cut(v.config.Earlier, []byte("\n"))
+	earlier, _, _ := bytes.Cut(v.config.Earlier, []byte("\n")) // a checkpoint's first line names its log
 	if origin := cmp.Or(originOf(v.config.PublicKey), string(earlier)); origin != "" {
 		logs = slices.DeleteFunc(logs, func(r *replica) bool { return originOf(r.publicKey()) != origin })
 		if len(logs) == 0 {
@@ -153,13 +153,15 @@ func (r *replica) copyLog(ctx context.Context) (string, error) {
 	return dir, nil
 }
 
-// directory verifies the log in dir, and calls it shown in the output. Without --key it trusts key, or else log.pub.
+// directory verifies the log in dir. The output has the name shown in place of dir, which may be a temporary copy.
+// Without --key it trusts key, or else log.pub.
 func (v *verification) directory(ctx context.Context, dir, shown, key string) (err error) {
 	c := v.config
 	c.Dir = dir
 	c.PublicKey = cmp.Or(c.PublicKey, key)
 	var before *verify.Reader
-	if v.save != "" { // a live log may have a newer checkpoint afterward, which would not be verified
+	// Read the checkpoint to save before verifying. A live log may have a newer one afterward, which is not verified.
+	if v.save != "" {
 		if before, err = verify.OpenReader(dir, c.PublicKey); err != nil {
 			return errors.New(strings.ReplaceAll(err.Error(), dir, shown))
 		}

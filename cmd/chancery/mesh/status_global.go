@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// This file prints the part of `mesh status` about global Services: those whose clients also reach endpoints in other
+// clusters.
+
 // maxPrintedServices limits the table of global Services.
 const maxPrintedServices = 20
 

@@ -85,6 +85,8 @@ func listCommand() *cobra.Command {
 
 // The shape of -o json. It is stable: fields are added, never changed. docs/traffic/naming.md has them all.
 
+// serviceJSON and the types below are the output of -o json. They are stable: fields are added, never changed.
+// docs/traffic/naming.md has them all.
 type serviceJSON struct {
 	Service    string         `json:"service"`
 	Known      bool           `json:"known"`
@@ -106,6 +108,7 @@ type listJSON struct {
 	Failure  []string      `json:"trouble,omitempty"`
 }
 
+// shape converts a service for output. With why, it includes the objects that grant each identity, and the problems.
 func shape(s *chanceryv1.NamedService, why bool) serviceJSON {
 	out := serviceJSON{Service: s.GetService(), Known: !s.GetUnknown(), Identities: []identityJSON{}}
 	for _, id := range s.GetIdentities() {

@@ -11,12 +11,12 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// attached finds the policies of a World that apply to each workload. It indexes them once, and prepares them once for
-// all workloads that they cannot tell apart.
+// attached finds the policies of a World that apply to each workload. It indexes them once. Workloads that no policy
+// can tell apart form a class, and share one policy.Effective.
 type attached struct {
-	own       *attach.Fixed
+	own       *attach.Fixed   // the world's objects
 	inherited *attach.Fixed   // the objects of all clusters; nil unless the workloads inherit from them
-	portNames map[string]bool // that Linkerd's Servers select
+	portNames map[string]bool // the port names that Linkerd's Servers select
 	annotated map[string]bool // the namespaces whose Namespace object the server exported
 	byClass   map[string]*policy.Effective
 }
@@ -62,7 +62,8 @@ func (a *attached) effective(one *workloads.Workload) (*policy.Effective, error)
 	return e, nil
 }
 
-// class is attach.Fixed.Class, with regard to the inherited objects as well.
+// class returns the key of a workload's class, with regard to both the own and the inherited objects. ok is false if
+// the workload cannot share its policies with others.
 func (a *attached) class(w policy.Workload) (key string, ok bool) {
 	key, ok = a.own.Class(w)
 	if !ok || a.inherited == nil {

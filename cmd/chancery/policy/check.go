@@ -61,6 +61,7 @@ func checkCommand() *cobra.Command {
 
 // JSON output. Fields may be added but never changed.
 
+// report is the result of `policy check`, and its JSON output. Fields may be added but never changed.
 type report struct {
 	Objects   int           `json:"policies"`
 	Workloads int           `json:"workloads"`
@@ -80,6 +81,7 @@ type report struct {
 // maxListed bounds each list of -o json.
 const maxListed = 10_000
 
+// fault reports an error.
 func (r *report) fault(p problemJSON) {
 	r.ErrorCount++
 	if len(r.Errors) < maxListed {
@@ -113,6 +115,7 @@ type problemJSON struct {
 	Message string      `json:"message"`
 }
 
+// check collects the errors in a world's objects, and lints the valid ones. ignore lists the lints to skip.
 func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	r := &report{Objects: len(w.Objects), Workloads: len(w.Workloads), Notes: w.Notes, ignore: ignore,
 		Errors: []problemJSON{}, Warnings: []problemJSON{},
@@ -151,6 +154,7 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	return r, nil
 }
 
+// finish prints the report, and returns the error that sets the exit code.
 func (r *report) finish(out io.Writer, format string, strict bool) error {
 	if err := cli.Print(out, format, r, func(out io.Writer) { r.print(Printer{Out: out}) }); err != nil {
 		return err

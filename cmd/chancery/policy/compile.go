@@ -27,9 +27,9 @@ type compileFlags struct {
 	source      SourceFlags
 	chosen      Chosen
 	keys        Keys
-	to          string
+	to          string // --for
 	service     string
-	kind, out   string
+	kind, out   string // --format, which names the proxy, and --output
 	ecds        bool
 	peerInRBAC  bool
 	serverFirst bool
@@ -181,7 +181,8 @@ func (c *compileFlags) ztunnel(e *policy.Effective) ([]byte, []policy.Problem, e
 	return text, config.Problems, err
 }
 
-// envoy returns Envoy's configuration as JSON.
+// envoy returns Envoy's configuration as JSON: a whole listener if a port is given without --ecds, and otherwise only
+// the filters and clusters, or the extension configs.
 func (c *compileFlags) envoy(
 	e *policy.Effective, one *workloads.Workload, port uint16,
 ) ([]byte, []policy.Problem, error) {
@@ -241,6 +242,7 @@ func extensionConfigs(config *envoy.Config) (map[string]any, error) {
 	return out, nil
 }
 
+// list converts messages to JSON. The result is never nil, so that it prints as [].
 func list[M proto.Message](all []M) ([]json.RawMessage, error) {
 	out := []json.RawMessage{}
 	for _, m := range all {

@@ -52,7 +52,7 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	}
 	stderr := Printer{Out: cmd.ErrOrStderr()}
 	manifests := []linkerd.Manifest{}
-	left := 0
+	left := 0 // objects that were not converted
 	for _, note := range w.Notes {
 		stderr.Line("note: %s", note)
 	}

@@ -18,6 +18,9 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
+// This file implements `policy diff`. Each side, OLD and NEW, is loaded as a World. Throughout, before and after are
+// the two arguments, and was and is are their Worlds.
+
 // diffFlags holds the flags of diff.
 type diffFlags struct {
 	source   SourceFlags
@@ -90,6 +93,7 @@ func (d *diffFlags) verdict(r *diffJSON) error {
 
 // JSON output. Fields may be added but never changed.
 
+// diffJSON is the result of `policy diff`, and its JSON output. Fields may be added but never changed.
 type diffJSON struct {
 	Workloads int `json:"workloads"`
 	Unchanged int `json:"unchanged"` // workloads whose policies are identical
@@ -134,6 +138,7 @@ type changeJSON struct {
 var results = map[policy.Outcome]string{policy.Denied: "newly denied", policy.Allowed: "newly allowed",
 	policy.NeedsExternal: "now asked"}
 
+// run loads both sides, and compares their decisions for the workloads of either.
 func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, error) {
 	if d.maxSteps < 1 {
 		return nil, fmt.Errorf("--max-steps is %d; it must be at least 1", d.maxSteps)
@@ -260,8 +265,9 @@ func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 	return w, nil
 }
 
-// versionsOf returns each workload as OLD and as NEW have it. They differ only if edits are allowed and each side has
-// one workload of that name.
+// versionsOf returns each workload as OLD and as NEW have it, in two parallel lists. The versions differ only if edits
+// is set and each side has exactly one workload of that name. The new version then also gets the ports that only the
+// old one has, so that those are compared too.
 func versionsOf(was, is *World, all []*workloads.Workload, edits bool) (olds, news []*workloads.Workload) {
 	var named [2]map[string][]*workloads.Workload
 	for side, w := range []*World{was, is} {
@@ -277,7 +283,7 @@ func versionsOf(was, is *World, all []*workloads.Workload, edits bool) (olds, ne
 		case !edits || len(old) != 1 || len(now) != 1:
 			olds = append(olds, one)
 			news = append(news, one)
-		case i == 0 || all[i-1].String() != one.String():
+		case i == 0 || all[i-1].String() != one.String(): // once for each name, which all may list twice
 			edited := *now[0]
 			edited.Ports = slices.Concat(edited.Ports, slices.DeleteFunc(slices.Clone(old[0].Ports),
 				func(p workloads.Port) bool { return now[0].Listens(p.Number) }))

@@ -88,6 +88,7 @@ func (r *diffJSON) print(out io.Writer) {
 	})
 	p.Notes(r.Notes)
 	r.External.print(p)
+	// Print no summary if only external services have changed, or if no workload was compared.
 	if (r.Unchanged == r.Workloads && r.External.changed() > 0) || r.Workloads == 0 {
 		return
 	}
@@ -114,6 +115,7 @@ func (r *diffJSON) print(out io.Writer) {
 	}
 }
 
+// changed returns the number of requests whose decision differs.
 func (r *diffJSON) changed() int {
 	return r.NewlyDenied.Requests + r.NewlyAllowed.Requests + r.NowAsked.Requests
 }

@@ -19,7 +19,7 @@ type skippedEntry struct {
 	why  string
 }
 
-// addEntry adds the workload of a document, and reports whether that is a readable WorkloadEntry with an identity.
+// addEntry adds a workload if a document is a valid WorkloadEntry with a service account, and reports whether it did.
 func (w *World) addEntry(d yamldoc.Document, source, namespace string) bool {
 	if registry.KindOf([]*registry.Kind{registry.WorkloadEntries}, d) == nil {
 		return false
@@ -44,6 +44,7 @@ func (w *World) addEntry(d yamldoc.Document, source, namespace string) bool {
 	return true
 }
 
+// skipEntry records why a WorkloadEntry did not become a workload, and returns that message.
 func (w *World) skipEntry(o *registry.Object, source, problem string) string {
 	name := o.Namespace + "/" + o.Name.Name
 	why := fmt.Sprintf("%s: WorkloadEntry %s is skipped, because it %s", source, name, problem)

@@ -32,7 +32,7 @@ type explainFlags struct {
 	plain   bool
 	tcp     bool
 	ztunnel bool
-	request bool // one of requestFlags is set
+	request bool // one of requestFlags was given
 }
 
 // requestFlags are the flags that describe an HTTP request.

@@ -70,6 +70,7 @@ func printExplanation(out io.Writer, x *explain.Explanation) {
 	p.Notes(x.Notes)
 }
 
+// tried prints a rule that was evaluated. It is marked with > if it decided, and with * if it only matched.
 func tried(p Printer, t *policy.Tried) {
 	mark := " "
 	switch {

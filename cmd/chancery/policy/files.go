@@ -67,6 +67,7 @@ func (w *World) Read(name string, kinds Kinds) (err error) {
 			wrong := len(w.Wrong)
 			w.read(file, kinds)
 			named := s.Name == name || s.Builds()
+			// A directory may hold other files, such as renovate.json. They are errors only if they were named.
 			if len(w.Wrong) > wrong && !named && manifests.Unrelated(file.Data) {
 				w.Wrong = w.Wrong[:wrong]
 				w.Notes = append(w.Notes, file.Name+" is skipped: it is not a manifest; a server would refuse it")
@@ -74,7 +75,7 @@ func (w *World) Read(name string, kinds Kinds) (err error) {
 		}
 		w.size += c.Size
 	}
-	if kinds != OnlyTests && read < len(w.seen) && found() == before {
+	if kinds != OnlyTests && read < len(w.seen) && found() == before { // new files, but nothing of use in them
 		w.Notes = append(w.Notes, name+" has neither policies nor workloads")
 	}
 	return nil
@@ -105,6 +106,7 @@ func absolute(file string) string {
 	return file
 }
 
+// read adds the documents of one file, and records their errors in w.Wrong.
 func (w *World) read(file manifests.File, kinds Kinds) {
 	key := absolute(file.Name)
 	if w.seen[key] { // named twice, or inside a directory that is also named: read it once
@@ -124,6 +126,8 @@ func (w *World) read(file manifests.File, kinds Kinds) {
 	}
 }
 
+// document adds one document to the world as what it is: a test, one of Kuma's objects, a policy, a workload or an
+// object of the service registry. Any other kind is listed in w.Passed.
 func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 	namespace := w.namespace()
 	switch {
@@ -136,6 +140,7 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 			w.Tests = append(w.Tests, t)
 		}
 		return err
+	// The document looks like one of Chancery's own kinds, but has a wrong kind or apiVersion.
 	case !workloads.Known(d) && !parse.Known(d) && manifests.MeantAsOwn(d):
 		if d.APIVersion != assert.APIVersion {
 			return fmt.Errorf("apiVersion is %q; a %s or %s has %s",
@@ -190,11 +195,13 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 	return nil
 }
 
-// mentions records the volatile labels that a policy may select on.
+// mentions records the volatile labels that a policy mentions. Kubernetes sets those on pods, so they may differ
+// between the pods of one workload.
 func (w *World) mentions(object []byte) {
 	w.volatile = collect.AppendNew(w.volatile, workloads.VolatileIn(object)...)
 }
 
+// about returns the prefix that names a document in a message, such as "Deployment web: ".
 func about(d yamldoc.Document) string {
 	if d.Kind == "" {
 		return ""

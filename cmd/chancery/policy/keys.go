@@ -84,8 +84,8 @@ func readKeys(file string) (string, error) {
 
 // give sets the keys of an issuer's rules that have none. It is an error if there is no such rule.
 func (w *World) give(issuer, keys string) error {
-	var given, own bool
-	var known []string
+	var given, own bool // a rule got the keys; a rule has inline keys
+	var known []string  // the other issuers that need fetched keys, for the error
 	var objects []*policy.Object
 	for _, list := range [][]policy.Object{w.Objects, w.all} {
 		for i := range list {
@@ -127,7 +127,8 @@ func (w *World) give(issuer, keys string) error {
 		"are %s", issuer, text.List(known, maxNamed))
 }
 
-// Keyless adds how to supply the keys to a missing-keys error from assert.Present. Other errors are returned unchanged.
+// Keyless adds how to supply the keys to a missing-keys error from assert.Present. how is a format with one verb, for
+// the issuer. Other errors are returned unchanged.
 func Keyless(err error, how string) error {
 	k, ok := errors.AsType[*assert.KeylessError](err)
 	if !ok {

@@ -20,11 +20,15 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
+// This file reads Kuma's external services and the permissions for them, and adds them to `policy check` and `policy
+// diff`. An invalid object may be "closed": it then denies its targets instead of being ignored.
+
 // kumaObjects holds Kuma's objects, which only check and diff use.
 type kumaObjects struct {
 	config kuma.Config
 	zones  []string // the server's clusters
-	// objects has those of files first, so that they override a cluster's.
+	// objects are Kuma's, with those of files first, so that they override a cluster's. services hold the selectors of
+	// Kubernetes Services.
 	objects, services []*registry.Object
 	first             map[string]string // where each object of a file was first defined
 }
@@ -34,7 +38,7 @@ func (f *SourceFlags) addKuma(cmd *cobra.Command) {
 		"YAML file with the keys of a server's mesh.kuma group (default: the server's)")
 }
 
-// kumaSettings reads the group mesh.kuma from its own file, or else from a server's config.
+// kumaSettings reads the group mesh.kuma from the file own, which --kuma-config names, or else from a server's config.
 func (w *World) kumaSettings(own string, server *serverConfig) error {
 	if own == "" && server == nil {
 		return nil
@@ -93,7 +97,7 @@ func (w *World) kumaDocument(d yamldoc.Document, source string) bool {
 	return true
 }
 
-// kumaOfCluster adds objects that were listed.
+// kumaOfCluster adds Kuma's objects, and the selectors of Services, from a cluster's objects in JSON.
 func (w *World) kumaOfCluster(objects [][]byte) {
 	for _, data := range objects {
 		var head struct{ APIVersion, Kind string }
@@ -103,6 +107,7 @@ func (w *World) kumaOfCluster(objects [][]byte) {
 	}
 }
 
+// kumaRef names an object in messages. One without a namespace has its mesh in that place.
 func kumaRef(o *registry.Object) *policy.Ref {
 	return &policy.Ref{Group: kuma.Group, Kind: o.Kind.Kind, Namespace: cmp.Or(o.Namespace, kuma.MeshOf(o)),
 		Name: o.Name.Name}
@@ -135,6 +140,7 @@ func (w *World) compileKuma(all []*workloads.Workload) *kuma.Mesh {
 	return kuma.Compile(in)
 }
 
+// checkKuma reports the errors and warnings of Kuma's objects.
 func (r *report) checkKuma(w *World) {
 	if len(w.kuma.objects) == 0 {
 		return
@@ -164,7 +170,8 @@ type externalDiff struct {
 	Omitted   int           `json:"omitted,omitempty"`
 }
 
-// diffKuma compares access to external services. It returns nil if neither side has Kuma's objects.
+// diffKuma compares access to external services between the worlds was (OLD) and is (NEW), which the arguments before
+// and after have named. It returns nil if neither side has Kuma's objects.
 func diffKuma(was, is *World, all []*workloads.Workload, before, after string) (*externalDiff, error) {
 	if len(was.kuma.objects)+len(is.kuma.objects) == 0 {
 		return nil, nil

@@ -79,6 +79,8 @@ type clusterReader struct {
 	page   int
 }
 
+// cluster lists every kind that the commands use. It fails if pods or policies may not be listed. For other kinds, a
+// missing permission becomes a note.
 func (r *clusterReader) cluster(ctx context.Context) (out *clusterObjects, err error) {
 	out = &clusterObjects{}
 	out.Pods, err = r.list(ctx, "/api/v1/pods", "Pod", "v1")
@@ -192,6 +194,7 @@ func (r *clusterReader) list(ctx context.Context, path, kind, version string) ([
 	}
 }
 
+// get decodes the JSON at a path of the API server. found is false for 404, and a 401 or 403 wraps errForbidden.
 func (r *clusterReader) get(ctx context.Context, address string, into any) (found bool, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.host+address, nil)
 	if err != nil {

@@ -22,6 +22,9 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
+// This file lets `policy check` validate the mesh objects that are not policies, such as DestinationRules,
+// ServiceEntries and Gateways, and warn about what Chancery does not enforce.
+
 // registryObjects holds the objects of the service registry, other than Kuma's, that check validates.
 type registryObjects struct {
 	// wanted is set by check. No other command's result depends on these objects.
@@ -35,17 +38,20 @@ type registryObjects struct {
 	volumes  []Wrong // mistakes in the workloads' volumes
 }
 
-// reported reports whether any object decides on egress, or has an error or a warning.
+// reported reports whether check has something to say about these objects: one decides on egress, or has an error or a
+// warning. Input without a policy then does not count as empty.
 func (r *registryObjects) reported() bool {
 	return r.routes || len(r.volumes) > 0 || slices.ContainsFunc(r.objects, func(o *registry.Object) bool {
 		return o.Kind == registry.ServiceEntries || o.Kind == registry.Sidecars || len(o.Errors)+len(o.Warnings) > 0
 	})
 }
 
-// checkedKinds are the kinds of registryObjects. One of Kuma's gets there only if it is misspelled, and so invalid.
+// checkedKinds are the kinds of registryObjects. An object of Kuma's is among them only if it is misspelled, and so
+// invalid; kumaDocument takes the others first.
 var checkedKinds = append(unenforced.MeshKinds(), wds.Gateways, registry.Sidecars)
 
-// registryDocument adds a document if it is of a checked kind, and reports whether it counts as a policy.
+// registryDocument adds a document if it is of a checked kind, and reports whether it counts as a policy. Only a
+// DestinationRule does.
 func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	d = registry.Typed(d)
 	r := &w.registry
@@ -84,7 +90,8 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	return true
 }
 
-// registryOfCluster adds objects that were listed.
+// registryOfCluster adds the registry's objects from a cluster's objects in JSON, and warns of the restrictions among
+// them that are not enforced.
 func (w *World) registryOfCluster(objects [][]byte) {
 	for _, data := range objects {
 		var head struct {
@@ -102,7 +109,7 @@ func (w *World) registryOfCluster(objects [][]byte) {
 	}
 }
 
-// template is an object, or a template inside one.
+// template is an object or a template inside one. Following Spec leads from a CronJob or a Deployment to its pods.
 type template struct {
 	Metadata struct{ Labels, Annotations map[string]string }
 	Spec     struct{ Template, JobTemplate *template }
@@ -141,6 +148,8 @@ func (w *World) skipped(source, message string) {
 	}
 }
 
+// checkRegistry reports the errors and warnings of the registry's objects, the mistakes in volumes, and everything that
+// is not enforced.
 func (r *report) checkRegistry(w *World) {
 	if w.registry.config.EnforcesRegistryOnly() { // the config may be read after the files
 		w.unenforced = slices.DeleteFunc(w.unenforced, func(x Wrong) bool {
@@ -165,8 +174,9 @@ func (r *report) checkRegistry(w *World) {
 	}
 }
 
-// checkEgress reports what a server would make of the entries and rules together. Without its config, it assumes that
-// every namespace may open hosts, and notes what closes otherwise.
+// checkEgress reports what a server would make of the ServiceEntries and DestinationRules together. Without the
+// server's config, it first assumes that every namespace may open external hosts. It then reviews them again as if none
+// may, and notes the entries that would be closed.
 func (r *report) checkEgress(w *World) {
 	objects := slices.Concat(w.registry.objects, w.registry.services)
 	assumed := control.Config{RootNamespace: w.Mesh.RootNamespace, EgressNamespaces: []string{"*"}}

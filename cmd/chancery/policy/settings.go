@@ -72,7 +72,7 @@ func (s *shared) serverConfig(ctx context.Context) (*serverConfig, error) {
 	file := s.server.Config
 	address := s.server.Socket
 	switch {
-	case s.config != nil:
+	case s.config != nil: // read already
 	case file != "":
 		text, err := readYAML(file)
 		if err != nil {
@@ -118,7 +118,8 @@ func (w *World) serverConfig(config *serverConfig) error {
 	return w.setNamespace(c.Policy.DefaultNamespace)
 }
 
-// meshConfig reads Istio's mesh config. It keeps the trust domain information that only the server has.
+// meshConfig replaces the mesh settings with those of Istio's mesh config. It keeps what only a server knows: the trust
+// domains, their lineage, the federated ones, and the compatibility mode.
 func (w *World) meshConfig(file string) error {
 	data, err := infile.Read(file, yamldoc.MaxFile)
 	if err != nil {

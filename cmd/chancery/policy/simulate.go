@@ -72,13 +72,13 @@ func simulateCommand() *cobra.Command {
 // verdict returns the error that sets the exit code, if any.
 func (s *simulateFlags) verdict(r *simulation) error {
 	changed := r.NewlyDenied + r.NewlyAllowed
-	open := r.Untold + r.Unclear
+	open := r.Untold + r.Unclear // lines whose decision may or may not change
 	switch {
 	case r.Lines > 0 && r.Unread == r.Lines:
 		return cli.Exitf(failed, "policy simulate: --access-log: no line could be parsed")
 	case s.exit && changed > 0:
 		return cli.Exitf(failed, "policy simulate: the decision differs for %s", text.Count(changed, "request"))
-	case s.source.AllowIncomplete:
+	case s.source.AllowIncomplete: // accepts the two cases below
 	case r.Unread > 0:
 		return cli.Exitf(failed, "policy simulate: %d of %s could not be parsed; --allow-incomplete accepts that",
 			r.Unread, text.Count(r.Lines, "line"))
@@ -91,6 +91,7 @@ func (s *simulateFlags) verdict(r *simulation) error {
 
 // JSON output. Fields may be added but never changed.
 
+// simulation is the result of `policy simulate`, and its JSON output. Fields may be added but never changed.
 type simulation struct {
 	Lines int `json:"lines"`
 	// Line counts. Untold lines are undetermined, and Unread lines could not be parsed.
@@ -102,7 +103,7 @@ type simulation struct {
 	Untold  int            `json:"untold"`
 	Unread  int            `json:"unread"`
 	Groups  []*replayGroup `json:"groups"`
-	Omitted int            `json:"omitted,omitempty"` // groups
+	Omitted int            `json:"omitted,omitempty"` // lines that are in no group, because of maxGroups
 	// Problems are the distinct parse errors, each with its first line.
 	Problems []string `json:"problems,omitempty"`
 	Notes    []string `json:"notes,omitempty"`
@@ -134,8 +135,8 @@ type replayer struct {
 	policies *attached
 	own      trust.Domain
 	peers    []trust.ID
-	judges   map[string]*judged // by workload name
-	shared   map[*policy.Effective]*replay.Judge
+	judges   map[string]*judged                  // by workload name
+	shared   map[*policy.Effective]*replay.Judge // workloads with the same policies share an evaluator
 	groups   map[string]*replayGroup
 	// problems are keyed by parse error.
 	problems map[string]*problem
@@ -149,6 +150,7 @@ type replayer struct {
 // problem is the first line with a parse error, and the number of further ones.
 type problem struct{ line, more int }
 
+// judged is a workload with the evaluator of its policies, or the reason why there is none.
 type judged struct {
 	workload *workloads.Workload
 	judge    *replay.Judge
@@ -246,6 +248,7 @@ func (r *replayer) judge(name string) *judged {
 	return j
 }
 
+// line decides one line of the log, counts its result, and adds it to its group.
 func (r *replayer) line(text []byte) {
 	record, err := replay.Parse(text)
 	if err != nil {
@@ -254,6 +257,7 @@ func (r *replayer) line(text []byte) {
 	}
 	name := record.Workload
 	if r.to != "" {
+		// --for overrides the line's own workload. Count the lines for which that makes a difference.
 		if strings.Contains(name, "/") && r.judge(name).workload != r.judge(r.to).workload && r.chosen.labels == nil {
 			r.others++
 		}
@@ -282,7 +286,7 @@ func (r *replayer) line(text []byte) {
 	r.group(g)
 }
 
-// result classifies and counts a line.
+// result classifies and counts a line, by what the proxy did then and what the policies decide now.
 func (r *replayer) result(then replay.Then, v replay.Verdict) string {
 	allowed := v.Decision.Outcome == policy.Allowed
 	switch {
@@ -303,6 +307,7 @@ func (r *replayer) result(then replay.Then, v replay.Verdict) string {
 	return "same"
 }
 
+// group counts a line in the group of equivalent ones, or starts a new group with g.
 func (r *replayer) group(g *replayGroup) {
 	key := fmt.Sprint(g.Result, "\x00", g.To, "\x00", g.From, "\x00", g.Request, "\x00", g.Then, "\x00",
 		By(g.Decision), "\x00", g.Lacks)
@@ -322,6 +327,7 @@ func (r *replayer) group(g *replayGroup) {
 	r.groups[key] = g
 }
 
+// unread counts a line that could not be parsed or decided, and keeps the first few distinct errors.
 func (r *replayer) unread(err error) {
 	r.out.Unread++
 	why := err.Error()
@@ -345,6 +351,7 @@ func peerOf(r *replay.Record) string {
 // ranks orders the results of simulate and of diff, most important first.
 var ranks = map[string]int{"newly denied": 0, "newly allowed": 1, "now asked": 2, "untold": 3, "unclear": 4, "same": 5}
 
+// finish sorts the groups and the parse errors into the result.
 func (r *replayer) finish() *simulation {
 	if r.others > 0 {
 		r.out.Notes = append(r.out.Notes, fmt.Sprintf(

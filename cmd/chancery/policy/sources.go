@@ -53,9 +53,9 @@ type SourceFlags struct {
 	// DefaultNamespace and LinkerdConfig override the server's settings.
 	DefaultNamespace, LinkerdConfig string
 
-	cluster    string
+	cluster    string // --cluster: which of the server's clusters to use
 	kumaConfig string
-	checking   bool // see registryObjects.wanted
+	checking   bool // the command is check, which also reads the objects that are not policies
 	shared     *shared
 }
 
@@ -63,10 +63,10 @@ type SourceFlags struct {
 type shared struct {
 	stdin     *input
 	server    *adminflags.Flags // as given
-	namespace string            // the running server's default
-	linkerd   *linkerd.Settings // the running server's
+	namespace string            // the running server's default namespace
+	linkerd   *linkerd.Settings // the running server's settings for Linkerd
 	config    *serverConfig     // once it was read
-	worlds    []*World
+	worlds    []*World          // those loaded so far; diff loads two
 }
 
 // Add adds the flags to a command.
@@ -102,7 +102,7 @@ func (f *SourceFlags) Add(cmd *cobra.Command) {
 // hasServer reports whether a running server is a source.
 func (f *SourceFlags) hasServer() bool { return f.Server.Config != "" || f.Server.Socket != "" }
 
-// Load reads all that the flags name.
+// Load reads the files, then the cluster, then the server. Of two objects with the same name, the first is used.
 func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 	if len(f.Files) == 0 && f.Kubeconfig == "" && !f.hasServer() {
 		return nil, errors.New(
@@ -138,7 +138,8 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 		return nil, fmt.Errorf("%s; --allow-incomplete accepts that", w.gaps[0])
 	}
 	w.Notes = append(w.Notes, w.gaps...)
-	// A diff evaluates each side's workloads under both sides' policies, so both decide which pods differ.
+	// The pods of a workload are kept apart if they differ in a label that a policy mentions. A diff evaluates each
+	// side's workloads under both sides' policies, so the labels of all worlds count for each.
 	all.worlds = append(all.worlds, w)
 	var volatile []string
 	for _, one := range all.worlds {
@@ -153,7 +154,7 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 	return w, nil
 }
 
-// loadValid is Load for a command whose result would be misleading without an invalid object.
+// loadValid is like Load, but fails if a file has an invalid object, whose absence would make a result misleading.
 func (f *SourceFlags) loadValid(ctx context.Context) (*World, error) {
 	w, err := f.Load(ctx)
 	if err != nil {

@@ -21,8 +21,8 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// fetchFromReplicas returns one replica's policies with the workloads of all, because a workload that is no watched pod
-// is known only to the replica of its agent.
+// fetchFromReplicas returns one replica's policies with the workloads of all, because a workload other than a watched
+// pod, such as a VM, is known only to the replica of its agent.
 func (w *World) fetchFromReplicas(
 	ctx context.Context, server *adminflags.Flags, cluster string,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
@@ -49,12 +49,12 @@ func (w *World) fetchFromReplicas(
 	return first.ExportPoliciesResponse, nil
 }
 
-// withNewWorkloads appends the exported workloads that all lacks.
+// withNewWorkloads returns all, followed by the workloads in more that are not in it. Each is in JSON.
 func withNewWorkloads(all, more [][]byte) [][]byte {
 	nameOf := func(data []byte) string {
 		var w policy.Workload
 		_ = json.Unmarshal(data, &w) // whoever reads the export reports an invalid one
-		// The agents of one host share its name.
+		// The name alone is not enough, because the agents of one host share it.
 		return w.Cluster + " " + paging.WorkloadKey(w.String(), &w, nil)
 	}
 	known := collect.Set(all, nameOf)
@@ -89,7 +89,8 @@ func fetchExport(ctx context.Context, c chanceryv1.AdminClient, cluster string) 
 	return export{own, all.GetObjects()}, err
 }
 
-// inheritFrom parses the objects of all clusters. Those that the world has so far override them.
+// inheritFrom sets w.all to the objects of all of the server's clusters, from which one cluster's workloads inherit
+// restrictions. The objects that the world has read so far come first, and override them.
 func (w *World) inheritFrom(p parse.Parser) {
 	if len(w.allExported) == 0 {
 		return
@@ -101,6 +102,7 @@ func (w *World) inheritFrom(p parse.Parser) {
 	}
 }
 
+// export adds the policies and workloads that a server has exported, and notes what that server could not read.
 func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 	p := w.Parser()
 	p.DefaultNamespace = cmp.Or(e.GetDefaultNamespace(), p.DefaultNamespace)

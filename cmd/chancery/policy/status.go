@@ -70,6 +70,8 @@ func missing(q *chanceryv1.ListPoliciesRequest, all *listJSON) error {
 
 // JSON output. Fields may be added but never changed. doc.go lists them all.
 
+// listJSON is the result of `policy status`, and its JSON output. Fields may be added but never changed. doc.go lists
+// them all.
 type listJSON struct {
 	Policies   []policyJSON `json:"policies"`
 	Omitted    uint64       `json:"omitted,omitempty"`
@@ -94,6 +96,7 @@ type rejectionJSON struct {
 	Generation uint64 `json:"generation"`
 }
 
+// showStatus prints the statuses, and returns an error if any has a problem that should fail the command.
 func showStatus(out io.Writer, format string, all *listJSON) error {
 	invalid := collect.Count(all.Policies, func(p policyJSON) bool { return !p.Accepted })
 	rejected := collect.Count(all.Policies, func(p policyJSON) bool { return len(p.Rejections) > 0 })

@@ -15,13 +15,16 @@ import (
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
-// This file joins the policy statuses of all replicas. Each knows every watched pod, but only its own agents.
+// This file joins the policy statuses of all replicas. Each replica knows every watched pod, but only its own agents.
+// So that no workload is counted twice, each replica lists its workloads by name in groups (cohorts), and gives for
+// each policy a verdict on how it is enforced in each cohort.
 
 type (
 	statusResponse = chanceryv1.ListPoliciesResponse
 	statusAnswer   = client.Answer[*statusResponse]
 )
 
+// fetchStatus asks every replica for its statuses and joins them. The result names the replicas that did not answer.
 func fetchStatus(ctx context.Context, server *adminflags.Flags, q *chanceryv1.ListPoliciesRequest) (*listJSON, error) {
 	replicas, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
@@ -53,6 +56,7 @@ type opinion struct {
 	cohorts *chanceryv1.WorkloadCohorts // nil if only one replica was asked
 }
 
+// joinStatuses groups the replicas' statuses by object, in the order of their first appearance, and joins each group.
 func joinStatuses(answers []statusAnswer) (*listJSON, error) {
 	all := &listJSON{
 		Policies: []policyJSON{}, Generation: answers[0].Value.GetGeneration(),
@@ -162,8 +166,8 @@ func joinShares(all []*opinion) (shares enforcement.Shares) {
 	return shares
 }
 
-// evidence ranks what a replica knows of a cohort. Only the replica of a pod's agent may know that it has an Envoy, and
-// so that its namespace is in the mesh.
+// evidence ranks what a replica knows of a cohort; the highest rank wins. A verdict without a gap outranks one with a
+// gap, because only the replica of a pod's agent may know that the pod has an Envoy, and so is in the mesh.
 func evidence(c *chanceryv1.WorkloadCohorts_Cohort, v enforcement.Verdict) int {
 	switch {
 	case c.GetConfirmed():
@@ -176,7 +180,8 @@ func evidence(c *chanceryv1.WorkloadCohorts_Cohort, v enforcement.Verdict) int {
 	return 1
 }
 
-// setEnforcement replaces the shares, and what a server derives from them.
+// setEnforcement replaces one replica's view of where an object is enforced with the joined one. It also updates what
+// that replica derived from its view: the number of workloads, and the warnings about gaps in enforcement.
 func (p *policyJSON) setEnforcement(shares enforcement.Shares) {
 	warns := func(all enforcement.Shares, w policy.Problem) bool {
 		return slices.ContainsFunc(all, func(s enforcement.Share) bool { return s.Gap() && s.Warning() == w.Message })

@@ -47,6 +47,7 @@ func testCommand() *cobra.Command {
 
 // JSON output. Fields may be added but never changed.
 
+// testsJSON is the result of `policy test`, and its JSON output. Fields may be added but never changed.
 type testsJSON struct {
 	Passed int         `json:"passed"`
 	Failed int         `json:"failed"`
@@ -76,6 +77,7 @@ type resultJSON struct {
 	Why       string          `json:"why"`
 }
 
+// runTests reads the tests in args and evaluates them. empty accepts tests whose files have no policy.
 func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSON, error) {
 	w := &World{stdin: stdin}
 	for _, name := range args {
@@ -91,7 +93,7 @@ func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSO
 			assert.Kind, strings.Join(args[:min(len(args), 5)], ", "))
 	}
 	all := &testsJSON{Tests: []*testJSON{}}
-	var last *subject // tests in a row usually have the same one
+	var last *subject // reused, because consecutive tests usually name the same files
 	for _, t := range w.Tests {
 		if last == nil || !last.serves(t) {
 			last = loadSubject(t, stdin, empty)
@@ -108,7 +110,7 @@ func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSO
 
 // subject is the policies and workloads that tests name.
 type subject struct {
-	of       *assert.Test
+	of       *assert.Test // the test that it was loaded for
 	world    *World
 	policies *attached
 	err      error // of loading them
@@ -138,6 +140,7 @@ func (s *subject) serves(t *assert.Test) bool {
 	return reflect.DeepEqual(settings(*s.of), settings(*t))
 }
 
+// run evaluates test t against s, stores its results in j, and adds them to the totals.
 func (r *testsJSON) run(j *testJSON, t *assert.Test, s *subject, now time.Time) error {
 	if s.err != nil {
 		return s.err
@@ -149,7 +152,7 @@ func (r *testsJSON) run(j *testJSON, t *assert.Test, s *subject, now time.Time) 
 	}
 	for _, d := range decided {
 		problem := d.Case.Assertion.Problem(d.Decision)
-		kept := r.Passed
+		kept := r.Passed // how many results with this outcome came before
 		if problem == "" {
 			j.Passed++
 			r.Passed++
@@ -270,6 +273,7 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 	p.Line("%d passed, %d failed", r.Passed, r.Failed)
 }
 
+// forTest loads the settings, policies, workloads and keys that a test names.
 func forTest(t *assert.Test, stdin *input) (*World, error) {
 	w := &World{stdin: stdin}
 	if t.MeshConfig != "" {
@@ -318,7 +322,7 @@ func FilesOf(t *assert.Test) []string {
 	return collect.Map(t.Files, func(f string) string { return beside(t.File, f) })
 }
 
-// beside resolves a path that is written in a file.
+// beside resolves a path that is written in a file, relative to that file's directory.
 func beside(file, path string) string {
 	if filepath.IsAbs(path) {
 		return path

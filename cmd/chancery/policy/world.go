@@ -42,17 +42,17 @@ type World struct {
 
 	stdin *input
 	seen  map[string]bool       // files that were read
-	count int                   // of those that were listed
-	size  int64                 // of them, in bytes
+	count int                   // files that were listed, for the limit on their number
+	size  int64                 // bytes that were read, for the limit on their size
 	first map[policy.Ref]string // where each object was first defined
 
 	kuma       kumaObjects
 	registry   registryObjects
-	unenforced []Wrong // see skipped
-	services   workloads.Services
-	unresolved []*workloads.Workload // as they were read
-	indexed    *workloads.Index      // see index
-	volatile   []string              // the volatile labels that policies mention
+	unenforced []Wrong               // what Chancery does not enforce; only check collects it
+	services   workloads.Services    // they supply the workloads' port protocols and waypoints
+	unresolved []*workloads.Workload // Workloads as they were read, before resolve
+	indexed    *workloads.Index      // cached by index
+	volatile   []string              // labels that Kubernetes sets on pods, and that policies mention
 
 	skippedEntries []skippedEntry
 }
@@ -70,7 +70,8 @@ func (w *World) Parser() parse.Parser {
 // namespace returns that of the objects that name none.
 func (w *World) namespace() string { return cmp.Or(w.DefaultNamespace, "default") }
 
-// resolve joins the pods of each workload, except where these volatile labels tell them apart, and applies Services.
+// resolve merges the pods of each workload into one entry, unless they differ in one of the volatile labels, and
+// applies the Services to the result. It may be called again with more labels.
 func (w *World) resolve(volatile []string) {
 	if w.unresolved == nil {
 		w.unresolved = w.Workloads

@@ -24,8 +24,8 @@ const maxSocketPath = 107
 
 type bootstrapFlags struct {
 	socket, out, admin, ready string
-	ips, inbound, outbound    []string
-	certificates              []string
+	ips, inbound, outbound    []string // --pod-ip, --inbound and --outbound
+	certificates              []string // --https-cert-dir
 	sharedVolume              bool
 	proxy                     ads.Proxy
 }
@@ -70,6 +70,7 @@ func (b *bootstrapFlags) addAccessLogFlag(f *pflag.FlagSet) {
 		"all (the default), or exceptions for only refusals, failures, plaintext and audits")
 }
 
+// run validates the flags, completes b.proxy from them, and writes the bootstrap.
 func (b *bootstrapFlags) run(stdout, stderr io.Writer) (err error) {
 	p := &b.proxy
 	if err := mesh.CheckAccessLog(p.AccessLog); err != nil {
@@ -144,6 +145,7 @@ func parseIP(s string) (netip.Addr, error) {
 	return ip.Unmap(), nil
 }
 
+// optionalListener parses [IP:]PORT. For "off" it returns the zero address.
 func optionalListener(flag, s string, defaultIP netip.Addr) (netip.AddrPort, error) {
 	if s == "off" {
 		return netip.AddrPort{}, nil
@@ -152,6 +154,7 @@ func optionalListener(flag, s string, defaultIP netip.Addr) (netip.AddrPort, err
 	return a, cli.Prefix(flag, err)
 }
 
+// interfaceIPs returns the global unicast addresses of this host's interfaces.
 func interfaceIPs() (ips []netip.Addr, _ error) {
 	all, err := net.InterfaceAddrs()
 	for _, a := range all {

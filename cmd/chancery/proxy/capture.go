@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/capture"
 )
 
-// captureFlags describe a pod's rules, and the bootstrap of its proxy.
+// captureFlags describe the rules that redirect a pod's traffic to its proxy, and the bootstrap of its proxy.
 type captureFlags struct {
 	nodeIPs, agent, inbound, outbound, networks string
 	bootstrap                                   bootstrapFlags
@@ -63,7 +63,7 @@ func (c *captureFlags) add(f *pflag.FlagSet) {
 	addCertificateFlag(f, &b.certificates)
 }
 
-// install has the rules installed, and tests them.
+// install installs the rules, itself or through the node's agent, and tests them.
 func (c *captureFlags) install(ctx context.Context, stderr io.Writer) (err error) {
 	node := parseFlag(&err, "node-ip", c.nodeIPs, capture.ParseAddresses)
 	e := capture.Exclusions{
@@ -89,7 +89,7 @@ func (c *captureFlags) install(ctx context.Context, stderr io.Writer) (err error
 	return capture.Verify()
 }
 
-// parseFlag adds its error to those in all.
+// parseFlag parses the value of a flag, and joins any error to *all.
 func parseFlag[T any](all *error, name, value string, parse func(string) (T, error)) T {
 	v, err := parse(value)
 	if err != nil {

@@ -51,7 +51,8 @@ func (b *bootstrapFlags) writeCertificateSources(stderr io.Writer) (paths []stri
 	return paths, nil
 }
 
-// writeCertificateSource checks the certificate first, because Envoy would become ready without it.
+// writeCertificateSource writes the file at path from which Envoy learns of the certificate in dir. It checks the
+// certificate first, because Envoy would become ready without it.
 func writeCertificateSource(path, dir string, stderr io.Writer) error {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -86,6 +87,8 @@ func (c *certificateCheck) addFlags(f *pflag.FlagSet, defaultSocket string) {
 	addCertificateFlag(f, &c.dirs)
 }
 
+// run watches the certificates until ctx is canceled, and returns at once if there are none. mode is that of the files
+// that it writes for Envoy.
 func (c *certificateCheck) run(ctx context.Context, mode fs.FileMode, logger *slog.Logger) {
 	watcher := ads.CertificateWatcher{Dirs: c.dirs, Mode: mode, Report: c.report, Logger: logger}
 	for i := range c.dirs {
@@ -96,6 +99,7 @@ func (c *certificateCheck) run(ctx context.Context, mode fs.FileMode, logger *sl
 	}
 }
 
+// report tells the agent of a problem with a certificate.
 func (c *certificateCheck) report(ctx context.Context, problem string) error {
 	conn, err := grpc.NewClient("unix:"+c.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {

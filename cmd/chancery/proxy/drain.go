@@ -71,8 +71,10 @@ func drainCommand(defaultSocket string) *cobra.Command {
 	return cmd
 }
 
-// awaitGate spares the kubelet an attempt at the closed gate, which it would repeat only after about 12 seconds. It
-// succeeds after hookTimeout too, because a failed hook would restart the proxy with a growing backoff.
+// awaitGate is the postStart hook. It waits until the gate opens, which holds the pod's own containers back until the
+// proxy is ready. That spares the kubelet a failed attempt to start them, which it would repeat only after about 12
+// seconds. awaitGate succeeds after hookTimeout too, because a failed hook would restart the proxy with a growing
+// backoff.
 func awaitGate(ctx context.Context, dir string) error {
 	if err := gate.CloseAbandoned(dir); err != nil {
 		return err
@@ -97,7 +99,8 @@ func (s *sidecar) startHelpers(ctx context.Context, fail func(error)) error {
 	return err
 }
 
-// drain follows the pod until serving ends, and then waits for the proxy's data unless running has ended too.
+// drain watches the pod until serving is canceled, as by SIGTERM, and then waits until the proxy has delivered its
+// data. running outlasts serving, and is canceled only by a failure, which ends that wait and is returned.
 func (s *sidecar) drain(serving, running context.Context) error {
 	s.Watch(serving)
 	var err error

@@ -97,7 +97,7 @@ func (s *sidecar) run(ctx context.Context, f *captureFlags, command []string, st
 	return s.drain(serving, running)
 }
 
-// startEnvoy starts a command, and reports its exit. Stop returns once it has exited.
+// startEnvoy starts a command, and calls exited when it exits. stop sends it SIGTERM, and returns once it has exited.
 func startEnvoy(command []string, exited func(error)) (stop func(), _ error) {
 	envoy := exec.Command(command[0], command[1:]...)
 	envoy.Stdout = os.Stdout

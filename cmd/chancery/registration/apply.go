@@ -56,6 +56,7 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return fmt.Errorf("registration apply: --parent: %w", err)
 	}
+	// Prune covers all registrations. With --prefix, only PrunePrefixes is set.
 	q := &adminv1.ApplyRegistrationsRequest{Prune: a.prune && len(a.prefixes) == 0, DryRun: a.dryRun}
 	for _, prefix := range a.prefixes {
 		path := strings.TrimSuffix(prefix, "/")
@@ -96,12 +97,13 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 	return a.print(cmd, resp, f)
 }
 
-// refuse has the server audit the refusal of a file. The error names the cause even if no server answers.
+// refuse returns the error for a file that cannot be applied, and sends that error to the server for its audit log. The
+// error names the cause even if no server answers.
 func (a *applyFlags) refuse(cmd *cobra.Command, unsupported bool, cause error) error {
 	problem := process.Printable(text.Shorten(cause.Error(), 2000))
 	_, err := call(cmd, &a.Options, &adminv1.ApplyRegistrationsRequest{FileError: problem, Unsupported: unsupported},
 		adminv1.RegistrationsClient.ApplyRegistrations)
-	if err != nil && strings.Contains(err.Error(), problem) {
+	if err != nil && strings.Contains(err.Error(), problem) { // the server's error repeats the cause
 		return err
 	}
 	return errors.Join(fmt.Errorf("registration apply: %s", problem), err)

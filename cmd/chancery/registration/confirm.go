@@ -25,7 +25,8 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// sendConfirmed sends a request, but asks the user first if the server says that it harms a team.
+// sendConfirmed sends a request with a header that makes the server refuse it if it would harm a team. After such a
+// refusal it asks the user and, if confirmed, sends the request without that header.
 func sendConfirmed(cmd *cobra.Command, send func(context.Context) error) error {
 	ctx := cmd.Context()
 	err := send(metadata.AppendToOutgoingContext(ctx, adminv1.AskFirst, "true"))
@@ -41,7 +42,8 @@ func sendConfirmed(cmd *cobra.Command, send func(context.Context) error) error {
 	return send(ctx)
 }
 
-// call makes one call to the server, and prefixes its error with the subcommand.
+// call makes one call to the server, and prefixes its error with the subcommand. On a terminal, it asks before a change
+// that harms a team.
 func call[Request, Response any](
 	cmd *cobra.Command, o *adminflags.Options, request Request,
 	method func(adminv1.RegistrationsClient, context.Context, Request, ...grpc.CallOption) (Response, error),

@@ -12,7 +12,8 @@ import (
 	"github.com/chancery-project/chancery/machine/regfile"
 )
 
-// expand replaces each directory with the files below it. One without any is an error, because of --prune.
+// expand replaces each directory with the files below it. A directory without any is an error, because --prune would
+// then delete its registrations.
 func expand(names []string) (files []string, _ error) {
 	for _, name := range names {
 		if info, err := os.Stat(name); name == "-" || err != nil || !info.IsDir() { // reading it reports the error
@@ -30,7 +31,8 @@ func expand(names []string) (files []string, _ error) {
 	return files, nil
 }
 
-// filesBelow follows links, and skips hidden entries such as .git. parents are the resolved directories above dir.
+// filesBelow returns the YAML and JSON files below dir. It follows links, and skips hidden entries such as .git.
+// parents are the resolved directories above dir, by which it detects a cycle of links.
 func filesBelow(dir string, parents []string) (files []string, _ error) {
 	resolved, err := filepath.EvalSymlinks(dir)
 	if err != nil || slices.Contains(parents, resolved) {
@@ -56,7 +58,7 @@ func filesBelow(dir string, parents []string) (files []string, _ error) {
 	return files, err
 }
 
-// read joins the files.
+// read parses all files into one list of registrations. parents maps SPIRE's parent IDs to machines or groups.
 func (a *applyFlags) read(stdin io.Reader, parents map[string]regfile.Target) (*regfile.File, error) {
 	var all regfile.Input
 	for _, name := range a.files {

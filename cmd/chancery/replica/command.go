@@ -107,6 +107,7 @@ func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasRe
 	return resp, err
 }
 
+// forget declares a replica dead, through the server or directly in the store, and warns if it was seen recently.
 func forget(ctx context.Context, s server.Target, name, format string, out io.Writer) error {
 	err := s.EitherWay(ctx, func() error {
 		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
@@ -155,7 +156,7 @@ type listedReplica struct {
 	Release string `json:"release,omitempty"` // empty if it was declared dead
 }
 
-// print prints replicas. releases has those of the replicas that answered, by name.
+// print prints the replicas. releases maps the name of each replica that answered to its release.
 func print(
 	out io.Writer, format string, resp *chanceryv1.ListReplicasResponse, releases map[string]string, now time.Time,
 ) error {

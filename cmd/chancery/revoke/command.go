@@ -83,7 +83,8 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// send sends a request, and asks every replica for what only it knows.
+// send makes a revocation, or its dry run. It then asks every replica for the warnings that only that replica can give:
+// its clients that must restart, and whether the revoked node runs a server.
 func send(
 	ctx context.Context, server *adminflags.Flags, req *chanceryv1.RevokeRequest,
 ) (*chanceryv1.RevokeResponse, client.Delivery, error) {
@@ -219,8 +220,8 @@ func RestoreCommand() *cobra.Command {
 
 const restartsTimeout = 10 * time.Second
 
-// restarts asks every replica at the address which pods must restart because they hold a revoked certificate. If warned
-// is set, the first replica has named its pods already.
+// restarts asks every replica at the address which pods must restart because they hold a revoked certificate. warned
+// says that the revocation's response has named the first replica's pods already.
 func restarts(ctx context.Context, server *adminflags.Flags, warned bool) (all []string) {
 	const more = "more pods may need a restart: "
 	replicas, err := client.FindReplicas(ctx, server.Path)
@@ -228,7 +229,7 @@ func restarts(ctx context.Context, server *adminflags.Flags, warned bool) (all [
 		return []string{more + "no replica answered: " + strings.ReplaceAll(err.Error(), "\n", "; ")}
 	}
 	defer replicas.Close()
-	if replicas.Reached[0].GetScoped() { // it may not read the status
+	if replicas.Reached[0].GetScoped() { // a scoped admin may not read the status
 		return nil
 	}
 	answers, silent, _ := client.CallAll(ctx, replicas, restartsTimeout, // silent names all that failed

@@ -68,6 +68,8 @@ type revokedJSON struct {
 	Downstream uint32 `json:"downstream,omitempty"`
 }
 
+// printRevoked prints the result of a revocation or its dry run. It returns an error with exit code 2 if that is
+// incomplete.
 func printRevoked(
 	out io.Writer, format string, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse, d client.Delivery,
 ) error {
@@ -170,6 +172,8 @@ func limits(q *chanceryv1.RevokeRequest) string {
 		"the\ncertificates until they expire, and so do federated peers."
 }
 
+// matchesNothing reports whether a revocation is known to match no certificate: none was found, and no log or
+// downstream CA is left that could have one.
 func matchesNothing(r *chanceryv1.RevokeResponse) bool {
 	unsearched := r.GetDelayed() != "" || r.GetDownstream() > 0 || len(r.GetMissingLogs()) > 0
 	return r.GetCount() == 0 && !unsearched

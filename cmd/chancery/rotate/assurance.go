@@ -9,6 +9,10 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 )
 
+// This file reports how sure the servers are that consumers (the proxies and programs that use SVIDs) load new roots. A
+// consumer is proven ("tested" in the text) if a probe shows it, acknowledged ("confirmed") if it has confirmed the
+// update, and otherwise only delivered ("unconfirmed").
+
 // maxDelivered is how many unconfirmed consumers the text names.
 const maxDelivered = 10
 
@@ -20,18 +24,20 @@ type assuranceJSON struct {
 	Proven       uint64        `json:"proven"`
 	Acknowledged uint64        `json:"acknowledged"`
 	Delivered    uint64        `json:"delivered"`
-	DeliveredTo  []laggardJSON `json:"deliveredTo"`       // some of the last group
+	DeliveredTo  []laggardJSON `json:"deliveredTo"`       // some of the consumers in Delivered
 	Errors       []string      `json:"errors,omitempty"`  // why the counts are incomplete
 	RootUse      *rootUseJSON  `json:"rootUse,omitempty"` // of all replicas; nil if none has counted
 }
 
+// rootUseJSON counts the consumers that may lack the current roots (Unverified), and those among them that are known to
+// keep old roots (Stale). UnknownReplicas are the replicas whose consumers are not counted.
 type rootUseJSON struct {
 	Unverified      uint64   `json:"unverified"`
 	Stale           uint64   `json:"stale"`
 	UnknownReplicas []string `json:"unknownReplicas,omitempty"`
 }
 
-// fetchAssurance asks each replica that the address reaches.
+// fetchAssurance adds up the counts of all replicas that the address reaches.
 func (c *Caller) fetchAssurance(ctx context.Context) *assuranceJSON {
 	all := c.list(ctx, &adminv1.ListLaggingRequest{Assurance: true})
 	listed := all.json(0)
@@ -58,7 +64,8 @@ func lastRootRotation(s *statusJSON) int {
 	return slices.IndexFunc(s.Past, func(x rotationJSON) bool { return x.Kind == "root" })
 }
 
-// unverified returns the last line of a root rotation or migration. a may be nil.
+// unverified returns the line that follows a finished root rotation or migration x: how many consumers may lack the
+// current roots. a may be nil.
 func (a *assuranceJSON) unverified(x *rotationJSON) (l lines) {
 	if a == nil {
 		return nil
@@ -74,14 +81,15 @@ func (a *assuranceJSON) unverified(x *rotationJSON) (l lines) {
 	if len(u.UnknownReplicas) > 0 {
 		count += ", and an unknown number at replica " + strings.Join(u.UnknownReplicas, ", ")
 	}
-	if len(x.Overrides) > 0 { // replicas stop counting one whose root is gone
+	// An override may have left consumers behind, and replicas stop counting an offline one whose root is gone.
+	if len(x.Overrides) > 0 {
 		count += ", and any that it left behind and that are offline"
 	}
 	l.add("    Consumers that may lack the current roots: %s.", count)
 	return l
 }
 
-// lines prints the counts, and names some of the last group. a may be nil.
+// lines returns the three counts, and names up to most of the unconfirmed consumers. a may be nil.
 func (a *assuranceJSON) lines(most int) (l lines) {
 	if a == nil {
 		return nil
@@ -97,7 +105,7 @@ func (a *assuranceJSON) lines(most int) (l lines) {
 	if more := a.Delivered - a.OwnIDOnly - uint64(len(shown)); more > 0 {
 		l.add("    - and %d more; `-o json` lists up to 1,000 from each replica", more)
 	}
-	if a.Delivered > 0 && most == maxDelivered {
+	if a.Delivered > 0 && most == maxDelivered { // not in a brief plan
 		l.add("    One of these that does not load new roots may reject its peers; see docs/operate/rotation.md#probes.")
 	}
 	for _, err := range a.Errors {

@@ -92,6 +92,7 @@ func (c *Caller) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest)
 	return c.change(cmd, q, nil)
 }
 
+// change does the work of Change, and adds notes to the output.
 func (c *Caller) change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest, notes []string) error {
 	var resp *chanceryv1.RotationStatus
 	action := q.GetChange()
@@ -113,6 +114,7 @@ func (c *Caller) change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest,
 			q.Rotation = resp.GetRotation().GetId() // if there is none, the server returns the error
 		}
 		resp, err = a.ChangeRotation(ctx, q)
+		// If the same rotation no longer goes back, this rollback has reversed an earlier one.
 		if r := resp.GetRotation(); action == "rollback" && r.GetId() == q.Rotation && !r.GetBack() {
 			action = forward
 		}

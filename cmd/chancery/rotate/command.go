@@ -22,7 +22,7 @@ type Caller struct {
 	name   string // the parent command, such as "rotate"
 	server adminflags.Flags
 	format string
-	phases bool // a plan shows them in full
+	phases bool // --phases: a plan shows each phase and every wait
 }
 
 // NewCaller returns a Caller for a subcommand of `chancery NAME`. dev is the admin socket of `chancery dev`.
@@ -65,7 +65,8 @@ func (c *Caller) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) er
 		return err
 	}
 	consumers := c.fetchAssurance(cmd.Context())
-	if q.GetToDomain() != "" { // as their agents report once the migration has started
+	// A probe proves nothing about the new IDs, so in a migration agents report those consumers as unconfirmed.
+	if q.GetToDomain() != "" {
 		consumers.OwnIDOnly = consumers.Proven
 		consumers.Delivered += consumers.Proven
 		consumers.Proven = 0
@@ -111,12 +112,12 @@ func Command(dev string) *cobra.Command {
 			"confirmed it. Programs that load\nnew roots lose no connection; probes find those that do not. " +
 			"docs/operate/rotation.md#gates explains each gate.",
 	})
-	ask := func() *Caller { return NewCaller("rotate", dev) }
-	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),
-		deadlineCommand(ask()), retireCommand(ask()), readmitCommand(ask()),
-		IssueCommand(ask(), "rotation", "the new root"), crossCommand(ask), ask().SkipCommand())
+	caller := func() *Caller { return NewCaller("rotate", dev) }
+	cmd.AddCommand(planCommand(caller()), startCommand(caller()), statusCommand(caller()), OverrideCommand(caller()),
+		deadlineCommand(caller()), retireCommand(caller()), readmitCommand(caller()),
+		IssueCommand(caller(), "rotation", "the new root"), crossCommand(caller), caller().SkipCommand())
 	for _, c := range changes {
-		cmd.AddCommand(ChangeCommand(ask(), c.name, c.short, c.long))
+		cmd.AddCommand(ChangeCommand(caller(), c.name, c.short, c.long))
 	}
 	return cmd
 }

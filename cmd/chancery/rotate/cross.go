@@ -23,7 +23,7 @@ type crossJSON struct {
 func crossLines(s *statusJSON) (l lines) {
 	switch c := s.Cross; {
 	case c == nil:
-	case c.Stopped && changesRoot(s) && s.Rotation.ToRoot != c.Root: // a resume would be for the next root
+	case c.Stopped && changesRoot(s) && s.Rotation.ToRoot != c.Root: // a resume would apply to the next root
 	case c.Stopped:
 		l.add("New SVIDs do not carry the cross-certificate from root %s. If a program has only that root, "+
 			"`chancery rotate cross-certificate resume` rescues it, but breaks java-spiffe.", c.Signer)
@@ -34,9 +34,11 @@ func crossLines(s *statusJSON) (l lines) {
 	return l
 }
 
+// changesRoot reports whether a root rotation or a migration is in progress.
 func changesRoot(s *statusJSON) bool { return s.Rotation != nil && s.Rotation.Kind == "root" }
 
-// crossChangedLines confirms a stop or a resume. The status has no certificate of a root that does not sign yet.
+// crossChangedLines confirms a stop or a resume. During a root rotation, the status lacks the new root's
+// cross-certificate until that root signs.
 func crossChangedLines(s *statusJSON, action string) (l lines) {
 	switch {
 	case !changesRoot(s):

@@ -39,8 +39,10 @@ type statusJSON struct {
 	Clusters      []status.Cluster `json:"clusters,omitempty"`
 	ClustersError string           `json:"clustersError,omitempty"`
 
-	listed      listing
-	helmUpgrade string // see Caller.helmUpgrade; set only if no rotation is in progress, or in a watch
+	listed listing // the consumers, as the replicas have listed them
+	// helmUpgrade begins the command that upgrades the servers' Helm release. It is set only if no rotation is in
+	// progress, or in a watch.
+	helmUpgrade string
 }
 
 // undoJSON is the old root that the servers have kept.
@@ -134,7 +136,7 @@ type planJSON struct {
 	Predictable bool            `json:"predictable"`
 	Waits       []forecast.Wait `json:"waits"`
 
-	now      time.Time // the server's
+	now      time.Time // the server's clock
 	busy     bool      // another rotation has to finish first
 	foreseen bool      // all replicas have said what they would wait for
 
@@ -150,8 +152,10 @@ type phaseJSON struct {
 	Most     float64  `json:"mostSeconds"`
 }
 
+// statusOf converts a status, without any list of consumers.
 func statusOf(r *chanceryv1.RotationStatus) statusJSON { return statusWith(r, listing{}) }
 
+// statusWith converts a status, and forecasts the rotation's waits and its end from the listed consumers.
 func statusWith(r *chanceryv1.RotationStatus, listed listing) statusJSON {
 	s := statusJSON{TrustDomain: r.GetTrustDomain(), Time: r.GetTime().AsTime(), Version: r.GetVersion(),
 		Past: []rotationJSON{}, Notes: r.GetNotes(), listed: listed}
@@ -209,6 +213,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 	return r
 }
 
+// planOf converts the server's plan for request q, and adds the forecast for the consumers c.
 func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse, c forecast.Consumers) planJSON {
 	p := planJSON{
 		Kind: q.GetKind(), Reason: cmp.Or(q.GetReason(), "asked"), ToDomain: q.GetToDomain(), FromRoot: r.GetFromRoot(),
@@ -226,6 +231,7 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 		p.Most += one.Most
 	}
 	p.foresee(r.GetProspect(), c)
+	// The consumers in OneDomain would hold up a migration until the admin corrects them.
 	if p.ToDomain != "" && len(c.OneDomain) > 0 {
 		describe := func(l *adminv1.Laggard) string { return forecast.Who(l) + ": " + l.Why + "; " + l.Remedy }
 		p.Breaks = slices.Concat(p.Breaks, text.First(collect.Map(c.OneDomain, describe), maxDelivered))
@@ -238,7 +244,8 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 	return p
 }
 
-// foresee adds the waits and the expected times, and makes the bounds agree with them.
+// foresee adds the waits, and the expected times with and without --now. It then adjusts Least and Most, the bounds
+// from the phases, so that they agree with the forecast.
 func (p *planJSON) foresee(prospect *chanceryv1.RotationProspect, c forecast.Consumers) {
 	p.now = prospect.GetTime().AsTime()
 	p.foreseen = c.Foreseen

@@ -19,6 +19,9 @@ import (
 	"github.com/chancery-project/chancery/rotate/phases"
 )
 
+// This file asks the replicas which consumers (the proxies and programs that use SVIDs) a rotation waits for. A
+// consumer lags, and is a laggard, until it has done what the current phase needs, such as loading the new root.
+
 // laggingTimeout keeps an unreachable replica from delaying the answer of the others for long.
 const laggingTimeout = 10 * time.Second
 
@@ -41,7 +44,7 @@ type laggardJSON struct {
 	Connected bool      `json:"agentConnected"`
 	Until     time.Time `json:"until"`
 
-	who string
+	who string // its name in text output
 }
 
 // String names the laggard and its reason.
@@ -66,7 +69,8 @@ func (c *Caller) fullStatus(ctx context.Context) (statusJSON, error) {
 	return s, nil
 }
 
-// withConsumers completes a status. A status record has room for only a few names, so this asks each replica.
+// withConsumers converts a status, and adds the consumers that its rotation waits for. A replica's status record has
+// room for only a few names, so this asks each replica.
 func (c *Caller) withConsumers(ctx context.Context, resp *chanceryv1.RotationStatus) statusJSON {
 	if resp.GetRotation() == nil {
 		s := statusOf(resp)
@@ -76,7 +80,8 @@ func (c *Caller) withConsumers(ctx context.Context, resp *chanceryv1.RotationSta
 	return statusWith(resp, c.listAll(ctx, resp.GetRotation().GetFromRoot()))
 }
 
-// helmUpgrade starts the command that upgrades the servers' Helm release. It is "" if they have none.
+// helmUpgrade returns the beginning of the command line that upgrades the servers' Helm release. It is "" if they have
+// none.
 func (c *Caller) helmUpgrade(ctx context.Context) string {
 	address, _ := c.server.Path(ctx)
 	if !strings.HasPrefix(address, portforward.Scheme) {
@@ -96,11 +101,13 @@ type listing struct {
 	errors  []string // of the replicas that did not answer
 }
 
-// listAll lists the consumers for a rotation that replaces a root, or only the issuer if that is empty.
+// listAll lists the consumers that lag now, and those that later phases will wait for. root is the root that the
+// rotation replaces, or "" if it replaces only the issuer.
 func (c *Caller) listAll(ctx context.Context, root string) listing {
 	return c.list(ctx, &adminv1.ListLaggingRequest{Limit: forecast.MaxListed, Foresee: true, NewRoot: root != ""})
 }
 
+// list sends a request to every replica and joins the answers. Failures are in the result.
 func (c *Caller) list(ctx context.Context, q *adminv1.ListLaggingRequest) (l listing) {
 	address, err := c.server.Path(ctx)
 	if err == nil {
@@ -157,9 +164,10 @@ func waitsFor(s *statusJSON, g *gateJSON) []string {
 	return append(all, moreAbout(s, g)...)
 }
 
-// moreAbout returns the lines that follow a gate's waits.
+// moreAbout returns the lines that follow a gate's waits: for the gate verifiers, the full list of its consumers; for
+// the gate consumers, a warning if the list is incomplete.
 func moreAbout(s *statusJSON, g *gateJSON) (all []string) {
-	// That gate's waits name a few consumers of each program, and count the others.
+	// The waits of the gate verifiers name only a few consumers of each program, and count the others.
 	if u := s.Unverified; g.Name == phases.GateVerifiers && u != nil && len(u.Consumers) > len(g.Waiting) {
 		all = collect.Map(u.Consumers, laggardJSON.String)
 	}
@@ -183,7 +191,7 @@ func (c *Caller) filesAtRisk(ctx context.Context, reason string, p *chanceryv1.R
 	return c.list(ctx, &adminv1.ListLaggingRequest{Files: true}).json(0)
 }
 
-// filesAtRiskLines names some of those files. all may be nil.
+// filesAtRiskLines names up to most of the files that an urgent rotation does not wait for. all may be nil.
 func filesAtRiskLines(all *laggingJSON, most int) (l lines) {
 	if all == nil {
 		return nil

@@ -55,6 +55,7 @@ func OverrideCommand(c *Caller) *cobra.Command {
 	return cmd
 }
 
+// previewOverride is the dry run of an override. gate is empty for all gates that wait.
 func (c *Caller) previewOverride(cmd *cobra.Command, rotation, gate string) error {
 	s, err := c.fullStatus(cmd.Context())
 	if err != nil {
@@ -84,7 +85,7 @@ func overrideImpact(s *statusJSON, rotation, gate string) (l lines, _ error) {
 		g := &x.Gates[i]
 		names = append(names, g.Name)
 		switch risk := phases.Risk(document.Phase(x.Phase), g.Name); {
-		case gate != g.Name && (gate != "" || g.Passed):
+		case gate != g.Name && (gate != "" || g.Passed): // not asked for
 		case risk == "" && gate != "":
 			return nil, fmt.Errorf("gate %q of phase %s cannot be overridden", gate, process.Printable(x.Phase))
 		case risk == "":
@@ -161,7 +162,7 @@ func printImpact(out io.Writer, s *statusJSON) error {
 	case r.Phase != string(document.PhaseReissue):
 		l.add("  every other workload, for a few seconds, because certificates have not been replaced yet.")
 		l.add("To spare those, use `chancery rotate deadline 1s` instead.")
-	case len(l) == 1:
+	case len(l) == 1: // only the heading
 		l.add("  no known consumer")
 	}
 	return l.print(out)

@@ -27,35 +27,36 @@ func planLines(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON
 	}
 	l.add("A %s would replace%s. Nothing has been changed.", what, authorities(p.FromRoot, p.FromIssuer))
 	waits := forecast.Longest(p.Waits, p.now)
-	shown := min(len(waits), maxBrief)
-	named := maxBrief
-	more := " For each phase, add --phases to the plan."
+	shownWaits := min(len(waits), maxBrief)
+	maxNames := maxBrief
+	hint := " For each phase, add --phases to the plan."
 	if full {
 		l = append(l, phaseLines(p)...)
-		shown = len(waits)
-		named = maxDelivered
-		more = ""
+		shownWaits = len(waits)
+		maxNames = maxDelivered
+		hint = ""
 	}
 	lists := func() lines {
-		return slices.Concat(longestLines(waits, shown, p.now), filesAtRiskLines(p.FilesAtRisk, named),
-			p.Consumers.lines(named))
+		return slices.Concat(longestLines(waits, shownWaits, p.now), filesAtRiskLines(p.FilesAtRisk, maxNames),
+			p.Consumers.lines(maxNames))
 	}
+	// To fit briefLines, first name fewer files and consumers, then drop the last resorts, and then show fewer waits.
 	tooLong := func() bool { return !full && len(l)+len(lists())+len(p.Notes) >= briefLines }
-	for tooLong() && named > 1 {
-		named--
+	for tooLong() && maxNames > 1 {
+		maxNames--
 	}
-	for i := shown - 1; i >= 0 && tooLong(); i-- {
+	for i := shownWaits - 1; i >= 0 && tooLong(); i-- {
 		waits[i].LastResort = "" // the status has it, once it can be used
 	}
-	for tooLong() && shown > 1 {
-		shown--
+	for tooLong() && shownWaits > 1 {
+		shownWaits--
 	}
 	l = append(l, lists()...)
 	if full && p.Consumers != nil && p.Consumers.Proven > 0 {
 		l.add("Note: the probes work; they try the new chain in phase distribute")
 	}
 	for _, n := range p.Notes {
-		if !slices.ContainsFunc(waits[:shown], func(w forecast.Wait) bool { return w.Why == n }) {
+		if !slices.ContainsFunc(waits[:shownWaits], func(w forecast.Wait) bool { return w.Why == n }) {
 			l.add("Note: %s", n)
 		}
 	}
@@ -74,10 +75,11 @@ func planLines(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON
 	} else if len(p.Breaks) > 0 && !p.needsForce {
 		start = "Correct that first, or the migration waits in distribute. Then start it"
 	}
-	l.add("%s with `%s%s`.%s", start, startLine(q)+newRootArgument(q), flags, more)
+	l.add("%s with `%s%s`.%s", start, startLine(q)+newRootArgument(q), flags, hint)
 	return l
 }
 
+// phaseLines describes each phase of a plan, for --phases.
 func phaseLines(p *planJSON) (l lines) {
 	for i, x := range p.Phases {
 		l.add("%d. %-10s  %s", i+1, x.Phase, x.Does)
@@ -138,6 +140,7 @@ func planSummary(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJS
 	return l
 }
 
+// verdict says whether the rotation can start safely, by the worst obstacle that is known.
 func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) (health.Severity, string) {
 	forced := q.GetForce() || p.Reason == adminapi.Compromised
 	switch {
@@ -161,6 +164,7 @@ func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) 
 
 func about(seconds float64) string { return forecast.About(time.Duration(seconds) * time.Second) }
 
+// expectedTime says how long the rotation should take, and adds its upper bound if it has one.
 func expectedTime(q *chanceryv1.StartRotationRequest, p *planJSON) string {
 	switch {
 	case !p.foreseen:
@@ -187,6 +191,7 @@ func otherPace(q *chanceryv1.StartRotationRequest, p *planJSON) string {
 	return ""
 }
 
+// atRisk says who may fail during the rotation.
 func atRisk(p *planJSON, a *assuranceJSON) string {
 	switch n := p.Consumers.countUnverified(); {
 	case len(p.Breaks) > 0:

@@ -64,7 +64,8 @@ func authorities(root, issuer string) string {
 	return ""
 }
 
-// printChanged prints the status after a change. flags select the same server in suggested commands.
+// printChanged prints the status after a change. action is the name of the change, or "started" or forward. flags
+// select the same server in suggested commands.
 func printChanged(out io.Writer, format, flags, action string, s statusJSON) error {
 	if format == "json" {
 		return process.WriteJSON(out, s)
@@ -89,9 +90,9 @@ func printChanged(out io.Writer, format, flags, action string, s statusJSON) err
 		l = append(l, expectation(&s)...)
 	case (action == "skip" || action == "hurry") && x.Paused != nil:
 		l.add("%s stays paused until you run `%s resume%s`.", title(x), command(x), flags)
-	case action == "skip" || action == "hurry": // the gates have yet to follow
+	case action == "skip" || action == "hurry": // the gates do not show its effect yet
 		l.add("%s goes on. Watch it with `%s status -w%s`.", title(x), command(x), flags)
-	case action == "started", action == "rollback" && !x.Back: // the latter is the reverse of a migration
+	case action == "started", action == "rollback" && !x.Back: // such a rollback starts the reverse migration
 		l.add("%s has started: it replaces%s.", title(x), authorities(x.FromRoot, x.FromIssuer))
 		l = append(l, waitWithoutDeadline(&s)...)
 		l = append(l, expectation(&s)...)
@@ -151,6 +152,7 @@ func pastLines(s *statusJSON) (l lines) {
 	return l
 }
 
+// pastLine describes a finished rotation: its outcome, and what was skipped or overridden.
 func pastLine(x *rotationJSON) string {
 	ended := ""
 	if x.Ended != nil {

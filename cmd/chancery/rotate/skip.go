@@ -75,7 +75,7 @@ func (c *Caller) SkipCommand() *cobra.Command {
 	return cmd
 }
 
-// previewSkip names whom a skip affects now.
+// previewSkip returns notes that name the consumers that a skip matches now, or say why that list may be incomplete.
 func (c *Caller) previewSkip(ctx context.Context, skip wait.Skip) (notes []string, _ error) {
 	s, err := c.fullStatus(ctx)
 	if err != nil || s.Rotation == nil {
@@ -83,6 +83,7 @@ func (c *Caller) previewSkip(ctx context.Context, skip wait.Skip) (notes []strin
 	}
 	var names []string
 	for _, l := range slices.Concat(s.listed.Now, s.listed.Later) {
+		// --id matches only a consumer that has disconnected from an agent which is itself still connected.
 		hasLeft := l.GetConnected() && l.GetEnds() == wait.ByExpiry
 		ofIdentity := hasLeft && wait.IdentityOf(l.GetWorkload()) == skip
 		ofPlace := slices.Contains(wait.Covering(l.Consumer, l.Node, l.Machine), skip)

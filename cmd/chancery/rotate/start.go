@@ -72,7 +72,7 @@ type rotationFlags struct {
 	root, issuer, now bool
 	reason, deadline  string
 	newRoot           NewRootFlag
-	first             ShareFlags
+	first             ShareFlags // the identities that move first
 }
 
 // withRotation completes a command that passes the request of its flags to run.

@@ -25,6 +25,8 @@ func table(s *statusJSON) lines { return layout{maxWaits, math.MaxInt}.table(s) 
 // layout limits the waits that a table lists for each gate, and the width of their first lines.
 type layout struct{ waits, width int }
 
+// table renders the current rotation within the layout's limits: a heading, a line for each phase with the gates of the
+// current one, any overrides, and the timing.
 func (y layout) table(s *statusJSON) (l lines) {
 	x := s.Rotation
 	if x == nil {
@@ -56,7 +58,7 @@ func (y layout) table(s *statusJSON) (l lines) {
 		}
 		l.add("new %s: %s%s", target, migrated(x), when)
 	}
-	state := "done"
+	state := "done" // until the loop has passed the current phase
 	for _, p := range status.Phases(x.Kind, x.ToDomain != "" || x.Share != nil) {
 		if p != x.Phase {
 			if x.Back && (p == "prepare" || p == "distribute" || p == phaseIssue) {
@@ -130,7 +132,7 @@ func timing(s *statusJSON) string {
 	elapsed := "elapsed " + s.since(x.Started)
 	var left time.Duration
 	if !x.Expected.IsZero() {
-		left = forecast.Rounded(x.Expected.Sub(s.Time))
+		left = forecast.Rounded(x.Expected.Sub(s.Time)) // as the countdown shows it
 	}
 	bounded := x.Latest != nil && x.Latest.Sub(s.Time) >= max(left, time.Second)
 	switch {
@@ -202,8 +204,8 @@ func omitted(n int) (l lines) {
 	return l
 }
 
-// waitLines lists waits, or the longest if there are too many. Those that end in the same way share the lines that say
-// how.
+// waitLines lists waits, or the longest if there are too many. Consecutive waits that end in the same way share one set
+// of advice lines.
 func (y layout) waitLines(s *statusJSON, all []forecast.Wait) (l lines) {
 	if len(all) > y.waits {
 		slices.SortStableFunc(all, forecast.LongestFirst)

@@ -61,7 +61,7 @@ func (s *screen) draw(l lines) error {
 	width, height := s.size()
 	var b bytes.Buffer
 	if s.rows > 0 {
-		fmt.Fprintf(&b, "\x1b[%dA", s.rows)
+		fmt.Fprintf(&b, "\x1b[%dA", s.rows) // move the cursor up to the first row
 	}
 	visible := lines(collect.Map(l, func(line string) string { return cli.AsShown(s.out, line) })).wrap(width)
 	if len(visible) >= height {
@@ -72,7 +72,7 @@ func (s *screen) draw(l lines) error {
 			fmt.Sprintf("... and %d more lines: the terminal is too small", len(l)-height+2))
 	}
 	for _, line := range visible {
-		b.WriteString("\r" + truncate(line, width) + "\x1b[K\n")
+		b.WriteString("\r" + truncate(line, width) + "\x1b[K\n") // and erase the rest of the row
 	}
 	b.WriteString("\x1b[J") // erase the rest of a longer table
 	s.drawn = l

@@ -19,7 +19,8 @@ const (
 	pollInterval = time.Second
 	// retryTimeout is how long a watch retries a server that does not respond, such as during a restart.
 	retryTimeout = 5 * time.Minute
-	// listingRest is how many times as long as it took to list the consumers a watch keeps that list within a phase.
+	// listingRest spaces the listings of consumers, which are costly. Within a phase, a watch reuses a listing for this
+	// many times as long as it took: 10 s for one that took 0.5 s.
 	listingRest = 20
 )
 
@@ -31,7 +32,7 @@ func (c *Caller) watch(ctx context.Context, out io.Writer) error {
 	var failing time.Time // when the server stopped responding; zero while it responds
 	var listed listing
 	helmUpgrade := c.helmUpgrade(ctx)
-	var listedFor, listAgain time.Time // the start of the list's phase, and when the list is too old
+	var listedFor, listAgain time.Time // when the listing's phase began, and when to list again
 	for first := true; ; first = false {
 		r, err := c.status(ctx)
 		switch {
@@ -50,7 +51,7 @@ func (c *Caller) watch(ctx context.Context, out io.Writer) error {
 			}
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case first:
+		case first: // retry only a server that has answered before
 			return err
 		default:
 			if failing.IsZero() {
@@ -91,6 +92,7 @@ func (w *watcher) show(s statusJSON) (finished bool, err error) {
 	if s.Rotation != nil && s.Rotation.ID == w.id {
 		return false, w.showProgress(&s)
 	}
+	// The watched rotation has finished. If none was in progress at the start, report the last one.
 	var x *rotationJSON
 	if i := slices.IndexFunc(s.Past, func(past rotationJSON) bool { return w.id == "" || past.ID == w.id }); i >= 0 {
 		x = &s.Past[i]

@@ -107,6 +107,7 @@ func guardCommand() *cobra.Command {
 	}
 }
 
+// guard checks the release in planEnv for a Helm command, and returns that release's plan.
 func guard(cmd *cobra.Command, command string) (*dependents.Plan, error) {
 	plan, err := dependents.ParsePlan(os.Getenv(planEnv))
 	if err != nil {

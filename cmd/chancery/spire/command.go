@@ -1,4 +1,6 @@
-// Package spire implements `chancery spire`: the commands for moving over from SPIRE within one trust domain.
+// Package spire implements `chancery spire`: the commands for moving over from SPIRE within one trust domain. To follow
+// SPIRE's bundle is to add its roots and JWT keys to the bundles of this CA. To share is to give SPIRE those of this
+// CA.
 package spire
 
 import (
@@ -109,7 +111,8 @@ func (o *options) withSPIRE(
 	return do(ctx, client, td)
 }
 
-// step brings a status up to date, or returns nil if there is nothing to do.
+// step is one round of --watch. It gets the server's status and returns the resulting one, which may be nil if there
+// was nothing to do.
 type step func(context.Context, *adminv1.FollowedStatus) (*adminv1.FollowedStatus, error)
 
 // keepUp repeats a step until the command is interrupted or SPIRE's bundle is dropped. It prints each change, and each

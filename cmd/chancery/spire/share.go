@@ -50,7 +50,8 @@ func shareCommand(o *options) *cobra.Command {
 	return cmd
 }
 
-// share is a step.
+// share appends this CA's roots and JWT keys to SPIRE's bundle. Unless the server's copy of that bundle is then current
+// and lacks nothing, it sends the server the new one.
 func (o *options) share(ctx context.Context, st *adminv1.FollowedStatus) (*adminv1.FollowedStatus, error) {
 	var theirs *spiffebundle.Bundle
 	err := o.withSPIRE(ctx, st, func(ctx context.Context, spire *spireapi.Client, td trust.Domain) error {

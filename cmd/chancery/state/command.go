@@ -113,9 +113,9 @@ func checkedExport(ctx context.Context, t server.Target) (checked *adminv1.Check
 // export writes an export and prints a description of it.
 func export(ctx context.Context, t server.Target, path string, stdout, stderr io.Writer) error {
 	exists := fmt.Errorf("%s already exists; choose another file name", path)
-	say := stdout
+	messages := stdout
 	if path == "-" {
-		say = stderr
+		messages = stderr
 	} else if _, err := os.Lstat(path); err == nil {
 		return exists
 	}
@@ -141,17 +141,17 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 	if t.Address == "" { // otherwise the server has recorded it
 		t.Settings.RecordBackup(data)
 	}
-	fmt.Fprintf(say, "Exported version %d of the authority document of %s.\n", e.Version,
+	fmt.Fprintf(messages, "Exported version %d of the authority document of %s.\n", e.Version,
 		strings.Join(e.TrustDomains, ", "))
 	if e.Source == document.ExportFromServer {
-		fmt.Fprintln(say, "The store did not return the latest document; this is the version that the server is using.")
+		fmt.Fprintln(messages, "The store did not return the latest document; this is the version that the server is using.")
 	}
-	fmt.Fprintln(say, "Not included, and needed to restore:")
+	fmt.Fprintln(messages, "Not included, and needed to restore:")
 	for _, what := range e.NotIncluded {
-		fmt.Fprintf(say, "  %s\n", what)
+		fmt.Fprintf(messages, "  %s\n", what)
 	}
 	for _, ref := range e.KeyRefs {
-		fmt.Fprintf(say, "  key %s\n", process.Printable(ref))
+		fmt.Fprintf(messages, "  key %s\n", process.Printable(ref))
 	}
 	dir, err := filepath.Abs(filepath.Dir(path))
 	onServersHost := path != "-" && !client.IsRemote(t.Address)

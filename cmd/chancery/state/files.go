@@ -24,6 +24,8 @@ func (r *restoring) planFiles() (missing []string, err error) {
 		// Without that directory, not even a dry run can open a shared store.
 		return nil, fmt.Errorf("state.dir: %w; create that directory", err)
 	}
+	// A file in appended is written in place, so it must be writable itself. A file in replaced, like any missing file,
+	// needs a writable directory instead.
 	appended := []string{r.settings.AuditLog}
 	if !settings.Shared() {
 		appended = append(appended, r.settings.State.SQLite, r.settings.State.SQLite+".lock")

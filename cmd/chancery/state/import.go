@@ -77,6 +77,7 @@ func importCommand() *cobra.Command {
 // maxAs bounds the admin's name.
 const maxAs = 100
 
+// check validates --as and --confirm for trust domain td. A dry run needs neither, but a wrong --confirm fails it too.
 func (a *options) check(td string) error {
 	odd := func(r rune) bool { return !unicode.IsPrint(r) }
 	switch {
@@ -95,27 +96,28 @@ func (a *options) check(td string) error {
 // actor names the administrator in the audit log and in the document.
 func (a *options) actor() string { return fmt.Sprintf("%s (%s)", cmp.Or(a.as, "nobody"), userName()) }
 
-// restoring is an import in progress, or one side of a move.
+// restoring is an import in progress, one side of a move, or the basis of a recovery.
 type restoring struct {
 	settings *server.Settings
 	options  options
 	export   *document.Export
-	from     *document.Document // of the export
+	from     *document.Document // the document in the export
 	sealer   *keys.Sealer
 	store    store.Store        // nil in a dry run, unless it is shared
-	holder   string             // of the lease
+	holder   string             // the name under which this command holds the lease, if it does
 	data     []byte             // the stored document; nil if the store is empty
 	version  uint64             // of data
-	current  *document.Document // of data
-	inline   *document.Document // present with all its entries; none if damaged is set
-	running  *document.Document // in the memory of the local server, if the store is empty
+	current  *document.Document // data, decoded
+	inline   *document.Document // current with its machines and registrations, unless damaged is set
+	running  *document.Document // the document in the memory of the local server, if the store is empty
 	damaged  error              // why the stored rows cannot be used
 	limits   store.Document     // tells the limits of the store; may be closed, or nil
-	dirs     []string           // that the import creates
+	dirs     []string           // the directories that the import creates
 	blockers []string           // why a dry run's import would be refused
 }
 
-// refuse returns err, except in a dry run, which only reports it: that also checks exports beside a running server.
+// refuse returns err. In a dry run it adds err to the report and returns nil, so that an export can be checked even
+// beside a running server.
 func (r *restoring) refuse(err error) error {
 	if err != nil && r.options.dryRun {
 		r.blockers = append(r.blockers, err.Error())
@@ -124,7 +126,8 @@ func (r *restoring) refuse(err error) error {
 	return err
 }
 
-// restore restores an export.
+// restore runs `state import`. It reads the export and the store, merges the taints, revocations and evictions of the
+// existing state into the export, prints a report and, unless this is a dry run, writes the result.
 func restore(ctx context.Context, s *server.Settings, path string, ask options, out io.Writer) error {
 	if err := ask.check(s.TrustDomain); err != nil {
 		return err
@@ -133,7 +136,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if err := r.read(ctx, path); err != nil {
 		return err
 	}
-	_, err := r.marked() // before anything is created
+	_, err := r.marked() // fail on an unreadable high-water mark before anything is created
 	if err != nil {
 		return err
 	}
@@ -310,7 +313,7 @@ func (r *restoring) seen() (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if r.version == 0 && marked == 0 { // a new machine
+	if r.version == 0 && marked == 0 { // a new machine, which can only estimate it
 		marked = backup.VersionFor(r.export.Version, r.export.Time, time.Now())
 	}
 	return max(r.version, r.export.Version, marked, r.options.above), nil

@@ -57,8 +57,9 @@ func moveCommand() *cobra.Command {
 	return cmd
 }
 
-// move stores the next version of the old store's document in the new store. The old one then counts as rolled back.
-// The document is written last, so an interrupted move can be repeated.
+// move stores the next version of the old store's document in the new store. The server's high-water mark is then ahead
+// of the old store, so that store counts as rolled back. The document is written last, so an interrupted move can be
+// repeated.
 func move(ctx context.Context, old, to *restoring) error {
 	was := old.settings.State
 	if is := to.settings.State; is.Replica != was.Replica || is.Dir != was.Dir || is.SealingKey != was.SealingKey {

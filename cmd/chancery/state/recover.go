@@ -71,6 +71,7 @@ func recoverCommand() *cobra.Command {
 	return cmd
 }
 
+// readTheft sets the time and the ticket of a theft from --since and --ticket.
 func readTheft(t *backup.Theft, since, ticket string) (err error) {
 	if since == "" {
 		return errors.New("--since TIME is required: the earliest time at which the server may have been stolen. " +
@@ -179,8 +180,11 @@ func (r recovering) openStolen(ctx context.Context, t *backup.Theft) (err error)
 	return nil
 }
 
+// pendingKey returns the file that holds the new sealing key until the state is sealed with it.
 func pendingKey(keyFile string) string { return keyFile + ".next" }
 
+// writeRecovered writes the new sealing key to its pending file, stores the recovered state, and then moves the key
+// into place.
 func (r *restoring) writeRecovered(ctx context.Context, next *document.Document, t backup.Theft, keyFile string) error {
 	sealer, err := keys.ParseSealer(t.SealingKey, "")
 	if err != nil {

@@ -45,6 +45,7 @@ type keyCheck struct {
 	deleted bool // the key store has answered that it lacks the key
 }
 
+// report describes the import that results in next. kept lists what was carried over from the existing state.
 func (r *restoring) report(
 	ctx context.Context, next *document.Document, kept []string, keyChecks []keyCheck,
 ) *importReport {
@@ -98,6 +99,7 @@ func (r *restoring) listLosses(ctx context.Context, report *importReport, next *
 		for _, loss := range backup.Losses(stored, r.from, next, time.Now()) {
 			report.Lost = append(report.Lost, loss.Text)
 		}
+		// An intact state that descends from the export has every later change, so the audit log adds nothing.
 		if !stored.Partial && backup.Compare(stored.Document, r.from) == backup.Later {
 			return
 		}
@@ -205,8 +207,8 @@ func (r *restoring) checkKeys(ctx context.Context, next *document.Document) []ke
 	return checks
 }
 
-// checkKeysExist refuses to replace a stored state with one that cannot sign its certificates or CRLs. A root rotation
-// deletes the keys that it has retired, so that a backup from before it is of no use.
+// checkKeysExist refuses to replace a stored state with one that cannot sign its certificates or CRLs. That happens
+// with a backup from before a root rotation, which deletes the keys that it retires.
 func (r *restoring) checkKeysExist(next *document.Document, checks []keyCheck) error {
 	if r.data == nil {
 		return nil
@@ -214,7 +216,8 @@ func (r *restoring) checkKeysExist(next *document.Document, checks []keyCheck) e
 	for _, state := range next.Domains {
 		for _, a := range state.Authorities {
 			deleted := slices.ContainsFunc(checks, func(c keyCheck) bool { return c.deleted && c.Key == a.KeyRef })
-			needed := deleted && a.State != document.StatePrepared // whose rotation can be aborted again
+			// The key of a prepared authority is not needed, because its rotation can be aborted again.
+			needed := deleted && a.State != document.StatePrepared
 			if cert, err := a.X509(); needed && err == nil && time.Now().Before(cert.NotAfter) {
 				return fmt.Errorf("the key store lacks key %s of the export's %s %s, as after a rotation that has "+
 					"deleted it; restore a later export, or correct `keys` in the config", a.KeyRef, a.State, a.Kind)

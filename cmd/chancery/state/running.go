@@ -94,8 +94,8 @@ const importName = "state-import-"
 // leaseTime is how long an import keeps replicas from becoming the leader.
 const leaseTime = 30 * time.Second
 
-// checkStopped fails if servers are using the store. Missing one is safe, because writes use compare-and-swap, but that
-// server would keep using the replaced document for a few seconds.
+// checkStopped fails if servers are using the store. Overlooking a server is safe, because writes use compare-and-swap,
+// but that server would keep using the replaced document for a few seconds.
 func (r *restoring) checkStopped(ctx context.Context) error {
 	settings := r.settings.Store()
 	if !settings.Shared() && !r.options.dryRun { // the import holds SQLite's lock

@@ -26,7 +26,7 @@ import (
 const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1 the command failed (for example,\n" +
 	"an invalid flag or config). docs/reference/findings.md lists all findings."
 
-// hostPort matches an address that lacks its scheme.
+// hostPort matches an address that lacks its scheme, such as ca.example.org:8444.
 var hostPort = regexp.MustCompile(`^[^/]*:\d+$`)
 
 // Command returns `chancery status`.
@@ -56,7 +56,8 @@ func Command() *cobra.Command {
 
 // run prints the status of the server at socket. again has the flags that select that server.
 func run(ctx context.Context, socket, again, format string, verbose bool, out io.Writer) error {
-	// A socket may have such a name, so one that exists is used. The exit code and the JSON are those of server.down.
+	// Explain a missing scheme, unless a socket of that name exists. The exit code is that of the finding server.down,
+	// which the JSON output still reports.
 	if _, missing := os.Stat(socket); missing != nil && hostPort.MatchString(socket) && format != "json" {
 		return cli.Exitf(3, "status: --admin %s has no scheme; "+
 			"write --admin tls://%[1]s, with the port of adminListen, or the path of the admin socket", socket)
@@ -83,7 +84,8 @@ func run(ctx context.Context, socket, again, format string, verbose bool, out io
 	return r.Err("status")
 }
 
-// ownCommand matches a sentence that is nothing but a command for the CA that was asked.
+// ownCommand matches a sentence that is nothing but a command for the CA that was asked, such as "Run `chancery rotate
+// resume`."
 var ownCommand = regexp.MustCompile("Run `(chancery (?:rotate|downstream) [^`]+)`\\.")
 
 // selectServer completes the commands in the remedies with the flags that select the server, so that they run as they

@@ -26,6 +26,7 @@ func (w summary) row(label, format string, args ...any) {
 	cli.Row(w.out, fmt.Sprintf("%-16s ", label), health.OneLine(fmt.Sprintf(format, args...)))
 }
 
+// print prints every row of a server's state, as --verbose shows it.
 func (w summary) print(s *health.State) {
 	w.server(s)
 	w.replicas(s)
@@ -274,6 +275,7 @@ func releaseClause(releases string) string {
 	return "; release " + releases
 }
 
+// countOf formats the counts of requests. If period is less than a whole hour, the hourly count is left out.
 func countOf(period string, c health.Count) string {
 	if !strings.HasPrefix(period, status.WholeHour) {
 		return fmt.Sprintf("%d in the last minute, %d %s", c.Minute, c.Total, period)
@@ -281,6 +283,7 @@ func countOf(period string, c health.Count) string {
 	return fmt.Sprintf("%d in the last minute, %d %s, %d since startup", c.Minute, c.Hour, period, c.Total)
 }
 
+// orError returns the clause that ends a row with an error, or "" if there is none.
 func orError(why string) string {
 	if why == "" {
 		return ""

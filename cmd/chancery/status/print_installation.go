@@ -11,6 +11,9 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// This file prints the rows that describe the whole installation instead of one server: all replicas, their agents, and
+// the parent or the downstream clusters.
+
 // replicas says how many replicas answered, and whose state the other rows show.
 func (w summary) replicas(s *health.State) {
 	if answers := w.answers(); answers != "" && s.Store != nil {
@@ -112,7 +115,7 @@ func (w summary) agents(s *health.State) {
 	}
 }
 
-// absentMachines lists all of them, unlike a finding.
+// absentMachines lists every absent machine, whereas a finding names only some.
 func (w summary) absentMachines() {
 	if w.all == nil {
 		return

@@ -14,7 +14,8 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// runScoped prints the status of the caller's scopes.
+// runScoped prints the status for a scoped admin, who may see only the machines and pods of its own scopes. It runs the
+// checks of `chancery why` on each, and turns their problems into findings.
 func runScoped(ctx context.Context, address, format string, out io.Writer) error {
 	replicas, err := client.DialReplicas(ctx, address)
 	if err != nil {

@@ -80,18 +80,19 @@ func Command(usual ...string) *cobra.Command {
 	return cmd
 }
 
+// flags holds the settings and the state of `svid fetch` and `svid watch`, which the CSI driver also runs.
 type flags struct {
 	verifier              verifierFlag
-	usual                 []string
+	usual                 []string // the default sockets
 	socket, format, write string
 	id, hint              string
 	federated             bool
 	writeFlags            writeFlags
 
 	files  svidfiles.Config // set by check
-	latest extras           // of the current response
+	latest extras           // those of the current response
 	volume *csi.Volume      // nil outside the CSI driver
-	crls   *csi.CRLs        // that the volume has; nil if it has none
+	crls   *csi.CRLs        // the CRLs that the volume has; nil if it has none
 }
 
 // check validates the flags before anything is fetched.
@@ -133,8 +134,8 @@ func newClient[C any](f *flags, create func(string, ...grpc.DialOption) (*C, err
 	return client, addr, nil
 }
 
-// declareKeyUse tells the agent what rotations must wait for: an acknowledgment if the key is printed or written, and
-// otherwise only for as long as this process runs.
+// declareKeyUse is a stream interceptor that tells the agent what rotations must wait for. If the key is printed or
+// written, they wait for this command's acknowledgment. Otherwise they wait only while this process runs.
 func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
 	next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	header := sds.HeaderKeysInMemory
@@ -197,8 +198,9 @@ func explain(addr string, err error) error {
 	return fmt.Errorf("querying the agent on %s: %w", addr, err)
 }
 
-// withDirectory names the directory of --write in a call, so that this process replaces its earlier writer, and is
-// replaced by the next. A process that also prints its key names none: replacing the files does not replace that copy.
+// withDirectory names the directory of --write in a call. The agent then stops waiting for the directory's previous
+// writer, whose files this process replaces. A process that also prints its key names none: replacing the files does
+// not replace that copy.
 func (f *flags) withDirectory(ctx context.Context) context.Context {
 	path, err := filepath.Abs(f.write)
 	if f.write == "" || f.format == "pem" || err != nil {
@@ -231,7 +233,7 @@ func (v *verifierFlag) String() string { return string(*v) }
 // Type implements pflag.Value.
 func (v *verifierFlag) Type() string { return "string" }
 
-// Set implements pflag.Value.
+// Set accepts a known program with its version, such as openssl/3.5.
 func (v *verifierFlag) Set(s string) error {
 	if *v = verifierFlag(verifiers.Parse(s).ID()); *v == "" {
 		return errors.New(

@@ -35,6 +35,7 @@ func (r response) checkCRLs(federated bool, now time.Time) error {
 		}
 		lists = append(lists, list)
 	}
+	// lacking returns the subjects of the CAs that have no current CRL.
 	lacking := func(cas []*x509.Certificate) (names []string) {
 		for _, ca := range cas {
 			if !slices.ContainsFunc(lists, func(l *x509.RevocationList) bool {
@@ -64,7 +65,8 @@ func (r response) checkCRLs(federated bool, now time.Time) error {
 		strings.Join(names, ", "), remedy)
 }
 
-// warnAboutCRLs reports the result of checkCRLs when it changes.
+// warnAboutCRLs reports the result of checkCRLs when it changes. A watcher warns only if the problem lasts for
+// crlGrace.
 func (s *sink) warnAboutCRLs(err error) {
 	if fmt.Sprint(err) == s.crlProblem {
 		return

@@ -20,8 +20,8 @@ func expiredError(kind string, id fmt.Stringer, at time.Time) error {
 		kind, id, text.Time(at))
 }
 
-// unexpired fails if the default SVID has expired or is not yet valid, because the next one is another identity. It
-// drops any other such SVID with a warning.
+// unexpired drops the SVIDs that have expired or are not yet valid, with a warning. If that would be the default SVID,
+// it fails instead, because another identity would become the default.
 func (r response) unexpired(warn func(error)) (response, error) {
 	var valid []*x509svid.SVID
 	for i, s := range r.SVIDs {
@@ -84,8 +84,8 @@ func checkRevoked(s *x509svid.SVID, crls []*x509.RevocationList) error {
 	return nil
 }
 
-// unrevoked is like unexpired, for the SVIDs that the response's CRLs list. A watcher keeps those with a warning,
-// because its program still needs the new roots and CRLs.
+// unrevoked drops the SVIDs that the response's CRLs list, and fails if the default SVID is among them. A watcher keeps
+// those with a warning, because its program still needs the new roots and CRLs.
 func (r response) unrevoked(watching bool, warn func(error)) (response, error) {
 	crls, err := r.parseCRLs()
 	if err == nil && !watching {

@@ -26,6 +26,10 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// This file runs `svid fetch` and `svid watch` for X.509-SVIDs. Each response of the agent becomes a job, which writes
+// the files, prints the SVID, reloads the program that reads the files, and acknowledges the result to the agent.
+// Rotations wait for that acknowledgment.
+
 // watcher adapts two functions to workloadapi.X509ContextWatcher.
 type watcher struct {
 	update func(*workloadapi.X509Context)
@@ -65,7 +69,7 @@ func (f *flags) fetch(ctx context.Context, out, stderr io.Writer) error {
 	timeout := time.AfterFunc(fetchTimeout, func() { stop(context.DeadlineExceeded) })
 	defer timeout.Stop()
 	handled := false
-	var revoked error // of the latest response
+	var revoked error // set if the latest response's SVID is revoked; fetch then waits for a new one
 	_ = client.Watch(stream, watcher{fail: stop, update: func(c *workloadapi.X509Context) {
 		if handled {
 			return
@@ -113,7 +117,9 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 			warn(stderr, err)
 		}
 	}
-	if s.writer != nil { // a slow reload must not delay the stream, and only the latest response matters
+	// With --write, jobs run on another goroutine, so that a slow reload does not delay the stream. Only the latest
+	// response matters, so a new job replaces one that is still waiting.
+	if s.writer != nil {
 		jobs := make(chan func() error, 1)
 		wg.Go(func() { s.writer.Run(following, jobs) })
 		run = func(job func() error) {
@@ -137,7 +143,7 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 			}
 			reason := explain(addr, err)
 			if received && status.Code(err) == codes.PermissionDenied {
-				run(nil)
+				run(nil) // drop the waiting job, whose identity is gone
 				reason = fmt.Errorf("the identity was withdrawn, and its last SVID will not be renewed: %w", reason)
 			}
 			warn(stderr, fmt.Errorf("%w; retrying", reason))
@@ -156,17 +162,18 @@ type sink struct {
 	watching    bool
 
 	writer        *svidfiles.Writer // nil without --write
-	ready         sync.Once
-	unready       *time.Timer // see announce
-	reloaded      bool        // the program has been found running, so its pid file is the right one
-	reloadFailure string      // of the last reload that has ended
-	stopExpiry    func()      // see warnAtExpiry
-	crlWarning    *time.Timer // see warnAboutCRLs
-	crlProblem    string
+	ready         sync.Once         // tells systemd that the first files are written
+	unready       *time.Timer       // triggers ready if no CRLs arrive
+	reloaded      bool              // the program has been found running, so its pid file is the right one
+	reloadFailure string            // the error of the last reload that has ended
+	stopExpiry    func()            // cancels the warning that the SVID has expired
+	crlWarning    *time.Timer       // delays the warning about crlProblem
+	crlProblem    string            // the last result of checkCRLs, as text
 }
 
 func (s *sink) warn(err error) { warn(s.stderr, err) }
 
+// open opens the directory of --write, unless there is none or it is open already.
 func (s *sink) open() (err error) {
 	if s.write != "" && s.writer == nil {
 		s.writer, err = svidfiles.Open(s.files)
@@ -204,7 +211,8 @@ func (s *sink) usable(all response, warn func(error)) (response, error) {
 	return r, err
 }
 
-// kept returns which of some identities goes into the files. Only --id can change that of a directory.
+// kept returns the index of the offered identity that goes into the files. A directory keeps the identity that it has,
+// unless --id selects another.
 func (s *sink) kept(offered []spiffeid.ID) (int, error) {
 	if s.writer == nil || s.id != "" {
 		return 0, nil
@@ -260,6 +268,7 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		s.report(err)
 		ack.Error = ""
 		ack.Unconfirmed = ""
+		// An acknowledgment has an error, or the reason why no program is known to use the files, or neither.
 		switch {
 		case errors.Is(err, svidfiles.ErrNotRunning) && s.reloaded: // it reads the files when it starts again
 			ack.Unconfirmed = strings.ToValidUTF8(errors.Unwrap(err).Error(), "?")
@@ -279,8 +288,9 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 	}
 }
 
-// reload reloads the program. A command may hang for longer than a response is the latest, and the agent ignores the
-// result of an earlier one. So the last failure is first reported for this response too.
+// reload reloads the program. A reload command may hang until a newer response has arrived, and the agent ignores the
+// result for an older one. So if the last reload has failed, that failure is reported for this response before the next
+// attempt.
 func (s *sink) reload(ctx context.Context, r response, ack *delivery.AcknowledgeRequest) error {
 	if command, ok := s.files.Reloader.(svidfiles.Command); ok {
 		if s.reloadFailure != "" {

@@ -117,7 +117,7 @@ func (f *flags) selectJWTs(ctx context.Context, audiences []string) ([]jwtJSON, 
 	var selected []jwtJSON
 	for _, s := range svids {
 		if (!strings.HasPrefix(f.id, "/") || s.ID.Path() == f.id) && (f.hint == "" || s.Hint == f.hint) {
-			if !time.Now().Before(s.Expiry) { // go-spiffe allows a minute
+			if !time.Now().Before(s.Expiry) { // go-spiffe accepts a token for another minute
 				return nil, expiredError("JWT-SVID", s.ID, s.Expiry)
 			}
 			selected = append(selected, jwtJSON{s.ID.String(), s.Hint, s.Marshal(), s.Expiry.UTC(), s.Claims})
@@ -202,6 +202,7 @@ func (f *flags) callJWT(ctx context.Context, call func(context.Context, *workloa
 		return errors.New(process.Printable(st.Message()))
 	case st.Code() == codes.DeadlineExceeded:
 		return fmt.Errorf("the agent on %s did not answer within %s; see its log", addr, fetchTimeout)
+	// These come from the agent itself. gRPC's own errors with the same codes have the two prefixes.
 	case st.Code() == codes.Unavailable && !strings.HasPrefix(st.Message(), "connection error"),
 		st.Code() == codes.Unimplemented && !strings.HasPrefix(st.Message(), "unknown service"):
 		return fmt.Errorf("querying the agent on %s: %s", addr, process.Printable(st.Message()))

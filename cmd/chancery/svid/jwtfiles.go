@@ -143,7 +143,7 @@ func (f *flags) watchJWT(ctx context.Context, out, stderr io.Writer, audiences [
 		default: // one is waiting
 		}
 	}
-	timer := time.AfterFunc(time.Hour, submit)
+	timer := time.AfterFunc(time.Hour, submit) // each written token resets it
 	defer timer.Stop()
 	job = func() error {
 		return s.refresh(following, func(expires time.Time) { // before the reload, which may fail or hang

@@ -77,6 +77,7 @@ func (f *mintFlags) call(ctx context.Context) (*adminv1.MintedSVID, error) {
 	return cli.Call(ctx, f.server.Path, time.Minute, adminv1.NewMintClient, adminv1.MintClient.MintSVID, &f.request)
 }
 
+// token mints a JWT-SVID and prints it.
 func (f *mintFlags) token(cmd *cobra.Command) error {
 	minted, err := f.call(cmd.Context())
 	if err != nil {
@@ -92,6 +93,7 @@ func (f *mintFlags) token(cmd *cobra.Command) error {
 	return err
 }
 
+// certificate generates a key, has an X.509-SVID minted for it, and writes both to the directory.
 func (f *mintFlags) certificate(cmd *cobra.Command) error {
 	if err := f.prepareDirectory(); err != nil {
 		return err

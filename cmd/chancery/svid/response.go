@@ -38,7 +38,7 @@ type extras struct {
 	conn    *grpc.ClientConn
 }
 
-// intercept is a stream interceptor.
+// intercept is a stream interceptor that stores the extras of each response in e.
 func (e *extras) intercept(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
 	next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	stream, err := next(ctx, desc, conn, method, opts...)
@@ -94,6 +94,7 @@ func (e extras) announceReload(ctx context.Context, timeout time.Duration) {
 	_, _ = delivery.NewDeliveryClient(e.conn).Reloading(ctx, request)
 }
 
+// isLocal reports whether a trust domain is one of the CA's own, of which a migration has two.
 func (e extras) isLocal(domain string) bool {
 	return slices.Contains(e.details.GetLocalDomains(), domain)
 }

@@ -127,6 +127,7 @@ func diff(cmd *cobra.Command, o *adminflags.Options, args []string) error {
 	return nil
 }
 
+// without returns the certificates of all that are not in other.
 func without(all, other []*x509.Certificate) []*x509.Certificate {
 	return collect.Filter(all, func(c *x509.Certificate) bool { return !slices.ContainsFunc(other, c.Equal) })
 }

@@ -30,7 +30,7 @@ type domainJSON struct {
 	Sequence     *uint64           `json:"sequence,omitempty"`
 	Roots        []rootJSON        `json:"roots"`
 	JWTKeys      []string          `json:"jwtKeys,omitempty"`   // their IDs
-	BundleKey    string            `json:"bundleKey,omitempty"` // the pin of a Chancery
+	BundleKey    string            `json:"bundleKey,omitempty"` // the pin, if the domain's CA is a Chancery
 	Since        *time.Time        `json:"since,omitempty"`     // when this bundle came; absent if there is none yet
 	From         string            `json:"from,omitempty"`      // the URL, or the admin, that it came from
 	Relationship *relationshipJSON `json:"relationship,omitempty"`
@@ -136,6 +136,7 @@ func (x *domainJSON) age(now time.Time) string {
 	return health.Span(max(0, now.Sub(*x.Since)))
 }
 
+// next says when the bundle is fetched next, for the column NEXT REFRESH.
 func (x *domainJSON) next(now time.Time) string {
 	switch r := x.Relationship; {
 	case x.Standing != "federated":
@@ -151,6 +152,7 @@ func (x *domainJSON) next(now time.Time) string {
 	}
 }
 
+// failure says what is wrong with a domain's bundle, or returns "-".
 func (x *domainJSON) failure() string {
 	switch r := x.Relationship; {
 	case x.Failure != "":
@@ -269,6 +271,7 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 	return cli.Printf(out, format, result, "%s", &l)
 }
 
+// printImported describes the imported bundle b, and what the previous one had that b lacks.
 func printImported(out io.Writer, format string, before, b *spiffebundle.Bundle, changed bool) error {
 	warnings := pki.OfOtherDomains(b.Domain.String(), b.Roots)
 	for _, r := range rootsOf(b.Roots) {

@@ -63,7 +63,7 @@ func (o *createOptions) create(cmd *cobra.Command, identity string) error {
 	}
 	id, err := trust.ParseID(identity)
 	if strings.HasPrefix(identity, "/") {
-		id, err = trust.ParseID("spiffe://trust-domain" + identity)
+		id, err = trust.ParseID("spiffe://trust-domain" + identity) // a placeholder; only the path is used
 	}
 	if err != nil {
 		return fmt.Errorf("%w; give a SPIFFE ID or its path, such as /admin/alice", err)

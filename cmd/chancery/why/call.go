@@ -47,6 +47,7 @@ func (f *callFlags) given(cmd *cobra.Command) bool {
 	return slices.ContainsFunc(append([]string{"from", "to", "tcp"}, requestFlags...), cmd.Flags().Changed)
 }
 
+// call validates the flags, and returns the call's request and protocol. run adds its two ends.
 func (f *callFlags) call(cmd *cobra.Command) (why.Call, error) {
 	c := why.Call{Request: f.request}
 	switch http := slices.ContainsFunc(requestFlags, cmd.Flags().Changed); {
@@ -76,6 +77,8 @@ func (f *callFlags) call(cmd *cobra.Command) (why.Call, error) {
 	return c, nil
 }
 
+// run asks every replica about the call, and prints the diagnosis. For a Deployment, it uses the first pod as the
+// client.
 func (f *callFlags) run(cmd *cobra.Command, server *adminflags.Flags, namespace, cluster, format string) error {
 	c, err := f.call(cmd)
 	if err != nil {

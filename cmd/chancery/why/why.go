@@ -113,6 +113,7 @@ func show(out io.Writer, format string, report why.Report) error {
 	return exitWith(report.Verdict)
 }
 
+// exitWith returns the error that sets the exit code for a verdict.
 func exitWith(v why.Verdict) error {
 	switch v {
 	case why.Unhealthy:

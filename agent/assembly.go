@@ -130,7 +130,7 @@ func (s *Settings) newMode(c IdentityConfig, reg prometheus.Registerer) (mode, e
 // bundle.
 func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.PinnedTrust, error) {
 	pinned := client.OpenPinnedTrust(client.PinnedTrustConfig{
-		File: s.Bundle, Domain: s.domain, Logger: logger, RootsFile: s.ServerRoots,
+		File: s.Bundle, Domain: s.domain, Logger: logger, RootsFile: s.ServerRoots, UpdateRoots: s.Machine != nil,
 	})
 	table, err := consumers.Open(consumers.Config{File: s.Consumers, Logger: logger})
 	if err != nil {

@@ -382,6 +382,8 @@ func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 					severity := ""
 					if s := nameOf(call.Args[1]); s == "Warning" || s == "Critical" {
 						severity = strings.ToLower(s)
+					} else if name == "Warn" {
+						severity = "warning"
 					}
 					ids[id][severity] = true
 				}

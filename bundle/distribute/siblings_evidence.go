@@ -2,7 +2,6 @@ package distribute
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -108,12 +107,12 @@ func (d *Distributor) awaitSiblingReports(ctx context.Context) {
 
 // siblingProblems returns the findings about siblings.
 func (d *Distributor) siblingProblems() (out []health.Finding) {
-	addProblem := func(id, subject, text string) {
-		out = append(out, health.Found(id, health.Warning, subject, "%s", text))
+	addProblem := func(id string, severity health.Severity, subject, text string) {
+		out = append(out, health.Found(id, severity, subject, "%s", text))
 	}
-	addProblems := func(id, prefix string, byName map[string]string) {
+	addProblems := func(id string, severity health.Severity, prefix string, byName map[string]string) {
 		for _, name := range slices.Sorted(maps.Keys(byName)) {
-			addProblem(id, "sibling "+name, prefix+byName[name])
+			addProblem(id, severity, "sibling "+name, prefix+byName[name])
 		}
 	}
 	doc := d.config.Authority.Document()
@@ -121,22 +120,22 @@ func (d *Distributor) siblingProblems() (out []health.Finding) {
 	s := d.selection()
 	for _, l := range s.Lost {
 		if len(s.CRLs) > 0 && !l.Expired {
-			addProblem("sibling.rejected", "sibling "+l.Name, "has no usable CRLs: "+l.Why)
+			addProblem("sibling.rejected", health.Critical, "sibling "+l.Name, "has no usable CRLs: "+l.Why)
 		} else {
-			addProblem("sibling.lost", "sibling "+l.Name, "has no usable CRLs: "+l.Why)
+			addProblem("sibling.lost", health.Warning, "sibling "+l.Name, "has no usable CRLs: "+l.Why)
 		}
 	}
 	out = append(out, health.List("crl.file", health.CriticalIf(s.FileUnenforced()), "ca-crl.pem",
 		"is not fully in effect", s.FileProblems()...)...)
 	out = append(out, health.List("crl.held", health.Critical, "revocation", "is incomplete", d.heldBack())...)
 	own := doc.Of(d.config.Domain)
-	addProblems("sibling.no-report", "is not waited for on evidence: ", d.siblings.Unreported(own, now))
+	addProblems("sibling.no-report", health.Warning, "is not waited for on evidence: ", d.siblings.Unreported(own, now))
 	if issuer, err := doc.Active(d.config.Domain, document.KindIssuer); err == nil {
-		addProblems("sibling.other-root", "", d.siblings.Mismatches(own, issuer.RootID(), now))
+		addProblems("sibling.other-root", health.Critical, "", d.siblings.Mismatches(own, issuer.RootID(), now))
 	}
 	if next := doc.Prepared(d.config.Domain); next != nil && now.Sub(next.Created) >= health.Grace("sibling.awaited") {
 		if err := d.siblings.CheckIssuer(own, next, now); err != nil {
-			addProblem("sibling.awaited", "issuer "+next.ID, fmt.Sprintf("is prepared, and waits for %v", err))
+			addProblem("sibling.awaited", health.Warning, "issuer "+next.ID, "is prepared, and waits for "+err.Error())
 		}
 	}
 	return out

@@ -99,6 +99,7 @@ func (a *Manager) prepareSecondIfDue(ctx context.Context, doc *document.Document
 	}
 	cert, key, err := a.cache.NewIssuer(ctx, doc, root, cmp.Or(a.lifetimes().issuer, ca.DefaultIssuerTTL))
 	if err != nil {
+		a.deleteUnusedKeys(ctx, key) // or each retry would leave one behind while the root key fails
 		return fmt.Errorf("creating the next issuer under root %s: %w", root, err)
 	}
 	mayBeStored := false

@@ -43,6 +43,9 @@ type PinnedTrustConfig struct {
 	RootsFile string
 	// Pin is the CA pin, in place of that file. Bundles that its key has signed are accepted from the first contact.
 	Pin string
+	// UpdateRoots rewrites RootsFile with each saved bundle. It is for an enrolled machine, where nobody else does. With
+	// outdated roots, the agent could verify no server after losing File.
+	UpdateRoots bool
 	// ReadOnly keeps all changes in memory.
 	ReadOnly bool
 }
@@ -400,7 +403,12 @@ func (a *PinnedTrust) saveBundle() error {
 	for _, l := range a.removed {
 		c.Left = append(c.Left, l[:])
 	}
-	return writeJSON(a.config.File, &c)
+	if err := writeJSON(a.config.File, &c); err != nil || !a.config.UpdateRoots {
+		return err
+	}
+	path := a.config.RootsFile
+	roots := a.bundle.PEM()
+	return durable.Bounded(path, func() error { return durable.ReplaceShared(path, roots, 0o644) })
 }
 
 func writeJSON(path string, content any) error {

@@ -84,3 +84,18 @@ func TestParseBundleRefusesMalformedAdditions(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAMachinesRootsFileFollowsARotation(t *testing.T) {
+	for _, update := range []bool{true, false} {
+		dir := t.TempDir()
+		must(0, os.WriteFile(dir+"/roots.pem", []byte("as configured"), 0o644))
+		a := OpenPinnedTrust(PinnedTrustConfig{File: dir + "/bundle", Domain: td, RootsFile: dir + "/roots.pem", UpdateRoots: update})
+		key := newKey()
+		must(a.Take(nil, sign(key, bundle(1, newRoot("one")))))
+		must(a.Take(nil, sign(key, bundle(2, newRoot("two")))))
+		want := map[bool]string{true: string(a.Bundle().PEM()), false: "as configured"}[update]
+		if got := string(must(os.ReadFile(dir + "/roots.pem"))); got != want || a.Bundle().Generation() != 2 {
+			t.Errorf("with UpdateRoots %t, the file has %q", update, got)
+		}
+	}
+}

@@ -104,8 +104,7 @@ policy:
   # With mesh.enabled, create that namespace unless it exists. Uninstalling keeps it.
   createRootNamespace: true
 
-# JWT-SVIDs (docs/identities/jwt.md). Off by default, because versions without them cannot read a state that has JWT
-# keys.
+# JWT-SVIDs (docs/identities/jwt.md).
 jwt:
   enabled: false
   # Keys of the group `jwt` (docs/reference/config.md). With an issuer, the Service chancery-oidc:8081 serves OIDC

@@ -13,6 +13,9 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// This file installs the roots and CRLs that arrive between renewals, and keeps them consistent with the SVID. The
+// adopted bundle is the newest one that was accepted. CRLs cover an SVID if they include a current CRL of its issuer.
+
 // Unfit is the error for a bundle against which the current SVID does not verify.
 type Unfit struct{ err error }
 
@@ -24,7 +27,7 @@ func (u *Unfit) Error() string {
 // Unwrap returns the verification error.
 func (u *Unfit) Unwrap() error { return u.err }
 
-// version orders bundles.
+// version orders bundles, first by epoch and then by generation.
 type version struct{ epoch, generation uint64 }
 
 func versionOf(b *trust.Bundle) version { return version{b.Epoch(), b.Generation()} }
@@ -48,12 +51,14 @@ func (k *Rotator) Adopt(b *trust.Bundle) error { return k.adopt(b, false) }
 // Up-to-date peers reject the SVID anyway, so it must not keep this workload on the old roots.
 func (k *Rotator) Enforce(b *trust.Bundle) error { return k.adopt(b, true) }
 
+// adopt implements Adopt and, if enforce is set, Enforce.
 func (k *Rotator) adopt(b *trust.Bundle, enforce bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if b.Of(k.config.ID.Domain()) == nil { // after a migration, the ID's domain is no longer the primary one
 		return fmt.Errorf("the bundle is of %s; expected %s", b.Domain(), k.config.ID.Domain())
 	}
+	// Without a valid SVID there is nothing to protect, so even an older bundle is accepted.
 	if versionOf(b).before(k.rootsVersion) && k.hasValidSVID() {
 		return k.olderError(b)
 	}
@@ -114,7 +119,7 @@ func (k *Rotator) Withheld() string {
 // root update can overtake a response. It rejects an SVID that verifies only against superseded roots, which a stale
 // server signed (decision D4), unless there is no valid SVID. The caller holds mu.
 //
-// Roots from a response are served under the last adopted generation, or 0 if there is none. A generation stands for
+// Roots from a response are served under the last adopted generation, or 0 if there is none. A generation identifies
 // roots and CRLs together, and a response has no CRLs (decision D22).
 func (k *Rotator) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 	from := versionOf(next.Bundle)
@@ -127,7 +132,9 @@ func (k *Rotator) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 			return nil, fmt.Errorf("invalid response: %w", k.olderError(next.Bundle))
 		}
 	}
-	if k.adopted == nil || (k.adopted.Generation() > from.generation && k.adopted.Epoch() < from.epoch) { // a thief's
+	// An adopted bundle with a higher generation in an earlier epoch came from the thief of a key. Neither its
+	// generation nor its CRLs are carried over.
+	if k.adopted == nil || (k.adopted.Generation() > from.generation && k.adopted.Epoch() < from.epoch) {
 		k.adopted = next.Bundle.WithGeneration(0)
 	} else {
 		k.adopted = next.Bundle.WithGeneration(k.adopted.Generation()).WithCRLs(k.adopted.CRLs()).
@@ -140,8 +147,8 @@ func (k *Rotator) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 // crlWait is how long a new SVID waits for the CRL of its issuer.
 const crlWait = 5 * time.Second
 
-// awaitCRL waits while serving a new SVID would take away CRLs that list something. After an outage, the first renewal
-// can overtake the CRLs of an issuer that has appeared meanwhile.
+// awaitCRL waits for up to crlWait while serving the new SVID would withhold CRLs that list revoked certificates. After
+// an outage, the first renewal can overtake the CRLs of an issuer that has appeared meanwhile.
 func (k *Rotator) awaitCRL(ctx context.Context, next *trust.Identity) {
 	wouldLose := func() bool {
 		k.mu.Lock()
@@ -173,7 +180,7 @@ func (k *Rotator) recheckCRLs() {
 // notifies readers only if something changed. The caller holds mu.
 func (k *Rotator) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	crls := b.CRLs()
-	known := b.FileCRLs() // a revoked SVID is replaced even while proxies get no CRLs
+	allCRLs := b.FileCRLs() // a revoked SVID is replaced even while proxies get no CRLs
 	reason := ""
 	covered := crls == nil || crls.Covers(id.Leaf(), time.Now()) == nil
 	if !covered {
@@ -188,7 +195,7 @@ func (k *Rotator) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 				"spiffe_id", k.config.ID.String(), "reason", reason)
 		}
 	}
-	k.signalIfRevoked(id, known)
+	k.signalIfRevoked(id, allCRLs)
 	k.scheduleCover(id.Leaf(), covered)
 	if k.current != nil && id.Leaf() == k.current.Leaf() && b.SameRoots(k.current.Bundle) &&
 		b.Generation() == k.current.Bundle.Generation() && b.CRLs().Equal(k.current.Bundle.CRLs()) &&
@@ -202,8 +209,8 @@ func (k *Rotator) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	return k.current
 }
 
-// withLastCRL completes a bundle's CRLs with the last served one of an SVID's issuer, which a restore may have lost.
-// If they still do not cover the SVID, it removes all of them, and says why. The caller holds mu.
+// withLastCRL adds the last served CRL of the leaf's issuer to the bundle, because a restore may have lost that CRL. If
+// the CRLs still do not cover the leaf, it returns the bundle without CRLs, and the reason. The caller holds mu.
 func (k *Rotator) withLastCRL(leaf *x509.Certificate, b *trust.Bundle) (_ *trust.Bundle, withheld string) {
 	crls := b.CRLs()
 	if k.current != nil {

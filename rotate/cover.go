@@ -8,6 +8,9 @@ import (
 	"github.com/chancery-project/chancery/internal/random"
 )
 
+// This file schedules the early renewal of an SVID that the CRLs do not cover, because they include no current CRL of
+// its issuer. The new SVID comes from the active issuer, which normally has one.
+
 // Timing of the renewal of an SVID that the CRLs do not cover. Until it is replaced, its workload may get no CRLs.
 const (
 	// coverDelay lets the CRL of a new issuer arrive, because an SVID can overtake it.
@@ -20,9 +23,9 @@ const (
 
 // coverRenewal is the early renewal of an SVID that the CRLs do not cover. It is zero while they do.
 type coverRenewal struct {
-	leaf   *x509.Certificate
-	spread time.Duration
-	at     time.Time // zero once the renewal has begun
+	leaf   *x509.Certificate // the SVID that is not covered
+	spread time.Duration     // the renewal is at a random time within this window
+	at     time.Time         // zero once the renewal has begun
 }
 
 // scheduleCover schedules one renewal of each SVID that is not covered, and cancels it once the SVID is. The caller
@@ -45,7 +48,8 @@ func (k *Rotator) untilCover() (_ time.Duration, scheduled bool) {
 	return time.Until(k.cover.at), !k.cover.at.IsZero()
 }
 
-// beginCover lets the attempt that begins stand for the scheduled renewal. If it fails, the usual backoff applies.
+// beginCover clears the scheduled renewal, because Run is about to renew anyway. If that attempt fails, the usual
+// backoff applies.
 func (k *Rotator) beginCover() {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -26,7 +26,8 @@ type keyTypeError interface {
 // maxKeyChanges bounds the requests of one attempt, because replicas disagree while they activate an issuer.
 const maxKeyChanges = 2
 
-// issue requests a certificate for a new key of the type that the issuer wants.
+// issue requests a certificate for a new key of the type that the issuer wants. If the issuer rejects the key and names
+// another supported type, issue tries again with that type, at most maxKeyChanges times.
 func (k *Rotator) issue(ctx context.Context) (Issued, crypto.Signer, error) {
 	for changes := 0; ; changes++ {
 		key, err := ca.GenerateKey(k.keyType)

@@ -89,12 +89,12 @@ type Rotator struct {
 	changed      notify.Guarded    // notified when current is replaced
 	adopted      *trust.Bundle     // the newest roots, with the last adopted CRLs and generation; nil at first
 	refused      *trust.Bundle     // the last update, if Adopt found it unfit for the current SVID
-	rootsVersion version           // the true version of those roots
+	rootsVersion version           // of adopted's roots, which may be newer than its generation; see bundleFor
 	revokedLeaf  *x509.Certificate // the leaf that was last found to be revoked
 	replaceLeaf  *x509.Certificate // the leaf that Replace was last called for
-	withheld     string            // see Withheld
-	cover        coverRenewal
-	renewsAt     time.Time // see RenewsAt
+	withheld     string            // why the adopted CRLs are not served, or ""
+	cover        coverRenewal      // the early renewal of an SVID that the CRLs do not cover
+	renewsAt     time.Time         // when the current SVID is due for renewal
 }
 
 // NewRotator returns a rotator without an SVID. Run fetches the first.
@@ -133,7 +133,8 @@ type transient interface {
 	Transient() bool
 }
 
-// limitPause shortens the pause after an error as Replace promises.
+// limitPause limits the pause after a transient error to between one and two seconds, if Replace was called for the
+// current SVID.
 func (k *Rotator) limitPause(err error, wait time.Duration) time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -256,7 +257,7 @@ func (k *Rotator) renew(ctx context.Context) (*trust.Identity, error) {
 	return k.swap(next, b), nil
 }
 
-// schedule chooses when an SVID is renewed. mu is held.
+// schedule chooses when an SVID is renewed. The caller holds mu.
 func (k *Rotator) schedule(id *trust.Identity) {
 	k.renewsAt = renewAt(id.ReceivedAt, id.NotAfter(), k.synced, random.Float64())
 }
@@ -268,6 +269,7 @@ func (k *Rotator) RenewsAt() time.Time {
 	return k.renewsAt
 }
 
+// logFailure logs a failed renewal. It is an error if the current SVID is outside its validity period.
 func (k *Rotator) logFailure(err error, wait time.Duration) {
 	args := []any{
 		"spiffe_id", k.config.ID.String(), "reason", err.Error(), "retry_in", wait.Round(time.Millisecond).String(),
@@ -356,27 +358,28 @@ func pause(busy retryAfterError, backoff, left time.Duration) time.Duration {
 // revocation or withheld CRLs end it at a random earlier time. It reports whether it ended early, or because the clock
 // was set back, either of which can affect many agents at once. Meanwhile it withdraws CRLs that are not current.
 func (k *Rotator) sleep(ctx context.Context, least time.Duration, from, until time.Time) (hurried bool) {
-	rested := time.Now().Add(least) // this and sooner are on the monotonic clock, which does not jump
-	var sooner time.Time
+	earliestEnd := time.Now().Add(least) // this and hurriedEnd are on the monotonic clock, which does not jump
+	var hurriedEnd time.Time
 	for {
 		now := time.Now()
-		left := rested.Sub(now)
+		remaining := earliestEnd.Sub(now)
 		setBack := now.Before(from)
 		if now.Before(until) && !setBack {
-			left = max(left, until.Sub(now))
+			remaining = max(remaining, until.Sub(now))
 		}
 		if hurried {
-			left = min(left, sooner.Sub(now))
+			remaining = min(remaining, hurriedEnd.Sub(now))
 		}
 		toCover, uncovered := k.untilCover()
 		if uncovered {
-			left = min(left, toCover)
+			remaining = min(remaining, toCover)
 		}
-		if left <= 0 {
+		if remaining <= 0 {
 			return hurried || setBack || uncovered
 		}
+		// within is the window in which an event asks for a renewal. It stays negative if no event does.
 		within := time.Duration(-1)
-		timer := time.NewTimer(min(left, checkEvery))
+		timer := time.NewTimer(min(remaining, checkEvery))
 		select {
 		case <-ctx.Done():
 			timer.Stop()
@@ -393,8 +396,8 @@ func (k *Rotator) sleep(ctx context.Context, least time.Duration, from, until ti
 		}
 		timer.Stop()
 		if within >= 0 {
-			if at := time.Now().Add(random.N(within + 1)); !hurried || at.Before(sooner) {
-				sooner = at
+			if at := time.Now().Add(random.N(within + 1)); !hurried || at.Before(hurriedEnd) {
+				hurriedEnd = at
 				hurried = true
 			}
 		}

@@ -20,7 +20,8 @@ import (
 )
 
 // The Workload API has no ACKs, so delivery normally counts as one. That is wrong for a client that writes files for
-// another program: its write or the program's reload may fail. Such a client acknowledges responses explicitly.
+// another program: its write or the program's reload may fail. Such a client acknowledges responses explicitly. Each
+// response to it carries a random receipt, which the client quotes in a call to the delivery service.
 
 // acknowledgments is the state of a FetchX509SVID stream whose client acknowledges responses.
 type acknowledgments struct {
@@ -56,8 +57,9 @@ func recordDirectory(ctx context.Context, sub *subscription) {
 	}
 }
 
-// attach adds a new receipt, the CA's trust domains and its roots' CRLs to a response, and the issuers' CRLs that
-// other clients must not get. a may be nil.
+// attach adds the delivery details to a response: a new receipt, the CA's trust domains, and the CRLs of its roots. It
+// also adds the issuers' CRLs while they are withheld from other clients. With sharedCRLs, the response has only the
+// version of the CRLs. a may be nil.
 func (a *acknowledgments) attach(response any, v *View) error {
 	r, ok := response.(*workload.X509SVIDResponse)
 	if a == nil || !ok {
@@ -174,7 +176,7 @@ func (s *deliveryService) streamOf(ctx context.Context, receipt string) *acknowl
 	return a
 }
 
-// Acknowledge implements delivery.DeliveryServer.
+// Acknowledge records a client's ACK or NACK of its latest response.
 func (s *deliveryService) Acknowledge(
 	ctx context.Context, r *delivery.AcknowledgeRequest,
 ) (*delivery.AcknowledgeResponse, error) {
@@ -184,7 +186,8 @@ func (s *deliveryService) Acknowledge(
 	return &delivery.AcknowledgeResponse{}, nil
 }
 
-// Reloading implements delivery.DeliveryServer. It concerns only the caller's own streams.
+// Reloading records that the caller has written its files and is reloading its program. It needs no receipt, because it
+// affects only the caller's own streams.
 func (s *deliveryService) Reloading(
 	ctx context.Context, r *delivery.ReloadingRequest,
 ) (*delivery.ReloadingResponse, error) {

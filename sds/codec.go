@@ -29,7 +29,8 @@ type codec struct{ encoding.CodecV2 }
 
 func newCodec() codec { return codec{limits.NewCodec()} }
 
-// Marshal implements encoding.CodecV2.
+// Marshal encodes a message. For a large SDS response it encodes each enclosing message by hand, around the secrets'
+// own bytes. The result is ordinary protobuf, whose fields may come in any order.
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	var e sharingEncoder
 	switch r := v.(type) {
@@ -56,7 +57,8 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	return c.CodecV2.Marshal(v)
 }
 
-// sharingEncoder keeps the first error.
+// sharingEncoder encodes a message as a list of buffers, so that a large field is referenced and not copied. It keeps
+// the first error.
 type sharingEncoder struct{ err error }
 
 // without encodes all fields of a message but one.
@@ -73,10 +75,12 @@ func (e *sharingEncoder) without(m proto.Message, field protowire.Number) mem.Bu
 	return mem.BufferSlice{mem.SliceBuffer(data)}
 }
 
+// packed encodes an Any without copying its value.
 func (e *sharingEncoder) packed(a *anypb.Any) mem.BufferSlice {
 	return appendField(e.without(a, valueField), valueField, mem.BufferSlice{mem.SliceBuffer(a.GetValue())})
 }
 
+// appendField appends a length-delimited field to an encoded message, without copying content.
 func appendField(message mem.BufferSlice, field protowire.Number, content mem.BufferSlice) mem.BufferSlice {
 	header := protowire.AppendVarint(protowire.AppendTag(nil, field, protowire.BytesType), uint64(content.Len()))
 	return append(append(message, mem.SliceBuffer(header)), content...)

@@ -73,6 +73,7 @@ func handler[R interface{ GetNode() *corev3.Node }](
 	ctx context.Context, sub *subscription, apply func(R) error,
 ) func(R) error {
 	return func(r R) error {
+		// Envoy never exports its keys, so rotations need not wait for one that has exited.
 		if r.GetNode().GetUserAgentName() == "envoy" && sub.consumer != nil {
 			sub.consumer.KeysInMemory()
 			sub.consumer.SetVerifier(verifierOf(r.GetNode()))
@@ -95,8 +96,8 @@ func (s *secretService) FetchSecrets(
 	if err != nil {
 		return nil, err
 	}
-	seen, _ := source()
-	sub := s.newSubscription(APIStateOfTheWorld, p, seen.Pod) // no other goroutine sees it
+	view, _ := source()
+	sub := s.newSubscription(APIStateOfTheWorld, p, view.Pod) // no other goroutine sees it
 	sub.consumer = s.join(sub)
 	defer s.leave(sub)
 	defer sub.forget()
@@ -106,12 +107,12 @@ func (s *secretService) FetchSecrets(
 	if err := sub.Replace(r.GetResourceNames()); err != nil {
 		return nil, err
 	}
-	seen, _ = source() // subscribing may have changed the view
-	if seen.Withdrawn != "" {
-		return nil, s.denied(seen.Withdrawn)
+	view, _ = source() // subscribing may have changed the view
+	if view.Withdrawn != "" {
+		return nil, s.denied(view.Withdrawn)
 	}
-	s.recordOrWithhold(sub, seen)
-	d := s.takeChanges(sub, seen)
+	s.recordOrWithhold(sub, view)
+	d := s.takeChanges(sub, view)
 	if len(d.Full) == 0 && len(d.Absent) == 0 {
 		return nil, status.Error(codes.Unavailable, "no identity has been issued to this caller yet; try again")
 	}

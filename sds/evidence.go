@@ -11,6 +11,8 @@ import (
 	"github.com/chancery-project/chancery/sds/consumers"
 )
 
+// This file reports to the consumer table what each SDS stream has acknowledged. Rotations wait for that evidence.
+
 // join registers a stream in its caller's consumer table. It returns nil if there is no table.
 func (s *Server) join(sub *subscription) *consumers.Stream {
 	table := s.cfg.Consumers
@@ -27,6 +29,8 @@ func (s *Server) join(sub *subscription) *consumers.Stream {
 	return stream
 }
 
+// leave removes a stream from the consumer table. While the agent is stopping, the stream does not count as closed by
+// its client, so the table expects the client to reconnect.
 func (s *Server) leave(sub *subscription) {
 	sub.scheduleRetry(0)
 	if sub.consumer == nil {
@@ -81,7 +85,7 @@ func (s *Server) observe(sub *subscription, v *View) {
 	}
 }
 
-// answers returns what the proxy has said of its SVIDs, and of its validation contexts with this CA's roots. mu is
+// answers returns the proxy's ACKs and NACKs of its SVIDs, and of its validation contexts with this CA's roots. mu is
 // held.
 func (sub *subscription) answers(v *View) consumers.Observed {
 	o := consumers.Observed{
@@ -147,9 +151,11 @@ func (s *Server) Undelivered() []*chanceryv1.ReportedProgram {
 		for _, d := range sub.wantedSVIDs(s, v) {
 			wanted = append(wanted, svidOf(d.name, d.version, d.id))
 		}
+		// An empty SVID stands for one that the agent does not have either.
 		if len(v.Identities) == 0 && sub.asksForSVID() {
 			wanted = append(wanted, consumers.SVID{})
 		}
+		// Of several streams of one consumer, one without any valid SVID (Unserved) is the one to report.
 		if p := sub.consumer.Lacks(wanted); p != nil && byName[p.Name].GetFailure() != syncwire.Unserved {
 			byName[p.Name] = p
 		}

@@ -49,7 +49,7 @@ type FileContent struct {
 	Key          []byte // PKCS#8; nil for roots
 }
 
-// FileWatcher watches the files of the refs that are held. Its methods are safe for concurrent use.
+// FileWatcher watches the files of the refs that are subscribed to. Its methods are safe for concurrent use.
 type FileWatcher struct {
 	dirs []string // absolute
 	log  *slog.Logger
@@ -59,12 +59,13 @@ type FileWatcher struct {
 	changed notify.Guarded // notified when the content of any ref changes
 }
 
+// fileWatch polls the files of one ref.
 type fileWatch struct {
-	holders int
+	holders int // the number of subscriptions
 	content task.Poller[*FileContent]
 }
 
-// NewFileWatcher returns a watcher that reads nothing until a ref is held. The directories need not exist yet.
+// NewFileWatcher returns a watcher that reads nothing until a ref is subscribed to. The directories need not exist yet.
 func NewFileWatcher(cfg FileWatcherConfig) (*FileWatcher, error) {
 	w := &FileWatcher{log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), watched: make(map[FileRef]*fileWatch)}
 	for _, d := range cfg.Dirs {
@@ -80,15 +81,15 @@ func NewFileWatcher(cfg FileWatcherConfig) (*FileWatcher, error) {
 	return w, nil
 }
 
-// Run rereads the held files every 5s until ctx is canceled.
+// Run rereads the watched files every 5s until ctx is canceled.
 func (w *FileWatcher) Run(ctx context.Context) {
 	task.Loop{Every: filePollInterval, Delayed: true}.Run(ctx, task.Do(func() {
 		w.mu.Lock()
 		watches := slices.Collect(maps.Values(w.watched))
 		w.mu.Unlock()
 		changed := false
-		for _, held := range watches {
-			changed = held.content.Poll(ctx) || changed
+		for _, watch := range watches {
+			changed = watch.content.Poll(ctx) || changed
 		}
 		if changed {
 			w.announce()
@@ -125,19 +126,19 @@ func (w *FileWatcher) Subscribe(r FileRef) error {
 		}
 	}
 	w.mu.Lock()
-	held, known := w.watched[r]
+	watch, known := w.watched[r]
 	if !known && len(w.watched) >= maxFileRefs {
 		w.mu.Unlock()
 		return fmt.Errorf("limit of %d watched file sets reached", maxFileRefs)
 	}
 	if !known {
-		held = w.newWatch(r)
-		w.watched[r] = held
+		watch = w.newWatch(r)
+		w.watched[r] = watch
 	}
-	held.holders++
+	watch.holders++
 	w.mu.Unlock()
-	if !known && held.content.Poll(context.Background()) {
-		w.announce() // another caller may have started holding it meanwhile
+	if !known && watch.content.Poll(context.Background()) {
+		w.announce() // another caller may have subscribed to it meanwhile
 	}
 	return nil
 }
@@ -146,20 +147,20 @@ func (w *FileWatcher) Subscribe(r FileRef) error {
 func (w *FileWatcher) Unsubscribe(r FileRef) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if held := w.watched[r]; held != nil {
-		held.holders--
-		if held.holders == 0 {
+	if watch := w.watched[r]; watch != nil {
+		watch.holders--
+		if watch.holders == 0 {
 			delete(w.watched, r)
 		}
 	}
 }
 
-// Content returns the last good content of a held ref; nil if there was none yet.
+// Content returns the last good content of a watched ref; nil if there was none yet.
 func (w *FileWatcher) Content(r FileRef) *FileContent {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if held := w.watched[r]; held != nil {
-		return held.content.Current()
+	if watch := w.watched[r]; watch != nil {
+		return watch.content.Current()
 	}
 	return nil
 }

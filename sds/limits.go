@@ -33,6 +33,7 @@ const (
 	heldBudget = 20 << 20
 )
 
+// methodLimits returns the limits for a gRPC method, given its full name.
 func methodLimits(name string) limits.Method {
 	switch {
 	case name == discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResources_FullMethodName:
@@ -55,6 +56,7 @@ func isJWTCall(name string) bool {
 // logger returns the logger for records that a peer can cause at will.
 func (s *Server) logger(p socket.Peer) *slog.Logger { return limits.Logger(s.cfg.Logger, p.Caller()) }
 
+// attestedKey is the context key of an attested value.
 type attestedKey struct{}
 
 // attested is the result of attestFirst.
@@ -67,7 +69,7 @@ type attested struct {
 func (s *Server) attestFirst(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler,
 ) (any, error) {
-	if first, ok := info.Server.(interface{ AttestFirst(context.Context) error }); ok { // of Config.Also
+	if first, ok := info.Server.(interface{ AttestFirst(context.Context) error }); ok { // a service of Config.Also
 		if err := first.AttestFirst(ctx); err != nil {
 			return nil, err
 		}

@@ -16,9 +16,10 @@ const (
 // podShares counts the services and files that each pod subscribes to, so that one cannot crowd out the others.
 type podShares struct {
 	mu      sync.Mutex
-	streams map[podShare]map[string]int // that subscribe to each name
+	streams map[podShare]map[string]int // for each share and resource name, the number of subscribed streams
 }
 
+// podShare identifies a pod's quota of services or of files. The two differ in their limit.
 type podShare struct {
 	uid   string
 	limit int
@@ -78,6 +79,7 @@ func (s *Server) subscribe(p socket.Peer, name string) bool {
 	return true
 }
 
+// drop undoes a successful subscribe.
 func (s *Server) drop(p socket.Peer, name string) {
 	s.watches.Unsubscribe(name)
 	s.shares.add(shareOf(p, name), name, -1)

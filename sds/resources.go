@@ -13,6 +13,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file resolves an SDS resource name in a caller's view. The package comment lists the names and their results.
+
 // Resource names that any caller may request, and prefixes of parameterized names.
 const (
 	NameDefault    = "default"
@@ -92,6 +94,7 @@ type Answer struct {
 	Identity *trust.Identity // set if the resource is an SVID
 }
 
+// known returns the answer for a resource that exists.
 func known(version string, build func() (*tlsv3.Secret, error)) Answer {
 	return Answer{Standing: AnswerKnown, Version: version, Build: build}
 }
@@ -100,6 +103,7 @@ func known(version string, build func() (*tlsv3.Secret, error)) Answer {
 func (v *View) Answer(f *FileWatcher, name string) Answer {
 	switch k := KindOf(name); k {
 	case KindDefault, KindIdentity:
+		// A SPIFFE ID may also name an identity that only the Workload API's view has.
 		preferred := v
 		if k == KindIdentity && v.Workload != nil {
 			preferred = v.Workload
@@ -144,6 +148,7 @@ func (v *View) identity(name string) *trust.Identity {
 	})
 }
 
+// identityAnswer returns an SVID with its key.
 func identityAnswer(id *trust.Identity) Answer {
 	a := known(SecretVersion("identity", RawOf(id.Chain)...), func() (*tlsv3.Secret, error) {
 		return CertificateSecret(id.Chain, id.Key)
@@ -152,6 +157,7 @@ func identityAnswer(id *trust.Identity) Answer {
 	return a
 }
 
+// contextAnswer returns the validation context for a name of kind k. The view must have a local bundle.
 func contextAnswer(v *View, k Kind, name string) Answer {
 	switch k {
 	case KindAll:
@@ -229,7 +235,7 @@ func (v *View) servedBy(ids []trust.ID) (p serviceIDs) {
 // binds roots to trust domains, with matchers.
 func serviceAnswer(v *View, service string) Answer {
 	ids, known := v.Naming[service]
-	if _, is := IsService(PrefixService + service); !known && v.LoadsNaming && is {
+	if _, validName := IsService(PrefixService + service); !known && v.LoadsNaming && validName {
 		return Answer{Standing: AnswerPending}
 	}
 	if !known {
@@ -255,6 +261,7 @@ func (v *View) LeftOut(service string) (out []string) {
 	for _, id := range v.Naming[service] {
 		text := id.String()
 		switch {
+		// The identity is accepted, so it is not left out.
 		case v.Own().Of(id.Domain()) != nil || (len(p.own) == 0 && slices.Contains(p.federated, text)):
 		case v.isAlias(p, id):
 		default:

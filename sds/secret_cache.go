@@ -53,6 +53,7 @@ func (c *SecretCache) Get(name, version string, build func() (*tlsv3.Secret, err
 	return r, nil
 }
 
+// forget removes the entry of a secret that was garbage collected, unless the secret was built again since.
 func (c *SecretCache) forget(key cacheKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -128,6 +128,7 @@ func (s *Server) Run(ctx context.Context, ln net.Listener) error {
 	return s.serve(ctx, ln, socket.Credentials{Limit: socket.NewLimit(), Pods: s.cfg.Pods, Executables: s.cfg.Executables})
 }
 
+// serve is Run with the given credentials.
 func (s *Server) serve(ctx context.Context, ln net.Listener, creds credentials.TransportCredentials) error {
 	select {
 	case s.ran <- struct{}{}:
@@ -154,6 +155,7 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, creds credentials.T
 	return nil
 }
 
+// newGRPC returns the gRPC server with all its services, and its health service.
 func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, *health.Server) {
 	g := limits.NewServer(limits.Config{
 		Credentials: creds, Method: methodLimits, Calls: maxCalls, Budget: budget, Held: heldBudget,
@@ -249,6 +251,8 @@ func (s *Server) close(sub *subscription) {
 	s.cfg.Metrics.streams.WithLabelValues(sub.api).Dec()
 }
 
+// attest identifies the caller and returns the source of its views. It reuses the result of attestFirst or OnBehalf. An
+// error is a gRPC status that tells the caller only the reason code.
 func (s *Server) attest(ctx context.Context) (socket.Peer, Source, error) {
 	if a, ok := ctx.Value(attestedKey{}).(attested); ok {
 		return a.peer, a.source, nil

@@ -18,6 +18,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file has the state of an SDS stream, and computes what to send it. Two kinds of generation appear here. A view's
+// generation grows with every change of the view. A bundle's generation identifies the CA's roots and CRLs, and is what
+// rotations wait for.
+
 // Limits of one stream.
 const (
 	maxNames      = 1000
@@ -79,7 +83,7 @@ type entry struct {
 	own      *trust.Bundle       // the local bundle in generation current
 	trusts   *trust.Bundle       // the local bundle for the acknowledged version; nil before the first ACK
 	chain    []*x509.Certificate // of the SVID sent on this stream; nil if there is none
-	wait     rootWait
+	wait     rootWait            // set while a new SVID waits for the ACK of its root
 }
 
 // item records one resource of a response and the view that it came from.
@@ -89,6 +93,7 @@ type item struct {
 	own           *trust.Bundle
 }
 
+// itemsFrom returns the function that records each secret of a response built from v.
 func itemsFrom(v *View) func(*Secret) item {
 	return func(r *Secret) item { return item{r.Name, r.Version, v.Generation, v.Own()} }
 }
@@ -99,16 +104,19 @@ func (s *Server) newSubscription(api string, p socket.Peer, pod *Pod) *subscript
 	return sub
 }
 
+// OnSubscribe starts watching the files or the service that a name refers to, if there are any.
 func (sub *subscription) OnSubscribe(name string) *entry {
 	return &entry{held: sub.pod.Allows(name) && sub.server.subscribe(sub.peer, name)}
 }
 
+// OnUnsubscribe stops that watch.
 func (sub *subscription) OnUnsubscribe(name string, e *entry) {
 	if e.held {
 		sub.server.drop(sub.peer, name)
 	}
 }
 
+// OnRestore counts a version that the client kept from an earlier stream as acknowledged.
 func (sub *subscription) OnRestore(e *entry)   { e.acked.Version = e.Sent.Version }
 func (sub *subscription) OnResubscribe(*entry) {}
 func (sub *subscription) OnUpdate(bool)        {}
@@ -128,6 +136,7 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 		e.acked = Confirmed{it.version, it.generation}
 		e.trusts = it.own
 		e.rejected = ""
+		// The version is still current, so the ACK also covers the views since it was sent.
 		if e.Sent.Version == it.version {
 			e.acked.Generation = e.current
 			e.trusts = e.own
@@ -185,7 +194,8 @@ func (s *Server) takeChanges(sub *subscription, v *View) (d xds.Diff) {
 			a.Standing = AnswerPending
 		}
 		d.Resolved = d.Resolved || a.Standing != AnswerPending
-		// The client may have a context that an earlier agent sent. One that has just started cannot judge it yet.
+		// The client may have a context that an earlier agent sent. Until a server has confirmed this agent's bundles,
+		// the agent cannot tell whether that context is obsolete.
 		inherited := v.Synced && (sub.Resumed || e.Sent != nil)
 		e.unknown = a.Standing == AnswerUnknown
 		if r := s.currentOf(sub.api, e, name, a, inherited); r != nil {
@@ -234,28 +244,28 @@ func (e *entry) confirm(v *View, a Answer) {
 // currentOf returns the secret that the client should have for a name, or nil for none. An unknown validation context
 // is replaced with one that accepts nobody, if it was sent on this stream or may be inherited from an earlier one.
 func (s *Server) currentOf(api string, e *entry, name string, a Answer, inherited bool) *Secret {
-	var has *Secret // sent on this stream, not just reported by the client from an earlier one
+	var sent *Secret // sent on this stream, not just reported by the client from an earlier one
 	if e.Sent != nil && e.Sent.Packed != nil {
-		has = e.Sent
+		sent = e.Sent
 	}
 	switch {
 	case a.Standing == AnswerPending:
-		return has
+		return sent
 	case a.Standing == AnswerUnknown:
-		alreadyClosed := has != nil && has.Version == NobodyVersion && api == APIDelta
-		if (has == nil && !inherited) || !KindOf(name).Validates() || alreadyClosed {
+		alreadyClosed := sent != nil && sent.Version == NobodyVersion && api == APIDelta
+		if (sent == nil && !inherited) || !KindOf(name).Validates() || alreadyClosed {
 			return nil
 		}
 		a = NobodyAnswer
 	}
-	if has != nil && has.Version == a.Version {
-		return has
+	if sent != nil && sent.Version == a.Version {
+		return sent
 	}
 	r, err := s.cache.Get(name, a.Version, a.Build)
 	if err != nil {
 		limits.Logger(s.cfg.Logger, "").Error("secret not served; the proxy keeps its current one",
 			"resource", name, "reason", err.Error())
-		return has
+		return sent
 	}
 	return r
 }

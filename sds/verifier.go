@@ -15,8 +15,8 @@ import (
 // roots, such as "go/1.27" or "openssl/3.5". Rotations to other algorithms wait for clients without it.
 const HeaderVerifier = "chancery-verifier"
 
-// verifierOf returns what an SDS client says it is. The table's rows are for Envoy's default TLS library, so a build
-// with another one counts as an unknown program.
+// verifierOf returns what an SDS client says it is. The table in package verifiers describes Envoy's default TLS
+// library, so a build with another one counts as an unknown program.
 func verifierOf(node *corev3.Node) verifiers.Verifier {
 	build := node.GetUserAgentBuildVersion()
 	library := build.GetMetadata().GetFields()["ssl.version"].GetStringValue()

@@ -9,10 +9,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file serves the CRLs for the CSI driver's volumes. The driver fetches one copy for all of them, and has a memory
+// limit, so it may need a shorter version. Each step of trust.CRLs.Shorter omits more entries.
+
 const (
 	// shortestStep is the last step of trust.CRLs.Shorter.
 	shortestStep = 2
-	// alwaysKept exceeds the size of a CRL of that step.
+	// alwaysKept is the size up to which a CRL is never left out. It exceeds the size of a CRL of the last step.
 	alwaysKept = 64 << 10
 )
 
@@ -22,7 +25,7 @@ func crlVersion(c *trust.CRLs) string {
 	return SecretVersion("crls", append(appendCRLs(c.RootCRLs(), c), fmt.Append(nil, omitted))...)
 }
 
-// FetchCRLs implements delivery.DeliveryServer.
+// FetchCRLs returns the CRLs that belong to the caller's latest response, shortened to fit its limit.
 func (s *deliveryService) FetchCRLs(
 	ctx context.Context, r *delivery.FetchCRLsRequest,
 ) (*delivery.FetchCRLsResponse, error) {
@@ -57,6 +60,8 @@ func fitCRLs(c *trust.CRLs, maxBytes int64) *delivery.FetchCRLsResponse {
 			out.Missing++
 		}
 		out.Crls = slices.Concat(ders, c.RootCRLs())
+		// No further step is possible if all entries that can be omitted are, and the largest CRL is small or the only
+		// one.
 		out.Shortest = out.Omitted == int64(mostOmitted) && (len(ders) <= 1 || len(ders[0]) <= alwaysKept)
 	}
 	return out

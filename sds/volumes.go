@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// ReportVolumes implements delivery.DeliveryServer.
+// ReportVolumes stores the CSI driver's count of each pod's mounted volumes. No other caller may report them.
 func (s *deliveryService) ReportVolumes(
 	ctx context.Context, r *delivery.ReportVolumesRequest,
 ) (*delivery.ReportVolumesResponse, error) {

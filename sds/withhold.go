@@ -72,13 +72,13 @@ func (sub *subscription) wantedSVIDs(s *Server, v *View) []wantedSVID {
 // consumer table must have recorded them. The others are withheld, and a retry is scheduled.
 func (s *Server) recordOrWithhold(sub *subscription, v *View) {
 	withheld := map[string]bool{}
-	again := time.Duration(0)
+	retryIn := time.Duration(0)
 	var entries []consumers.SVID
 	var fresh []string // names with a new version
 	for _, d := range sub.wantedSVIDs(s, v) {
 		if d.sentVersion != "" && d.sentVersion != d.version && s.updateWait(sub, v, d) {
 			withheld[d.name] = true
-			again = retryAfter
+			retryIn = retryAfter
 			continue
 		}
 		if d.sentVersion != d.version {
@@ -88,7 +88,7 @@ func (s *Server) recordOrWithhold(sub *subscription, v *View) {
 	}
 	if sub.consumer != nil && len(entries) > 0 {
 		if err := sub.consumer.Hand(context.Background(), entries); err != nil {
-			again = retryAfter
+			retryIn = retryAfter
 			for _, name := range fresh {
 				withheld[name] = true
 				s.cfg.Metrics.kept.WithLabelValues("disk").Inc()
@@ -100,7 +100,7 @@ func (s *Server) recordOrWithhold(sub *subscription, v *View) {
 	sub.mu.Lock()
 	sub.withheld = withheld
 	sub.mu.Unlock()
-	sub.scheduleRetry(again)
+	sub.scheduleRetry(retryIn)
 }
 
 // scheduleRetry wakes the stream after a delay. Zero cancels the retry.
@@ -116,6 +116,7 @@ func (sub *subscription) scheduleRetry(after time.Duration) {
 	}
 }
 
+// svidOf describes an SVID for the consumer table.
 func svidOf(name, version string, id *trust.Identity) consumers.SVID {
 	return consumers.SVID{
 		Name: name, Version: version, Issuer: id.Leaf().AuthorityKeyId, Serial: id.Serial(), NotAfter: id.NotAfter(),

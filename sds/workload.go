@@ -65,7 +65,8 @@ func deliver[T any](
 	sub.acks = expectAcknowledgments(stream.Context(), sub)
 	defer sub.acks.close()
 	first, _ := source()
-	declared := first.KeysInMemory && sub.acks == nil // a client that acknowledges has said that it passes its key on
+	// A client that acknowledges writes its key to files, so a declaration in its registration or pod does not apply.
+	declared := first.KeysInMemory && sub.acks == nil
 	inMemory := metadata.ValueFromIncomingContext(stream.Context(), HeaderKeysInMemory)
 	if sub.consumer != nil && (declared || slices.Contains(inMemory, "true")) {
 		sub.consumer.KeysInMemory()
@@ -75,31 +76,31 @@ func deliver[T any](
 	}
 	sent := ""
 	for {
-		seen, changed := source()
-		now := version(seen)
-		kept := false
+		view, changed := source()
+		current := version(view)
+		withheld := false
 		switch {
-		case seen.Withdrawn != "":
-			return s.denied(seen.Withdrawn)
-		case now == "" && sent != "":
+		case view.Withdrawn != "":
+			return s.denied(view.Withdrawn)
+		case current == "" && sent != "":
 			return errWithdrawn
-		case now == sent:
-		case api == APIX509SVID && sent == "" && noneValid(seen):
+		case current == sent: // nothing to send
+		case api == APIX509SVID && sent == "" && noneValid(view):
 			// An open stream is kept instead, because its caller still needs new roots and CRLs to verify peers.
-			if from := seen.Identities[0].Leaf().NotBefore; time.Now().Before(from) {
+			if from := view.Identities[0].Leaf().NotBefore; time.Now().Before(from) {
 				return status.Errorf(codes.Unavailable,
 					"the SVID is not valid before %s, and the agent has not been able to replace it", text.Time(from))
 			}
 			return status.Errorf(codes.Unavailable,
 				"the SVID expired at %s, and the agent has not been able to renew it",
-				text.Time(seen.Identities[0].NotAfter()))
-		case api == APIX509SVID && !s.recordSVIDs(sub, seen): // the caller keeps its current SVID
-			kept = true
+				text.Time(view.Identities[0].NotAfter()))
+		case api == APIX509SVID && !s.recordSVIDs(sub, view): // the caller keeps its current SVID
+			withheld = true
 		default:
 			var failure error
 			msg, err := limits.Build(stream.Context(), func() (msg *T) {
-				if msg, failure = render(seen); failure == nil {
-					failure = sub.acks.attach(msg, seen)
+				if msg, failure = render(view); failure == nil {
+					failure = sub.acks.attach(msg, view)
 				}
 				return msg
 			})
@@ -116,11 +117,11 @@ func deliver[T any](
 			}
 			s.cfg.Metrics.pushes.WithLabelValues(api).Inc()
 		}
-		if !kept {
-			sent = now
+		if !withheld {
+			sent = current
 		}
-		if !kept && sent != "" {
-			s.recordDelivery(sub, sent, seen)
+		if !withheld && sent != "" {
+			s.recordDelivery(sub, sent, view)
 		}
 		select {
 		case <-changed:

@@ -21,7 +21,8 @@ import (
 const APIJWTBundles = "workload_jwt_bundles"
 
 const (
-	// The limits of the server, which a request must meet before it can cost memory or a call.
+	// The server has the same limits. The agent checks them first, so that an oversized request costs no memory or
+	// call.
 	maxAudiences     = 16
 	maxAudienceBytes = 1024
 	// identityWait is how long a unary call waits for the caller's first identity.
@@ -217,6 +218,7 @@ func (s *workloadService) FetchJWTBundles(
 	var sent map[string][]byte
 	for {
 		view, changed := source()
+		// An empty view is final if it can never change, or if this stream has already been served.
 		if err := s.checkJWTView(view, changed == nil || sent != nil); err != nil {
 			return err
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/server/adminapi/remote"
 )
 
-// service assembles the admin service.
+// service assembles the admin API from the server's components. More holds its further gRPC services.
 func (s *Server) service() adminapi.Service {
 	return s.withOperator(adminapi.Service{
 		Distributor: s.distributor, Rotations: s.rotations, Federation: s.federation, Naming: s.naming, Policies: s.policies,
@@ -35,6 +35,7 @@ func (s *Server) service() adminapi.Service {
 	})
 }
 
+// exporter returns the component that exports the state for a backup.
 func (s *Server) exporter() adminapi.Exporter {
 	return adminapi.Exporter{Authority: s.authority, Sealer: s.sealer, Logger: s.logger, Rows: s.rows}
 }

@@ -24,6 +24,7 @@ type adminAccess struct {
 	endorse  endorsement.Func
 }
 
+// parseRemote validates the keys that say who may call the admin API over TLS, and where. parseScopes must have run.
 func (s *Settings) parseRemote() (err error) {
 	if _, err := s.adminCluster(); err != nil {
 		return err
@@ -49,6 +50,7 @@ func (s *Settings) ownClusters() (names []string) {
 	return names
 }
 
+// openAccess creates the authenticators and the guard of the admin API. It opens no listener.
 func (s *Server) openAccess(d *distribute.Distributor) (*adminAccess, error) {
 	c := s.settings
 	svids := &remote.SVIDs{
@@ -74,7 +76,7 @@ func (s *Server) openAccess(d *distribute.Distributor) (*adminAccess, error) {
 	return a, err
 }
 
-// Listen implements listener.
+// Listen opens the admin API's TLS listener, if the settings at the start need one. A reload may open it later.
 func (a *adminAccess) Listen() error { return a.listen(a.settings) }
 
 // listen opens the listener if the settings need one, unless it is open.
@@ -98,8 +100,8 @@ func (s *Server) serveRemoteAdmins(ctx context.Context) error {
 	return s.access.listener.Load().Serve(ctx, s.adminAPI, s.access.guard, s.onDemand.ForAdmin)
 }
 
-// AddrLine implements listener.
+// AddrLine returns the listener's line for the address file.
 func (a *adminAccess) AddrLine() string { return a.listener.Load().AddrLine() }
 
-// Close implements listener.
+// Close closes the listener, if there is one.
 func (a *adminAccess) Close() { a.listener.Load().Close() }

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/trust/idpath"
 )
 
+// parseScopes validates the keys `scopes` and `brokers`.
 func (s *Settings) parseScopes() (err error) {
 	for i, c := range s.Scopes {
 		if s.KubernetesAdmins == nil && len(c.KubernetesUsers)+len(c.KubernetesGroups) > 0 {
@@ -31,6 +32,7 @@ func (s *Settings) parseScopes() (err error) {
 	return err
 }
 
+// scopes returns the scopes as of the last reload.
 func (s *core) scopes() *scope.Set { return s.current().scopes }
 
 // serveScopes gives the enforcer of scopes the dry run of revocations, which is assembled after the guard.
@@ -61,7 +63,8 @@ func (s *Settings) privilegedPaths() map[string]string {
 	return paths
 }
 
-// unmintablePaths is privilegedPaths with the brokers, which a team may have in its own scope.
+// unmintablePaths returns the paths for which no SVID may be minted: the privileged ones, and those of the brokers.
+// Brokers are not privileged, because a team may have one in its own scope.
 func (s *core) unmintablePaths() map[string]string {
 	paths := s.current().privilegedPaths()
 	for _, id := range s.current().Brokers {
@@ -70,8 +73,9 @@ func (s *core) unmintablePaths() map[string]string {
 	return paths
 }
 
-// ambiguousIDProblems names the stored IDs that policies take for a namespace or an account with which they do not
-// begin. A scope that has both the path and that owner shows that this is intended.
+// ambiguousIDProblems reports the stored IDs in which policies see a namespace or a service account, although the path
+// does not begin with it. An ID is not reported if one scope has both its path and that owner, because then it is
+// intended.
 func (s *Server) ambiguousIDProblems() []health.Finding {
 	var cases []string
 	collect := func(kind string) func(name, path string) {

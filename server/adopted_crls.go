@@ -10,6 +10,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// An existing CA whose files this server uses is called adopted. Its directory may have a ca-crl.pem, whose revocations
+// must stay in effect.
+
 // adoptedFiles returns the files of the adopted CA, which is the issuer or its parent. It is nil without one.
 func (s *Settings) adoptedFiles() *IssuerConfig {
 	if s.Issuer == nil && s.Parent != nil && s.Parent.Files != nil {

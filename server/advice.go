@@ -7,7 +7,7 @@ import (
 	"github.com/chancery-project/chancery/health"
 )
 
-// AdviceSetup returns what advice needs to know of a config.
+// AdviceSetup returns the parts of the config on which the steps of package advice depend.
 func (s *Settings) AdviceSetup() advice.Setup {
 	parent := s.parent.Followed()
 	return advice.Setup{
@@ -16,7 +16,7 @@ func (s *Settings) AdviceSetup() advice.Setup {
 	}
 }
 
-// AdviceSetupOf is AdviceSetup for the groups that s has. s may be nil.
+// AdviceSetupOf returns the same from a config of which only the sources are parsed. s may be nil.
 func AdviceSetupOf(s *Sources) advice.Setup {
 	if s == nil {
 		return advice.Setup{}

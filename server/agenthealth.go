@@ -15,6 +15,7 @@ type observers struct {
 	csr.HandshakeObserver
 }
 
+// openAgentHealth creates the service that surveys the agents for `chancery status`. It also sets s.workloads.
 func (s *Server) openAgentHealth(d *distribute.Distributor,
 	clusters map[string]csr.ClusterConfig) *agenthealth.Service {
 	pods := map[string]agenthealth.PodIndex{}
@@ -38,6 +39,7 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 	})
 }
 
+// programProblems returns the findings about the programs that agents serve.
 func (s *Server) programProblems() []health.Finding {
 	return s.distributor.ProgramProblems(s.rotation.RootsOverdue())
 }

@@ -44,10 +44,11 @@ func (s *core) openMirror() {
 	if !s.settings.AuditStdout {
 		return
 	}
+	// Records that were missed before the last stop still count as a gap.
 	saved, _ := os.ReadFile(s.gapFile())
-	left, _ := strconv.ParseInt(string(saved), 10, 64)
+	missed, _ := strconv.ParseInt(string(saved), 10, 64)
 	_ = durable.RemoveFile(s.gapFile()) // usually there is none
-	s.mirror = process.NewLossyWriter(os.Stdout, left)
+	s.mirror = process.NewLossyWriter(os.Stdout, missed)
 	s.log.CopyTo(s.mirror)
 	s.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "chancery_ca_audit_stdout_dropped_total",
@@ -61,9 +62,10 @@ func (s *core) openMirror() {
 // gapFile has the number of records that standard output still lacked when the server stopped.
 func (s *core) gapFile() string { return s.settings.stateStore.Beside("audit-gap") }
 
+// closeMirror flushes the copy, and stores the number of missed records for the next start.
 func (s *core) closeMirror() {
-	if left := s.mirror.Flush(); left > 0 {
-		_ = process.ReplaceFile(s.gapFile(), strconv.AppendInt(nil, left, 10), 0o600) // nobody reads the log
+	if missed := s.mirror.Flush(); missed > 0 {
+		_ = process.ReplaceFile(s.gapFile(), strconv.AppendInt(nil, missed, 10), 0o600) // a failure cannot be logged now
 	}
 }
 

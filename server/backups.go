@@ -15,14 +15,17 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file records when backups are taken from this server, and reports when they stop. It learns their schedule from
+// the intervals between them.
+
 const (
 	// keptBackupTimes covers a week of hourly backups during working hours.
 	keptBackupTimes = 100
-	// minBackupInterval makes one backup of several in a row.
+	// minBackupInterval is the shortest interval that is recorded, so that several backups in a row count as one.
 	minBackupInterval = 50 * time.Minute
 	// minBackupPause is the shortest pause that counts as a stop, as in the alert ChanceryBackupStale.
 	minBackupPause = 26 * time.Hour
-	// minIrregularPause replaces it while no schedule is known. It allows for a weekly one.
+	// minIrregularPause replaces minBackupPause while no schedule is known. It allows for a weekly one.
 	minIrregularPause = 8 * 24 * time.Hour
 )
 
@@ -36,7 +39,7 @@ func (s *Settings) RecordBackup(export []byte) {
 		_ = process.ReplaceFile(s.backupRecord(), []byte(trust.KeyFingerprint(key)), 0o600)
 	}
 	now := time.Now().UTC()
-	times := slices.DeleteFunc(s.backupTimes(), now.Before) // those of a clock that was ahead
+	times := slices.DeleteFunc(s.backupTimes(), now.Before) // drop the times of a clock that was ahead
 	if n := len(times); n == 0 || now.Sub(times[n-1]) >= minBackupInterval {
 		data, _ := json.Marshal(append(times[max(0, n+1-keptBackupTimes):], now)) // times always encode
 		_ = process.ReplaceFile(s.backupTimesFile(), data, 0o600)
@@ -63,8 +66,8 @@ func (s *Settings) backupTimes() (times []time.Time) {
 	return times
 }
 
-// longestPause returns the longest interval between backups. They are scheduled if three intervals, and a third of
-// all, are about equal.
+// longestPause returns the longest interval between backups. They count as scheduled if at least three intervals, and
+// at least a third of all, are within 10% of each other.
 func longestPause(times []time.Time) (longest time.Duration, scheduled bool) {
 	var pauses []time.Duration
 	for i := 1; i < len(times); i++ {

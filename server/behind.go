@@ -23,7 +23,8 @@ type awaitedVersion struct {
 	since   time.Time
 }
 
-// lagWatch times each version by itself, so that later changes of the document hide nothing.
+// lagWatch finds the replicas that do not acknowledge the document. It keeps a time for each awaited version, so that a
+// later change of the document does not restart the clock.
 type lagWatch struct {
 	*core
 
@@ -56,8 +57,11 @@ func (w *lagWatch) problems() (all []health.Finding) {
 			awaited = append(awaited, awaitedVersion{doc.Version, now})
 		}
 		w.awaited[n.Instance] = awaited
+		// due is the newest version that the replica should have by now. A late replica should have them all. Before
+		// that, a revocation or a taint has a shorter grace period, if a heartbeat shows that the replica has not just
+		// crashed.
 		due := doc.Version
-		if !late { // a revocation or a taint is due sooner, if a heartbeat shows that the replica has not just crashed
+		if !late { // see newestBefore
 			due = newestBefore(awaited, now, n.Seen)
 		}
 		if lacks := w.lacks(doc, n.Acknowledged, due); late || lacks != "" {
@@ -79,9 +83,10 @@ func newestBefore(awaited []awaitedVersion, now, heartbeat time.Time) (version u
 	return version
 }
 
-// lacks returns a clause about a taint or a revocation after the version has and up to the version due, or "".
-func (w *lagWatch) lacks(doc *document.Document, has, due uint64) string {
-	missed := func(version uint64) bool { return has < version && version <= due }
+// lacks returns a clause that names a taint or a revocation which a replica lacks, or "". It considers the versions
+// after acknowledged, up to and including due.
+func (w *lagWatch) lacks(doc *document.Document, acknowledged, due uint64) string {
+	missed := func(version uint64) bool { return acknowledged < version && version <= due }
 	// A replica that has the taint still serves the stolen root until it has each phase of the replacement.
 	replaces := func(r *document.Rotation) bool {
 		return r != nil && r.Reason == document.ReasonCompromised && missed(r.Version)

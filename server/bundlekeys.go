@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/bundlekey"
 )
 
+// openBundleKeys creates the controller that rotates the bundle key.
 func (s *core) openBundleKeys(d *distribute.Distributor) *bundlekey.Controller {
 	return bundlekey.New(bundlekey.Env{
 		Authority: s.authority, StatusRecords: s.statusRecords, Consumers: d.Consumers(), Sealer: s.sealer,
@@ -36,8 +37,9 @@ func (s *Settings) MarkPredatesRecovery(r *document.Recovered, sealer *keys.Seal
 	return err == nil
 }
 
-// afterRecovery makes this replica a new one if its files are from before a recovery, which may be nil. It returns a
-// sealer that also opens the keys which a key store sealed before then.
+// afterRecovery sets aside this replica's files if they are from before a recovery from a theft, so that it starts as a
+// new replica. r is nil if there was no recovery. It returns a sealer that also opens the keys which a key store sealed
+// before then.
 func (s *core) afterRecovery(r *document.Recovered) (*keys.Sealer, error) {
 	text, err := r.FormerKeys(s.sealer)
 	if r == nil || err != nil {
@@ -71,7 +73,7 @@ func (s *core) afterRecovery(r *document.Recovered) (*keys.Sealer, error) {
 // ExternalSecrets names the settings with secrets that a server holds, and that a recovery cannot replace.
 func (s *Settings) ExternalSecrets() []string { return backup.ExternalSecrets(&s.Config) }
 
-// ExternalSecrets is Settings.ExternalSecrets for the groups that s has. s may be nil.
+// ExternalSecrets is the same for a config of which only the sources are parsed. s may be nil.
 func (s *Sources) ExternalSecrets() []string {
 	if s == nil {
 		return nil

@@ -11,6 +11,7 @@ func (s *Server) declareLimits() {
 	declare := func(name string, limit int64, used func(*document.Document) int) {
 		limits.DeclareCapacity(s.registry, name, func() (int64, int64) { return int64(used(s.authority.Document())), limit })
 	}
+	// Two limits share this name: one on the live replicas, and one on all that the document lists.
 	declare("replicas", store.MaxStatusRecords, func(d *document.Document) int { return len(d.Live()) })
 	declare("replicas", document.MaxReplicas, func(d *document.Document) int { return len(d.Logs) })
 	declare("federated_domains", document.MaxDomains, func(d *document.Document) int { return len(d.Federated) })

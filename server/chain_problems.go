@@ -46,7 +46,8 @@ func (s *Server) chainProblems() (all []health.Finding) {
 	return all
 }
 
-// shortening is pki.Shortening for the longest lifetime that the config names. A default is nothing that was asked for.
+// shortening says how an issuer with the given lifetime shortens the longest SVID lifetime that the config sets, or
+// returns "". A default lifetime is not checked, because the admin has not asked for it.
 func (s *Settings) shortening(issuer time.Duration) string {
 	switch {
 	case s.Profile.MaxTTL != "":
@@ -57,7 +58,8 @@ func (s *Settings) shortening(issuer time.Duration) string {
 	return ""
 }
 
-// Rejection is pki.Rejection with the CRLs in the files that the config names.
+// Rejection returns why OpenSSL or Envoy would reject the SVIDs under a chain, or nil. It uses the CRLs in the files
+// that the config names.
 func (s *Settings) Rejection(chain, roots []*x509.Certificate, now time.Time) error {
 	paths := []string{s.crlFile()}
 	for _, c := range s.Siblings {

@@ -18,6 +18,9 @@ import (
 	"github.com/chancery-project/chancery/internal/config"
 )
 
+// This file predicts whether a server would start with a config. A config.Check collects the results. Refuse records an
+// error, Skip a part that cannot be checked, and Host runs a check that needs the service's own host.
+
 // Check says whether a server would start with data as its config file. It changes nothing, and tries no PIN.
 func Check(ctx context.Context, data []byte, file string) *config.Check {
 	c := new(config.Check)
@@ -32,7 +35,7 @@ func Check(ctx context.Context, data []byte, file string) *config.Check {
 	return c
 }
 
-// CheckText is Check for a config of another host. The CA's document may be nil.
+// CheckText checks a config for another host, so it skips whatever depends on the host. The CA's document may be nil.
 func CheckText(ctx context.Context, data []byte, name string, doc *document.Document) error {
 	c := new(config.Check)
 	s, err := parseConfig(data, name, func(config *Config) { config.omitUnseen(c) })
@@ -45,7 +48,8 @@ func CheckText(ctx context.Context, data []byte, name string, doc *document.Docu
 	return s.check(ctx, c, nil)
 }
 
-// omitUnseen removes what parseConfig would look up on this host in vain: its name, and the database's TLS files.
+// omitUnseen keeps parseConfig from failing on what this host may lack. Off the service's host it supplies a replica
+// name, which defaults to the host's. It also removes the database's TLS files from the URL if they cannot be opened.
 func (c *Config) omitUnseen(check *config.Check) {
 	if !check.OnHost {
 		config.SetDefault(&c.State.Replica, "server")
@@ -73,13 +77,14 @@ func (c *Config) omitUnseen(check *config.Check) {
 	}
 }
 
-// check follows Open and Listen. running is the server in this process that a restart would replace, or nil.
+// check predicts the errors of Open and Listen. running is the server in this process that a restart would replace, or
+// nil.
 func (s *Settings) check(ctx context.Context, c *config.Check, running *core) error {
 	s.clusters.Check(c, c.OnHost && s.hasServed(), running != nil)
 	_, _, err := s.linkerdPolicies()
 	c.Refuse(err)
-	blind := slices.ContainsFunc(s.Clusters, func(k clusters.Config) bool { return k.Kubeconfig == "" && !k.InCluster })
-	c.Refuse(s.dnsNames.CheckClusters(len(s.Clusters) > 0 && !blind))
+	lacksAPIServer := slices.ContainsFunc(s.Clusters, func(k clusters.Config) bool { return k.Kubeconfig == "" && !k.InCluster })
+	c.Refuse(s.dnsNames.CheckClusters(len(s.Clusters) > 0 && !lacksAPIServer))
 	s.checkAddresses(c, running)
 	c.Host("auditLog", func() error { return s.explainAuditLog(config.CanAppend(s.AuditLog)) })
 	s.checkState(ctx, c, running)
@@ -121,6 +126,7 @@ func (s *Settings) checkSiblingFiles(c *config.Check) {
 // address is a key with a TCP address to listen on.
 type address struct{ key, host, port string }
 
+// addresses returns every TCP address that the config names.
 func (s *Settings) addresses() (all []address) {
 	add := func(key, value string) {
 		if host, port, err := net.SplitHostPort(value); err == nil {
@@ -141,12 +147,15 @@ func (s *Settings) addresses() (all []address) {
 	return all
 }
 
+// overlaps reports whether two addresses cannot both be listened on. Port 0 picks a free port, so it overlaps nothing.
 func (a address) overlaps(b address) bool {
 	isAny := func(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
 	sameHost := a.host == b.host || isAny(a.host) || isAny(b.host)
 	return sameHost && a.port == b.port && a.port != "0"
 }
 
+// checkAddresses checks that the addresses differ and can be listened on. A port that is in use is acceptable if it may
+// be that of the server which a restart would replace.
 func (s *Settings) checkAddresses(c *config.Check, running *core) {
 	var own []address
 	if running != nil {

@@ -32,12 +32,14 @@ type stateCheck struct {
 	*Settings
 	running *core // nil unless this process serves from the same store
 
-	data   []byte // nil if running is set
+	data   []byte // the stored document; nil if running is set
 	sealer *keys.Sealer
 	doc    *document.Document
-	log    document.LogState
+	log    document.LogState // this replica's issuance log, once checkLog has read it
 }
 
+// checkState checks the stored CA against the config: the document, the issuance log, the replica and the active
+// issuer's key.
 func (s *Settings) checkState(ctx context.Context, c *config.Check, running *core) {
 	k := &stateCheck{Settings: s}
 	if running != nil && s.sameStore(running.settings) {
@@ -75,7 +77,8 @@ func (s *Settings) checkDocument(doc *document.Document) error {
 	return cmp.Or(s.CheckDomain(doc), s.federation.Check(doc, s.aliases))
 }
 
-// sameStore also knows a database file by another name: if its server read it, SQLite would lose its locks.
+// sameStore reports whether two configs use the same store. It recognizes a SQLite file under another name too, because
+// a running server that opened its own database again would lose its locks.
 func (s *Settings) sameStore(other *Settings) bool {
 	if s.stateStore.Shared() {
 		return reflect.DeepEqual(s.State.Postgres, other.State.Postgres) &&
@@ -152,6 +155,8 @@ func (k *stateCheck) useRunning() (err error) {
 	return nil
 }
 
+// checkLog checks that the issuance log can be opened or created, and is the one that the document lists for this
+// replica.
 func (k *stateCheck) checkLog() error {
 	if k.IssuanceLog != "" {
 		key, err := issuelog.PublicKey(k.IssuanceLog)
@@ -174,6 +179,7 @@ func (k *stateCheck) checkLog() error {
 	return nil
 }
 
+// checkReplica checks the replica's name and its high-water mark against the document.
 func (k *stateCheck) checkReplica(ctx context.Context) error {
 	c := replica.Config{Name: k.State.Replica, Domain: k.domain, Sealer: k.sealer, Issuance: k.log}
 	_, missing := os.Stat(k.stateStore.MarkFile())
@@ -188,6 +194,8 @@ func (k *stateCheck) checkReplica(ctx context.Context) error {
 	return err
 }
 
+// mayHaveChanged reports whether the stored document may differ from the one that was read, as when another process is
+// serving.
 func (k *stateCheck) mayHaveChanged(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, checkStoreTimeout)
 	defer cancel()
@@ -195,6 +203,7 @@ func (k *stateCheck) mayHaveChanged(ctx context.Context) bool {
 	return err != nil || version != k.doc.Version
 }
 
+// checkKey checks that the active issuer's key opens and signs. It does not open a key store that is a service.
 func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) error {
 	c := authority.IssuersConfig{Domain: k.domain, Sealer: k.sealer, Profiles: k.Profiles()}
 	isService := func(c sources.KeysConfig) bool { return c.PKCS11 != "" || c.KMS != "" || c.Secrets != nil }
@@ -207,12 +216,12 @@ func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) e
 	if r := k.running; r != nil && r.settings.Keys == k.Keys && r.settings.Previous.Keys == k.Previous.Keys {
 		c.Keys = r.keys.Store() // decrypting a key again would cost each `status` 64 MiB
 	}
-	held := authority.NewIssuers(c)
-	opened, err := held.Open(ctx, k.doc, issuer)
+	issuers := authority.NewIssuers(c)
+	opened, err := issuers.Open(ctx, k.doc, issuer)
 	if err != nil {
 		err = cmp.Or(stores.Err(), err)
 	} else {
-		err = held.Check(opened.Issuer)
+		err = issuers.Check(opened.Issuer)
 	}
 	cert, _ := issuer.X509()
 	isValid := cert != nil && !time.Now().Before(cert.NotBefore) && !issuer.Expired(time.Now())
@@ -222,6 +231,7 @@ func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) e
 	return cmp.Or(err, config.Inconclusive(stores.Err()))
 }
 
+// checkPlugged checks that the plugged-in files, or the saved copy, have the active issuer's key.
 func (k *stateCheck) checkPlugged(issuer *document.Authority) error {
 	p := k.plugged()
 	if p == nil {
@@ -229,7 +239,7 @@ func (k *stateCheck) checkPlugged(issuer *document.Authority) error {
 	}
 	_, err := plugged.Read(p.Dir, p.Layout)
 	switch {
-	case k.HasSavedKey(k.doc) || k.Previous.Issuer.mayHold(issuer):
+	case k.HasSavedKey(k.doc) || k.Previous.Issuer.mayHold(issuer): // the server starts without these files
 	case err != nil:
 		return err
 	case !k.Issuer.mayHold(issuer):

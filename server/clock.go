@@ -34,16 +34,17 @@ func (s *core) openClock(ctx context.Context) {
 	}
 }
 
-// readStoreClock ignores errors, because an outage of the store is reported elsewhere.
+// readStoreClock gives the store's time to the monitor, if the store has a clock. It ignores errors, because an outage
+// of the store is reported elsewhere.
 func (s *core) readStoreClock(ctx context.Context) {
 	if st, ok := s.store.(timedStore); ok {
 		ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 		defer cancel()
 		asked := time.Now()
-		now, err := st.Time(ctx)
+		storeTime, err := st.Time(ctx)
 		// An answer is stale if this process was paused or suspended while it waited.
 		if err == nil && time.Since(asked) <= clockTimeout && !clock.Jumped(asked, time.Now()) {
-			s.clock.Heard(clock.Store, now)
+			s.clock.Heard(clock.Store, storeTime)
 		}
 	}
 }
@@ -54,15 +55,15 @@ func (s *core) watchClock(ctx context.Context) error {
 		Logger: s.logger, Severe: true, Message: "this server does not lead until the clocks agree",
 		Recovered: "this server's clock has a majority again",
 	}
-	skewed := false
+	wasAhead := false
 	judge := func() {
 		s.clock.Tick()
 		objection.Record(ctx, s.clock.MayLead())
 		skew := s.clock.Doubt()
-		if skew.Ahead > 0 && !skewed {
+		if skew.Ahead > 0 && !wasAhead {
 			s.logger.Info("root rotations and the deletion of expired data wait for now", "reason", skew.Why)
 		}
-		skewed = skew.Ahead > 0
+		wasAhead = skew.Ahead > 0
 	}
 	judge() // openClock has read the store's clock
 	return task.Loop{Every: clockEvery, Delayed: true}.Run(ctx, task.Do(func() {

@@ -87,6 +87,7 @@ func (s *core) openDistribution(
 	return d
 }
 
+// openRotation creates the manager of root and issuer rotations, and lets siblings ask it for reports.
 func (s *Server) openRotation(
 	d *distribute.Distributor, publisher *publish.Publisher, byName map[string]csr.ClusterConfig,
 	names planner.NamesInUse,
@@ -117,6 +118,7 @@ func (s *Server) openRotation(
 // federated returns the trust domains under `federation`.
 func (s *core) federated() []trust.Domain { return s.current().federation.Domains() }
 
+// openFederation creates the controller that fetches federated bundles and serves this CA's own.
 func (s *core) openFederation(
 	d *distribute.Distributor, jwt *jwtkeys.Controller, followed *follow.Controller,
 ) (*federation.Controller, error) {
@@ -133,6 +135,7 @@ func (s *core) openFederation(
 	return f, nil
 }
 
+// openReplicas creates the component that lists and forgets replicas.
 func (s *core) openReplicas() *adminapi.Replicas {
 	return adminapi.OpenReplicas(adminapi.ReplicasConfig{
 		Settings: s.settings.stateStore, Authority: s.authority, StatusRecords: s.statusRecords, Log: s.log,
@@ -141,6 +144,7 @@ func (s *core) openReplicas() *adminapi.Replicas {
 	})
 }
 
+// openSampler creates the sampler that lints some certificates after issuance.
 func (s *core) openSampler() *ca.Sampler {
 	found := prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "chancery_ca_lint_findings_total",
@@ -150,7 +154,7 @@ func (s *core) openSampler() *ca.Sampler {
 	return &ca.Sampler{Logger: s.logger, Found: found.Inc}
 }
 
-// openSigner returns nil unless the server signs Kubernetes requests.
+// openSigner creates the signer of Kubernetes certificate requests. It returns nil if that is not configured.
 func (s *Server) openSigner(
 	d *distribute.Distributor, sampler *ca.Sampler, byName map[string]csr.ClusterConfig,
 ) (*signer.Service, error) {

@@ -18,7 +18,7 @@ type ConnectionsConfig struct {
 	DrainDelay string `json:"drainDelay,omitempty"`
 }
 
-// Bounds of the fields.
+// The bounds of connections.maxAge and connections.drainDelay.
 const (
 	minAge   = time.Minute
 	maxAge   = 24 * time.Hour

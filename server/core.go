@@ -33,7 +33,7 @@ import (
 // compiler checks the order in which Open calls them. Server.components lists what runs.
 type core struct {
 	settings      *Settings                // as at the start
-	reloaded      atomic.Pointer[Settings] // see current
+	reloaded      atomic.Pointer[Settings] // as of the last reload; nil before the first
 	mirror        *process.LossyWriter     // of the audit log; nil without auditStdout
 	logger        *slog.Logger
 	registry      *prometheus.Registry
@@ -70,6 +70,7 @@ func (s *core) open(ctx context.Context) error {
 	return nil
 }
 
+// watchStore follows changes of the store, and wakes the reader of the status records.
 func (s *core) watchStore(ctx context.Context) error {
 	return s.authority.Watch(ctx, s.statusRecords.Wake)
 }
@@ -82,6 +83,7 @@ func (s *core) newCertificate() *servercert.Manager {
 // own returns the server's certificate, or nil before the first one is issued.
 func (s *core) own() *trust.Identity { return s.certificate.Current() }
 
+// renewOwn keeps the server's certificate renewed. Under a parent CA, it first waits for an issuer.
 func (s *core) renewOwn(ctx context.Context) error {
 	s.parent.Wait(ctx, s.authority)
 	return s.certificate.Run(ctx)
@@ -138,6 +140,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
 		Parented: c.parent != nil, Idle: true, SavedKeys: c.SavedKeys(), CrossSign: c.Rotation.CrossSign,
 	})
+	// A key store that does not open stops the server only if the server then cannot sign.
 	if failed := s.keys.Err(); failed != nil && (err != nil || s.authority.InUse() == nil) {
 		return c.configError(failed)
 	} else if failed != nil {
@@ -170,17 +173,18 @@ func (s *core) openState(ctx context.Context) (err error) {
 	return nil
 }
 
-// prepareDisk sets aside what a recovery has ended, and creates the issuance log of a replica that the document does not
-// list as live. A listed replica already had a log, and its loss must be reported. It returns the key stores' sealer.
+// prepareDisk sets aside the files from before a recovery, and creates the issuance log of a replica that the document
+// does not list as live. A listed replica already had a log, and its loss must be reported. It returns the key stores'
+// sealer.
 func (s *core) prepareDisk(doc *document.Document) (*keys.Sealer, error) {
 	c := s.settings
 	if err := c.CheckDomain(doc); err != nil {
 		return nil, c.configError(err)
 	}
-	if now := doc.CurrentDomain(c.domain).String(); now != c.TrustDomain {
+	if present := doc.CurrentDomain(c.domain).String(); present != c.TrustDomain {
 		s.logger.Warn(
 			"trustDomain in the config is not the authority's current trust domain because of a migration; the "+
-				"config still works", "trustDomain", c.TrustDomain, "present", now)
+				"config still works", "trustDomain", c.TrustDomain, "present", present)
 	}
 	opener, err := s.afterRecovery(doc.Of(c.domain).Recovered)
 	if err != nil {
@@ -195,7 +199,7 @@ func (s *core) prepareDisk(doc *document.Document) (*keys.Sealer, error) {
 	return opener, err
 }
 
-// close works on a partly opened core.
+// close closes the logs, the key stores and the store. It works on a partly opened core.
 func (s *core) close() {
 	if s.log != nil {
 		s.log.Close()

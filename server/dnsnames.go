@@ -40,6 +40,7 @@ func (s *core) openDNSNames(byName map[string]csr.ClusterConfig) (*dnsnames.Guar
 	return c.dnsNames.Open(env)
 }
 
+// podByHash returns the pod whose UID has the hash, or nil. A later pod with the same name does not match.
 func podByHash(k *podauth.Cluster, hash []byte) *podwatch.Pod {
 	ref, found := k.PodByHash(hash)
 	if !found {

@@ -23,8 +23,8 @@ type DownstreamConfig struct {
 	PathLength int `json:"pathLength,omitempty"`
 }
 
-// CheckIssuers fails if `issuers` lists an identity outside the CA's trust domains, the current one of which is first.
-// Parsing cannot check that, because only the state has the names from before and after a migration.
+// CheckIssuers fails if `issuers` lists an identity outside the CA's trust domains. The current domain must be first in
+// domains. Parsing cannot check that, because only the state has the names from before and after a migration.
 func (s *Settings) CheckIssuers(domains ...trust.Domain) error {
 	_, err := parseDownstream(s.Issuers, domains[0], func(d trust.Domain) bool { return slices.Contains(domains, d) })
 	return err

@@ -21,6 +21,8 @@ func (c *Settings) InvalidFiles() ([]InvalidFile, error) {
 	return c.invalidFiles(methods, c.checkJWKSRoots()), err
 }
 
+// invalidFiles lists the invalid files, given the errors of the enrollment methods by name and that of
+// policy.jwks.roots. It reads parent.files itself.
 func (c *Settings) invalidFiles(methods map[string]error, jwksRoots error) (all []InvalidFile) {
 	for _, name := range slices.Sorted(maps.Keys(methods)) {
 		all = append(all, InvalidFile{"method " + name, "enrolls no machine until its file is corrected", methods[name]})

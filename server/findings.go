@@ -26,6 +26,7 @@ type findingsCheck struct {
 	workloadCounts        *prometheus.GaugeVec
 }
 
+// exportFindings registers the metrics that a periodic findingsCheck fills.
 func (s *Server) exportFindings() {
 	c := findingsCheck{
 		Server: s,
@@ -46,6 +47,8 @@ func (s *Server) exportFindings() {
 	s.registry.MustRegister(s.findings, c.nodes, c.connectedNodes, c.workloadCounts)
 }
 
+// check returns the findings about this server, its agents and the workloads of all replicas. It also updates the
+// gauges of nodes and workloads.
 func (c findingsCheck) check(ctx context.Context) ([]health.Finding, error) {
 	e, err := c.examination()
 	if err != nil {
@@ -72,7 +75,7 @@ func (c findingsCheck) check(ctx context.Context) ([]health.Finding, error) {
 	}
 	installation := status.Assess([]*status.Answer{{State: e.State, Agents: agents}}, nil)
 	failed := func(a *status.WorkloadsAnswer) bool { return a.Err != nil }
-	if !slices.ContainsFunc(answers, failed) { // Assess does not know that the others have answered
+	if !slices.ContainsFunc(answers, failed) { // Assess saw only this replica, but all have answered
 		installation.Findings = slices.DeleteFunc(installation.Findings,
 			func(f health.Finding) bool { return f.ID == "replica.unreachable" })
 	}

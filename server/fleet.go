@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/rotate/controller"
 )
 
-// openFleet opens both sides: the service for the servers that follow this one, and the follower of its parent.
+// openFleet opens both sides of a fleet of CAs: the service for the servers that follow this one, and the follower of
+// its parent.
 func (s *Server) openFleet(d *distribute.Distributor, rotation *controller.Manager) {
 	c := s.settings
 	parent := s.settings.parent.Followed()

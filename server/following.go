@@ -6,6 +6,7 @@ import (
 	"github.com/chancery-project/chancery/spire/follow"
 )
 
+// openFollowing creates the controller that follows a SPIRE deployment.
 func (s *core) openFollowing(d *distribute.Distributor) *follow.Controller {
 	return follow.New(follow.Env{
 		Authority: s.authority, Agents: d.Agents(), Log: s.log,

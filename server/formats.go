@@ -69,6 +69,7 @@ func (c *formatController) Change(ctx context.Context, q *adminv1.ChangeFormatRe
 	return result, err
 }
 
+// raiseFormat sets a document's format. It returns replica.ErrUnchanged if the format is already that high.
 func raiseFormat(next *document.Document, to int) error {
 	switch {
 	case to > document.NewestFormat:

@@ -19,7 +19,7 @@ func (s *Server) newReport() *adminapi.Reporter {
 	})
 }
 
-// AddHealth implements adminapi.Components.
+// AddHealth adds the state and the findings of the server's components to a status report.
 func (s *Server) AddHealth(state *health.State) {
 	state.NotReady = health.ErrorText(s.ready())
 	state.WasReady = s.wasReady.Load()
@@ -48,6 +48,7 @@ func (s *Server) AddHealth(state *health.State) {
 	}
 }
 
+// checks lists every function that contributes findings to the status.
 func (s *Server) checks() []health.Check {
 	return []health.Check{
 		s.signer.Problems, s.publisher.Problems, s.policies.Problems, s.naming.Problems, s.mesh.Problems,

@@ -40,7 +40,7 @@ func Init(ctx context.Context, s *Settings, out io.Writer) error {
 // InitWithRoots is Init for an external root. Given roots, it creates none, and leaves the issuer to `authority csr`
 // and `authority import`.
 func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, out io.Writer) error {
-	// before anything is created
+	// Check the roots and the trust domain before anything is created.
 	parent := s.parent
 	if s.Issuer != nil { // the files supply the first root
 		parent = nil
@@ -83,25 +83,25 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, document.NewLogID()); err != nil {
 		return err
 	}
-	issued, listed, err := OpenIssuanceLog(s.IssuanceLog, log, slog.New(slog.DiscardHandler))
+	issuanceLog, listed, err := OpenIssuanceLog(s.IssuanceLog, log, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
-	if issued != nil {
-		defer issued.Close()
+	if issuanceLog != nil {
+		defer issuanceLog.Close()
 		defer log.Close() // before the issuance log
 	}
-	kept, err := s.keys.Open(ctx, sealer, slog.New(slog.DiscardHandler))
+	keyStore, err := s.keys.Open(ctx, sealer, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return s.configError(err)
 	}
-	if kept != nil {
-		defer kept.Close()
+	if keyStore != nil {
+		defer keyStore.Close()
 	}
 	config := authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler),
 		Replica: s.stateStore.Replica(), MarkFile: s.stateStore.MarkFile(),
-		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
+		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: keyStore, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
 		IssuerTTL: s.lifetimes.Issuer, Roots: roots, SVIDKeyType: s.keys.SVIDKeyType(),
 		Profiles: s.Profiles(), DerivedNames: true, CrossSign: new(true),
 	}
@@ -161,9 +161,10 @@ func (e *existsError) Error() string { return e.text }
 // Is implements errors.Is.
 func (e *existsError) Is(target error) bool { return target == store.ErrConflict }
 
-// repairExisting writes a roots.pem lost in a crash, and creates an issuance log that was added to the config later.
+// repairExisting writes a roots.pem that was lost in a crash, and creates an issuance log that was added to the config
+// later. It always returns an error, which normally says that the authorities exist and what was repaired.
 func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byte, version uint64) error {
-	have := error(&existsError{fmt.Sprintf(
+	exists := error(&existsError{fmt.Sprintf(
 		"the authorities of this server already exist in the state %s and were not changed: `chancery "+
 			"authority show -c %s` prints them and `chancery server -c %[2]s` starts with them; to create a "+
 			"separate CA, %[3]s", s.stateStore, process.Quote(s.file), s.stateStore.Another())})
@@ -180,18 +181,18 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 	}
 	if rootsMissing {
 		if err := s.WriteRoots(state.Document); err != nil {
-			return errors.Join(have, err)
+			return errors.Join(exists, err)
 		}
-		have = fmt.Errorf("%w; %s was missing and has been written", have, s.RootsFile())
+		exists = fmt.Errorf("%w; %s was missing and has been written", exists, s.RootsFile())
 	}
 	made, err := s.attachIssuanceLog(ctx, st, state.Sealer, state.Document)
 	if err != nil {
 		return err
 	}
 	if made {
-		have = fmt.Errorf("%w; the issuance log %s was missing and has been created", have, s.IssuanceLog)
+		exists = fmt.Errorf("%w; the issuance log %s was missing and has been created", exists, s.IssuanceLog)
 	}
-	return have
+	return exists
 }
 
 // printAgentFiles names the files by which agents verify the server.

@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/server/adminapi/operator"
 )
 
+// openInspection creates the service with which admins examine pods, machines and their certificates.
 func (s *Server) openInspection(
 	d *distribute.Distributor, clusters map[string]csr.ClusterConfig, ready func() error,
 ) *inspection.Service {

@@ -36,6 +36,7 @@ func CreateIssuanceLog(dir string, td trust.Domain, id uint32) (document.LogStat
 	return logStateOf(key)
 }
 
+// logStateOf returns the document's entry for the issuance log with a public key.
 func logStateOf(key string) (document.LogState, error) {
 	id, err := issuelog.IDOf(key)
 	return document.LogState{ID: id, Key: key}, err
@@ -46,7 +47,7 @@ func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog
 	return openIssuanceLog(dir, "NAME", log, logger)
 }
 
-// openIssuanceLog also takes the replica's name, for the remedy of a missing log.
+// openIssuanceLog implements OpenIssuanceLog. name is the replica's, for the remedy in the error about a missing log.
 func openIssuanceLog(
 	dir, name string, log *audit.Log, logger *slog.Logger,
 ) (*issuelog.Log, document.LogState, error) {

@@ -6,6 +6,7 @@ import (
 	"github.com/chancery-project/chancery/bundle/jwtkeys"
 )
 
+// openJWT creates the controller of the keys that sign JWT-SVIDs.
 func (s *core) openJWT(d *distribute.Distributor) *jwtkeys.Controller {
 	parent := s.settings.parent.Followed()
 	return s.settings.jwt.Open(jwtkeys.Env{

@@ -25,6 +25,7 @@ func decodeKey(data []byte, key string, into *Config) error {
 	document, err := yamldoc.One(data)
 	if err != nil {
 		var lines []byte
+		// The pattern matches the line `KEY:...` and the indented, comment or empty lines after it.
 		for _, block := range regexp.MustCompile(`(?m)^`+key+`:.*(\n([ \t\r#].*|$))*\n?`).FindAll(data, 2) {
 			lines = append(lines, block...) // a repeated key stays an error
 		}

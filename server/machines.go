@@ -13,7 +13,8 @@ import (
 	"github.com/chancery-project/chancery/machine"
 )
 
-// openMachines takes a function for the address of the issuance API, which is known only after Listen.
+// openMachines creates the registry of enrolled machines. listen returns the address of the issuance API, which is
+// known only after Listen.
 func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (*machine.Registry, error) {
 	c := s.settings
 	return machine.Open(c.Machines, machine.Env{
@@ -26,6 +27,7 @@ func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (
 	})
 }
 
+// machineProblems reports why the machines are unknown to this replica, if they are.
 func (s *Server) machineProblems() []health.Finding {
 	why := s.machines.Unknown()
 	if why == "" {

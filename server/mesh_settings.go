@@ -62,6 +62,7 @@ func (s *Settings) linkerdPolicies() (mesh *linkerd.Settings, proxies clusters.C
 	if s.Linkerd == nil || s.policies == nil {
 		return nil, proxies, nil
 	}
+	// Only a server that serves Linkerd proxies needs their cluster.
 	if s.linkerd.Listen != "" {
 		proxies, err = s.clusters.WithServer("linkerd.cluster", s.linkerd.Cluster)
 	}

@@ -68,6 +68,7 @@ func ParseAliases(all []string, own trust.Domain) ([]trust.Domain, error) {
 	return aliases, nil
 }
 
+// isHostName reports whether s is a DNS name without a wildcard or a trailing dot. Underscores are allowed.
 func isHostName(s string) bool {
 	if len(s) > 253 {
 		return false

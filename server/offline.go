@@ -17,7 +17,7 @@ import (
 )
 
 // RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state. The root may
-// name one root of a rotation; see authority.Manager.Request.
+// name one root of a rotation; see authority.Manager.Request, which also explains fresh.
 func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
 	err = t.eitherWay(ctx, sources.KeyTimeout, func() error {
 		return t.Settings.withAuthority(ctx, "RequestIssuer", func(ctx context.Context, c authority.Config) error {
@@ -75,30 +75,31 @@ func (s *Settings) withAuthority(
 		return err
 	}
 	defer log.Close()
-	issued, listed, err := OpenIssuanceLog(s.IssuanceLog, log, logger)
+	issuanceLog, listed, err := OpenIssuanceLog(s.IssuanceLog, log, logger)
 	if err != nil {
 		return err
 	}
-	if issued != nil {
-		defer issued.Close()
+	if issuanceLog != nil {
+		defer issuanceLog.Close()
 		defer log.Close() // before the issuance log
 	}
-	kept, err := s.OpenKeys(ctx, sealer, logger)
+	keyStore, err := s.OpenKeys(ctx, sealer, logger)
 	if err != nil {
 		return s.configError(err)
 	}
-	if kept != nil {
-		defer kept.Close()
+	if keyStore != nil {
+		defer keyStore.Close()
 	}
 	c := authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.stateStore.Replica(),
 		MarkFile: s.stateStore.MarkFile(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
-		Profiles: s.Profiles(), Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
+		Profiles: s.Profiles(), Keys: keyStore, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
 		IssuerTTL: s.lifetimes.Issuer,
 	}
 	return access.Perform(ctx, action, "", "", func(ctx context.Context) error { return f(ctx, c) })
 }
 
+// localActor names the user of this process in the audit log.
 func localActor() string { return process.UserName(uint32(os.Getuid())) }
 
 // HasParent reports whether a parent CA renews the issuer.

@@ -46,6 +46,7 @@ func (s *Server) withOperator(service adminapi.Service) adminapi.Service {
 	return service
 }
 
+// logKey returns the public key of the issuance log, or "" if there is no log.
 func (s *Server) logKey() string {
 	if s.issuance == nil {
 		return ""

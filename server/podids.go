@@ -31,6 +31,7 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 	return ids, nil
 }
 
+// podIDProblems reports the ClusterSPIFFEIDs that cannot be applied in full.
 func (s *Server) podIDProblems() []health.Finding {
 	return health.Warn("pod.registration", "ClusterSPIFFEIDs", "are not fully in effect", s.podIDs.Problems()...)
 }

@@ -26,7 +26,7 @@ func (s *Settings) parsePrevious() (err error) {
 	if err := s.Previous.Issuer.check(); err != nil {
 		return fmt.Errorf("previous.%w", err)
 	}
-	if s.Issuer == nil { // nothing has replaced it
+	if s.Issuer == nil { // without a successor, the previous files are the current ones
 		s.Issuer = s.Previous.Issuer
 		s.Previous.Issuer = nil
 	}
@@ -38,7 +38,7 @@ func (s *Settings) parsePrevious() (err error) {
 	if s.previousParent.Followed().Pin != "" {
 		return errors.New("previous.parent.chancery.bundleKey: only `parent` can be followed; set serverRoots instead")
 	}
-	if s.parent == nil { // nothing has replaced it
+	if s.parent == nil { // likewise for the parent
 		s.parent = s.previousParent
 		s.previousParent = nil
 	}

@@ -41,7 +41,7 @@ func (s *Server) ready() error {
 	return cmp.Or(s.log.Err(), s.logs.Err(), s.distributor.Ready(), s.handover.Err())
 }
 
-// readyToServe is like ready, but also fails while the server is draining.
+// readyToServe returns nil if the server should get traffic: it is ready, and is not draining.
 func (s *Server) readyToServe() error {
 	if s.grpc.Stopping() && s.retired.Load() == nil {
 		return errors.New("the server is stopping")
@@ -59,6 +59,7 @@ type reasons struct {
 	next time.Time
 }
 
+// due reports whether a reason should be logged now.
 func (r *reasons) due(err error, now time.Time) bool {
 	return err.Error() != r.last && !now.Before(r.next)
 }
@@ -72,7 +73,7 @@ func (r *reasons) logged(err error, now time.Time) {
 // during startup, and then every second.
 func (s *Server) watchReadiness(ctx context.Context, started func()) {
 	interval := 100 * time.Millisecond
-	var was error = errors.New("starting")
+	var previous error = errors.New("starting")
 	why := reasons{next: time.Now().Add(reasonInterval)}
 	_ = task.Loop{}.RunTimed(ctx, func(context.Context) (time.Duration, error) {
 		for _, k := range s.clusters {
@@ -81,7 +82,7 @@ func (s *Server) watchReadiness(ctx context.Context, started func()) {
 		err := s.ready()
 		s.grpc.SetReady(err == nil)
 		switch {
-		case err == nil && was != nil:
+		case err == nil && previous != nil:
 			s.wasReady.Store(true)
 			s.logger.Info("ready", "listen", s.listener.Addr().String(), "metrics", s.metrics.Addr().String())
 			interval = time.Second
@@ -89,14 +90,14 @@ func (s *Server) watchReadiness(ctx context.Context, started func()) {
 				started()
 				started = nil
 			}
-		case err != nil && was == nil:
+		case err != nil && previous == nil:
 			why.logged(err, time.Now())
 			s.logger.Error("no longer ready", "reason", err.Error())
 		case err != nil && why.due(err, time.Now()): // /readyz gives the reason only on loopback
 			why.logged(err, time.Now())
 			s.logger.Warn("not ready", "reason", err.Error())
 		}
-		was = err
+		previous = err
 		return interval, nil
 	})
 }

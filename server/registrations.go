@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/machine/registrations"
 )
 
+// openRegistrations creates the registry of workload registrations, and exports its limit.
 func (s *core) openRegistrations(
 	names registrations.Names, teams registrations.Teams, d *distribute.Distributor,
 ) *registrations.Registry {

@@ -29,6 +29,9 @@ import (
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
+// This file reloads the config. It compares the file with the running server as JSON, key by key. A reload applies the
+// keys in reloadable, and only reports the others, which need a restart.
+
 // reloadable lists the keys that a reload applies, and takeReloadable copies them. The gates of a rotation rely on
 // profile.maxTTL and jwt.ttl, so those change only with a restart. So does a list of siblings that has entries.
 var reloadable = []string{
@@ -36,6 +39,7 @@ var reloadable = []string{
 	"siblings",
 }
 
+// takeReloadable copies the reloadable keys. Of siblings it copies only whether an empty list is declared.
 func (c *Config) takeReloadable(from *Config) {
 	c.Admins = from.Admins
 	c.Viewers = from.Viewers
@@ -54,9 +58,9 @@ func (s *core) current() *Settings { return cmp.Or(s.reloaded.Load(), s.settings
 
 // configChange is the difference between the config file and the running server.
 type configChange struct {
-	file            *Settings
-	reload, restart []string // the keys that differ, by what applies them
-	unchecked       []string // why a restart may fail nevertheless
+	file            *Settings // the parsed file; nil if it is unchanged
+	reload, restart []string  // the keys that differ, by what applies them
+	unchecked       []string  // why a restart may fail nevertheless
 }
 
 // readConfigChange reads and validates the config file.
@@ -81,6 +85,7 @@ func (s *core) readConfigChange() (change configChange, err error) {
 	isReloadable := func(key string) bool {
 		return slices.Contains(reloadable, key) && (key != "siblings" || !listsSiblings)
 	}
+	// The other keys are compared with the config at the start, and the reloadable ones with the last reload.
 	change.restart = slices.DeleteFunc(changedKeys(s.settings.source, data), isReloadable)
 	change.reload = slices.DeleteFunc(changedKeys(s.current().source, data), func(key string) bool {
 		return !isReloadable(key)
@@ -104,6 +109,8 @@ func changedKeys(before, after []byte) []string {
 	return differences("", treeOf(before), treeOf(after))
 }
 
+// treeOf decodes a valid config into maps. profile and lifetimes are always present, so that adding one of their keys
+// is reported by its full path.
 func treeOf(config []byte) map[string]any {
 	tree := map[string]any{"profile": map[string]any{}, "lifetimes": map[string]any{}} // groups with defaults
 	document, _ := yamldoc.One(config)
@@ -137,13 +144,14 @@ func changedValues(before, after []byte, paths []string) string {
 	return string(data)
 }
 
+// differences returns the sorted paths at which two trees differ, each with a prefix. A list is compared as a whole.
 func differences(prefix string, before, after map[string]any) (paths []string) {
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(after))
 	for _, key := range collect.Distinct(keys) {
-		was, wasGroup := before[key].(map[string]any)
-		is, isGroup := after[key].(map[string]any)
+		oldGroup, wasGroup := before[key].(map[string]any)
+		newGroup, isGroup := after[key].(map[string]any)
 		if wasGroup && isGroup {
-			paths = append(paths, differences(prefix+key+".", was, is)...)
+			paths = append(paths, differences(prefix+key+".", oldGroup, newGroup)...)
 		} else if !reflect.DeepEqual(before[key], after[key]) {
 			paths = append(paths, prefix+key)
 		}
@@ -185,6 +193,8 @@ func (s *Server) ReloadAs(actor string) (*adminv1.ConfigReload, error) {
 	}, nil
 }
 
+// apply puts a change's reloadable keys into effect, and audits that. All steps that can fail come before the first
+// setting changes.
 func (s *Server) apply(change configChange, actor string) error {
 	if len(change.restart) > 0 {
 		s.logger.Warn("some changes of the config need a restart", "keys", strings.Join(change.restart, ","))
@@ -239,6 +249,7 @@ func (s *Server) use(next *Settings, keys string) {
 	s.logger.Info("config reloaded", "keys", keys)
 }
 
+// reloadOnHangup reloads the config on each SIGHUP until ctx is canceled.
 func (s *Server) reloadOnHangup(ctx context.Context) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)

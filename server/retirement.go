@@ -30,6 +30,8 @@ func (s *Server) serveUntilRetired(ctx context.Context) error {
 	return nil
 }
 
+// awaitRetirement returns when a recovery has superseded this server, or ctx is canceled. In the first case it stores
+// the reason in s.retired.
 func (s *Server) awaitRetirement(ctx context.Context) {
 	for range clock.Ticks(ctx, time.Second) {
 		if _, why := s.authority.Fresh(); errors.Is(why, replica.ErrSuperseded) {

@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
+// openRows opens the table of machines, join tokens and registrations, and exports the limits of the stored data.
 func (s *core) openRows(ctx context.Context) (err error) {
 	s.rows, err = rows.Open(ctx, rows.Config{
 		Replica: s.authority.Replica, Store: s.store, Logger: s.logger,

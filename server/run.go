@@ -53,13 +53,14 @@ func (s *Server) components() []component {
 // Run serves on the listeners until stopCtx is canceled. It calls started, if not nil, when the server first becomes
 // ready. During shutdown /readyz fails, and everything that requests need keeps running until the last one is answered.
 func (s *Server) Run(stopCtx context.Context, started func()) error {
-	// Background work reports through the log, not to the terminal of the command that started the server.
-	rest, answered := context.WithCancel(notice.With(context.WithoutCancel(stopCtx), "", nil))
-	defer answered()
-	if err := s.authority.Serve(rest); err != nil {
+	// Background work reports through the log, not to the terminal of the command that started the server. It outlives
+	// stopCtx: its context is canceled only once the listeners have answered their last request.
+	background, stopBackground := context.WithCancel(notice.With(context.WithoutCancel(stopCtx), "", nil))
+	defer stopBackground()
+	if err := s.authority.Serve(background); err != nil {
 		return err
 	}
-	g, ctx := errgroup.WithContext(rest)
+	g, ctx := errgroup.WithContext(background)
 	serving, stop := context.WithCancel(ctx) // until told to stop, or until something else fails
 	defer stop()
 	defer context.AfterFunc(stopCtx, stop)()
@@ -75,7 +76,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 		return nil
 	})
 	g.Go(func() error {
-		defer answered()
+		defer stopBackground()
 		listeners, serving := errgroup.WithContext(serving)
 		listeners.Go(func() error { return s.serveUntilRetired(serving) })
 		listeners.Go(func() error { return s.proxies.Run(serving) })
@@ -84,6 +85,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	return g.Wait()
 }
 
+// serveMetrics serves the metrics and the health endpoints, and records when the metrics are read.
 func (s *Server) serveMetrics(ctx context.Context) error {
 	metrics := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		s.scraped.Store(time.Now().Unix())
@@ -96,6 +98,7 @@ func (s *Server) serveLocalAdmins(ctx context.Context) error {
 	return access.Serve(ctx, s.admin, s.adminAPI, s.access.guard.Options()...)
 }
 
+// writeAddrFile writes the addresses that the server listens on, if addrFile is set.
 func (s *Server) writeAddrFile() error {
 	var addrs string
 	for _, l := range s.listeners {

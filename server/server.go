@@ -50,39 +50,39 @@ type Server struct {
 
 	clusters      []*clusters.Cluster
 	distributor   *distribute.Distributor
-	publisher     *publish.Publisher // publishes roots to Kubernetes; may be nil
-	signer        *signer.Service    // signs Kubernetes requests; may be nil
-	rotation      *controller.Manager
-	rotations     *adminapi.Rotations
+	publisher     *publish.Publisher  // publishes roots to Kubernetes; may be nil
+	signer        *signer.Service     // signs Kubernetes requests; may be nil
+	rotation      *controller.Manager // runs the rotations
+	rotations     *adminapi.Rotations // their admin RPCs
 	replicas      *adminapi.Replicas
 	federation    *federation.Controller
-	following     *follow.Controller
+	following     *follow.Controller // follows a SPIRE deployment
 	jwt           *jwtkeys.Controller
 	bundleKeys    *bundlekey.Controller
 	machines      *machine.Registry
 	refusals      inspection.Refusals
 	registrations *registrations.Registry
-	names         *dnsnames.Guard
-	podIDs        *podids.Controller
+	names         *dnsnames.Guard    // bounds the DNS names of workloads
+	podIDs        *podids.Controller // the registrations of pods
 	workloads     *agenthealth.Workloads
 	inspection    *inspection.Service
 	agentHealth   *agenthealth.Service
 	access        *adminAccess
 	requests      *csr.Metrics
-	checker       *sources.Checker
-	onDemand      *servercert.OnDemand
+	checker       *sources.Checker     // checks the sources of roots, issuers and keys
+	onDemand      *servercert.OnDemand // the server's additional certificates
 	report        *adminapi.Reporter
-	downstream    *fleet.Service  // for the servers that follow this one
-	follower      *fleet.Follower // of this server's parent
-	peers         *peers.Exchange
-	relay         *remote.Relay
-	handover      *handover.Watcher
+	downstream    *fleet.Service    // for the servers that follow this one
+	follower      *fleet.Follower   // of this server's parent
+	peers         *peers.Exchange   // exchanges global Services within a fleet
+	relay         *remote.Relay     // calls between replicas
+	handover      *handover.Watcher // sends agents to another replica while this one cannot publish
 	lag           *lagWatch
 	sharedConfig  *sharedConfig
 	findings      *health.Gauge
 	tasks         task.Registry // the failures of background work
 	sampler       *ca.Sampler
-	issuer        *csr.Service
+	issuer        *csr.Service     // the issuance API
 	adminAPI      adminapi.Service // one for all listeners, so that they share its limits
 	grpc          *csr.Server
 	retired       atomic.Pointer[error] // why grpc was stopped early, or nil
@@ -90,12 +90,12 @@ type Server struct {
 	listener  net.Listener // set by Listen
 	metrics   net.Listener // set by Listen
 	admin     net.Listener // set by Listen
-	listeners []listener
+	listeners []listener   // the optional ones
 
 	wasReady atomic.Bool  // at least once since startup
 	scraped  atomic.Int64 // when the metrics were last read, in Unix seconds
 
-	reloading sync.Mutex
+	reloading sync.Mutex            // held during a reload
 	reloadErr atomic.Pointer[error] // of the last reload
 }
 

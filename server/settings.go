@@ -56,8 +56,8 @@ type Settings struct {
 	// previousKeys and previousParent are nil without one.
 	previousKeys   *sources.KeySettings
 	previousParent *sources.ParentSettings
-	replacement    *controller.Replacement // nil without one
-	grants         map[trust.ID]csr.DownstreamGrant
+	replacement    *controller.Replacement          // nil without one
+	grants         map[trust.ID]csr.DownstreamGrant // the parsed key issuers, by the downstream server's identity
 	admission      admission.Config
 	connections    ConnectionTimes
 	minTLS         uint16
@@ -161,6 +161,7 @@ func (s *Settings) AdminSocket() string { return s.stateStore.AdminSocket() }
 // Store returns the settings of the state store.
 func (s *Settings) Store() *backends.Settings { return s.stateStore }
 
+// parse validates most groups. The order matters, because later ones use the results of earlier ones.
 func (s *Settings) parse() (err error) {
 	s.domain, err = trust.ParseDomain(s.TrustDomain)
 	if err != nil {
@@ -258,7 +259,8 @@ func (s *Settings) parseClusters() (err error) {
 	return err
 }
 
-// parseState follows the keys, because not every key store works with every state store.
+// parseState validates the group `state`. It runs after `keys` is parsed, because not every key store works with every
+// state store.
 func (s *Settings) parseState() (err error) {
 	s.stateStore, err = backends.Parse(s.State)
 	if err != nil {
@@ -273,6 +275,7 @@ func (s *Settings) parseState() (err error) {
 	return nil
 }
 
+// checkPresent checks that auditLog is set, and that `issuer` is complete.
 func (s *Settings) checkPresent() error {
 	if s.AuditLog == "" {
 		return errors.New("auditLog is missing; set a file, such as audit.jsonl")
@@ -280,6 +283,7 @@ func (s *Settings) checkPresent() error {
 	return s.Issuer.check()
 }
 
+// check checks that exactly one directory is set. A nil c is valid.
 func (c *IssuerConfig) check() error {
 	switch {
 	case c != nil && c.CACerts != "" && c.TLS != "":
@@ -342,6 +346,7 @@ func (s *Settings) parseNames() (err error) {
 	return err
 }
 
+// plugged returns the directory and its layout, or nil if c is nil.
 func (c *IssuerConfig) plugged() *authority.Plugged {
 	switch {
 	case c == nil:

@@ -19,6 +19,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file reports replicas whose configs differ. Each replica publishes digests in its status record, and compares
+// the others' with its own. sharedDigests covers the keys that decide whom it trusts, and shared_rules.go the rest.
+
 // sharedDigests returns KEY=DIGEST for each key that decides whom a replica trusts.
 func (s *Settings) sharedDigests() []string {
 	domains := collect.Map(s.federation.Domains(), trust.Domain.String)
@@ -28,7 +31,7 @@ func (s *Settings) sharedDigests() []string {
 	}
 }
 
-// digestOf ignores the order of the entries.
+// digestOf returns KEY=DIGEST for a list, whatever the order of its entries.
 func digestOf[T any](key string, entries []T) string {
 	encoded := collect.Map(entries, func(entry T) []byte {
 		data, _ := json.Marshal(entry) // it was decoded from JSON
@@ -41,10 +44,11 @@ func digestOf[T any](key string, entries []T) string {
 // replicaFacts is what a replica publishes for the findings of the others. The times are in Unix seconds.
 type replicaFacts struct {
 	Changed int64  `json:"c"` // its last start or reload
-	Backup  int64  `json:"b"`
+	Backup  int64  `json:"b"` // its last backup
 	Rules   string `json:"r"` // see ruleDigest; empty if the record has no facts
 }
 
+// factsOf decodes the facts in a status record. They are zero if it has none.
 func factsOf(n *statusrecord.Record) (f replicaFacts) {
 	_ = json.Unmarshal([]byte(n.Facts()), &f)
 	return f
@@ -55,11 +59,12 @@ type sharedConfig struct {
 	*core
 
 	mu       sync.Mutex // guards the rest
-	digested *Settings
+	digested *Settings  // the settings that rules and facts were computed from
 	rules    map[string]any
 	facts    replicaFacts
 }
 
+// compareConfigs creates the comparison. On a shared store it publishes the facts at once.
 func (s *core) compareConfigs() *sharedConfig {
 	c := &sharedConfig{core: s}
 	if s.settings.stateStore.Shared() {
@@ -73,6 +78,7 @@ func (c *sharedConfig) Run(ctx context.Context) error {
 	return task.Loop{Every: statusrecord.HeartbeatInterval / 6, Delayed: true}.Run(ctx, task.Do(c.publish))
 }
 
+// publish puts this replica's current facts into its status record.
 func (c *sharedConfig) publish() {
 	_, facts := c.own()
 	facts.Backup = c.settings.LastBackup("").Unix()
@@ -80,6 +86,7 @@ func (c *sharedConfig) publish() {
 	c.statusRecords.SetFacts(string(data))
 }
 
+// own returns this replica's rules and facts. It computes them again after a reload.
 func (c *sharedConfig) own() (rules map[string]any, _ replicaFacts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +102,8 @@ func (c *sharedConfig) own() (rules map[string]any, _ replicaFacts) {
 	return c.rules, c.facts
 }
 
-// problems names the running replicas that trust others than this one does, or have other rules.
+// problems names the running replicas whose config differs from this one's. The finding's age counts from the last
+// start or reload of any replica, because configs differ during a rollout.
 func (c *sharedConfig) problems() []health.Finding {
 	trusted := c.current().sharedDigests()
 	rules, facts := c.own()

@@ -13,6 +13,9 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// The rules are the parts of the config that all replicas should share. This file extracts them, and condenses them
+// into digests that fit a status record.
+
 var (
 	// uncompared are the top-level keys in which replicas may differ and, in the last line, those of sharedDigests.
 	uncompared = strings.Fields(`trustDomain listen serverNames metrics adminListen addrFile state auditLog auditStdout
@@ -63,7 +66,8 @@ func normalize(value any) any {
 	return value
 }
 
-// ruleDigest stands for a key in three characters, and for its value in five more, so that all fit a status record.
+// ruleDigest returns a three-character hash of a key, and a digest that is that hash followed by a five-character hash
+// of the value. They are short so that all fit a status record.
 func ruleDigest(key string, value any) (name, digest string) {
 	hash := func(v any) string {
 		sum := sha256.Sum256(fmt.Append(nil, v)) // maps are printed in order

@@ -95,13 +95,14 @@ func (s *Settings) replacesCompromised() bool {
 	return s.replacement != nil && s.replacement.Reason == document.ReasonCompromised && !s.replacement.Rollback
 }
 
-// serves reports whether a key's reference is of a store's kind.
+// serves reports whether a key store is of the kind that a key's reference names, judging by the reference's scheme.
 func serves(c sources.KeysConfig, ref string) bool {
 	scheme, _, _ := strings.Cut(ref, ":")
 	return (scheme == "secret" && c.Secrets != nil) || strings.HasPrefix(c.PKCS11+c.KMS, scheme+":")
 }
 
-// mayHold reports whether the directory has an issuer's key, or is out of sight.
+// mayHold reports whether the directory has an issuer's key, or may have it because this process cannot see the
+// directory.
 func (c *IssuerConfig) mayHold(x *document.Authority) bool {
 	p := c.plugged()
 	if p == nil {

@@ -5,6 +5,7 @@ import (
 	"github.com/chancery-project/chancery/server/sources"
 )
 
+// newSourceChecker creates the checker of the configured sources of roots, issuers and keys.
 func (s *core) newSourceChecker(rotation *controller.Manager) *sources.Checker {
 	c := s.settings
 	return &sources.Checker{

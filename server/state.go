@@ -12,7 +12,7 @@ import (
 // adminTimeout bounds a call to a running server: an import may wait 10 s for agents.
 const adminTimeout = 30 * time.Second
 
-// EitherWay is Target.EitherWay for the server of these settings.
+// EitherWay calls ask with a client if the server of these settings is running, and otherwise direct.
 func (s *Settings) EitherWay(
 	ctx context.Context, direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
 ) error {

@@ -29,6 +29,7 @@ const (
 	PartRows
 )
 
+// partError is an error with the part of the state that caused it.
 type partError struct {
 	part StatePart
 	error
@@ -36,7 +37,7 @@ type partError struct {
 
 func (e partError) Unwrap() error { return e.error }
 
-// FailedPart returns the part that caused an error of ReadState.
+// FailedPart returns the part that caused an error of ReadState. It is PartStore for any error that names no part.
 func FailedPart(err error) StatePart {
 	e, _ := errors.AsType[partError](err)
 	return e.part
@@ -51,6 +52,7 @@ func (s *Settings) loadState(ctx context.Context, st store.Document) (*State, er
 	return s.authenticate(data, version)
 }
 
+// authenticate loads the sealing key, and verifies and decodes a stored document with it.
 func (s *Settings) authenticate(data []byte, version uint64) (*State, error) {
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
 	if err != nil {
@@ -89,6 +91,7 @@ func (s *Settings) OpenState(ctx context.Context) (*Stored, error) {
 	return s.openStored(ctx, slog.New(slog.DiscardHandler))
 }
 
+// openStored is OpenState with a logger. It also switches the settings to the lineage's name; see InLine.
 func (s *Settings) openStored(ctx context.Context, logger *slog.Logger) (*Stored, error) {
 	st, err := s.stateStore.Open(ctx, logger)
 	if err != nil {

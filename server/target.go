@@ -45,6 +45,7 @@ func (t Target) eitherWay(ctx context.Context, timeout time.Duration,
 	// The socket is probed first, because a shared store has no lock that would reveal a running server.
 	socket := t.Settings.AdminSocket()
 	err := client.Probe(ctx, socket)
+	// A local store can be tried after any error, because its lock shows whether a server has it.
 	if errors.Is(err, client.ErrDown) || (err != nil && !t.Settings.stateStore.Shared()) {
 		if err := direct(); !errors.Is(err, store.ErrLocked) {
 			return err

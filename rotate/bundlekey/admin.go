@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
+// service implements the admin RPCs for the bundle key and the recovery key.
 type service struct {
 	adminv1.UnimplementedBundleKeysServer
 	*Controller
@@ -30,6 +31,7 @@ type service struct {
 // Admin returns the admin service.
 func (c *Controller) Admin() adminv1.BundleKeysServer { return service{Controller: c} }
 
+// GetBundleKeys audits the read, and returns the keys and what a rotation waits for.
 func (s service) GetBundleKeys(
 	ctx context.Context, _ *adminv1.GetBundleKeysRequest,
 ) (*adminv1.BundleKeysStatus, error) {
@@ -76,9 +78,12 @@ func (s service) change(
 	return nil, access.ChangeError(err, "chancery bundle-key show")
 }
 
+// RotateBundleKey generates and stores the next key, which the leader activates later. It changes nothing if a next key
+// is already waiting.
 func (s service) RotateBundleKey(
 	ctx context.Context, _ *adminv1.RotateBundleKeyRequest,
 ) (*adminv1.BundleKeysStatus, error) {
+	// The key is generated only once, although the change may be applied several times.
 	var made *document.BundleKey
 	st, err := s.change(ctx, "bundle-key rotate", func(state *document.DomainState) (err error) {
 		if state.NextBundleKey != nil {
@@ -93,13 +98,16 @@ func (s service) RotateBundleKey(
 		}
 		return err
 	})
-	if made != nil && made.KeyRef != "" && err == nil { // after an error, the write may have succeeded
+	// Delete the new key from the key store if the document does not refer to it. After an error the key is kept,
+	// because the write may have succeeded.
+	if made != nil && made.KeyRef != "" && err == nil {
 		needed := s.env.Authority.Document().KeyRefs()
 		keys.DropUnneeded(ctx, s.env.Keys, map[string]bool{made.KeyRef: true}, needed, s.env.Logger)
 	}
 	return st, err
 }
 
+// generate creates a P-256 key in the key store, or else an Ed25519 key that is sealed for the state.
 func (s service) generate(ctx context.Context) (*document.BundleKey, error) {
 	if !s.env.InStore {
 		_, key, _ := ed25519.GenerateKey(nil) // cannot fail
@@ -117,6 +125,7 @@ func (s service) generate(ctx context.Context) (*document.BundleKey, error) {
 	return &document.BundleKey{Public: endorsement.PublicKey(key), KeyRef: ref, Created: now}, nil
 }
 
+// AbortBundleKeyRotation discards the next key.
 func (s service) AbortBundleKeyRotation(
 	ctx context.Context, _ *adminv1.AbortBundleKeyRotationRequest,
 ) (*adminv1.BundleKeysStatus, error) {
@@ -129,6 +138,8 @@ func (s service) AbortBundleKeyRotation(
 	})
 }
 
+// SetRecoveryKey signs the admin's statement with the bundle key, and appends it to the key history. If a recovery key
+// exists already, it must have approved the statement.
 func (s service) SetRecoveryKey(
 	ctx context.Context, q *adminv1.SetRecoveryKeyRequest,
 ) (*adminv1.BundleKeysStatus, error) {

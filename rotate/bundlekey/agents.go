@@ -9,14 +9,15 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// Agents remember a recovery key that a restore has dropped, and ignore what any other one approves. This file compares
-// their keys with the state's.
+// Agents remember a recovery key that a restore has dropped, and ignore the statements of any other recovery key. This
+// file compares the agents' recovery keys with those in the key history.
 
 // maxNamed limits the keys and the agents that are named, because agents can report anything.
 const maxNamed = 5
 
-// otherRecoveryKeys returns the keys that agents follow and the history lacks, the most common first, with those
-// agents. An agent with an earlier key of the history is about to follow it to the present one.
+// otherRecoveryKeys returns the pins of up to maxNamed recovery keys that agents trust and the history lacks, the most
+// common first, and the agents by pin. An earlier key of the history is not reported, because its agents are about to
+// follow the history to the present key.
 func (c *Controller) otherRecoveryKeys() (pins []string, agents map[string][]string) {
 	var known []string
 	for _, s := range c.state().History() {
@@ -28,6 +29,7 @@ func (c *Controller) otherRecoveryKeys() (pins []string, agents map[string][]str
 	return pins[:min(len(pins), maxNamed)], agents
 }
 
+// recoveryKeyProblems returns a finding for each key of otherRecoveryKeys.
 func (c *Controller) recoveryKeyProblems() (all []health.Finding) {
 	has := "none"
 	if key := c.state().History().Last().Recovery; len(key) > 0 {

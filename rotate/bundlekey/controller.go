@@ -32,7 +32,7 @@ const (
 	retryTime = 30 * time.Second
 )
 
-// Agents are those that are connected to this replica.
+// Agents gives access to the agents that are connected to this replica.
 type Agents interface {
 	// RecoveryKeys returns, by pin, the identities of the agents that follow a recovery key other than the given ones.
 	RecoveryKeys(except []string) map[string][]string
@@ -44,8 +44,8 @@ type Env struct {
 	StatusRecords *statusrecord.Store
 	Consumers     *evidence.Ledger
 	Sealer        *keys.Sealer
-	Keys          keys.Store // nil without one
-	InStore       bool       // new keys go there
+	Keys          keys.Store // nil if no key store is configured
+	InStore       bool       // new bundle keys are created in Keys
 	Joins         bool       // this CA authenticates at a parent with its bundle key
 	Agents        Agents
 	Log           *audit.Log
@@ -58,8 +58,8 @@ type Controller struct {
 	env Env
 
 	// Only Run uses these.
-	checked    string // the pin of the next key, once it has signed here
-	retry      time.Time
+	checked    string    // the pin of the next key, once it has signed here
+	retry      time.Time // no activation is tried before this time
 	activation task.Failure
 }
 
@@ -104,7 +104,8 @@ func (c *Controller) step(ctx context.Context) (time.Duration, error) {
 	return time.Second, nil
 }
 
-// readiness is a replica's answer to a next key, as in statusrecord.Evidence.NextBundleKey.
+// readiness says whether a replica can sign with the next key, which pin identifies. keyError is empty if it can. It is
+// stored in statusrecord.Evidence.NextBundleKey as two lines: the pin, then the error.
 type readiness struct{ pin, keyError string }
 
 func (r readiness) String() string {
@@ -118,6 +119,7 @@ func parseReadiness(s string) (r readiness) {
 	return r
 }
 
+// readiness tests whether this replica can sign with the next key. A success is remembered.
 func (c *Controller) readiness(ctx context.Context, next *document.NextBundleKey) readiness {
 	r := readiness{pin: next.Pin()}
 	if c.checked != r.pin {
@@ -134,7 +136,7 @@ func (c *Controller) readiness(ctx context.Context, next *document.NextBundleKey
 	return r
 }
 
-// waiting returns what holds the gate of the rotation in progress.
+// waiting returns a line for each live replica that has not confirmed that it can sign with the next key.
 func (c *Controller) waiting() (lines []string) {
 	next := c.state().NextBundleKey
 	if next == nil {
@@ -156,26 +158,27 @@ func (c *Controller) waiting() (lines []string) {
 // activate makes the next key the bundle key. The old key is deleted, unless it is also the credential for a parent.
 func (c *Controller) activate(ctx context.Context, next *document.NextBundleKey) error {
 	e := c.env
-	was := c.state()
+	before := c.state()
 	td := e.Authority.Domain()
-	old, errOld := was.BundleKey.Open(ctx, td, e.Sealer, e.Keys)
+	old, errOld := before.BundleKey.Open(ctx, td, e.Sealer, e.Keys)
 	key, errNew := next.Open(ctx, td, e.Sealer, e.Keys)
 	if err := cmp.Or(errOld, errNew); err != nil {
 		return err
 	}
-	last := was.History().Last()
+	last := before.History().Last()
 	s := endorsement.Statement{Kind: endorsement.Succeed, Key: next.Public, Recovery: last.Recovery, Serial: last.Serial}
 	if err := errors.Join(s.Approve(old), s.Sign(key)); err != nil {
 		return err
 	}
-	detail := fmt.Sprintf("bundle key %s succeeds %s", next.Pin(), was.BundleKey.Pin())
+	detail := fmt.Sprintf("bundle key %s succeeds %s", next.Pin(), before.BundleKey.Pin())
 	if err := e.Log.Append(audit.Record{Event: audit.Admin, Actor: "server", Detail: detail}); err != nil {
 		return err
 	}
 	return e.Authority.ChangeAsLeader(ctx, func(d *document.Document) error {
 		state := d.State(td)
+		// The statement is stale if the rotation was aborted, or the history has grown, since it was signed.
 		if state.NextBundleKey == nil || state.NextBundleKey.Pin() != next.Pin() ||
-			!slices.Equal(state.KeyHistory, was.KeyHistory) {
+			!slices.Equal(state.KeyHistory, before.KeyHistory) {
 			return replica.ErrUnchanged
 		}
 		if e.Joins {

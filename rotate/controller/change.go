@@ -45,6 +45,8 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	doc := m.config.Authority.Document()
 	r := doc.Rotating(td)
 	late := lateRollback(doc.Of(td), c.Rotation)
+	// These commands do not act on the rotation in progress. The exception is an undo while the old root is still
+	// trusted, which is the same as a rollback.
 	switch {
 	case c.What == "commit":
 		return m.commit(ctx, actor)
@@ -61,7 +63,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	case c.What == "undo":
 		c.What = "rollback"
 	}
-	do := func(d *document.Document) error {
+	apply := func(d *document.Document) error {
 		r := d.Rotating(td)
 		if r == nil {
 			return errors.New("no rotation is in progress")
@@ -100,7 +102,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 			"skip, hurry, issue, undo, commit or readmit", c.What)
 	}
 	trial := doc.Clone()
-	if err := do(trial); err != nil {
+	if err := apply(trial); err != nil {
 		return err
 	}
 	if c.What == "abort" || c.What == "rollback" {
@@ -109,7 +111,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		}
 	}
 	c.Rotation = doc.Rotating(td).ID // apply it only to the rotation that is audited
-	return m.store(ctx, actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td)), do)
+	return m.store(ctx, actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td)), apply)
 }
 
 // hurry makes a rotation continue as if it had started with --now.

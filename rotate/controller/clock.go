@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file protects rotations from a clock that was wrong. The gates wait for stored times, so a time from a clock
+// that was a year ahead would block the rotation for a year.
+
 // checkClock returns an error while a rotation must wait for the clock to be confirmed. By a clock that is ahead, every
 // lagging consumer seems to have expired. A compromised root is replaced regardless.
 func (m *Manager) checkClock(r *document.Rotation) error {
@@ -65,7 +68,8 @@ func redate(doc *document.Document, r *document.Rotation, now time.Time) {
 		r.Started = now
 	}
 	if clock.Future(r.Since, now) {
-		for i := range r.Overrides { // those from before the phase stay before it
+		// Keep each override on its side of the phase's start, which moves to now.
+		for i := range r.Overrides {
 			if o := &r.Overrides[i]; o.Time.Before(r.Since) && !o.Time.Before(now) {
 				o.Time = now.Add(-time.Second)
 			} else if o.Time.After(now) {

@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// serveCross stops or resumes serving the cross-certificate.
+// serveCross stops serving the cross-certificates if stop is set, and otherwise resumes. force skips the check for
+// programs that still need them.
 func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool) error {
 	if m.config.Follows {
 		return errors.New("the parent CA decides that for the whole fleet; run the command there")
@@ -26,7 +27,8 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool
 			"has only the old root, restart it with the current roots or run `chancery rotate rollback`. To stop a " +
 			"cross-certificate of your own, remove it from the issuer's chain")
 	}
-	// No gate checks the chain that a rotation leaves, so a resume only undoes a stop from during that rotation.
+	// The second record is for the root that the rotation leaves. No gate checks that chain, so a resume applies to it
+	// only if it was stopped during this rotation.
 	if !stop && len(records) == 2 && records[1].Changed.Before(doc.Rotating(m.config.Domain).Started) {
 		records = records[:1]
 	}

@@ -33,9 +33,12 @@ func (m *Manager) startFromFiles(ctx context.Context, now time.Time) (asked bool
 	}
 	change := a.Change
 	also := func(*document.Document) error { return nil }
-	if len(set.Roots) == 1 { // the issuer tells the other replicas that some files have lost the old key
+	// Files with one root were replaced as a whole. Storing their issuer with the start tells the other replicas that
+	// this one's files no longer have the old key.
+	if len(set.Roots) == 1 {
 		also = func(next *document.Document) error { return m.supplyFromFiles(next, set) }
 	}
+	// The new root was only added, and the files' issuer is still under the old root.
 	if authority.FilesRootID(set) != pki.ID(step.Root) {
 		active, err := a.Document().Active(m.config.Domain, document.KindIssuer)
 		if err != nil || !a.IsLeader() || active.ID != pki.ID(set.Chain[0]) {
@@ -91,6 +94,7 @@ func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *
 	a := m.config.Authority
 	td := m.config.Domain
 	id := pki.ID(set.Chain[0])
+	// Waiting is possible only while the issuer in use can still sign certificates with the full lifetime.
 	byHand := r.Reason == document.ReasonFiles && len(set.Roots) > 1 && a.InUse() != nil &&
 		now.Add(m.config.LeafTTL).Before(a.InUse().NotAfter())
 	if r.ToIssuer == id {
@@ -114,6 +118,7 @@ func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *
 	}))
 }
 
+// supplyFromFiles stores the files' issuer as the successor of the rotation in progress.
 func (m *Manager) supplyFromFiles(next *document.Document, set *plugged.Set) error {
 	_, err := next.SupplySuccessor(m.config.Domain, nil,
 		&document.Made{Certificate: set.Chain[0], Chain: set.Served()[1:]})
@@ -125,6 +130,7 @@ func allPassedExcept(gates []phases.Gate, name string) bool {
 	return !slices.ContainsFunc(gates, func(g phases.Gate) bool { return !g.Passed && g.Name != name })
 }
 
+// abortFromFiles aborts a rotation whose new root was removed from the files.
 func (m *Manager) abortFromFiles(ctx context.Context, r *document.Rotation, now time.Time) error {
 	if err := m.CheckGoingBack(m.config.Authority.Document(), now); err != nil {
 		return fmt.Errorf("root %s was removed from the issuer files, but the rotation is not aborted: %w",

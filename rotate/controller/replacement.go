@@ -24,9 +24,9 @@ type Replacement struct {
 	Reason   document.Reason
 	Migrate  *phases.Target    // nil unless it is a migration
 	Partial  *document.Portion // nil unless it is a root rotation with a share
-	Deadline time.Duration
-	Paused   bool
-	Rollback bool
+	Deadline time.Duration     // 0 for none
+	Paused   bool              // the rotation should be paused
+	Rollback bool              // the rotation should be rolled back, or never start
 }
 
 // id returns the ID of the replacement's rotation.
@@ -90,6 +90,7 @@ func (m *Manager) followConfig(ctx context.Context, now time.Time) {
 	}
 	var err error
 	switch doc := a.Document(); {
+	// This replica leaves the replacement to the leader.
 	case !a.IsLeader() && (a.InUse() != nil || !p.pending(doc.Of(m.config.Domain))):
 		m.configRetry = retry{}
 	case !m.configRetry.isDue(now):
@@ -107,6 +108,8 @@ func (m *Manager) followConfig(ctx context.Context, now time.Time) {
 	m.configFailure.Record(ctx, err)
 }
 
+// startReplacement starts the replacement's rotation. It repeats its checks on the newest document, because another
+// replica may be starting the same rotation.
 func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 	a := m.config.Authority
 	if err := m.checkRoot(a.Document(), p); err != nil {
@@ -144,6 +147,7 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
 	state := m.config.Authority.Document().Of(m.config.Domain)
 	r := state.Rotation
+	// Once the old root is removed, a rollback needs a new rotation: an undo, or a migration in the other direction.
 	if u := state.Undo; p.Rollback && u != nil && u.Rotation == p.id() && !canTurn(r) && !undone(state) {
 		return m.undo(ctx, document.ActorConfig, u.Rotation)
 	}

@@ -13,16 +13,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file has the rollback of a rotation or migration that has removed its old root. Before that, it is
-// phases.Rollback.
+// This file rolls back a rotation or migration that has already removed its old root, by starting a new one in the
+// other direction. That is a late rollback. An earlier one turns the rotation around, with phases.Rollback.
 
 // canTurn reports whether a root rotation is in progress that still has its old root. r may be nil.
 func canTurn(r *document.Rotation) bool {
 	return r != nil && r.Kind == document.KindRoot && r.Phase != document.PhaseRetire
 }
 
-// lateRollback returns the rotation that a rollback means, if that one can no longer turn around, and otherwise nil.
-// Without an ID, it is the one in progress or else the last, not counting the automatic renewals of the issuer.
+// lateRollback returns the rotation with the given ID if it is in the phase retire or has finished, and otherwise nil.
+// An empty ID selects the rotation in progress, or else the last one that was not an automatic renewal of the issuer.
 func lateRollback(s *document.DomainState, id string) *document.PastRotation {
 	if r := s.Rotation; r != nil && (id == "" || id == r.ID) {
 		if r.Phase != document.PhaseRetire {
@@ -66,6 +66,7 @@ func (m *Manager) rollBackLate(ctx context.Context, actor string, s *document.Do
 // reverseID returns the ID of the migration that takes another one back. The stored formats have no field for that link.
 func reverseID(id string) string { return document.Hash([]byte("reverse of " + id))[:16] }
 
+// isReverse reports whether p was started to take back an earlier migration.
 func isReverse(s *document.DomainState, p *document.PastRotation) bool {
 	return slices.ContainsFunc(s.Past, func(earlier document.PastRotation) bool { return reverseID(earlier.ID) == p.ID })
 }
@@ -108,6 +109,8 @@ func (m *Manager) RollbackNotes(ctx context.Context, id string) []string {
 			"peers until you restart it. " + m.Dependents(doc, time.Now())}
 	}
 	isWayBack := r.Reason == document.ReasonUndo || isReverse(s, &document.PastRotation{Rotation: *r})
+	// Before the new issuer has signed, a rollback only cancels the rotation. That needs a note only if the rotation
+	// was itself a way back.
 	const canceled = "this has canceled the earlier rollback, so nothing goes back. To go back after all, run "
 	switch {
 	case r.HasSigned():
@@ -118,6 +121,7 @@ func (m *Manager) RollbackNotes(ctx context.Context, id string) []string {
 	default:
 		return nil
 	}
+	// Exactly one of the two is set, so the rotation is going back now, and a rollback turns it forward again.
 	if r.Back != isWayBack {
 		return []string{"this has reversed the earlier rollback, so the rotation GOES FORWARD AGAIN, to issuer " +
 			r.FromIssuer + ". To go back after all, roll back once more before the phase retire"}

@@ -40,15 +40,15 @@ func (m *Manager) start(
 	if q.ID == "" {
 		q.ID = newRotationID()
 	}
-	do := func(d *document.Document) error {
+	apply := func(d *document.Document) error {
 		if err := m.CheckClusters(d, q.Root, q.Migrate, now); err != nil {
 			return err
 		}
-		adds := q.Root != nil && d.State(c.Domain).Get(document.KindRoot, pki.ID(q.Root)) == nil
+		addsRoot := q.Root != nil && d.State(c.Domain).Get(document.KindRoot, pki.ID(q.Root)) == nil
 		if err := phases.Start(d, c.Domain, q, now); err != nil {
 			return err
 		}
-		if adds {
+		if addsRoot {
 			c.Authority.SetSVIDKeyType(d)
 		}
 		if also == nil {
@@ -60,7 +60,7 @@ func (m *Manager) start(
 		return err
 	}
 	trial := c.Authority.Document().Clone()
-	if err := do(trial); err != nil {
+	if err := apply(trial); err != nil {
 		return err
 	}
 	detail := fmt.Sprintf("rotate start: rotation %s of the %s, reason %s", q.ID, q.Kind, q.Reason)
@@ -88,7 +88,7 @@ func (m *Manager) start(
 	if err := m.audit(ctx, q.Actor, detail); err != nil {
 		return err
 	}
-	if err := change(ctx, m.keepingKeys(do)); err != nil {
+	if err := change(ctx, m.keepingKeys(apply)); err != nil {
 		return err
 	}
 	notify.Wake(m.wake)

@@ -29,6 +29,7 @@ func (m *Manager) Status() planner.Status {
 
 // logState is what Run has already logged, so that it logs each event once.
 type logState struct {
+	// id, phase, paused and back describe the rotation as it was last logged.
 	id           string
 	phase        document.Phase
 	paused       bool
@@ -37,7 +38,7 @@ type logState struct {
 	gateLoggedAt map[string]time.Time // when each gate was last logged as passed
 	lastWarning  time.Time            // or the start of the phase, if there was none
 	finished     map[string]bool      // IDs of finished rotations
-	hint         string
+	hint         string               // the last text that logFilesHint logged
 	hintAt       time.Time
 }
 

@@ -11,9 +11,11 @@ import (
 	"github.com/chancery-project/chancery/rotate/planner"
 )
 
-// This file applies the commands that concern the root which a finished rotation has kept.
+// A finished root rotation keeps the old root's keys for a while. This file returns to that root (undo), or deletes its
+// keys (commit).
 
-// undo starts the rotation back to the kept root. rotation, unless it is empty, must be the current or the kept one.
+// undo starts the rotation back to the kept root. rotation is empty, or the ID of the rotation in progress or of the
+// one that removed that root.
 func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 	if m.config.Follows {
 		return planner.ErrFollows
@@ -31,6 +33,7 @@ func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 	if rotation != "" && rotation != u.Rotation && !isCurrent {
 		return fmt.Errorf("rotation %.40q cannot be undone; only rotation %s can", rotation, u.Rotation)
 	}
+	// If the trial fails, store returns the same error below.
 	if trial := a.Document().Clone(); phases.Undo(trial, td, actor, id, now) == nil {
 		if err := m.CheckUndone(trial, now); err != nil {
 			return err
@@ -68,6 +71,7 @@ func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
 		}
 		return !now.Before(s.Undo.Until) || m.config.UndoFor <= 0
 	}
+	// A clock that may be ahead must not delete the keys early.
 	if !due(a.Document()) || a.Clock().Doubt().Ahead != 0 {
 		return nil
 	}

@@ -7,8 +7,10 @@ import (
 	"github.com/chancery-project/chancery/ca/document/wait"
 )
 
+// This file answers questions about absent agents: those that have no open stream to this replica.
+
 // HasAgentAbsentSince reports whether an agent with a valid certificate is not connected, and has not reported since a
-// time. Its workloads lack whatever was sent after that. It may also have moved to another replica.
+// time. Such an agent's workloads lack the later updates, unless the agent has moved to another replica.
 func (l *Ledger) HasAgentAbsentSince(since, now time.Time) (found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -26,8 +28,8 @@ type AbsentAgent struct {
 	PodKey uint64 // 0 if its pod is unknown
 }
 
-// AbsentAgents returns such agents. Most are connected to another replica. A zero AbsentAgent stands for those that
-// this replica has lost track of.
+// AbsentAgents returns the absent agents that may hold a valid certificate. Most are connected to another replica. A
+// zero AbsentAgent stands for those that this replica has lost track of.
 func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -36,7 +38,8 @@ func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
 	}
 	valid := func(x leaf) bool { return int64(x.until) > now.Unix() }
 	l.eachAgent(now, func(e *entry, v verdict) {
-		if e.connected() || v.reason == wait.Excluded { // one that is cut off counts, because it still trusts its root
+		// An agent with the reason wait.CutOff is listed, because it still trusts its removed root.
+		if e.connected() || v.reason == wait.Excluded {
 			return
 		}
 		if slices.ContainsFunc(e.issued, valid) || valid(leaf{until: l.streamedUntil(e)}) {
@@ -49,7 +52,8 @@ func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
 }
 
 // streamedUntil returns when the last certificate expires that an agent held while it had a stream to this replica.
-// Later ones say nothing, because an agent may renew here while its stream goes to another replica.
+// Certificates that it was issued later are ignored, because an agent may renew here while its stream goes to another
+// replica.
 func (l *Ledger) streamedUntil(e *entry) (until uint32) {
 	for i := range e.reports {
 		until = max(until, e.reports[i].lastExpiry())

@@ -11,15 +11,18 @@ import (
 	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
+// This file remembers the holders (see holders.go) that are no longer in contact with this replica.
+
 // absentHolders has the agents without a stream, and the proxies whose certificates have expired. Most have moved to
-// another replica. The others' workloads are failing, so they stay until ForgetHolders drops them, and are stored with
-// the entries. Its lock is taken last, and its holders are immutable.
+// another replica. The workloads of the rest are failing. So each holder stays until ForgetHolders drops it, and is
+// stored in the journal and the snapshot. mu is taken after all other locks, and a stored holder is never changed.
 type absentHolders struct {
 	mu    sync.Mutex
 	byKey [shards]map[uint64]*delivered.Holder
 }
 
-// update replaces the holder with a key, which may be nil, by the result of next. A nil result deletes it.
+// update calls next with the holder of a key, or with nil if there is none, and stores the result. A nil result deletes
+// the holder. A new holder is dropped if its shard is full.
 func (a *absentHolders) update(key uint64, next func(old *delivered.Holder) *delivered.Holder) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -35,7 +38,8 @@ func (a *absentHolders) update(key uint64, next func(old *delivered.Holder) *del
 	}
 }
 
-// put adds a holder, unless one with a later contact is known, or it is a client that can never be judged.
+// put stores a holder, unless the stored one had a later contact. It ignores a client whose data plane or pod is
+// unknown, because nothing could show whether that client still runs.
 func (a *absentHolders) put(h *delivered.Holder) {
 	if h.Agent == nil && (h.Client == dataplane.None || h.Pod == delivered.PodHash{}) {
 		return
@@ -80,15 +84,16 @@ func (a *absentHolders) list(shard int) []*delivered.Holder {
 	return slices.Collect(maps.Values(a.byKey[shard]))
 }
 
-// ForgetHolders drops the absent holders that are gone for good. It must be called regularly.
+// ForgetHolders drops the absent holders that are gone for good. It must be called regularly. gone runs without the
+// lock, so a holder that was replaced meanwhile is kept.
 func (l *Ledger) ForgetHolders(gone func(*delivered.Holder) bool) {
 	for shard := range shards {
 		for _, h := range slices.DeleteFunc(l.absent.list(shard), func(h *delivered.Holder) bool { return !gone(h) }) {
-			l.absent.update(h.Key, func(now *delivered.Holder) *delivered.Holder {
-				if now == h {
+			l.absent.update(h.Key, func(current *delivered.Holder) *delivered.Holder {
+				if current == h {
 					return nil
 				}
-				return now
+				return current
 			})
 		}
 	}
@@ -103,8 +108,8 @@ func (l *Ledger) storedHolders(shard int) []*delivered.Holder {
 	return all
 }
 
-// replayHolders restores the absent holders from a record of the journal. It omits a client's renewals within
-// journalSlack, so the last one may be that much later.
+// replayHolders restores the absent holders from a record of the journal. The journal omits a client's renewals within
+// journalSlack, so the client's last contact may be that much later than recorded.
 func (l *Ledger) replayHolders(r *journalRecord) {
 	if r.Holder != nil {
 		l.absent.put(r.Holder)

@@ -18,16 +18,19 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// This file validates the reports in which agents describe their consumers, and stores them in the ledger. An agent's
+// table is its own record of those consumers, and the agent ID identifies that table.
+
 // Limits on an agent's report.
 const (
-	AgentID    = 16 // bytes
-	maxHeld    = 32
-	maxIssuer  = 64
-	maxLagging = 5
-	maxName    = 200
-	maxWhy     = 300
-	maxDetails = 500
-	maxID      = 64
+	AgentID    = 16  // length of an agent ID, in bytes
+	maxHeld    = 32  // issuers in a report
+	maxIssuer  = 64  // bytes of an issuer's key ID
+	maxLagging = 5   // lagging consumers in a report
+	maxName    = 200 // bytes of a name
+	maxWhy     = 300 // bytes of a reason
+	maxDetails = 500 // consumers that a report describes
+	maxID      = 64  // bytes of a consumer's ID
 )
 
 // Check validates an agent's report, which may be nil.
@@ -85,8 +88,8 @@ type report struct {
 	opened     int64             // when the stream opened, in nanoseconds; orders two streams
 	at         int64             // when it was received, in milliseconds
 	generation uint64            // the lowest bundle generation among the agent and its consumers
-	expiry     uint32            // of the last certificate that it holds
-	unverified uint32            // see isVerified
+	expiry     uint32            // the last expiry among the agent's certificates
+	unverified uint32            // how many consumers fail isVerified
 	held       []leaf            // the last expiry for each issuer
 	pods       map[uint64]string // by issuer, one pod that holds an SVID from it
 
@@ -94,13 +97,13 @@ type report struct {
 
 	details []detail // its consumers, for display
 	omitted int      // consumers that are not in details
-	// omittedProven and omittedAcknowledged count those of them that are more than delivered to.
+	// omittedProven and omittedAcknowledged count the omitted consumers with those assurances; see assuranceOf.
 	omittedProven, omittedAcknowledged uint16
-	omittedDelivered                   uint16 // those that the agent has described as merely delivered to
-	omittedFiles                       bool   // see mayOmitFiles
+	omittedDelivered                   uint16 // the same for syncwire.Delivered
+	omittedFiles                       bool   // an omitted consumer may write files whose use is unconfirmed
 
-	groups  []group // the agent and all its consumers, by program
-	watched []program
+	groups  []group             // the agent and all its consumers, by program
+	watched []program           // the programs that are untested, stuck or failing
 	stale   *statusrecord.Tally // nil if no consumer keeps its old roots
 	unread  *statusrecord.Tally // nil if none seems to, judging by access times
 	closed  int64               // when the stream closed, in milliseconds; 0 in a report from before a restart
@@ -157,6 +160,8 @@ func (s *Stream) Report(m *chanceryv1.ConsumersState) error {
 	return s.followStandIn(m)
 }
 
+// apply stores a report in the entry of a consumer, which is the agent itself or its stand-in. If the ledger is full,
+// it records only when the report's certificates expire.
 func (s *Stream) apply(consumer uint64, name string, m *chanceryv1.ConsumersState) error {
 	l := s.ledger
 	if s.consumer != 0 && s.consumer != consumer { // the agent lost its table; its earlier report stays in effect
@@ -217,6 +222,7 @@ func (x *report) covers(g leaf) bool {
 	})
 }
 
+// newReport converts a message that has passed Check to the compact form that the ledger keeps.
 func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 	x := report{
 		stream: s, opened: s.opened, at: now.UnixMilli(), generation: m.GetGeneration(), expiry: roundUp(m.GetUntil()),
@@ -275,6 +281,8 @@ func (l *Ledger) addReport(e *entry, x report) error {
 		// The report of a closed stream may be the other process's, whose certificates count until they expire.
 		return !e.sharedTable || o.lastExpiry() <= uint32(x.at/1000)
 	})
+	// At the limit, a closed stream's report is merged into the new one, assuming the worst: the lower generation, and
+	// certificates from any issuer.
 	if len(e.reports) >= maxReports {
 		i := slices.IndexFunc(e.reports, func(o report) bool { return o.stream == nil })
 		if i < 0 {

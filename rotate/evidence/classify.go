@@ -8,9 +8,13 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 )
 
+// This file decides whether a rotation waits for a consumer. judge compares the consumer's certificates and roots with
+// the goal. compare adds the rules for locked-out clients and for programs. classify adds skips, expiry and exemptions,
+// and is what the rest of the package calls. A consumer counts if a gate waits for it.
+
 // verdict is a consumer's state relative to a goal.
 type verdict struct {
-	// reason says whether a rotation waits for it. Only explain tells the reasons to wait apart for an agent.
+	// reason says whether a rotation waits for it. For an agent, only explain gives the exact reason to wait.
 	reason wait.Reason
 	why    string // set if it needs action; see explain
 
@@ -32,8 +36,8 @@ func (v *verdict) mayRun() bool { return v.reason != wait.Expired && v.reason !=
 // isExcluded reports whether a consumer can never renew.
 func (v *verdict) isExcluded() bool { return v.reason == wait.Excluded || v.reason == wait.CutOff }
 
-// classify decides whether a consumer counts, for the gates, the forecast and all lists. It returns the entry as they
-// see it, without the consumers that an admin has skipped. The caller holds mu and the shard.
+// classify decides whether a consumer counts, for the gates, the forecast and all lists. It returns the entry as the
+// gates see it, without the consumers that an admin has skipped. The caller holds mu and the shard.
 func (l *Ledger) classify(consumer uint64, e *entry, a target) (*entry, verdict) {
 	if a.skips {
 		e = l.withoutSkipped(consumer, e)
@@ -53,8 +57,8 @@ func (l *Ledger) classify(consumer uint64, e *entry, a target) (*entry, verdict)
 	return e, v
 }
 
-// exemption returns why no goal applies to a consumer, or 0. One that is connected and reports that it lags counts
-// unless it is skipped.
+// exemption returns why no rotation waits for a consumer, or 0. A consumer that is connected and reports that it lags
+// is exempt only if an admin has skipped it.
 func (l *Ledger) exemption(e *entry, v *verdict, now int64) wait.Reason {
 	switch {
 	case l.released(e):
@@ -73,7 +77,8 @@ func (l *Ledger) exemption(e *entry, v *verdict, now int64) wait.Reason {
 	return 0
 }
 
-// compare is judge, adjusted for lockouts and programs. The forecast lists those itself.
+// compare compares a consumer with the goal, as judge does, and then applies the rules of lockout.go and programs.go. A
+// forecast gets only judge's result, because it lists those cases itself.
 //
 // A client with FixedRoots never gets a bundle, so it cannot reach a generation. That blocks only a root rotation, and
 // only if nothing else tracks its roots.
@@ -101,7 +106,8 @@ func (l *Ledger) compare(e *entry, a target) verdict {
 	return v
 }
 
-// explain describes a consumer that a rotation waits for. That is too costly for all consumers of a scan.
+// explain describes a consumer that a rotation waits for. It is separate from classify because formatting is too costly
+// to do for every consumer of a scan.
 func (e *entry) explain(a *target, v verdict) (why string, _ wait.Reason) {
 	if v.why == "" {
 		v = e.judge(a, true)

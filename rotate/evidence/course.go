@@ -15,7 +15,9 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
-// This file foresees how each consumer gets past the gates. No gate depends on that.
+// This file predicts how the wait for each consumer ends, which is its course: by a renewal, through its agent, by
+// expiry, or only with an admin's help (an empty Course.Ends). A row is a Laggard. It describes either an entry, which
+// is a client or an agent, or one consumer of an agent. The predictions are for display, and no gate depends on them.
 
 // briefAbsence is how long a healthy agent is away when it reconnects, as each does after a root rotation.
 const briefAbsence = 3 * time.Second
@@ -23,7 +25,7 @@ const briefAbsence = 3 * time.Second
 // renewal is when an agent renews its own SVIDs from one issuer, in seconds.
 type renewal struct {
 	issuer                uint64
-	first, last, interval uint32
+	first, last, interval uint32 // the earliest and the latest renewal, and half of the lifetime
 }
 
 func renewalsOf(m *chanceryv1.ConsumersState) (all []renewal) {
@@ -38,8 +40,8 @@ func renewalsOf(m *chanceryv1.ConsumersState) (all []renewal) {
 	return all
 }
 
-// renewals returns those that the agent has reported. A snapshot and istiod have none, so theirs are estimated from the
-// default lifetime.
+// renewals returns the renewal times that the agent has reported. A report from a snapshot or from istiod has none, so
+// they are estimated as half of the default lifetime before expiry.
 func (x *report) renewals(lifetime time.Duration) (all []renewal) {
 	if x.remainder != nil {
 		return x.remainder.renewals
@@ -51,7 +53,8 @@ func (x *report) renewals(lifetime time.Duration) (all []renewal) {
 	return all
 }
 
-// noteRenewal sets remainder.renewed, given the agent's earlier reports.
+// noteRenewal sets remainder.renewed to the time of this report if an issuer of the agent's own SVIDs has disappeared
+// since an earlier report. Otherwise it keeps the earlier value.
 func (x *report) noteRenewal(earlier []report) {
 	if x.remainder == nil {
 		return
@@ -73,19 +76,19 @@ func (x *report) noteRenewal(earlier []report) {
 // Course says how the wait for a laggard ends.
 func (l Laggard) Course() wait.Course { return *cmp.Or(l.course, new(wait.Course)) }
 
-// withCourse completes the row of a whole client or agent, which must be located.
-func (e *entry) withCourse(whole Laggard, a *target) Laggard {
-	c := &wait.Course{Ends: wait.ByExpiry, Skip: wait.Consumer(whole.Consumer)}
+// withCourse adds the course to the row of an entry. The row must have passed through locate.
+func (e *entry) withCourse(row Laggard, a *target) Laggard {
+	c := &wait.Course{Ends: wait.ByExpiry, Skip: wait.Consumer(row.Consumer)}
 	location := wait.Skip("machine " + e.origin.Machine)
 	if e.origin.NodeAgent && e.origin.Machine == "" {
-		location = wait.Skip("node " + whole.Node)
+		location = wait.Skip("node " + row.Node)
 	}
 	if location.Valid() && !e.standIn {
 		c.Skip = location
 	}
 	justLeft := func(x report) bool { return x.closed > a.now-briefAbsence.Milliseconds() }
 	switch {
-	case whole.reason == wait.NeedsAction:
+	case row.reason == wait.NeedsAction:
 		c.Ends = ""
 	case e.client != nil && len(e.issued) > 0:
 		last := e.issued[len(e.issued)-1]
@@ -108,56 +111,56 @@ func (e *entry) withCourse(whole Laggard, a *target) Laggard {
 		}
 	}
 	if e.standIn && !e.connected() {
-		whole.Why = "the agent stopped while it could not write its disk, so it has no record of them"
+		row.Why = "the agent stopped while it could not write its disk, so it has no record of them"
 		c.Remedy = "let their SVIDs expire"
 	}
-	whole.course = c
-	return whole
+	row.course = c
+	return row
 }
 
 // rowOf returns the row of one consumer, given that of its agent.
-func (x *report) rowOf(d detail, whole Laggard) Laggard {
-	one := whole
-	one.Process = d.Name
-	one.Why = d.Why
-	one.course = new(whole.Course())
-	one.course.Workload = d.workload
+func (x *report) rowOf(d detail, agentRow Laggard) Laggard {
+	row := agentRow
+	row.Process = d.Name
+	row.Why = d.Why
+	row.course = new(agentRow.Course())
+	row.course.Workload = d.workload
 	if d.Pod != "" {
-		one.Pod = d.Pod
-		one.PodKey = 0
+		row.Pod = d.Pod
+		row.PodKey = 0
 	}
 	fails := func(p program) bool { return p.name == d.Name && p.failure != "" }
 	switch {
 	case x.stream == nil:
-		one.Why = "its agent has been disconnected since " + formatMillis(max(x.at, x.closed))
-		return one
+		row.Why = "its agent has been disconnected since " + formatMillis(max(x.at, x.closed))
+		return row
 	case d.narrowed:
-		return needingAllRoots(one)
+		return needingAllRoots(row)
 	case d.needsAction, slices.ContainsFunc(x.watched, fails):
-		one.course.Ends = ""
+		row.course.Ends = ""
 	case d.recent:
-		one.course.Ends = wait.AtOnce
+		row.course.Ends = wait.AtOnce
 	case d.Disconnected:
-		one.course.Ends = wait.ByExpiry
-		one.Until = cmp.Or(d.until, one.Until)
+		row.course.Ends = wait.ByExpiry
+		row.Until = cmp.Or(d.until, row.Until)
 	}
 	isWatched := slices.ContainsFunc(x.watched, func(p program) bool { return p.name == d.Name })
 	if x.remainder != nil && (d.id != "" || isWatched) {
-		one.course.Skip = x.offer(d)
+		row.course.Skip = x.offer(d)
 	}
-	return one
+	return row
 }
 
 // Foresee lists whom a later phase may wait for: each agent, its consumers that will not follow it, and the clients. Of
-// the clients that renew, it lists the last one on each host. whole is false if there are more than limit.
-func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard, whole bool) {
+// the clients that renew, it lists the last one on each host. complete is false if there are more than limit.
+func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard, complete bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := target{
 		now: now.UnixMilli(), generation: math.MaxUint64, lifetime: l.config.Lifetime, skips: true, forecast: true,
 		awaitDelivered: newRoot && l.config.AwaitDelivered,
 	}
-	lastIn := map[string]Laggard{}
+	lastByHost := map[string]Laggard{}
 	l.eachClassified(a, func(consumer uint64, e *entry, v verdict) {
 		if !v.reason.Waits() || len(all) > limit {
 			return
@@ -171,8 +174,8 @@ func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard,
 				row.course.Ends = ""
 				row.Why = merelyDelivered
 			}
-			if row.Until.After(lastIn[location].Until) {
-				lastIn[location] = row
+			if row.Until.After(lastByHost[location].Until) {
+				lastByHost[location] = row
 			}
 		case wait.ByAgent:
 			all = append(all, row)
@@ -184,22 +187,23 @@ func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard,
 			all = append(all, row)
 		}
 	})
-	all = slices.AppendSeq(all, maps.Values(lastIn))
+	all = slices.AppendSeq(all, maps.Values(lastByHost))
 	return all[:min(len(all), limit)], len(all) <= limit
 }
 
 // notFollowing returns the rows of the consumers that their agent cannot take through a phase.
-func (x *report) notFollowing(whole Laggard, a *target) (all []Laggard) {
+func (x *report) notFollowing(agentRow Laggard, a *target) (all []Laggard) {
 	for _, p := range x.watched {
 		if p.failure != "" && (p.untested || p.stuck) {
 			d := detail{Name: p.name, Pod: p.pod, Why: statusrecord.NeedsAction + p.why, needsAction: true}
-			all = append(all, x.rowOf(d, whole))
+			all = append(all, x.rowOf(d, agentRow))
 		}
 	}
 	for _, d := range x.details {
 		switch {
 		case d.recent, slices.ContainsFunc(all, func(l Laggard) bool { return l.Process == d.Name && !d.exited }):
 			continue
+		// It is listed as it is: rowOf gives it the course ByExpiry.
 		case d.Disconnected:
 		case d.Why != "": // it lags behind its agent already
 			d.Why = statusrecord.NeedsAction + d.Why
@@ -210,7 +214,7 @@ func (x *report) notFollowing(whole Laggard, a *target) (all []Laggard) {
 		default:
 			continue
 		}
-		all = append(all, x.rowOf(d, whole))
+		all = append(all, x.rowOf(d, agentRow))
 	}
 	return all
 }
@@ -223,8 +227,8 @@ func (l *Ledger) OneDomain(limit int) (all []Laggard) {
 			x := &e.reports[i]
 			for _, d := range x.details {
 				if d.oneDomain && x.stream != nil && len(all) < limit {
-					whole := e.locate(Laggard{Consumer: consumer, Name: e.displayName(), Connected: true})
-					all = append(all, needingAllRoots(x.rowOf(d, whole)))
+					agentRow := e.locate(Laggard{Consumer: consumer, Name: e.displayName(), Connected: true})
+					all = append(all, needingAllRoots(x.rowOf(d, agentRow)))
 				}
 			}
 		}
@@ -232,8 +236,8 @@ func (l *Ledger) OneDomain(limit int) (all []Laggard) {
 	return all
 }
 
-// needingAllRoots completes the row of such a consumer. It has no skip, because the consumer would then reject every
-// peer.
+// needingAllRoots sets the reason and the remedy of a consumer that asks for the roots of only one trust domain. It
+// offers no skip, because the consumer would then reject every peer.
 func needingAllRoots(one Laggard) Laggard {
 	one.Why = "asks for the validation context spiffe://TRUST_DOMAIN, which rejects peers of the other trust domain"
 	one.course = &wait.Course{

@@ -16,6 +16,8 @@ import (
 	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
+// This file keeps the consumers that an agent describes in its report, and says which of them lag and why.
+
 // detail is one consumer in an agent's report. It names what a gate waits for, and lets an admin skip it. Its
 // exported fields are stored in snapshots.
 type detail struct {
@@ -25,10 +27,11 @@ type detail struct {
 	Disconnected   bool     `json:",omitempty"`
 	Verifier       string   `json:",omitempty"` // see verifiers.Parse
 
-	assurance   string // see syncwire.Proven
-	unconfirmed string // why it is merely delivered to, if the agent has said
+	assurance   string // see assuranceOf
+	unconfirmed string // why the assurance is only syncwire.Delivered, if the agent has said
 	verified    bool   // see isVerified
 
+	// The next six fields are those of the same names in chanceryv1.ReportedConsumer.
 	id, workload        string
 	exited, recent      bool
 	oneDomain, narrowed bool
@@ -68,8 +71,9 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 	return all, len(reported) - len(all) + int(m.GetOmitted())
 }
 
-// assuranceOf returns what shows that a consumer uses new roots, and for syncwire.Delivered why nothing does. One that
-// is able to acknowledge is not confirmed while it acknowledges no roots, like a writer whose reload fails.
+// assuranceOf returns the evidence that a consumer uses new roots: syncwire.Proven, Acknowledged or Delivered. For
+// Delivered, which means that the roots were only sent, unconfirmed is the reason. A consumer that could acknowledge
+// but has acknowledged no roots, like a writer whose reload fails, is also Delivered.
 func assuranceOf(c *chanceryv1.ReportedConsumer) (assurance, unconfirmed string) {
 	assurance, why, _ := strings.Cut(c.GetAssurance(), ": ")
 	acknowledgesNothing := c.GetGeneration() == 0 && c.GetWhy() != "" && !c.GetRecent()
@@ -96,10 +100,10 @@ func (x *report) lagging(a *target) (all []detail) {
 	const oldSVID = "still has an SVID from the old issuer"
 	holdsOld := a.oldExpiry(x.held) > 0
 	all = x.heldBy(a)
-	named := all
+	blocking := all
 	for _, d := range x.details {
 		switch {
-		case slices.ContainsFunc(named, func(o detail) bool { return o.Name == d.Name }):
+		case slices.ContainsFunc(blocking, func(o detail) bool { return o.Name == d.Name }):
 			continue
 		case d.Generation < a.generation:
 			d.Why = cmp.Or(d.Why, "its agent has not applied the new roots")
@@ -123,6 +127,7 @@ func (x *report) lagging(a *target) (all []detail) {
 	return all
 }
 
+// rank sorts connected consumers before disconnected ones.
 func (d detail) rank() int {
 	if d.Disconnected {
 		return 1

@@ -3,11 +3,12 @@
 // rotate/phases rely: the consumers that lag behind the document's goal (Behind), and those that other replicas list as
 // lagging but that have since reached the goal here (Settled).
 //
-// An agent's state is its latest report, plus each certificate issued to it since. A client without an agent is judged
-// by the responses that it was sent: a later call shows that the previous response arrived. Silence is never an
-// acknowledgment. A consumer is tracked until the last certificate that it may hold expires, unless its pod has
-// terminated, Kubernetes has given up its node, or it can never renew. During a root rotation, a client that is alive
-// but does not renew counts for longer.
+// A goal is what every consumer must reach before the rotation's phase can end: a bundle generation, or no certificate
+// from certain issuers. A consumer counts while a gate waits for it. An agent's state is its latest report, plus each
+// certificate issued to it since. A client without an agent is judged by the responses that it was sent: a later call
+// shows that the previous response arrived. Silence is never an acknowledgment. A consumer is tracked until the last
+// certificate that it may hold expires, unless its pod has terminated, Kubernetes has given up its node, or it can
+// never renew. During a root rotation, a client that is alive but does not renew counts for longer.
 //
 // Such a client is alive while its pod is running; for ztunnel, a pod of the identity must also run on the node. If
 // pods are not watched, it is alive for 5 minutes after a handshake or request from its address failed, once it was due

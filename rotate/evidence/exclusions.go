@@ -7,6 +7,8 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// This file finds the consumers that no rotation waits for, because they can never renew or need not.
+
 // WatchExclusions sets the function that reports whether an admin has excluded a consumer from the mesh: its machine is
 // no longer enrolled, or its identity is revoked. Such a consumer can never renew, so waiting for it would only delay
 // its failure. It counts only while it is connected and reports that it lags. The function must not block.
@@ -42,7 +44,8 @@ func (l *Ledger) holdsOnlyRemoved(e *entry) bool {
 // isExcluded reports whether a consumer can never renew, even if it is connected. The caller holds mu and the shard.
 func (l *Ledger) isExcluded(e *entry) bool { return l.isBarred(e) || l.holdsOnlyRemoved(e) }
 
-// isBarred reports whether an admin has decided that; see WatchExclusions. The caller holds mu and the shard.
+// isBarred reports whether an admin has excluded the consumer (see WatchExclusions), or it holds a recorded admin
+// certificate. The caller holds mu and the shard.
 func (l *Ledger) isBarred(e *entry) bool {
 	switch c := e.holder; {
 	case l.isRecordedAdmin(e):
@@ -63,7 +66,8 @@ func (l *Ledger) WatchAdmins(recorded func() []document.AdminCertificate) {
 	l.recordedAdmins = recorded
 }
 
-// isRecordedAdmin reports whether a consumer holds such a certificate. The caller holds mu and the entry's shard.
+// isRecordedAdmin reports whether a consumer holds one of the certificates of WatchAdmins. The caller holds mu and the
+// entry's shard.
 func (l *Ledger) isRecordedAdmin(e *entry) bool {
 	c := e.holder
 	if c == nil || c.API != "admin-cert" || l.recordedAdmins == nil {

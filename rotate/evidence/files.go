@@ -20,7 +20,8 @@ func hasUnconfirmedFiles(c *chanceryv1.ReportedConsumer) bool {
 	return !confirmed && c.GetWritesFiles()
 }
 
-// mayOmitFiles reports whether such files may be among the consumers of a report that follow the first named.
+// mayOmitFiles reports whether a consumer that the ledger does not keep by name may have unconfirmed files. named is
+// how many consumers it keeps.
 func mayOmitFiles(m *chanceryv1.ConsumersState, named int) bool {
 	all := m.GetDetails()
 	return m.GetOmitted() > 0 || slices.ContainsFunc(all[min(named, len(all)):], hasUnconfirmedFiles)
@@ -45,7 +46,9 @@ func (x *report) files(a *target) (u fileUse) {
 	return u
 }
 
-// fileUse collects statusrecord.Evidence.Files.
+// fileUse is the state of the unconfirmed files, for statusrecord.Evidence.Files. present means that there are any.
+// pending means that some have not reached the goal. old means that some are known to have earlier roots or an SVID
+// from an old issuer.
 type fileUse struct{ present, pending, old bool }
 
 // countFiles adds an entry's files. The caller holds mu and the shard.
@@ -73,6 +76,7 @@ func (e *entry) silentSinceRestart() bool {
 	return (e.recovered || len(e.reports) > 0) && !slices.ContainsFunc(e.reports, reportedHere)
 }
 
+// record returns the value of statusrecord.Evidence.Files: a word for each flag that is set.
 func (u fileUse) record() string {
 	var words []string
 	if u.old {
@@ -87,14 +91,14 @@ func (u fileUse) record() string {
 	return cmp.Or(strings.Join(words, " "), wait.FilesNone)
 }
 
-// HasUnconfirmedFiles reports whether this replica knows of such files now. Its status record may be older.
+// HasUnconfirmedFiles reports whether this replica knows of unconfirmed files now. Its status record may be older.
 func (l *Ledger) HasUnconfirmedFiles(now time.Time) bool {
 	var u fileUse
 	l.eachVerifier(now, func(_ uint64, e *entry, v verdict) { l.countFiles(&u, e, v, &target{}) })
 	return u.present
 }
 
-// UnconfirmedFiles returns up to limit writers of such files, and counts the others that agents have named.
+// UnconfirmedFiles returns up to limit writers of unconfirmed files, and counts the others that agents have named.
 func (l *Ledger) UnconfirmedFiles(now time.Time, limit int) (all []Laggard, omitted int) {
 	l.eachVerifier(now, func(consumer uint64, e *entry, _ verdict) {
 		for i := range e.reports {
@@ -104,8 +108,8 @@ func (l *Ledger) UnconfirmedFiles(now time.Time, limit int) (all []Laggard, omit
 				case len(all) >= limit:
 					omitted++
 				default:
-					whole := e.locate(Laggard{Consumer: consumer, Name: e.displayName(), Connected: e.connected()})
-					all = append(all, d.unconfirmedRow(whole))
+					agentRow := e.locate(Laggard{Consumer: consumer, Name: e.displayName(), Connected: e.connected()})
+					all = append(all, d.unconfirmedRow(agentRow))
 				}
 			}
 		}

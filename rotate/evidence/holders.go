@@ -11,8 +11,11 @@ import (
 	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
-// This file has what the ledger knows about the SVIDs that workloads were delivered. No gate depends on it.
+// This file lists the SVIDs that workloads were delivered. A holder is an agent, or a client that renews by itself, and
+// it has a lease for each such SVID. No gate depends on holders.
 
+// overdue returns the Unix time by which a certificate should have been renewed. at is when it was issued, in
+// milliseconds, and until is its expiry, in seconds. If at is unknown, the result is the expiry.
 func overdue(at int64, until uint32) uint32 {
 	end := time.Unix(int64(until), 0)
 	if at == 0 {
@@ -32,7 +35,7 @@ func agentHolder(identity string, o *Origin, pod []byte) delivered.Holder {
 	return h
 }
 
-// holder returns that of a report on an open stream. It refers to the stream.
+// holder returns the holder for a report whose stream is open. The holder points into the stream; see lastingHolder.
 func (x *report) holder() delivered.Holder {
 	h := agentHolder(x.stream.identity, &x.stream.origin, []byte(x.stream.pod))
 	h.At = x.at
@@ -40,7 +43,8 @@ func (x *report) holder() delivered.Holder {
 	return h
 }
 
-// workloadsOf returns the workloads of a report.
+// workloadsOf returns the workloads of a report. It bounds all counts and texts, and keeps pods only for a node agent,
+// and paths only for a machine.
 func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState) (h delivered.Workloads) {
 	w := m.GetWorkloads()
 	named := s.origin.detailLimit()
@@ -117,8 +121,8 @@ func (e *entry) eachOpenReport(visit func(*report)) {
 	}
 }
 
-// Holders visits the agents and the clients that renew, also after their certificates have expired. Several may have
-// one key. visit must not block, call the ledger, or keep or change its argument.
+// Holders visits the agents and the clients that renew, also after their certificates have expired. Several holders may
+// have the same key. visit must not block, call the ledger, or keep or change its argument.
 func (l *Ledger) Holders(visit func(*delivered.Holder)) {
 	var client, agent delivered.Holder
 	l.each(func(_ uint64, e *entry) {

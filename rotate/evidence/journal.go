@@ -49,16 +49,16 @@ type journal struct {
 
 	mu       sync.Mutex // guards this group; taken last
 	pending  []journalRecord
-	sequence uint64 // of the last record
-	covered  coverage
-	unlisted uint64 // sequence of the record that last extended covered.Unlisted
+	sequence uint64   // of the last record
+	covered  coverage // the last coverage that was queued
+	unlisted uint64   // sequence of the record that last extended covered.Unlisted
 
 	synced atomic.Uint64 // sequence up to which records are on disk
 	stale  atomic.Bool   // the file lacks records, and could not be removed
 
 	writing         sync.Mutex // held while the file is written, and guards the rest; taken before a shard's lock
-	size, compacted int
-	failed          time.Time // when a write failed; zero while the file is complete
+	size, compacted int        // of the file in bytes: now, and after the last compaction
+	failed          time.Time  // when a write failed; zero while the file is complete
 	compacting      bool
 	tail            []journalRecord // flushed while compacting
 }
@@ -111,7 +111,8 @@ func (j *journal) addCertificate(consumer uint64, e *entry, x Leaf) uint64 {
 	return e.sequence
 }
 
-// addUnlisted is addCertificate for a consumer that has no entry.
+// addUnlisted records the expiry of a certificate whose consumer has no entry. It returns the sequence number that must
+// be synced before the certificate is delivered.
 func (j *journal) addUnlisted(notAfter time.Time) uint64 {
 	if j == nil {
 		return 0
@@ -190,6 +191,7 @@ func (j *journal) flush() {
 	j.synced.Store(sequence)
 }
 
+// append adds records to the end of the file, and syncs it.
 func (j *journal) append(records []journalRecord) error {
 	f, err := durable.OpenFile(j.file, os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
@@ -283,7 +285,8 @@ func (j *journal) write(to *replacement, records []journalRecord) error {
 	return to.file.Sync()
 }
 
-// check handles the result of a write. The caller holds writing.
+// check records the result of a write. After a failure it removes the file, so that the next process does not take it
+// for complete. The caller holds writing.
 func (j *journal) check(err error) {
 	if err == nil {
 		j.failed = time.Time{}

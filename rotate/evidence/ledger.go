@@ -25,6 +25,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file has the ledger's data, and records the certificates that are issued. The ledger has an entry for each agent
+// with a consumer table, and for each client, which is any other caller. A bearer is a client without a known pod. It
+// is identified by the serial of its certificate, so each renewal makes a new entry.
+
 const (
 	shards = 32
 	// maxConsumers bounds the consumers that are tracked individually. Each takes about 1 kB.
@@ -36,7 +40,7 @@ const (
 	deliveryTime = 10 * time.Second
 )
 
-// OwnCertificate is that of the server.
+// OwnCertificate provides the server's own certificate.
 type OwnCertificate interface {
 	Leaf() *x509.Certificate // nil if there is none
 }
@@ -56,7 +60,8 @@ type Config struct {
 	// a single domain.
 	Lineage trust.Domain
 	Own     OwnCertificate // optional
-	// AwaitDelivered makes a planned root rotation wait for the consumers that are merely delivered to.
+	// AwaitDelivered makes a planned root rotation wait for the consumers that were sent the new root, but have not
+	// shown that they use it.
 	AwaitDelivered bool
 	// File keeps the consumers across a clean restart, sealed by Sealer. Optional.
 	File string
@@ -91,7 +96,7 @@ type Ledger struct {
 	mu sync.Mutex // guards the fields below; taken before a shard's lock and the status records'
 	phase
 	previous       previousProcess
-	asInherited    previousProcess // before followClock
+	asInherited    previousProcess // previous, before followClock adjusted its times
 	restored       coverage        // of the entries that were loaded at the start
 	fromSnapshot   bool            // those entries came from a snapshot, not the journal
 	window         window
@@ -101,7 +106,7 @@ type Ledger struct {
 	changed        <-chan struct{}        // the status records' change signal at that time
 	lastScan       time.Time
 	maxNotAfter    time.Time                            // as announced in this replica's status record
-	awaited        int                                  // of the last scan; see scanResult
+	awaited        int                                  // scanResult.awaited of the last scan
 	urgentWrites   *rate.Limiter                        // limits status writes that skip the usual delay
 	requestReports func()                               // see SetReportRequester
 	lastRequest    time.Time                            // when requestReports was last called
@@ -138,6 +143,7 @@ type previousProcess struct {
 	hadFiles          bool      // see wait.FilesPresent
 }
 
+// shard holds the entries whose consumer IDs have the same remainder modulo shards.
 type shard struct {
 	mu  sync.Mutex
 	all map[uint64]*entry
@@ -150,7 +156,7 @@ type entry struct {
 	origin      Origin // of an agent
 	pod         uint64 // PodKey of the consumer's pod; 0 if unknown
 	agent       bool
-	standIn     bool     // see followStandIn
+	standIn     bool     // it is an agent's second entry; see stand_in.go
 	skipped     bool     // only in a result of withoutSkipped
 	sharedTable bool     // at least two processes report under this agent ID
 	reports     []report // of an agent: one for each open stream, and the last of a closed one
@@ -298,6 +304,7 @@ func (l *Ledger) canonicalID(identity string) string {
 // report for another.
 func Agent(identity string, id []byte) uint64 { return hash("agent", identity, string(id)) }
 
+// consumer returns the consumer ID of a client in a pod.
 func (c *Client) consumer(identity string) uint64 {
 	if c.FixedRoots { // another client in its pod is a separate consumer
 		return hash("proxy", c.Cluster, string(c.Pod), identity)
@@ -344,8 +351,8 @@ func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) {
 	l.ToAgentFrom(identity, id, nil, Origin{}, x)
 }
 
-// ToAgentFrom is ToAgent for an agent whose origin is known, and whose pod is given as in Client.Pod. It returns once
-// the agent is in the journal.
+// ToAgentFrom records a certificate issued to an agent with a table, and where that agent runs. pod is given as in
+// Client.Pod. It returns once the agent is in the journal.
 func (l *Ledger) ToAgentFrom(identity string, id, pod []byte, o Origin, x Leaf) {
 	l.record(Agent(l.canonicalID(identity), id), x, func() string { return o.AgentName(identity) }, func(e *entry) {
 		o.NodeAgent = o.NodeAgent || e.origin.NodeAgent
@@ -433,6 +440,8 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 		}
 		e.setPod(c.Pod)
 	})
+	// The client is no longer absent. But a full ledger may have given it no entry, so then its holder is updated
+	// instead.
 	l.absent.update(c.nameKey(), func(old *delivered.Holder) *delivered.Holder {
 		if old != nil && l.count.Load() >= l.limit.Load() { // it may have got no entry
 			return clientHolder(new(delivered.Holder), &c, leaf{x.key(), uint32(x.NotAfter.Unix()), now})
@@ -458,7 +467,7 @@ func (e *entry) recordResponse(shown string, x Leaf, now int64) {
 	e.lastGeneration = x.Generation
 	e.respondedAt = now
 	e.serial = serialKey(x.Serial)
-	// An earlier call may be a retry after a lost response.
+	// A call in the first quarter of the certificate's lifetime may be a retry after a lost response.
 	e.confirmAfter = now + max(x.NotAfter.UnixMilli()-now, 0)/4
 	e.addIssued(leaf{x.key(), uint32(x.NotAfter.Unix()), now})
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document/wait"
 )
 
+// This file lists the ledger's clients and lagging consumers for admins.
+
 // Holding is the last certificate of a client without a consumer table. It must not be changed.
 type Holding struct {
 	Client *Client
@@ -39,8 +41,8 @@ type Laggard struct {
 	// Node is CLUSTER/NAME. Process names one consumer of an agent. Each may be empty.
 	Node, Machine, Process string
 
-	reason wait.Reason // of a whole client or agent
-	course *wait.Course
+	reason wait.Reason  // set for a client or an agent as a whole
+	course *wait.Course // how the wait ends; may be nil
 }
 
 // String describes the laggard and its reason in one line.
@@ -57,8 +59,8 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 	return l.listLaggards(now, limit, func(*entry) bool { return true })
 }
 
-// LaggardsAt is Laggards for one pod or machine. match must judge only by the location, because the ledger does not
-// describe the consumers elsewhere.
+// LaggardsAt returns all lagging consumers of one pod or machine. match must judge only by the location, because the
+// ledger does not describe the consumers elsewhere.
 func (l *Ledger) LaggardsAt(now time.Time, match func(Laggard) bool) []Laggard {
 	all, _ := l.listLaggards(now, math.MaxInt, func(e *entry) bool { return e.isAt(match) })
 	return slices.DeleteFunc(all, func(one Laggard) bool { return !match(one) })
@@ -87,6 +89,7 @@ func (e *entry) isAt(match func(Laggard) bool) bool {
 	return found
 }
 
+// listLaggards is Laggards for the entries that keep accepts.
 func (l *Ledger) listLaggards(now time.Time, limit int, keep func(*entry) bool) (all []Laggard, omitted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -98,7 +101,7 @@ func (l *Ledger) listLaggards(now time.Time, limit int, keep func(*entry) bool) 
 		switch {
 		case !v.reason.Waits() || !keep(e):
 		case v.here && e.standIn: // the agent's own entry names the same consumers
-		case !v.here && l.settledElsewhere(consumer):
+		case !v.here && l.settledElsewhere(consumer): // it has reached the goal at another replica
 		case len(all) >= limit:
 			omitted++
 		default:
@@ -128,39 +131,40 @@ func (l *Ledger) settledElsewhere(consumer uint64) bool {
 }
 
 // locate adds the consumer's node, machine and pod.
-func (e *entry) locate(whole Laggard) Laggard {
-	whole.Node = e.origin.node()
-	whole.Machine = e.origin.Machine
+func (e *entry) locate(row Laggard) Laggard {
+	row.Node = e.origin.node()
+	row.Machine = e.origin.Machine
 	if e.holder != nil {
-		whole.Pod = e.holder.CallerPod
-		whole.Machine = e.holder.Machine
-		if whole.Machine == "" {
-			whole.Node = e.holder.Location
+		row.Pod = e.holder.CallerPod
+		row.Machine = e.holder.Machine
+		if row.Machine == "" {
+			row.Node = e.holder.Location
 		}
 	}
 	if !e.origin.NodeAgent {
-		whole.Pod = cmp.Or(whole.Pod, e.origin.PodName)
+		row.Pod = cmp.Or(row.Pod, e.origin.PodName)
 		if e.pod != severalPods {
-			whole.PodKey = e.pod
+			row.PodKey = e.pod
 		}
 	}
-	return whole
+	return row
 }
 
-// laggards returns one copy of whole for each lagging consumer that an agent has described, or else whole itself.
-func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
-	whole = e.withCourse(e.locate(whole), a)
+// laggards expands the row of an agent to one row for each lagging consumer that the agent has described. If there is
+// none, it returns the entry's own row.
+func (e *entry) laggards(a *target, row Laggard) (out []Laggard) {
+	row = e.withCourse(e.locate(row), a)
 	if e.standIn { // its report may name programs that have caught up since
-		return []Laggard{whole}
+		return []Laggard{row}
 	}
 	for i := range e.reports {
 		x := &e.reports[i]
 		for _, d := range x.lagging(a) {
-			out = append(out, x.rowOf(d, whole))
+			out = append(out, x.rowOf(d, row))
 		}
 	}
 	if out == nil {
-		return []Laggard{whole}
+		return []Laggard{row}
 	}
 	return out
 }

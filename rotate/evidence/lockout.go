@@ -61,6 +61,7 @@ func (l *Ledger) RefusedDomain(c Client) {
 	recordFailure(l, l.failures.byName, c.nameKey(), failure{Client: &c})
 }
 
+// recordFailure stores a failure in one of the two maps, but only during a root rotation. A full map takes no new key.
 func recordFailure[K comparable](l *Ledger, all map[K]failure, key K, f failure) {
 	if !l.failures.enabled.Load() {
 		return
@@ -121,7 +122,7 @@ func (a *target) heldUntil() uint32 {
 // mustRenew reports whether a client must renew again to reach the goal.
 func (a *target) mustRenew(e *entry) bool {
 	switch {
-	case e.client.pins(a.from): // it never gets a successor under this name; see pinned
+	case e.client.pins(a.from): // a renewal would not change its trust domain; see pinned.go
 		return false
 	case a.generation > 0:
 		return e.minGeneration < a.generation
@@ -137,6 +138,7 @@ func (l *Ledger) prolong(e *entry, a *target, v *verdict) {
 	}
 	running, known := l.isRunning(e.client)
 	failed := l.failures.reasonFor(e)
+	// The client is alive if its pod runs or, where pods are not watched, if it has recently failed to renew.
 	if !running && (known || failed == "") {
 		return
 	}
@@ -170,6 +172,7 @@ func (l *Ledger) WatchRoots(shown func(Client) bool) {
 	l.rootsVisible = shown
 }
 
+// isRunning calls the function of WatchPods, if there is one. The caller holds mu.
 func (l *Ledger) isRunning(c *Client) (running, known bool) {
 	if l.running == nil {
 		return false, false

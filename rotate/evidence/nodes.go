@@ -5,6 +5,8 @@ import (
 	"time"
 )
 
+// This file releases the disconnected consumers of a Kubernetes node that is lost or revoked.
+
 // Nodes knows the nodes of the clusters. Its methods must not block.
 type Nodes interface {
 	// GivenUp reports whether Kubernetes has given up the node of that name. It may return.
@@ -31,7 +33,7 @@ type Placement struct {
 	PodName string
 }
 
-// placement returns false for a consumer that no node's loss releases.
+// placement returns where a consumer was last seen. known is false for a consumer that no node's loss releases.
 func (e *entry) placement() (_ Placement, known bool) {
 	if c := e.holder; c != nil { // such as a ztunnel
 		node, onNode := strings.CutPrefix(c.Location, c.Cluster+"/")
@@ -55,7 +57,8 @@ func (l *Ledger) leftWithNode(e *entry) bool {
 	return l.nodes.GivenUp(at.Cluster, at.Node) || revoked() || l.goneWithNode(e)
 }
 
-// goneWithNode reports whether that is for good, even if the node's name returns. The caller holds mu and the shard.
+// goneWithNode reports whether both the consumer's Node and its pod no longer exist. The release is then final, even if
+// another Node takes the name. The caller holds mu and the shard.
 func (l *Ledger) goneWithNode(e *entry) bool {
 	at, known := e.placement()
 	identified := at.NodeKey != 0 && (at.PodKey != 0 || at.PodName != "")

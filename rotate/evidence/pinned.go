@@ -13,11 +13,12 @@ import (
 // by name. ztunnel does, and it keeps renewing an old name after it has moved. So a client has moved once it holds the
 // same path in the new domain, from any replica, whatever else it asks for.
 type pinned struct {
-	aim   *target
-	old   map[uint64]pin // by Client.nameKey
-	moved map[uint64]bool
+	aim   *target         // the goal
+	old   map[uint64]pin  // the clients that ask for the old domain, by Client.nameKey
+	moved map[uint64]bool // the clients that hold an identity in another domain, by the same key
 }
 
+// pin is a client that asks for the old trust domain by name. It counts as lagging until the Unix time until.
 type pin struct {
 	client *Client
 	until  uint32
@@ -33,6 +34,7 @@ func (c *Client) nameKey() uint64 {
 	return hash("name", c.Cluster, holder, document.IdentityPath(c.Identity))
 }
 
+// newPinned begins a scan with the clients that are being refused the old trust domain.
 func newPinned(a *target, refused []*Client) *pinned {
 	p := &pinned{a, map[uint64]pin{}, map[uint64]bool{}}
 	for _, c := range refused {
@@ -45,7 +47,8 @@ func newPinned(a *target, refused []*Client) *pinned {
 	return p
 }
 
-// add records a consumer that counts until the given time.
+// add records a client that asks for its identity by name, and ignores other entries. until is when its last
+// certificate expires.
 func (p *pinned) add(e *entry, until uint32) {
 	if p.aim.from == "" || e.client == nil || !e.client.Exact || len(e.issued) == 0 || e.skipped {
 		return

@@ -15,6 +15,7 @@ const (
 	severalPods = math.MaxUint64
 )
 
+// termination records when a pod terminated, and whether it had a hostPath volume.
 type termination struct {
 	at       time.Time
 	hostPath bool
@@ -28,6 +29,7 @@ func PodKey(hash []byte) uint64 {
 	return binary.BigEndian.Uint64(hash)
 }
 
+// setPod records the consumer's pod, or severalPods if it was seen in another one before.
 func (e *entry) setPod(pod []byte) {
 	if key := PodKey(pod); e.pod == 0 {
 		e.pod = key
@@ -52,6 +54,7 @@ func (l *Ledger) released(e *entry) bool {
 	return !e.connected() && (l.leftWithPod(e) || l.leftWithNode(e))
 }
 
+// leftWithPod reports whether the termination of its pod releases a consumer; see PodTerminated.
 func (l *Ledger) leftWithPod(e *entry) bool {
 	t, ok := l.terminated[e.pod]
 	return ok && !(e.agent && t.hostPath)

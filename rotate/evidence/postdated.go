@@ -13,7 +13,8 @@ import (
 // rotation has nothing to protect, and must not wait until those dates.
 
 // postdated reports whether all that is known of an absent consumer is dated more than a certificate's lifetime ahead.
-// It changes nothing, in case the present clock is the wrong one.
+// until is its expiry in Unix seconds, and now is in milliseconds. It changes nothing, in case the present clock is the
+// wrong one.
 func (l *Ledger) postdated(e *entry, until uint32, now int64) bool {
 	if int64(until)*1000 > now+(ca.LeafTTLLimit+time.Hour).Milliseconds() {
 		return true
@@ -33,24 +34,26 @@ func (l *Ledger) latestExpiry(now time.Time) time.Time {
 	return slices.MinFunc([]time.Time{last, now.Add(l.config.MaxLifetime).Round(0)}, time.Time.Compare)
 }
 
-// followClock moves the times until which the previous process's consumers count by as much as the clock was set since
-// the start, because they may stem from a wrong clock. They may also be right, so none moves past the time at which a
-// certificate from before the start must expire. The caller holds mu.
+// followClock adjusts the inherited times until which the previous process's consumers count, if the clock was set
+// since the start. Those times may come from the wrong clock, so they move by the same amount. But they may also be
+// right, so none moves past the time at which a certificate from before the start must have expired. The caller holds
+// mu.
 func (l *Ledger) followClock(now time.Time) {
 	jump := clock.Jump(l.start, now).Round(time.Second)
 	move := func(t time.Time) time.Time {
 		if jump.Abs() <= clock.Tolerance || t.Round(0).Before(l.start) {
 			return t
 		}
+		// Take the median of the time as it is, the moved time, and that bound. Round(0) drops the monotonic reading.
 		all := []time.Time{t.Round(0), t.Round(0).Add(jump), l.earlierExpiry().Add(jump)}
 		slices.SortFunc(all, time.Time.Compare)
 		return all[1]
 	}
 	p := &l.previous
-	was := &l.asInherited
-	p.lost = move(was.lost)
-	p.maxNotAfter = move(was.maxNotAfter)
-	p.unlisted = move(was.unlisted)
+	original := &l.asInherited
+	p.lost = move(original.lost)
+	p.maxNotAfter = move(original.maxNotAfter)
+	p.unlisted = move(original.unlisted)
 }
 
 // earlierExpiry returns when any certificate has expired that was signed before the start, with today's lifetimes.
@@ -58,7 +61,8 @@ func (l *Ledger) earlierExpiry() time.Time {
 	return l.start.Round(0).Add(l.config.MaxLifetime + time.Minute)
 }
 
-// plausible limits a time from the journal, which keeps the dates of a clock that was ahead, by the status record.
+// plausible limits a time from the journal, which keeps the dates of a clock that was ahead. The limit is the latest of
+// earlierExpiry and the times in the previous process's evidence e.
 func (l *Ledger) plausible(t time.Time, e *statusrecord.Evidence) time.Time {
 	if limit := clock.Later(l.earlierExpiry(), clock.Later(e.MaxNotAfter, e.Lost)); t.After(limit) {
 		return limit

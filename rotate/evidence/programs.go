@@ -21,13 +21,14 @@ import (
 // program is one ReportedProgram. It is not stored, because the agent reports it again.
 type program struct {
 	name, pod, why string
-	untested       bool
-	stuck          bool
-	issuer         uint64 // if it is stuck; 0 for any
-	failure        string
+	untested       bool      // it has not accepted the newest roots
+	stuck          bool      // it has not left an old SVID
+	issuer         uint64    // if it is stuck; 0 for any
+	failure        string    // see syncwire.Failures; empty if it does not fail
 	since          time.Time // when a program that had worked began to fail; otherwise zero
 }
 
+// programsOf returns the programs of a report, with their number and texts bounded.
 func programsOf(m *chanceryv1.ConsumersState, now time.Time) (all []program) {
 	for _, p := range m.GetPrograms()[:min(len(m.GetPrograms()), syncwire.MaxPrograms)] {
 		x := program{
@@ -46,7 +47,8 @@ func programsOf(m *chanceryv1.ConsumersState, now time.Time) (all []program) {
 	return all
 }
 
-// keepStarts gives the failures that an earlier report had their earlier start, which the delay of a report would move.
+// keepStarts keeps the start time of each failure that an earlier report had too. An agent sends a failure's age, so
+// the computed start would otherwise vary with the delay of each report.
 func (x *report) keepStarts(earlier []report) {
 	for i := range x.watched {
 		p := &x.watched[i]
@@ -68,7 +70,8 @@ func (p *program) holds(a *target) bool {
 	return a.planned && (mayReject || staysBehind)
 }
 
-// heldBy returns the programs and consumers of a report that hold a goal although they have been sent everything.
+// heldBy returns the programs and consumers of a report that a rotation waits for although they were sent the new roots
+// and SVIDs.
 func (x *report) heldBy(a *target) (all []detail) {
 	for _, p := range x.watched {
 		if d := (detail{Name: p.name, Pod: p.pod, Why: p.why}); p.holds(a) {
@@ -96,6 +99,7 @@ func (x *report) heldBy(a *target) (all []detail) {
 	return all
 }
 
+// merelyDelivered is the reason for a consumer whose assurance is only syncwire.Delivered.
 const merelyDelivered = statusrecord.NeedsAction + "nothing shows that it has loaded the new root " +
 	"(rotation.awaitDelivered); give it a probe or a reload, or check it and override the gate"
 
@@ -124,8 +128,8 @@ func (e *entry) holdForPrograms(a *target, v *verdict) {
 	}
 }
 
-// withProgramsHeld returns a report in which a restarted server, which does not know the programs, finds no less reason
-// to wait.
+// withProgramsHeld prepares a report for the snapshot, which does not store programs. An untested program becomes
+// generation 0, and a stuck one a certificate from its issuer, so that a restarted server still waits.
 func (x report) withProgramsHeld() report {
 	for _, p := range x.watched {
 		if p.untested {
@@ -212,7 +216,7 @@ func (n *newest) add(all []Failure) {
 	}
 }
 
-// record returns statusrecord.Evidence.Failure.
+// record returns statusrecord.Evidence.Failure: the Unix time at which the failure began, a space, and its description.
 func (n *newest) record() string {
 	if n.since.IsZero() {
 		return ""
@@ -231,12 +235,12 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 		}
 	}
 	l.eachVerifier(now, func(consumer uint64, e *entry, v verdict) {
-		whole := e.locate(Laggard{
+		row := e.locate(Laggard{
 			Consumer: consumer, Name: e.displayName(), Until: time.Unix(int64(v.lastExpiry), 0),
 			Connected: e.connected(), Why: "gets the roots with its certificates, and cannot acknowledge them",
 		})
 		if !e.agent && e.client != nil {
-			add(whole)
+			add(row)
 		}
 		for _, x := range e.reports {
 			if x.stream == nil {
@@ -252,7 +256,7 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 				case syncwire.Acknowledged:
 					acknowledged++
 				default:
-					add(d.unconfirmedRow(whole))
+					add(d.unconfirmedRow(row))
 				}
 			}
 		}

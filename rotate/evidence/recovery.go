@@ -8,6 +8,8 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// This file rebuilds the ledger from the journal after a crash, and produces the records of a compacted journal.
+
 // openJournal recovers the consumers from the journal, unless a snapshot had them, and starts a new journal.
 func (l *Ledger) openJournal() {
 	if l.config.Journal == "" {
@@ -65,7 +67,7 @@ func (l *Ledger) replay(records []journalRecord) {
 			e.origin = r.Origin
 			e.addIssued(leaf{x.Issuer, x.Until, start})
 			if !e.agent {
-				// see recordResponse
+				// As in recordResponse, a call in the first quarter of the remaining lifetime confirms nothing.
 				e.respondedAt = start
 				e.confirmAfter = start + (int64(x.Until)*1000-start)/4
 			}
@@ -101,6 +103,8 @@ func (l *Ledger) journalRecords(all []journalRecord, shard int) []journalRecord 
 		if held = slices.Concat(held, e.issued); e.journaled.until > 0 {
 			held = append(held, e.journaled)
 		}
+		// Replay dated the certificates at the start of this process. Writing 0 keeps that date from replacing the real
+		// one, which the absent holder has.
 		replayed := e.recovered && e.latest == nil && !e.connected()
 		for i := 0; replayed && i < len(held); i++ {
 			held[i].at = 0 // its holder has the real time

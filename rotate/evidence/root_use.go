@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 )
 
+// This file counts the consumers that may not use the newest roots. A consumer is stale if it is known to keep old
+// roots, unread if the access times of its files suggest so, and unverified if it fails isVerified.
+
 // reconnectTime is how long an agent may take to report again, here or to another replica.
 const reconnectTime = time.Minute
 
@@ -19,9 +22,9 @@ const reconnectTime = time.Minute
 type rootUse struct {
 	stale, unread, unverified statusrecord.Tally
 	files                     fileUse
-	incomplete                bool
+	incomplete                bool // an agent from before the restart may still report, so unverified is not published
 	absentStale               bool // an agent that has left, perhaps for another replica, had a stale consumer
-	absentUnread              bool // or one that seemed so
+	absentUnread              bool // the same for an unread consumer
 }
 
 // isVerified reports whether a consumer is proven, or is a proxy that has acknowledged everything.
@@ -64,14 +67,15 @@ func (e *entry) tallyName(consumer string) string {
 // have a newer report. The caller holds mu and the shard.
 func (l *Ledger) countRootUse(u *rootUse, e *entry, v verdict, a *target, now time.Time) {
 	l.countFiles(&u.files, e, v, a)
-	alone := len(l.peerRecords) == 0
+	onlyReplica := len(l.peerRecords) == 0
+	// An agent is silent if it has never reported to this process.
 	silentAgent := e.agent
-	before := u.unverified.Count
-	named := len(u.unverified.Names)
+	countBefore := u.unverified.Count
+	namesBefore := len(u.unverified.Names)
 	for i := range e.reports {
 		x := &e.reports[i]
 		silentAgent = silentAgent && x.stream == nil && x.closed == 0
-		if x.stream == nil && !alone && now.UnixMilli()-x.closed >= reconnectTime.Milliseconds() {
+		if x.stream == nil && !onlyReplica && now.UnixMilli()-x.closed >= reconnectTime.Milliseconds() {
 			u.absentStale = u.absentStale || x.stale != nil
 			u.absentUnread = u.absentUnread || x.unread != nil
 			continue
@@ -93,10 +97,11 @@ func (l *Ledger) countRootUse(u *rootUse, e *entry, v verdict, a *target, now ti
 	switch {
 	case silentAgent && fromBeforeRestart && now.Sub(l.start) < reconnectTime:
 		u.incomplete = true
-	case silentAgent && alone, !e.agent && e.holder.verifier() != self:
+	case silentAgent && onlyReplica, !e.agent && e.holder.verifier() != self:
 		u.unverified.Count++
 	}
-	if u.unverified.Count > before && len(u.unverified.Names) == named && named < maxExamples {
+	// If the entry added to the count but gave no example, name the entry itself.
+	if u.unverified.Count > countBefore && len(u.unverified.Names) == namesBefore && namesBefore < maxExamples {
 		u.unverified.Add(0, e.tallyName(""))
 	}
 }

@@ -17,6 +17,9 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
+// This file keeps the evidence in the replica's status record up to date. It also announces the maximum NotAfter,
+// counts the calls in progress, and takes over the evidence of the replica's previous process.
+
 const (
 	// tick is the interval between scans while consumers change.
 	tick = time.Second
@@ -174,7 +177,7 @@ func (l *Ledger) SetReportRequester(f func()) {
 	l.requestReports = f
 }
 
-// SetSiblingCRLs sets the field of that name in the replica's evidence.
+// SetSiblingCRLs publishes statusrecord.Evidence.SiblingCRLs in this replica's status record.
 func (l *Ledger) SetSiblingCRLs(issuers string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -201,7 +204,8 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	if len(goal.Leave) > statusrecord.MaxLeave {
 		return errors.New("too many issuers are being retired at once")
 	}
-	// Between rotations no gate reads the sets, so an enrollment need not cost a pass over all consumers.
+	// Between rotations no gate reads the lagging and settled consumers, so an enrollment need not cost a pass over all
+	// consumers.
 	idle := l.since == 0 && since == 0 && l.goal.IsZero() && goal.IsZero()
 	if l.acknowledged && idle && now.Sub(l.lastScan) < scanInterval {
 		b.Own(func(n *statusrecord.Record) { n.Acknowledged = version })
@@ -253,6 +257,8 @@ func (l *Ledger) inheritOnce() bool {
 // how long its unknown consumers count. The caller holds mu.
 func (l *Ledger) inherit(n *statusrecord.Record) {
 	if n == nil {
+		// Without a record, the certificates of an earlier process count until they must have expired. After a
+		// recovery, which discards all records, the agents get only the time to return.
 		if l.config.Served {
 			l.previous.lost = l.start.Add(l.config.MaxLifetime + time.Minute)
 		} else if l.start.Before(l.config.Recovered.Add(l.config.MaxLifetime)) {
@@ -426,7 +432,7 @@ func (l *Ledger) Run(ctx context.Context) error {
 	}
 	ticker := time.NewTicker(tick / 50)
 	defer ticker.Stop()
-	for known, ticked := false, true; ; {
+	for slowedDown, ticked := false, true; ; {
 		var peers <-chan struct{}
 		var rested <-chan time.Time
 		l.mu.Lock()
@@ -440,8 +446,8 @@ func (l *Ledger) Run(ctx context.Context) error {
 				rested = time.After(max(time.Until(l.lastScan.Add(l.rest())), minRest))
 			}
 		}
-		if l.inherited && !known { // fast polling is needed only for the first announcement
-			known = true
+		if l.inherited && !slowedDown { // fast polling is needed only for the first announcement
+			slowedDown = true
 			ticker.Reset(tick)
 		}
 		l.mu.Unlock()
@@ -489,7 +495,7 @@ func (l *Ledger) close() {
 	l.config.StatusRecords.SetEvidence(func(record *statusrecord.Evidence) { *record = e })
 }
 
-// SetNextBundleKey sets the field of that name in the replica's evidence.
+// SetNextBundleKey publishes whether this replica can sign with the next bundle key, in its status record.
 func (l *Ledger) SetNextBundleKey(answer string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -18,17 +18,21 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// This file scans the ledger to build the evidence for the status record. A consumer is behind if it has not reached
+// the goal. It is settled if another replica lists it as behind, but it has since confirmed here that it reached the
+// goal.
+
 // target is a goal in the form that entries are compared with.
 type target struct {
-	generation uint64
-	leave      []uint64
-	now        int64 // milliseconds
+	generation uint64   // the bundle generation that consumers must have; 0 for any
+	leave      []uint64 // the issuers whose certificates must be replaced, as delivered.IssuerKey
+	now        int64    // milliseconds
 
 	lifetime time.Duration // see Config.Lifetime
 
-	from       string // see document.Goal
-	pinnedOnly bool
-	gated      bool // a gate depends on the goal
+	from       string // the trust domain that a migration leaves
+	pinnedOnly bool   // only the clients that ask for that domain by name count
+	gated      bool   // a gate depends on the goal
 
 	planned, live  bool // see document.Goal
 	awaitDelivered bool // see Config.AwaitDelivered
@@ -83,7 +87,7 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 	if int64(v.lastExpiry)*1000 <= a.now {
 		return v
 	}
-	behind := func(until uint32, here bool, why func() (string, wait.Reason)) {
+	markBehind := func(until uint32, here bool, why func() (string, wait.Reason)) {
 		v.behind = true
 		v.until = max(v.until, until)
 		v.here = v.here || here
@@ -93,10 +97,10 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 	}
 	if !e.agent {
 		if a.generation > 0 && e.minGeneration < a.generation && len(e.issued) > 0 {
-			behind(v.lastExpiry, false, e.silenceReason)
+			markBehind(v.lastExpiry, false, e.silenceReason)
 		}
 		if end := a.oldExpiry(e.issued); end > 0 {
-			behind(end, false, e.silenceReason)
+			markBehind(end, false, e.silenceReason)
 		}
 		return v
 	}
@@ -118,17 +122,17 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 			lacksGeneration = lacksGeneration && e.minGeneration < a.generation
 		}
 		if lacksGeneration {
-			behind(v.lastExpiry, x.stream != nil, reported)
+			markBehind(v.lastExpiry, x.stream != nil, reported)
 		}
 		if end := a.oldExpiry(x.held); end > 0 {
-			behind(end, x.stream != nil, reported)
+			markBehind(end, x.stream != nil, reported)
 		}
 	}
 	if e.minGeneration < a.generation && len(e.reports) == 0 {
-		behind(v.lastExpiry, false, unreported)
+		markBehind(v.lastExpiry, false, unreported)
 	}
 	if end := a.oldExpiry(e.issued); end > 0 {
-		behind(end, false, unreported)
+		markBehind(end, false, unreported)
 	}
 	return v
 }
@@ -214,6 +218,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 			case v.reason.Waits():
 				out.Behind = append(out.Behind,
 					statusrecord.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
+				// Collect more than fit, and more still of those that need action. fitToRecord picks the most useful.
 				if (v.why != "" && len(sample) < statusrecord.MaxBehind) || len(sample) < 10*statusrecord.MaxSample {
 					sample = append(sample, e.recorded(consumer, &a, v))
 				}
@@ -230,7 +235,8 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				programs.add(consumer, e)
 				l.countRootUse(&use, e, v, &a, now)
 			}
-			// In the other cases, the previous process's verdict still applies.
+			// Unless the consumer was decided here or has confirmed its state, the previous process's verdict still
+			// applies.
 			decidedHere := v.reason.Waits() || e.skipped || (v.behind && v.isExcluded())
 			if _, inherited := judged[consumer]; inherited && (decidedHere || e.confirmedSince(l.start)) {
 				judged[consumer] = true
@@ -258,8 +264,9 @@ func (e *entry) recorded(consumer uint64, a *target, v verdict) statusrecord.Lag
 		Reason: reason}
 }
 
-// checkNewAgent stops crediting an agent with the roots of its first SVID if it may be new only to this process. The
-// caller holds mu and the shard.
+// checkNewAgent stops assuming that an agent has the roots that came with its first SVID from this process. The agent
+// may have older consumers if another replica lists it, or if some certificates have no entry. The caller holds mu and
+// the shard.
 func (l *Ledger) checkNewAgent(consumer uint64, e *entry, now time.Time) {
 	if !e.agent || e.minGeneration == 0 {
 		return
@@ -393,8 +400,8 @@ func (l *Ledger) addUntracked(out *scanResult, sample *[]statusrecord.Laggard, n
 // fitToRecord sorts and truncates the evidence for a status record. Lost covers every lagging consumer that is not
 // listed. The caller holds mu.
 func (l *Ledger) fitToRecord(e *statusrecord.Evidence, sample []statusrecord.Laggard, a *target, now time.Time) {
-	behind, settled := l.config.StatusRecords.EvidenceLimit()
-	e.Behind = l.withoutSettled(e.Behind, behind)
+	maxBehind, maxSettled := l.config.StatusRecords.EvidenceLimit()
+	e.Behind = l.withoutSettled(e.Behind, maxBehind)
 	slices.SortFunc(e.Behind, func(a, b statusrecord.Behind) int {
 		return cmp.Or(cmp.Compare(a.Consumer, b.Consumer), b.Until.Compare(a.Until))
 	})
@@ -406,17 +413,17 @@ func (l *Ledger) fitToRecord(e *statusrecord.Evidence, sample []statusrecord.Lag
 		lost = l.previous.unlisted
 	}
 	lost = clock.Later(lost, l.previous.lost)
-	if len(e.Behind) > behind {
-		for _, b := range e.Behind[behind:] {
+	if len(e.Behind) > maxBehind {
+		for _, b := range e.Behind[maxBehind:] {
 			lost = clock.Later(lost, b.Until)
 		}
-		e.Behind = slices.Clone(e.Behind[:behind])
+		e.Behind = slices.Clone(e.Behind[:maxBehind])
 	}
 	e.Lost = time.Time{}
 	if now.Before(lost) {
 		e.Lost = lost.UTC()
 	}
-	e.Settled = e.Settled[:min(len(e.Settled), settled)]
+	e.Settled = e.Settled[:min(len(e.Settled), maxSettled)]
 	e.Total = uint64(max(int64(len(e.Behind)), l.count.Load()))
 	if l.window.settled != nil {
 		sample = l.sampleOf(e.Behind, sample, a)

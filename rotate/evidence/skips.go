@@ -10,6 +10,9 @@ import (
 	"github.com/chancery-project/chancery/health/delivered"
 )
 
+// This file applies skips. With a skip, an admin tells a rotation not to wait for a consumer, an identity, a node or a
+// machine. To skip one consumer of an agent, the agent's report is computed again without it.
+
 // SetSkips gives the ledger the consumers that an admin has skipped in the current rotation.
 func (l *Ledger) SetSkips(all []wait.Skip) {
 	l.mu.Lock()
@@ -20,15 +23,15 @@ func (l *Ledger) SetSkips(all []wait.Skip) {
 // remainder is the part of a report that no skip of single consumers removes: the agent itself, and the consumers that
 // the ledger does not keep by name.
 type remainder struct {
-	generation uint64
-	issuers    []uint64
-	agent      uint64 // its consumer ID, also in a stand-in's report
-	renewals   []renewal
+	generation uint64    // the lowest bundle generation among them
+	issuers    []uint64  // the issuers of their SVIDs
+	agent      uint64    // the agent's consumer ID, also in a stand-in's report
+	renewals   []renewal // of the agent's own SVIDs
 	renewed    time.Time // when the agent last replaced all its own SVIDs of an issuer, if this replica saw that
 }
 
-// remainderOf returns nil for istiod's report, which has no state apart from its consumers'. named is how many details
-// are kept.
+// remainderOf returns the remainder of a report. It returns nil for istiod's report, which has no state apart from its
+// consumers'. named is how many details are kept.
 func (s *Stream) remainderOf(m *chanceryv1.ConsumersState, named int) *remainder {
 	if m.OwnGeneration == nil {
 		return nil
@@ -54,7 +57,8 @@ func (s *Stream) remainderOf(m *chanceryv1.ConsumersState, named int) *remainder
 	return r
 }
 
-// skipOf returns the skip for one consumer or watched program of a report. A program shares that of its namesake.
+// skipOf returns the skip for one consumer or watched program of a report. A program has no ID, so it uses that of the
+// consumer with the same name. All consumers that have exited share one skip.
 func (x *report) skipOf(d detail) wait.Skip {
 	if d.exited {
 		return wait.Exited
@@ -80,7 +84,8 @@ func (d detail) identitySkip() wait.Skip {
 	return wait.IdentityOf(d.workload)
 }
 
-// offer returns the skip to suggest for a consumer: that of its identity if that ends several waits at once.
+// offer returns the skip to suggest for a consumer: the skip of its identity if that also covers another consumer, and
+// otherwise its own.
 func (x *report) offer(d detail) wait.Skip {
 	shared := d.identitySkip()
 	isSibling := func(o detail) bool { return o.id != d.id && !o.exited && o.identitySkip() == shared }
@@ -120,6 +125,7 @@ func (l *Ledger) withoutSkipped(consumer uint64, e *entry) *entry {
 // dropSkipped computes a copy of a report again, without the skipped consumers.
 func (l *Ledger) dropSkipped(x *report) {
 	skipped := func(d detail) bool {
+		// A skip that was given while the consumer ran still applies after it has exited.
 		whileRunning := detail{id: d.id, Name: d.Name, Pod: d.Pod}
 		return l.skipsAny(x.skipOf(d), x.skipOf(whileRunning), d.identitySkip())
 	}

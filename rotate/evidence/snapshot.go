@@ -16,6 +16,8 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
+// This file saves the ledger when the server stops, and loads it at the next start.
+
 const (
 	snapshotContext = "consumers of a server, format 1"
 	maxSnapshot     = 64 << 20
@@ -33,7 +35,7 @@ type snapshot struct {
 }
 
 // savedEntry, savedReport and savedLeaf are the stored forms of entry, report and leaf. Their field names are part of
-// the format.
+// the format. entry.saved shows which field each one stores.
 type savedEntry struct {
 	Name                           string
 	Agent, Twice                   bool
@@ -83,6 +85,8 @@ func loadLeaves(all []savedLeaf) []leaf {
 	return collect.Map(all, func(x savedLeaf) leaf { return leaf{x.Issuer, x.Until, x.At} })
 }
 
+// saved returns the stored form of an entry. It leaves out the details of an agent that is connected or has reported
+// within a minute, because that agent will send them again.
 func (e *entry) saved(now time.Time) savedEntry {
 	s := savedEntry{
 		Name: e.name, Agent: e.agent, Twice: e.sharedTable, Pod: e.pod, Low: e.minGeneration, Last: e.lastGeneration,
@@ -94,7 +98,7 @@ func (e *entry) saved(now time.Time) savedEntry {
 		s.Holder = e.holder
 	}
 	for _, x := range e.reports {
-		if x.stream != nil || now.UnixMilli()-x.at < time.Minute.Milliseconds() { // it will report them again
+		if x.stream != nil || now.UnixMilli()-x.at < time.Minute.Milliseconds() { // the agent is alive
 			x.details, x.omitted = nil, x.omitted+len(x.details)
 		}
 		x = x.withProgramsHeld()
@@ -116,8 +120,8 @@ func (s *savedEntry) load() *entry {
 	}
 }
 
-// load takes nothing of an unsupported agent's report as an acknowledgment. Until the agent reports again, or its
-// certificates expire, it may have any roots and a certificate of any issuer.
+// load converts a stored report. The report of an unsupported agent acknowledges nothing. Until the agent reports
+// again, or its certificates expire, it may have any roots and a certificate of any issuer.
 func (s savedReport) load() report {
 	x := report{
 		opened: s.Began, at: s.At, expiry: s.Expiry, generation: s.Low, held: loadLeaves(s.Held),
@@ -167,6 +171,7 @@ func (l *Ledger) save(now time.Time) error {
 // shardHolders has the stored holders of each shard.
 type shardHolders [shards][]*delivered.Holder
 
+// encodeWhole encodes a small ledger as one sealed JSON document. A large one uses encodeParts.
 func (l *Ledger) encodeWhole(s *snapshot, holders *shardHolders, now time.Time) ([]byte, error) {
 	for i := range l.shards {
 		l.saveShard(i, holders[i], s, now)

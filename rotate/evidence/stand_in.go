@@ -53,8 +53,8 @@ func (s *Stream) release(consumer uint64) {
 	}
 }
 
-// settleStandIns settles the released stand-ins of an agent that has reached the goal. Only its own process
-// counts for each. The caller holds mu and the shard.
+// settleStandIns settles the released stand-ins of an agent that has reached the goal. A stand-in is settled only by
+// the report that released it. The caller holds mu and the shard.
 func (l *Ledger) settleStandIns(out *scanResult, e *entry) {
 	for i := range e.reports {
 		if consumer := e.reports[i].released; consumer != 0 {

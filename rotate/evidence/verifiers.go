@@ -72,6 +72,7 @@ func (c *Client) verifier() string {
 	return ""
 }
 
+// self identifies Chancery's own verifier.
 var self = verifiers.Self().Class().ID()
 
 func (e *entry) connected() bool {
@@ -84,6 +85,7 @@ func (l *Ledger) verifiesHere(consumer uint64, e *entry, v verdict) bool {
 	switch {
 	case e.connected():
 		return !e.standIn
+	// A client without certificates has renewed under another consumer ID.
 	case !e.agent && len(e.issued) == 0, v.reason.Waits() && l.settledElsewhere(consumer):
 		return false
 	}
@@ -111,6 +113,7 @@ func (c *census) add(consumer uint64, e *entry) {
 	}
 }
 
+// count adds a group to its program's total, and keeps it as an example if its consumer ID is among the lowest.
 func (c *census) count(consumer uint64, e *entry, g group) {
 	i := slices.IndexFunc(*c, func(p programCount) bool { return p.Verifier == g.Verifier })
 	if i < 0 {
@@ -150,6 +153,8 @@ func (c census) counts() []statusrecord.VerifierCount {
 	c.count(0, &entry{name: "the servers"}, group{Verifier: self, Count: 1})
 	all := collect.Map(c, func(p programCount) statusrecord.VerifierCount { return p.VerifierCount })
 	slices.SortFunc(all, func(a, b statusrecord.VerifierCount) int { return cmp.Compare(a.Verifier, b.Verifier) })
+	// Merge programs into all[0], the unknown program, until the list fits. A program that rejects more than an unknown
+	// one is kept, so that the gate still sees it.
 	if len(all) > statusrecord.MaxVerifiers && all[0].Verifier != "" {
 		all = slices.Insert(all, 0, statusrecord.VerifierCount{})
 	}
@@ -187,13 +192,13 @@ func (l *Ledger) Verifiers(now time.Time) []statusrecord.VerifierCount {
 // Unfit returns up to limit consumers that are not known to accept some features, and counts the others.
 func (l *Ledger) Unfit(needs verifiers.Features, now time.Time, limit int) (all []Laggard, omitted int) {
 	l.eachVerifier(now, func(consumer uint64, e *entry, v verdict) {
-		whole := e.locate(Laggard{
+		entryRow := e.locate(Laggard{
 			Consumer: consumer, Name: e.displayName(), Until: time.Unix(int64(v.lastExpiry), 0),
 			Connected: e.connected(),
 		})
 		add := func(verifier, process, pod string) {
 			program := verifiers.Parse(verifier)
-			one := whole
+			one := entryRow
 			d := program.Check(needs)
 			if d.OK() {
 				return

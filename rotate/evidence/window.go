@@ -20,7 +20,7 @@ import (
 // it.
 const inFlightTime = time.Minute
 
-// window is the state of that exchange for one phase.
+// window is what this replica knows, in one phase, about the other replicas' partial lists.
 type window struct {
 	settled    map[uint64]struct{} // own consumers that other replicas have settled, and need not repeat
 	reporters  map[string]bool     // the replicas that have reported for the goal

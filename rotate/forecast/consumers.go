@@ -16,9 +16,11 @@ type Consumers struct {
 	Now     []*adminv1.Laggard // lag in the current phase
 	Later   []*adminv1.Laggard // a later phase may wait for them
 	Omitted uint64             // from Now
-	// OneDomain has those that would hold a migration until they are corrected.
+	// OneDomain has the consumers that ask for the roots of only one trust domain. They would hold a migration until
+	// they are corrected.
 	OneDomain []*adminv1.Laggard
-	// AllAnswered is set if every live replica has answered, and Foreseen if each has also given all of Later.
+	// AllAnswered is set if every live replica has answered, and Foreseen if each has also given all of Later, and
+	// nothing is omitted from Now.
 	AllAnswered, Foreseen bool
 }
 
@@ -38,9 +40,9 @@ func Join(answers []*adminv1.ListLaggingResponse) Consumers {
 	}
 	c.Foreseen = len(live) > 0 && c.Omitted == 0
 	for _, name := range live {
-		whole, answered := foreseen[name]
+		complete, answered := foreseen[name]
 		c.AllAnswered = c.AllAnswered && answered
-		c.Foreseen = c.Foreseen && whole
+		c.Foreseen = c.Foreseen && complete
 	}
 	return c
 }
@@ -72,6 +74,8 @@ func bestRows(
 	return rows
 }
 
+// moreInformative reports whether row a describes a consumer better than b. It prefers a connected row, then one that
+// names a process, then the later expiry.
 func moreInformative(a, b *adminv1.Laggard) bool {
 	switch {
 	case a.GetConnected() != b.GetConnected():
@@ -82,7 +86,7 @@ func moreInformative(a, b *adminv1.Laggard) bool {
 	return a.GetUntil().AsTime().After(b.GetUntil().AsTime())
 }
 
-// described returns the agents and clients of which Now has the newest state.
+// described returns the IDs of the agents and clients whose rows in Now are known to be current.
 func (c Consumers) described() map[uint64]bool {
 	all := map[uint64]bool{}
 	for _, l := range c.Now {

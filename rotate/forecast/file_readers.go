@@ -8,8 +8,11 @@ import (
 	"github.com/chancery-project/chancery/rotate/phases"
 )
 
-// delayFileReaders makes a wait for readers that has not begun in reissue follow the waits for that phase's consumers.
-// Any of them may have the last files.
+// This file forecasts the waits for programs that read their roots and SVIDs from files, and cannot acknowledge them.
+
+// delayFileReaders postpones a wait for readers in the phase reissue, if it has not begun, until the waits for
+// consumers have ended. It starts when the last files are written, and any of those consumers may be the one to write
+// them.
 func (f *forecast) delayFileReaders() {
 	if !f.in(document.PhaseReissue) {
 		return
@@ -36,11 +39,11 @@ func (f *forecast) addPolling() {
 		return
 	}
 	w := phases.Complete(phases.FileReadersWait(document.Phase(f.phase), f.polling))
-	same := slices.IndexFunc(f.Waits, func(o Wait) bool { return o.Phase == f.phase && o.Who == w.Who })
-	if same >= 0 && f.Waits[same].Lasts >= w.Lasts {
+	existing := slices.IndexFunc(f.Waits, func(o Wait) bool { return o.Phase == f.phase && o.Who == w.Who })
+	if existing >= 0 && f.Waits[existing].Lasts >= w.Lasts {
 		return
-	} else if same >= 0 {
-		f.Waits = slices.Delete(f.Waits, same, same+1)
+	} else if existing >= 0 {
+		f.Waits = slices.Delete(f.Waits, existing, existing+1)
 	}
 	w.Why += " (" + phases.ReadersSetting + ")"
 	w.Expected = f.start.Add(w.Lasts)

@@ -21,7 +21,8 @@ import (
 const (
 	// maxDelay is how late a client may call before nothing predicts when it does.
 	maxDelay = time.Minute
-	// moment is a wait too short to act on. The consumer of an agent may be that late.
+	// moment is a wait too short to act on. A consumer that follows its agent may be that late and still count as on
+	// time.
 	moment = 15 * time.Second
 
 	hurry      = "chancery rotate hurry"
@@ -34,7 +35,7 @@ type Wait struct {
 	Row *adminv1.Laggard `json:"-"`
 
 	length time.Duration // from the start of its phase
-	others int           // how many more rows it stands for; see Merge
+	others int           // how many more rows were merged into it; see Merge
 }
 
 // Forecast is the future of a rotation, if no consumer comes, goes or fails.
@@ -102,7 +103,7 @@ type forecast struct {
 	prospect  *chanceryv1.RotationProspect
 	consumers Consumers
 	now       time.Time
-	hurried   bool
+	hurried   bool          // agents replace their SVIDs at once, not at their next renewal
 	polling   time.Duration // for programs that poll their files; 0 if the rotation does not wait for any
 
 	phase  string
@@ -127,6 +128,7 @@ func (f *forecast) waitsForConsumers() bool {
 
 func (f *forecast) waitsForRenewals() bool { return f.in(document.PhaseReissue) && !f.hurried }
 
+// begin makes a phase the one that waits are added to, and computes its shortest duration.
 func (f *forecast) begin(phase string, start time.Time) {
 	f.phase = phase
 	f.start = start
@@ -140,6 +142,8 @@ func (f *forecast) begin(phase string, start time.Time) {
 	f.End = clock.Later(f.End, f.prompt)
 }
 
+// add adds a wait to the current phase, and extends the forecast to its end. A wait without an expected end makes the
+// forecast unpredictable.
 func (f *forecast) add(w Wait) {
 	w.Phase = f.phase
 	w.length = w.Expected.Sub(clock.Later(f.start, f.now))
@@ -174,6 +178,7 @@ func (f *forecast) withRows(all []Wait) []Wait {
 	for _, l := range f.consumers.Later {
 		connected[l.GetConsumer()] = l.GetConnected()
 	}
+	// A consumer that is connected to some replica, but does not lag there, is listed only by a stale record.
 	for i, w := range all {
 		if connected[w.Consumer] && !w.Row.GetConnected() {
 			all[i].Why = "has caught up, and the gate has yet to record that"
@@ -186,7 +191,8 @@ func (f *forecast) withRows(all []Wait) []Wait {
 	return all
 }
 
-// currentWait returns the wait for a consumer that lags now.
+// currentWait returns the wait for a consumer that lags now. If the consumer is already later than expected, the wait
+// has no predictable end, and names a remedy.
 func (f *forecast) currentWait(l *adminv1.Laggard) Wait {
 	w := rowWait(l)
 	allowed := maxDelay
@@ -195,6 +201,7 @@ func (f *forecast) currentWait(l *adminv1.Laggard) Wait {
 		w.Expected = f.now
 	case wait.ByCalls:
 		w.Expected = lastRenewal(l, time.Time{})
+		// A client needs two calls: one gets what the phase requires, and the next shows that it arrived.
 		if lastCall := w.Expected.Add(-l.GetInterval().AsDuration()); lastCall.Before(f.start) {
 			w.Expected = w.Expected.Add(l.GetInterval().AsDuration())
 		}
@@ -202,7 +209,7 @@ func (f *forecast) currentWait(l *adminv1.Laggard) Wait {
 		allowed = moment
 		w.Expected = f.prompt
 		switch renewal := lastRenewal(l, time.Time{}); {
-		case !f.in(document.PhaseReissue) || !renewal.After(f.prompt):
+		case !f.in(document.PhaseReissue) || !renewal.After(f.prompt): // no renewal delays the phase
 		case !f.hurried:
 			w.Expected = renewal
 			f.offerHurry(&w)
@@ -218,7 +225,7 @@ func (f *forecast) currentWait(l *adminv1.Laggard) Wait {
 	return w
 }
 
-// addLaterPhase adds a phase that has not begun. Of the consumers that renew, it names only the last.
+// addLaterPhase adds a phase that has not begun. Of the consumers that follow by renewing, it lists only the slowest.
 func (f *forecast) addLaterPhase(phase string) {
 	f.begin(phase, f.End)
 	for _, w := range f.prospect.GetLater() {
@@ -241,6 +248,7 @@ func (f *forecast) addLaterPhase(phase string) {
 			w.Expected = lastRenewal(l, f.start)
 			w.Why = "is the last agent to renew its SVIDs"
 			f.offerHurry(&w)
+		// The consumer's SVID expires during this phase, or the consumer needs an admin and so holds the first phase.
 		case w.Expected.After(f.start), ends == "" && f.in(document.PhaseDistribute):
 			f.add(w)
 			continue
@@ -255,13 +263,14 @@ func (f *forecast) addLaterPhase(phase string) {
 	f.delayFileReaders()
 }
 
-// lastRenewal returns when a consumer will have renewed all its certificates after a time; zero if it has none.
+// lastRenewal returns when a consumer will have renewed all its certificates after a time; zero if it has none. The
+// agent's or client's listed renewal times are projected forward by its interval.
 func lastRenewal(l *adminv1.Laggard, after time.Time) (last time.Time) {
 	interval := max(l.GetInterval().AsDuration(), time.Second)
 	for _, t := range l.GetRenewals() {
 		at := t.AsTime()
 		switch passed := after.Sub(at); {
-		case l.GetEnds() == wait.ByAgent && passed > interval/3: // its later renewals are not drawn yet
+		case l.GetEnds() == wait.ByAgent && passed > interval/3: // its later renewals are at random times, so estimate
 			at = after.Add(interval * 2 / 3)
 		case passed > 0:
 			at = after.Add(interval - passed%interval)
@@ -283,6 +292,7 @@ func rowWait(l *adminv1.Laggard) Wait {
 	return Wait{Wait: w, Row: l}
 }
 
+// waitOf converts a wait from the API. One with a fixed duration counts from the start of the current phase.
 func (f *forecast) waitOf(x *chanceryv1.RotationWait) Wait {
 	w := wait.Wait{
 		Gate: x.GetGate(), Who: x.GetWho(), Why: x.GetWhy(), Expected: rpc.Time(x.GetExpected()),

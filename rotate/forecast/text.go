@@ -77,7 +77,8 @@ func correct(l *adminv1.Laggard) string {
 	return cmp.Or(l.GetRemedy(), remedy)
 }
 
-// Merge returns the waits with one row for the processes of a workload that wait alike. It keeps the last to end.
+// Merge combines the waits for processes of one workload that differ only in their end. It keeps the wait that ends
+// last, and counts the others in it.
 func Merge(all []Wait) (merged []Wait) {
 	type kind struct {
 		phase, gate, pod, workload, ends, why, command string
@@ -89,8 +90,8 @@ func Merge(all []Wait) (merged []Wait) {
 		if k.ends == wait.ByExpiry { // each reason has its own time
 			k.why = ""
 		}
-		i, seen := index[k]
-		if !seen || k.workload == "" {
+		i, exists := index[k]
+		if !exists || k.workload == "" {
 			index[k] = len(merged)
 			merged = append(merged, w)
 			continue

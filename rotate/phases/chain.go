@@ -5,7 +5,7 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 )
 
-// Gates that protect neither invariant, but workloads that have everything that the other gates require.
+// These gates protect workloads that could fail although they have the new roots and certificates.
 const (
 	// GateChain holds a successor under which the names in use cannot be issued, or whose root is about to expire.
 	GateChain = "chain"
@@ -13,7 +13,8 @@ const (
 	GateTokens = "tokens"
 )
 
-// chain appears only when it fails. Its override may precede the phase; see Request.Force.
+// chain returns GateChain, which appears only when it fails, and only while a planned rotation distributes a new root.
+// Its override may precede the phase; see Request.Force.
 func (v *view) chain() Gate {
 	root := v.s.Get(document.KindRoot, v.r.ToRoot)
 	if v.e.Breaks == nil || root == nil || !v.goal.Switching {
@@ -29,7 +30,8 @@ func (v *view) chain() Gate {
 	return g
 }
 
-// tokens counts from the start of reissue, when every replica had stopped signing them.
+// tokens returns GateTokens. It waits one token lifetime from the start of reissue, when every replica had stopped
+// signing JWT-SVIDs for the old trust domain.
 func (v *view) tokens() Gate {
 	if v.r.Migration == nil || v.r.Reason == document.ReasonCompromised || len(v.s.JWTKeys) == 0 || v.e.TokenTTL <= 0 {
 		return Gate{}

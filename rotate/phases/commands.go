@@ -36,7 +36,8 @@ type Request struct {
 	Force bool
 	// Parented is set if a parent CA signs the issuers under an external root.
 	Parented bool
-	// Reverses is the ID of the migration that this one takes back. It does not wait for that one's phase retire.
+	// Reverses is the ID of the migration that this one takes back. It may start while that migration is still in the
+	// phase retire.
 	Reverses string
 }
 
@@ -70,6 +71,9 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	if err := q.checkUncertified(s, root, issuer); err != nil {
 		return err
 	}
+	// The rotation in progress can give way in three cases: the request names the same new root (takesOver), it only
+	// waits for an issuer from the parent CA and the request replaces the root (yields), or the request takes it back
+	// (reverses).
 	yields := s.Rotation != nil && q.Kind == document.KindRoot && s.AllowsRootRotation()
 	reverses := s.Rotation != nil && s.Rotation.ID == q.Reverses && s.Rotation.Phase == document.PhaseRetire
 	switch p := d.Prepared(td); {
@@ -82,6 +86,7 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 			newView(d, td, Evidence{}, now).activate(s)
 		}
 		return err
+	// None of the following refusals applies: begin preempts whatever is in progress.
 	case compromised:
 	case s.Rotation != nil && !takesOver && !yields && !reverses:
 		return inProgressError(s.Rotation)
@@ -160,6 +165,7 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 	return nil
 }
 
+// check validates the request by itself, without the document.
 func (q Request) check() error {
 	byAdmin := q.Reason == document.ReasonRequested || q.Reason == document.ReasonNow
 	automatic := q.Reason == document.ReasonPolicy || q.Reason == document.ReasonFiles
@@ -385,7 +391,7 @@ func Override(d *document.Document, td trust.Domain, o document.Override, now ti
 		return fmt.Errorf("rotation %s already skips %s", r.ID, skip)
 	case isSkip && len(skips) >= maxOverrides:
 		return fmt.Errorf("rotation %s has reached the limit of %d skips; override the gate instead", r.ID, len(skips))
-	case isSkip:
+	case isSkip: // a valid skip; the remaining cases are for gates
 	case Risk(r.Phase, o.Gate) == "":
 		return fmt.Errorf("phase %s has no gate %.40q that can be overridden", r.Phase, o.Gate)
 	case v.overridden(o.Gate):

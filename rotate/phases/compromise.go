@@ -9,8 +9,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// giveUpKeys taints the predecessor of r, whose key of a kind is stolen, and discards the keys that were stored beside
-// it. A repeated declaration does so too: the predecessor is already tainted then, but the other keys may be new.
+// This file has the steps that are specific to a compromised key. To taint an authority is to mark it as compromised
+// for good.
+
+// giveUpKeys taints the predecessor of r: its issuer, and also its root if stolen is KindRoot. It also gives up the
+// keys that were stored beside the stolen one: the retiring issuers under a generated root, the JWT keys and the keys
+// of pending requests. It must run for a repeated declaration too: the predecessor is already tainted then, but the
+// other keys may be new.
 func giveUpKeys(s *document.DomainState, r *document.Rotation, stolen document.AuthorityKind, now time.Time) {
 	if stolen == document.KindRoot {
 		s.Taint(document.KindRoot, r.FromRoot, now)

@@ -14,15 +14,19 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// This file has the gate consumers. It joins the status records of all replicas to find the consumers that have not
+// reached the phase's goal.
+
 // consumers waits until every live replica has a record that covers the phase, and no such record lists a lagging
 // consumer. Records of dead replicas count too, because they stay valid. A consumer counts until the last certificate
 // that it may hold expires (decisions D1, D2).
 func (v *view) consumers() Gate {
 	g := Gate{Name: GateConsumers}
-	silent := false
+	// unreported is set if a live replica has not reported for this phase. The end of the wait is then unknown.
+	unreported := false
 	for _, l := range v.d.Live() {
 		if n := v.record(l.Replica); !v.coversPhase(n) {
-			silent = true
+			unreported = true
 			g.add(v.forReplica(l.Replica, "has not reported its consumers yet"))
 		} else {
 			g.Want += n.Evidence.Total
@@ -31,7 +35,7 @@ func (v *view) consumers() Gate {
 	behind := v.lagging()
 	for _, b := range behind {
 		g.Until = clock.Later(g.Until, b.Until.Add(clockSkew))
-		if silent {
+		if unreported {
 			g.Until = time.Time{}
 		}
 	}
@@ -47,14 +51,14 @@ func (v *view) consumers() Gate {
 	if unbounded {
 		g.Until = time.Time{}
 	}
-	g.Passed = !silent && n == 0 && len(v.d.Live()) > 0
+	g.Passed = !unreported && n == 0 && len(v.d.Live()) > 0
 	for _, n := range v.phaseRecords() { // consumers that a replica cannot name count too (decision D2)
 		if until := n.Evidence.Lost.Add(clockSkew); !n.Evidence.Lost.IsZero() && v.now.Before(until) {
 			g.Passed = false
 			g.add(wait.Wait{Who: "unknown consumers", Expected: until, Until: until, Why: fmt.Sprintf(
 				"replica %s has lost track of some consumers, after a restart or because there are too many; they "+
 					"count until %s", n.Replica, text.Time(n.Evidence.Lost))})
-			if !silent && !unbounded {
+			if !unreported && !unbounded {
 				g.Until = clock.Later(g.Until, until)
 			}
 		}

@@ -10,15 +10,17 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// A new root may certify the key that already signs. Leaves from before and after the switch then look the same, and
-// only the chains that were sent with them differ. No consumer can report that, so the old root stays until every leaf
-// that was signed before the switch has expired. So it does if the new root has the old one's key: those leaves still
-// verify then, so their CRL must stay.
+// This file handles a root rotation that keeps a key. A new root may certify the issuer key that already signs. Leaves
+// from before and after the switch then look the same, and only the chains that were sent with them differ. No consumer
+// can report that, so the old root stays until every leaf that was signed before the switch has expired. The same wait
+// applies if the new root has the old root's key: the old leaves then still verify, so their CRL must stay.
 
+// keepsKey reports whether the successor has the key of the old issuer or of the old root.
 func (v *view) keepsKey() bool { return v.s.KeepsIssuerKey() || v.s.KeepsRootKey() }
 
-// boundEarlierLeaves sets NotBefore to that time. It is called when activate finishes, so the replicas' announced
-// maximum covers everything that they signed with the old chain.
+// boundEarlierLeaves sets Rotation.NotBefore to when the last leaf with the old chain expires, if the rotation keeps a
+// key. It is called when activate finishes, so the replicas' announced maximum covers everything that they signed with
+// the old chain.
 func (v *view) boundEarlierLeaves(r *document.Rotation) {
 	if !v.keepsKey() {
 		return
@@ -41,6 +43,7 @@ func (v *view) boundEarlierLeaves(r *document.Rotation) {
 	r.NotBefore = until.UTC()
 }
 
+// longestLeaf returns the longest lifetime that a leaf can have.
 func (v *view) longestLeaf() time.Duration {
 	if v.e.LeafTTL <= 0 {
 		return ca.LeafTTLLimit
@@ -48,11 +51,12 @@ func (v *view) longestLeaf() time.Duration {
 	return v.e.LeafTTL
 }
 
-// earlierLeaves is the gate wait of such a rotation.
+// earlierLeaves returns GateWait for a rotation that keeps a key.
 func (v *view) earlierLeaves() Gate {
 	until := v.r.NotBefore.Add(clockSkew)
 	for i := range v.s.Authorities {
-		// The key came back under the new root during this phase, so NotBefore does not cover its leaves.
+		// If an issuer key was certified again under another root during this phase, NotBefore does not cover its
+		// leaves.
 		a := &v.s.Authorities[i]
 		earlier := func(o document.Authority) bool { return o.ID == a.ID && o.RootID() != a.RootID() }
 		if a.Created.After(v.r.Since) && slices.ContainsFunc(v.s.Authorities, earlier) {
@@ -74,7 +78,7 @@ func (q Request) checkUncertified(s *document.DomainState, root, issuer *documen
 		return nil
 	case s.CheckUntainted(q.Root) != nil: // checkNewRoot refuses a tainted root
 		return nil
-	case pki.ID(q.Root) == root.ID && !q.takesOver(s.Rotation): // and the active one
+	case pki.ID(q.Root) == root.ID && !q.takesOver(s.Rotation): // checkNewRoot refuses the active root too
 		return nil
 	}
 	if q.takesOver(s.Rotation) {

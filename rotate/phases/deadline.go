@@ -14,6 +14,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file implements the deadline of a rotation for a compromised key. After the deadline, each phase skips the gates
+// that have not passed, once its grace period is over. The rotation of a stranded cluster has a deadline too; see
+// follow_stranded.go.
+
 // DeadlineGrace is how long each phase still waits for replicas and connected agents after a deadline. Without it, one
 // absent consumer would make the rotation skip the re-issue for all healthy ones.
 const DeadlineGrace = 30 * time.Second
@@ -29,7 +33,8 @@ var leastGrace = map[document.Phase]time.Duration{
 // stepTime allows for the leader, which reconciles once a second, to store a step.
 const stepTime = 2 * time.Second
 
-// reconnectTime is how long a healthy agent may be between two streams. Among many, one always is.
+// reconnectTime is how long a healthy agent may be between two streams. In a large fleet, some agent is always
+// reconnecting.
 const reconnectTime = 3 * time.Second
 
 // maxDeadline rejects deadlines that are probably typos.

@@ -14,7 +14,7 @@ import (
 )
 
 // This file has the parent's side of a hierarchy: the state that downstream servers follow, and the gate that waits
-// for them. follow.go has their side.
+// for them. follow.go has the side of the downstream servers.
 
 // reportTime is how long a connected downstream server needs to report on a new phase.
 const reportTime = 10 * time.Second
@@ -78,7 +78,7 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 // pinned old root, so the gate waits until its issuers under that root have expired.
 func (v *view) issuers() Gate {
 	g := Gate{Name: GateIssuers, Waiting: v.unfitIntermediate()}
-	open := len(g.Waiting) > 0
+	unbounded := len(g.Waiting) > 0
 	for _, root := range v.s.LeavingRoots() {
 		for _, x := range document.DownstreamUnder(v.s.DownstreamIssuers, root, v.now.Add(-clockSkew)) {
 			if v.r.Phase == document.PhaseDistribute || v.r.Phase == document.PhaseReissue {
@@ -110,9 +110,9 @@ func (v *view) issuers() Gate {
 			g.Waiting = append(g.Waiting, fmt.Sprintf("cluster %s, %s", v.s.DownstreamName(x), line))
 		}
 		g.responding = g.responding || responding
-		open = open || len(lines) > 0
+		unbounded = unbounded || len(lines) > 0
 	}
-	if open { // a cluster that renews its issuer has no latest time
+	if unbounded { // a cluster that renews its issuer has no latest time
 		g.Until = time.Time{}
 	}
 	g.Passed = len(g.Waiting) == 0
@@ -151,6 +151,7 @@ func (v *view) downstreamLacks(x *document.DownstreamServer, needed uint64) (lin
 	if v.r.Kind == document.KindRoot {
 		lines = Outstanding(x.Report, v.r.ToRoot, v.s.LeavingRoots(), v.r.Phase)
 	}
+	// A server that has yet to reach the phase is assumed to be working on it.
 	p := x.Report.Progress
 	switch {
 	case len(lines) > 0:

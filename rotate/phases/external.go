@@ -11,8 +11,9 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// A rotation to an external root fixes only that root's certificate. The issuer under it arrives later, from plugged-in
-// files, a parent CA or an import, and the gate successor holds distribute until then. The other gates are the same.
+// This file handles rotations to an external root, whose key the server does not have. Such a rotation starts with only
+// that root's certificate. The issuer under it arrives later, from plugged-in files, a parent CA or an import, and the
+// gate successor holds distribute until then. The other gates are the same.
 
 // lostKeyWait is how long the other replicas get to store the predecessor's key before it counts as lost.
 const lostKeyWait = 2 * time.Minute
@@ -45,8 +46,10 @@ func (q Request) checkNewRoot(s *document.DomainState, active *document.Authorit
 			continue
 		}
 		signed := func(x document.Authority) bool { return x.Kind == document.KindIssuer && x.RootID() == a.ID }
+		// The new root has the key or the ID of a known root. The empty cases, and a spare root without issuers, are
+		// allowed.
 		switch r := s.Rotation; {
-		case r != nil && r.ToRoot == a.ID && pki.SameCA(have, root): // see takesOver
+		case r != nil && r.ToRoot == a.ID && pki.SameCA(have, root): // already the successor; see takesOver
 		case mayKeepKey && pki.Twins(have, root): // both are in the bundle until the rotation removes the old one
 		case a.ID == active.ID || !pki.SameCA(have, root) || pki.Twins(have, root):
 			return fmt.Errorf("the new root %q has the key or key identifier of root %s; every new root, and every "+

@@ -18,8 +18,8 @@ import (
 
 // The gates of the overrides that record a decision to go on despite failures. Both last for the whole rotation.
 const (
-	gateFailures    = "failures"     // those that began before the override
-	gateAllFailures = "all failures" // later ones too
+	gateFailures    = "failures"     // accepts the failures that began before the override
+	gateAllFailures = "all failures" // accepts later failures too
 )
 
 // failure returns the description of a failure that began during the rotation and that nobody has accepted, or "".
@@ -38,6 +38,7 @@ func (v *view) failure() string {
 		if n == nil {
 			continue
 		}
+		// The field is a Unix time, a space, and a description.
 		began, what, _ := strings.Cut(n.Evidence.Failure, " ")
 		if seconds, err := strconv.ParseInt(began, 10, 64); err == nil && seconds >= after.Unix() {
 			return what
@@ -78,25 +79,27 @@ func (v *view) expiresSoon(issuer *document.Authority) string {
 func (v *view) followFailures(s *document.DomainState) []Action {
 	r := s.Rotation
 	failure := v.failure()
-	goOn := v.mustGoOn()
-	switch paused := r.PausedFor() != ""; {
-	case r.Paused == nil && failure != "" && goOn == "" && r.Phase != document.PhasePrepare:
+	whyGoOn := v.mustGoOn()
+	switch pausedForFailure := r.PausedFor() != ""; {
+	case r.Paused == nil && failure != "" && whyGoOn == "" && r.Phase != document.PhasePrepare:
 		r.Paused = new(v.now.UTC())
 		r.PausedBy = document.ActorFailures + ": " + failure
 		r.Held = r.HasSigned() && !s.KeepsIssuerKey()
 		v.extendNotBefore(s)
 		return []Action{v.event("paused in phase %s, because %s", r.Phase, failure)}
-	case paused && goOn != "":
-		v.acceptFailures(r, gateAllFailures, "policy", goOn)
+	case pausedForFailure && whyGoOn != "":
+		v.acceptFailures(r, gateAllFailures, "policy", whyGoOn)
 		v.unpause(s)
-		return []Action{v.event("resumed despite failures, because %s", goOn)}
-	case paused && failure == "" && r.Kind == document.KindIssuer:
+		return []Action{v.event("resumed despite failures, because %s", whyGoOn)}
+	case pausedForFailure && failure == "" && r.Kind == document.KindIssuer:
 		v.unpause(s)
 		return []Action{v.event("resumed, because nothing fails any more")}
 	}
 	return nil
 }
 
+// acceptFailures records an override of gateFailures or gateAllFailures, in place of any earlier one of gateFailures.
+// It is dated a second ahead, because the start of a failure is known only in whole seconds.
 func (v *view) acceptFailures(r *document.Rotation, gate, actor, because string) {
 	r.Overrides = slices.DeleteFunc(r.Overrides, func(o document.Override) bool { return o.Gate == gateFailures })
 	r.Overrides = append(r.Overrides, document.Override{
@@ -116,14 +119,14 @@ func (v *view) unpause(s *document.DomainState) {
 }
 
 // ResumeDespite is Resume for an admin who accepts the failures in the evidence, so that they do not pause the rotation
-// again. With later, neither do those that begin afterwards.
+// again. If later is set, failures that begin afterwards do not pause it either.
 func ResumeDespite(d *document.Document, td trust.Domain, actor string, e Evidence, later bool, now time.Time) error {
 	if _, _, err := currentRotation(d, td, actor); err != nil {
 		return err
 	}
 	v := newView(d, td, e, now)
 	switch failure := v.failure(); {
-	case v.r.Paused == nil:
+	case v.r.Paused == nil: // Resume returns the error
 	case later:
 		v.acceptFailures(v.r, gateAllFailures, actor, "resumed with --ignore-failures")
 	case failure != "":

@@ -16,14 +16,15 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// A downstream server follows its parent with a rotation of its own, whose gates protect its own consumers. The gate
-// parent keeps that rotation from overtaking the parent's. Follow compares states and replays no events, so a server
-// that has missed any number of steps takes the same path as one that has seen them all.
+// This file has the downstream side of a hierarchy. A downstream server follows its parent with a rotation of its own,
+// whose gates protect its own consumers. The gate parent keeps that rotation from overtaking the parent's. Follow
+// compares states and replays no events, so a server that has missed any number of steps takes the same path as one
+// that has seen them all.
 
 // GateParent holds a downstream server's rotation until the parent has left the same phase.
 const GateParent = "parent"
 
-// parent is the gate. A deadline does not skip it, because the parent applies the same deadline.
+// parent returns GateParent. A deadline does not skip it, because the parent applies the same deadline.
 func (v *view) parent() Gate {
 	p := v.s.Parent
 	if p == nil {
@@ -32,8 +33,8 @@ func (v *view) parent() Gate {
 		return v.parentHasCRL()
 	}
 	listed := func(root string) bool { return p.Root(root) != nil }
-	signs := p.Active == v.r.ToRoot || (listed(v.r.ToRoot) && !listed(v.r.FromRoot))
-	shares := p.Rotation != nil && p.Rotation.ToRoot == v.r.ToRoot && p.Rotation.Phase == document.PhaseIssue
+	parentSigns := p.Active == v.r.ToRoot || (listed(v.r.ToRoot) && !listed(v.r.FromRoot))
+	parentIsPartial := p.Rotation != nil && p.Rotation.ToRoot == v.r.ToRoot && p.Rotation.Phase == document.PhaseIssue
 	distributing := v.r.Phase == document.PhaseDistribute
 	const see = "; `chancery rotate status` at the parent shows what it waits for"
 	g := Gate{Name: GateParent}
@@ -42,7 +43,7 @@ func (v *view) parent() Gate {
 		if slices.ContainsFunc(v.s.LeavingRoots(), listed) {
 			g.Waiting = []string{"the parent still trusts the old root" + see}
 		}
-	case !signs && !(shares && distributing):
+	case !parentSigns && !(parentIsPartial && distributing):
 		g.Waiting = []string{"the parent has not activated the new root" + see}
 	// The parent has not waited for this issuer's CRL. The wait is short, because another cluster may be silent.
 	case distributing && to != nil && !p.Distributed(to.ID) && v.now.Sub(to.Created).Abs() < reportTime:
@@ -124,12 +125,12 @@ func checkParent(p *document.Parent) error {
 // follower makes one change of a downstream server's document.
 type follower struct {
 	d      *document.Document
-	s      *document.DomainState
-	key    trust.Domain
-	p      *document.Parent
-	before *document.Parent // the state that p replaces; nil if there is none
+	s      *document.DomainState // this CA's state in d
+	key    trust.Domain          // the document's key for the trust domain lineage
+	p      *document.Parent      // the parent's new state
+	before *document.Parent      // the state that p replaces; nil if there is none
 	now    time.Time
-	events []string
+	events []string // the changes made so far
 }
 
 func (f *follower) event(format string, args ...any) {
@@ -144,6 +145,7 @@ func (f *follower) activeRoot() document.Authority {
 	return document.Authority{}
 }
 
+// certificateOf parses a root of the parent, and its trust domain. checkParent has validated both.
 func certificateOf(root *document.ParentRoot) (*x509.Certificate, trust.Domain) {
 	cert, _ := x509.ParseCertificate(root.Certificate) // see checkParent
 	td, _ := trust.ParseDomain(root.Domain)
@@ -196,7 +198,8 @@ func (f *follower) adoptFirstRoot() error {
 	return nil
 }
 
-// discardOverruledTaints frees the real parent's roots. They are public, so a thief can have listed and tainted them.
+// discardOverruledTaints removes the taints from the parent's roots, after its recovery key has overruled a stolen
+// bundle key. The roots are public, so the thief may have listed and tainted them.
 func (f *follower) discardOverruledTaints() {
 	if !f.p.Overrules(f.before) {
 		return
@@ -252,6 +255,7 @@ func (f *follower) steer() error {
 			"rotation: run `%s` there: %w", want.ID, advice.StolenIssuer, err)
 	}
 	switch {
+	// No root rotation is in the way, so one starts below if it is needed.
 	case r == nil || (r.Kind != document.KindRoot && f.activeRoot().ID == want.ID):
 	case r.ToRoot == want.ID || f.catchesUp(r):
 		return f.keepInStep(r)
@@ -269,7 +273,8 @@ func (f *follower) steer() error {
 	return f.start(want)
 }
 
-// catchesUp reports whether a rotation has yet to remove a root that the parent has removed. It finishes first.
+// catchesUp reports whether a rotation has yet to remove a root that the parent has removed. Such a rotation finishes
+// before another starts.
 func (f *follower) catchesUp(r *document.Rotation) bool {
 	return r.HasSigned() && r.Phase != document.PhaseRetire && f.p.Root(r.FromRoot) == nil &&
 		f.p.Root(r.ToRoot) != nil && !f.taintedThere(r.ToRoot)
@@ -279,7 +284,8 @@ func (f *follower) catchesUp(r *document.Rotation) bool {
 func (f *follower) abandon(r *document.Rotation) {
 	outcome := document.OutcomeAborted
 	switch {
-	// Other clusters may have leaves under it. An untainted root comes back as a spare one, but this one could not.
+	// Other clusters may have leaves under the new root, so it stays trusted. An untainted root could be dropped,
+	// because addSpareRoots would add it again, but this one is tainted.
 	case !r.HasSigned() && f.p.Root(r.ToRoot) != nil && f.taintedThere(r.ToRoot):
 		f.s.DropIssuer(r.ToIssuer)
 		f.s.Retire(document.KindRoot, r.ToRoot, f.now)
@@ -463,8 +469,8 @@ func (f *follower) addFormer(name string) bool {
 	return true
 }
 
-// spare reports whether other clusters may have leaves under a root of the parent that this CA lacks. A root that has
-// not signed yet arrives through a rotation.
+// spare reports whether a root of the parent is a spare root: one that this CA lacks and will not sign under, but under
+// which other clusters may have leaves. A root that has not signed yet arrives through a rotation.
 func (f *follower) spare(root *document.ParentRoot) bool {
 	cert, _ := certificateOf(root)
 	return f.s.Get(document.KindRoot, root.ID) == nil && root.ID != f.p.Active && f.sameRotation(root.ID) == nil &&

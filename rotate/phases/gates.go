@@ -15,6 +15,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file lists the gates of each phase, and has those that concern the replicas and the successor. The other gates
+// have their own files.
+
 // Gate names. The package comment explains what each protects, and Risk which can be overridden.
 const (
 	GateSuccessor  = "successor"  // the successor exists, is untainted, and is active from activate on
@@ -44,11 +47,11 @@ type Gate struct {
 	Waiting    []string  // what is missing and why; a last line counts what is not listed
 	Until      time.Time // when it passes at the latest if nothing changes; zero if unknown
 	omitted    int       // lines that were left out of Waiting
-	rejected   bool      // see HoldsDeadline
+	rejected   bool      // it waits for consumers that are known to reject the successor
 	responding bool      // it waits for a connected downstream server or sibling
 
-	waits    []wait.Wait
-	expected time.Time // when it should pass, if it has no Until
+	waits    []wait.Wait // Waiting in structured form; see completeWaits
+	expected time.Time   // when it should pass, if it has no Until
 }
 
 // Gates returns the gates of the current phase of a trust domain's rotation, or nil if none is in progress.
@@ -106,6 +109,7 @@ func (v *view) gates() []Gate {
 // that phase after a rollback or a restore, which starts at a later Since.
 func (v *view) overridden(gate string) bool {
 	return slices.ContainsFunc(v.r.Overrides, func(o document.Override) bool {
+		// --force overrides GateChain when the rotation starts, which is before the phase.
 		current := !o.Time.Before(v.r.Since) || gate == GateChain
 		return o.Gate == gate && o.Phase == v.r.Phase && current && Risk(o.Phase, gate) != ""
 	})
@@ -259,20 +263,20 @@ func StragglersUntil(d *document.Document, e Evidence, now time.Time) time.Time 
 func (v *view) stragglersUntil(dead *document.LogState, replaced bool) (until time.Time, why string) {
 	n := v.record(dead.Replica)
 	at := dead.DeclaredDead.Add(deadGrace)
-	resumed := at.Add(max(signingWindow(v.e.LeafTTL), v.announcedLifetime(n)) + clockSkew)
+	lastIfRunning := at.Add(max(signingWindow(v.e.LeafTTL), v.announcedLifetime(n)) + clockSkew)
 	switch {
 	case replaced: // the record now belongs to the live replica, which has inherited the dead one's evidence
-		return resumed, "if it is still running, its certificates may be valid"
+		return lastIfRunning, "if it is still running, its certificates may be valid"
 	// Its record lists every lagging consumer, and the consumers gate waits for those.
 	case v.coversPhase(n):
 		return time.Time{}, ""
 	case n == nil && v.e.LeafTTL <= 0:
 		return at.Add(ca.LeafTTLLimit + clockSkew), "it left no status record, and its certificates may be valid"
 	case n == nil:
-		return clock.Later(at.Add(v.e.LeafTTL+clockSkew), resumed),
+		return clock.Later(at.Add(v.e.LeafTTL+clockSkew), lastIfRunning),
 			"it left no status record, and its certificates may be valid"
 	}
-	return clock.Later(n.Evidence.Stragglers(v.goal).Add(clockSkew), resumed),
+	return clock.Later(n.Evidence.Stragglers(v.goal).Add(clockSkew), lastIfRunning),
 		"certificates that only it tracked may be valid"
 }
 

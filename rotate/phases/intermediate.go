@@ -11,9 +11,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file has what a fleet needs under an external root, on both sides.
+// This file supports a fleet whose root is external. The parent then signs the clusters' issuers with an intermediate.
+// The functions of view are the parent's side, and those of follower the cluster's.
 
-// listedSigner returns ParentRoot.Signer and SignerExpiry.
+// listedSigner returns the ID of the intermediate that signs the clusters' issuers under a root, and the earliest
+// expiry on its path. The ID is empty if the root signs them itself, and document.NoSigner if there is no intermediate.
 func listedSigner(d *document.Document, td trust.Domain, root *document.Authority) (string, time.Time) {
 	if root.HasKey() {
 		return "", time.Time{}

@@ -56,7 +56,7 @@ func Describe(r *document.Rotation) string {
 
 // Presents describes some of the consumers that hold a certificate of a migration's old trust domain, and counts all of
 // them. They are known only in the phases issue and reissue.
-func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) (names []string, n uint64) {
+func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) (names []string, total uint64) {
 	v := newView(d, td, e, now)
 	if v == nil || v.r.Migration == nil || len(v.goal.Leave) == 0 {
 		return nil, 0

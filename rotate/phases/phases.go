@@ -130,6 +130,7 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 	return pick(v.recordSpread(s, gates) || changed, next, d), events
 }
 
+// pick returns next if it was changed, and otherwise d, which is how Next shows that there is nothing to store.
 func pick(changed bool, next, d *document.Document) *document.Document {
 	if changed {
 		return next
@@ -153,7 +154,7 @@ type view struct {
 	now  time.Time
 }
 
-// newView returns nil if no rotation is in progress.
+// newView returns the view of a trust domain's rotation, or nil if none is in progress.
 func newView(d *document.Document, td trust.Domain, e Evidence, now time.Time) *view {
 	s := d.Of(td)
 	if s == nil || s.Rotation == nil {
@@ -300,6 +301,7 @@ func (v *view) beginPhase(r *document.Rotation, p document.Phase) {
 	}
 }
 
+// finish ends the rotation, and moves it to the past ones.
 func (v *view) finish(s *document.DomainState) Action {
 	outcome := document.OutcomeDone
 	if v.r.Back {

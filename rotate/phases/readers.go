@@ -16,12 +16,12 @@ import (
 
 const loadingCRLs = "Istio's sidecars: kubelets may not have delivered the CRL of a new issuer yet"
 
-// PollingShare divides an SVID's lifetime. Agents may renew when only that part is left, so a program that survives
-// renewals reads its files at least that often.
+// PollingShare is the divisor that gives the polling interval from an SVID's lifetime. Agents may renew when only a
+// third is left, so a program that survives renewals reads its files at least that often.
 const PollingShare = 3
 
-// expiryShare divides the time that an issuer has left. One that is renewed at half of its lifetime then has a successor
-// before it is reported as expiring.
+// expiryShare limits a wait for polling programs to a sixth of the time that an issuer has left. An issuer that is
+// renewed at half of its lifetime then has a successor before it is reported as expiring.
 const expiryShare = 6
 
 // GateMargin is what a gate adds to a fixed wait, for the clocks and the leader's next pass.
@@ -48,11 +48,12 @@ func FileReadersWait(phase document.Phase, length time.Duration) wait.Wait {
 	}
 }
 
-// readers waits from Rotation.Spread, because until then a reader may have been given the old roots or SVID.
+// readers returns GateReaders. The wait starts at Rotation.Spread, which is when the last reader was given the new
+// roots or SVID; see recordSpread.
 func (v *view) readers() (g Gate) {
 	length, forFiles := v.readersTime()
 	switch {
-	case length <= 0:
+	case length <= 0: // the gate does not apply
 	case !v.r.Spread.IsZero():
 		g = v.readersUntil(v.r.Spread.Add(length+clockSkew), forFiles)
 	case forFiles:
@@ -82,6 +83,7 @@ func (v *view) readersTime() (_ time.Duration, forFiles bool) {
 	return 0, false
 }
 
+// readersUntil returns the gate once its wait has started.
 func (v *view) readersUntil(end time.Time, forFiles bool) Gate {
 	g := Gate{Name: GateReaders, Until: end, Passed: !v.now.Before(end)}
 	w := wait.Wait{Why: awaited[GateReaders] + " have until " + text.Time(end), Expected: end, Until: end}
@@ -177,7 +179,8 @@ func (v *view) followsFiles() bool {
 	return removesRoot && v.goal.Planned && (v.e.Floor > 0 || v.mayPoll())
 }
 
-// hasUnconfirmedFiles also counts the records of live replicas that do not cover the phase yet.
+// hasUnconfirmedFiles reports whether any consumer writes files whose use nothing confirms. It also counts the records
+// of live replicas that do not cover the phase yet.
 func (v *view) hasUnconfirmedFiles() bool {
 	return v.hasFiles(wait.FilesPresent) || ReportsFiles(v.d, v.e.StatusRecords)
 }
@@ -191,6 +194,7 @@ func ReportsFiles(d *document.Document, records []statusrecord.Record) bool {
 	})
 }
 
+// hasFiles reports whether a record that covers the phase has a word, such as wait.FilesPending, in Evidence.Files.
 func (v *view) hasFiles(word string) bool {
 	return slices.ContainsFunc(v.phaseRecords(), func(n *statusrecord.Record) bool { return n.Evidence.HasFiles(word) })
 }

@@ -62,6 +62,7 @@ func LaggingReplicas(d *document.Document, records []statusrecord.Record, versio
 	return names
 }
 
+// progress describes the rotation for another CA: its phase, and what its own gates wait for.
 func (v *view) progress() *document.Progress {
 	p := &document.Progress{ToRoot: v.r.ToRoot, Phase: v.r.Phase}
 	if failure := v.r.PausedFor(); failure != "" {
@@ -88,7 +89,7 @@ func (g Gate) reported() []string {
 }
 
 // Outstanding returns what another CA lacks to complete a phase of a rotation to the root with the ID to, or nil if it
-// has. leaving are the roots that the rotation removes. The report may be nil.
+// has completed the phase. leaving are the roots that the rotation removes. The report may be nil.
 func Outstanding(r *document.Report, to string, leaving []string, phase document.Phase) []string {
 	if r == nil {
 		return []string{"its server: has not reported yet"}
@@ -120,6 +121,7 @@ func Outstanding(r *document.Report, to string, leaving []string, phase document
 // the successor's root and CRL. In reissue, they must have no certificates under the old root.
 const GateSiblings = "siblings"
 
+// siblings returns GateSiblings, which Evidence.Siblings computes.
 func (v *view) siblings() Gate {
 	if v.e.Siblings == nil {
 		return Gate{}

@@ -10,6 +10,9 @@ import (
 	"github.com/chancery-project/chancery/kube/names"
 )
 
+// This file has the gate restarts. A Linkerd proxy reads its roots only at start, so its pod must restart to get
+// others.
+
 // Holder is a pod whose Linkerd proxy read its roots at start, or the ConfigMap that new pods get them from.
 type Holder struct {
 	Namespace, Name string
@@ -61,14 +64,15 @@ func (v *view) restarts() Gate {
 	return g
 }
 
-// rootsProblem describes why a holder's roots do not satisfy the phase, or returns "".
+// rootsProblem describes why a holder's roots do not satisfy the phase, or returns "". removed has the IDs of removed
+// roots, and crosses is the result of crossesToOldRoot.
 func (v *view) rootsProblem(h Holder, removed map[string]bool, crosses bool) string {
 	earlier := func(id string) bool { return removed[id] && id != v.r.FromRoot }
 	mayHaveEarlier := h.Stale && h.Started.Before(v.s.RequiredSince(v.r.FromRoot))
 	switch crossed := crosses && !h.ConfigMap; {
 	case crossed && (mayHaveEarlier || slices.ContainsFunc(h.Roots, earlier)):
 		return "still trusts a root from before the previous rotation"
-	case crossed:
+	case crossed: // the cross-certificate lets the proxy work with either root
 	case !slices.Contains(h.Roots, v.r.ToRoot):
 		return "lacks the new root"
 	case v.r.Phase == document.PhaseRetire && slices.ContainsFunc(h.Roots, func(id string) bool { return removed[id] }):

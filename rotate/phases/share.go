@@ -70,7 +70,7 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 	if err != nil {
 		return err
 	}
-	was, has := r.Portion()
+	before, has := r.Portion()
 	switch {
 	case !has:
 		return fmt.Errorf("%s is not a migration and did not start with --share or --namespace, so it has no share",
@@ -85,17 +85,17 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 	case share == nil && len(namespaces) == 0:
 		return errors.New("specify a share or namespaces")
 	case share == nil:
-		share = &was.Share
+		share = &before.Share
 	}
 	next := *r
 	if err := widen(&next, *share, namespaces); err != nil {
 		return err
 	}
 	p, _ := next.Portion()
-	if p.Share == was.Share && len(p.Namespaces) == len(was.Namespaces) {
+	if p.Share == before.Share && len(p.Namespaces) == len(before.Namespaces) {
 		return fmt.Errorf("%s already issues to %s", describe(r), describeShare(r))
 	}
-	if r.Phase == document.PhaseIssue && p.Share == All && was.Share < All {
+	if r.Phase == document.PhaseIssue && p.Share == All && before.Share < All {
 		next.Version = d.Version // the goal changes, so earlier evidence does not apply
 	}
 	*r = next

@@ -27,7 +27,8 @@ func WhyNoUndo(r *document.Rotation, keep time.Duration) string {
 	return ""
 }
 
-// keepForUndo runs just before the old root is removed. A rollback leaves an earlier rotation's undo as it was.
+// keepForUndo copies the old root and its issuers to the state's Undo, just before they are removed. A rollback leaves
+// an earlier rotation's undo as it was.
 func (v *view) keepForUndo(s *document.DomainState) {
 	r := s.Rotation
 	switch u := s.Undo; {

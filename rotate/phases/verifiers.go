@@ -18,6 +18,10 @@ import (
 	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
+// This file finds the consumers that may reject the successor's chain. The needs of a chain are the algorithms and
+// constraints that a verifier must support. The census counts the consumers by program, and package verifiers knows
+// what each program supports.
+
 // GateVerifiers holds a rotation until every consumer is known to accept the successor's algorithms and constraints.
 // An acknowledgment does not show that: Envoy acknowledges a root that it cannot use.
 const GateVerifiers = "verifiers"
@@ -64,7 +68,8 @@ func Added(s *document.DomainState) verifiers.Features {
 	return addedToPath(s) | addedAfterPath(s, time.Now())
 }
 
-// addedAfterPath returns CrossCertificate if the successor's SVIDs carry the CA's own, or have just done so.
+// addedAfterPath returns verifiers.CrossCertificate if the successor's SVIDs carry this CA's cross-certificate, or did
+// so within crossStopTime.
 func addedAfterPath(s *document.DomainState, now time.Time) verifiers.Features {
 	c := s.NextCross(now)
 	if c == nil || s.Rotation.Back {
@@ -78,6 +83,8 @@ func addedAfterPath(s *document.DomainState, now time.Time) verifiers.Features {
 	return verifiers.CrossCertificate
 }
 
+// addedToPath returns the features of the successor's chain that the predecessor's lacks, apart from those that every
+// verifier accepts.
 func addedToPath(s *document.DomainState) verifiers.Features {
 	r := s.Rotation
 	if r == nil || r.Back { // the consumers have worked with the predecessor
@@ -99,7 +106,7 @@ type Doubt struct {
 	Rejects bool   // they are known to reject one
 	Count   uint64 // 0 if they cannot be counted
 
-	onlyWarns bool // it rests on a guess of their program
+	onlyWarns bool // the program is only suspected of rejecting a cross-certificate, so no gate waits
 }
 
 // Doubts returns the compatibility risks of some certificate features, with the known rejections first.
@@ -117,7 +124,8 @@ func (v *view) uncovered() *view {
 	return &future
 }
 
-// risks also returns the number of all consumers. Current reports whether a live replica's record is recent enough.
+// risks returns the doubts about some features, with the known rejections first, and the number of all consumers.
+// current reports whether a live replica's record is recent enough.
 func (v *view) risks(needs verifiers.Features, current func(*statusrecord.Record) bool) (all []Doubt, total uint64) {
 	if needs&^verifiers.Universal == 0 {
 		return nil, 0
@@ -134,6 +142,7 @@ func (v *view) risks(needs verifiers.Features, current func(*statusrecord.Record
 			})
 		}
 	}
+	// Uncounted consumers matter only if an unknown program may reject the features.
 	if !(verifiers.Verifier{}).Check(needs).OK() {
 		all = slices.Concat(gaps, all, v.outsideRisks(needs))
 	}
@@ -219,7 +228,8 @@ func (v *view) mayHaveConsumers(n *statusrecord.Record) bool {
 	return n != nil && (v.now.Before(n.Evidence.MaxNotAfter.Add(clockSkew)) || v.settlesAny(n))
 }
 
-// settlesAny reports whether a record vouches for a consumer that another replica has served since, without a report.
+// settlesAny reports whether a record has settled a consumer that another replica still lists as lagging. That replica
+// does not count the consumer's programs, so this record must.
 func (v *view) settlesAny(n *statusrecord.Record) bool {
 	return slices.ContainsFunc(v.phaseRecords(), func(o *statusrecord.Record) bool {
 		return slices.ContainsFunc(o.Evidence.Behind, func(b statusrecord.Behind) bool {
@@ -229,6 +239,7 @@ func (v *view) settlesAny(n *statusrecord.Record) bool {
 	})
 }
 
+// addCounts adds counts to sum, which is sorted by program.
 func addCounts(sum, more []statusrecord.VerifierCount) []statusrecord.VerifierCount {
 	for _, c := range more {
 		i, has := slices.BinarySearchFunc(sum, c.Verifier, func(x statusrecord.VerifierCount, id string) int {
@@ -281,7 +292,7 @@ func (v *view) verifiers() Gate {
 	if len(ofCross) > 0 && ofCross[0].Rejects {
 		remedy := v.crossRemedy()
 		g.add(remedy)
-		for i := 0; needs == verifiers.CrossCertificate && i < len(g.waits); i++ { // they all end with it
+		for i := 0; needs == verifiers.CrossCertificate && i < len(g.waits); i++ { // the stop ends every wait
 			g.waits[i].Expected = remedy.Expected
 			g.waits[i].Command = remedy.Command
 			g.waits[i].Remedy = remedy.Remedy

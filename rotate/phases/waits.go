@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document/wait"
 )
 
-// This file turns what the gates wait for into values.
+// This file describes what the gates wait for as wait.Wait values, each with a subject, an expected end and a remedy.
 
 // awaited names whom a gate waits for, unless the gate names each one.
 var awaited = map[string]string{
@@ -64,12 +64,14 @@ func Complete(w wait.Wait) wait.Wait {
 // Waits returns what the gate waits for. Like Waiting, it may be only a sample.
 func (g Gate) Waits() []wait.Wait { return g.waits }
 
+// add adds a wait to the gate, both as a value and as a line of Waiting.
 func (g *Gate) add(w wait.Wait) {
 	g.waits = append(g.waits, w)
 	g.Waiting = append(g.Waiting, w.String())
 }
 
-// completeWaits gives a gate that has only sentences a wait for each, which ends with the gate.
+// completeWaits completes the waits of a gate. If the gate has only the lines of Waiting, it first makes a wait from
+// each, which ends with the gate.
 func (v *view) completeWaits(g *Gate) {
 	if g.waits == nil {
 		for _, line := range g.Waiting {

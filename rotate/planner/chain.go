@@ -52,8 +52,8 @@ func (pl *Planner) losesDerivedNames(path []*x509.Certificate) bool {
 		!slices.ContainsFunc(current.Path(), pki.ConstrainsSubjects)
 }
 
-// excludedNames is nameCheck.excluded for the names that the chain in use can certify. The others fail already, and
-// must not keep an issuer from being renewed.
+// excludedNames describes the holders of names that a new path excludes. It ignores the names that the chain in use
+// excludes too. Those fail already, and must not keep an issuer from being renewed.
 func (pl *Planner) excludedNames(path []*x509.Certificate, now time.Time) []string {
 	current := pl.config.Authority.InUse()
 	if pl.config.Names == nil {
@@ -68,6 +68,7 @@ func (pl *Planner) excludedNames(path []*x509.Certificate, now time.Time) []stri
 	})
 }
 
+// activeRoot returns the certificate of the active root, or nil.
 func (pl *Planner) activeRoot() *x509.Certificate {
 	root, err := pl.config.Authority.Document().Active(pl.config.Domain, document.KindRoot)
 	if err != nil {
@@ -82,8 +83,8 @@ type nameCheck struct {
 	mu      sync.Mutex
 	path    []*x509.Certificate
 	allowed map[string]bool // by DNS name
-	at      time.Time
-	lines   []string
+	at      time.Time       // when lines was computed
+	lines   []string        // the last result of excluded
 }
 
 // excluded describes the first few holders of a name that no issuer on the path could certify.
@@ -147,20 +148,20 @@ func (pl *Planner) knownPath(root *x509.Certificate) []*x509.Certificate {
 func (pl *Planner) chainNotes(doc *document.Document, root *x509.Certificate, now time.Time) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	path := pl.knownPath(root)
-	have := 0
+	currentLength := 0
 	if root != nil && root.NotAfter.Sub(now) < shortRoot {
 		add("the new root expires in %s; plan its replacement now", text.Duration(root.NotAfter.Sub(now)))
 	}
 	if issuer := pl.config.Authority.InUse(); issuer != nil {
-		have = len(issuer.Path())
+		currentLength = len(issuer.Path())
 	}
 	const depth = "verifiers that limit the depth, such as nginx with ssl_verify_depth, must allow"
 	switch {
-	case len(path) > max(have, 1):
-		add("the chain grows from %d to %d CA certificates; %s that", have, len(path), depth)
+	case len(path) > max(currentLength, 1):
+		add("the chain grows from %d to %d CA certificates; %s that", currentLength, len(path), depth)
 	case len(path) <= 1:
 		add("the chain has %d CA certificates now, and the new one is not known yet; %s a longer one. Gate %s checks "+
-			"its name constraints when its issuer arrives", have, depth, phases.GateChain)
+			"its name constraints when its issuer arrives", currentLength, depth, phases.GateChain)
 	}
 	if active, err := doc.Active(pl.config.Domain, document.KindRoot); err == nil && active.HasKey() {
 		add("the server cannot sign the new root's CRL, so crl.pem will lack it. Programs that check the whole " +

@@ -36,6 +36,7 @@ func (pl *Planner) Check(ctx context.Context, q Request) (phases.Request, error)
 	if pl.hasClusters(pl.config.Authority.Document(), root, time.Now()) {
 		_ = pl.probeIntermediate(ctx, root, pl.newDomain(q.Migrate)) // the rotation waits for a parent CA that is down
 	}
+	// --force is recorded only if the rotation has a check for it to override.
 	crossSigns := q.replacesRoot() && pl.checkCrossSign(pl.config.Authority.Document(), q) == nil
 	canBeForced := root != nil || q.Migrate != nil || crossSigns
 	return phases.Request{

@@ -97,6 +97,7 @@ func (pl *Planner) servingNotes(doc *document.Document, now time.Time) []string 
 	}
 }
 
+// willServeCross reports whether the rotation of a request would create a cross-certificate and serve it at once.
 func (pl *Planner) willServeCross(doc *document.Document, q Request) bool {
 	return q.replacesRoot() && pl.config.Authority.ServesNewCross() && pl.checkCrossSign(doc, q) == nil
 }

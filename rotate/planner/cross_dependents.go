@@ -13,7 +13,8 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file names the consumers that may still have a root which has cross-signed a later one.
+// This file names the consumers that may still have a root which has cross-signed a later one. These dependents of the
+// cross-certificate reject new SVIDs without it.
 
 // crossWarning is how long before the end of a cross-certificate a finding names its dependents.
 const crossWarning = 30 * 24 * time.Hour
@@ -27,6 +28,7 @@ func (pl *Planner) rootUse(doc *document.Document, now time.Time) statusrecord.R
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		switch programs := "programs in cluster " + s.DownstreamName(x); {
+		// A cluster that has expired or never reported adds nothing.
 		case !x.Counts(now) || x.Report == nil:
 		case slices.ContainsFunc(x.Report.Findings, isStale):
 			use.Stale.Add(1, programs)
@@ -101,6 +103,8 @@ func (pl *Planner) trustsThief(doc *document.Document, stolen string, now time.T
 	tainted := s.EverTainted()
 	var signers []string
 	for _, c := range slices.Backward(s.AllCrossSigned()) {
+		// The records are visited from the newest, so a chain of cross-certificates is followed back to its first
+		// signer.
 		if c.Root == stolen || slices.Contains(signers, c.Root) || tainted[string(document.KindRoot)+c.Root] != nil {
 			signers = append(signers, c.Signer)
 		}
@@ -130,7 +134,7 @@ func (pl *Planner) CrossProblems() (stale, ending, compromised string) {
 		return use.Stale.String(), "", pl.trustsThief(doc, r.FromRoot, now)
 	}
 	switch c := pl.ActiveCross(doc, now); {
-	case c == nil || c.NeverServed():
+	case c == nil || c.NeverServed(): // no program can depend on it
 	case r != nil && r.FromRoot == c.Root:
 		if use.Stale.Count+use.Unread().Count > 0 && r.ToRoot != c.Signer {
 			ending = fmt.Sprintf("from root %s ends with rotation %s, which `chancery rotate rollback` reverses. %s",

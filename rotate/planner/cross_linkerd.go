@@ -12,11 +12,12 @@ import (
 
 // This file names the pods that a cross-certificate has spared a restart. Linkerd's proxy reads its roots only once.
 
-// maxPods is how many of them a message names.
+// maxPods is how many pods a message names.
 const maxPods = 20
 
 // oldRootPods describes the pods whose Linkerd proxies still trust the signer of a cross-certificate, or returns "". If
-// lacking is set, it leaves out those that are known to have the new root too. c may be nil.
+// lacking is set, it leaves out those that are known to have the new root too. listed is false if the pods could not be
+// listed. c may be nil.
 func (pl *Planner) oldRootPods(s *document.DomainState, c *document.CrossSigned, lacking bool) (_ string, listed bool) {
 	// On a downstream server, the gate restarts never relies on a cross-certificate.
 	if pl.config.Linkerd == nil || c == nil || c.NeverServed() || pl.config.Follows {
@@ -35,6 +36,7 @@ func (pl *Planner) oldRootPods(s *document.DomainState, c *document.CrossSigned,
 	for _, h := range holders {
 		hasNew := slices.Contains(h.Roots, c.Root)
 		trusts := slices.Contains(h.Roots, c.Signer) && !(lacking && hasNew)
+		// A stale proxy's own roots are unknown: it may have started when the ConfigMap still had the signer.
 		mayTrust := h.Stale && hasNew && (isNew || h.Started.Before(since))
 		if !h.ConfigMap && (trusts || mayTrust) {
 			pods = append(pods, h.Namespace+"/"+h.Name)
@@ -44,8 +46,8 @@ func (pl *Planner) oldRootPods(s *document.DomainState, c *document.CrossSigned,
 	return text.List(slices.Compact(pods), maxPods), true
 }
 
-// sparedPods is oldRootPods for a cross-certificate that is being served. While its signer is in the bundle, new pods
-// trust that too.
+// sparedPods describes the pods that depend on a cross-certificate which is being served, or returns "". While its
+// signer is in the bundle, new pods trust the signer too, so only the pods without the new root are listed.
 func (pl *Planner) sparedPods(s *document.DomainState, c *document.CrossSigned) string {
 	if c == nil || c.Stopped {
 		return ""

@@ -23,7 +23,7 @@ const (
 // rejecters are the consumers that run java-spiffe, followed by those that seem to.
 type rejecters []phases.Doubt
 
-// String continues breaksJava.
+// String lists the consumers, each after "; ", to be appended to breaksJava.
 func (r rejecters) String() (text string) {
 	for _, d := range r {
 		text += "; " + d.Text

@@ -11,6 +11,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// This file gathers the evidence for the gates from the parts of the server, and checks steps against the sibling CAs.
+
 // CurrentEvidence returns what the gates of a rotation decide on.
 func (pl *Planner) CurrentEvidence(r *document.Rotation, now time.Time) phases.Evidence {
 	e := pl.evidence()
@@ -34,7 +36,7 @@ func (pl *Planner) evidence() phases.Evidence {
 	if r := c.Authority.Document().Rotating(c.Domain); r != nil {
 		hasDeadline := !r.Deadline.IsZero()
 		e.Floor = pl.floorOf(requestOf(r)).length
-		if hasDeadline { // also for a cluster that the others already reject
+		if hasDeadline { // a stranded cluster has one too, without a compromise
 			e.Floor = c.Floor
 		}
 		e.LoadingCRLs = c.Distributor != nil && c.Distributor.SidecarsLoading()
@@ -69,7 +71,7 @@ func (pl *Planner) rootsInFiles(r *document.Rotation, now time.Time) (ids []stri
 
 // Siblings knows about the other CAs under the same roots. Its errors name them.
 type Siblings interface {
-	// Gate: see phases.Evidence.Siblings.
+	// Gate returns the gate siblings, and whether it waits for a sibling that answers and may finish within seconds.
 	Gate(own *document.DomainState, now time.Time) (_ phases.Gate, responding bool)
 	// CheckRemoval returns an error if they may have certificates under a root.
 	CheckRemoval(own *document.DomainState, root string, now time.Time) error

@@ -62,14 +62,15 @@ func (pl *Planner) hasClusters(doc *document.Document, root *x509.Certificate, n
 }
 
 // CheckClusters refuses a new root under which the downstream clusters would get no issuers. root is nil if it is
-// generated, and migrate unless the rotation is a migration.
+// generated. migrate is nil unless the rotation is a migration.
 func (pl *Planner) CheckClusters(
 	doc *document.Document, root *x509.Certificate, migrate *phases.Target, now time.Time,
 ) error {
 	return pl.checkFollowed(doc, root, pl.newDomain(migrate), now)
 }
 
-// checkFollowed is CheckClusters for the root's trust domain.
+// checkFollowed refuses an external root for the trust domain td, if this CA has clusters and could get no intermediate
+// under that root.
 func (pl *Planner) checkFollowed(doc *document.Document, root *x509.Certificate, td trust.Domain, now time.Time) error {
 	if !pl.hasClusters(doc, root, now) {
 		return nil
@@ -84,7 +85,8 @@ func (pl *Planner) checkFollowed(doc *document.Document, root *x509.Certificate,
 	return nil
 }
 
-// CheckUndone is CheckClusters for a document whose rotation returns to a kept root.
+// CheckUndone refuses an undo if the downstream clusters would get no issuers under the kept root. doc must have the
+// undo as its rotation.
 func (pl *Planner) CheckUndone(doc *document.Document, now time.Time) error {
 	state := doc.Of(pl.config.Domain)
 	if state.Rotation == nil {

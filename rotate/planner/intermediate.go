@@ -132,6 +132,7 @@ type parentAnswer struct {
 	fromChancery    bool                // the parent is a Chancery, and is not known to have another root
 }
 
+// lastAnswer interprets the parent CA's last answer for a root. It sends no request.
 func (pl *Planner) lastAnswer(root *x509.Certificate, td trust.Domain) (a parentAnswer) {
 	if pl.config.Parent == nil {
 		return a
@@ -145,6 +146,7 @@ func (pl *Planner) lastAnswer(root *x509.Certificate, td trust.Domain) (a parent
 	return a
 }
 
+// check checks that the answer is an intermediate, if one was requested, and otherwise that its signer could issue one.
 func (a parentAnswer) check(td trust.Domain) error {
 	if a.forIntermediate {
 		return checkIsIntermediate(a.path, td)
@@ -162,6 +164,7 @@ func checkSignsIntermediate(path []*x509.Certificate, td trust.Domain) error {
 	return pki.CheckPathLength(path, 2, td.String())
 }
 
+// withRemedy appends a remedy to an error's text. It returns nil for a nil error.
 func withRemedy(err error, remedy string) error {
 	if err == nil {
 		return nil

@@ -15,6 +15,8 @@ import (
 	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
+// This file has the checks, the planned phases and the notes that are specific to a migration of the trust domain.
+
 // Use is something that still presents, names or allows a migration's old trust domain.
 type Use struct {
 	Kind   string // "presents", "names", "allows" or "federates"
@@ -37,7 +39,7 @@ func (pl *Planner) checkMigration(doc *document.Document, t *phases.Target) erro
 	err := phases.Start(trial, pl.config.Domain, phases.Request{
 		Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "plan", ID: "plan", Migrate: t,
 	}, time.Now())
-	if doc.Rotating(pl.config.Domain) != nil { // only a note in the plan, which is still useful
+	if doc.Rotating(pl.config.Domain) != nil { // Start would refuse, but the plan only notes that
 		err = doc.CheckMigration(pl.config.Domain, t.Domain)
 	}
 	return errors.Join(err, pl.CheckConfig(t.Domain))

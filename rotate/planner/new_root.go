@@ -109,7 +109,7 @@ func (pl *Planner) knownRoot(q Request) (*x509.Certificate, error) {
 func (pl *Planner) checkConstraints(q Request, root *x509.Certificate) error {
 	now := time.Now()
 	if root == nil || pki.CheckCA(root, now) != nil || !pki.SelfSigned(root) {
-		return nil // phases.Start refuses the last two
+		return nil // phases.Start checks that a root is valid and self-signed
 	}
 	td := pl.newDomain(q.Migrate)
 	alone := []*x509.Certificate{root}
@@ -130,7 +130,8 @@ func (pl *Planner) newDomain(migrate *phases.Target) trust.Domain {
 	return a.CurrentDomain()
 }
 
-// FindRoot is like knownRoot, but asks the parent about an unknown fingerprint.
+// FindRoot returns the external root that a request names, or nil for a generated one. Unlike knownRoot, it asks the
+// parent CA about an unknown fingerprint.
 func (pl *Planner) FindRoot(ctx context.Context, q Request) (*x509.Certificate, error) {
 	root, err := pl.knownRoot(q)
 	if !errors.Is(err, errNotOffered) || pl.config.Parent == nil {

@@ -96,6 +96,7 @@ func (pl *Planner) planNewRoot(p *Plan, doc *document.Document, q Request, root 
 		p.Notes = append(p.Notes, "the new issuer also signs those of the downstream clusters, so it needs path length 1, "+
 			"and their chains have one more CA certificate than this CA's")
 	}
+	// The first two phases are always prepare and distribute.
 	p.Phases[0].Does = "adds the new root, whose key stays elsewhere"
 	p.Phases[0].WaitsFor = nil
 	p.Phases[1].WaitsFor = append(p.Phases[1].WaitsFor,
@@ -172,6 +173,7 @@ func (pl *Planner) longestLifetime(now time.Time) time.Duration {
 	return min(lifetime, max(pl.config.LeafTTL, pl.typicalLifetime())).Round(time.Second)
 }
 
+// typicalLifetime returns the default lifetime of an SVID.
 func (pl *Planner) typicalLifetime() time.Duration {
 	if pl.config.Profile != nil {
 		return pl.config.Profile.DefaultTTL()
@@ -194,6 +196,7 @@ func (pl *Planner) distributePhase(does, consumers string, reason document.Reaso
 	return p
 }
 
+// rootPhases returns the planned phases of a rotation of the root.
 func (pl *Planner) rootPhases(reason document.Reason, now time.Time) []PlannedPhase {
 	longest := pl.longestLifetime(now)
 	consumers := "each agent and its consumers have acknowledged the new bundle; other clients have renewed, or their " +
@@ -218,6 +221,7 @@ func (pl *Planner) rootPhases(reason document.Reason, now time.Time) []PlannedPh
 	}
 }
 
+// issuerPhases returns the planned phases of a rotation of the issuer, which has no phase retire.
 func (pl *Planner) issuerPhases(reason document.Reason, now time.Time) []PlannedPhase {
 	longest := pl.longestLifetime(now)
 	return []PlannedPhase{

@@ -22,7 +22,7 @@ type Config struct {
 	Authority     *authority.Manager
 	StatusRecords StatusRecords
 
-	Floor time.Duration // see phases.Evidence
+	Floor time.Duration // how long readers that cannot acknowledge roots need to fetch them
 	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, unless the old root
 	// is stolen or has a deadline.
 	Propagation time.Duration
@@ -35,8 +35,8 @@ type Config struct {
 	// RootMaxAge is the age at which the root is rotated automatically; 0 for never. Only an admin sets it (decision
 	// D11).
 	RootMaxAge        time.Duration
-	UndoFor, TokenTTL time.Duration // see phases.Evidence
-	Webhooks          bool          // see phases.Evidence
+	UndoFor, TokenTTL time.Duration // how long a removed root is kept; the longest lifetime of a JWT-SVID
+	Webhooks          bool          // a Kubernetes API server calls the servers, and verifies their chain
 	KeyType           ca.KeyType    // of generated roots
 	Follows           bool          // Parent decides the rotations of the root; see phases.Follow
 	FollowRoots       bool          // every new root of Parent starts a rotation; see RootToFollow
@@ -53,7 +53,7 @@ type Config struct {
 	DerivesNames func() bool // SVIDs get derived common names
 }
 
-// StatusRecords are those of all replicas.
+// StatusRecords provides the status records of all replicas.
 type StatusRecords interface {
 	All() []statusrecord.Record
 	Changed() <-chan struct{}
@@ -77,20 +77,20 @@ type Parent interface {
 
 // Publisher writes the roots to Kubernetes.
 type Publisher interface {
-	Unpublished() []string // see phases.Evidence; called every second
+	Unpublished() []string // names the copies that lack the newest roots; called every second
 }
 
 // Distributor sends the roots and CRLs to agents and sidecars.
 type Distributor interface {
-	SidecarsLoading() bool      // see phases.Evidence.LoadingCRLs
-	ReissueTime() time.Duration // see phases.Evidence
+	SidecarsLoading() bool      // Istio's sidecars may lack the CRL of a new issuer
+	ReissueTime() time.Duration // how long agents get to replace all their SVIDs in an urgent rotation
 	IgnoringCRLs() []string     // describes the consumers that cannot enforce CRLs
 }
 
-// Consumers knows those of this replica, more recently than its status record.
+// Consumers describes this replica's consumers. Its answers are newer than the replica's status record.
 type Consumers interface {
 	Verifiers(time.Time) []statusrecord.VerifierCount
-	HasUnconfirmedFiles(time.Time) bool // see wait.FilesPresent
+	HasUnconfirmedFiles(time.Time) bool // some consumer writes files whose use nothing confirms
 }
 
 // Linkerd is the cluster that has Linkerd proxies.
@@ -125,9 +125,9 @@ type Request struct {
 	Kind     document.AuthorityKind
 	Reason   document.Reason
 	Migrate  *phases.Target // if set, the target of a migration; Kind must be KindRoot
-	Deadline time.Duration  // see phases.Request
+	Deadline time.Duration  // how long a rotation for a compromised key waits; 0 for no limit
 	NewRoot  NewRoot
-	Partial  *document.Portion // see phases.Request
+	Partial  *document.Portion // if set, a root rotation begins with these identities
 	Force    bool              // start despite Plan.Breaks, and even if the old root cannot cross-sign
 }
 
@@ -145,6 +145,7 @@ func (q Request) replacesRoot() bool {
 	return q.Kind == document.KindRoot || q.Reason == document.ReasonCompromised
 }
 
+// isPlanned reports whether the rotation is neither for a compromised key nor has a deadline.
 func (q Request) isPlanned() bool { return q.Reason != document.ReasonCompromised && q.Deadline == 0 }
 
 // requestOf reconstructs the request that started a rotation.

@@ -29,7 +29,7 @@ func (pl *Planner) Prospect(q Request) wait.Prospect {
 	return pl.prospect(doc, q, p.Phases, append(pl.laterWaits(doc, q, now), pl.successorWaits(doc, q, now)...))
 }
 
-// Remaining is Prospect for the rest of the rotation in progress.
+// Remaining returns what can be foreseen of the rest of the rotation in progress.
 func (pl *Planner) Remaining(s *Status) wait.Prospect {
 	doc := pl.config.Authority.Document()
 	at := slices.IndexFunc(s.Phases, func(p PlannedPhase) bool { return p.Phase == s.Rotation.Phase })
@@ -40,6 +40,8 @@ func (pl *Planner) Remaining(s *Status) wait.Prospect {
 	return pl.prospect(doc, q, s.Phases[at:], pl.laterWaits(doc, q, time.Now()))
 }
 
+// prospect combines the planned phases with the foreseen waits. It drops the waits of the first phase, which is either
+// the current one, whose gates show them, or prepare.
 func (pl *Planner) prospect(doc *document.Document, q Request, planned []PlannedPhase, all foreseen) wait.Prospect {
 	p := wait.Prospect{Step: singleStep, Polling: pl.pollingWait(doc, q, time.Now())}
 	if len(doc.Live()) > 1 {
@@ -61,6 +63,7 @@ func (pl *Planner) prospect(doc *document.Document, q Request, planned []Planned
 // foreseen collects waits. One without Until or Lasts has no known end.
 type foreseen []*wait.Wait
 
+// add appends a wait, and returns it so that the caller can set more fields.
 func (f *foreseen) add(phase document.Phase, gate, format string, args ...any) *wait.Wait {
 	w := &wait.Wait{Phase: string(phase), Gate: gate, Why: fmt.Sprintf(format, args...)}
 	*f = append(*f, w)

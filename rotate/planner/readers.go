@@ -10,6 +10,8 @@ import (
 )
 
 // This file has the waits for readers that cannot acknowledge, such as programs whose use of files nothing confirms.
+// The floor is the minimum wait for readers of published roots. The polling time is the wait for programs that poll
+// their files.
 
 // readersTime is the length of such a wait, and what sets it.
 type readersTime struct {
@@ -44,7 +46,8 @@ func (pl *Planner) floorOf(q Request) readersTime {
 	return pl.floor(q.Reason)
 }
 
-// pollingTime returns phases.Evidence.Polling. It follows the default lifetime, which a reload can change.
+// pollingTime returns how long a program that polls its files may need to read them, or 0 if an admin has set the
+// floor. It follows the default lifetime, which a reload can change.
 func (pl *Planner) pollingTime() time.Duration {
 	if !pl.config.AwaitsPolling {
 		return 0
@@ -52,7 +55,7 @@ func (pl *Planner) pollingTime() time.Duration {
 	return (pl.typicalLifetime() / phases.PollingShare).Round(time.Second)
 }
 
-// pollingWait returns wait.Prospect.Polling.
+// pollingWait returns the polling time if the rotation of a request would wait for it, and otherwise 0.
 func (pl *Planner) pollingWait(doc *document.Document, q Request, now time.Time) time.Duration {
 	if pl.pollingTime() == 0 || !q.isPlanned() || !pl.hasUnconfirmedFiles(doc, now) {
 		return 0
@@ -60,8 +63,9 @@ func (pl *Planner) pollingWait(doc *document.Document, q Request, now time.Time)
 	return pl.pollingTime()
 }
 
-// PolledBy implements authority.Consumers. An issuer that keeps its key keeps its CRL. A cluster does not see the files
-// of the fleet's other CAs, so it assumes that there are some.
+// PolledBy returns when polling programs will have read the CRL of a next issuer that arrived outside a rotation, or
+// zero if there is no need to wait. It implements authority.Consumers. An issuer that keeps its key keeps its CRL, and
+// needs no wait. A cluster does not see the files of the fleet's other CAs, so it assumes that there are some.
 func (pl *Planner) PolledBy(doc *document.Document, next *document.Authority) time.Time {
 	s := doc.Of(pl.config.Domain)
 	active, err := doc.Active(pl.config.Domain, document.KindIssuer)
@@ -85,6 +89,7 @@ func (pl *Planner) fileReadersTime(doc *document.Document, q Request, now time.T
 	return floor
 }
 
+// hasUnconfirmedFiles reports whether a consumer of any replica writes files whose use nothing confirms.
 func (pl *Planner) hasUnconfirmedFiles(doc *document.Document, now time.Time) bool {
 	if phases.ReportsFiles(doc, pl.config.StatusRecords.All()) {
 		return true
@@ -92,7 +97,7 @@ func (pl *Planner) hasUnconfirmedFiles(doc *document.Document, now time.Time) bo
 	return pl.config.Consumers != nil && pl.config.Consumers.HasUnconfirmedFiles(now)
 }
 
-// planFileReaders adds these waits to the planned phases.
+// planFileReaders adds the waits for programs that read files to the planned phases.
 func (pl *Planner) planFileReaders(all []PlannedPhase, doc *document.Document, q Request, now time.Time) {
 	polling := readersTime{source: phases.ReadersSetting}
 	if !q.Reason.Urgent() {

@@ -71,6 +71,7 @@ func (pl *Planner) plannedNeeds(doc *document.Document, q Request) (from, to ver
 // planAlgorithms says how a rotation changes the algorithms, and who is not known to follow.
 func (pl *Planner) planAlgorithms(p *Plan, doc *document.Document, q Request, now time.Time) {
 	add := func(format string, args ...any) { p.Notes = append(p.Notes, fmt.Sprintf(format, args...)) }
+	// Features are bit sets: to&^from is what the rotation adds, and from&^to what it drops.
 	from, to := pl.plannedNeeds(doc, q)
 	switch {
 	case to&^from == 0:

@@ -32,8 +32,8 @@ func OfCaller(ctx context.Context) (endorsement.Peer, error) {
 	return endorsement.Peer{Chain: info.State.PeerCertificates, Staple: []byte(staples[0])}, nil
 }
 
-// Credentials returns those with which a server calls another. verify checks the SPIFFE ID and the endorsement, in the
-// place of a host name.
+// Credentials returns the dial option with which a server calls another over mutual TLS. verify checks the SPIFFE ID
+// and the endorsement, in the place of a host name.
 func Credentials(own *trust.Identity, verify func(endorsement.Peer) error) grpc.DialOption {
 	return grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*own.TLSCertificate()},

@@ -16,10 +16,11 @@ import (
 
 const (
 	outgoingTimeout = 3 * time.Second // less than clients wait for a handshake
-	outgoingRetry   = time.Minute
+	outgoingRetry   = time.Minute     // how long a failure to issue is cached
 )
 
-// OnDemand holds the server's further certificates, which are issued during a handshake.
+// OnDemand holds the server's additional certificates, for clients that cannot verify its usual one during a rotation
+// or a migration. Each is issued during the first handshake that needs it.
 type OnDemand struct {
 	own       *Manager
 	authority *authority.Manager
@@ -39,7 +40,7 @@ type cached struct {
 	mu     notify.Mutex // held while the certificate is issued
 	signer string       // the ID of its root or issuer
 	id     *trust.Identity
-	renew  time.Time
+	renew  time.Time // when to issue it again, also after a failure
 }
 
 // Outgoing returns the server's certificate under the old root from the activation of a new root until the old one is
@@ -79,6 +80,7 @@ func (o *OnDemand) Outgoing() *trust.Identity {
 	return id
 }
 
+// issueOutgoing issues the server's certificate under the old root.
 func (o *OnDemand) issueOutgoing() (*trust.Identity, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), outgoingTimeout)
 	defer cancel()

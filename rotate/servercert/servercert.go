@@ -30,7 +30,7 @@ type Manager struct {
 	rotator *rotate.Rotator
 }
 
-// New returns a rotator, which has no certificate until it runs.
+// New returns a manager, which has no certificate until it runs.
 func New(c Config) *Manager {
 	k := &Manager{config: c}
 	k.rotator = rotate.NewRotator(rotate.RotatorConfig{
@@ -63,6 +63,7 @@ type wrongKeyType ca.KeyType
 func (t wrongKeyType) Error() string   { return "the issuer needs a key of type " + string(t) }
 func (t wrongKeyType) KeyType() string { return string(t) }
 
+// issueBy issues a server certificate for a key under the given issuer.
 func (k *Manager) issueBy(ctx context.Context, issuer *ca.Issuer, key crypto.Signer) (rotate.Issued, error) {
 	token, err := issuer.Prepare(ca.ServerProfile(), ca.Request{
 		ID: trust.SystemID(issuer.Domain(), "server"), PublicKey: key.Public(), DNSNames: k.config.DNS,

@@ -14,7 +14,8 @@ func (t *Table) Join(p Process, workload, api string) *Stream {
 	return t.joinRow(row{UID: p.UID, PID: p.PID, Start: p.Start, For: text.Clip(workload, maxPod)}, api)
 }
 
-// ReleaseWorkload forgets what a broker holds for a workload that has exited. The Broker API makes it drop that.
+// ReleaseWorkload forgets what a broker holds for a workload that has exited. The Broker API requires the broker to
+// drop those SVIDs.
 func (t *Table) ReleaseWorkload(broker Process, workload string) {
 	r := row{UID: broker.UID, PID: broker.PID, Start: broker.Start, For: text.Clip(workload, maxPod)}
 	t.mu.Lock()
@@ -26,7 +27,8 @@ func (t *Table) ReleaseWorkload(broker Process, workload string) {
 	}
 }
 
-// process returns the row's key in the table.
+// process returns the row's key in the table. For a broker, it mixes a hash of the workload into Start, so that each
+// workload has its own key.
 func (r *row) process() Process {
 	p := Process{r.UID, r.PID, r.Start}
 	if r.For != "" {

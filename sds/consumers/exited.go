@@ -17,7 +17,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file names the programs behind consumers, and merges those that have left.
+// This file names the programs behind consumers, detects that they have exited, and merges the rows of those that have
+// left. A consumer is recent for settleTime after it has connected, left or been sent new roots.
 
 // The API of a merged row says whether its processes have all exited.
 const (
@@ -70,14 +71,15 @@ func (t *Table) allowFor(next *trust.Bundle) {
 	}
 }
 
-// settle finds out what has become of a recent consumer, and reports whether it has just exited. mu is held.
+// settle checks whether a disconnected consumer's process has exited, and reports whether it found that just now. It
+// also ends a consumer's time as a recent one. mu is held.
 func (t *Table) settle(c *consumer, now time.Time) bool {
 	if c.exited {
 		return false
 	}
 	c.exited = len(c.streams) == 0 && socket.Exited(c.PID, c.Start)
-	stays := !c.recent.IsZero() && now.Sub(c.recent) > settleTime
-	if c.exited || stays {
+	settled := !c.recent.IsZero() && now.Sub(c.recent) > settleTime
+	if c.exited || settled {
 		c.recent = time.Time{}
 		t.signal()
 	}
@@ -156,10 +158,11 @@ const (
 	maxLeftoversApart = 50
 )
 
-// mergeRuns gives the ended runs of one workload one entry, so that they do not crowd others out of a report. It does
-// so only if there are more than apart. what names them in the plural.
-func mergeRuns(all []Detail, apart int, what string, ended func(Detail) bool) []Detail {
-	if collect.Sum(collect.Filter(all, ended), func(d Detail) int { return d.count }) <= apart {
+// mergeRuns merges the details for which ended is true and that describe the same workload in the same state, so that
+// they do not crowd others out of a report. It does so only if there are more than maxSeparate of them. what names them
+// in the plural, such as "exited processes".
+func mergeRuns(all []Detail, maxSeparate int, what string, ended func(Detail) bool) []Detail {
+	if collect.Sum(collect.Filter(all, ended), func(d Detail) int { return d.count }) <= maxSeparate {
 		return all
 	}
 	merged := slices.DeleteFunc(slices.Clone(all), ended)

@@ -17,6 +17,8 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
+// This file loads and stores the table. Concurrent callers share one write, which is called a batch.
+
 // format is the version of the file format.
 const format = 1
 
@@ -128,7 +130,8 @@ func (t *Table) load(data []byte) error {
 	return nil
 }
 
-// join returns the next write, which includes everything now in the table. mu is held.
+// join schedules a write unless one is pending, and returns it. It will include everything now in the table. mu is
+// held.
 func (t *Table) join() *batch {
 	if t.next == nil {
 		t.next = &batch{done: make(chan struct{})}

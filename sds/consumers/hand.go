@@ -9,6 +9,10 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
+// This file makes sure that an SVID is recorded before it is sent. Normally the table's file records it. If the disk
+// fails, the agent's report asks a server to journal it instead, under a second agent ID, the stand-in. An SVID is
+// covered once either has happened.
+
 const (
 	// writeTime is how long an SVID waits for the disk before a server is asked to record it.
 	writeTime = 2 * time.Second
@@ -19,8 +23,10 @@ const (
 // progress says which SVIDs may be sent. They are numbered as they enter the table, and each write or report covers all
 // that have entered.
 type progress struct {
-	entered, stored  uint64
-	asked, journaled uint64         // of and by a server
+	// The highest numbers that have entered the table, and that are in the file.
+	entered, stored uint64
+	// The highest numbers that a server was asked to journal, and that it has journaled.
+	asked, journaled uint64
 	advanced         notify.Guarded // stored or journaled has risen
 	standIn          []byte         // nil until a server is first asked
 	reported         bool           // Unrecorded has been called, so a server may answer
@@ -81,7 +87,8 @@ func (t *Table) setStored(number uint64) {
 	t.advanced.Notify()
 }
 
-// Unrecorded returns ConsumersState.stand_in and unrecorded for the State that is read next.
+// Unrecorded returns the stand-in's ID, and the highest number that a server must journal, or 0 if the file has them
+// all. They go into the report with the State that is read next.
 func (t *Table) Unrecorded() (standIn []byte, number uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -11,13 +11,15 @@ import (
 	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
 
-// This file has what the table knows about the programs behind its consumers, for the agent's probes and health.
+// This file has what the table knows about the programs behind its consumers, for the agent's probes and health. A
+// writer is a consumer that writes its SVID to files, which another program reads. A probe tests that program's TLS
+// listener.
 
 // program is what a writer says about the program that reads its files.
 type program struct {
-	Identity    string `json:"identity,omitempty"` // the path of the SVID in the files
-	Probes      string `json:"probes,omitempty"`   // separated by commas
-	Unconfirmed string `json:"unconfirmed,omitempty"`
+	Identity    string `json:"identity,omitempty"`    // the path of the SVID in the files
+	Probes      string `json:"probes,omitempty"`      // separated by commas
+	Unconfirmed string `json:"unconfirmed,omitempty"` // why the writer cannot confirm that the program uses the files
 }
 
 // Feeds records what an acknowledgment says about its client's program. It ignores an identity that the client lacks.
@@ -89,8 +91,9 @@ func (t *Table) Serves(podUID, path string) bool {
 	return false
 }
 
-// SetProbed records why each of the declared listeners is not proven, or "" if it is, and signals a change. An entry
-// without Probes stands for those of a registration or a pod. The table keeps the map.
+// SetProbed records the result of the probes of each entry: "" if they prove that the program has the roots, and
+// otherwise why not. It also signals a change. An entry without Probes stands for those of a registration or a pod. The
+// table keeps the map.
 func (t *Table) SetProbed(probed map[Listeners]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,6 +103,8 @@ func (t *Table) SetProbed(probed map[Listeners]string) {
 
 // assurance returns what shows that a consumer uses the roots that it was sent. mu is held.
 func (t *Table) assurance(c *consumer) string {
+	// Use the result of the writer's own probes. A consumer that names no identity for its files may have probes from
+	// its registration or pod.
 	unproven, probed := t.probed[Listeners{c.PodUID, c.dir.Identity, c.dir.Probes}]
 	for i := 0; c.dir.Identity == "" && !probed && i < len(c.SVIDs); i++ {
 		unproven, probed = t.probed[Listeners{c.PodUID, pathOf(c.SVIDs[i].Name), ""}]

@@ -81,7 +81,8 @@ func (t *Table) rejected(c *consumer, h *handed) bool {
 	return ok && t.bundle.CRLs().Lists(h.Issuer, serial)
 }
 
-// dropRejected removes such SVIDs of disconnected consumers, so that a restart does not bring them back. mu is held.
+// dropRejected removes the SVIDs of disconnected consumers for which rejected is true, so that a restart does not bring
+// them back. mu is held.
 func (t *Table) dropRejected() (changed bool) {
 	for _, c := range t.rows() {
 		if n := len(c.SVIDs); len(c.streams) == 0 {

@@ -42,7 +42,7 @@ type rejection struct {
 	Name    string `json:"name"`
 	Message string `json:"words"`
 
-	stray time.Time // as in trusts
+	stray time.Time // since when no stream uses the name; zero while one does
 }
 
 // handed is an SVID that was served and not yet replaced.
@@ -54,7 +54,7 @@ type handed struct {
 	NotAfter time.Time `json:"notAfter"`
 	Acked    bool      `json:"acked,omitempty"`
 
-	number uint64        // see progress; 0 if it was loaded from the file
+	number uint64        // its place in the order of entry (see progress); 0 if it was loaded from the file
 	expiry time.Duration // its expiry on the table's monotonic clock
 
 	lifetime time.Duration // 0 if it was loaded from the file

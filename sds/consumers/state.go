@@ -62,7 +62,8 @@ type Held struct {
 	Pod       string // one pod among the consumers, in node mode
 }
 
-// State returns the current summary. newest is the generation that consumers should have.
+// State returns the current summary. newest is the generation that consumers should have. If a report has no room for
+// all details, those that are furthest behind come first.
 func (t *Table) State(newest uint64) State {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -105,7 +106,7 @@ func (t *Table) State(newest uint64) State {
 	s.Details = mergeRuns(s.Details, maxExitedApart, "exited processes", func(d Detail) bool { return d.Exited })
 	s.Details = mergeRuns(s.Details, maxLeftoversApart, "directories without a writer",
 		func(d Detail) bool { return d.leftover })
-	rank := map[bool]int{true: -1} // a server can skip only the first consumers
+	rank := map[bool]int{true: -1} // exited ones first, because a server can skip only the first consumers
 	slices.SortFunc(s.Details, func(a, b Detail) int {
 		return cmp.Or(cmp.Compare(a.Generation, b.Generation), cmp.Compare(rank[a.Exited], rank[b.Exited]),
 			cmp.Compare(a.Name, b.Name), cmp.Compare(a.Why, b.Why), cmp.Compare(a.ID, b.ID))

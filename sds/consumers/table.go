@@ -99,9 +99,9 @@ type Table struct {
 	id      [16]byte
 	live    map[Process]*consumer // of this boot
 	gone    []*consumer           // of earlier boots, and merged rows
-	bundle  *trust.Bundle         // see SetBundle
+	bundle  *trust.Bundle         // the current roots and CRLs; nil before SetBundle
 	roots   map[string][][]byte   // the key IDs of the CAs above each issuer, as far as they are known
-	probed  map[Listeners]string  // see SetProbed
+	probed  map[Listeners]string  // why the probes prove nothing, or "" if they pass
 	changed notify.Guarded        // notified when the result of State changes
 	dirty   bool                  // there are unwritten changes that are safe to lose
 	saved   time.Time             // when the file was last written
@@ -110,7 +110,7 @@ type Table struct {
 	failing bool                  // the last write failed
 	progress
 
-	savedWriters []byte              // see saveWriters
+	savedWriters []byte              // the content of the writers' file, as last stored
 	followers    map[string]follower // by followerKey
 }
 
@@ -120,10 +120,10 @@ type consumer struct {
 	streams map[*Stream]struct{}
 	joined  time.Time // when its first stream opened
 
-	verifier string // see SetVerifier
+	verifier string // the program that it says it is; empty if unknown
 
 	executable, path string    // for display; unknown after a restart until it reconnects
-	exited           bool      // see hasExited
+	exited           bool      // its process is known to be gone
 	recent           time.Time // when it connected, left or was sent new roots; zero once settleTime has passed
 
 	replaced  time.Time // when another writer last wrote its directory; see Wrote
@@ -134,11 +134,11 @@ type consumer struct {
 type Stream struct {
 	table *Table
 	of    *consumer
-	seen  Observed // the latest
+	seen  Observed // the latest state passed to See
 
-	withheld error           // of the last Hand
+	withheld error           // why the last Hand failed; nil if it succeeded
 	lacking  map[string]lack // by name; see Lacks
-	holds    *holding        // the worst of the last Lacks; nil if it wanted no SVID
+	holds    *holding        // the worst SVID that the last Lacks found; nil if the stream wants none
 }
 
 // batch is a write that callers wait for.
@@ -181,6 +181,7 @@ func (t *Table) joinRow(r row, api string) *Stream {
 		c.exited = false
 		c.joined = time.Now()
 		c.recent = c.joined
+		// The process has reconnected. Its earlier contexts and NACKs count for strayFor, unless a stream renews them.
 		for i := range c.Contexts {
 			c.Contexts[i].stray = c.joined
 		}
@@ -255,7 +256,7 @@ func (s *Stream) See(o Observed) {
 	defer t.mu.Unlock()
 	c := s.of
 	before := s.seen
-	if _, there := c.streams[s]; !there {
+	if _, open := c.streams[s]; !open {
 		return
 	}
 	s.seen = o
@@ -264,8 +265,8 @@ func (s *Stream) See(o Observed) {
 		c.Node = text.Clip(o.Node, maxNode)
 		changed = true
 	}
-	for name, words := range o.Rejected {
-		changed = c.reject(name, text.Clip(words, maxMessage)) || changed
+	for name, message := range o.Rejected {
+		changed = c.reject(name, text.Clip(message, maxMessage)) || changed
 	}
 	for _, name := range o.Taken {
 		n := len(c.Rejected)
@@ -316,7 +317,8 @@ func sameResource(a, b string) bool {
 	return a == b || (strings.HasPrefix(a, workloadAPI) && strings.HasPrefix(b, workloadAPI) && pathOf(a) == pathOf(b))
 }
 
-// holds reports whether any stream may still have a version: its last ACK was for it, or it has sent none. mu is held.
+// holds reports whether any stream may still have a version of an SVID: the stream's last ACK was for that version, or
+// it has acknowledged none yet. mu is held.
 func (c *consumer) holds(name, version string) bool {
 	for s := range c.streams {
 		if v, sent := s.seen.SVIDs[name]; sent && (v == version || v == "") {
@@ -342,19 +344,19 @@ func (c *consumer) giveUp(before Observed) (changed bool) {
 }
 
 // reject records a NACK. mu is held.
-func (c *consumer) reject(name, words string) (changed bool) {
+func (c *consumer) reject(name, message string) (changed bool) {
 	at := slices.IndexFunc(c.Rejected, func(r rejection) bool { return r.Name == name })
 	if at < 0 && (len(c.Rejected) >= maxRejected || len(name) > maxName) { // the overflow shares one permanent entry
 		name = ""
 		at = slices.IndexFunc(c.Rejected, func(r rejection) bool { return r.Name == name })
 	}
 	if at < 0 {
-		c.Rejected = append(c.Rejected, rejection{Name: name, Message: words})
+		c.Rejected = append(c.Rejected, rejection{Name: name, Message: message})
 		return true
 	}
 	r := &c.Rejected[at]
-	changed = r.Message != words
-	r.Message = words
+	changed = r.Message != message
+	r.Message = message
 	r.stray = time.Time{}
 	return changed
 }
@@ -412,14 +414,14 @@ func (c *consumer) trust(name string, reported uint64) (changed bool) {
 		return changed
 	}
 	lowest := uint64(0)
-	any := false
+	found := false
 	for s := range c.streams {
-		if g := s.seen.Contexts[name]; g > 0 && (!any || g < lowest) {
+		if g := s.seen.Contexts[name]; g > 0 && (!found || g < lowest) {
 			lowest = g
-			any = true
+			found = true
 		}
 	}
-	if any && x.Generation != lowest {
+	if found && x.Generation != lowest {
 		x.Generation = lowest
 		changed = true
 	}
@@ -488,7 +490,8 @@ func (t *Table) maintain(now moment, every time.Duration) *batch {
 	return t.join()
 }
 
-// prune drops expired entries. mu is held.
+// prune drops expired SVIDs, the consumers that are proven to be gone, and the contexts and NACKs that no stream has
+// used for strayFor. It merges disconnected consumers if there are many. mu is held.
 func (t *Table) prune(now moment) {
 	changed := t.dropRejected()
 	all := t.gone[:0:0]
@@ -501,7 +504,7 @@ func (t *Table) prune(now moment) {
 		}
 	}
 	t.gone = all
-	apart := 0
+	disconnected := 0
 	anyExited := false
 	for p, c := range t.live {
 		changed = c.drop(now) || changed
@@ -520,15 +523,15 @@ func (t *Table) prune(now moment) {
 			delete(t.live, p)
 			changed = true
 		} else {
-			apart++
+			disconnected++
 		}
 	}
 	if anyExited {
 		removed := t.mergeExited()
-		apart -= removed
+		disconnected -= removed
 		changed = changed || removed > 0
 	}
-	if apart > maxApart {
+	if disconnected > maxApart {
 		t.gather()
 		changed = true
 	}
@@ -545,7 +548,7 @@ func (t *Table) Changed() <-chan struct{} {
 	return t.changed.Next()
 }
 
-// signal signals a change. mu is held.
+// signal wakes the callers of Changed. mu is held.
 func (t *Table) signal() {
 	t.changed.Notify()
 }

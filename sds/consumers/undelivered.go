@@ -8,13 +8,16 @@ import (
 	"github.com/chancery-project/chancery/api/syncwire"
 )
 
-// A stream may lack an SVID for a quarter of that SVID's lifetime, within these bounds.
+// This file detects the streams that do not have the SVID which they should have by now. It compares each wanted SVID
+// with what the stream has acknowledged, and allows some time for the delivery.
+
+// A stream may lack an SVID for a quarter of that SVID's remaining lifetime, within these bounds.
 const minLack, maxLack = 5 * time.Second, 30 * time.Second
 
 // lack is a stream's wait for a newer version than it has.
 type lack struct {
-	has   string
-	until time.Time
+	has   string    // the version that the stream had when the wait began
+	until time.Time // when the wait becomes a failure
 }
 
 // holding is what a stream has been delivered under one name.
@@ -24,6 +27,8 @@ type holding struct {
 	starting bool   // it has never had an SVID, and may yet get one
 }
 
+// isWorseThan orders holdings for a report. One that is starting is the least bad. If both or neither have a valid
+// SVID, one that lacks its update is worse. Otherwise the earlier expiry is worse.
 func (h holding) isWorseThan(o holding) bool {
 	switch {
 	case h.starting != o.starting:
@@ -35,8 +40,8 @@ func (h holding) isWorseThan(o holding) bool {
 }
 
 // Lacks describes the consumer if the stream has long been without an SVID that it should have, or returns nil.
-// It must be called regularly, also for Workloads. An SVID without a version is one that the agent lacks too.
-// A consumer that rejects its updates is left to Programs.
+// It must be called regularly, because Workloads uses its results too. An SVID without a version is one that the agent
+// lacks too. A consumer that rejects its updates is left to Programs.
 func (s *Stream) Lacks(wanted []SVID) *chanceryv1.ReportedProgram {
 	c := s.of
 	s.table.mu.Lock()
@@ -73,29 +78,31 @@ func (c *consumer) hasWritten(name string) bool {
 func (s *Stream) holding(v SVID, before map[string]lack) holding {
 	c := s.of
 	now := time.Now()
-	has, sent := s.seen.SVIDs[v.Name]
+	ackedVersion, sent := s.seen.SVIDs[v.Name]
 	at := c.find(v.Name, v.Version)
 	handed := at >= 0 && s.table.covers(c.SVIDs[at].number)
-	neverAcknowledges := sent && has == ""
+	neverAcknowledges := sent && ackedVersion == ""
 	rejects := len(s.seen.Rejected) > 0
 	reloading := now.Before(c.reloading) && !rejects
-	delivered := has == v.Version || (handed && (reloading || (neverAcknowledges && !rejects)))
+	// An SVID counts as delivered once it is acknowledged. Sending it is enough for a stream that has acknowledged
+	// none, and for a writer that is still reloading its program.
+	delivered := ackedVersion == v.Version || (handed && (reloading || (neverAcknowledges && !rejects)))
 	if v.Version != "" && delivered {
 		return holding{svid: v}
 	}
-	h := holding{svid: c.lastDelivered(v, has)}
-	h.starting = has == "" && h.svid.NotAfter.IsZero()
+	h := holding{svid: c.lastDelivered(v, ackedVersion)}
+	h.starting = ackedVersion == "" && h.svid.NotAfter.IsZero()
 	left := v.NotAfter.Sub(now)
 	switch {
 	case rejects:
 		return h
-	case left <= 0:
+	case left <= 0: // the agent has no valid SVID either, so the stream is not at fault
 		h.starting = h.starting && now.Sub(c.joined) < maxLack
 		return h
 	}
 	l, known := before[v.Name]
-	if !known || l.has != has {
-		l = lack{has, now.Add(min(max(left/4, minLack), maxLack))}
+	if !known || l.has != ackedVersion {
+		l = lack{ackedVersion, now.Add(min(max(left/4, minLack), maxLack))}
 	}
 	s.lacking[v.Name] = l
 	if now.Before(l.until) {

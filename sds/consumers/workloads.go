@@ -11,9 +11,10 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// A consumer depends on renewals while it has a stream for an SVID. One that closes its streams no longer does, but a
-// follower may lose them against its will: a volume when the CSI driver stops, and a running program when the agent
-// does. So the table remembers followers beyond the expiry of their SVIDs, and across restarts.
+// This file lists the workloads that depend on this agent for renewals. A consumer depends on renewals while it has a
+// stream for an SVID. One that closes its streams no longer does, but a follower may lose them against its will: a
+// volume when the CSI driver stops, and a running program when the agent does. So the table remembers followers beyond
+// the expiry of their SVIDs, and across restarts.
 
 // follower is a volume, or a proxy or a writer that has stayed connected. Other clients of the Workload API may have
 // left their streams open by mistake, so they are followers only while they fail.
@@ -44,6 +45,7 @@ func (r *row) followerKey() string {
 func (t *Table) Workloads() (all []delivered.Workload, unobserved int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	// A follower is lost unless the loop below finds it connected.
 	lost := maps.Clone(t.followers)
 	idle := map[string]bool{} // connected, but no longer for an SVID
 	for _, c := range t.live {
@@ -54,6 +56,7 @@ func (t *Table) Workloads() (all []delivered.Workload, unobserved int) {
 			idle[c.followerKey()] = true
 		}
 	}
+	// For each follower, the delivered SVID that expires last.
 	last := map[string]SVID{}
 	for _, c := range t.rows() {
 		if len(lost) == 0 && len(c.streams) > 0 {
@@ -77,7 +80,8 @@ func (t *Table) Workloads() (all []delivered.Workload, unobserved int) {
 	return all, unobserved
 }
 
-// worstHolding returns nil if no stream of the consumer is for an SVID. mu is held.
+// worstHolding returns the worst holding among the consumer's streams, or nil if none of them is for an SVID. mu is
+// held.
 func (c *consumer) worstHolding() (worst *holding) {
 	for s := range c.streams {
 		if s.holds != nil && (worst == nil || s.holds.isWorseThan(*worst)) {
@@ -87,7 +91,8 @@ func (c *consumer) worstHolding() (worst *holding) {
 	return worst
 }
 
-// connectedWorkload returns a consumer unless it is starting, and remembers it if it is a follower. mu is held.
+// connectedWorkload returns the workload of a connected consumer, or none while it waits for its first SVID. It also
+// adds the consumer to the followers, or removes it. mu is held.
 func (t *Table) connectedWorkload(c *consumer, h holding) []delivered.Workload {
 	key := c.followerKey()
 	known, follows := t.followers[key]
@@ -102,6 +107,7 @@ func (t *Table) connectedWorkload(c *consumer, h holding) []delivered.Workload {
 		f.PID = c.PID
 		f.Start = c.Start
 	}
+	// Writers and proxies reconnect by themselves. A consumer stays if it is more than a short-lived fetch.
 	reconnects := c.dir.Path != "" || c.usesSDS()
 	stays := f.Path != "" && (follows || f.Volume || time.Since(c.joined) > settleTime)
 	switch {
@@ -137,7 +143,7 @@ func (f follower) lost(has SVID) delivered.Workload {
 	return w
 }
 
-// forgetFollower requires mu to be held.
+// forgetFollower removes a follower, if there is one with that key. mu is held.
 func (t *Table) forgetFollower(key string) {
 	if _, known := t.followers[key]; known {
 		delete(t.followers, key)

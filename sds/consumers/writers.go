@@ -26,8 +26,8 @@ import (
 
 const (
 	maxShownPath = 100 // bytes of a directory's path
-	// closeTime is how long the stream of a replaced writer may take to close. One that stays open is still running, and
-	// so has another directory than it seemed.
+	// closeTime is how long the stream of a replaced writer may take to close. A writer whose stream stays open for
+	// longer is still running, so its directory was not the same after all.
 	closeTime = 10 * time.Second
 )
 
@@ -46,6 +46,7 @@ type directory struct {
 	program
 }
 
+// same reports whether two writers have the same directory.
 func (d directory) same(o directory) bool {
 	if d.Volume {
 		return d.Path == o.Path
@@ -154,7 +155,7 @@ func (c *consumer) wasReplaced() bool {
 // The directories have a file of their own, so that the table, which is decoded strictly, keeps its format. If that
 // file is lost, rotations wait longer for writers, and Java programs and followers are unknown until they reconnect.
 
-// writerEntry is one consumer or follower in that file. Only a writer has a directory.
+// writerEntry is one consumer or follower in the writers' file. Only a writer has a directory.
 type writerEntry struct {
 	directory
 	Verifier string   `json:"verifier,omitempty"`
@@ -163,10 +164,10 @@ type writerEntry struct {
 
 func (t *Table) writersFile() string { return t.file + ".writers" }
 
-// writerKey names a row in that file.
+// writerKey names a row in the writers' file.
 func (r *row) writerKey() string { return fmt.Sprintf("%s/%d/%d/%d", r.Boot, r.UID, r.PID, r.Start) }
 
-// encodeWriters returns the content of that file, or nil if it has no entries. mu is held.
+// encodeWriters returns the content of the writers' file, or nil if it has no entries. mu is held.
 func (t *Table) encodeWriters() []byte {
 	all := map[string]writerEntry{}
 	for _, c := range t.rows() {

@@ -22,7 +22,8 @@ func Bounded(l net.Listener) net.Listener {
 	})
 }
 
-// Attested exempts the connection of a call from the limit of Bounded. Those for each user and each pod remain.
+// Attested exempts the connection of a call from the limit of Bounded. The limits for each user and each pod still
+// apply.
 func Attested(ctx context.Context) { limits.Authenticated(ctx, "") }
 
 // Limit caps the connections of each Unix user except root. Any local user can connect to the socket, and each
@@ -47,6 +48,7 @@ func NewLimit() *Limit {
 	return &Limit{most: most, conns: map[uint32]int{}}
 }
 
+// enter counts a new connection of a user, or refuses it. A nil Limit allows all.
 func (l *Limit) enter(uid uint32) error {
 	if l == nil || uid == 0 {
 		return nil

@@ -101,6 +101,7 @@ func ignoreClosed(err error) error {
 	return err
 }
 
+// hold locks the lock file. It returns errServed if another process has the lock.
 func hold(path string) (*os.File, error) {
 	f, err := durable.Lock(path, sys.OpenNoFollow)
 	if errors.Is(err, sys.ErrLocked) {
@@ -109,6 +110,7 @@ func hold(path string) (*os.File, error) {
 	return f, err
 }
 
+// bind replaces a stale socket with a new one that every user can connect to. The caller holds the lock.
 func bind(path string) (net.Listener, error) {
 	if err := removeStale(path); err != nil {
 		return nil, fmt.Errorf("listening on socket %s: %w", path, err)
@@ -124,7 +126,7 @@ func bind(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listening on socket %s: %w", path, err)
 	}
-	ln.SetUnlinkOnClose(false) // the name is no longer valid
+	ln.SetUnlinkOnClose(false) // the name from sys.At is no longer valid
 	if err := sys.ChmodSocket(path, 0o666); err != nil {
 		ln.Close()
 		return nil, fmt.Errorf("listening on socket: %w", err)

@@ -156,6 +156,7 @@ func (Info) AuthType() string { return "unix_peercred" }
 // simulatedConn is a connection of a simulated host, which takes the place of the kernel.
 type simulatedConn interface{ PeerCredentials() sys.Credentials }
 
+// credentialsOf asks the kernel for a connection's peer. If pidfd is set, it also asks for a pidfd.
 func credentialsOf(c net.Conn, pidfd bool) (cred sys.Credentials, err error) {
 	if simulated, ok := c.(simulatedConn); ok {
 		return simulated.PeerCredentials(), nil
@@ -176,6 +177,7 @@ func credentialsOf(c net.Conn, pidfd bool) (cred sys.Credentials, err error) {
 	return cred, nil
 }
 
+// peerOfConn returns a connection's peer, without its pod. The caller must close its PIDFD.
 func peerOfConn(c net.Conn) (Peer, error) {
 	cred, err := credentialsOf(c, true)
 	if err != nil {
@@ -189,6 +191,7 @@ func peerOfConn(c net.Conn) (Peer, error) {
 	return p, nil
 }
 
+// unknownStart returns a Peer.Start that matches no process: a random number with the highest bit set.
 func unknownStart() uint64 { return random.Uint64() | 1<<63 }
 
 // startOf returns the value for Peer.Start.
@@ -254,6 +257,6 @@ func Exited(pid int32, start uint64) bool {
 		return true
 	} // /proc may hide other users' processes
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	now, ok := startTime(string(stat))
-	return ok && now != start
+	actual, ok := startTime(string(stat))
+	return ok && actual != start
 }

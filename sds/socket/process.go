@@ -40,6 +40,7 @@ func (p Peer) Running() bool {
 	if start, ok := startTime(string(stat)); !ok || start != p.Start {
 		return false
 	}
+	// These are fields 3 and 20 of /proc/PID/stat. Z is a zombie, and X a dead process.
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
 	state := fields[0]
 	threads := fields[17]

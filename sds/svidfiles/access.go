@@ -51,6 +51,7 @@ func VolumeAccess(gid int) Access {
 	return Access{public: 0o644, secret: 0o640, gid: gid}
 }
 
+// parseMode parses an octal mode that lets the owner read, and has no bits beyond most.
 func parseMode(s string, most fs.FileMode) (fs.FileMode, error) {
 	n, err := strconv.ParseUint(s, 8, 32)
 	if mode := fs.FileMode(n); err == nil && mode&^most == 0 && mode&0o400 != 0 {
@@ -77,7 +78,8 @@ func (a Access) modeOf(f file) fs.FileMode {
 	return a.public
 }
 
-// directoryMode lets in those who may read a file.
+// directoryMode returns the mode of a directory: the group and others may list and enter it if they may read one of the
+// files.
 func (a Access) directoryMode() fs.FileMode {
 	read := (a.public | a.secret) & 0o044
 	return 0o700 | read | read>>2

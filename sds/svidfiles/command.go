@@ -21,7 +21,8 @@ type Command struct {
 	Output  io.Writer // receives its standard output and standard error
 }
 
-// Reload implements Reloader. At the timeout it kills the command's process group.
+// Reload runs the command, without the PKCS#12 password and systemd's NOTIFY_SOCKET in its environment. At the timeout
+// it kills the command's process group.
 func (c Command) Reload(ctx context.Context, _ time.Time) error {
 	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()

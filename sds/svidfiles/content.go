@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// The formats of a set.
+// The formats of a set, which is all the files that are written and replaced together.
 const (
 	FormatPEM       = "pem"
 	FormatCombined  = "combined"
@@ -33,6 +33,7 @@ const (
 	bundleMapFile  = "bundle_map.json"
 )
 
+// fileNames lists every file that a set can have.
 var fileNames = []string{
 	chainFile, keyFile, rootsFile, crlFile, combinedFile, keyStoreFile, trustStoreFile, bundleMapFile,
 	tokenFile, keySetFile,

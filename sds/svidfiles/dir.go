@@ -17,8 +17,9 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// The layout is the kubelet's: each set has its own directory, one symlink points to the current set, and readers open
-// symlinks that go through it.
+// A set is all the files of one update. The layout is the kubelet's: each set has its own directory, one symlink points
+// to the current set, and readers open symlinks that go through it. For example, svid.pem links to ..data/svid.pem, and
+// ..data links to ..set-20260102T150405.000000000.
 const (
 	currentLink  = "..data"
 	nextLink     = "..data.new"
@@ -46,7 +47,7 @@ type directory struct {
 	path   string
 	access Access
 	volume bool    // see Config.Volume
-	held   *handle // nil until open succeeds
+	held   *handle // the open, locked directory; nil until open succeeds
 
 	swapped time.Time     // when this process last replaced the set; zero if it has not
 	names   []string      // of the files that it last wrote
@@ -88,12 +89,12 @@ func (d *directory) locked() bool {
 	if d.volume {
 		return d.held != nil
 	}
-	now, err := os.Stat(d.path)
+	atPath, err := os.Stat(d.path)
 	if err != nil || d.held == nil {
 		return false
 	}
 	held, err := d.held.file.Stat()
-	return err == nil && os.SameFile(held, now)
+	return err == nil && os.SameFile(held, atPath)
 }
 
 // checkMounted fails if the directory is a volume that has been unmounted.
@@ -366,6 +367,7 @@ func (d *directory) reloaded() bool {
 	return err == nil
 }
 
+// markReloaded records in the current set that the program has been told to reload it.
 func (d *directory) markReloaded() error {
 	set, err := d.current()
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// Choose returns which of some identities the directory may get: the one that it has, or else the first. It compares
-// only paths, which a migration does not change. offered must not be empty.
+// Choose returns the index of the identity that the directory may get: the one that its files have or, if it has no
+// files, the first. It compares only paths, which a migration does not change. offered must not be empty.
 func (w *Writer) Choose(offered []spiffeid.ID) (int, error) {
 	paths := collect.Map(offered, spiffeid.ID.Path)
 	remedy := "to change the identity, stop the writer and run it once with --id"
@@ -49,8 +49,9 @@ func (w *Writer) Choose(offered []spiffeid.ID) (int, error) {
 	return i, nil
 }
 
-// identity returns the path of the SPIFFE ID in the current set, or "" if it cannot be read. own is false if another
-// user could have made the set, or moved it here from another group's directory, to get that identity's key.
+// identity returns the path of the SPIFFE ID in the current set, or "" if it cannot be read. hasKey reports whether the
+// set has, or may have, an SVID. own is false if another user could have made the set, or moved it here from another
+// group's directory, to get that identity's key.
 func (d *directory) identity(password string) (path string, hasKey, own bool) {
 	set, err := d.current()
 	if err != nil {

@@ -14,6 +14,9 @@ import (
 	"github.com/chancery-project/chancery/api/syncwire"
 )
 
+// This file checks whether the program has read new roots after a reload. It compares the access time of the roots'
+// files with their modification time, and remembers the result in readsFile.
+
 const (
 	readsFile  = "..reads"
 	clockTick  = 11 * time.Millisecond // a read sooner after the write may leave the access time unchanged
@@ -33,8 +36,8 @@ type reads struct {
 
 func isRegular(info fs.FileInfo) bool { return info.Mode().IsRegular() }
 
-// unread updates readsFile from the current set's access times, and returns the result for Unread. A program that has
-// never read the roots is not suspected, because it may not need them.
+// unread returns why the program may not have read the current roots, or "". It also updates readsFile from the current
+// set's access times. A program that has never read the roots is not suspected, because it may not need them.
 func (w *Writer) unread() (why string) {
 	set, err := w.dir.current()
 	if err != nil {
@@ -56,7 +59,7 @@ func (w *Writer) unread() (why string) {
 		r = reads{Roots: roots}
 	case !visible:
 		return cannotTell
-	case r.Roots == "":
+	case r.Roots == "": // no roots were ever read
 	case r.Reloaded.IsZero() && w.dir.reloaded():
 		r.Reloaded = time.Now()
 		why = notYetRead
@@ -75,7 +78,8 @@ func (w *Writer) unread() (why string) {
 	return why
 }
 
-// Unread returns why a reload does not count as an acknowledgment, or "" if it does.
+// Unread returns why a reload does not count as an acknowledgment, or "" if it does. When the roots first turn out to
+// be unread, it waits up to readWait for the program to read them.
 func (w *Writer) Unread() string {
 	why := w.unread()
 	for start := time.Now(); why == notYetRead && why != w.reported && time.Since(start) < readWait; why = w.unread() {

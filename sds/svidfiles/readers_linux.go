@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// keepAccessTime is the open flag that keeps the writer's own reads from changing the access time.
 const keepAccessTime = unix.O_NOATIME
 
 // sharedFileSystems may serve a read from a cache, without changing the access time.

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// reloadGrace is how long a reload has the files to itself. New ones could give its program a mismatched pair.
+// reloadGrace is how long new files wait for a running reload. Otherwise the program could read the old certificate and
+// the new key.
 const reloadGrace = 3 * time.Second
 
 // Reloader makes a program read the files again, which were replaced at a given time.
@@ -20,8 +21,8 @@ var ErrReloadPending = errors.New("the program has not reloaded the files yet")
 
 // reload is a running call of the Reloader.
 type reload struct {
-	set   string // the name of the set that it is for
-	grace <-chan time.Time
+	set   string           // the name of the set that it is for
+	grace <-chan time.Time // fires after reloadGrace; nil once it has
 	done  chan error
 }
 
@@ -38,6 +39,7 @@ func (w *Writer) Reload(ctx context.Context) error {
 		go func() { done <- w.cfg.Reloader.Reload(ctx, written) }()
 	}
 	for r := w.reload; ; {
+		// A new job interrupts the wait only after the grace period. A nil channel blocks.
 		jobs := w.jobs
 		if r.grace != nil {
 			jobs = nil
@@ -54,6 +56,8 @@ func (w *Writer) Reload(ctx context.Context) error {
 	}
 }
 
+// reloadEnded handles the result of the reload of a set. It marks the set as reloaded, unless another has replaced it
+// meanwhile.
 func (w *Writer) reloadEnded(set string, err error) error {
 	switch {
 	case err != nil:

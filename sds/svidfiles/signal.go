@@ -37,6 +37,7 @@ func ParseSignal(name string) (os.Signal, error) {
 // ErrNotRunning matches the error of a reload whose program is stopped. That program reads the files when it starts.
 var ErrNotRunning = errors.New("the program is not running")
 
+// notRunning is an error that matches ErrNotRunning, and keeps its own text.
 type notRunning struct{ error }
 
 // Is implements the interface of errors.Is.
@@ -49,7 +50,7 @@ const startSlack = 20 * time.Millisecond
 // miss an update that follows sooner.
 const haproxyReload = 2 * time.Second
 
-// Reload implements Reloader. It reads the pid file each time, because the program may have restarted. A program that
+// Reload signals the program. It reads the pid file each time, because the program may have restarted. A program that
 // started after the files were written has them, and is not signaled: it may not handle the signal yet.
 func (s Signal) Reload(ctx context.Context, written time.Time) error {
 	pid, info, err := readPID(s.PIDFile)

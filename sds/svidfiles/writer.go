@@ -64,6 +64,7 @@ func (w *Writer) Close() {
 	w.dir.close()
 }
 
+// sweep removes the replaced sets, and only warns if that fails.
 func (w *Writer) sweep() {
 	if !w.dir.locked() {
 		return
@@ -73,6 +74,7 @@ func (w *Writer) sweep() {
 	}
 }
 
+// explain adds the directory, and any remedy, to an error.
 func (w *Writer) explain(err error) error {
 	return fmt.Errorf("--write %s: %w", w.cfg.Dir, explainAccess(err))
 }
@@ -100,7 +102,9 @@ func (w *Writer) Write(c Content) error {
 func (w *Writer) Run(ctx context.Context, jobs <-chan func() error) {
 	delays := backoff.Backoff{Initial: 500 * time.Millisecond, Max: 30 * time.Second, Jitter: 0.1}
 	w.jobs = jobs
-	var failed, restorable bool // of its last run; one that could not write is left to the backoff
+	// failed is set if the job's last run failed. restorable is set if that run left the files in place. One that could
+	// not write them is left to the backoff.
+	var failed, restorable bool
 	var retry, sweep <-chan time.Time
 	check := time.Tick(checkEvery)
 	for {
@@ -110,6 +114,7 @@ func (w *Writer) Run(ctx context.Context, jobs <-chan func() error) {
 		case <-sweep:
 			w.sweep()
 			continue
+		// Each case that does not continue runs the last job again.
 		case <-check:
 			switch {
 			case w.job == nil || (failed && !restorable):

@@ -11,7 +11,8 @@ import (
 const proxyFiles = "proxy-files:"
 
 // ProxyFiles names the SDS secret that leads Envoy to its own files: one with roots, or a certificate and its key.
-// Envoy reloads files only if SDS has named them. The agent never reads them.
+// Envoy reloads files only if SDS has named them. The agent never reads them. An example of a name is
+// proxy-files:["/etc/tls.crt","/etc/tls.key"].
 func ProxyFiles(paths ...string) string {
 	list, _ := json.Marshal(paths) // strings cannot fail
 	return proxyFiles + string(list)

@@ -11,6 +11,7 @@ type Hub struct {
 	groups map[<-chan struct{}]*group
 }
 
+// group is the waiters of one channel.
 type group struct {
 	members map[*Waiter]struct{}
 	empty   chan struct{} // closed when the last member has left
@@ -67,6 +68,7 @@ func (h *Hub) leave(w *Waiter) {
 	w.group = nil
 }
 
+// watch wakes a group's members when c is closed. It returns early if they have all left.
 func (h *Hub) watch(c <-chan struct{}, g *group) {
 	select {
 	case <-c:

@@ -32,12 +32,12 @@ func (p *Pump[V]) turn(request func() error) error {
 	if err := request(); err != nil {
 		return err
 	}
-	now, changed := p.Source()
-	if err := p.push(now); err != nil {
+	data, changed := p.Source()
+	if err := p.push(data); err != nil {
 		return err
 	}
 	if p.After != nil {
-		p.After(now)
+		p.After(data)
 	}
 	p.Wakes.Wait(&p.waiter, changed)
 	return nil

@@ -78,6 +78,7 @@ func (s *Subscription[E, R]) DeltaResponse(d Diff, record func(*Resource) R) *di
 	return resp
 }
 
+// launch records the resources of a response until the client answers it, and returns the response's nonce.
 func (s *Subscription[E, R]) launch(resources []*Resource, record func(*Resource) R) (nonce string) {
 	sent := make([]R, len(resources)) // never nil: a response without resources is answered too
 	for i, r := range resources {

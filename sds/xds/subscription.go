@@ -86,7 +86,7 @@ func (s *Subscription[E, R]) Handle(r *discoveryv3.DiscoveryRequest) error {
 	}
 	s.Identify(r.GetNode())
 	s.Resumed = s.Resumed || (!s.started && r.GetVersionInfo() != "")
-	if nonce := r.GetResponseNonce(); nonce != "" && s.started { // a first request may carry an earlier stream's
+	if nonce := r.GetResponseNonce(); nonce != "" && s.started { // a first request may have an old nonce
 		if !s.answer(nonce, r.GetErrorDetail(), true) {
 			return nil // stale: the client repeats its names when it answers the latest response
 		}

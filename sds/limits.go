@@ -29,8 +29,8 @@ const (
 	// maxADSCalls is low because each stream has state for the whole mesh.
 	maxADSCalls = 16
 
-	budget     = 32 << 20
-	heldBudget = 20 << 20
+	budget     = 32 << 20 // bytes for the decoded messages in flight
+	heldBudget = 20 << 20 // bytes for whatever else the connections hold, apart from responses
 )
 
 // methodLimits returns the limits for a gRPC method, given its full name.

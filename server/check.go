@@ -83,8 +83,9 @@ func (s *Settings) check(ctx context.Context, c *config.Check, running *core) er
 	s.clusters.Check(c, c.OnHost && s.hasServed(), running != nil)
 	_, _, err := s.linkerdPolicies()
 	c.Refuse(err)
-	lacksAPIServer := slices.ContainsFunc(s.Clusters, func(k clusters.Config) bool { return k.Kubeconfig == "" && !k.InCluster })
-	c.Refuse(s.dnsNames.CheckClusters(len(s.Clusters) > 0 && !lacksAPIServer))
+	// A cluster is blind if the server has no access to its API server, and so cannot see its pods.
+	blind := slices.ContainsFunc(s.Clusters, func(k clusters.Config) bool { return k.Kubeconfig == "" && !k.InCluster })
+	c.Refuse(s.dnsNames.CheckClusters(len(s.Clusters) > 0 && !blind))
 	s.checkAddresses(c, running)
 	c.Host("auditLog", func() error { return s.explainAuditLog(config.CanAppend(s.AuditLog)) })
 	s.checkState(ctx, c, running)

@@ -27,7 +27,7 @@ func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (
 	})
 }
 
-// machineProblems reports why the machines are unknown to this replica, if they are.
+// machineProblems reports the machines that this replica refuses because a restore has lost them.
 func (s *Server) machineProblems() []health.Finding {
 	why := s.machines.Unknown()
 	if why == "" {

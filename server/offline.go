@@ -17,7 +17,7 @@ import (
 )
 
 // RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state. The root may
-// name one root of a rotation; see authority.Manager.Request, which also explains fresh.
+// name one root of a rotation; see authority.Manager.Request.
 func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
 	err = t.eitherWay(ctx, sources.KeyTimeout, func() error {
 		return t.Settings.withAuthority(ctx, "RequestIssuer", func(ctx context.Context, c authority.Config) error {

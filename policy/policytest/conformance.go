@@ -16,8 +16,9 @@ func ConformanceDir(t testing.TB, folder string) string {
 	dir := os.Getenv("CONFORMANCE_DIR")
 	if dir == "" {
 		root, err := os.Getwd() // the package's directory
+		// Walk up to the directory with go.mod, which is the repository's root.
 		for ; err == nil; root = filepath.Dir(root) {
-			if _, no := os.Stat(filepath.Join(root, "go.mod")); no == nil || root == filepath.Dir(root) {
+			if _, statErr := os.Stat(filepath.Join(root, "go.mod")); statErr == nil || root == filepath.Dir(root) {
 				break
 			}
 		}

@@ -9,19 +9,23 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// field is what the generator knows of one.
+// This file lists the fields that policies can match, and the small pools of values from which both policies and
+// requests are drawn. Sharing the pools makes random requests match random rules often.
+
+// field describes how the generator can use one field of a policy.
 type field struct {
 	field  policy.Field
-	key    []string
-	types  []string
-	texts  []string // that requests have, and some that none has
-	places string   // from, to or when
-	when   bool     // also a condition
-	// notCustom: not allowed in policies of CUSTOM, which are asked before tokens are verified.
+	key    []string // the header, claim or metadata key, for a field that needs one
+	types  []string // the value types that it supports
+	texts  []string // the strings that its values are made from
+	places string   // its part of a rule: "from", "to" or "when"
+	when   bool     // it may also be a condition under "when"
+	// notCustom is set if a CUSTOM policy may not use it.
 	notCustom bool
-	networks  []netip.Prefix
+	networks  []netip.Prefix // the values of an address field
 }
 
+// text lists the value types of a string field.
 var text = []string{policy.Exact, policy.Prefix, policy.Suffix, policy.Present}
 
 const (
@@ -29,7 +33,7 @@ const (
 	metadataKey    = "c"
 )
 
-// What requests are made of.
+// The values that generated requests have.
 var (
 	ids = mustIDs(
 		"cluster.local/ns/foo/sa/web", "cluster.local/ns/foo/sa/api", "cluster.local/ns/bar/sa/web", "cluster.local/ns/foo-x/sa/web-x", "old.td/ns/foo/sa/web",
@@ -64,14 +68,14 @@ func mustIDs(texts ...string) (all []trust.ID) {
 	return all
 }
 
-// IDs are those that peers have.
+// IDs returns the SPIFFE IDs that generated peers have.
 func IDs() []trust.ID { return append([]trust.ID(nil), ids...) }
 
 func prefixes(texts ...string) []netip.Prefix {
 	return collect.Map(texts, netip.MustParsePrefix)
 }
 
-// fields are all of the model's.
+// fields lists every field of the policy model.
 var fields = []field{
 	{field: policy.FieldPrincipal, types: text, places: "from", when: true, notCustom: true, texts: func() []string {
 		return collect.Map(ids, func(id trust.ID) string { return strings.TrimPrefix(id.String(), "spiffe://") })
@@ -105,7 +109,7 @@ var fields = []field{
 
 var templates = []string{"/api/{*}/items", "/{**}/info", "/static/{**}", "/admin/{*}", "/{*}", "/api/{*}/{**}", "/{**}"}
 
-// fieldOf returns what there is to know of a field; of one with several keys the first.
+// fieldOf returns the description of a field. If the field is listed with several keys, it returns the first.
 func fieldOf(of policy.Field) field {
 	for _, f := range fields {
 		if f.field == of {
@@ -115,7 +119,8 @@ func fieldOf(of policy.Field) field {
 	panic("no such field: " + string(of))
 }
 
-// value draws one that some requests fit, and some do not.
+// value draws a value of the given type that some requests match and others do not. address is the workload's, from
+// which the destination networks are derived.
 func (f field) value(g *Generator, kind string, address netip.Addr) policy.Value {
 	r := g.rand
 	switch kind {
@@ -142,6 +147,7 @@ func (f field) value(g *Generator, kind string, address netip.Addr) policy.Value
 	case kind == policy.Suffix:
 		t = t[len(t)-cut:]
 	}
+	// A namespace or a trust domain cannot contain a slash, so draw again.
 	if strings.Contains(t, "/") && (f.field == policy.FieldNamespace || f.field == policy.FieldTrustDomain) {
 		return f.value(g, kind, address)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Ports that workloads have here. The third is one that policies name and nothing listens at.
+// Ports are the ports of generated workloads. Requests go to the first two. The third is only named by policies.
 var Ports = [3]uint16{19311, 19312, 19313}
 
 // Namespace is that of the workload.
@@ -35,7 +35,7 @@ func (c Cell) String() string {
 	return fmt.Sprintf("%s %s", c.Field, c.Type)
 }
 
-// Cells returns all cells of what an enforcer sees.
+// Cells returns all cells of the fields that an enforcer sees.
 func Cells(c policy.Capability) []Cell {
 	var all []Cell
 	seen := map[policy.Field]bool{}
@@ -54,14 +54,14 @@ func Cells(c policy.Capability) []Cell {
 // Query is one request or connection.
 type Query struct {
 	policy.Query
-	// PlainTLS: the client speaks TLS and shows no certificate.
+	// PlainTLS is set if the client uses TLS without a certificate.
 	PlainTLS bool
 }
 
-// Case is one set with the queries to decide.
+// Case is a policy set with the queries to decide against it.
 type Case struct {
 	Name string
-	// Cell that this case is of, if it is about just one match.
+	// Cell is what the case covers, if it has a single match. Otherwise it is nil.
 	Cell    *Cell
 	Set     *policy.Set
 	Queries []Query
@@ -72,8 +72,8 @@ type Generator struct {
 	rand       *rand.Rand
 	capability policy.Capability
 	tokens     *Tokens
-	network    byte
-	cases      int
+	network    byte // the second byte of the workloads' addresses
+	cases      int  // how many addresses were handed out
 }
 
 // New returns a generator of cases for one kind of enforcer, whose workloads are in 127.network.0.0/16.
@@ -86,7 +86,7 @@ func pick[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
 // chance is true in n of 100 cases.
 func (g *Generator) chance(n int) bool { return g.rand.IntN(100) < n }
 
-// address is that of the next case's workload: each has its own.
+// address returns a new workload address, so that each case has its own. Each kind of enforcer has its own range.
 func (g *Generator) address() netip.Addr {
 	n := g.cases
 	g.cases++
@@ -126,7 +126,8 @@ func (g *Generator) Focused(n int) ([]Case, error) {
 	return all, nil
 }
 
-// Chosen returns cases of what random ones may miss, each with n requests: a path under each normalisation, and names that begin as others do.
+// Chosen returns fixed cases that random ones may miss, each with n requests: paths under each normalization, and names
+// that are prefixes of other names.
 func (g *Generator) Chosen(n int) ([]Case, error) {
 	type chosen struct {
 		field policy.Field
@@ -159,7 +160,8 @@ func (g *Generator) Chosen(n int) ([]Case, error) {
 	return all, nil
 }
 
-// place puts a match into a rule where the field may be; when says that it should be a condition if it may be.
+// place returns a rule with one match, in the part of the rule where its field belongs. If when is set, the match
+// becomes a condition if the field allows that.
 func place(m policy.Match, f field, when bool) policy.Rule {
 	switch {
 	case f.places == "when" || (when && f.when):
@@ -171,7 +173,7 @@ func place(m policy.Match, f field, when bool) policy.Rule {
 	}
 }
 
-// set returns one without policies.
+// set returns a policy set without policies, for the workload at an address.
 func (g *Generator) set(address netip.Addr) *policy.Set {
 	set := &policy.Set{
 		Workload: policy.Workload{Namespace: Namespace, ServiceAccount: "web", Name: "case-" + address.String(), Labels: map[string]string{"app": "web"}},
@@ -189,7 +191,8 @@ func (g *Generator) set(address netip.Addr) *policy.Set {
 	return set
 }
 
-// ask fills a case with n requests, about half of them allowed as far as there are such.
+// ask fills a case with n requests. About half of them are allowed, if the policies allow and deny enough of the drawn
+// ones.
 func (g *Generator) ask(c *Case, n int, address netip.Addr) error {
 	e, err := policy.NewEffective(c.Set)
 	if err != nil {
@@ -200,16 +203,16 @@ func (g *Generator) ask(c *Case, n int, address netip.Addr) error {
 	count := map[bool]int{}
 	refused := 0
 	for tries := 0; len(c.Queries) < n && tries < 20*n; tries++ {
-		// A few connections each, with several requests: as clients are.
+		// Like real clients, a few peers each send several requests.
 		if len(peers) < cap(peers) {
 			peers = append(peers, g.peer(c.Set, address))
 		}
 		q := peers[g.rand.IntN(len(peers))]()
-		if tries%30 == 29 { // others, of whom more may be allowed
+		if tries%30 == 29 { // draw new peers, in case these all get one decision
 			peers = peers[:0]
 		}
 		if c.Cell != nil && q.Request != nil && q.Request.BadToken != "" {
-			// It is denied whatever the policy says: a few show that.
+			// A bad token is denied whatever the policy says, so two such requests are enough.
 			refused++
 			if refused > 2 {
 				continue
@@ -227,7 +230,7 @@ func (g *Generator) ask(c *Case, n int, address netip.Addr) error {
 	return nil
 }
 
-// peer draws a client, and returns what draws its requests.
+// peer draws a client, and returns a function that draws a request from that client.
 func (g *Generator) peer(set *policy.Set, address netip.Addr) func() Query {
 	r := g.rand
 	port := Ports[r.IntN(2)]
@@ -251,7 +254,7 @@ func (g *Generator) peer(set *policy.Set, address netip.Addr) func() Query {
 	}
 	if g.capability == policy.TCP && mode == policy.Disable && mtls {
 		p.ID = ids[0]
-		p.ServerName = "" // what TLS says is not looked at there
+		p.ServerName = "" // such a port ignores TLS
 	}
 	return func() Query {
 		q := Query{PlainTLS: plain, Query: policy.Query{Capability: g.capability, Destination: netip.AddrPortFrom(address, port), Peer: p}}
@@ -264,6 +267,7 @@ func (g *Generator) peer(set *policy.Set, address netip.Addr) func() Query {
 		if !client.IsValid() {
 			client = p.Source
 		}
+		// The external authorizer allows a connection if the client's address is even.
 		if client.AsSlice()[3]%2 == 0 {
 			q.External = policy.ExternalAllows
 		}
@@ -271,7 +275,8 @@ func (g *Generator) peer(set *policy.Set, address netip.Addr) func() Query {
 	}
 }
 
-// request draws one of HTTP.
+// request draws the HTTP request of a query. It sets the headers that carry the client's address, the metadata and the
+// external authorizer's decision.
 func (g *Generator) request(q *Query, set *policy.Set) {
 	r := g.rand
 	h := map[string][]string{}
@@ -341,6 +346,7 @@ func (g *Generator) Composite(n int) (Case, error) {
 	return c, g.ask(&c, n, address)
 }
 
+// policy draws the i-th policy of a set. A few are dry runs, are broken, or have no rules.
 func (g *Generator) policy(i int, address netip.Addr) *policy.Authorization {
 	r := g.rand
 	a := &policy.Authorization{
@@ -367,6 +373,7 @@ func (g *Generator) policy(i int, address netip.Addr) *policy.Authorization {
 	return a
 }
 
+// rule draws a rule with up to two sources, up to two operations and up to one condition.
 func (g *Generator) rule(action policy.Action, address netip.Addr) policy.Rule {
 	var rule policy.Rule
 	r := g.rand
@@ -394,6 +401,8 @@ func (g *Generator) clause(place string, action policy.Action, n int, address ne
 	for range n {
 		f := fields[g.rand.IntN(len(fields))]
 		unseen := g.chance(20) // a field that the enforcer does not see: its rule is left out, or wider
+		// Draw again until the field is visible (unless unseen is set), belongs in this part of a rule, and suits the
+		// action.
 		for tries := 0; tries < 50 && ((!g.capability.Sees(f.field) && !unseen) || (f.places != place && !(place == "when" && f.when)) || (action == policy.Custom && f.notCustom)); tries++ {
 			f = fields[g.rand.IntN(len(fields))]
 		}
@@ -401,7 +410,7 @@ func (g *Generator) clause(place string, action policy.Action, n int, address ne
 			slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == f.field }) {
 			continue
 		}
-		if (f.field == policy.FieldServiceAccount && place == "from" && len(c) > 0) || // not beside principals and namespaces in one source
+		if (f.field == policy.FieldServiceAccount && place == "from" && len(c) > 0) || // it must be alone in a source
 			(slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == policy.FieldServiceAccount }) && place == "from") {
 			continue
 		}

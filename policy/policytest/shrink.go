@@ -17,7 +17,7 @@ func Shrink(s *policy.Set, differs func(*policy.Set) bool) *policy.Set {
 	}
 }
 
-// candidates are all sets with one part less.
+// candidates returns every set that has one part less than s.
 func candidates(s *policy.Set) (all []*policy.Set) {
 	with := func(change func(*policy.Set)) {
 		c := *s
@@ -46,6 +46,7 @@ func candidates(s *policy.Set) (all []*policy.Set) {
 
 func without[T any](of []T, i int) []T { return slices.Delete(slices.Clone(of), i, i+1) }
 
+// fewerRules returns every list that lacks one rule, or one part of a rule. It keeps at least one rule.
 func fewerRules(rules []policy.Rule) (all [][]policy.Rule) {
 	for i, r := range rules {
 		if len(rules) > 1 {
@@ -69,6 +70,7 @@ func fewerRules(rules []policy.Rule) (all [][]policy.Rule) {
 	return all
 }
 
+// fewerClauses returns every list that lacks one clause, or one part of a clause.
 func fewerClauses(clauses []policy.Clause) (all [][]policy.Clause) {
 	for i, c := range clauses {
 		all = append(all, without(clauses, i))
@@ -83,6 +85,7 @@ func fewerClauses(clauses []policy.Clause) (all [][]policy.Clause) {
 	return all
 }
 
+// fewerMatches returns every clause that lacks one match, or one value of a match. A match keeps at least one value.
 func fewerMatches(c policy.Clause) (all []policy.Clause) {
 	for i, m := range c {
 		all = append(all, without(c, i))

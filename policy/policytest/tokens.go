@@ -19,18 +19,18 @@ const (
 	issuerTwo = "two"
 )
 
-// Tokens that requests bring, and the rules that verify them.
+// Tokens holds the JWTs that generated requests carry, and the RequestAuthentications that verify them.
 type Tokens struct {
 	requests []*policy.RequestAuthentication
 	good     []token
 	bad      []token
 }
 
-// token is one with what a verifier of it finds.
+// token is a JWT with the expected result of its verification.
 type token struct {
 	text   string
-	claims map[string]any
-	bad    string
+	claims map[string]any // of a good token, as policies see them
+	bad    string         // why it is rejected; empty if it is good
 }
 
 // pick draws a token: good, bad or none.
@@ -44,7 +44,8 @@ func (t *Tokens) pick(g *Generator) *token {
 	return nil
 }
 
-// NewTokens makes keys and tokens, which are good for a day from now on.
+// NewTokens makes keys and tokens, which are valid for a day from now. The good tokens have claims of many JSON types,
+// because enforcers must agree on all of them.
 func NewTokens(now time.Time) (*Tokens, error) {
 	t := &Tokens{}
 	rule := func(issuer string, audiences ...string) (*ecdsa.PrivateKey, error) {
@@ -98,6 +99,7 @@ func NewTokens(now time.Time) (*Tokens, error) {
 	return t, t.addBad(one, two, now)
 }
 
+// addBad adds the tokens that must be rejected. one and two are the keys of the two issuers.
 func (t *Tokens) addBad(one, two *ecdsa.PrivateKey, now time.Time) error {
 	day := now.Add(24 * time.Hour).Unix()
 	for _, c := range []struct {
@@ -122,6 +124,7 @@ func (t *Tokens) addBad(one, two *ecdsa.PrivateKey, now time.Time) error {
 	return nil
 }
 
+// add signs a token. bad says why it must be rejected, and is empty for a good one.
 func (t *Tokens) add(key *ecdsa.PrivateKey, claims map[string]any, bad string) error {
 	payload, err := json.Marshal(claims)
 	if err != nil {
@@ -147,7 +150,7 @@ func (t *Tokens) add(key *ecdsa.PrivateKey, claims map[string]any, bad string) e
 	if err := json.Unmarshal(payload, &out.claims); err != nil {
 		return err
 	}
-	for _, name := range []string{"scope", "permission"} { // in which spaces are between entries
+	for _, name := range []string{"scope", "permission"} { // the proxy splits these at spaces
 		if text, ok := out.claims[name].(string); ok && text != "" {
 			list := []any{}
 			for _, word := range strings.Fields(text) {

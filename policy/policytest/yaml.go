@@ -13,7 +13,8 @@ import (
 
 type object = map[string]any
 
-// YAML returns the policies of a set as Istio has them. What no object of Istio's says, such as the mesh, is in comments.
+// YAML returns the policies of a set as Istio objects. The mesh's settings and broken policies, which no such object
+// can express, become comments.
 func YAML(s *policy.Set) (string, error) {
 	var out strings.Builder
 	fmt.Fprintf(&out, "# mesh: trustDomains %v, foreign %v, paths %s, several providers %v\n", s.Mesh.TrustDomains,
@@ -47,10 +48,12 @@ func YAML(s *policy.Set) (string, error) {
 	return out.String(), nil
 }
 
+// header returns an Istio object with a reference's kind and name, and a spec.
 func header(r policy.Ref, spec object) object {
 	return object{"apiVersion": "security.istio.io/v1", "kind": r.Kind, "metadata": object{"name": r.Name, "namespace": r.Namespace}, "spec": spec}
 }
 
+// peerAuthentication returns the Istio object that sets a workload's mTLS modes.
 func peerAuthentication(p policy.PeerModes) object {
 	spec := object{"selector": object{"matchLabels": object{"app": "web"}}, "mtls": object{"mode": string(p.Mode)}}
 	if len(p.Ports) > 0 {
@@ -63,7 +66,7 @@ func peerAuthentication(p policy.PeerModes) object {
 	return header(policy.Ref{Kind: "PeerAuthentication", Namespace: Namespace, Name: "peer"}, spec)
 }
 
-// Authorization returns one policy as Istio has it.
+// Authorization returns one policy as an Istio AuthorizationPolicy.
 func Authorization(a *policy.Authorization) object {
 	spec := object{"action": string(a.Action)}
 	if a.Provider != "" {
@@ -118,7 +121,7 @@ func Authorization(a *policy.Authorization) object {
 	return o
 }
 
-// names of fields in sources and operations, conditions their keys.
+// names has Istio's name of each field in a source or an operation, and conditions has its key in a condition.
 var (
 	names = map[policy.Field]string{
 		policy.FieldPrincipal: "principals", policy.FieldNamespace: "namespaces", policy.FieldServiceAccount: "serviceAccounts", policy.FieldTrustDomain: "trustDomains",
@@ -133,6 +136,7 @@ var (
 	}
 )
 
+// condition returns Istio's key for a match under "when".
 func condition(m policy.Match) string {
 	switch m.Field {
 	case policy.FieldHeader:
@@ -145,6 +149,7 @@ func condition(m policy.Match) string {
 	return conditions[m.Field]
 }
 
+// texts returns values in Istio's notation, such as "abc*" for a prefix.
 func texts(values []policy.Value) []any {
 	var all []any
 	for _, v := range values {
@@ -181,7 +186,7 @@ func (q Query) String() string {
 	if r := q.Request; r != nil {
 		fmt.Fprintf(&out, "\n%s %s host %s", r.Method, r.Path, r.Host)
 		for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
-			if name != "authorization" { // a token is told by its claims
+			if name != "authorization" { // the claims are printed instead
 				fmt.Fprintf(&out, "\n%s: %q", name, r.Headers[name])
 			}
 		}

@@ -38,6 +38,7 @@ func (m *margin) walk(re *syntax.Regexp, copies int) {
 	}
 }
 
+// repeats reports whether re is one of x*, x+, x? and x{n,m}.
 func repeats(re *syntax.Regexp) bool {
 	return re.Op == syntax.OpStar || re.Op == syntax.OpPlus || re.Op == syntax.OpQuest || re.Op == syntax.OpRepeat
 }

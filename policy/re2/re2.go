@@ -53,9 +53,11 @@ func size(expr string) (int, bool) {
 // for each root, which is an instruction that input can lead to. Reaching another root takes a jump.
 type flattener struct {
 	prog  *syntax.Prog
-	roots []bool
+	roots []bool // by instruction
 }
 
+// newFlattener finds the roots: the start, each instruction that follows one which tests the input, and each that
+// several branches lead to.
 func newFlattener(prog *syntax.Prog) *flattener {
 	f := &flattener{prog, make([]bool, len(prog.Inst))}
 	f.roots[f.skip(uint32(prog.Start))] = true
@@ -84,6 +86,8 @@ func (f *flattener) skip(pc uint32) uint32 {
 	return pc
 }
 
+// size counts RE2's instructions. A branch costs one only if it jumps to a root, and a character class costs its byte
+// ranges.
 func (f *flattener) size() (n int) {
 	for pc := range f.prog.Inst {
 		switch in := &f.prog.Inst[pc]; in.Op {
@@ -154,6 +158,8 @@ func rangeSize(lo, hi rune) int {
 			length++
 		}
 	}
+	// tail masks the bits of the last i continuation bytes. If lo and hi differ above those, the range must cover these
+	// bytes in full, or else it is split where it does.
 	for i := 1; i < length; i++ {
 		switch tail := rune(1)<<(6*i) - 1; {
 		case lo&^tail == hi&^tail:

@@ -42,7 +42,7 @@ type Record struct {
 	Source, Remote netip.Addr
 	Destination    netip.Addr
 	ServerName     string
-	ServerKnown    bool
+	ServerKnown    bool // the line has the TLS server name, even an empty one
 	Method         string
 	Path, Host     string
 	// Headers are the logged headers. A nil value means that the header was absent.
@@ -51,9 +51,9 @@ type Record struct {
 	Claims      map[string]any
 	ClaimsKnown bool
 	Then        Then
-	// BadToken: it was refused for its token.
+	// BadToken is set if the request was refused because of its token.
 	BadToken bool
-	// By is the policy and rule in Envoy's words, where a line names it.
+	// By is Envoy's name for the policy and rule that denied the request, if the line has it.
 	By string
 }
 
@@ -69,7 +69,8 @@ func Parse(line []byte) (*Record, error) {
 	return parseText(string(line))
 }
 
-// entry is a line in JSON. The names are those of Istio's format; docs/traffic/policy.md says which to add.
+// entry is a line in JSON. The names are those of Istio's format; docs/traffic/policy.md says which to add. A pointer
+// is nil if the line lacks the field, which differs from an empty value.
 type entry struct {
 	Workload     string         `json:"workload"`
 	Namespace    string         `json:"namespace"`
@@ -101,6 +102,7 @@ var logFields = []string{
 	"downstream_local_address", "upstream_host",
 }
 
+// parseJSON parses a line in JSON.
 func parseJSON(line []byte) (*Record, error) {
 	fields := map[string]any{}
 	if err := json.Unmarshal(line, &fields); err != nil {
@@ -109,7 +111,7 @@ func parseJSON(line []byte) (*Record, error) {
 	if !slices.ContainsFunc(logFields, func(name string) bool { _, has := fields[name]; return has }) {
 		return nil, errors.New("not an access log entry: it has none of the fields " + strings.Join(logFields, ", "))
 	}
-	for k, v := range fields { // Envoy writes null for what is not there; - is the same in text
+	for k, v := range fields { // Envoy logs an absent value as null or "-"
 		if v == "-" || (v == nil && k != "claims" && k != "headers") {
 			fields[k] = ""
 		}
@@ -131,6 +133,8 @@ func parseJSON(line []byte) (*Record, error) {
 	return e.record()
 }
 
+// record converts an entry. It takes the workload's port from the best source that the line has: the inbound cluster,
+// then the upstream host, then the local address.
 func (e *entry) record() (*Record, error) {
 	r := &Record{Method: e.Method, Path: e.Path, Host: e.Authority, Workload: e.Workload, Headers: map[string][]string{}}
 	if e.Namespace != "" && e.Workload != "" && !strings.Contains(e.Workload, "/") {
@@ -202,6 +206,7 @@ func (e *entry) record() (*Record, error) {
 	return r, nil
 }
 
+// header records a logged header. An empty value means that the request lacked it.
 func (r *Record) header(name, v string) {
 	r.Headers[strings.ToLower(name)] = nil
 	if v != "" {
@@ -225,8 +230,11 @@ func (r *Record) then(code int, details, termination, flags string) {
 		}
 	}
 	switch {
+	// UAEX is Envoy's flag for a denial by the external authorizer.
 	case slices.Contains(strings.Split(flags, ","), "UAEX"):
 		r.Then = Refused
+	// Without details, a 401 or 403 may come from the proxy or from the application, and a request without any result
+	// shows nothing.
 	case ((code == 403 || code == 401) && details == "") || (flags == "" && details == "" && code == 0 && !r.TCP):
 		r.Then = Unclear
 	}
@@ -241,7 +249,7 @@ func address(s string) (netip.Addr, uint16) {
 	return a.Unmap(), 0
 }
 
-// inboundPort reads the port of Istio's name for what a sidecar sends on to its workload: inbound|PORT||.
+// inboundPort returns the port in the name of an Istio sidecar's inbound cluster, such as inbound|8080||.
 func inboundPort(cluster string) (uint16, bool) {
 	parts := strings.Split(cluster, "|")
 	if len(parts) < 2 || parts[0] != "inbound" {
@@ -251,13 +259,15 @@ func inboundPort(cluster string) (uint16, bool) {
 	return uint16(n), err == nil && n > 0
 }
 
-// The fields of the text formats that are known, by how many there are.
+// formats names the fields of the known text formats, by their number of fields: 13 in Envoy's default, and 22 in
+// Istio's. A field with an empty name is ignored.
 var formats = map[int][]string{
 	13: {"", "request", "code", "flags", "", "", "", "", "xff", "ua", "id", "authority", "upstream"},
 	22: {"", "request", "code", "flags", "details", "termination", "", "", "", "", "", "xff", "ua", "id", "authority",
 		"upstream", "cluster", "", "local", "remote", "sni", ""},
 }
 
+// parseText parses a line in one of formats.
 func parseText(line string) (*Record, error) {
 	fields, err := split(line)
 	if err != nil {

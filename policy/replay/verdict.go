@@ -23,15 +23,15 @@ const maxTries = 4096
 type Judge struct {
 	effective *policy.Effective
 	// Values that the policies check, for the fields that a line may omit.
-	headers        map[string][]string // values that tell them apart
-	claims         []map[string]any    // nil among them
+	headers        map[string][]string // by name
+	claims         []map[string]any    // includes nil, for no token
 	peers          func() []trust.ID   // computed on first use, because most lines name their caller
-	identity       bool
-	tokens         bool
+	identity       bool                // a decision may depend on the caller's identity
+	tokens         bool                // a decision may depend on a token
 	source, remote []netip.Addr
 	destination    []netip.Addr
-	names          []string                       // of TLS
-	metadata       []map[string]map[string]string // which no log has
+	names          []string                       // TLS server names
+	metadata       []map[string]map[string]string // Envoy's dynamic metadata, which is never logged
 	partial        bool                           // the policies have more values than these
 }
 
@@ -51,7 +51,7 @@ func NewJudge(e *policy.Effective, own trust.Domain, peers []trust.ID) *Judge {
 	return j
 }
 
-// see records what a probe has that a line may leave out.
+// see collects a probe's values for the fields that a line may omit.
 func (j *Judge) see(p *witness.Probe) {
 	for name, values := range p.Headers {
 		j.headers[name] = collect.AppendNew(j.headers[name], strings.Join(values, ","))
@@ -122,6 +122,7 @@ const portLacks = "the workload's port"
 // vary returns the queries that a line could stand for (nil if too many), and the fields that it lacks.
 func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []string) {
 	all = []policy.Query{base}
+	// by records a missing field, and replaces each query by n copies, one for each value that the field may have.
 	by := func(what string, n int, change func(q *policy.Query, i int)) {
 		lacks = append(lacks, what)
 		if len(all)*n > maxTries {
@@ -180,6 +181,8 @@ func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []
 	return all, lacks
 }
 
+// varyRequest varies the headers and the token's claims that a line omits. It also tries an absent header, and an
+// invalid token.
 func (j *Judge) varyRequest(r *Record, by func(string, int, func(*policy.Query, int))) {
 	names := slices.Sorted(maps.Keys(j.headers))
 	for _, name := range names {

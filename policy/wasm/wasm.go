@@ -18,6 +18,7 @@ const (
 	end      = 0x0b
 )
 
+// unsigned encodes a number in unsigned LEB128.
 func unsigned(n int) []byte { return binary.AppendUvarint(nil, uint64(n)) }
 
 // Constant encodes a number that is not negative, in signed LEB128.
@@ -69,13 +70,13 @@ func And(a, b Code) Code { return slices.Concat(a, b, Code{0x71}) }
 // Or yields a | b.
 func Or(a, b Code) Code { return slices.Concat(a, b, Code{0x72}) }
 
-// Load reads one byte.
+// Load reads the byte at base+index.
 func Load(base int, index Code) Code { return slices.Concat(index, Code{0x2d, 0}, unsigned(base)) }
 
 // Store writes one byte.
 func Store(address, value Code) Code { return slices.Concat(address, value, Code{0x3a, 0, 0}) }
 
-// LoadWord reads four bytes.
+// LoadWord reads the four bytes at base+index.
 func LoadWord(base int, index Code) Code { return slices.Concat(index, Code{0x28, 0}, unsigned(base)) }
 
 // StoreWord writes four bytes.
@@ -114,8 +115,10 @@ type Segment struct {
 // PageSize is the unit of memory.
 const PageSize = 64 << 10
 
+// sized prefixes data with its length.
 func sized(data []byte) []byte { return append(unsigned(len(data)), data...) }
 
+// section encodes a section of a module: its ID, its size, the number of its entries, and the entries.
 func section(id byte, entries ...[]byte) []byte {
 	return append([]byte{id}, sized(append(unsigned(len(entries)), slices.Concat(entries...)...))...)
 }
@@ -141,6 +144,8 @@ func Assemble(imported, exported []Function, pages int, memory []Segment) []byte
 		data = append(data, slices.Concat([]byte{0}, Constant(s.Address), Code{end}, sized(s.Data)))
 	}
 	size := slices.Concat([]byte{1}, unsigned(pages), unsigned(pages)) // with a maximum
+	// The magic number and the version, then the sections for types, imports, functions, memory, exports, code and
+	// data.
 	return slices.Concat([]byte("\x00asm\x01\x00\x00\x00"), section(1, types...), section(2, imports...),
 		section(3, functions...), section(5, size), section(7, exports...), section(10, bodies...),
 		section(11, data...))

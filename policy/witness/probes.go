@@ -27,7 +27,7 @@ type Probe struct {
 	// Parameters is the query string, without the question mark.
 	Parameters string
 	Headers    map[string][]string
-	// Claims of a token that is valid; nil: no token.
+	// Claims are those of a valid token, or nil if there is no token.
 	Claims map[string]any
 }
 
@@ -52,7 +52,8 @@ func (p *Probe) target() string {
 	return p.Path + "?" + p.Parameters
 }
 
-// String says what is special about the probe, for people.
+// String describes the probe: its method and path, and the attributes that differ from the defaults. Probes uses it to
+// find duplicates.
 func (p *Probe) String() string {
 	s := p.Method + " " + p.target()
 	if p.Host != defaultHost {
@@ -67,7 +68,7 @@ func (p *Probe) String() string {
 	return s + p.Connection()
 }
 
-// Connection says what is special about the connection alone.
+// Connection describes the connection's attributes that differ from the defaults.
 func (p *Probe) Connection() string {
 	s := attribute("sni", p.ServerName)
 	if p.Source != defaultSource {
@@ -107,6 +108,7 @@ const filler = "chancery-probe"
 
 var defaultSource = netip.MustParseAddr("192.0.2.1")
 
+// plain returns the default probe.
 func plain() Probe {
 	return Probe{Source: defaultSource, Method: defaultMethod, Path: defaultPath, Host: defaultHost}
 }
@@ -142,6 +144,7 @@ func Probes(set *policy.Set) (all []Probe, more bool) {
 	return all, more
 }
 
+// withToken returns the default probe with a token that a rule accepts.
 func withToken(rule policy.JWTRule) Probe {
 	p := plain()
 	p.Claims = map[string]any{"iss": rule.Issuer, "sub": "someone"}
@@ -166,6 +169,7 @@ func probesOf(rule policy.Rule, set *policy.Set) []Probe {
 	return out
 }
 
+// clone returns a copy whose maps can be changed. It keeps only the first value of each header.
 func (p *Probe) clone() Probe {
 	c := *p
 	c.Headers = nil
@@ -185,7 +189,7 @@ func (p *Probe) clone() Probe {
 	return c
 }
 
-// put gives a field a value.
+// put sets the field that m tests, so that it matches v.
 func (p *Probe) put(m *policy.Match, v policy.Value, set *policy.Set) {
 	text := Text(v)
 	switch fieldOf(m) {
@@ -313,6 +317,7 @@ func (p *Probe) token(set *policy.Set) {
 	}
 }
 
+// anyIssuer returns the first issuer that the set accepts, or else def, or else a placeholder.
 func anyIssuer(set *policy.Set, def string) string {
 	for _, r := range set.Requests {
 		for _, rule := range r.Rules {
@@ -326,6 +331,7 @@ func (p *Probe) header(name, v string) {
 	p.Headers = collect.Put(p.Headers, name, []string{v})
 }
 
+// claim sets the claim at a path. It copies the nested maps on the way, because clones share them.
 func (p *Probe) claim(path []string, v any) {
 	if p.Claims == nil {
 		p.Claims = map[string]any{}
@@ -350,7 +356,7 @@ func (p *Probe) metadata(key []string, v string) {
 	p.Metadata = collect.Put(p.Metadata, key[0], collect.Put(p.Metadata[key[0]], key[1], v))
 }
 
-// Text returns a text that fits a value.
+// Text returns a string that matches a value. It fills wildcards with x.
 func Text(v policy.Value) string {
 	switch v.Type {
 	case policy.Prefix:
@@ -371,7 +377,8 @@ func Text(v policy.Value) string {
 	return v.Text
 }
 
-// Ports returns those of a workload that the sets tell apart: those that they name, and one that none does.
+// Ports returns the ports to probe: the known ports of a workload, and those that the sets name. If no port is known,
+// it adds one that no set names.
 func Ports(known []uint16, sets ...*policy.Set) []uint16 {
 	out := slices.Clone(known)
 	for _, set := range sets {
@@ -477,22 +484,22 @@ func Peers(own trust.Domain, known []trust.ID, sets ...*policy.Set) []trust.ID {
 }
 
 // principal returns an ID that matches a value of FieldPrincipal. It completes a prefix or suffix to a workload ID
-// where it can.
+// where it can. For example, the prefix "cluster.local/ns/foo/" gives cluster.local/ns/foo/sa/chancery-probe.
 func principal(own trust.Domain, v policy.Value) (trust.ID, error) {
-	whole := []string{own.String(), "ns", filler, "sa", filler}
+	template := []string{own.String(), "ns", filler, "sa", filler}
 	parts := strings.Split(v.Text, "/")
 	n := len(parts)
 	switch {
-	case v.Type == policy.Prefix && n <= len(whole) && strings.HasPrefix(whole[n-1], parts[n-1]):
-		parts = append(parts[:n-1], whole[n-1:]...)
+	case v.Type == policy.Prefix && n <= len(template) && strings.HasPrefix(template[n-1], parts[n-1]):
+		parts = append(parts[:n-1], template[n-1:]...)
 	case v.Type == policy.Prefix:
 		parts[n-1] += "x"
-		parts = append(parts, whole[min(n, len(whole)):]...)
-	case v.Type == policy.Suffix && n <= len(whole) && strings.HasSuffix(whole[len(whole)-n], parts[0]):
-		parts = append(whole[:len(whole)-n+1], parts[1:]...)
+		parts = append(parts, template[min(n, len(template)):]...)
+	case v.Type == policy.Suffix && n <= len(template) && strings.HasSuffix(template[len(template)-n], parts[0]):
+		parts = append(template[:len(template)-n+1], parts[1:]...)
 	case v.Type == policy.Suffix:
 		parts[0] = "x" + parts[0]
-		parts = append(whole[:max(0, len(whole)-n)], parts...)
+		parts = append(template[:max(0, len(template)-n)], parts...)
 	}
 	return trust.ParseID("spiffe://" + strings.Join(parts, "/"))
 }

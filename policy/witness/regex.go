@@ -30,6 +30,8 @@ func Examples(expr string) []string {
 	return out
 }
 
+// examples returns candidates for a subexpression, the most typical first. It ignores anchors, so Examples checks each
+// result.
 func examples(re *syntax.Regexp) (out []string) {
 	switch re.Op {
 	case syntax.OpLiteral:
@@ -44,9 +46,9 @@ func examples(re *syntax.Regexp) (out []string) {
 	case syntax.OpCapture, syntax.OpAlternate:
 		var rest []string
 		for _, sub := range re.Sub {
-			if some := examples(sub); len(some) > 0 {
-				out = append(out, some[0])
-				rest = append(rest, some[1:]...)
+			if parts := examples(sub); len(parts) > 0 {
+				out = append(out, parts[0])
+				rest = append(rest, parts[1:]...)
 			}
 		}
 		out = append(out, rest...)
@@ -55,15 +57,17 @@ func examples(re *syntax.Regexp) (out []string) {
 	case syntax.OpConcat:
 		out = []string{""}
 		for _, sub := range re.Sub {
-			some := examples(sub)
-			if len(some) == 0 {
+			parts := examples(sub)
+			if len(parts) == 0 {
 				return nil
 			}
+			// Extend every string with this part's first example. Each further example gives one new string, based on
+			// the first string only, so that the number does not multiply.
 			first := out[0]
 			for i := range out {
-				out[i] += some[0]
+				out[i] += parts[0]
 			}
-			for _, s := range some[1:min(len(some), maxExamples-len(out)+1)] {
+			for _, s := range parts[1:min(len(parts), maxExamples-len(out)+1)] {
 				out = append(out, first+s)
 			}
 		}
@@ -97,6 +101,8 @@ func classExamples(ranges []rune) (out []string) {
 	return out
 }
 
+// repeatExamples repeats a subexpression's first example once (or its minimum number of times), the fewest times and
+// the most times, and adds its other examples. An unbounded repetition stops three above its minimum.
 func repeatExamples(re *syntax.Regexp) (out []string) {
 	least := re.Min
 	most := re.Max

@@ -17,7 +17,7 @@ func Authenticate(requests []*policy.RequestAuthentication, claims map[string]an
 		return nil, ""
 	}
 	rules := 0
-	issuers := false
+	knownIssuer := false
 	issuer, _ := claims["iss"].(string)
 	for _, r := range requests {
 		for _, rule := range r.Rules {
@@ -25,7 +25,7 @@ func Authenticate(requests []*policy.RequestAuthentication, claims map[string]an
 			if rule.Issuer != issuer {
 				continue
 			}
-			issuers = true
+			knownIssuer = true
 			if len(rule.Audiences) == 0 || meets(rule.Audiences, claims["aud"]) {
 				return listed(claims, rule.SpaceDelimitedClaims), ""
 			}
@@ -34,7 +34,7 @@ func Authenticate(requests []*policy.RequestAuthentication, claims map[string]an
 	switch {
 	case rules == 0:
 		return nil, ""
-	case !issuers:
+	case !knownIssuer:
 		return nil, fmt.Sprintf("no RequestAuthentication of the workload accepts tokens from issuer %q", issuer)
 	}
 	return nil, fmt.Sprintf("token audience %v is not accepted by any RequestAuthentication for issuer %q",
@@ -53,7 +53,7 @@ func listed(claims map[string]any, more []string) map[string]any {
 	return out
 }
 
-// meets reports whether the aud of a token has one of these.
+// meets reports whether a token's aud claim, which is a string or a list, has one of the audiences.
 func meets(audiences []string, aud any) bool {
 	switch aud := aud.(type) {
 	case string:

@@ -65,6 +65,7 @@ func ignoresForwarded(set *policy.Set, q *policy.Query) bool {
 	return direct && (behind || forwarded)
 }
 
+// limitsNetworks reports whether any grant of a port depends on the source address.
 func limitsNetworks(p *policy.PortPolicy) bool {
 	for g := range Grants(&policy.Set{Ports: []policy.PortPolicy{*p}}) {
 		if len(g.Networks) > 0 {

@@ -126,6 +126,7 @@ func Outside(n netip.Prefix) []netip.Addr {
 	return collect.Filter([]netip.Addr{last.Next(), n.Masked().Addr().Prev()}, netip.Addr.IsValid)
 }
 
+// address returns the probe's address for a field. The client's address defaults to the direct peer's.
 func (p *Probe) address(f policy.Field) netip.Addr {
 	switch {
 	case f == policy.FieldDestinationIP:

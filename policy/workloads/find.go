@@ -33,7 +33,7 @@ type Index struct {
 	all         []*Workload
 	byName      map[indexKey][]*Workload
 	byNamespace map[string][]*Workload
-	described   map[string]string // the workloads that an error names, by namespace; "" is all of them
+	described   map[string]string // caches the list in an error, by namespace; "" is for all workloads
 }
 
 type indexKey struct {
@@ -73,6 +73,7 @@ func NewIndex(all []*Workload) *Index {
 	return x
 }
 
+// add indexes a workload under a name, once, and ignores an empty name.
 func (x *Index) add(w *Workload, by nameKind, name string) {
 	key := indexKey{by, w.Namespace, name}
 	if list := x.byName[key]; name != "" && (len(list) == 0 || list[len(list)-1] != w) {
@@ -112,6 +113,7 @@ func (x *Index) Find(name string) (*Workload, error) {
 	return nil, fmt.Errorf("unknown workload %s; known workloads are %s", name, x.described[namespace])
 }
 
+// describe lists the first few workloads for an error, with enough detail to tell equal names apart.
 func describe(all []*Workload) string {
 	namesakes := map[string]int{} // the agents of one host all have its name
 	for _, w := range all {

@@ -27,7 +27,7 @@ var linkerdPorts = []struct {
 var adminProbes = []string{"/live", "/ready"}
 
 // proxyPortsOf returns the ports of the proxy for the JSON of a pod or pod template. It is nil if the pod opts out.
-// Any other may get a proxy, because its Namespace or `linkerd inject` can ask for one.
+// Any other pod may get a proxy, because its Namespace or `linkerd inject` can ask for one.
 func proxyPortsOf(data []byte) map[string]uint16 {
 	var o struct {
 		Metadata struct{ Annotations map[string]string }
@@ -45,7 +45,8 @@ func proxyPortsOf(data []byte) map[string]uint16 {
 	return ports
 }
 
-// Injected returns the workload with those ports of Linkerd's proxy that Servers name, and no container declares.
+// Injected returns the workload with the ports of Linkerd's proxy added. It adds only those that are in named, the port
+// names that Linkerd's Servers use, and that no container declares.
 func (w *Workload) Injected(named map[string]bool) policy.Workload {
 	out := w.Workload
 	for name, port := range w.proxyPorts {

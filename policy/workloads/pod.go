@@ -28,6 +28,7 @@ func policyAnnotations(all map[string]string) (kept map[string]string) {
 	return kept
 }
 
+// probedContainer has the ports and the probes of a container's JSON.
 type probedContainer struct {
 	Ports []struct {
 		Name, Protocol string
@@ -60,6 +61,7 @@ func DescribePod(data []byte) (*policy.Pod, error) {
 		return nil, err
 	}
 	pod := &policy.Pod{Annotations: policyAnnotations(o.Metadata.Annotations)}
+	// The controlling owner takes precedence. A ReplicaSet's name is its Deployment's, followed by the template's hash.
 	for _, owner := range o.Metadata.OwnerReferences {
 		if !owner.Controller && pod.OwnerKind != "" {
 			continue
@@ -78,6 +80,7 @@ func DescribePod(data []byte) (*policy.Pod, error) {
 	return pod, nil
 }
 
+// describe adds the container's named TCP ports, and the paths of its HTTP probes, to a pod.
 func (c *probedContainer) describe(pod *policy.Pod) {
 	named := map[string]uint16{}
 	for _, p := range c.Ports {

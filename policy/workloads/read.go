@@ -28,7 +28,7 @@ type Workload struct {
 	Ports  []Port `json:"ports,omitempty"`
 	Source string `json:"source,omitempty"` // file:line, or the cluster
 
-	pods     []instance // those that are known
+	pods     []instance // its known pods, with their volatile labels
 	owner    string     // Name, before Distinguish replaced it with a pod's
 	explicit bool       // from a Workload document, whose protocols override those of Services
 	reported bool       // from OfPod, so that its Services and most of its ports are not known
@@ -36,7 +36,7 @@ type Workload struct {
 	proxyPorts map[string]uint16
 }
 
-// Port is one on which a workload listens.
+// Port is a port on which a workload listens.
 type Port struct {
 	Number uint16 `json:"port"`
 	// Protocol is http, tcp, or empty if that is not known.
@@ -59,7 +59,8 @@ func (w *Workload) Capability(port uint16) policy.Capability {
 	return policy.HTTP
 }
 
-// AssumesHTTP reports whether Capability is only the default, because the source of the workload tells no protocols.
+// AssumesHTTP reports whether Capability is only the default, because the source of the workload does not give
+// protocols.
 func (w *Workload) AssumesHTTP(port uint16) bool {
 	return w.reported && w.Gateway == nil && w.protocol(port) == ""
 }
@@ -113,6 +114,7 @@ type object struct {
 	Gateway *policy.Gateway `json:"gateway"`
 }
 
+// workload converts a Workload document.
 func (o *object) workload() (*Workload, error) {
 	w := &Workload{explicit: true, Workload: policy.Workload{
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Labels: o.Metadata.Labels,
@@ -215,6 +217,7 @@ func Read(d yamldoc.Document, source, namespace string) (*Workload, error) {
 	return w, check(w)
 }
 
+// read parses a document by its kind.
 func read(d yamldoc.Document) (*Workload, error) {
 	switch d.Kind {
 	case Kind:
@@ -240,6 +243,8 @@ func read(d yamldoc.Document) (*Workload, error) {
 	return readController(d)
 }
 
+// readController parses an object with a pod template, such as a Deployment. It decodes the template twice: as a
+// struct, and as raw JSON for DescribePod.
 func readController(d yamldoc.Document) (*Workload, error) {
 	var o controller[template]
 	var raw controller[jsontext.Value]
@@ -313,6 +318,7 @@ func controllerOf(p *policy.Workload) string {
 	return p.Name
 }
 
+// workload returns the workload of a pod's spec, with the TCP ports of its containers.
 func (p *pod) workload(name, namespace string, labels map[string]string) *Workload {
 	w := &Workload{Workload: policy.Workload{
 		Namespace: namespace, Name: name, Labels: maps.Clone(labels), Gateway: policy.GatewayOf(labels),
@@ -340,12 +346,13 @@ func protocolOf(name string) string {
 	return ""
 }
 
-// bounds on what an object may say.
+// Limits of one workload.
 const (
 	maxLabels = 64
 	maxPorts  = 256
 )
 
+// check validates a workload that was read.
 func check(w *Workload) error {
 	switch {
 	case w.Namespace == "":
@@ -369,7 +376,8 @@ func check(w *Workload) error {
 	return nil
 }
 
-// Join drops those that occur twice, as the pods of one Deployment do, joining their ports, and sorts by namespace and name.
+// Join merges the workloads that have one name and that policies treat alike, such as the pods of one Deployment. It
+// combines their ports and pods, and sorts the result by namespace and name. It does not change its argument.
 func Join(all []*Workload) []*Workload {
 	seen := make(map[string][]*Workload, len(all))
 next:
@@ -398,7 +406,8 @@ next:
 	return out
 }
 
-// same reports whether policies treat two workloads alike. What only one of them describes is no difference.
+// same reports whether policies treat two workloads alike. The details of their pods are compared only if both have
+// them.
 func (w *Workload) same(o *Workload) bool {
 	return w.ServiceAccount == o.ServiceAccount && maps.Equal(w.Labels, o.Labels) &&
 		sameGateway(w.Gateway, o.Gateway) && samePod(w.Pod, o.Pod)

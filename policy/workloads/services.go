@@ -22,9 +22,9 @@ const (
 // Services holds the Services, ServiceEntries and Namespaces that say more about workloads: the protocols of their
 // ports, and what a waypoint serves. The zero value is empty.
 type Services struct {
-	services   map[string][]*service // by namespace
-	namespaces map[string]map[string]string
-	seen       map[[3]string]bool
+	services   map[string][]*service        // by namespace
+	namespaces map[string]map[string]string // the labels of each namespace
+	seen       map[[3]string]bool           // by kind, namespace and name
 }
 
 type service struct {
@@ -44,8 +44,8 @@ type servicePort struct {
 	Target      any    `json:"targetPort"` // a number or a name
 }
 
-// Add records a document if it is of one of the kinds, and reports that. Of objects with one name, the first counts.
-// namespace is the default namespace.
+// Add records a Service, a ServiceEntry or a Namespace, and reports whether the document is one. Of objects with one
+// name, the first counts. namespace is the default namespace.
 func (s *Services) Add(d yamldoc.Document, namespace string) (known bool, err error) {
 	o := &service{Kind: d.Kind}
 	switch d.Group() + "/" + d.Kind {
@@ -73,8 +73,8 @@ func (s *Services) Add(d yamldoc.Document, namespace string) (known bool, err er
 	return true, nil
 }
 
-// Apply gives the workloads the ports and protocols of the Services that select them, and waypoints without Services
-// those that use them. It returns notes on conflicts.
+// Apply gives each workload the ports and protocols of the Services that select it. A waypoint that lists no Services
+// gets those that use it. It returns notes on conflicts.
 func (s *Services) Apply(all []*Workload) (notes []string) {
 	served := s.byWaypoint()
 	for _, w := range all {
@@ -94,6 +94,7 @@ func (s *Services) Apply(all []*Workload) (notes []string) {
 				protocols[port] = cmp.Or(protocol, protocols[port])
 			}
 		}
+		// Port 0 collected the Service ports that lead to no TCP port.
 		delete(protocols, 0)
 		w.setProtocols(protocols)
 		if g := w.Gateway; g != nil && g.Waypoint && len(g.Services) == 0 &&
@@ -106,6 +107,8 @@ func (s *Services) Apply(all []*Workload) (notes []string) {
 	return notes
 }
 
+// setProtocols adds the ports that Services lead to, and sets their protocols. A protocol from a Workload document is
+// kept.
 func (w *Workload) setProtocols(protocols map[uint16]string) {
 	for _, port := range slices.Sorted(maps.Keys(protocols)) {
 		if !w.Listens(port) {

@@ -37,7 +37,7 @@ type instance struct {
 	first, replicas int
 }
 
-// setAside moves the volatile labels to a pod of this name.
+// setAside removes the volatile labels from the workload, and keeps them with its only pod, which gets the given name.
 func (w *Workload) setAside(name string) {
 	p := instance{name: name, labels: map[string]string{}}
 	for _, key := range volatile {

@@ -19,7 +19,7 @@ type Config struct {
 	// References are the keys of the WORKLOAD_SELECTOR authorizations, which the Workload resource must name. Send
 	// policies first: ztunnel does not enforce a referenced policy that it has not received.
 	References []string
-	// Problems are what ztunnel cannot express, and what that does.
+	// Problems describe the parts of the policies that ztunnel cannot express, and their effect.
 	Problems []policy.Problem
 }
 
@@ -31,7 +31,7 @@ func Compile(e *policy.Effective) *Config {
 	r := renderer{domains: slices.Concat(set.Mesh.TrustDomains, set.Mesh.Federated)}
 	for _, p := range policies {
 		switch {
-		case p.Action == policy.Audit:
+		case p.Action == policy.Audit: // it decides nothing, so it is left out
 		case p.DryRun:
 			a := (&renderer{domains: r.domains}).authorization(p) // its problems affect no connection
 			a.DryRun = true
@@ -70,6 +70,7 @@ func name(ref policy.Ref) string {
 	return "invalid_" + strings.ToLower(ref.Kind) + "_" + ref.Name
 }
 
+// authorization converts one policy. Every action other than ALLOW becomes DENY.
 func (r *renderer) authorization(p *policy.Enforced) *istiosecurity.Authorization {
 	a := &istiosecurity.Authorization{Name: name(p.Ref), Namespace: p.Ref.Namespace, Scope: scope(p.Target)}
 	if p.Ref.Kind == policy.KindPort {
@@ -84,6 +85,7 @@ func (r *renderer) authorization(p *policy.Enforced) *istiosecurity.Authorizatio
 	return a
 }
 
+// scope returns ztunnel's scope for a policy's target.
 func scope(t policy.Target) istiosecurity.Scope {
 	switch {
 	case len(t.Labels) > 0 || len(t.Refs) > 0:

@@ -11,9 +11,12 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// renderer makes messages of one policy's rules.
+// This file converts rules to ztunnel's messages, which nest as follows. An Authorization matches if any Group does. A
+// Group matches if all its Rules do. A Rules matches if any Match does, and a Match if all its fields do.
+
+// renderer converts rules, and collects the problems that it meets.
 type renderer struct {
-	domains  []string // that a peer can have an identity of
+	domains  []string // the trust domains that a peer can belong to
 	problems []policy.Problem
 }
 
@@ -36,7 +39,7 @@ func (r *renderer) groups(rule policy.Rule) []*istiosecurity.Group {
 }
 
 // alternatives returns each clause as rules that must all match, and whether any clause needs several. An empty
-// clause matches everything, and so do all of them together.
+// clause matches everything, so the result is then empty.
 func (r *renderer) alternatives(clauses []policy.Clause) (out [][]*istiosecurity.Rules, split bool) {
 	for _, c := range clauses {
 		rules := r.all(c)
@@ -49,7 +52,8 @@ func (r *renderer) alternatives(clauses []policy.Clause) (out [][]*istiosecurity
 	return out, split
 }
 
-// joined returns alternatives as one Rules with a Match for each, or, if they are split, one after the other.
+// joined returns the lists of Rules that each need their own group. Unless split is set, that is a single Rules with a
+// Match for each alternative.
 func joined(alternatives [][]*istiosecurity.Rules, split bool) [][]*istiosecurity.Rules {
 	switch {
 	case len(alternatives) == 0:
@@ -75,7 +79,7 @@ func (r *renderer) all(c policy.Clause) []*istiosecurity.Rules {
 		}
 		field := one.Field
 		if field == policy.FieldTrustDomain {
-			field = policy.FieldPrincipal // which says it
+			field = policy.FieldPrincipal // a trust domain becomes a prefix of the principal
 		}
 		if m == nil || seen[field] {
 			m = &istiosecurity.Match{}
@@ -88,7 +92,7 @@ func (r *renderer) all(c policy.Clause) []*istiosecurity.Rules {
 	return out
 }
 
-// put says a match in m, which has nothing of that field yet.
+// put sets the field of m that a match tests. That field must still be empty.
 func (r *renderer) put(m *istiosecurity.Match, one policy.Match) {
 	switch one.Field {
 	case policy.FieldPrincipal:

@@ -45,8 +45,8 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	doc := m.config.Authority.Document()
 	r := doc.Rotating(td)
 	late := lateRollback(doc.Of(td), c.Rotation)
-	// These commands do not act on the rotation in progress. The exception is an undo while the old root is still
-	// trusted, which is the same as a rollback.
+	// These commands need no rotation in progress, and have their own functions. An undo while the old root is still
+	// trusted is the same as a rollback.
 	switch {
 	case c.What == "commit":
 		return m.commit(ctx, actor)

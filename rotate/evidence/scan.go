@@ -218,7 +218,8 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 			case v.reason.Waits():
 				out.Behind = append(out.Behind,
 					statusrecord.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
-				// Collect more than fit, and more still of those that need action. fitToRecord picks the most useful.
+				// Collect spare samples, with a separate limit for those that need action. fitToRecord picks the most
+				// useful.
 				if (v.why != "" && len(sample) < statusrecord.MaxBehind) || len(sample) < 10*statusrecord.MaxSample {
 					sample = append(sample, e.recorded(consumer, &a, v))
 				}

@@ -121,13 +121,15 @@ var Module = sync.OnceValue(func() []byte {
 	)
 })
 
+// word reads the four bytes at an address.
 func word(address int) wasm.Code { return wasm.LoadWord(address, wasm.Constant(0)) }
 
+// span pushes an address and a size, which is how host functions take a string.
 func span(address, size int) wasm.Code {
 	return slices.Concat(wasm.Constant(address), wasm.Constant(size))
 }
 
-// onNewConnection stores the connection's handle.
+// onNewConnection stores the connection's handle. The VM's first connection draws the eight random bytes.
 func onNewConnection() wasm.Code {
 	const context = 0 // the parameter
 	return slices.Concat(
@@ -149,6 +151,8 @@ func onConfigure() wasm.Code {
 		wasm.When(wasm.IsZero(wasm.Get(size)), wasm.Exit(success)),
 		wasm.When(wasm.Call(getBufferBytes, wasm.Constant(pluginConfiguration), wasm.Constant(0), wasm.Get(size),
 			wasm.Constant(resultAt), wasm.Constant(sizeAt)), wasm.Exit(success)),
+		// For each order with this VM's random bytes: select its connection, store the reason, and close it. A host
+		// function returns 0 on success.
 		wasm.While(wasm.Less(wasm.Get(offset), wasm.Get(size)),
 			wasm.When(wasm.And(wasm.Equal(field(0), word(handleAt)), wasm.Equal(field(4), word(handleAt+4))),
 				wasm.When(wasm.IsZero(wasm.Call(setEffectiveContext, field(contextOffset))),

@@ -76,9 +76,11 @@ func onData() wasm.Code {
 	name := slices.Concat(wasm.Constant(propertyAt), wasm.Constant(len(property)))
 	result := slices.Concat(wasm.Constant(resultAt), wasm.Constant(sizeAt))
 	return slices.Concat(
+		// Load the connection's state, if it has one. A host function returns 0 on success. A verdict is final.
 		wasm.When(wasm.IsZero(wasm.Call(getProperty, name, result)), wasm.Set(state, wasm.Load(bufferAt, wasm.Constant(0)))),
 		wasm.When(is(isOther), wasm.Exit(wasm.Constant(actionContinue))),
 		wasm.When(is(isHTTP), wasm.Exit(wasm.Constant(actionPause))),
+		// Feed the bytes to the automaton until it has a verdict, fetching them one buffer at a time.
 		wasm.While(wasm.And(wasm.Less(wasm.Get(offset), wasm.Get(size)), wasm.IsZero(wasm.Or(is(isHTTP), is(isOther)))),
 			wasm.When(wasm.IsZero(inBuffer),
 				wasm.When(wasm.Call(getBufferBytes, wasm.Constant(downstreamData), wasm.Get(offset), wasm.Constant(bufferSize),
@@ -86,6 +88,7 @@ func onData() wasm.Code {
 			wasm.Set(state,
 				wasm.Load(tableAt, wasm.Add(wasm.Multiply(wasm.Get(state), wasm.Constant(256)), wasm.Load(bufferAt, inBuffer)))),
 			wasm.Set(offset, wasm.Add(wasm.Get(offset), wasm.Constant(1)))),
+		// Save the state for the next bytes, and close the connection if it carries HTTP.
 		wasm.Store(wasm.Constant(stateAt), wasm.Get(state)),
 		wasm.When(wasm.Call(setProperty, name, wasm.Constant(stateAt), wasm.Constant(1)), refuse),
 		wasm.When(is(isHTTP),

@@ -35,6 +35,7 @@ type scan struct {
 	version   bool // the latest word starts with the version
 }
 
+// verdict is the automaton's result for a connection.
 type verdict byte
 
 // The verdicts are also the numbers of their states.
@@ -58,6 +59,7 @@ var methods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "CONNECT
 // start is the state before the first byte.
 var start = scan{signature: proxySignature}
 
+// next returns the state after one more byte. It matches proxySignature in parallel with the line.
 func (s scan) next(c byte) scan {
 	if s.verdict != undecided {
 		return s
@@ -73,6 +75,7 @@ func (s scan) next(c byte) scan {
 	return s
 }
 
+// nextInLine handles white space and leading control characters, and passes other bytes to nextInWord.
 func (s scan) nextInLine(c byte) scan {
 	space := strings.IndexByte(spaces, c) >= 0
 	switch {
@@ -90,7 +93,10 @@ func (s scan) nextInLine(c byte) scan {
 	return s
 }
 
+// nextInWord handles a byte of a word. It tracks whether the first word is one of methods, whether a later one starts
+// with the version, and the line's shape.
 func (s scan) nextInWord(c byte) scan {
+	// matching is set while the word may still become a method or the version.
 	matching := s.prefix != ""
 	if !s.inWord {
 		matching = !s.binary
@@ -130,11 +136,11 @@ func (s scan) nextInWord(c byte) scan {
 type shape byte
 
 const (
-	noMatch shape = iota
-	inMethod
-	inScheme
-	afterColon
-	hasTarget
+	noMatch    shape = iota
+	inMethod         // the first word has only upper-case letters, "-" and "_"
+	inScheme         // the second word may be a URL's scheme
+	afterColon       // the scheme has ended with a colon
+	hasTarget        // the second word is a path, "*" or a URL
 )
 
 // next returns the shape after a byte of the word with this number.

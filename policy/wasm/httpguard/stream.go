@@ -6,10 +6,11 @@ import (
 	"github.com/chancery-project/chancery/policy/wasm"
 )
 
-// The module is also an HTTP filter, so that both share one virtual machine. It does what no built-in filter can:
+// The module is also an HTTP filter, so that both share one virtual machine. It does three things that no built-in
+// filter can:
 //
 //   - After a request for an upgrade, Envoy forwards all bytes unchecked. The filter holds them back until the
-//     application has switched protocols, or one that declines would read them as further requests.
+//     application has switched protocols, because an application that declines would read them as further requests.
 //   - An application that ignores the method seems to accept CONNECT, so the tunnel must not start with a request.
 //   - It resets a stream instead of sending a response that is marked with ResetHeader.
 //
@@ -29,9 +30,9 @@ const (
 const (
 	modeAt, numberAt, streamStateSize = textsAt - 8, textsAt - 4, 8
 
-	passing  = 0
+	passing  = 0 // the filter has nothing more to check
 	offered  = 1 // an upgrade; the number is what remains of the request's body
-	holding  = 2
+	holding  = 2 // bytes after an upgrade request, until the application has switched protocols
 	scanning = 3 // a tunnel's first line; the number is the automaton's state
 )
 
@@ -102,16 +103,18 @@ func setWord(at int, value wasm.Code) wasm.Code { return wasm.StoreWord(wasm.Con
 var (
 	intoBuffer = slices.Concat(wasm.Constant(resultAt), wasm.Constant(sizeAt))
 	proceed    = wasm.Constant(actionContinue)
-	isInbound  = slices.Concat(setWord(sizeAt, wasm.Constant(0)),
+	// An inbound filter has an empty root ID; see Outbound.
+	isInbound = slices.Concat(setWord(sizeAt, wasm.Constant(0)),
 		wasm.Drop(wasm.Call(getProperty, text("plugin_root_id"), intoBuffer)), wasm.IsZero(word(sizeAt)))
 )
 
-// hasHeader reads a header into the buffer. A value that does not fit reads as empty.
+// hasHeader reads a header into the buffer, and yields whether it is present. A value that does not fit reads as empty.
 func hasHeader(headers int, name string) wasm.Code {
 	return slices.Concat(setWord(sizeAt, wasm.Constant(0)),
 		wasm.IsZero(equals(wasm.Call(getHeader, wasm.Constant(headers), text(name), intoBuffer), notFound)))
 }
 
+// bufferIs yields whether the last result of a host function equals value.
 func bufferIs(value string) wasm.Code {
 	same := equals(word(sizeAt), len(value))
 	for i, c := range []byte(value) {
@@ -120,10 +123,12 @@ func bufferIs(value string) wasm.Code {
 	return same
 }
 
+// reset closes the request or the response, and returns from the function.
 func reset(stream int) wasm.Code {
 	return slices.Concat(wasm.Drop(wasm.Call(closeStream, wasm.Constant(stream))), wasm.Exit(wasm.Constant(actionPause)))
 }
 
+// saveState stores the stream's state. It resets the request if that fails.
 func saveState(mode int, number wasm.Code) wasm.Code {
 	return slices.Concat(setWord(modeAt, wasm.Constant(mode)), setWord(numberAt, number),
 		wasm.When(wasm.Call(setProperty, text(streamProperty), wasm.Constant(modeAt), wasm.Constant(streamStateSize)),
@@ -135,11 +140,14 @@ func loadState() wasm.Code {
 	return wasm.When(wasm.Call(getProperty, text(streamProperty), intoBuffer), wasm.Exit(proceed))
 }
 
+// modeIs and savedNumber read the state that loadState has put into the buffer.
 func modeIs(mode int) wasm.Code { return equals(word(bufferAt), mode) }
 func savedNumber() wasm.Code    { return word(bufferAt + numberAt - modeAt) }
 
+// onRequestHeaders gives a state to an inbound request for an upgrade, and to an inbound CONNECT. It removes the
+// upgrade from a request that has a body.
 func onRequestHeaders() wasm.Code {
-	const length, i = 3, 4
+	const length, i = 3, 4 // locals, which start at 0
 	const maxDigits = 9
 	more := wasm.Less(wasm.Get(i), word(sizeAt))
 	remove := func(name string) wasm.Code {
@@ -167,8 +175,10 @@ func onRequestHeaders() wasm.Code {
 	)
 }
 
+// onRequestBody lets an upgrade request's own body pass, and holds back what follows it. In a tunnel, it runs the
+// automaton over the first line, and resets the stream if that is HTTP.
 func onRequestBody() wasm.Code {
-	const size, number, offset = 1, 3, 4
+	const size, number, offset = 1, 3, 4 // a parameter, and two locals that start at 0
 	hold := wasm.Exit(wasm.Constant(actionWatermark))
 	is := func(v verdict) wasm.Code { return equals(wasm.Get(number), int(v)) }
 	inBuffer := wasm.Remainder(wasm.Get(offset), wasm.Constant(bufferSize))
@@ -194,6 +204,7 @@ func onRequestBody() wasm.Code {
 	)
 }
 
+// onResponseHeaders resets a response that has ResetHeader. After a 101, it releases the bytes that were held back.
 func onResponseHeaders() wasm.Code {
 	return slices.Concat(
 		wasm.When(hasHeader(responseHeaders, ResetHeader),

@@ -59,6 +59,8 @@ var Module = sync.OnceValue(func() []byte {
 	)
 })
 
+// onData passes the data of a connection that has the property. Otherwise it waits for a whole line, removes that line,
+// and sets the property. A host function returns 0 on success.
 func onData() wasm.Code {
 	const offset = 3 // a local that starts at 0
 	zero := wasm.Constant(0)

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Connection is what ztunnel sees of one.
+// Connection has the attributes of a connection that ztunnel sees.
 type Connection struct {
 	Source      netip.Addr
 	Destination netip.AddrPort
@@ -28,8 +28,8 @@ func Of(q policy.Query) Connection {
 	return c
 }
 
-// Decide reports whether ztunnel lets the connection through to a workload that these policies are for, and the key of the policy by
-// which: NAMESPACE/NAME, empty if none decided.
+// Decide reports whether ztunnel lets a connection through to a workload with these policies. by is the NAMESPACE/NAME
+// of the policy that decided, or empty if none did.
 func Decide(policies []*istiosecurity.Authorization, c Connection) (allowed bool, by string) {
 	allowing := false
 	for _, p := range policies {
@@ -64,6 +64,7 @@ func Matches(p *istiosecurity.Authorization, c Connection) bool {
 	return false
 }
 
+// fits reports whether a connection satisfies every field of a match. A match without any field matches nothing.
 func fits(m *istiosecurity.Match, c Connection) bool {
 	asked := false
 	ns, sa := account(c.Identity)
@@ -81,7 +82,8 @@ func fits(m *istiosecurity.Match, c Connection) bool {
 	return asked && ok
 }
 
-// field asks for one of those that should fit, and none of those that should not.
+// field reports whether one of the values in yes matches, if there are any, and none of those in no. It sets *asked if
+// the field has any value.
 func field[T any](asked *bool, yes, no []T, fits func(T) bool) bool {
 	*asked = *asked || len(yes)+len(no) > 0
 	return (len(yes) == 0 || slices.ContainsFunc(yes, fits)) && !slices.ContainsFunc(no, fits)

@@ -101,6 +101,7 @@ func (a Aliases) Same(x, y ID) bool {
 // domain.
 func (a Aliases) Principals(pattern string) []string {
 	domain, path, _ := strings.Cut(pattern, "/")
+	// A principal in Istio's form has exactly four slashes. Any other pattern stays, as does one for all domains.
 	if strings.Count(pattern, "/") != 4 || domain == "*" || !a.means(domain) {
 		return []string{pattern}
 	}

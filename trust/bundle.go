@@ -13,19 +13,20 @@ import (
 )
 
 // Bundle is the set of root certificates of one trust domain, with its issuers' CRLs if known, and the bundles of the
-// authority's other domains (WithMigrationBundles). It is immutable; a change of roots yields a new bundle with a higher generation.
+// authority's other domains (WithMigrationBundles). It is immutable; a change of roots yields a new bundle with a
+// higher generation.
 type Bundle struct {
 	domain           Domain
 	generation       uint64
-	epoch            uint64 // see WithEpoch
+	epoch            uint64 // how often the reader has changed to another bundle key
 	roots            []*x509.Certificate
 	pool             *x509.CertPool
 	byKey            map[string]*x509.CertPool // the roots of each subject key identifier
 	crls             *CRLs
-	fileCRLs         *CRLs     // see WithFileCRLs
+	fileCRLs         *CRLs     // CRLs only for programs that read files; used while crls is nil
 	migrationBundles []*Bundle // migration bundles of the same authority; not nested
 
-	followed []*x509.Certificate // see WithFollowed
+	followed []*x509.Certificate // the roots of another CA in the same trust domain; see WithFollowed
 	peers    *Bundle             // the roots and the followed ones; nil if none are followed
 }
 
@@ -63,7 +64,8 @@ func NewBundle(d Domain, generation uint64, roots []*x509.Certificate) (*Bundle,
 	return &Bundle{domain: d, generation: generation, roots: sorted, pool: pool, byKey: byKey}, nil
 }
 
-// poolFor returns the roots that match a chain's authority key identifier, or nil if it has none or several.
+// poolFor returns the roots whose key ID is the authority key identifier of one of the chain's certificates. It returns
+// nil if no key ID matches, or if several do.
 func (b *Bundle) poolFor(chain []*x509.Certificate) *x509.CertPool {
 	var found *x509.CertPool
 	for _, c := range chain {
@@ -83,7 +85,7 @@ func (b *Bundle) Domain() Domain { return b.domain }
 // Generation returns the number of this version; a later bundle of the same domain has a higher one.
 func (b *Bundle) Generation() uint64 { return b.generation }
 
-// Epoch returns what WithEpoch has set, or 0.
+// Epoch returns how often the bundle's reader has changed to another bundle key; see WithEpoch.
 func (b *Bundle) Epoch() uint64 { return b.epoch }
 
 // WithEpoch returns the bundle with the number of times that its reader has changed to another bundle key. Generations

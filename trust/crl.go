@@ -31,15 +31,16 @@ const crlMargin = time.Minute
 // CRLs are the certificate revocation lists of one trust domain, one full CRL for each issuer. They are immutable: a
 // change makes a new set. A nil set is an empty one.
 type CRLs struct {
-	lists []crl // in the order of their issuers
-	sum   [sha256.Size]byte
-	roots []crl // see WithRootCRLs; not part of sum
+	lists []crl             // in the order of their issuers
+	sum   [sha256.Size]byte // hash of lists, by which sets are compared
+	roots []crl             // the CRLs of the roots; not part of sum
 }
 
+// crl is one issuer's verified CRL, reduced to what lookups need.
 type crl struct {
 	der        []byte
-	full       []byte            // see WithFull; if it is set, revoked is from it, and signed covers both
-	shorter    [2]shorterCRL     // see WithShorter
+	full       []byte            // a larger version with further entries, or nil; revoked is then from it, and signed covers both
+	shorter    [2]shorterCRL     // versions with fewer entries; see WithShorter
 	signed     [sha256.Size]byte // hash of what the signature is over
 	signer     [sha256.Size]byte // hash of the issuer's certificate, whose chain was verified
 	name       []byte            // of the issuer, DER
@@ -136,7 +137,8 @@ func NextCRLs(b, last *Bundle, ders [][]byte, issuers []*x509.Certificate, now t
 	return c, nil
 }
 
-// verifiedCRLs returns the CRLs of last that hold for b, by their DER, and the hashes of their issuers.
+// verifiedCRLs returns what need not be verified again for b: the CRLs of last, by their DER, and the hashes of their
+// issuers' certificates. Both are nil unless b and last have the same roots.
 func verifiedCRLs(b, last *Bundle) (map[string]*crl, map[[sha256.Size]byte]bool) {
 	if !b.SameRoots(last) || last.FileCRLs() == nil {
 		return nil, nil
@@ -153,6 +155,7 @@ func verifiedCRLs(b, last *Bundle) (map[string]*crl, map[[sha256.Size]byte]bool)
 	return out, signers
 }
 
+// sumOf hashes a sorted list of CRLs.
 func sumOf(lists []crl) [sha256.Size]byte {
 	h := sha256.New()
 	for _, l := range lists {
@@ -162,7 +165,7 @@ func sumOf(lists []crl) [sha256.Size]byte {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// parseVersion2 explains why a CRL of version 1 is of no use to proxies.
+// parseVersion2 parses a CRL. For one of version 1, its error explains why proxies cannot use it.
 func parseVersion2(der []byte) (*x509.RevocationList, error) {
 	list, err := x509.ParseRevocationList(der)
 	if err == nil {
@@ -223,7 +226,8 @@ func checkSigner(l *x509.RevocationList, b *Bundle, known []*x509.Certificate, n
 	return err
 }
 
-// findSigner is checkSigner, and returns the hash of the certificate. It does not verify the chains of those in chained.
+// findSigner does the work of checkSigner, and returns the hash of the signing certificate. chained has the hashes of
+// certificates whose chains need not be verified again.
 func findSigner(
 	l *x509.RevocationList, b *Bundle, known []*x509.Certificate, chained map[[sha256.Size]byte]bool, now time.Time,
 ) (signer [sha256.Size]byte, _ error) {
@@ -245,7 +249,8 @@ func findSigner(
 		} else if at.Before(c.NotBefore) {
 			at = c.NotBefore
 		}
-		if _, err = b.PathTo([]*x509.Certificate{c}, at); err == nil { // a fleet has hundreds, each signed by a root
+		// Try without intermediates first: a fleet has hundreds of issuers, each signed directly by a root.
+		if _, err = b.PathTo([]*x509.Certificate{c}, at); err == nil {
 			return signer, nil
 		}
 		others := slices.Delete(slices.Clone(known), i, i+1)

@@ -17,6 +17,7 @@ func (l *crl) entry(cert *x509.Certificate) (revocation, bool) {
 	return revocation{}, false
 }
 
+// find returns the entry of a serial. l may be nil.
 func (l *crl) find(serial [20]byte) (revocation, bool) {
 	if l != nil {
 		if i, found := slices.BinarySearchFunc(l.revoked, serial, revocation.compare); found {
@@ -33,8 +34,8 @@ func (c *CRLs) Entry(cert *x509.Certificate) (revoked time.Time, reason int, lis
 	return time.Unix(r.time, 0), int(r.reason), listed
 }
 
-// ReasonsSince returns the set of the reasons of all entries, and that of the entries which earlier CRLs lack. Last may
-// be nil.
+// ReasonsSince returns two sets of CRLReason codes: those of all entries, and those of the entries that last lacks.
+// last may be nil.
 func (c *CRLs) ReasonsSince(last *CRLs) (all, added map[int]bool) {
 	if c == nil {
 		return nil, nil

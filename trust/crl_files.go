@@ -23,7 +23,7 @@ func (b *Bundle) WithFileCRLs(c *CRLs) *Bundle {
 	return &next
 }
 
-// NoOlderThan returns the set with each CRL replaced by the unexpired one of the same issuer in last, if that has a
+// NoOlderThan returns the set with each CRL replaced by the same issuer's CRL in last, if that is unexpired and has a
 // higher number or the same content. Either set may be nil.
 func (c *CRLs) NoOlderThan(last *CRLs, now time.Time) *CRLs {
 	if c == nil || last == nil {

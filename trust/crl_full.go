@@ -19,9 +19,9 @@ import (
 // MaxFullCRLBytes bounds the full CRLs of a set together.
 const MaxFullCRLBytes = 16 << 20
 
-// WithFull returns the set with full CRLs, which it verifies as NewCRLs does. Each has the issuer and number of a CRL in
-// the set, and lists further certificates that would make it too large for many clients. Check, Lists and PEM use the
-// full CRL in place of the other; DER does not.
+// WithFull returns the set with full CRLs, which it verifies as NewCRLs does. A full CRL has the issuer and number of a
+// CRL in the set, and also lists the certificates that were left out to keep that one small enough for many clients.
+// Check, Lists and PEM use the full CRL in place of the smaller one; DER does not.
 func (c *CRLs) WithFull(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Time) (*CRLs, error) {
 	if len(ders) == 0 {
 		return c, nil
@@ -79,8 +79,8 @@ func (c *CRLs) FullAre(ders [][]byte) bool {
 	return n == len(ders)
 }
 
-// parseLargeCRL returns a CRL without its entries, and those in the order of their serials. x509.ParseRevocationList
-// would take more memory for them than an agent has.
+// parseLargeCRL returns a CRL without its entries, and separately the entries, sorted by serial.
+// x509.ParseRevocationList would take more memory for them than an agent has.
 func parseLargeCRL(der []byte) (*x509.RevocationList, []revocation, error) {
 	list, entries, err := pki.SplitCRL(der)
 	if err != nil {
@@ -103,6 +103,8 @@ func parseLargeCRL(der []byte) (*x509.RevocationList, []revocation, error) {
 // reasonPrefix is the encoding of entry extensions that hold only a reason code, up to the code.
 var reasonPrefix = []byte{0x30, 0x0c, 0x30, 0x0a, 0x06, 0x03, 0x55, 0x1d, 0x15, 0x04, 0x03, 0x0a, 0x01}
 
+// readCRLEntry reads one entry of revokedCertificates (RFC 5280 section 5.1.2.6). It fails for any extension but a
+// reason code. serial is scratch space, which saves an allocation for each entry.
 func readCRLEntry(entries *cryptobyte.String, serial *big.Int) (r revocation, ok bool) {
 	var entry cryptobyte.String
 	var at time.Time

@@ -30,6 +30,7 @@ func (c *CRLs) WithRootCRLs(b *Bundle, ders [][]byte, last *CRLs, now time.Time)
 			MaxCRLs, maxRootCRLBytes)
 	}
 	var offered []crl
+	// The candidates are the CRLs of last, which need no second verification, and the new ones.
 	if last != nil {
 		offered = slices.Clone(last.roots)
 	}

@@ -16,8 +16,9 @@ type shorterCRL struct {
 	entries int
 }
 
-// WithShorter returns the set with shorter versions of its CRLs, which it verifies as NewCRLs does. step is 1, or 2
-// for the shortest. It ignores a version unless the set has a CRL with that issuer and number, and no such version yet.
+// WithShorter returns the set with shorter versions of its CRLs, which list fewer certificates. It verifies them as
+// NewCRLs does. step is 1, or 2 for the shortest. It ignores a version unless the set has a CRL with that issuer and
+// number, and no version for that step yet.
 func (c *CRLs) WithShorter(
 	b *Bundle, step int, ders [][]byte, issuers []*x509.Certificate, now time.Time,
 ) (*CRLs, error) {
@@ -49,8 +50,8 @@ func (c *CRLs) WithShorter(
 	return out, nil
 }
 
-// Shorter is DER, with the versions of a step in place of the CRLs that have one. It also returns how many revoked
-// certificates those leave out.
+// Shorter returns the CRLs as DER does, but with the version of the given step in place of each CRL that has one. It
+// also returns how many revoked certificates those versions leave out.
 func (c *CRLs) Shorter(step int) (ders [][]byte, omitted int) {
 	ders = c.DER()
 	for i := range ders {
@@ -62,7 +63,7 @@ func (c *CRLs) Shorter(step int) (ders [][]byte, omitted int) {
 	return ders, omitted
 }
 
-// hasShorter reports whether any of the CRLs has a shorter version.
+// hasShorter reports whether any of the CRLs has a version of step 2, the shortest.
 func (c *CRLs) hasShorter() bool {
 	return c != nil && slices.ContainsFunc(c.lists, func(l crl) bool { return l.shorter[1].der != nil })
 }

@@ -81,6 +81,7 @@ func ParseID(s string) (ID, error) {
 	return ID{s, slash}, nil
 }
 
+// checkPath validates the path of a SPIFFE ID, which begins with a slash (SPIFFE-ID section 2.2).
 func checkPath(path string) error {
 	for seg := range strings.SplitSeq(path[1:], "/") {
 		switch seg {

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// NamingStanding is the state of a service in the index.
+// NamingStanding is the state of a service in the secure naming index.
 type NamingStanding int
 
 const (
@@ -25,7 +25,7 @@ const (
 // package trust/naming keeps it up to date. Services are named "NAMESPACE/NAME".
 type Naming struct {
 	mu       sync.RWMutex // guards the rest; the lists themselves never change
-	read     bool
+	read     bool         // Update has been called, so the index is synced
 	services map[string][]ID
 }
 

@@ -50,6 +50,7 @@ func SignFederation(key ed25519.PrivateKey, federation []byte) SignedFederation 
 	return NewBundleSigner(key).SignFederation(federation)
 }
 
+// signedText returns the bytes that are signed: the prefix, the SHA-256 of the public key, and the content.
 func signedText(prefix string, key ed25519.PublicKey, content []byte) []byte {
 	sum := sha256.Sum256(key)
 	return slices.Concat([]byte(prefix), sum[:], content)
@@ -69,6 +70,8 @@ func (s SignedFederation) Verify(pinned ed25519.PublicKey) error {
 	return verifySigned("signed federation", federationPrefix, MaxSignedFederation, s.Federation, s.Signature, s.Key, pinned)
 }
 
+// verifySigned checks the size of content and its signature by key. If pinned is not nil, key must equal it. what names
+// the data in errors, and most is its size limit.
 func verifySigned(what, prefix string, most int, content, signature, key []byte, pinned ed25519.PublicKey) error {
 	switch {
 	case len(content) == 0:
@@ -100,10 +103,10 @@ func KeyFingerprint(key []byte) string { return endorsement.PinOf(key) }
 type BundleSigner struct {
 	key    crypto.Signer
 	public []byte
-	failed atomic.Pointer[error]
+	failed atomic.Pointer[error] // the cause of the last failed signature
 }
 
-// NewBundleSigner returns a signer by a key.
+// NewBundleSigner returns a signer that uses an Ed25519 key.
 func NewBundleSigner(key ed25519.PrivateKey) *BundleSigner { return BundleSignerOf(key) }
 
 // BundleSignerOf is NewBundleSigner for any Ed25519 or ECDSA P-256 key.
@@ -111,6 +114,7 @@ func BundleSignerOf(key crypto.Signer) *BundleSigner {
 	return &BundleSigner{key: key, public: endorsement.PublicKey(key)}
 }
 
+// sign returns the signature of a text, or nil after recording the error for Err.
 func (s *BundleSigner) sign(text []byte) []byte {
 	signature, err := endorsement.SignText(s.key, text)
 	if err != nil {
@@ -119,7 +123,8 @@ func (s *BundleSigner) sign(text []byte) []byte {
 	return signature
 }
 
-// Err returns nil for a signature that the signer has made, and the cause of an empty one.
+// Err takes a signature that this signer has returned. If that is empty, it returns why signing failed, and otherwise
+// nil.
 func (s *BundleSigner) Err(signature []byte) error {
 	if cause := s.failed.Load(); len(signature) == 0 && cause != nil {
 		return *cause

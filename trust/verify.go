@@ -40,8 +40,8 @@ func LeafID(leaf *x509.Certificate) (ID, error) {
 	return id, nil
 }
 
-// ForTLS reports whether a certificate's extended key usage, if it has one, allows a role in TLS. Verify asks for either, since it does not know the
-// role of the peer.
+// ForTLS reports whether a certificate's extended key usage, if it has one, allows a role in TLS. Verify accepts either
+// role, since it does not know the peer's.
 func ForTLS(leaf *x509.Certificate, role x509.ExtKeyUsage) bool {
 	return len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) == 0 ||
 		slices.Contains(leaf.ExtKeyUsage, role) || slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)

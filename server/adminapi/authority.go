@@ -101,7 +101,8 @@ func (s Service) ImportIssuer(
 	return &chanceryv1.ImportIssuerResponse{Rotation: AwaitedBy(s.Authority.Document(), chain[0])}, nil
 }
 
-// AwaitedBy returns the ID of the rotation that will activate an imported issuer, or "" if it is not a successor.
+// AwaitedBy returns the ID of the rotation that will activate an imported issuer, or "" if there is none. The issuer
+// must be prepared, and be either the rotation's new issuer or under its new root.
 func AwaitedBy(d *document.Document, issuer *x509.Certificate) string {
 	for _, state := range d.Domains {
 		x := state.Get(document.KindIssuer, pki.ID(issuer))

@@ -42,8 +42,8 @@ func portion(q *chanceryv1.StartRotationRequest) document.Portion {
 	return firstPortion(share, slices.Compact(slices.Sorted(slices.Values(q.GetNamespaces()))))
 }
 
-// firstPortion applies the default to a share that may be nil. Only the namespaces move if there are any, and otherwise
-// all identities do.
+// firstPortion returns the identities that move first. If share is nil, it defaults to 0 when namespaces are listed, so
+// that only those move, and to all identities otherwise.
 func firstPortion(share *int, namespaces []string) document.Portion {
 	p := document.Portion{Namespaces: namespaces}
 	if share != nil {
@@ -57,7 +57,7 @@ func firstPortion(share *int, namespaces []string) document.Portion {
 // partial returns the portion of a root rotation that is no migration, or nil if it moves all identities at once.
 func partial(q *chanceryv1.StartRotationRequest) (*document.Portion, error) {
 	switch p := portion(q); {
-	case q.GetToDomain() != "" || (q.Share == nil && len(p.Namespaces) == 0):
+	case q.GetToDomain() != "" || (q.Share == nil && len(p.Namespaces) == 0): // a migration, or no portion was asked for
 		return nil, nil
 	case q.GetKind() != string(document.KindRoot) || q.GetReason() == Compromised:
 		return nil, status.Error(codes.InvalidArgument,
@@ -85,7 +85,8 @@ func CheckMigration(to trust.Domain, aliases, federated []trust.Domain) error {
 // maxNamed limits the resource names reported for one agent.
 const maxNamed = 5
 
-// FormerUses reports the agents whose consumers still request resources of a former trust domain.
+// FormerUses adapts hub.Hub.Former for the planner. The result lists the agents whose consumers still request resources
+// of a former trust domain.
 func FormerUses(of func(trust.Domain) ([]hub.Former, int)) func(trust.Domain) []planner.Use {
 	return func(left trust.Domain) (all []planner.Use) {
 		some, n := of(left)

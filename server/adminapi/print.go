@@ -33,6 +33,7 @@ type domainJSON struct {
 	Authorities []authorityJSON `json:"authorities"`
 }
 
+// domainsOf converts a response to the JSON form, from which the other formats are printed too.
 func domainsOf(resp *chanceryv1.GetAuthoritiesResponse) ([]domainJSON, error) {
 	domains := []domainJSON{}
 	for _, d := range resp.GetDomains() {

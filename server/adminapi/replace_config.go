@@ -100,7 +100,7 @@ func (c *ReplaceConfig) parse(p *controller.Replacement) (err error) {
 	return c.parseTarget(p)
 }
 
-// parseTarget sets where the identities move, and which of them do.
+// parseTarget sets Migrate for a migration, or Partial for a root rotation that moves only some identities.
 func (c *ReplaceConfig) parseTarget(p *controller.Replacement) error {
 	first := firstPortion(c.Share, c.Namespaces)
 	switch {
@@ -109,7 +109,7 @@ func (c *ReplaceConfig) parseTarget(p *controller.Replacement) error {
 	case c.TrustDomain != "" && c.Reason == Compromised:
 		return errors.New("reason: a migration can only have `now`; replace a compromised key in a separate rotation")
 	case c.TrustDomain == "" && first.Share == phases.All:
-		return nil
+		return nil // an ordinary rotation of all identities
 	case c.Reason == Compromised:
 		return errors.New("share: a rotation for a compromised key moves all identities at once")
 	case c.TrustDomain == "":

@@ -43,7 +43,7 @@ type Replicas struct {
 	config ReplicasConfig
 
 	mu      sync.Mutex // guards the fields below
-	led     time.Time  // when there last was no sign that the leader is missing
+	led     time.Time  // when a replica last led, or nobody held the lease
 	version uint64     // last seen document version
 	changed time.Time  // when it was first seen
 }
@@ -64,10 +64,11 @@ const versionPollInterval = 5 * time.Second
 func (d *Replicas) Run(ctx context.Context) error {
 	return task.Loop{Every: versionPollInterval}.Run(ctx, task.Do(func() {
 		d.record(d.config.Authority.Document().Version)
-		d.Problems()
+		d.Problems() // for its side effect on d.led
 	}))
 }
 
+// record notes the document's current version, and returns when this replica first saw it.
 func (d *Replicas) record(version uint64) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -78,10 +79,13 @@ func (d *Replicas) record(version uint64) time.Time {
 	return d.changed
 }
 
-// Problems checks that the holder of the lease leads.
+// Problems reports a lease holder that does not act as the leader. The finding is critical once that has lasted for its
+// grace period. Until then, and while nobody holds the lease, its severity is unknown.
 func (d *Replicas) Problems() []health.Finding {
 	a := d.config.Authority
 	holder := a.LeaseHolder()
+	// Another replica leads if it holds the lease, the document names it as the leader, and its status record is not
+	// rejected.
 	leads := a.IsLeader() || slices.ContainsFunc(d.list(), func(r *chanceryv1.Replica) bool {
 		return r.GetName() == holder && r.GetDrives() && !r.GetOwn() && r.GetTrouble() == ""
 	})
@@ -105,7 +109,7 @@ func (d *Replicas) Problems() []health.Finding {
 	}
 }
 
-// ListReplicas implements chancery.v1.Admin.
+// ListReplicas audits the call and returns all replicas with their last status.
 func (d *Replicas) ListReplicas(
 	ctx context.Context, _ *chanceryv1.ListReplicasRequest,
 ) (*chanceryv1.ListReplicasResponse, error) {
@@ -115,6 +119,7 @@ func (d *Replicas) ListReplicas(
 	return &chanceryv1.ListReplicasResponse{Replicas: d.list(), Version: d.config.Authority.Document().Version}, nil
 }
 
+// list returns the replicas of the current document with their last status.
 func (d *Replicas) list() []*chanceryv1.Replica {
 	return ListReplicas(d.config.Authority.Document(), d.config.Settings.Replica(), d.records(),
 		d.config.StatusRecords.Rejections())
@@ -126,7 +131,7 @@ func (d *Replicas) records() []statusrecord.Record {
 	return append(slices.Clip(records.Others()), records.Mine()) // Others returns a shared slice
 }
 
-// ForgetReplica implements chancery.v1.Admin. The authority audits the call.
+// ForgetReplica has the authority forget a replica. The authority audits the call.
 func (d *Replicas) ForgetReplica(
 	ctx context.Context, q *chanceryv1.ForgetReplicaRequest,
 ) (*chanceryv1.ForgetReplicaResponse, error) {

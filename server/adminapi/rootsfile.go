@@ -16,16 +16,16 @@ import (
 // RootsFile keeps the roots file for new agents, and the pin file beside it, in step with the authority document.
 type RootsFile struct {
 	Path   string
-	Bundle func() (*trust.Bundle, error) // of the document
-	Pin    func() string                 // of the document; "" if there must be no pin file. May be nil
+	Bundle func() (*trust.Bundle, error) // returns the document's roots
+	Pin    func() string                 // returns the document's CA pin, or "" if there must be no pin file; may be nil
 	Write  func() error                  // writes both files
 	Logger *slog.Logger
 	// Changed returns a channel that is closed at the document's next change. May be nil.
 	Changed func() <-chan struct{}
 }
 
-// rootsPollInterval is the interval between retries, and the file's lag without Changed. Running
-// agents get new roots over Sync.
+// rootsPollInterval is the interval between retries. If Changed is nil, it is also how far the file may lag behind the
+// document. That is enough, because running agents get new roots over Sync.
 const rootsPollInterval = time.Second
 
 // Run maintains the file until ctx is canceled. A failed write is logged once and retried.
@@ -66,9 +66,9 @@ func (r RootsFile) pin() string {
 
 // update writes the files unless they are current.
 func (r RootsFile) update(pem []byte, pin string) error {
-	havePin, unreadable := endorsement.ReadPin(r.Path)
+	havePin, pinErr := endorsement.ReadPin(r.Path)
 	have, err := infile.Read(r.Path, len(pem))
-	if err == nil && bytes.Equal(have, pem) && unreadable == nil && havePin == pin {
+	if err == nil && bytes.Equal(have, pem) && pinErr == nil && havePin == pin {
 		return nil
 	}
 	if err := r.Write(); err != nil {

@@ -45,7 +45,8 @@ type Rotations struct{ config RotationsConfig }
 // OpenRotations creates a Rotations.
 func OpenRotations(c RotationsConfig) *Rotations { return &Rotations{c} }
 
-// PlanRotation implements chancery.v1.Admin. It changes nothing.
+// PlanRotation returns the phases of the requested rotation, what it would break and what it would wait for. It changes
+// nothing.
 func (d *Rotations) PlanRotation(
 	ctx context.Context, q *chanceryv1.StartRotationRequest,
 ) (*chanceryv1.PlanRotationResponse, error) {
@@ -53,31 +54,32 @@ func (d *Rotations) PlanRotation(
 	if err != nil {
 		return nil, err
 	}
-	what, err := parseRequest(q)
+	request, err := parseRequest(q)
 	if err != nil {
 		return nil, err
 	}
 	note := "rotate plan"
-	if what.Migrate != nil {
+	if request.Migrate != nil {
 		note = "trust migrate plan"
 	}
 	d.config.RecordRead(actor, note)
 	hasOwnRecord := d.awaitOwnRecord(ctx)
-	plan, err := d.config.Manager.Plan(what)
+	plan, err := d.config.Manager.Plan(request)
 	if err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := &chanceryv1.PlanRotationResponse{
 		FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, NewRoot: plan.NewRoot, Breaks: plan.Breaks,
-		Notes: append(plan.Notes, d.elsewhere(what.Kind, what.Reason)...),
+		Notes: append(plan.Notes, d.elsewhere(request.Kind, request.Reason)...),
 	}
 	m := d.config.Manager
-	resp.Busy = m.Status().Rotation != nil && what.Reason != document.ReasonCompromised
+	// A rotation for a compromised key may start while another is in progress.
+	resp.Busy = m.Status().Rotation != nil && request.Reason != document.ReasonCompromised
 	if !hasOwnRecord {
 		resp.Notes = append(resp.Notes, "this server has not written its status record yet, so the rotation may wait "+
 			"longer than shown; check `chancery status`, and plan again")
 	} else {
-		resp.Prospect = describeProspect(m.Prospect(what))
+		resp.Prospect = describeProspect(m.Prospect(request))
 	}
 	for _, p := range plan.Phases {
 		resp.Phases = append(resp.Phases, &chanceryv1.PlannedPhase{
@@ -106,7 +108,8 @@ func (d *Rotations) awaitOwnRecord(ctx context.Context) bool {
 	return true
 }
 
-// StartRotation implements chancery.v1.Admin. The manager audits the call, as it does for ChangeRotation.
+// StartRotation starts a rotation, and returns its status with notes on what it breaks or needs. The manager audits the
+// call, as it does for ChangeRotation.
 func (d *Rotations) StartRotation(
 	ctx context.Context, q *chanceryv1.StartRotationRequest,
 ) (*chanceryv1.RotationStatus, error) {
@@ -114,19 +117,20 @@ func (d *Rotations) StartRotation(
 	if err != nil {
 		return nil, err
 	}
-	what, err := parseRequest(q)
+	request, err := parseRequest(q)
 	if err != nil {
 		return nil, err
 	}
-	stolenRoot := what.Kind == document.KindRoot && what.Reason == document.ReasonCompromised
+	// These describe the state before the rotation, so they are computed before it starts.
+	stolenRoot := request.Kind == document.KindRoot && request.Reason == document.ReasonCompromised
 	barsExternalRoot := stolenRoot && d.config.ExternalRoot != nil && d.config.ExternalRoot()
-	harm := d.config.Manager.StartNotes(what)
-	prospect := d.config.Manager.Prospect(what)
-	if err := d.config.Manager.Start(ctx, actor, what); err != nil {
+	harm := d.config.Manager.StartNotes(request)
+	prospect := d.config.Manager.Prospect(request)
+	if err := d.config.Manager.Start(ctx, actor, request); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := d.Describe()
-	resp.Notes = append(d.elsewhere(what.Kind, what.Reason), d.problemNotes()...)
+	resp.Notes = append(d.elsewhere(request.Kind, request.Reason), d.problemNotes()...)
 	resp.Notes = append(resp.Notes, harm...)
 	if r := resp.GetRotation(); r.GetPhase() == string(document.PhasePrepare) { // only the request knows the successor
 		r.Prospect = describeProspect(prospect)
@@ -148,6 +152,7 @@ func (d *Rotations) problemNotes() (notes []string) {
 	return notes
 }
 
+// elsewhere returns notes on what other CAs must do. Only a root rotation or a compromised key concerns them.
 func (d *Rotations) elsewhere(kind document.AuthorityKind, reason document.Reason) []string {
 	compromised := reason == document.ReasonCompromised
 	if d.config.Elsewhere == nil || (kind != document.KindRoot && !compromised) {
@@ -156,7 +161,7 @@ func (d *Rotations) elsewhere(kind document.AuthorityKind, reason document.Reaso
 	return d.config.Elsewhere(compromised)
 }
 
-// GetRotation implements chancery.v1.Admin.
+// GetRotation returns the status of the current and past rotations, with notes on the programs that must restart.
 func (d *Rotations) GetRotation(
 	ctx context.Context, _ *chanceryv1.GetRotationRequest,
 ) (*chanceryv1.RotationStatus, error) {
@@ -168,7 +173,7 @@ func (d *Rotations) GetRotation(
 	return resp, nil
 }
 
-// ChangeRotation implements chancery.v1.Admin.
+// ChangeRotation applies one of RotationChanges, and returns the new status with notes on the consequences.
 func (d *Rotations) ChangeRotation(
 	ctx context.Context, q *chanceryv1.ChangeRotationRequest,
 ) (*chanceryv1.RotationStatus, error) {
@@ -225,38 +230,38 @@ func (d *Rotations) ChangeRotation(
 }
 
 // parseRequest validates a request to plan or start a rotation.
-func parseRequest(q *chanceryv1.StartRotationRequest) (what planner.Request, err error) {
-	what = planner.Request{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonRequested,
+func parseRequest(q *chanceryv1.StartRotationRequest) (request planner.Request, err error) {
+	request = planner.Request{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonRequested,
 		Force: q.GetForce()}
-	if what.Kind != document.KindRoot && what.Kind != document.KindIssuer {
-		return what, status.Errorf(codes.InvalidArgument, "cannot rotate %.40q; use root or issuer", q.GetKind())
+	if request.Kind != document.KindRoot && request.Kind != document.KindIssuer {
+		return request, status.Errorf(codes.InvalidArgument, "cannot rotate %.40q; use root or issuer", q.GetKind())
 	}
 	switch q.GetReason() {
 	case "":
 	case string(document.ReasonNow):
-		what.Reason = document.ReasonNow
+		request.Reason = document.ReasonNow
 	case Compromised:
-		what.Reason = document.ReasonCompromised
+		request.Reason = document.ReasonCompromised
 	default:
-		return what, status.Errorf(codes.InvalidArgument, "unknown reason %.40q; use now, %s or none",
+		return request, status.Errorf(codes.InvalidArgument, "unknown reason %.40q; use now, %s or none",
 			q.GetReason(), Compromised)
 	}
 	if q.GetDeadline() != nil {
-		what.Deadline = q.GetDeadline().AsDuration()
-		if err := phases.CheckDeadline(what.Reason, what.Deadline); err != nil {
-			return what, status.Error(codes.InvalidArgument, err.Error())
+		request.Deadline = q.GetDeadline().AsDuration()
+		if err := phases.CheckDeadline(request.Reason, request.Deadline); err != nil {
+			return request, status.Error(codes.InvalidArgument, err.Error())
 		}
 	}
-	what.NewRoot, err = newRoot(q)
+	request.NewRoot, err = newRoot(q)
 	if err != nil {
-		return what, status.Errorf(codes.InvalidArgument, "the new root: %v", err)
+		return request, status.Errorf(codes.InvalidArgument, "the new root: %v", err)
 	}
-	what.Partial, err = partial(q)
+	request.Partial, err = partial(q)
 	if err != nil {
-		return what, err
+		return request, err
 	}
-	what.Migrate, err = target(q)
-	return what, err
+	request.Migrate, err = target(q)
+	return request, err
 }
 
 // newRoot returns the root that a request names. It never reads a file.
@@ -319,6 +324,7 @@ func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
 	return checkGate(&s, q.GetGate())
 }
 
+// checkReadmit requires a confirmation and a reason for the change "readmit".
 func checkReadmit(q *chanceryv1.ChangeRotationRequest) error {
 	switch {
 	case !q.GetConfirmed():
@@ -345,8 +351,9 @@ func CheckBecause(text string) error {
 
 // checkGate refuses a gate that the phase does not have, or that cannot be overridden.
 func checkGate(s *planner.Status, gate string) error {
-	var open, known []string
+	var unpassed, overridable []string
 	for _, g := range s.Gates {
+		// A gate can be overridden only if phases.Risk describes what that risks.
 		if phases.Risk(s.Rotation.Phase, g.Name) == "" {
 			if g.Name == gate && g.Passed {
 				return status.Errorf(codes.FailedPrecondition, "gate %q has already passed", gate)
@@ -357,23 +364,23 @@ func checkGate(s *planner.Status, gate string) error {
 			}
 			continue
 		}
-		known = append(known, g.Name)
+		overridable = append(overridable, g.Name)
 		if !g.Passed {
-			open = append(open, g.Name)
+			unpassed = append(unpassed, g.Name)
 		}
 		if g.Name == gate {
 			return nil
 		}
 	}
 	switch {
-	case len(known) == 0:
+	case len(overridable) == 0:
 		return status.Errorf(codes.FailedPrecondition, "phase %s has no gate that can be overridden", s.Rotation.Phase)
-	case len(open) == 0:
+	case len(unpassed) == 0:
 		return status.Errorf(codes.FailedPrecondition, "phase %s has no gate %.40q; it has %s, which have passed",
-			s.Rotation.Phase, gate, strings.Join(known, ", "))
+			s.Rotation.Phase, gate, strings.Join(overridable, ", "))
 	}
 	return status.Errorf(codes.FailedPrecondition, "phase %s has no gate %.40q; it has %s, and waits for %s",
-		s.Rotation.Phase, gate, strings.Join(known, ", "), strings.Join(open, ", "))
+		s.Rotation.Phase, gate, strings.Join(overridable, ", "), strings.Join(unpassed, ", "))
 }
 
 // Compromised is the reason of a rotation that taints what it replaces.

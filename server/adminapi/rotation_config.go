@@ -83,7 +83,7 @@ func ParseRotation(c RotationConfig, leaf, root time.Duration) (t RotationTimes,
 			text.FlagValue(t.Readers), text.FlagValue(maxReaders))
 	}
 	switch least := 4 * (leaf + t.Readers); {
-	case t.RootMaxAge == 0:
+	case t.RootMaxAge == 0: // the root is not rotated automatically
 	case t.RootMaxAge < least:
 		return t, fmt.Errorf(
 			"rotation.rootMaxAge: %s is below %s; it must be at least four times the sum of profile.maxTTL and "+

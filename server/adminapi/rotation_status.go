@@ -50,7 +50,8 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 	return resp
 }
 
-// Problems reports the issuers whose chains some consumers reject, and the dependents of a cross-certificate.
+// Problems returns the health findings about rotations: issuers whose chains some consumers reject, programs that keep
+// old roots, and the problems of a cross-certificate.
 func (d *Rotations) Problems() (all []health.Finding) {
 	m := d.config.Manager
 	rejected := m.Rejected()
@@ -82,6 +83,7 @@ func (d *Rotations) Current() *chanceryv1.Rotation {
 	return d.current(&s, time.Now())
 }
 
+// current describes the rotation in progress, with its gates and time estimates. It returns nil if there is none.
 func (d *Rotations) current(s *planner.Status, now time.Time) *chanceryv1.Rotation {
 	if s.Rotation == nil {
 		return nil
@@ -97,19 +99,21 @@ func (d *Rotations) current(s *planner.Status, now time.Time) *chanceryv1.Rotati
 	}
 	if s.Phases != nil {
 		e := estimate{s.Phases, s, now}
-		// an admin ends that phase
+		// The phase issue has no estimate, because an admin ends it.
 		if most, ok := e.phase(s.Rotation.Phase); ok && s.Rotation.Phase != document.PhaseIssue {
 			out.PhaseEstimate = durationpb.New(most)
 		}
 		if at, ok := e.latest(""); ok {
 			out.Latest = timestamppb.New(at)
 		}
+		// A compromised root stays trusted until the phase retire begins.
 		if s.Rotation.Reason == document.ReasonCompromised && s.Rotation.Phase != document.PhaseRetire {
 			if at, ok := e.latest(document.PhaseRetire); ok {
 				out.TrustedUntil = timestamppb.New(at)
 			}
 		}
 	}
+	// A deadline for removing the compromised root may come before those estimates.
 	if !s.RemovedBy.IsZero() {
 		out.Latest = earlier(out.Latest, s.RemovedBy.Add(phases.DeadlineGrace))
 		if s.Rotation.Phase != document.PhaseRetire {
@@ -128,6 +132,7 @@ func describeWait(w wait.Wait) *chanceryv1.RotationWait {
 	}
 }
 
+// describeProspect converts a forecast of a rotation's waits. It returns nil for one without phases.
 func describeProspect(p wait.Prospect) *chanceryv1.RotationProspect {
 	if len(p.Phases) == 0 {
 		return nil
@@ -142,6 +147,7 @@ func describeProspect(p wait.Prospect) *chanceryv1.RotationProspect {
 	return out
 }
 
+// describe converts the stored fields of a rotation, which may be a past one.
 func describe(r *document.Rotation) *chanceryv1.Rotation {
 	out := &chanceryv1.Rotation{
 		Id: r.ID, Kind: string(r.Kind), Reason: string(r.Reason), Actor: r.Actor, FromRoot: r.FromRoot,
@@ -187,20 +193,21 @@ func (e *estimate) phase(p document.Phase) (most time.Duration, ok bool) {
 	return e.plan[i].Most, true
 }
 
+// index returns the position of a phase in the plan, or -1.
 func (e *estimate) index(p document.Phase) int {
 	return slices.IndexFunc(e.plan, func(x planner.PlannedPhase) bool { return x.Phase == p })
 }
 
-// latest returns the latest time at which a later phase begins, or the rotation finishes if there is no such phase.
-// That is unknown while it is paused, and while any open gate has no bound. Only the creation of the successor gets its
-// estimate as one, because it depends on nothing but the server.
+// latest returns the latest time at which the given later phase begins, or at which the rotation finishes if the plan
+// has no such phase. It returns false if there is no such bound: the rotation is paused, it waits for an admin, or a
+// gate that has not passed has no time limit.
 func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 	r := e.status.Rotation
 	i := e.index(r.Phase)
 	if i < 0 || r.Paused != nil {
 		return time.Time{}, false
 	}
-	// an admin decides
+	// An admin decides when the remaining identities move.
 	if portion, has := r.Portion(); has && e.index(document.PhaseIssue) >= i && portion.Share < phases.All {
 		return time.Time{}, false
 	}
@@ -212,6 +219,7 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 		case g.Passed:
 		case !g.Until.IsZero():
 			end = clock.Later(end, g.Until)
+		// The phase prepare creates the successor. That depends only on the server, so its estimate serves as a limit.
 		case r.Phase == document.PhasePrepare && e.now.Before(r.Since.Add(e.plan[i].Most)):
 			end = clock.Later(end, r.Since.Add(e.plan[i].Most))
 		default:

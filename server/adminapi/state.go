@@ -55,7 +55,7 @@ func (s Service) ExportState(
 	return &chanceryv1.ExportStateResponse{Export: data}, nil
 }
 
-// ResealState implements chancery.v1.Sealing.
+// ResealState audits the call and reseals the stored keys. The response has the keys that Reseal reports as remaining.
 func (s Service) ResealState(
 	ctx context.Context, _ *chanceryv1.ResealStateRequest,
 ) (*chanceryv1.ResealStateResponse, error) {

@@ -125,6 +125,7 @@ func chainOf(i *ca.Issuer) []*x509.Certificate {
 	return path[:max(1, len(path)-1)]
 }
 
+// addLogs adds the state of the audit log, and of the issuance log if there is one.
 func (r *Reporter) addLogs(s *health.State) {
 	c := r.config
 	s.AuditLog = &health.AuditLog{Path: c.AuditLog, Error: health.ErrorText(c.Log.Err()), Moved: c.Log.Moved()}

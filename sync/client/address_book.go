@@ -26,9 +26,9 @@ var errLookupTimeout = errors.New("DNS lookup timed out")
 type addressBook struct {
 	logger *slog.Logger // optional
 
-	mu    sync.Mutex // guards the rest
-	last  map[string][]Address
-	stale map[string]bool // the fallback was logged
+	mu    sync.Mutex           // the addresses from each name's last successful lookup
+	last  map[string][]Address // the names whose fallback was logged
+	stale map[string]bool      // the fallback was logged
 }
 
 // resolve looks up all names at once. It returns their addresses, and the lookups that failed.
@@ -77,6 +77,7 @@ func (b *addressBook) resolve(ctx context.Context, r *net.Resolver, names []stri
 	return append(all, b.recall(names, failed)...), failed
 }
 
+// remember records the result of a successful lookup.
 func (b *addressBook) remember(name string, all []Address) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// A server signs the requests of a batch in turn, so several medium batches finish sooner than one large one.
+	// maxBatchSize limits the requests of one batch, and maxBatches the batches in flight. A server signs the requests
+	// of a batch in turn, so several medium batches finish sooner than one large one.
 	maxBatchSize = 32
 	maxBatches   = 8
 	batchTimeout = 15 * time.Second
@@ -36,8 +37,8 @@ type MemberRequest struct {
 	// pod's own identity.
 	Registration string
 	Key          crypto.Signer
-	// Current is the SVID that is renewed, or nil. A pod's own authenticates the renewal as a last resort, if the
-	// agent's token cannot.
+	// Current is the SVID that is renewed, or nil. If the agent's token is unusable, the SVID of a pod's own identity
+	// authenticates its renewal as a last resort.
 	Current *trust.Identity
 }
 
@@ -45,10 +46,10 @@ type MemberRequest struct {
 type batchQueue struct {
 	mu      sync.Mutex
 	waiting []*queued
-	senders int // goroutines that run sendWaiting
+	senders int // guards the rest
 
 	expected int         // renewals that are still to come; see ExpectRenewals
-	gathered []*queued   // those that have come
+	gathered []*queued   // the announced renewals that have come
 	timer    *time.Timer // ends the wait for the rest
 }
 
@@ -92,6 +93,7 @@ func (c *Client) issueBatched(
 	item := &queued{ctx: ctx, req: req, done: make(chan struct{})}
 	q := &c.batches
 	q.mu.Lock()
+	// A renewal that ExpectRenewals announced waits for the others. Any other request is sent as soon as possible.
 	if q.expected > 0 && req.GetReplacesUntil() != nil {
 		q.gathered = append(q.gathered, item)
 		q.expected--
@@ -149,7 +151,8 @@ func (c *Client) sendGathered() {
 	q.gathered = nil
 }
 
-// next removes a batch from the queue, first SVIDs before renewals. If it is empty, the calling sender must exit.
+// next removes a batch from the queue: first SVIDs come first, then the renewals whose SVIDs expire soonest. If the
+// batch is empty, the calling sender is no longer counted and must exit.
 func (q *batchQueue) next() []*queued {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -189,6 +192,7 @@ func (c *Client) sendBatch(pending []*queued) {
 	ctx, cancel := context.WithTimeout(context.Background(), batchTimeout)
 	defer cancel()
 	ctx, who, err := c.withCredentials(ctx)
+	// Try the Sync stream's connection first, then every server. final means that no further attempt can help.
 	final := err != nil
 	if s := c.active.Current(); !final && c.usable(s) {
 		final, err = c.callOverStream(ctx, s, do)

@@ -22,13 +22,13 @@ type CacheFile struct {
 	failing bool       // the last write failed
 }
 
-// Read passes the file's contents to parse: at most most+1 bytes, so that parse can detect an oversized file. A missing
-// file is not an error.
-func (f *CacheFile) Read(most int, parse func([]byte) error) {
+// Read passes the file's contents to parse, but no more than limit+1 bytes, so that parse can detect an oversized file.
+// A missing file is not an error.
+func (f *CacheFile) Read(limit int, parse func([]byte) error) {
 	if f.Path == "" {
 		return
 	}
-	data, err := strictjson.Read(f.Path, most)
+	data, err := strictjson.Read(f.Path, limit)
 	if err == nil {
 		err = parse(data)
 	}
@@ -43,13 +43,15 @@ func (f *CacheFile) Write(encode func() ([]byte, error)) bool { return f.write(e
 // WriteOrRemove is Write for a file that is safer missing than outdated.
 func (f *CacheFile) WriteOrRemove(encode func() ([]byte, error)) bool { return f.write(encode, true) }
 
+// write replaces the file, and with orRemove deletes it if that fails. It returns false if the caller should retry. A
+// write that hangs is not retried, because it is still in progress.
 func (f *CacheFile) write(encode func() ([]byte, error), orRemove bool) bool {
 	if f.Path == "" {
 		return true
 	}
-	data, invalid := encode()
+	data, encodeErr := encode()
 	err := durable.Bounded(f.Path, func() error {
-		err := invalid
+		err := encodeErr
 		if err == nil {
 			err = durable.Replace(f.Path, append(data, '\n'), 0o600)
 		}

@@ -22,7 +22,7 @@ type Checkpoint struct {
 	Size   int64
 	Text   string // the whole signed note
 
-	root string
+	root string   // the root hash, in base64
 	keys []uint32 // key hashes of the origin's signatures
 }
 

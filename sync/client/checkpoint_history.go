@@ -23,10 +23,11 @@ func (c *Client) seen() logs {
 	return known
 }
 
-// seeCheckpoints records the latest checkpoint of each log. One that contradicts an earlier one raises an alarm,
-// because the log was rewritten or shows split views; the earlier one is kept as evidence. known is the snapshot from
-// before the call, and is updated. The first text is from the server's own log and must not be older than known. Those
-// of other servers' logs may lag.
+// seeCheckpoints records the latest checkpoint of each log. A checkpoint that contradicts an earlier one raises an
+// alarm, because the log was rewritten or shows split views; the earlier one is kept as evidence.
+//
+// known is the snapshot that seen returned before the call to the server, and is updated. The first text is from the
+// server's own log and must not be older than its entry in known. Those of other servers' logs may lag.
 func (c *Client) seeCheckpoints(texts []string, known logs) {
 	if len(texts) > maxLogs {
 		c.alarm("malformed", "the server has too many issuance logs to track", "logs", len(texts), "kept", maxLogs)
@@ -59,8 +60,8 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 	}
 }
 
-// isContradicted reports, with an alarm, whether a checkpoint contradicts another, which may be nil. With later, it
-// must also not be smaller.
+// isContradicted reports whether next contradicts seen, which may be nil, and raises an alarm if so. If later is set,
+// next is known to be the later one, so a smaller size is a contradiction too.
 func (c *Client) isContradicted(next, seen *Checkpoint, later bool) bool {
 	if seen == nil {
 		return false
@@ -73,6 +74,7 @@ func (c *Client) isContradicted(next, seen *Checkpoint, later bool) bool {
 	return kind != ""
 }
 
+// alarm counts an inconsistency of the given kind and logs it as an error.
 func (c *Client) alarm(kind, message string, args ...any) {
 	c.config.Metrics.inconsistencies.WithLabelValues(kind).Inc()
 	c.config.Logger.Error(message, args...)

@@ -72,10 +72,15 @@ type Config struct {
 
 // Policies receives the policies of workloads. PolicyTable implements it for one workload.
 type Policies interface {
-	Leave() // the stream has closed; the next server numbers its own generations
+	// Leave is called when the stream has closed. The next server numbers its own generations.
+	Leave()
+	// Subscriptions returns the workloads to subscribe to, with their reports, and a channel that is closed when they
+	// change.
 	Subscriptions() ([]*chanceryv1.PolicyWorkload, <-chan struct{})
+	// Take receives the policy sets of an update.
 	Take([]*chanceryv1.PolicySet)
-	Older() bool // the server's last set was older than another server's
+	// Older reports whether the server's last set was rejected as older than another server's.
+	Older() bool
 }
 
 // Client requests certificates. It is safe for concurrent use.
@@ -89,13 +94,13 @@ type Client struct {
 	uncovered notify.Signal // an SVID has arrived whose issuer has no CRL yet, so Sync should reconnect now
 
 	mu          sync.Mutex               // guards all below
-	last        *trust.Bundle            // with the newest CRLs; nil before the first
+	last        *trust.Bundle            // the newest roots with their CRLs; nil before the first
 	fetched     time.Time                // when a bundle was last fetched from an unverified server
 	noneSynced  time.Time                // when a call last found only cut-off replicas
 	idle        *idleConnection          // nil for none
-	checkpoints logs                     // the latest seen
-	mark        *chanceryv1.DocumentMark // the highest seen
-	era         context.Context          // of the last stream; see PinnedTrust.currentEra
+	checkpoints logs                     // the latest seen of each issuance log
+	mark        *chanceryv1.DocumentMark // the highest high-water mark that a server has sent
+	era         context.Context          // in which the last stream began; an era ends when the bundle key is overruled
 }
 
 // New returns a client.
@@ -159,6 +164,7 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 		chain, bundle, err = c.read(resp, 0)
 		return err
 	}
+	// Try the Sync stream's connection if the server asked for this renewal. final means that no other can help.
 	final := false
 	if s := c.streamConnection(who); s != nil {
 		final, err = c.callOverStream(ctx, s, do)
@@ -248,7 +254,9 @@ func (c *Client) send(
 	return resp, nil
 }
 
-// read returns the result with this index, if the pinned trust state accepts the roots that came with it.
+// read returns the chain of the i-th result and its bundle, if the pinned trust state accepts the roots that came with
+// it. Unless the bundle is older, it also becomes c.last. It inherits the last bundle's CRLs, except from an earlier
+// epoch, that is, under an earlier bundle key.
 func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificate, *trust.Bundle, error) {
 	result := resp.GetResults()[i]
 	if r := result.GetRefusal(); r != nil {
@@ -273,6 +281,7 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	if !crls.Empty() && crls.Covers(chain[0], time.Now()) != nil {
 		c.uncovered.Notify()
 	}
+	// Without a pinned key, bundles are unsigned, so the latest answer is used whatever its generation.
 	noOlder := first || (bundle.Epoch() == c.last.Epoch() && bundle.Generation() >= c.last.Generation())
 	if noOlder || !c.config.PinnedTrust.Pinned() {
 		c.last = bundle.WithCRLs(crls).WithFileCRLs(forFiles)
@@ -280,6 +289,7 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	return chain, bundle, nil
 }
 
+// refusedOf converts the refusal of one request of a batch.
 func refusedOf(r *chanceryv1.Refusal) *Refused {
 	return &Refused{
 		codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(), r.GetRetryAfter().AsDuration(), r.GetKeyType(),

@@ -30,8 +30,9 @@ const (
 	fetchInterval = 5 * time.Second
 )
 
-// dial connects to a server with own as the client certificate. If the server cannot be verified, the reason is stored
-// in untrusted.
+// dial prepares a connection to a server, with own as the client certificate. The handshake happens later, and gRPC
+// hides its error. So if the server is not trusted for a reason that a newer bundle may remove, or is not endorsed, the
+// handshake stores that reason in untrusted.
 func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[Untrusted]) (*grpc.ClientConn, error) {
 	bundle, err := c.serverBundle()
 	if err != nil {
@@ -46,12 +47,16 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 	}
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
 		pinnedState := c.config.PinnedTrust
-		refusal := pinnedState.VerifyEndorsement(cs)
+		endorsementErr := pinnedState.VerifyEndorsement(cs)
 		err := VerifyServer(cs.PeerCertificates, bundle)
-		if err == nil || pinnedState.config.Pin != "" { // a wrong pin also explains an unknown root
-			err = cmp.Or(refusal, err)
+		// With a configured pin, the endorsement's error comes first, because a wrong pin also explains an unknown
+		// root.
+		if err == nil || pinnedState.config.Pin != "" {
+			err = cmp.Or(endorsementErr, err)
 		}
-		if err == nil && pinnedState.overruled() { // a thief's roots verify nothing
+		// The stored roots may come from a thief of the bundle key, so a chain that verifies against them proves
+		// nothing.
+		if err == nil && pinnedState.overruled() {
 			err = errOverruled
 		}
 		_, notEndorsed := errors.AsType[*unendorsed](err)
@@ -64,6 +69,7 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 	return c.open(a, config)
 }
 
+// open creates the gRPC connection to one address. It connects on first use.
 func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
 	dial := network.NewDialer().To(a.Name)
 	conn, err := grpc.NewClient("passthrough:///"+a.Addr, grpc.WithAuthority(a.Name),
@@ -103,7 +109,8 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 	if last != nil && (known == nil || known.Epoch() == last.Epoch()) {
 		crls = last.CRLs() // reject a server with a revoked certificate
 	}
-	if known != nil { // then last is no newer
+	// The pinned trust state sees every bundle first, so its roots are at least as new as those of last.
+	if known != nil {
 		last = known
 	}
 	if last == nil {
@@ -116,26 +123,29 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 	return bundle.WithCRLs(crls), nil
 }
 
-// recover fetches the bundle from a server that could not be verified, and reports whether it has new roots signed by
-// the pinned key. If no key is pinned, the server may be in another of the CA's trust domains; see introduce. Neither a
-// token nor a certificate is sent. A newer bundle may also stop requiring endorsed servers.
+// recover fetches the bundle from a server that could not be verified, and reports whether another attempt may succeed.
+// It sends neither a token nor a certificate.
+//
+// If a bundle key is pinned, it accepts a newer bundle signed by that key. That bundle may have the server's root, or
+// may stop requiring endorsed servers. If no key is pinned, the server may be in another of the CA's trust domains; see
+// introduce.
 func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	pinned := c.config.PinnedTrust.Pinned()
 	u, notEndorsed := errors.AsType[*unendorsed](cause)
 	if notEndorsed && !u.byBundle {
-		return false
+		return false // the configured pin requires the endorsement, and no bundle can change that
 	}
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](cause); unknown && !pinned {
-		// it claims the configured trust domain
+		// The server claims the configured trust domain, so no migration explains its unknown root.
 		return false
 	}
 	c.mu.Lock()
-	soon := time.Since(c.fetched) < fetchInterval && !errors.Is(cause, errOverruled)
-	if !soon {
+	tooSoon := time.Since(c.fetched) < fetchInterval && !errors.Is(cause, errOverruled)
+	if !tooSoon {
 		c.fetched = time.Now()
 	}
 	c.mu.Unlock()
-	if soon {
+	if tooSoon {
 		return false
 	}
 	if !pinned {

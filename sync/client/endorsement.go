@@ -7,22 +7,23 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// unendorsed is the error for a server that verifies against the roots, but that the bundle key has not endorsed.
+// unendorsed is the error for a server that the bundle key has not endorsed, although that is required.
 type unendorsed struct {
 	cause    error
-	remedy   string
-	byBundle bool // only the pinned bundle requires it, so a newer bundle may not
+	remedy   string // appended to the message
+	byBundle bool   // no configured pin requires the endorsement, so a newer bundle may lift the requirement
 }
 
 func (u *unendorsed) Error() string { return u.cause.Error() + u.remedy }
 
 func (u *unendorsed) Unwrap() error { return u.cause }
 
-// VerifyEndorsement follows a server's key history. It then checks that the CA's bundle key has endorsed that server, if
-// a configured pin, a known recovery key or the newest signed bundle requires that. Otherwise it warns once if other CAs
-// may share the root. The connection must have asked for the endorsement, and the caller must verify the chain.
+// VerifyEndorsement applies the key history that a server presents. It then checks that the CA's bundle key has
+// endorsed that server, if a configured pin, a known recovery key, an overruled key or the newest signed bundle
+// requires that. Otherwise it warns once if other CAs may share the root. The connection must have asked for the
+// endorsement, and the caller must verify the chain.
 //
-// A new pin in the pin file overrules every learned key, so it also frees an agent that once pinned an impostor's.
+// A new pin in the pin file overrules every learned key, so it also frees an agent that once pinned an impostor's key.
 func (a *PinnedTrust) VerifyEndorsement(cs tls.ConnectionState) (err error) {
 	server := endorsement.ServerOf(cs)
 	pin := a.config.Pin

@@ -71,6 +71,7 @@ func (c *Client) withCredentials(ctx context.Context) (context.Context, callCred
 	return c.withMark(c.withCluster(ctx)), who, nil
 }
 
+// withCluster adds the configured cluster, if any, to a call's metadata.
 func (c *Client) withCluster(ctx context.Context) context.Context {
 	if c.config.Cluster == "" {
 		return ctx
@@ -78,8 +79,11 @@ func (c *Client) withCluster(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "clusterid", c.config.Cluster)
 }
 
-// askAll is ask with credentials that were already read. Replicas that are behind, or cut off from the API server, go
-// to the end of the queue, and serve the call if no other does.
+// askAll is ask with credentials that were already read.
+//
+// At first it asks each server to serve the call only if that replica is synced: neither behind another nor cut off
+// from the API server. A replica that declines goes to the end of the queue. It is then asked again without that
+// condition, so it serves the call if no other does.
 func (c *Client) askAll(ctx context.Context, own *trust.Identity, do callFunc) error {
 	all, failed := c.servers.Find(ctx)
 	if len(all) == 0 {
@@ -87,23 +91,25 @@ func (c *Client) askAll(ctx context.Context, own *trust.Identity, do callFunc) e
 	}
 	servers := len(all)
 	prefer := c.prefersSynced()
-	preferring := servers // the attempts that only a synced replica may serve
+	// The first attempts carry the condition: one for each server, or several for a single address, which may be a load
+	// balancer.
+	conditionalAttempts := servers
 	if servers == 1 {
-		preferring = balancerDraws
+		conditionalAttempts = balancerDraws
 	}
 	for i := 0; i < len(all); i++ {
 		a := all[i]
-		if i == preferring {
+		if i == conditionalAttempts {
 			c.foundNoneSynced()
 		}
 		t := attempt{to: a, last: i == len(all)-1, left: len(all) - i, all: servers}
-		synced := prefer && i < preferring
-		err := c.try(withPreference(ctx, synced), own, t, do)
+		onlyIfSynced := prefer && i < conditionalAttempts
+		err := c.try(withPreference(ctx, onlyIfSynced), own, t, do)
 		c.servers.Record(a, avoids(err))
 		if err == nil || !shouldFailOver(err) {
 			return explainExpiry(ctx, err)
 		}
-		if synced && refusedFor(err, reasonCutOff) && ctx.Err() == nil {
+		if onlyIfSynced && refusedFor(err, reasonCutOff) && ctx.Err() == nil {
 			all = append(all, a)
 			continue
 		}
@@ -118,17 +124,17 @@ func (c *Client) askAll(ctx context.Context, own *trust.Identity, do callFunc) e
 // attempt is the position of a server in a call's failover order.
 type attempt struct {
 	to   Address
-	last bool
-	left int // servers not yet tried, including this one
-	all  int // number of servers
+	last bool // no other server remains, so this one gets all the remaining time
+	left int  // servers not yet tried, including this one
+	all  int  // number of servers
 }
 
-// share returns the timeout of a step: the smaller of most and one part of the remaining time.
-func (t attempt) share(ctx context.Context, most time.Duration, parts int) time.Duration {
+// share returns the timeout of a step: the time until ctx's deadline divided by parts, but at most limit.
+func (t attempt) share(ctx context.Context, limit time.Duration, parts int) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
-		most = min(most, time.Until(end)/time.Duration(parts))
+		limit = min(limit, time.Until(end)/time.Duration(parts))
 	}
-	return most
+	return limit
 }
 
 // answer applies the response timeout, except on the last server.
@@ -176,6 +182,7 @@ func (c *Client) tryOnce(ctx context.Context, own *trust.Identity, t attempt, do
 		conn.Close()
 		return &Untrusted{Err: err, Cause: u.Cause, File: u.File}
 	}
+	// The only server is busy, so the retry will go to it again. Keep the connection to spare it a handshake.
 	if r, ok := errors.AsType[*Refused](err); ok && r.Code == codes.ResourceExhausted && t.last && t.left == t.all {
 		c.keepIdle(idleConnection{t.to, own, conn, era})
 		return err
@@ -184,7 +191,8 @@ func (c *Client) tryOnce(ctx context.Context, own *trust.Identity, t attempt, do
 	return err
 }
 
-// connect waits for the connection. If that fails, the call itself reports why.
+// connect waits for the connection, for a limited time so that other servers can still be tried. It returns an error
+// only for a timeout or cancellation. After any other failure, the call itself reports why.
 func connect(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 	if t.last {
 		return nil

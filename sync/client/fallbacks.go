@@ -12,8 +12,9 @@ import (
 // Limits of SyncRequest.not_enforcing.
 const maxNotices, maxNotice = 20, 200
 
-// notices returns the client's own fallbacks, followed by the lines of Handler.Notices. The server makes a
-// finding of each fallback. It sees by itself if an agent keeps outdated roots, CRLs, JWT keys or policies.
+// notices returns the lines of SyncRequest.not_enforcing. The client's own fallbacks come first: each names outdated
+// data that it keeps using, and the server turns it into a health finding. The lines of Handler.Notices follow.
+// Outdated roots, CRLs, JWT keys and policies need no notice, because the server detects those itself.
 func (w *syncStream) notices() (all []string) {
 	add := func(what, why string) {
 		if why != "" {
@@ -45,7 +46,7 @@ func (t *NamingTable) firstRefusal() string {
 	return name + ": " + t.refused[name]
 }
 
-// unsaved says which file lacks the newest bundle, or returns "".
+// unsaved says which file lacks the newest bundle, or returns "". It first retries the write if the disk works again.
 func (a *PinnedTrust) unsaved() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -45,8 +45,8 @@ type Federation struct {
 
 // federationState is a parsed and verified set of federated bundles.
 type federationState struct {
-	version uint64
-	content []byte // without the version
+	version uint64 // of the authority document
+	content []byte // the encoding without version and trust domain name, for comparisons
 	bundles []*trust.Bundle
 }
 
@@ -101,6 +101,7 @@ func (d *Federation) read(s trust.SignedFederation) (*federationState, error) {
 	return w, nil
 }
 
+// decode parses a Federation message, which must be meant for one of this agent's trust domains.
 func (d *Federation) decode(data []byte) (*federationState, error) {
 	var m chanceryv1.Federation
 	if err := proto.Unmarshal(data, &m); err != nil {
@@ -124,6 +125,7 @@ func (d *Federation) decode(data []byte) (*federationState, error) {
 	return w, err
 }
 
+// parseFederatedBundles parses the bundle of each federated trust domain.
 func parseFederatedBundles(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
 	if n := len(m.GetBundles()); n > maxDomains {
 		return nil, fmt.Errorf("%d trust domains; the limit is %d", n, maxDomains)
@@ -162,6 +164,8 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	return err
 }
 
+// take verifies a signed set and keeps it if it is newer. If the current set stays, it still retries a failed write.
+// The caller holds mu.
 func (d *Federation) take(s trust.SignedFederation) error {
 	if d.current != nil && bytes.Equal(s.Federation, d.signed.Federation) && bytes.Equal(s.Key, d.signed.Key) &&
 		bytes.Equal(s.Signature, d.signed.Signature) {
@@ -173,15 +177,15 @@ func (d *Federation) take(s trust.SignedFederation) error {
 		return err
 	}
 	same := d.current != nil && bytes.Equal(next.content, d.current.content)
-	switch was := d.current; {
-	case was == nil || next.version > was.version || !bytes.Equal(s.Key, d.signed.Key): // each key has its own versions
+	switch old := d.current; {
+	case old == nil || next.version > old.version || !bytes.Equal(s.Key, d.signed.Key): // newer; each key has its own versions
 	case same: // servers can report different versions for the same content
 		d.save()
 		return nil
-	case next.version < was.version:
+	case next.version < old.version:
 		return trust.NewOlder(fmt.Sprintf(
 			"the federated bundles are from document version %d; version %d was already seen",
-			next.version, was.version))
+			next.version, old.version))
 	default:
 		return fmt.Errorf("the same key signed two different sets of federated bundles of version %d", next.version)
 	}

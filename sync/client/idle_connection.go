@@ -19,7 +19,7 @@ type idleConnection struct {
 	to   Address
 	own  *trust.Identity // the client certificate; nil for none
 	conn *grpc.ClientConn
-	era  context.Context // in which the server was verified
+	era  context.Context // the era in which the server was verified; see PinnedTrust.currentEra
 }
 
 // keepIdle keeps a connection, replacing any other.

@@ -25,11 +25,11 @@ const (
 
 // jwtCalls is what successive calls of SignJWT share.
 type jwtCalls struct {
-	spare atomic.Pointer[Connection] // used while the stream's connection does not work; nil for none
+	spare atomic.Pointer[Connection] // open for spareTime after a call that needed its own connection; nil for none
 
-	mu      sync.Mutex // guards the rest
-	headers metadata.MD
-	read    time.Time
+	mu      sync.Mutex  // guards the rest
+	headers metadata.MD // the cached credentials; nil if they must be read again
+	read    time.Time   // when they were read
 }
 
 // SignJWT requests a JWT-SVID. Workloads wait for it, so it reuses the credentials of recent calls and the Sync
@@ -54,6 +54,7 @@ func (c *Client) SignJWT(ctx context.Context, req *chanceryv1.SignJWTRequest) (*
 		if final, err := c.callOverStream(metadata.NewOutgoingContext(ctx, headers), s, do); final {
 			return resp, err
 		}
+		// The call failed in a way that another connection or fresh credentials may mend, so forget both.
 		c.jwt.spare.CompareAndSwap(s, nil)
 		c.jwt.mu.Lock()
 		c.jwt.headers = nil
@@ -66,7 +67,8 @@ func (c *Client) SignJWT(ctx context.Context, req *chanceryv1.SignJWTRequest) (*
 	return resp, nil
 }
 
-// jwtRefusal is like refusedBy. It also treats as final the statuses that another connection would not change.
+// jwtRefusal converts a status with a reason into a Refused, as refusedBy does. It also converts FailedPrecondition and
+// InvalidArgument without a reason, because another connection would not change them.
 func jwtRefusal(err error) error {
 	converted := refusedBy(err)
 	if _, ok := errors.AsType[*Refused](converted); ok {
@@ -79,7 +81,7 @@ func jwtRefusal(err error) error {
 	return converted
 }
 
-// jwtConnection returns an open connection, or nil.
+// jwtConnection returns the spare connection or else the Sync stream's, if one is usable, and otherwise nil.
 func (c *Client) jwtConnection() *Connection {
 	for _, s := range []*Connection{c.jwt.spare.Load(), c.active.Current()} {
 		if c.usable(s) {

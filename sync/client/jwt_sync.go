@@ -20,7 +20,8 @@ type JWTBundles interface {
 }
 
 // jwtResource applies the JWT bundles of one stream. They are verified with the bundle key, which the same update or a
-// later one may pin. So they wait for the next request, which follows each update and acknowledges them.
+// later one may pin. Bundles that cannot be verified yet are therefore tried again when the next request is built. That
+// happens after each update, and the request acknowledges them.
 type jwtResource struct {
 	resourceDefaults
 	table  JWTBundles
@@ -29,10 +30,12 @@ type jwtResource struct {
 
 	latest  *chanceryv1.SignedJWTBundles // nil if the server has sent none
 	pending bool                         // latest has not been offered to the table
-	err     error                        // of the last offer
-	key     []byte                       // the pinned trust state's at that time
+	err     error                        // from the last call of table.Take
+	key     []byte                       // the pinned bundle key at that call
 }
 
+// receive notes an update's JWT bundles. While the server has sent none, each update of the roots passes nil to the
+// table.
 func (r *jwtResource) receive(u *chanceryv1.SyncUpdate) {
 	if u.GetJwt() != nil || (r.latest == nil && u.GetVersion() != 0) {
 		r.latest = u.GetJwt()
@@ -41,6 +44,8 @@ func (r *jwtResource) receive(u *chanceryv1.SyncUpdate) {
 	r.apply()
 }
 
+// apply passes the latest bundles to the table if they are new, or if they were rejected and the bundle key has changed
+// since. It logs each distinct error once.
 func (r *jwtResource) apply() {
 	key := r.pinned.Key()
 	mayPassNow := r.err != nil && !bytes.Equal(key, r.key) // they can precede the update that brings their key
@@ -65,12 +70,14 @@ func (r *jwtResource) apply() {
 		"reason", r.err.Error())
 }
 
+// subscribe retries the bundles, and reports the version that is served.
 func (r *jwtResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 	r.apply()
 	m.JwtVersion = r.table.Version()
 	return nil
 }
 
+// stale reports whether this server's bundles were rejected as older.
 func (r *jwtResource) stale() bool {
 	_, older := errors.AsType[*trust.Older](r.err)
 	return older

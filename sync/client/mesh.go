@@ -2,10 +2,10 @@ package client
 
 import "github.com/chancery-project/chancery/api/chanceryv1"
 
-// Mesh receives the destinations, to which it subscribes by topic. Each interest that it returns is sent, unless the
-// stream closes.
+// Mesh receives the mesh's destinations, to which it subscribes by topic. An interest is a message that changes the
+// subscribed topics. The client sends every interest that Mesh returns, unless the stream closes.
 type Mesh interface {
-	// Wanted returns a channel that is closed once they are needed.
+	// Wanted returns a channel that is closed once the agent needs the destinations.
 	Wanted() <-chan struct{}
 	// Take receives changes in order. Those of a new stream begin with a restart, or answer an interest.
 	Take([]*chanceryv1.MeshChange)
@@ -22,6 +22,8 @@ type meshResource struct {
 	table Mesh
 }
 
+// subscribe asks for the mesh once it is wanted. Only the first such request of a stream has the first interest; m is
+// reused between requests, so m.Mesh shows whether that was sent.
 func (r meshResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 	select {
 	case <-r.table.Wanted():
@@ -29,7 +31,7 @@ func (r meshResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 			m.MeshInterest = r.table.FirstInterest()
 		}
 		m.Mesh = true
-		m.MeshPods = true // an announcement, like syncwire.Reads
+		m.MeshPods = true // also subscribes to the pods of the agent's cluster; see syncwire.Reads
 		return nil
 	default:
 		return r.table.Wanted()

@@ -69,6 +69,7 @@ const maxNearLimits = 20
 func (m *Metrics) nearLimits() (all []*chanceryv1.Capacity) {
 	for _, u := range limits.ReadCapacity(m.registry) {
 		if u.Near() && len(all) < maxNearLimits {
+			// Rounding up the last division keeps the result from falling just below its twentieth.
 			used := (u.Used*20/u.Limit*u.Limit + 19) / 20
 			all = append(all, &chanceryv1.Capacity{Name: u.Name, Used: used, Limit: u.Limit})
 		}

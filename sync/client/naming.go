@@ -45,20 +45,20 @@ type NamingTable struct {
 	config NamingConfig
 	file   tableFile
 
-	mu                sync.Mutex // guards all below
-	all               map[string]*subscription
-	leaving           int            // how many of them are gone
-	subscribed        []string       // sorted names; nil if out of date
-	subscribedChanged notify.Guarded // subscribed has changed
-	waiting           bool           // a notification of subscribedChanged is scheduled
-	known             map[string][]trust.ID
-	changed           notify.Guarded // known has changed
-	refused           map[string]string
+	mu                sync.Mutex               // guards all below
+	all               map[string]*subscription // by service, as "NAMESPACE/NAME"
+	leaving           int                      // how many subscriptions are marked gone
+	subscribed        []string                 // sorted names; nil if out of date
+	subscribedChanged notify.Guarded           // subscribed has changed
+	waiting           bool                     // a notification of subscribedChanged is scheduled
+	known             map[string][]trust.ID    // the identities of each service; replaced, never modified
+	changed           notify.Guarded           // known has changed
+	refused           map[string]string        // by service, why its last list was rejected
 }
 
 // subscription is the state of one service.
 type subscription struct {
-	holds int       // current users
+	holds int       // calls of Subscribe that have not been undone
 	idle  time.Time // when the last user left
 	asked bool      // it was included in a request
 	gone  bool      // it is omitted from the next request, and then removed
@@ -174,7 +174,8 @@ func (t *NamingTable) Unsubscribe(name string) {
 	}
 }
 
-// makeRoom removes the service that has been unused for longest. The caller holds mu.
+// makeRoom forgets the service that has been unused for longest, and returns false if all are in use. The caller holds
+// mu.
 func (t *NamingTable) makeRoom() bool {
 	oldest := ""
 	for name, e := range t.all {
@@ -319,6 +320,7 @@ func (t *NamingTable) Run(ctx context.Context) error {
 	return nil
 }
 
+// sweep forgets the services that have been unused for unsubscribeDelay.
 func (t *NamingTable) sweep(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

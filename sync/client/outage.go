@@ -15,7 +15,10 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// These match package csr.
+// A replica is synced unless it is behind another replica or cut off from the API server. Calls prefer synced replicas,
+// but use any other rather than fail; see Client.askAll.
+
+// Reasons with which a server refuses a call. They match those of package csr.
 const (
 	reasonCutOff       = "REPLICA_CUT_OFF"
 	reasonTokenExpired = "TOKEN_EXPIRED"
@@ -34,6 +37,7 @@ func (c *Client) prefersSynced() bool {
 	return time.Since(c.noneSynced) >= avoidTime
 }
 
+// foundNoneSynced records that a call found no synced replica, which suspends the preference for avoidTime.
 func (c *Client) foundNoneSynced() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -71,7 +75,8 @@ func expiryError(token string) error {
 	return nil
 }
 
-// explainExpiry adds the expiry of the call's token to a refusal of it. Servers tell an unauthenticated caller nothing.
+// explainExpiry adds the token's expiry time to an error that says the token has expired. The server's own message has
+// no details, because it tells an unauthenticated caller nothing.
 func explainExpiry(ctx context.Context, err error) error {
 	if !refusedFor(err, reasonTokenExpired) {
 		return err

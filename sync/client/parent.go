@@ -15,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// Parent has a downstream server's issuers signed by another Chancery server, whose config must list the token's
-// identity. Config.TTL is the requested lifetime; Config.ID and Current are not used.
+// Parent is a downstream server's client of its parent, another Chancery server that signs its issuers. The parent's
+// config must list the token's identity. Config.TTL is the requested lifetime; Config.ID and Current are not used.
 type Parent struct{ client *Client }
 
 // NewParent returns a parent.
@@ -43,6 +43,7 @@ func (p *Parent) Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, err
 func (p *Parent) Call(ctx context.Context, do func(context.Context, *grpc.ClientConn) (answered bool, _ error)) error {
 	return p.client.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, _ attempt) error {
 		answered, err := do(ctx, conn)
+		// ctx is still live, so do canceled the stream itself, having waited in vain for a first answer.
 		if code := status.Code(err); code == codes.Canceled && !answered && ctx.Err() == nil {
 			return errSilent
 		} else if r, is := errors.AsType[*Refused](refusedBy(err)); is {
@@ -55,7 +56,8 @@ func (p *Parent) Call(ctx context.Context, do func(context.Context, *grpc.Client
 	})
 }
 
-// SignUnder is Sign for a server that follows the parent, and names the ID of the root.
+// SignUnder is Sign for a downstream server that follows its parent's roots. root is the ID of the root that the new
+// issuer must chain to, or "" to leave the choice to the parent.
 func (p *Parent) SignUnder(ctx context.Context, csr []byte, root string) ([]*x509.Certificate, error) {
 	c := p.client
 	if c.config.Token == nil {

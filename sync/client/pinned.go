@@ -26,6 +26,11 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
+// Terms of the pinned trust state. The bundle key is the CA's key that signs bundles, and a pin is a key's fingerprint.
+// A server is endorsed if the bundle key has signed for its certificate. A bundle key is overruled when the recovery
+// key or a new configured pin replaces it; what it signed may then come from a thief. Each change of the key starts a
+// new epoch, and bundle generations are compared only within an epoch.
+
 const (
 	pinnedFormat = 1
 	// maxLeft limits how many removed roots are remembered.
@@ -65,13 +70,13 @@ type PinnedTrust struct {
 	removed [][sha256.Size]byte // roots removed from the bundle, newest last
 	dirty   bool                // there are unsaved changes
 
-	endorsed bool // signed requires servers that the key endorses
+	endorsed bool // the stored bundle requires servers to be endorsed
 
-	keys      keyState
-	keysDirty bool
+	keys      keyState          // the keys that are accepted now; see pinned_keys.go
+	keysDirty bool              // keys has unsaved changes
 	former    string            // the pin before the last planned rotation; a server that is behind still has that key
-	resumed   endorsement.Trust // see ResumeKeys
-	era       context.Context   // see currentEra
+	resumed   endorsement.Trust // the value that ResumeKeys adopted last
+	era       context.Context   // canceled and replaced when the bundle key is overruled
 	endEra    context.CancelFunc
 }
 
@@ -103,6 +108,7 @@ func OpenPinnedTrust(c PinnedTrustConfig) *PinnedTrust {
 	return a
 }
 
+// load reads the bundle file, and then the file of learned keys.
 func (a *PinnedTrust) load() error {
 	if a.config.File == "" {
 		return nil
@@ -239,6 +245,7 @@ func ParseCertificates(ders [][]byte) ([]*x509.Certificate, error) {
 	return collect.TryMap(ders, x509.ParseCertificate)
 }
 
+// signedOf converts a signed bundle from its protobuf form.
 func signedOf(s *chanceryv1.SignedBundle) trust.SignedBundle {
 	return trust.SignedBundle{Bundle: s.GetBundle(), Signature: s.GetSignature(), Key: s.GetKey()}
 }
@@ -300,11 +307,12 @@ func (a *PinnedTrust) Offer(signed *chanceryv1.SignedBundle) (newer bool, err er
 func (a *PinnedTrust) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer bool, err error) {
 	s := signedOf(m)
 	history := m.GetKeyHistory()
-	known := bytes.Equal(history, a.keys.History)
+	sameHistory := bytes.Equal(history, a.keys.History)
 	a.follow(history)
-	held := a.bundle != nil && bytes.Equal(s.Bundle, a.signed.Bundle) && bytes.Equal(s.Key, a.key) &&
+	sameBundle := a.bundle != nil && bytes.Equal(s.Bundle, a.signed.Bundle) && bytes.Equal(s.Key, a.key) &&
 		bytes.Equal(s.Signature, a.signed.Signature)
-	if held && known && !a.keys.Overruled {
+	// The common case: nothing has changed, so there is nothing to verify. A failed write is retried.
+	if sameBundle && sameHistory && !a.keys.Overruled {
 		a.save()
 		return a.bundle, false, nil
 	}
@@ -318,13 +326,15 @@ func (a *PinnedTrust) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer b
 	if b, newer, err = a.order(b, s.Key); err != nil {
 		return nil, false, err
 	}
+	// This is the first contact. The history could not be followed above, because no key was pinned yet.
 	if a.bundle == nil {
 		a.keys.Pin = trust.KeyFingerprint(s.Key)
 		a.config.Logger.Info("pinned the bundle key",
 			"key", a.keys.Pin, "trust_domain", a.config.Domain.String(), "file", a.config.File)
 		a.follow(history)
 	}
-	// Within a generation the requirement is only ever added, because anyone can replay the bundle from before it.
+	// Keep a newer bundle. Within one generation, keep a bundle only if it starts to require endorsed servers: anyone
+	// could replay the earlier bundle to drop that requirement again.
 	if newer || (endorsed && !a.endorsed) {
 		a.recordRemoved(b)
 		a.keysDirty = a.keysDirty || a.keys.Overruled || !bytes.Equal(a.key, s.Key)
@@ -335,7 +345,8 @@ func (a *PinnedTrust) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer b
 		a.dirty = true
 		a.keys.Overruled = false
 	}
-	if h, err := endorsement.ParseHistory(history); !known && err == nil && bytes.Equal(h.Last().Key, s.Key) {
+	// Store a new key history only if it ends at the key that signed this bundle.
+	if h, err := endorsement.ParseHistory(history); !sameHistory && err == nil && bytes.Equal(h.Last().Key, s.Key) {
 		a.keys.History = bytes.Clone(history)
 		a.keysDirty = true
 	}
@@ -343,22 +354,23 @@ func (a *PinnedTrust) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer b
 	return b, newer, nil
 }
 
-// order compares a verified bundle with the held one, and gives it its epoch. A key signs only after its predecessor
-// has stopped, so its first bundle is newer than any of theirs. The caller holds mu.
+// order compares a verified bundle with the stored one, and returns it with its epoch. It fails for an older or a
+// conflicting bundle. A key signs only after its predecessor has stopped, so its first bundle is newer than any of the
+// predecessor's. The caller holds mu.
 func (a *PinnedTrust) order(b *trust.Bundle, key []byte) (_ *trust.Bundle, newer bool, _ error) {
-	switch held := a.bundle; {
-	case held == nil:
+	switch stored := a.bundle; {
+	case stored == nil:
 		return b, true, nil
 	case !bytes.Equal(key, a.key) || a.keys.Overruled:
-		return b.WithEpoch(held.Epoch() + 1), true, nil
-	case b.Generation() < held.Generation():
+		return b.WithEpoch(stored.Epoch() + 1), true, nil
+	case b.Generation() < stored.Generation():
 		return nil, false, trust.NewOlder(fmt.Sprintf(
-			"the roots are from bundle generation %d; generation %d was already seen", b.Generation(), held.Generation()))
-	case b.Generation() == held.Generation() && !b.SameRoots(held):
+			"the roots are from bundle generation %d; generation %d was already seen", b.Generation(), stored.Generation()))
+	case b.Generation() == stored.Generation() && !b.SameRoots(stored):
 		return nil, false, fmt.Errorf("the same key signed two bundles of generation %d with different roots%s",
 			b.Generation(), a.remedy())
 	default:
-		return b.WithEpoch(held.Epoch()), b.Generation() > held.Generation(), nil
+		return b.WithEpoch(stored.Epoch()), b.Generation() > stored.Generation(), nil
 	}
 }
 
@@ -398,6 +410,7 @@ func (a *PinnedTrust) save() {
 	}
 }
 
+// saveBundle writes the bundle file. The caller holds mu.
 func (a *PinnedTrust) saveBundle() error {
 	c := pinnedFile{Format: pinnedFormat, Bundle: a.signed.Bundle, Signature: a.signed.Signature, Key: a.signed.Key}
 	for _, l := range a.removed {
@@ -411,6 +424,7 @@ func (a *PinnedTrust) saveBundle() error {
 	return durable.Bounded(path, func() error { return durable.ReplaceShared(path, roots, 0o644) })
 }
 
+// writeJSON replaces a file atomically, without waiting long for a disk that hangs.
 func writeJSON(path string, content any) error {
 	data, err := json.Marshal(content)
 	if err != nil {
@@ -419,7 +433,8 @@ func writeJSON(path string, content any) error {
 	return durable.Bounded(path, func() error { return durable.Replace(path, append(data, '\n'), 0o600) })
 }
 
-// pinRemedy says what to do if a server has another key. Removing the file would also let a thief in.
+// pinRemedy says what to do if a server has another key. It advises a new pin where there can be a pin file, because
+// removing the state file would also make the agent accept a thief's key.
 func (a *PinnedTrust) pinRemedy() string {
 	if a.config.RootsFile == "" {
 		return a.remedy()

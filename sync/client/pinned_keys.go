@@ -13,8 +13,9 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// This file follows the CA's key history. What it learns has a file of its own, so that the bundle file, which is
-// decoded strictly, keeps its format.
+// This file follows the CA's key history, the signed record of which bundle key succeeded which. The learned keys are
+// stored next to the bundle file, with the suffix .keys, so that the bundle file, which is decoded strictly, keeps its
+// format. See pinned.go for the terms.
 
 const (
 	keysFormat  = 1
@@ -35,13 +36,15 @@ type keyState struct {
 // keysFile is the stored format.
 type keysFile struct {
 	Format int    `json:"format"`
-	Bundle string `json:"bundle"` // the pin of the bundle file's key; the file is void beside another one
+	Bundle string `json:"bundle"` // the pin of the bundle file's key when this file was written
 	keyState
 }
 
 func (a *PinnedTrust) keysPath() string { return a.config.File + ".keys" }
 
-// loadKeys restores the state that belongs to the loaded bundle. A crash may have left it one key ahead.
+// loadKeys restores the learned keys, if their file belongs to the loaded bundle. It does if it was written for the
+// bundle's key, or if it accepts that key: a crash between the two writes leaves the bundle file one key ahead. In that
+// case the bundle is by the accepted key, and so no longer overruled.
 func (a *PinnedTrust) loadKeys() error {
 	data, err := strictjson.Read(a.keysPath(), maxKeysFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -58,7 +61,8 @@ func (a *PinnedTrust) loadKeys() error {
 	return err
 }
 
-// saveKeys writes the state, or removes its file if the bundle file says as much. The caller holds mu.
+// saveKeys writes the learned keys, or removes their file if it would add nothing to the bundle file. The caller holds
+// mu.
 func (a *PinnedTrust) saveKeys() error {
 	pin := trust.KeyFingerprint(a.key)
 	if a.keys.Pin == pin && !a.keys.Learned() && len(a.keys.History) == 0 {
@@ -71,27 +75,27 @@ func (a *PinnedTrust) saveKeys() error {
 
 // setKeys changes the accepted keys. If the earlier ones are overruled, it ends all calls. The caller holds mu.
 func (a *PinnedTrust) setKeys(next endorsement.Trust, overruled bool) {
-	was := a.keys.Trust
+	old := a.keys.Trust
 	logger := a.config.Logger
-	if next == was {
+	if next == old {
 		return
 	}
 	a.keys.Trust = next
 	a.keysDirty = true
 	switch {
-	case next.Pin == was.Pin || was.Pin == "":
+	case next.Pin == old.Pin || old.Pin == "": // the bundle key is unchanged, or is the first
 	case overruled:
 		logger.Warn("the recovery key or a new pin has replaced the bundle key; discarding what earlier keys have signed",
-			"key", next.Pin, "earlier", was.Pin)
+			"key", next.Pin, "earlier", old.Pin)
 		a.keys.Overruled = a.bundle != nil
 		a.former = ""
 		a.endEra()
 		a.era, a.endEra = context.WithCancel(context.Background())
 	default:
-		logger.Info("following a rotation of the bundle key", "key", next.Pin, "earlier", was.Pin)
-		a.former = was.Pin
+		logger.Info("following a rotation of the bundle key", "key", next.Pin, "earlier", old.Pin)
+		a.former = old.Pin
 	}
-	if next.Recovery != was.Recovery && next.Recovery != "" {
+	if next.Recovery != old.Recovery && next.Recovery != "" {
 		logger.Info("learned the recovery key", "key", next.Recovery)
 	}
 	a.save()
@@ -128,7 +132,8 @@ func (a *PinnedTrust) FollowKeys(history []byte) endorsement.Trust {
 	return a.keys.Trust
 }
 
-// ResumeKeys adopts what was learned under the same configured pin and is stored elsewhere, if that has changed.
+// ResumeKeys adopts keys that an earlier run has learned and that the caller has stored elsewhere. It ignores them if
+// they were learned under another configured pin, if their epoch is older, or if it has adopted the same value before.
 func (a *PinnedTrust) ResumeKeys(stored endorsement.Trust) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -138,7 +143,8 @@ func (a *PinnedTrust) ResumeKeys(stored endorsement.Trust) {
 	}
 }
 
-// currentEra returns a context that ends when the accepted key is overruled.
+// currentEra returns a context that is canceled when the accepted key is overruled. Calls and connections that began in
+// an era must not outlast it.
 func (a *PinnedTrust) currentEra() context.Context {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -152,7 +158,7 @@ func (a *PinnedTrust) recoveryKey() string {
 	return a.keys.Recovery
 }
 
-// overruled reports whether the held bundle may be a thief's.
+// overruled reports whether the stored bundle may be a thief's, because its key was overruled.
 func (a *PinnedTrust) overruled() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -11,6 +11,10 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// An update carries its issuers' CRLs in one of two ways. Normally they are for proxies and files alike. If the update
+// has none for proxies, it may have CRLs only for files. Shorter CRLs for volumes, and the CRLs of roots, are added to
+// either.
+
 // Update verifies an update, by itself and against the last one, which may be nil. It returns the bundle with its CRLs.
 func (a *PinnedTrust) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.Time) (*trust.Bundle, error) {
 	bundle, err := a.Take(u.GetBundle(), u.GetSignedBundle())
@@ -46,8 +50,9 @@ func (a *PinnedTrust) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now t
 	return bundle.WithCRLs(crls), nil
 }
 
-// fileCRLs verifies the CRLs that an update has only for files. An older CRL than the last holds up no new roots. But
-// it may not take the proxies' CRLs away: a replica that has missed the first revocation sends such an update.
+// fileCRLs verifies the CRLs that an update has only for files. Where one is older than the last, the last is kept, so
+// that it does not hold up new roots. But within a generation, the update must not take the proxies' CRLs away: a
+// replica that has missed the first revocation sends such an update.
 func fileCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.Time) (*trust.CRLs, error) {
 	if last != nil && bundle.SameRoots(last) && last.FileCRLs().Are(u.GetFileCrls()) {
 		return last.FileCRLs(), nil
@@ -80,6 +85,7 @@ func withShorterCRLs(crls *trust.CRLs, u *chanceryv1.SyncUpdate, b *trust.Bundle
 	return crls, err
 }
 
+// issuersOf parses the issuer certificates that verify an update's CRLs.
 func issuersOf(u *chanceryv1.SyncUpdate) (issuers []*x509.Certificate, _ error) {
 	if n := len(u.GetIssuers()); n > trust.MaxIssuerCRLs {
 		return nil, fmt.Errorf("%d issuer certificates; the limit is %d", n, trust.MaxIssuerCRLs)
@@ -125,11 +131,14 @@ func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.T
 	return crls, nil
 }
 
-// restoredSince reports whether the CRLs come from a CA that was restored after it had signed each held CRL that they
-// go back on. It has then lost that CRL's issuer, and can only pass on an older copy from its parent or a sibling. To
-// wait for a newer one would hold back the roots for as long as that issuer is valid.
-func restoredSince(b *trust.Bundle, crls, held *trust.CRLs) bool {
-	const epochBits = 32 // the higher bits of a CRL number count restores; a generation has half as many low bits
+// restoredSince reports whether a restore of the CA from a backup explains why some of crls have lower numbers than the
+// current ones. It does if each current CRL that would be replaced by a lower number was signed before the restore. The
+// CA has then lost that CRL's issuer, and can only pass on an older copy from its parent or a sibling. Waiting for a
+// newer one would hold back the roots for as long as that issuer is valid.
+func restoredSince(b *trust.Bundle, crls, current *trust.CRLs) bool {
+	// The number of restores is in the bits above the lowest 32 of a CRL number, and above the lowest 16 of a bundle
+	// generation.
+	const epochBits = 32
 	numbers := map[string]uint64{}
 	epoch := b.Generation() >> (epochBits / 2)
 	for _, der := range crls.DER() {
@@ -137,7 +146,7 @@ func restoredSince(b *trust.Bundle, crls, held *trust.CRLs) bool {
 			numbers[string(l.AuthorityKeyId)] = pki.CRLNumber(l)
 		}
 	}
-	return !slices.ContainsFunc(held.DER(), func(der []byte) bool {
+	return !slices.ContainsFunc(current.DER(), func(der []byte) bool {
 		l := pki.ParseCRL(der)
 		number := pki.CRLNumber(l)
 		offered, ok := numbers[string(l.AuthorityKeyId)]

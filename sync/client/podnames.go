@@ -27,21 +27,23 @@ type podNamesResource struct {
 	served func() ([]*trust.Identity, <-chan struct{}) // Handler.Served
 	renew  func(*x509.Certificate)                     // Renamer.Rename
 
-	wanted   map[string][]string  // by pod hash; nil until the server has sent them
+	wanted   map[string][]string  // the DNS names that each pod should have, by pod hash; nil until the server has sent them
 	renewals map[string]*renaming // by pod hash
 }
 
 // renaming holds the early renewals of one pod.
 type renaming struct {
 	limit *rate.Limiter
-	last  *x509.Certificate // whose renewal was requested
+	last  *x509.Certificate // the leaf whose renewal was requested last
 }
 
+// subscribe declares that this agent reads pod names.
 func (*podNamesResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 	m.Reads |= syncwire.ReadsPodNames
 	return nil
 }
 
+// receive replaces the wanted names, if the update has them.
 func (p *podNamesResource) receive(u *chanceryv1.SyncUpdate) {
 	if u.GetPodNames() == nil {
 		return

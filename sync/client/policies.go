@@ -69,7 +69,7 @@ type PolicyTable struct {
 
 	mu                sync.Mutex // guards all below
 	workload          policy.Workload
-	key               string
+	key               string           // keyOf(workload), which names the subscription
 	set               *policy.Set      // in effect; nil for none
 	number            uint64           // from Enforce, for set
 	fromServer        bool             // set came from the current server
@@ -266,12 +266,12 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	if err == nil {
 		sent, err = updateVersions(s.GetReadings())
 	}
-	var overruled *olderError // set if the set is older, but its grace period is over
+	var acceptedOlder *olderError // set if the set is older, but its grace period is over
 	if err == nil {
 		if why := t.compare(set, s.GetReadings()); why != nil && t.grace.postpone(s, why) {
 			err = why
 		} else {
-			overruled = why
+			acceptedOlder = why
 		}
 	}
 	differs := t.set == nil || (err == nil && !same(t.set, set))
@@ -283,13 +283,13 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 		t.refuse(s.GetGeneration(), err)
 		return
 	}
-	if overruled != nil {
+	if acceptedOlder != nil {
 		t.config.Logger.Error(
 			"accepting older policies: servers with a working watch have had no newer ones for the grace period, "+
 				"as happens after an API server is restored from a backup",
-			"for", olderGrace.String(), "reason", overruled.Error())
+			"for", olderGrace.String(), "reason", acceptedOlder.Error())
 	}
-	known := t.known.with(sent, overruled != nil)
+	known := t.known.with(sent, acceptedOlder != nil)
 	if differs || !maps.Equal(known, t.known) {
 		t.file.dirty.Store(true)
 		notify.Wake(t.wake)
@@ -300,8 +300,9 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	t.refused = nil
 	t.known = known
 	t.grace.drop()
-	// A server with a failing watch still has the data from before a restore, so its set does not rule one out.
-	if overruled != nil || !slices.ContainsFunc(s.GetReadings(), (*chanceryv1.PolicyReading).GetFailing) {
+	// Reset the grace period, unless the server's watch is failing. Such a server still has the data from before a
+	// restore of the API server, so its set does not show that there was none.
+	if acceptedOlder != nil || !slices.ContainsFunc(s.GetReadings(), (*chanceryv1.PolicyReading).GetFailing) {
 		t.grace.used = 0
 	}
 }

@@ -11,6 +11,9 @@ import (
 	"github.com/chancery-project/chancery/policy/istio"
 )
 
+// An agent rejects a policy set whose resource version of some kind is lower than before, but only if the objects of
+// that kind differ too. This file makes that comparison between the set in effect, before, and the new one, after.
+
 var (
 	istioKinds = []string{istio.KindPeer, istio.KindRequest, istio.KindAuthorization}
 	// portGroups are the API groups whose objects together make up a set's Ports.
@@ -23,32 +26,33 @@ var (
 // If the workload's labels changed, only the objects that select both label sets are compared, because the others come
 // and go with the labels. mTLS modes do not record their selectors, so for them it is enough that no port stops being
 // STRICT.
-func alike(before, now *policy.Set, kind string) bool {
+func alike(before, after *policy.Set, kind string) bool {
 	_, group, _ := strings.Cut(kind, ".")
 	switch {
 	case slices.Contains(portGroups, group):
-		return samePorts(before, now)
+		return samePorts(before, after)
 	case slices.Contains(istioKinds, kind):
-		return sameObjects(before, now, kind)
+		return sameObjects(before, after, kind)
 	}
-	return samePorts(before, now) && sameObjects(before, now, anyKind) // another kind may affect any part of a set
+	return samePorts(before, after) && sameObjects(before, after, anyKind) // another kind may affect any part of a set
 }
 
-func labelsDiffer(before, now *policy.Set) bool {
-	return !maps.Equal(before.Workload.Labels, now.Workload.Labels)
+// labelsDiffer reports whether the workload's labels have changed between the two sets.
+func labelsDiffer(before, after *policy.Set) bool {
+	return !maps.Equal(before.Workload.Labels, after.Workload.Labels)
 }
 
 // samePorts reports whether two sets have the same port policies. These do not record their selectors, so if the
 // workload's labels changed, a port may pass to another Server, but not to a default.
-func samePorts(before, now *policy.Set) bool {
-	relabeled := labelsDiffer(before, now)
-	for _, p := range slices.Concat(before.Ports, now.Ports) {
-		was := *before.Port(p.Port)
-		is := *now.Port(p.Port)
-		was.Port = 0
-		is.Port = 0
-		moved := relabeled && is.Ref != was.Ref && is.Ref.Kind != policy.KindDefault
-		if !moved && !reflect.DeepEqual(was, is) {
+func samePorts(before, after *policy.Set) bool {
+	relabeled := labelsDiffer(before, after)
+	for _, p := range slices.Concat(before.Ports, after.Ports) {
+		oldPort := *before.Port(p.Port)
+		newPort := *after.Port(p.Port)
+		oldPort.Port = 0
+		newPort.Port = 0
+		moved := relabeled && newPort.Ref != oldPort.Ref && newPort.Ref.Kind != policy.KindDefault
+		if !moved && !reflect.DeepEqual(oldPort, newPort) {
 			return false
 		}
 	}
@@ -59,33 +63,36 @@ func samePorts(before, now *policy.Set) bool {
 const anyKind = ""
 
 // sameObjects is alike for everything but the port policies.
-func sameObjects(before, now *policy.Set, kind string) bool {
+func sameObjects(before, after *policy.Set, kind string) bool {
 	wanted := func(k string) bool { return kind == anyKind || k == kind }
-	if wanted(istio.KindPeer) && !sameModes(before, now) {
+	if wanted(istio.KindPeer) && !sameModes(before, after) {
 		return false
 	}
-	if wanted(istio.KindRequest) && !reflect.DeepEqual(sharedRequests(before, now), sharedRequests(now, before)) {
+	if wanted(istio.KindRequest) && !reflect.DeepEqual(sharedRequests(before, after), sharedRequests(after, before)) {
 		return false
 	}
 	// Authorizations are compared for every kind, because they include the invalid objects of the others.
-	return reflect.DeepEqual(sharedAuthorizations(before, now, kind), sharedAuthorizations(now, before, kind))
+	return reflect.DeepEqual(sharedAuthorizations(before, after, kind), sharedAuthorizations(after, before, kind))
 }
 
-func sameModes(before, now *policy.Set) bool {
-	return reflect.DeepEqual(before.Peer, now.Peer) || (labelsDiffer(before, now) && asStrict(before.Peer, now.Peer))
+// sameModes reports whether two sets have the same mTLS modes. If the labels have changed, it is enough that no port
+// stops being STRICT.
+func sameModes(before, after *policy.Set) bool {
+	return reflect.DeepEqual(before.Peer, after.Peer) || (labelsDiffer(before, after) && asStrict(before.Peer, after.Peer))
 }
 
-// asStrict reports whether each port that was STRICT before is so now.
-func asStrict(before, now policy.PeerModes) bool {
-	for _, ports := range []map[uint16]policy.Mode{before.Ports, now.Ports} {
+// asStrict reports whether each port that was STRICT before still is. That includes the ports without a mode of their
+// own.
+func asStrict(before, after policy.PeerModes) bool {
+	for _, ports := range []map[uint16]policy.Mode{before.Ports, after.Ports} {
 		for port := range ports {
-			was, _ := before.At(port)
-			if is, _ := now.At(port); was == policy.Strict && is != policy.Strict {
+			oldMode, _ := before.At(port)
+			if newMode, _ := after.At(port); oldMode == policy.Strict && newMode != policy.Strict {
 				return false
 			}
 		}
 	}
-	return before.Mode != policy.Strict || now.Mode == policy.Strict
+	return before.Mode != policy.Strict || after.Mode == policy.Strict
 }
 
 // sharedAuthorizations returns the authorizations of a kind in s that also select the other set's workload, sorted.

@@ -24,9 +24,9 @@ const (
 // while it holds a set from a server whose watch works. The table's mu guards it.
 type gracePeriod struct {
 	set     *chanceryv1.PolicySet // nil for none
-	why     *olderError           // set was rejected
+	why     *olderError           // why set was rejected
 	started time.Time             // when the clock last started; zero while it is stopped
-	used    time.Duration         // before started
+	used    time.Duration         // how long the clock ran before started
 	changed chan struct{}         // signals that end may have changed
 }
 

@@ -24,14 +24,14 @@ type revisionKey struct{ cluster, kind string }
 // resourceVersions holds the highest resourceVersion observed by each watch. It is immutable.
 type resourceVersions map[revisionKey]uint64
 
-// storedVersion is the stored form of one entry of readings.
+// storedVersion is the stored form of one entry of resourceVersions.
 type storedVersion struct {
 	Cluster  string `json:"cluster"`
 	Kind     string `json:"kind"`
 	Revision uint64 `json:"revision"`
 }
 
-// add validates a reading and adds it. It is only for readings that are still being built.
+// add validates a resource version and adds it. It may be called only while the map is being built.
 func (r resourceVersions) add(one storedVersion) error {
 	at := revisionKey{one.Cluster, one.Kind}
 	_, duplicate := r[at]
@@ -51,7 +51,7 @@ func (r resourceVersions) add(one storedVersion) error {
 	return nil
 }
 
-// fileVersions validates the readings of a cache file.
+// fileVersions validates the resource versions of a cache file.
 func fileVersions(kept []storedVersion) (resourceVersions, error) {
 	all := resourceVersions{}
 	for _, one := range kept {
@@ -62,7 +62,7 @@ func fileVersions(kept []storedVersion) (resourceVersions, error) {
 	return all, nil
 }
 
-// updateVersions validates the readings of a server's update.
+// updateVersions validates the resource versions of a server's update.
 func updateVersions(sent []*chanceryv1.PolicyReading) (resourceVersions, error) {
 	all := resourceVersions{}
 	for _, s := range sent {
@@ -73,7 +73,7 @@ func updateVersions(sent []*chanceryv1.PolicyReading) (resourceVersions, error) 
 	return all, nil
 }
 
-// list returns the readings in their stored form, sorted.
+// list returns the resource versions in their stored form, sorted.
 func (r resourceVersions) list() (all []storedVersion) {
 	for at, revision := range r {
 		all = append(all, storedVersion{at.cluster, at.kind, revision})
@@ -84,8 +84,8 @@ func (r resourceVersions) list() (all []storedVersion) {
 	return all
 }
 
-// with returns the readings after a set with the readings sent was accepted. It keeps the higher value of each, unless
-// the set was accepted although it is older.
+// with returns the resource versions to remember once a set with the versions sent is accepted. It keeps the higher
+// value of each, unless the set was accepted although it is older.
 func (r resourceVersions) with(sent resourceVersions, acceptedOlder bool) resourceVersions {
 	next := resourceVersions{}
 	maps.Copy(next, r)
@@ -102,8 +102,8 @@ func (r resourceVersions) with(sent resourceVersions, acceptedOlder bool) resour
 
 // olderError is the error for a set with lower resource versions than the one in effect.
 type olderError struct {
-	lower   []*chanceryv1.PolicyReading // the versions of the set in effect
-	sent    []uint64                    // those of the rejected set
+	lower   []*chanceryv1.PolicyReading // the known versions that the rejected set falls short of
+	sent    []uint64                    // the rejected set's version for each of them
 	failing bool                        // one of the server's watches is failing
 }
 

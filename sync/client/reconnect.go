@@ -15,16 +15,18 @@ const jitter = 0.5
 
 // pacing computes the delays between Sync's reconnections.
 type pacing struct {
-	failures int
+	failures int // streams in a row that closed within the time steady
 }
 
-// after returns the delay before the next stream, and a warning to log. There is no warning if the server closed the
-// stream normally, as it does on shutdown and at the maximum age.
+// after returns the delay before the next stream, and a warning to log. err closed the last stream, and lived is how
+// long that was open. There is no warning if the server closed the stream normally, as it does on shutdown and at the
+// maximum age, or if the agent left a server that it no longer trusts.
 func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, warning string) {
 	if lived > steady {
 		p.failures = 0
 	}
 	r, refused := errors.AsType[*Refused](err)
+	// In an outage the delay stays short. Only a refusal backs off further.
 	if !refused || r.Code == codes.Unavailable {
 		p.failures = min(p.failures, outageFailures)
 	}

@@ -15,7 +15,7 @@ func (m *Metrics) SetSelfReport(release string, findings []*chanceryv1.AgentFind
 	m.reported.Notify()
 }
 
-// addSelfReport adds them to a request. The channel is closed when they change.
+// addSelfReport adds the release and the findings to a request. The channel is closed when they change.
 func (m *Metrics) addSelfReport(to *chanceryv1.SyncRequest) <-chan struct{} {
 	changed := m.reported.Next()
 	r := m.selfReport.Load()

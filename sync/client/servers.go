@@ -49,8 +49,8 @@ type Servers struct {
 
 	known addressBook
 
-	mu    sync.Mutex // guards avoid
-	avoid map[string]time.Time
+	mu    sync.Mutex           // guards avoid
+	avoid map[string]time.Time // until when each address is tried last
 }
 
 // lookup returns the addresses of one name.
@@ -92,7 +92,7 @@ func (s *Servers) order(all []Address) []Address {
 	seen := map[string]bool{}
 	for _, a := range all {
 		switch {
-		case seen[a.Addr]:
+		case seen[a.Addr]: // a duplicate
 		case now.Before(s.avoid[a.Addr]):
 			bad = append(bad, a)
 		default:

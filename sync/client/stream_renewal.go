@@ -34,19 +34,20 @@ func (c *Client) usable(s *Connection) bool { return s != nil && (s.Only || !c.s
 // it. Otherwise the caller proceeds as usual, and a server that failed is tried last.
 func (c *Client) callOverStream(ctx context.Context, s *Connection, do callFunc) (final bool, err error) {
 	// With several servers, one that hangs delays the call no longer than one that is unreachable.
-	most := connectTime
+	limit := connectTime
 	if s.Only {
-		most = answerTime
+		limit = answerTime
 	}
-	within, cancel := context.WithTimeout(ctx, attempt{}.share(ctx, most, 2))
+	within, cancel := context.WithTimeout(ctx, attempt{}.share(ctx, limit, 2))
 	defer cancel()
 	err = do(withPreference(within, c.prefersSynced()), s.Conn, attempt{last: true, left: 1, all: 1})
 	r, refused := errors.AsType[*Refused](err)
 	switch {
 	case err == nil:
 		return true, nil
+	// A denial is final, except Unauthenticated: a new connection presents the newest SVID, which may work where the
+	// token does not.
 	case refused && !retryable(err) && r.Code != codes.Unauthenticated:
-		// the newest SVID may work where the token does not
 		c.servers.Record(s.To, avoids(err))
 		return true, err
 	case retryable(err):

@@ -107,7 +107,9 @@ func (c *Client) Sync(ctx context.Context, h Handler) error {
 			c.config.Logger.Debug("Sync stream closed; reconnecting", "reason", err.Error(), "retry_in",
 				wait.Round(time.Millisecond).String())
 		}
-		if _, ran := errors.AsType[*streamClosed](err); ran { // that stream has brought the CRLs
+		// An SVID whose issuer has no CRL cuts the wait short. One that arrived during a stream with updates does not,
+		// because that stream has brought the CRLs.
+		if _, ran := errors.AsType[*streamClosed](err); ran {
 			uncovered = c.uncovered.Next()
 		}
 		select {
@@ -138,7 +140,7 @@ type syncStream struct {
 	stream  grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]
 	opened  time.Time
 	types   []resourceType
-	known   logs // checkpoints seen before
+	known   logs // the checkpoints that this stream's must not fall behind
 
 	state, sent     *chanceryv1.SyncRequest // the next request, and the last one sent or nil
 	sentAt          time.Time
@@ -196,7 +198,7 @@ func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) 
 	}
 	silence := time.NewTimer(timeout)
 	defer silence.Stop()
-	again := time.Tick(reportInterval)
+	ticker := time.Tick(reportInterval)
 	var reconnect <-chan struct{}
 	node, isNode := w.handler.(NodeHandler)
 	if isNode {
@@ -236,7 +238,7 @@ func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) 
 			if w.servesMany() {
 				w.retry() // changes of the served SVIDs were not watched meanwhile
 			}
-		case <-again:
+		case <-ticker:
 			w.retry()
 			w.recheckEndorsement()
 		case err := <-ended:
@@ -352,6 +354,7 @@ func (w *syncStream) reverifyServer() {
 
 // recheckEndorsement leaves a server that was accepted before an endorsement was required, and that has none.
 func (w *syncStream) recheckEndorsement() {
+	// Before the first update there is nothing to leave, and a distrusted server is being left already.
 	if w.leave == nil || w.distrusted != nil {
 		return
 	}

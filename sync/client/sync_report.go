@@ -21,8 +21,8 @@ import (
 type wakeups struct {
 	served        <-chan struct{}  // the served SVIDs have changed
 	consumers     <-chan struct{}  // the state of the consumers has changed
-	subscriptions <-chan struct{}  // those of a resource type have changed
-	topics        <-chan struct{}  // those of the mesh have changed
+	subscriptions <-chan struct{}  // a resource type's subscriptions have changed
+	topics        <-chan struct{}  // the mesh's topics have changed
 	findings      <-chan struct{}  // the agent's own findings have changed
 	wait          <-chan time.Time // a request that was held back may be sent
 }
@@ -54,6 +54,8 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 		return next, nil
 	}
 	left := consumersInterval - time.Since(w.sentAt)
+	// Hold back a report in which only the consumers have changed. While it waits, further changes of the consumers are
+	// watched only if one of them could make it urgent.
 	if w.sent != nil && left > 0 && !w.caughtUp() && w.onlyConsumersChanged() {
 		switch {
 		case !w.lacksRoots(w.sent) && !w.holdsOutgoing(w.sent): // no consumer lags, so no change can be urgent
@@ -84,7 +86,8 @@ func (w *syncStream) onlyConsumersChanged() bool {
 	return same
 }
 
-// caughtUp reports whether the consumers have stopped lagging in some respect since the last request.
+// caughtUp reports whether, since the last request, the consumers have all got the newest roots, or have all given up
+// the SVIDs that the server wants replaced. A rotation waits for both.
 func (w *syncStream) caughtUp() bool {
 	gotRoots := w.lacksRoots(w.sent) && !w.lacksRoots(w.state)
 	leftOutgoing := w.holdsOutgoing(w.sent) && !w.holdsOutgoing(w.state)

@@ -77,8 +77,9 @@ func (w *syncStream) retry() {
 	}
 }
 
-// applyTrust applies or rejects the roots and CRLs of an update, and records the result. It defers an outdated update
-// instead while the server is probably about to catch up.
+// applyTrust applies or rejects the roots and CRLs of an update, and records the result for the next request. An update
+// that is older than another server's is deferred instead, without a report, while the server is probably about to
+// catch up.
 func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	w.reissue = u.GetReissue()
 	w.requestReissue()
@@ -93,9 +94,9 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 		err = w.handler.Apply(bundle)
 		w.config.Closures.Take(u, bundle, err == nil)
 	}
-	older, is := errors.AsType[*trust.Older](err)
-	w.older = is
-	if is && w.mayCatchUp() {
+	older, isOlder := errors.AsType[*trust.Older](err)
+	w.older = isOlder
+	if isOlder && w.mayCatchUp() {
 		w.unapplied = u
 		if w.loggedReason != older.Error() {
 			w.loggedReason = older.Error()
@@ -106,10 +107,10 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 		return
 	}
 	if err != nil {
-		again := w.unapplied == u && w.state.GetRefused() != ""
+		isRetry := w.unapplied == u && w.state.GetRefused() != ""
 		w.unapplied = u
 		w.state.Refused = text.Clip(err.Error(), maxRefusal)
-		if !again || w.loggedReason != err.Error() {
+		if !isRetry || w.loggedReason != err.Error() {
 			metrics.updates.WithLabelValues("refused").Inc()
 			logger.Error("rejected roots and CRLs from the server; keeping the last good ones",
 				"version", u.GetVersion(), "reason", err.Error())

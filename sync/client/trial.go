@@ -10,11 +10,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// reasonNoTrial is the refusal with which a server says that no successor is waiting.
 const reasonNoTrial = "NO_TRIAL"
 
-// IssueTrial requests a trial certificate for the identity of a pod, of a registration, or with neither for the
-// client's own. The chain is nil if no rotation's successor is waiting. generation is that of the bundle for which the
-// server has answered, also if it has refused.
+// IssueTrial requests a trial certificate, which the successor of a rotation signs before it becomes active. It is for
+// the identity of the given pod or registration, or for the client's own if both are empty. The chain is nil if no
+// successor is waiting. generation is the server's bundle generation, and is also set if the server refuses.
 func (c *Client) IssueTrial(
 	ctx context.Context, id trust.ID, podUID, registration string, key crypto.Signer,
 ) (chain []*x509.Certificate, generation uint64, _ error) {

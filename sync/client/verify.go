@@ -49,8 +49,8 @@ func MayBeTrusted(err error, chain []*x509.Certificate, b *trust.Bundle) bool {
 	if err == nil || len(chain) == 0 {
 		return false
 	}
-	id, wrong := trust.LeafID(chain[0])
-	return wrong == nil && b.Of(id.Domain()) == nil && id == trust.SystemID(id.Domain(), "server")
+	id, idErr := trust.LeafID(chain[0])
+	return idErr == nil && b.Of(id.Domain()) == nil && id == trust.SystemID(id.Domain(), "server")
 }
 
 // JoinRoots adds the roots of a file to the newest bundle. A file does not name its trust domain, so they count for the

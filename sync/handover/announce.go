@@ -21,13 +21,13 @@ const (
 
 // peer is the state of the calls to another replica.
 type peer struct {
-	tried, settled uint64 // the version of the last call, and the last one that needs no further call
+	tried, settled uint64 // the version sent in the last call, and the highest one that needs no further call
 	calling        bool
 	ended          time.Time // of the last call
 	failures       int       // in a row, for the version tried
 }
 
-// due reports whether the replica should be told of a version now.
+// due reports whether the replica should be told of a version now. Failed calls for the same version back off.
 func (p *peer) due(version uint64) bool {
 	wait := tellEvery
 	if version == p.tried {
@@ -76,8 +76,8 @@ func (w *Watcher) duePeers(version uint64) (due map[string]*peer) {
 	return due
 }
 
-// tell makes one call. A replica that was declared dead may still have agents, so it is told too, but only while it
-// answers.
+// tell makes one call and records its result. The version is settled once the replica has it. A replica that was
+// declared dead may still have agents, so it is told too, but a failed call to it is not repeated.
 func (w *Watcher) tell(ctx context.Context, name string, p *peer, doc *document.Document) {
 	ctx, cancel := context.WithTimeout(ctx, tellTime)
 	defer cancel()

@@ -78,7 +78,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 	return loop.Run(ctx, task.Do(w.judge))
 }
 
-// track updates the published version. Before a handover it retries, because the cause may have passed.
+// track updates the published version. While this replica lags and has not yet handed over, it first tries to publish
+// again, because the cause may have passed.
 func (w *Watcher) track(ctx context.Context) {
 	w.mu.Lock()
 	imminent := w.lag.version != 0 && w.lag.moved.IsZero()

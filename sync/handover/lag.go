@@ -18,10 +18,11 @@ const (
 	firstRepeat, newsRepeat, lastRepeat = 10 * time.Second, 20 * time.Second, 5 * time.Minute
 )
 
-// lag describes what other replicas have published and this one has not. It is zero if there is nothing.
+// lag describes what other replicas have published and this one has not. It is zero if there is nothing. A report is
+// the news that another replica has published a version, from a call of Told or from its status record.
 type lag struct {
-	version, newest uint64    // the first and the highest that were reported
-	first, last     time.Time // of the reports
+	version, newest uint64    // the first and the highest version that were reported
+	first, last     time.Time // when the first and the latest report were made
 	told            time.Time // of the last report by a ready replica
 
 	moved  time.Time     // when the streams were last closed; zero until the replica is behind
@@ -70,9 +71,12 @@ func (w *Watcher) expire() {
 	*l = lag{}
 }
 
-// recorded returns the highest version that a running replica's status record shows as published, and when that was
-// read. A replica acknowledges a revocation shortly before it signs the CRLs. So it counts only if it has acknowledged
-// more than this one, and all that it has worked on.
+// recorded returns the highest version that a running replica's status record shows as published, and when the records
+// were read.
+//
+// A record shows only what its replica has acknowledged, and a replica acknowledges a revocation shortly before it
+// signs the CRLs. So a record counts only if its replica has acknowledged more than this one, and also every version
+// that it has resolved.
 func (w *Watcher) recorded() (version uint64, read time.Time) {
 	read, _ = w.config.Records.Fresh()
 	own := w.config.Records.Mine().Acknowledged
@@ -84,8 +88,8 @@ func (w *Watcher) recorded() (version uint64, read time.Time) {
 	return version, read
 }
 
-// judge hands the agents over if that is due. Only a report from after lagTime counts, because the other replica may
-// have failed too.
+// judge hands the agents over if that is due. The reports of the lag must span lagTime. Elapsed time alone is not
+// enough, because the other replica may have failed too.
 func (w *Watcher) judge() {
 	version, read := w.recorded()
 	w.mu.Lock()

@@ -24,7 +24,7 @@ type Access interface {
 	Check() error
 }
 
-// revoked must be called without the hub's lock.
+// revoked reports whether the identity of the stream's caller is revoked. It must be called without the hub's lock.
 func (s *stream) revoked() bool { return s.access != nil && s.access.Revoked() }
 
 // forRevoked reports whether a revoked caller still gets a resource type. A new type is withheld by default.

@@ -11,12 +11,14 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
-// maxNearLimits bounds the limits of one agent's report, and those of all agents in a status.
+// maxNearLimits bounds how many nearly reached limits are kept from one agent's report, and how many NearLimits returns
+// for all agents together.
 const maxNearLimits = 20
 
+// limitName matches the name of a limit, such as "reported_svids".
 var limitName = regexp.MustCompile(`^[a-z][a-z0-9_]{0,63}$`)
 
-// validLimits copies the well-formed limits of a report.
+// validLimits copies those limits of an agent's report that have a valid name and are really nearly reached.
 func validLimits(reported []*chanceryv1.Capacity) (all []*chanceryv1.Capacity) {
 	for _, c := range reported[:min(len(reported), maxNearLimits)] {
 		u := limits.Usage{Used: c.GetUsed(), Limit: c.GetLimit()}
@@ -27,7 +29,8 @@ func validLimits(reported []*chanceryv1.Capacity) (all []*chanceryv1.Capacity) {
 	return all
 }
 
-// NearLimits returns the fullest agent for each limit that connected agents report being near, sorted by name.
+// NearLimits returns one entry for each limit that connected agents report being near. An entry counts those agents and
+// names the fullest one. The limits that most agents report come first, and ties are sorted by name.
 func (h *Hub) NearLimits() (all []*chanceryv1.Capacity) {
 	share := func(c *chanceryv1.Capacity) float64 { return float64(c.GetUsed()) / float64(max(c.GetLimit(), 1)) }
 	fullest := map[string]*chanceryv1.Capacity{}
@@ -56,6 +59,7 @@ func (h *Hub) NearLimits() (all []*chanceryv1.Capacity) {
 	return all[:min(len(all), maxNearLimits)]
 }
 
+// declareLimits exports the use and the size of the hub's own limits as metrics.
 func (h *Hub) declareLimits(r prometheus.Registerer) {
 	declare := func(name string, limit int, used func() int) {
 		limits.DeclareCapacity(r, name, func() (int64, int64) {

@@ -19,7 +19,7 @@ func NewCodec() encoding.CodecV2 { return codec{limits.NewCodec()} }
 // share most parts.
 type encoded struct{ parts mem.BufferSlice }
 
-// Marshal implements encoding.CodecV2.
+// Marshal returns pre-encoded bytes without copying them, and encodes any other message as usual.
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	switch e := v.(type) {
 	case *encoded:

@@ -13,7 +13,11 @@ const (
 	handoverTime = 10 * time.Second
 )
 
-// Copies describes the machines whose enrollment two running agents use at this replica.
+// Copies describes the machines whose enrollment two running agents use at this replica, as after a disk was cloned.
+//
+// Two streams with one enrollment do not prove that, because an agent that reconnects leaves its old stream open for a
+// while. They count as two agents only if the older stream still brought requests more than handoverTime after the
+// newer one opened, or if both have been open for more than lingerTime.
 func (h *Hub) Copies() (lines []string) {
 	byEnrollment := map[string][]*stream{}
 	h.mu.Lock()
@@ -36,7 +40,8 @@ func (h *Hub) Copies() (lines []string) {
 	return lines
 }
 
-// LastingEnrollment returns the UID of a machine's enrollment once any earlier stream of this agent must have closed.
+// LastingEnrollment returns the UID of a machine's enrollment if the agent's stream is older than lingerTime. Any
+// earlier stream of the same agent has closed by then. For a younger stream it returns "".
 func (a Agent) LastingEnrollment() string {
 	if a.stream == nil || time.Since(a.stream.opened) <= lingerTime {
 		return ""

@@ -12,10 +12,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file handles two things that agents report about trust domains. An unknown authority is a signer in a federated
+// trust domain that the agent's bundle lacks. A former name is a resource that a consumer still requests in a trust
+// domain from which this CA has migrated.
+
 // Limits on an agent's reports about trust domains.
 const (
-	maxUnknown     = 20
-	maxFormer      = 20
+	maxUnknown     = 20      // trust domains with an unknown authority, per request
+	maxFormer      = 20      // former names, per request
 	maxFormerBytes = 300     // of one name
 	maxAllFormer   = 4 << 20 // bytes of all streams
 	maxShown       = 100     // agents that Former returns
@@ -44,7 +48,8 @@ func (h *Hub) Former(d trust.Domain) (some []Former, all int) {
 	return some[:min(len(some), maxShown)], len(some)
 }
 
-// keepFormer records the names in former trust domains that a stream reports. The caller holds mu.
+// keepFormer replaces the former names that a stream has reported. It drops those that would take all streams together
+// beyond maxAllFormer. The caller holds mu.
 func (h *Hub) keepFormer(s *stream, names []string) {
 	if slices.Equal(s.former, names) {
 		return
@@ -88,8 +93,8 @@ func checkDomains(m *chanceryv1.SyncRequest) error {
 // not block.
 func (h *Hub) OnUnknown(tell func(trust.Domain)) { h.onUnknown.Store(&tell) }
 
-// forwardUnknown passes the reported trust domains to OnUnknown's function, except those that were in the agent's
-// previous request. It returns the list to pass as before next time.
+// forwardUnknown passes the reported trust domains to the function that OnUnknown has set, except those in before,
+// which were passed for the agent's previous request. It returns the value of before for the next call.
 func (h *Hub) forwardUnknown(reported, before []string) []string {
 	tell := h.onUnknown.Load()
 	if tell == nil {

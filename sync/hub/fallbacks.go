@@ -18,7 +18,8 @@ type Fallback struct{ Agent, Notice string }
 // String names the agent before its notice.
 func (f Fallback) String() string { return f.Agent + ": " + f.Notice }
 
-// Fallbacks returns the sorted notices of connected agents: that they withhold CRLs from a workload, and all others.
+// Fallbacks returns two sorted lists of the connected agents' notices. withheld has one line for each agent that
+// withholds CRLs from a workload. others has the notices of any other reduced checking, including outdated JWT keys.
 func (h *Hub) Fallbacks() (withheld []string, others []Fallback) {
 	h.mu.Lock()
 	for s := range h.streams {
@@ -40,10 +41,12 @@ func (h *Hub) Fallbacks() (withheld []string, others []Fallback) {
 	return withheld, others
 }
 
+// withholdsCRLs reports whether an agent's notice says that a workload does not get the CRLs.
 func withholdsCRLs(notice string) bool {
 	return strings.HasPrefix(notice, syncwire.NoticeWithheld) || strings.HasPrefix(notice, syncwire.NoticeNotServed)
 }
 
+// name returns the agent's identity and address, for messages.
 func (s *stream) name() string { return "agent " + s.id + " at " + s.remote }
 
 // outdated describes the agents that keep previous JWT keys, which may include a tainted one.

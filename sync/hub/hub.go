@@ -22,6 +22,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file has the hub's state. A stream is one connected agent, and an update is the roots and CRLs that all agents
+// get. Each agent reports the SVIDs that it serves. Limits apply to all streams together and to each quota key, which
+// is an identity together with the node, pod or address that it calls from.
+
 // Limits on all streams together, and on one agent's report.
 const (
 	maxAgents      = 20_000
@@ -30,13 +34,14 @@ const (
 	maxReportBytes = 48 << 20 // their size, which fits in an admin API response
 	// maxKeyReportBytes is the share of one quota key, so that it cannot crowd out the others.
 	maxKeyReportBytes = maxReportBytes / 8
-	maxNotEnforcing   = 20 // lines about consumers that do not enforce CRLs
-	maxText           = 200
-	maxHolders        = 10_000
+	maxNotEnforcing   = 20     // lines about consumers that do not enforce CRLs
+	maxText           = 200    // length of one such line, or of an agent's reason for rejecting an update
+	maxHolders        = 10_000 // entries of Hub.issued
 )
 
-// History is what a server has agents witness. It is read for each message, because an agent that saw a later
-// checkpoint elsewhere would take an earlier one for a rollback.
+// History supplies the checkpoints and the high-water mark that agents remember, so that they can detect a rollback.
+// The hub reads it anew for each message, because an agent that saw a later checkpoint elsewhere would take an earlier
+// one for a rollback.
 type History interface {
 	// Checkpoints returns the latest checkpoint of each issuance log.
 	Checkpoints() []string
@@ -77,38 +82,38 @@ type Config struct {
 // Hub sends updates to agents. Its methods are safe for concurrent use.
 type Hub struct {
 	config    Config
-	start     time.Time
-	rejected  prometheus.Counter
-	closing   chan struct{} // closed by Close
+	start     time.Time          // its Unix time in microseconds is the first update's version
+	rejected  prometheus.Counter // counts the updates that agents rejected; nil without Config.Metrics
+	closing   chan struct{}      // closed by Close
 	closeOnce sync.Once
 	naming    *serviceRegistry
 	jwt       jwtType
 	mesh      meshType
 	policies  *PolicyRegistry
-	onUnknown atomic.Pointer[func(trust.Domain)] // see OnUnknown
-	istioCRLs atomic.Pointer[func(cluster string) (ztunnel, sidecars bool)]
+	onUnknown atomic.Pointer[func(trust.Domain)]                            // called for a federated trust domain with an unknown authority
+	istioCRLs atomic.Pointer[func(cluster string) (ztunnel, sidecars bool)] // set by SetIstioCRLs
 
-	unsupported unsupportedAgents
-	standing    Standing
+	unsupported unsupportedAgents // the agents whose streams were refused recently
+	standing    Standing          // whether this replica lags behind another
 
-	mu          sync.Mutex // guards all below
-	current     *update    // nil before the first Publish
-	published   time.Time  // see Published
-	changed     notify.Guarded
+	mu          sync.Mutex     // guards all below
+	current     *update        // nil before the first Publish
+	published   time.Time      // when the roots or CRLs changed last
+	changed     notify.Guarded // wakes all streams when there is something to send
 	streams     map[*stream]struct{}
 	slots       quota.Keyed // one per stream
-	kept        int         // SVIDs in reports
-	reportBytes quota.Keyed // of these SVIDs
-	pushed      push        // the last one
+	kept        int         // how many reported SVIDs are kept, of all streams
+	reportBytes quota.Keyed // the size of those SVIDs
+	pushed      push        // the latest push of checkpoints
 	wantReports bool        // the next push is sent even if nothing has changed; see requestReports
 	checking    bool        // checkAccess is scheduled
 	former      int         // bytes of the names of former domains, of all streams
 	reissuer    reissuer
 
-	issuedMu sync.Mutex // guards issued; separate from mu, because every issuance takes it
-	issued   map[holder]lastIssued
-	forgot   time.Time // when expired holders were last removed
-	volume   volume
+	issuedMu sync.Mutex            // guards the fields below; separate from mu, because every issuance takes it
+	issued   map[holder]lastIssued // lets NotEnforcing find the identities that no agent reports
+	forgot   time.Time             // when expired holders were last removed
+	volume   volume                // counts certificates for LargeHolders
 }
 
 // holder is an identity with certificates from one API. It has no trust domain, because a migration changes that.
@@ -129,15 +134,15 @@ type update struct {
 
 // stream is one connected agent.
 type stream struct {
-	id, remote         string
-	quotaKey           string // Caller.ID and Caller.Location
-	sent, acknowledged uint64 // versions
-	refused            string // why the agent rejected the last update, if it did
-	served             servedList
-	bytes              int    // size of served
-	omitted            uint64 // SVIDs of the report that were not kept
-	notEnforcing       []string
-	schedule           schedule
+	id, remote         string      // the authenticated identity and the address
+	quotaKey           string      // Caller.ID and Caller.Location
+	sent, acknowledged uint64      // the latest update versions that the agent was sent and has acknowledged
+	refused            string      // why the agent rejected the last update, if it did
+	served             servedList  // the SVIDs that the agent reports serving
+	bytes              int         // size of served
+	omitted            uint64      // SVIDs of the report that were not kept
+	notEnforcing       []string    // the agent's notices about checks that it or its consumers omit
+	schedule           schedule    // when updates that are not urgent are due
 	former             []string    // names of former domains that are asked for
 	timer              *time.Timer // wakes the stream
 	pending            bool        // a subscriber may have resources to send
@@ -158,19 +163,21 @@ type stream struct {
 	cancel   context.CancelCauseFunc // set once, by watchAccess
 	withheld atomic.Bool             // something was not sent because the caller is revoked
 
-	origin   evidence.Origin
-	pod      string // as in Caller
-	reported bool   // the agent has sent a request
-	nodeMode bool   // its last request asked for the pods of its node
+	origin   evidence.Origin // the agent's cluster and node, or its machine
+	pod      string          // the bytes of its pod's hash; empty if unknown
+	reported bool            // the agent has sent a request
+	nodeMode bool            // its last request asked for the pods of its node
 
-	nearLimits  []*chanceryv1.Capacity // as it reported them
-	recoveryKey string                 // likewise; a valid pin, or empty
+	nearLimits  []*chanceryv1.Capacity // the limits that the agent reports being near
+	recoveryKey string                 // the pin of the recovery key that it reports; empty if none or invalid
 
-	release  string                     // as in Agent
-	findings []*chanceryv1.AgentFinding // valid, and immutable
+	release  string                     // the release that it reports, or "other" if that is malformed
+	findings []*chanceryv1.AgentFinding // its health findings about itself; validated, and immutable
 
-	opened, heard time.Time     // when the first and the last request arrived
-	journaled     atomic.Uint64 // SyncUpdate.journaled, until it is sent
+	opened, heard time.Time // when the first and the last request arrived
+	// journaled is the number with which the next message confirms the agent's ConsumersState.unrecorded, or 0 if no
+	// confirmation is due.
+	journaled atomic.Uint64
 }
 
 // New returns a hub that has nothing to send yet.
@@ -263,7 +270,7 @@ func (h *Hub) Wait(ctx context.Context) (agents, acknowledged int) {
 	return h.Counts() // after the wait, to include the last acknowledgements
 }
 
-// answered reports whether each agent has acknowledged the last content or refused it.
+// answered reports whether each agent has acknowledged or rejected the latest roots and CRLs.
 func (h *Hub) answered() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -308,7 +315,8 @@ func (h *Hub) Issued(api, id string, notAfter time.Time) {
 	h.issued[key] = lastIssued{id, notAfter}
 }
 
-// forgetExpired removes the holders whose certificates have expired, at most once a minute. The caller holds issuedMu.
+// forgetExpired removes the holders whose certificates have expired, and reports whether that made room for another. It
+// scans them at most once a minute, and returns false in between. The caller holds issuedMu.
 func (h *Hub) forgetExpired(now time.Time) (room bool) {
 	if now.Sub(h.forgot) < time.Minute {
 		return false

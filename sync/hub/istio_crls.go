@@ -13,7 +13,7 @@ func (h *Hub) SetIstioCRLs(published func(cluster string) (ztunnel, sidecars boo
 	h.istioCRLs.Store(&published)
 }
 
-// IstioCRLs returns the result of the function that SetIstioCRLs has set.
+// IstioCRLs reports whether CRLs are published for a cluster's ztunnels and for its sidecars.
 func (h *Hub) IstioCRLs(cluster string) (ztunnel, sidecars bool) {
 	if published := h.istioCRLs.Load(); published != nil {
 		return (*published)(cluster)
@@ -26,6 +26,8 @@ func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
 	if len(ids) == 0 {
 		return nil
 	}
+	// holders summarizes the Istio clients that hold a certificate of one identity: whether any is known, whether one
+	// of them does not enforce CRLs, and whether one runs Istio's Envoy.
 	type holders struct{ any, ignoresCRLs, sidecar bool }
 	byID := map[string]holders{}
 	setups := map[string]enforcement.Setup{}
@@ -44,6 +46,7 @@ func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
 	}
 	var blind, sidecars []string
 	for _, id := range ids {
+		// Without a known holder, nothing shows that the identity's proxy enforces CRLs.
 		if of := byID[id]; of.ignoresCRLs || !of.any {
 			blind = append(blind, id)
 		} else if of.sidecar {

@@ -17,7 +17,7 @@ type JWTUpdate struct {
 	Bundles *chanceryv1.SignedJWTBundles
 	Version uint64
 	Since   uint64 // the earliest version known to have the same keys
-	Empty   bool   // there is no key, which only agents that have some need to know
+	Empty   bool   // there are no keys; only agents that may still have some are sent this update
 }
 
 // jwtType is the resource type for JWT bundles. The zero value sends nothing.
@@ -28,11 +28,12 @@ type jwtType struct {
 	streams map[*jwtStream]struct{}
 }
 
+// jwtStream is one agent's subscription to the JWT bundles. The lock of its jwtType guards it.
 type jwtStream struct {
 	of         *jwtType
 	agent      *stream
 	wake       func()
-	sent, have uint64    // versions
+	sent, have uint64    // the document versions that the agent was last sent, and that it reports having
 	awaited    time.Time // since when the agent has left an update with other keys unacknowledged
 	closed     bool
 }
@@ -68,13 +69,15 @@ func (h *Hub) JWTBehind(version uint64) (n int) {
 	return n
 }
 
+// check accepts every request, because any JWT version is valid.
 func (*jwtType) check(*chanceryv1.SyncRequest) error { return nil }
 
 func (t *jwtType) open(s *stream, wake func()) subscriber {
 	return &jwtStream{of: t, agent: s, wake: wake}
 }
 
-// needsNone reports whether neither side has a key. The caller holds the lock.
+// needsNone reports whether there is nothing to send: no update was published yet, or neither the server nor the agent
+// has keys. The caller holds the lock.
 func (s *jwtStream) needsNone() bool {
 	if s.of.encoded == nil {
 		return true
@@ -89,10 +92,12 @@ func (s *jwtStream) due() bool {
 	if s.needsNone() {
 		return false
 	}
-	// An agent may have a version from another server that this one skipped, with other keys.
+	// The update is due if the keys have changed since the last one sent. It is also due if the agent has since got an
+	// intermediate version from another server: this server may have skipped that version, and its keys may differ.
 	return s.sent < u.Since || (s.sent < s.have && s.have < u.Version)
 }
 
+// subscribe records the version that the agent has. Every request subscribes to the JWT bundles.
 func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
 	t := s.of
 	t.mu.Lock()
@@ -110,6 +115,8 @@ func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
 	}
 }
 
+// Parts returns the current update if it is due. If the agent's version may have other keys, the wait for its
+// acknowledgement begins.
 func (s *jwtStream) Parts() mem.BufferSlice {
 	t := s.of
 	t.mu.Lock()

@@ -12,7 +12,7 @@ import (
 type Agent struct {
 	ID, Remote string
 	Origin     evidence.Origin
-	Pod        string // as in Caller
+	Pod        string // the bytes of its pod's hash; empty if unknown
 	NodeMode   bool   // it requests the pods of its node, which does not mean that it may
 
 	Served   []*chanceryv1.ServedSvid // must not be changed
@@ -25,7 +25,7 @@ type Agent struct {
 	stream   *stream
 }
 
-// Agents returns a copy of each agent of Scan.
+// Agents returns a snapshot of each connected agent that has sent its first request.
 func (h *Hub) Agents() []Agent {
 	all := []Agent{}
 	for a := range h.Scan() {
@@ -57,8 +57,8 @@ func (h *Hub) describe(s *stream) Agent {
 }
 
 // Policies returns the server's current generation of a workload's policies, and any reason why the agent does not get
-// them. The generation is 0 if the agent has not subscribed or they are not known yet. The pod selects the workload of
-// a node agent. Of a machine, it is the workload with the first key.
+// them. The generation is 0 if the agent has not subscribed or the policies are not known yet. For a node agent,
+// namespace and pod select the workload. For a machine, the workload whose subscription key sorts first is used.
 func (a Agent) Policies(namespace, pod string) (generation uint64, problem string) {
 	s := a.stream.policies
 	s.registry.mu.Lock()

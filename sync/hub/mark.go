@@ -15,6 +15,7 @@ func (h *Hub) ObserveHighWaterMark(ctx context.Context, m *chanceryv1.DocumentMa
 	}
 }
 
+// isAhead reports whether a mark has a higher document version than this server's own.
 func (h *Hub) isAhead(m *chanceryv1.DocumentMark) bool {
 	return m.GetVersion() > h.config.History.HighWaterMark().GetVersion()
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/sync/meshtable"
 )
 
-// Rate limit for the requests that only change an agent's topics. A proxy's first connection waits for them.
+// Rate limit, per second, for the requests that change only an agent's interest: the mesh topics that it subscribes to.
+// It is higher than for other requests, because a proxy's first connection waits for the answer.
 const (
 	interestRate  = 50
 	interestBurst = 50
@@ -20,8 +21,8 @@ const (
 // meshType is the resource type for the mesh's destinations. It chooses the table of each stream, and leaves the rest
 // to package meshtable.
 type meshType struct {
-	all     *meshtable.Table                                    // Config.Mesh
-	tableOf func(cluster string, machine bool) *meshtable.Table // Config.ClusterMesh
+	all     *meshtable.Table                                    // for all agents, unless tableOf is set
+	tableOf func(cluster string, machine bool) *meshtable.Table // a cluster's own table; optional
 	server  meshtable.Server
 }
 
@@ -32,6 +33,7 @@ func (*meshType) check(m *chanceryv1.SyncRequest) error {
 	return nil
 }
 
+// open subscribes a stream to the table that its agent may read.
 func (t *meshType) open(s *stream, wake func()) subscriber {
 	a := meshtable.Agent{QuotaKey: s.quotaKey, Cluster: s.origin.Cluster, Node: s.origin.Node, Wake: wake}
 	if s.machine != nil || s.origin.Machine != "" {
@@ -51,6 +53,7 @@ func (t *meshType) open(s *stream, wake func()) subscriber {
 	return meshStream{t.server.OpenLater(a, find)}
 }
 
+// meshStream adapts a meshtable.Stream to the subscriber interface.
 type meshStream struct{ *meshtable.Stream }
 
 func (s meshStream) subscribe(m *chanceryv1.SyncRequest) {

@@ -40,7 +40,7 @@ type serviceRegistry struct {
 	mu            sync.Mutex // guards the fields below, and those of each service and serviceSubscriber
 	synced        bool       // NamingChanged was called
 	all           map[serviceKey]*service
-	clusters      map[string]bool // of the subscribers so far
+	clusters      map[string]bool // every cluster that has had a subscriber; NamingChanged looks services up in each
 	subscriptions quota.Keyed
 }
 
@@ -55,15 +55,15 @@ type service struct {
 	subscribers map[*serviceSubscriber]struct{}
 }
 
-// serviceSubscriber implements subscriber for a serviceRegistry.
+// serviceSubscriber holds the services that one stream subscribes to.
 type serviceSubscriber struct {
 	registry        *serviceRegistry
 	agent, quotaKey string
 	cluster         string
 	wake            func()
 
-	services []*service // sorted by name
-	pending  map[*service]struct{}
+	services []*service            // sorted by name
+	pending  map[*service]struct{} // the services that the agent has yet to be sent
 	closed   bool
 }
 
@@ -75,6 +75,7 @@ func newServiceRegistry(c Config) *serviceRegistry {
 	}
 }
 
+// check requires a sorted list of valid service names without duplicates.
 func (r *serviceRegistry) check(m *chanceryv1.SyncRequest) error {
 	names := m.GetServices()
 	if n := len(names); n > maxServices {
@@ -169,6 +170,8 @@ func (r *serviceRegistry) encode(cluster, name string) []byte {
 	return data
 }
 
+// subscribe replaces the stream's services with those of the request, and queues the newly added ones for sending.
+// Services beyond the stream's quota are ignored.
 func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
 	r := s.registry
 	names := m.GetServices()
@@ -233,7 +236,7 @@ func (s *serviceSubscriber) release(keep map[*service]bool) {
 	s.services = nil
 }
 
-// Parts implements subscriber.
+// Parts returns the pending services that fit in one batch. If more remain, it wakes the stream again.
 func (s *serviceSubscriber) Parts() mem.BufferSlice {
 	s.registry.mu.Lock()
 	defer s.registry.mu.Unlock()
@@ -252,7 +255,7 @@ func (s *serviceSubscriber) Parts() mem.BufferSlice {
 	return b.Parts
 }
 
-// Close implements subscriber.
+// Close unsubscribes from all services and returns the stream's quota.
 func (s *serviceSubscriber) Close() {
 	s.registry.mu.Lock()
 	defer s.registry.mu.Unlock()

@@ -32,8 +32,10 @@ type Node interface {
 // would meet twice: for this list, and then for its policies.
 type podsType struct{}
 
+// check accepts every request, because the subscription is only a flag.
 func (podsType) check(*chanceryv1.SyncRequest) error { return nil }
 
+// open returns the stream's podsStream, with a stopped timer.
 func (podsType) open(s *stream, _ func()) subscriber {
 	s.pods.stream = s
 	s.pods.timer = time.NewTimer(time.Hour)
@@ -54,6 +56,7 @@ type podsStream struct {
 	unsent  mem.BufferSlice      // last, encoded, until Parts returns it
 }
 
+// subscribe schedules the first refresh when a node agent first asks for its pods.
 func (p *podsStream) subscribe(m *chanceryv1.SyncRequest) {
 	if m.GetNode() && p.stream.node != nil && !p.subscribed {
 		p.subscribed = true
@@ -111,12 +114,12 @@ func encodePods(list *chanceryv1.NodePods) mem.BufferSlice {
 	return mem.BufferSlice{mem.SliceBuffer(data)}
 }
 
-// Parts implements subscriber.
+// Parts returns the latest list of pods, once.
 func (p *podsStream) Parts() (parts mem.BufferSlice) {
 	parts = p.unsent
 	p.unsent = nil
 	return parts
 }
 
-// Close implements subscriber.
+// Close stops the refreshes.
 func (p *podsStream) Close() { p.timer.Stop() }

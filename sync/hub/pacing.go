@@ -12,8 +12,9 @@ import (
 	"github.com/chancery-project/chancery/internal/random"
 )
 
-// Roots and CRLs go to all agents at once. Everything else is spread over time: 10,000 simultaneous messages occupy the
-// CPUs for a second or two, during which new pods would wait for certificates.
+// This file decides when a stream is sent an update. Roots and CRLs go to all agents at once. Checkpoints and reissue
+// requests are staggered: 10,000 simultaneous messages occupy the CPUs for a second or two, during which new pods would
+// wait for certificates.
 
 // checkpointRate is how many streams per second are sent a checkpoint-only update.
 const checkpointRate = 1000
@@ -22,6 +23,7 @@ const checkpointRate = 1000
 // new, agents have nothing to acknowledge and are notified in turn; see SetReissueRate. If nothing is new,
 // nothing is sent.
 func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
+	// The reissue request is left out of the shared bytes, because each stream gets it in its own turn.
 	r := m.GetReissue()
 	m.Reissue = nil
 	shared, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
@@ -37,6 +39,7 @@ func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
 	}
 	h.startReissue(r)
 	sameContent := h.current != nil && bytes.Equal(h.current.shared, shared)
+	// Agents may already have a request that is now withdrawn or replaced. Only a new update tells them so.
 	replacesRequest := before != nil && before != r
 	if sameContent && !replacesRequest {
 		return nil
@@ -47,6 +50,7 @@ func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
 	return nil
 }
 
+// sameIssuers reports whether both requests exist and name the same issuers.
 func sameIssuers(a, b *chanceryv1.Reissue) bool {
 	return a != nil && b != nil && slices.EqualFunc(a.GetIssuers(), b.GetIssuers(), bytes.Equal)
 }
@@ -73,8 +77,8 @@ type message struct {
 	resources bool                // include the pending resources
 }
 
-// next returns what to send on the stream now. If there is nothing, it returns a channel that is closed at the next
-// update, and the time at which s.timer fires, or zero.
+// next returns what to send on the stream now, and records it as sent. If there is nothing, it sets s.timer and returns
+// a channel that is closed at the next update, and the time at which the timer fires, or zero.
 func (h *Hub) next(s *stream, now time.Time) (n message, changed <-chan struct{}, again time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -113,6 +117,8 @@ func (h *Hub) next(s *stream, now time.Time) (n message, changed <-chan struct{}
 // isDue reports whether a stream is due an update, and otherwise when to check again, or zero. The caller holds mu.
 func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.Time) {
 	lacksContent := s.sent < u.content
+	// A stream that has the current roots and CRLs may still lack a later version or push. That is not urgent, so it
+	// gets a random delay: with 10,000 streams, up to 10 s.
 	lacksCheckpoints := !lacksContent && (s.sent != u.version || s.schedule.push != h.pushed.number)
 	if lacksCheckpoints && s.schedule.checkpointsAt.IsZero() {
 		s.schedule.checkpointsAt = now.Add(random.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))

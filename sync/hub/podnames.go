@@ -24,18 +24,21 @@ type PodNames interface {
 // podNamesType is the resource type for the DNS names of pods. Each update has the whole list.
 type podNamesType struct{}
 
+// check accepts every request, because the subscription is only a flag.
 func (podNamesType) check(*chanceryv1.SyncRequest) error { return nil }
 
 func (podNamesType) open(s *stream, wake func()) subscriber {
 	return &podNamesStream{source: s.podNames, wake: wake}
 }
 
+// podNamesStream sends one agent the DNS names of its pods.
 type podNamesStream struct {
 	listStream
 	source PodNames // may be nil
 	wake   func()
 }
 
+// subscribe starts the watch if the caller can have names and the agent declares that it reads them.
 func (p *podNamesStream) subscribe(m *chanceryv1.SyncRequest) {
 	if p.source != nil && m.GetReads()&syncwire.ReadsPodNames != 0 {
 		p.start(p.watch)
@@ -52,13 +55,15 @@ func (p *podNamesStream) watch(ctx context.Context) {
 			last = names
 		}
 		clock.Sleep(ctx, podNamesInterval)
-		if names != nil { // the end of an outage is not signaled
+		// While the names are unknown, the loop polls, because the end of an outage does not close the channel.
+		if names != nil {
 			clock.Await(ctx, changed)
 		}
 	}
 }
 
-// send drops a list that exceeds a batch. Its pods then get their names at their next renewal.
+// send queues the list for the agent, but drops one that exceeds a batch. The pods then get their names at their next
+// renewal.
 func (p *podNamesStream) send(names *chanceryv1.PodNames) {
 	data, err := proto.Marshal(&chanceryv1.SyncUpdate{PodNames: names})
 	if err != nil || len(data) > syncwire.MaxBatch {

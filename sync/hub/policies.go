@@ -21,12 +21,17 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file sends agents the policies of their workloads. A PolicyStream belongs to one agent and has one policyItem
+// for each workload that the agent subscribes to. Items of equal workloads share a workloadEntry. A set is all the
+// policies that apply to one workload. With each set go the Kubernetes resource versions that it was built from, so
+// that the agent can reject a set that is older than the one it has.
+
 // PolicySubscription tracks the policies that apply to one workload.
 type PolicySubscription interface {
 	// Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil until
 	// the source is synced. Set must not block.
 	Set() (set *policy.Set, generation uint64, changed <-chan struct{})
-	// OnChange sets a function to call after each change of the set. It does not block or call the source.
+	// OnChange sets a function to call after each change of the set. That function must not block or call the source.
 	OnChange(func())
 	// Close is called once, when the subscription ends.
 	Close()
@@ -73,15 +78,15 @@ type PolicyRegistry struct {
 
 	mu      sync.Mutex // guards the fields below, and those of streams, items and entries
 	entries map[workloadKey]*workloadEntry
-	streams map[*PolicyStream]struct{} // with at least one workload
-	all     int                        // number of workloads of all streams
-	bytes   quota.Keyed                // of workloads and their reports
-	waiting bool                       // pollRevisions is running
-	cache   map[uint64]weak.Pointer[encodedSet]
+	streams map[*PolicyStream]struct{}          // with at least one workload
+	all     int                                 // number of workloads of all streams
+	bytes   quota.Keyed                         // of workloads and their reports
+	waiting bool                                // pollRevisions is running
+	cache   map[uint64]weak.Pointer[encodedSet] // by hashOf, so that equal sets are encoded once
 
 	problems map[*policyItem]struct{} // the items that Hub.PolicyProblems reports
 
-	namespaces namespaceQuota
+	namespaces namespaceQuota // what the subscriptions of each namespace use
 
 	machineEntries MachineEntries // may be nil
 }
@@ -102,26 +107,27 @@ type PolicyStream struct {
 
 // policyItem is one workload of one stream. The registry's lock guards it, except for changed.
 type policyItem struct {
-	key, name    string
+	key, name    string // the agent's key for the subscription, and the workload's name
 	stream       *PolicyStream
 	entry        *workloadEntry
 	subscription PolicySubscription
 	sent         *policy.Set       // the last set sent, or nil
 	read         []ResourceVersion // resource versions of sent
 	problem      *policyProblem    // nil if it has none
-	acknowledged uint64
-	consumers    uint32
-	changed      atomic.Bool // the set may differ from sent
-	resend       bool        // the set is due even if it was sent before
+	acknowledged uint64            // the generation that the agent's consumers have, or 0
+	consumers    uint32            // how many consumers the agent reports
+	changed      atomic.Bool       // the set may differ from sent
+	resend       bool              // the set is due even if it was sent before
 }
 
 // policyProblem is what is wrong with an item's policies.
 type policyProblem struct {
-	failure    string // why the set is not sent
-	rejections []*chanceryv1.PolicyRejection
-	newer      []*chanceryv1.PolicyReading
+	failure    string                        // why the set is not sent
+	rejections []*chanceryv1.PolicyRejection // by the agent's consumers
+	newer      []*chanceryv1.PolicyReading   // the agent's resource versions, if it rejected the set as older
 }
 
+// workload returns the shared description of the workload, completed with this item's name and cluster.
 func (it *policyItem) workload() policy.Workload {
 	w := it.entry.workload
 	w.Name = it.name
@@ -140,7 +146,7 @@ func (it *policyItem) failure() policyProblem {
 // size returns what an item takes of the quota, besides its report and its entry.
 func (it *policyItem) size() int { return itemOverhead + len(it.key) + len(it.name) }
 
-// size returns what the agent's report takes of the quota.
+// size returns what the agent's report takes of the quota: its texts, and an estimated 100 bytes for each element.
 func (p policyProblem) size() int {
 	size := versionsSize(p.newer)
 	for _, r := range p.rejections {
@@ -170,6 +176,7 @@ func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
 	return CheckWorkloads(m.GetWorkloads())
 }
 
+// open adds the policy state of a Sync stream, with its caller's cluster, machine and revocation status.
 func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 	s.policies = d.Open(s.id, s.remote, s.quotaKey, wake)
 	s.policies.revoked = s.revoked
@@ -213,26 +220,27 @@ func (s *PolicyStream) Subscribe(workloads []*chanceryv1.PolicyWorkload) {
 	if s.closed || (len(workloads) == 0 && len(s.items) == 0) {
 		return
 	}
-	had := collect.Index(s.items, func(it *policyItem) string { return it.key })
-	var fresh []*chanceryv1.PolicyWorkload
+	// Keep the items whose workload is unchanged. Release the others before adding new ones, to free their quota.
+	unclaimed := collect.Index(s.items, func(it *policyItem) string { return it.key })
+	var added []*chanceryv1.PolicyWorkload
 	s.items = make([]*policyItem, 0, len(workloads))
 	for _, w := range workloads {
 		if w.GetPodUid() != "" && !s.describePod(w) {
 			continue
 		}
-		it := had[w.GetKey()]
+		it := unclaimed[w.GetKey()]
 		if it == nil || it.name != w.GetName() || !it.entry.is(w) {
-			fresh = append(fresh, w)
+			added = append(added, w)
 			continue
 		}
-		delete(had, w.GetKey())
+		delete(unclaimed, w.GetKey())
 		d.report(it, w)
 		s.items = append(s.items, it)
 	}
-	for _, it := range had {
+	for _, it := range unclaimed {
 		d.release(it)
 	}
-	for _, w := range fresh {
+	for _, w := range added {
 		it, err := d.add(s, w)
 		if err != nil {
 			d.warnings.Do(func() {
@@ -295,6 +303,7 @@ func (d *PolicyRegistry) release(it *policyItem) {
 func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 	it.acknowledged = 0
 	it.consumers = w.GetConsumers()
+	// A generation above the one that was sent here comes from another server, and is not comparable.
 	if g := w.GetAcknowledged(); it.sent != nil && g <= it.sent.Generation {
 		it.acknowledged = g
 	}
@@ -303,6 +312,7 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 	p.rejections = w.GetRejections()
 	p.newer = w.GetNewer()
 	size := p.size() - it.failure().size()
+	// Rejections and resource versions that exceed a quota are dropped, and the previous ones stay.
 	if size > d.bytes.Available(it.stream.quotaKey) || !d.withinShare(namespace, 0, size) {
 		return
 	}
@@ -350,6 +360,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			continue
 		}
 		if !b.Add(mem.SliceBuffer(encodeHeader(it.key, set, readings)), mem.SliceBuffer(set.data)) {
+			// The batch is full. d.current has cleared the flags of the remaining items, so set them again.
 			for _, later := range due[i:] {
 				later.changed.Store(true)
 			}
@@ -373,7 +384,8 @@ const (
 	fieldSet        = 3
 )
 
-// encodeHeader returns the bytes that precede a set in an update.
+// encodeHeader returns the bytes that precede set.data in an update. Together they are one PolicySet in
+// SyncUpdate.policies. The set is the last field, so the header ends with that field's tag and length.
 func encodeHeader(key string, set *encodedSet, readings []byte) []byte {
 	inner := protowire.AppendString(protowire.AppendTag(nil, fieldKey, protowire.BytesType), key)
 	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldGeneration, protowire.VarintType),
@@ -398,6 +410,7 @@ func (d *PolicyRegistry) Reports() []PolicyReport {
 	return out
 }
 
+// problemReports returns the state of the items that have a problem.
 func (d *PolicyRegistry) problemReports() (out []PolicyReport) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -418,6 +431,7 @@ func (d *PolicyRegistry) setProblem(it *policyItem, p policyProblem) {
 	}
 }
 
+// describe returns the item's state. The caller holds the registry's lock.
 func (it *policyItem) describe() PolicyReport {
 	p := it.failure()
 	return PolicyReport{

@@ -16,15 +16,15 @@ import (
 // Limits on an agent's policy subscriptions and reports.
 const (
 	maxWorkloads  = 1000
-	maxKey        = 320
+	maxKey        = 320 // bytes of a subscription's key, and of a rejection's resource or consumer
 	maxName       = 253
 	maxLabels     = 64
-	maxLabelKey   = 253 + 1 + 63
+	maxLabelKey   = 253 + 1 + 63 // Kubernetes' limit: prefix, slash and name
 	maxLabelValue = 63
-	maxGateway    = 64 << 10
+	maxGateway    = 64 << 10 // bytes of a gateway's JSON
 
-	maxRejections = 5
-	maxWhy        = 1000
+	maxRejections = 5    // per workload
+	maxWhy        = 1000 // bytes of a rejection's message
 )
 
 // CheckWorkloads validates an agent's policy subscriptions and reports.
@@ -48,6 +48,7 @@ func CheckWorkloads(workloads []*chanceryv1.PolicyWorkload) error {
 	return nil
 }
 
+// check validates the description of one workload and the agent's report on it.
 func check(w *chanceryv1.PolicyWorkload) error {
 	wrong := func(format string, args ...any) error {
 		return status.Errorf(codes.InvalidArgument, "workload %.80q: "+format, append([]any{w.GetKey()}, args...)...)
@@ -91,6 +92,7 @@ func check(w *chanceryv1.PolicyWorkload) error {
 	return nil
 }
 
+// isName reports whether s has 1 to maxName printable ASCII characters, without a space or a slash.
 func isName(s string) bool {
 	invalid := func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }
 	return s != "" && len(s) <= maxName && !strings.ContainsFunc(s, invalid)

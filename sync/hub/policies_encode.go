@@ -36,6 +36,8 @@ func (d *PolicyRegistry) encode(set *policy.Set) (*encodedSet, error) {
 	if len(data) > maxSet {
 		return nil, fmt.Errorf("the workload's policy set is %d bytes long; the limit is %d", len(data), maxSet)
 	}
+	// Keys stay after their sets are collected. Remove those once the cache is much larger than the number of
+	// workloads.
 	if len(d.cache) > 2*len(d.entries)+64 {
 		maps.DeleteFunc(d.cache, func(_ uint64, p weak.Pointer[encodedSet]) bool { return p.Value() == nil })
 	}
@@ -58,6 +60,7 @@ func hashOf(set *policy.Set) uint64 {
 	return h.Sum64()
 }
 
+// sameButName reports whether two sets are equal apart from the workload's name.
 func sameButName(a, b *policy.Set) bool {
 	v := a.Workload
 	w := b.Workload

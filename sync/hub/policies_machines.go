@@ -36,8 +36,8 @@ func (h *Hub) SetMachineEntries(source MachineEntries) {
 type machinePolicies struct {
 	Machine
 	name    string
-	members atomic.Int32           // subscriptions that have a registration and a WorkloadEntry
-	cluster atomic.Pointer[string] // of the first such entry
+	members atomic.Int32           // how many subscriptions have both a registration and a WorkloadEntry
+	cluster atomic.Pointer[string] // the cluster of the first such entry; it selects the mesh table
 }
 
 // inMesh reports whether the stream is that of a machine which may read the mesh's destinations. s may be nil.
@@ -54,27 +54,28 @@ func registers(list *chanceryv1.MachineRegistrations, namespace, account string)
 	})
 }
 
-// ofMachine returns one subscription for each requested identity that the machine has a registration for, without
-// anything else that the agent says about the workload. The caller holds the registry's lock.
+// ofMachine filters a machine's requested workloads. It keeps one for each identity that the machine has a registration
+// or a subscription for. It clears the labels and all else that the agent says about the workload, since those come
+// from the WorkloadEntry. The caller holds the registry's lock.
 func (s *PolicyStream) ofMachine(
 	list *chanceryv1.MachineRegistrations, asked []*chanceryv1.PolicyWorkload,
 ) (kept []*chanceryv1.PolicyWorkload) {
 	if s.registry.machineEntries == nil {
 		return nil
 	}
-	unused := map[[2]string]bool{}
+	allowed := map[[2]string]bool{}
 	for _, r := range list.GetRegistrations() {
 		if id, err := trust.ParseID(r.GetSpiffeId()); err == nil {
 			namespace, account, ok := id.Workload()
-			unused[[2]string{namespace, account}] = ok
+			allowed[[2]string{namespace, account}] = ok
 		}
 	}
 	for _, it := range s.items { // a workload that lost its registration stays, so that it is sent a denial
-		unused[[2]string{it.entry.workload.Namespace, it.entry.workload.ServiceAccount}] = true
+		allowed[[2]string{it.entry.workload.Namespace, it.entry.workload.ServiceAccount}] = true
 	}
 	for _, w := range asked {
-		if key := [2]string{w.GetNamespace(), w.GetServiceAccount()}; unused[key] {
-			delete(unused, key)
+		if key := [2]string{w.GetNamespace(), w.GetServiceAccount()}; allowed[key] {
+			delete(allowed, key)
 			// No pod has this name, so the workload never gets a pod's annotations or ports.
 			w.Name = "machine:" + s.machine.name
 			w.Labels = nil
@@ -115,7 +116,7 @@ func (d *PolicyRegistry) followMachine(it *policyItem) *machineSubscription {
 	return m
 }
 
-// Set implements PolicySubscription.
+// Set returns the workload's policies, or the set that denies everything. It returns nil while the entry is unknown.
 func (m *machineSubscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 	s := m.state.Load()
 	if s.policies != nil {
@@ -124,12 +125,14 @@ func (m *machineSubscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 	return s.denial, 0, nil
 }
 
-// Close implements PolicySubscription.
+// Close stops the goroutine that OnChange has started.
 func (m *machineSubscription) Close() { m.cancel() }
 
-// OnChange implements changeNotifier.
+// OnChange starts the subscription, which calls announce after each change of the set.
 func (m *machineSubscription) OnChange(announce func()) { go m.run(announce) }
 
+// run watches the machine's registrations, the WorkloadEntry and the policies until Close, and calls announce whenever
+// they result in another set.
 func (m *machineSubscription) run(announce func()) {
 	defer m.use(nil)
 	namespace := m.workload.Namespace
@@ -165,10 +168,10 @@ func (m *machineSubscription) use(e *MachineEntry) {
 	old := m.state.Load()
 	next := &machineState{entry: e}
 	switch w := m.workload; {
-	case e == nil:
+	case e == nil: // the entry is unknown, or the subscription is closed: there is no set
 	case old.entry != nil && old.entry.Problem == e.Problem && old.entry.Cluster == e.Cluster &&
 		maps.Equal(old.entry.Labels, e.Labels):
-		return
+		return // the entry is unchanged
 	case e.Problem != "":
 		next.denial = policy.NotInMesh(w.Namespace, w.ServiceAccount, e.Problem)
 	default:

@@ -12,6 +12,10 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// An agent rejects a policy set that was built from older Kubernetes resource versions than the set it has, as happens
+// when it moves to a lagging replica. This file sends those versions with each set, and resends a rejected set once
+// this server has caught up. On the wire, a resource version is a PolicyReading.
+
 // Limits on reported resource versions.
 const (
 	MaxResourceVersions = 300
@@ -40,8 +44,9 @@ func FindVersion(all []ResourceVersion, n *chanceryv1.PolicyReading) (ResourceVe
 	return all[i], true
 }
 
-// ofCluster returns the readings of an agent's cluster, or all if there are none. The agent would otherwise refuse its
-// own cluster's changes from a server that has seen less of another cluster, for as long as that one is lost.
+// ofCluster returns the resource versions of an agent's cluster, or all of them if that cluster has none. If the agent
+// compared those of other clusters too, it would reject changes in its own cluster from a server that has lost its
+// watch of another.
 func ofCluster(all []ResourceVersion, cluster string) []ResourceVersion {
 	first := slices.IndexFunc(all, func(r ResourceVersion) bool { return r.Cluster == cluster })
 	if first < 0 {
@@ -54,6 +59,7 @@ func ofCluster(all []ResourceVersion, cluster string) []ResourceVersion {
 	return slices.DeleteFunc(slices.Clone(all[first:]), ofOtherCluster)
 }
 
+// encodeVersions encodes the versions as fields of a PolicySet, for encodeHeader.
 func encodeVersions(all []ResourceVersion) []byte {
 	if len(all) == 0 {
 		return nil
@@ -70,6 +76,7 @@ func encodeVersions(all []ResourceVersion) []byte {
 	return data
 }
 
+// checkVersions validates the resource versions that an agent reports.
 func checkVersions(all []*chanceryv1.PolicyReading) error {
 	if n := len(all); n > MaxResourceVersions {
 		return fmt.Errorf("%d resource versions reported; the limit is %d", n, MaxResourceVersions)
@@ -86,6 +93,7 @@ func checkVersions(all []*chanceryv1.PolicyReading) error {
 	return nil
 }
 
+// versionsSize estimates the memory of reported resource versions, for the quota.
 func versionsSize(all []*chanceryv1.PolicyReading) int {
 	return collect.Sum(all, func(r *chanceryv1.PolicyReading) int { return 100 + len(r.GetCluster()) + len(r.GetKind()) })
 }
@@ -123,7 +131,8 @@ func (d *PolicyRegistry) pollRevisions() {
 	}
 }
 
-// resendIfAdvanced resends each rejected set whose revisionState has changed, and reports whether any agent still has
+// resendIfAdvanced resends each rejected set for which the agent may now decide otherwise: one of the server's resource
+// versions compares differently with the agent's than when the set was sent. It reports whether any agent still has
 // newer policies.
 func (d *PolicyRegistry) resendIfAdvanced() bool {
 	d.mu.Lock()
@@ -148,9 +157,11 @@ func (d *PolicyRegistry) resendIfAdvanced() bool {
 	return d.waiting
 }
 
-// revisionState compares the server's resource version with an agent's.
+// revisionState is how the server's resource version of one cluster and kind compares with an agent's: whether the
+// server has one, whether it is at least the agent's, and whether its watch is failing.
 type revisionState struct{ known, reaches, failing bool }
 
+// compareRevision compares the agent's version n with the server's version of the same cluster and kind in read.
 func compareRevision(read []ResourceVersion, n *chanceryv1.PolicyReading) revisionState {
 	r, ok := FindVersion(read, n)
 	if !ok {

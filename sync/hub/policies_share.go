@@ -12,7 +12,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Limits on the policy subscriptions of all streams. The half that one namespace may take holds 150,000 pods.
+// Limits on the policy subscriptions of all streams. One namespace may take half of them (see withinShare), which is
+// enough for 150,000 pods.
 const (
 	maxAllWorkloads   = 400_000
 	maxPolicyBytes    = 96 << 20 // for the workloads and their reports
@@ -33,8 +34,9 @@ type workloadEntry struct {
 	workloadKey
 	gateway  string          // as requested
 	workload policy.Workload // without a name
-	users    int
-	// The quota key of its first subscriber pays for it. That of a pod is free: the pod watch holds it anyway.
+	users    int             // the subscriptions that share the entry
+	// The entry's bytes are charged to the quota key of its first subscriber. A pod's entry costs nothing, because the
+	// pod watch holds its data anyway.
 	quotaKey string
 	bytes    int
 }
@@ -46,7 +48,9 @@ func (e *workloadEntry) is(w *chanceryv1.PolicyWorkload) bool {
 		e.ofPod == (w.GetPodUid() != "") && e.gateway == w.GetGateway() && maps.Equal(is.Labels, w.GetLabels())
 }
 
-// join returns the entry of a requested workload with one more user, who takes the given bytes. The caller holds mu.
+// join returns the shared entry of a requested workload, creating it if necessary, and adds a user to it. It charges
+// bytes, the size of the subscription, to the quota key and the namespace, or fails if a limit is reached. The caller
+// holds mu.
 func (d *PolicyRegistry) join(quotaKey string, w *chanceryv1.PolicyWorkload, bytes int) (*workloadEntry, error) {
 	workload, err := read(w)
 	if err != nil {
@@ -95,8 +99,8 @@ type namespaceQuota = quota.Quota[string]
 
 var subscriptionLimit = quota.Cost{Count: maxAllWorkloads, Bytes: maxPolicyBytes}
 
-// withinShare reports whether a namespace may take more. It may use no more than would remain free, so that it cannot
-// take a total from the others, however many nodes it runs on. The caller holds mu.
+// withinShare reports whether a namespace may take more workloads and bytes. A namespace may use no more than would
+// remain free, so that it cannot exhaust a limit for the others, however many nodes it runs on. The caller holds mu.
 func (d *PolicyRegistry) withinShare(namespace string, workloads, bytes int) bool {
 	used := d.namespaces.Used(namespace)
 	return leavesAsMuch(workloads, used.Count, maxAllWorkloads-d.all) &&

@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// pushInterval is the minimum time between two pushes. Each pushBytes of the update add that much again.
+	// pushInterval is the minimum time between two pushes. Each full pushBytes of the update add that much again: an
+	// update of 200 KiB is pushed at most every 40 s.
 	pushInterval = 10 * time.Second
 	pushBytes    = 64 << 10
 	// checkpointInterval is the minimum time before a push that has nothing new but checkpoints. Every certificate
@@ -14,10 +15,10 @@ const (
 	checkpointInterval = 5 * time.Minute
 )
 
-// push is a repetition of the current roots and CRLs, with the latest checkpoints and high-water mark. It is spread
-// over the streams.
+// push records one resending of the current roots and CRLs to all agents, whose purpose is to bring them the latest
+// checkpoints and high-water mark. Each stream gets it after a random delay; see isDue.
 type push struct {
-	number      uint64
+	number      uint64 // counts the pushes
 	time        time.Time
 	checkpoints []string
 	markVersion uint64

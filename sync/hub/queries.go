@@ -47,16 +47,18 @@ type queryStream struct {
 
 	mu     sync.Mutex // guards the rest
 	closed bool
-	last   uint64 // ID
-	open   map[uint64]*query
+	last   uint64            // the ID of the latest query
+	open   map[uint64]*query // the unanswered queries, by ID
 }
 
+// query is one question to an agent about a workload.
 type query struct {
 	podUID string
 	sent   bool
 	answer chan []byte // closed if the stream closes first
 }
 
+// subscribe delivers the answers in a request to the callers of Query. It ignores answers that nobody waits for.
 func (q *queryStream) subscribe(m *chanceryv1.SyncRequest) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -68,6 +70,7 @@ func (q *queryStream) subscribe(m *chanceryv1.SyncRequest) {
 	}
 }
 
+// Parts returns the queries that have not been sent yet.
 func (q *queryStream) Parts() mem.BufferSlice {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -88,6 +91,7 @@ func (q *queryStream) Parts() mem.BufferSlice {
 	return mem.BufferSlice{mem.SliceBuffer(data)}
 }
 
+// Close fails all open queries.
 func (q *queryStream) Close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -98,6 +102,7 @@ func (q *queryStream) Close() {
 	q.closed = true
 }
 
+// add registers a query and returns its ID.
 func (q *queryStream) add(x *query) (id uint64, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

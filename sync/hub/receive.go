@@ -24,11 +24,11 @@ type receiver struct {
 	hub       *Hub
 	stream    *stream
 	transport grpc.ServerStream
-	consumers *evidence.Stream
+	consumers *evidence.Stream // passes the reports about consumers to the ledger
 	cancel    context.CancelCauseFunc
 
-	reports, interests *rate.Limiter
-	pace               *rate.Limiter // reports or interests, whichever the last message was
+	reports, interests *rate.Limiter // for full requests, and for those with only a mesh interest
+	pace               *rate.Limiter // reports or interests, by the kind of the last message; the next read waits for it
 	admitted           bool          // the first request has passed Hub.admit
 	seenMark           uint64        // the highest version of this stream's marks that was checked
 	journaled          uint64        // the last ConsumersState.unrecorded that was answered
@@ -47,8 +47,8 @@ func (h *Hub) startReceiving(s *stream, g grpc.ServerStream, cancel context.Canc
 	r.run()
 }
 
-// run handles one request, and leaves the next to a new goroutine. This one's stack has grown, and would stay twice as
-// large as waiting needs.
+// run handles one request, and leaves the next to a new goroutine. Handling a request grows the stack, which would stay
+// twice as large as a goroutine needs to wait for the next one.
 func (r *receiver) run() {
 	if err := r.receive(); err != nil {
 		r.cancel(err)
@@ -58,6 +58,7 @@ func (r *receiver) run() {
 	go r.run()
 }
 
+// receive waits for one request and applies it. An error closes the stream.
 func (r *receiver) receive() error {
 	h := r.hub
 	s := r.stream
@@ -94,11 +95,13 @@ func (r *receiver) receive() error {
 	if err := r.consumers.Report(m.GetConsumers()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
+	// The ledger has the report now. Confirm that to the agent, once for each number.
 	if number := m.GetConsumers().GetUnrecorded(); number > r.journaled {
 		r.journaled = number
 		s.journaled.Store(number)
 		h.wake(s)
 	}
+	// A mark that is ahead of this server may show a rollback. The check may block, so each version is checked once.
 	if mark := m.GetDocumentMark(); mark.GetVersion() > r.seenMark && h.isAhead(mark) {
 		r.seenMark = mark.GetVersion()
 		h.config.History.CheckHighWaterMark(ctx, mark)

@@ -30,7 +30,7 @@ const ReasonMove = "MOVE"
 // moved is the error that closes a stream with ReasonMove.
 type moved struct {
 	message string
-	spread  time.Duration
+	spread  time.Duration // the upper bound of the random retry delay
 }
 
 // Move returns the error that closes a stream so that its agent reconnects, preferably to another server. The retry
@@ -53,6 +53,8 @@ func (m *moved) GRPCStatus() *status.Status {
 
 // lifetime returns how long a new stream may stay open. It is random, so that streams opened together do not close
 // together, and below the maximum connection age, so that the agent gets ReasonMove instead of a GOAWAY.
+// With the default age of 30 minutes it is 21 to 27 minutes. A stream also closes one to two minutes after its
+// credential expires.
 func (c Caller) lifetime(now time.Time) time.Duration {
 	age := c.MaxAge
 	if age <= 0 {

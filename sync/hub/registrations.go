@@ -26,7 +26,8 @@ type Machine interface {
 	Registrations() (*chanceryv1.MachineRegistrations, <-chan struct{})
 }
 
-// Advancing is implemented by a Machine or its source if not every version closes the channel of Registrations.
+// Advancing is implemented by a Machine, or by its source, that does not close the channel of Registrations for every
+// new version of the authority document. It lets a new stream notice that the replica has caught up.
 type Advancing interface {
 	// Advanced returns a channel that is closed when a newer version is in use, or nil.
 	Advanced() <-chan struct{}
@@ -41,6 +42,7 @@ func (t registrationsType) open(s *stream, _ func()) subscriber {
 	return &registrationsStream{hub: t.hub, stream: s}
 }
 
+// registrationsStream sends a machine's agent its registrations.
 type registrationsStream struct {
 	listStream
 	hub    *Hub
@@ -54,6 +56,10 @@ func (r *registrationsStream) subscribe(m *chanceryv1.SyncRequest) {
 }
 
 // watch sends the list at once, and again when it changes.
+//
+// An agent that has just connected may have a different list from another replica, of a version that this replica skips
+// while it catches up. For example, the agent has version 6, and this replica goes from 5 to 7 with equal lists. So for
+// the first catchUpChanges versions, a jump of more than one is sent even if the list is unchanged.
 func (r *registrationsStream) watch(ctx context.Context) {
 	if r.stream.machine == nil {
 		r.send(&chanceryv1.MachineRegistrations{Error: "the caller is not an enrolled machine"})
@@ -66,7 +72,7 @@ func (r *registrationsStream) watch(ctx context.Context) {
 			advanced = m.Advanced()
 		}
 		list, changed := r.stream.machine.Registrations()
-		// The agent may have a different list from another replica, of a version that this one skipped.
+		// The agent may have the list of a version between the two.
 		skipped := changes <= catchUpChanges && list.GetVersion() > last.GetVersion()+1
 		if last == nil || skipped || !sameRegistrations(list, last) {
 			r.send(list)
@@ -82,13 +88,15 @@ func (r *registrationsStream) watch(ctx context.Context) {
 	}
 }
 
+// sameRegistrations reports whether two lists are equal apart from their versions.
 func sameRegistrations(a, b *chanceryv1.MachineRegistrations) bool {
 	return a.GetEvicted() == b.GetEvicted() && a.GetError() == b.GetError() && slices.EqualFunc(
 		a.GetRegistrations(), b.GetRegistrations(),
 		func(a, b *chanceryv1.Registration) bool { return proto.Equal(a, b) })
 }
 
-// send does not wait for resourceInterval, because a workload may be waiting for its identity.
+// send queues the list and wakes the stream. It does not wait for resourceInterval, because a workload may be waiting
+// for its identity.
 func (r *registrationsStream) send(list *chanceryv1.MachineRegistrations) {
 	h := r.hub
 	s := r.stream

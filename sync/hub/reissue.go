@@ -13,8 +13,9 @@ import (
 )
 
 // A reissue request asks agents to replace the SVIDs of some issuers. The hub sends it to one agent after another, and
-// records each as a grant. A grant counts towards a window of outstanding SVIDs until the server has answered the
-// agent's calls. So the pace follows what the server achieves, and no queue forms in front of new pods.
+// records each agent's turn as a grant. The window is the set of grants whose SVIDs the server has yet to sign. No
+// further turn is granted while the window is full. So the pace follows what the server achieves, and no queue forms in
+// front of new pods. A grant lapses, and leaves the window, if its agent does not call in time.
 const (
 	// reissueWindow is the work that may be outstanding, in SVIDs. The last grant may exceed it.
 	reissueWindow = 256
@@ -31,7 +32,7 @@ const (
 
 // reissuer schedules the current reissue request. The hub's lock guards it.
 type reissuer struct {
-	rate, admitted float64 // see SetReissueRate and SetAdmissionRate
+	rate, admitted float64 // per second: the configured SVIDs, and the requests that the server admits; 0 if unset
 
 	request *chanceryv1.Reissue // nil if there is none
 	derived float64             // the rate that spreads all SVIDs over the request's Within
@@ -45,20 +46,21 @@ type reissuer struct {
 // grant records that an agent was told to replace its SVIDs.
 type grant struct {
 	quotaKey string
-	svids    int       // that it has to replace
-	left     int       // of those, not answered yet
-	calls    int       // in progress
+	svids    int       // how many SVIDs the agent has to replace
+	left     int       // how many of those the server has not answered yet
+	calls    int       // the agent's calls that are in progress
 	until    time.Time // when it lapses, unless a call is in progress
 }
 
-// lease returns how long the agent has to call. If a full window of such grants lapsed in that time, the hub would
-// still grant leastReissueRate SVIDs per second.
+// lease returns how long the agent has to call before its grant lapses. It is chosen so that the hub still grants
+// leastReissueRate SVIDs per second if every grant lapses. For one SVID it is 53 ms: the window holds 32 such grants,
+// and 32 in 53 ms are 600 per second.
 func (g *grant) lease() time.Duration {
 	return time.Duration(g.svids) * reissueWindow * time.Second / time.Duration(g.svids+grantOverhead) / leastReissueRate
 }
 
 // SetReissueRate limits re-issue to a number of SVIDs per second, which may be infinite. If it is 0, each request is
-// spread over at least its window.
+// spread over at least the duration in its Within field.
 func (h *Hub) SetReissueRate(perSecond float64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -152,6 +154,8 @@ func (h *Hub) grantReissue() {
 	if len(p.waiting) == 0 {
 		return
 	}
+	// Try again when the rate limit allows or, if the window is full, when its first grant lapses. A call that ends
+	// earlier grants further turns itself.
 	again := p.next
 	if load >= reissueWindow {
 		again = now.Add(busyHold)
@@ -175,10 +179,12 @@ func (h *Hub) grantReissue() {
 // grantTo wakes a stream with the request, and returns how much its grant counts towards the window.
 func (p *reissuer) grantTo(s *stream, now time.Time) int {
 	n := s.toReplace(p.request.GetIssuers())
-	share := time.Duration(min(float64(n)/p.limit(), time.Hour.Seconds()) * float64(time.Second))
+	// The time that n SVIDs take at the permitted rate, at most an hour. If it is over a second, the agent is asked to
+	// spread its renewals over that time.
+	duration := time.Duration(min(float64(n)/p.limit(), time.Hour.Seconds()) * float64(time.Second))
 	var within time.Duration // at once, so that the agent sends one batch
-	if n > 1 && share > time.Second {
-		within = share
+	if n > 1 && duration > time.Second {
+		within = duration
 	}
 	s.schedule.reissue = &chanceryv1.Reissue{
 		Issuers: p.request.GetIssuers(), Within: durationpb.New(within),
@@ -194,7 +200,7 @@ func (p *reissuer) grantTo(s *stream, now time.Time) int {
 	g.until = now.Add(within + g.lease())
 	p.window[g] = struct{}{}
 	p.next = clock.Later(p.next, now.Add(-rateSlack))
-	p.next = p.next.Add(share)
+	p.next = p.next.Add(duration)
 	return n + grantOverhead
 }
 
@@ -205,10 +211,10 @@ func (s *stream) toReplace(issuers [][]byte) int {
 		return 1
 	}
 	n := int(s.omitted)
-	for of := range s.served.values(fieldServedIssuer) {
-		// The first release does not report issuers.
-		if len(of) == 0 || slices.ContainsFunc(issuers, func(id []byte) bool {
-			return bytes.HasPrefix(id, of) // see pki.ChainID
+	for issuer := range s.served.values(fieldServedIssuer) {
+		// An SVID without an issuer counts too, because agents of the first release do not report issuers.
+		if len(issuer) == 0 || slices.ContainsFunc(issuers, func(id []byte) bool {
+			return bytes.HasPrefix(id, issuer) // see pki.ChainID
 		}) {
 			n++
 		}
@@ -223,11 +229,11 @@ func (s *stream) toReplace(issuers [][]byte) int {
 type ReissueCall struct {
 	hub   *Hub
 	grant *grant
-	held  bool // it keeps the grant in the window
+	held  bool // the grant had unanswered SVIDs, so this call keeps it in the window
 }
 
-// BeginReissue returns nil unless the caller, with the ID and Location of its stream, was told to replace its SVIDs.
-// The result must be ended with Done.
+// BeginReissue records the start of a call from an agent that was told to replace its SVIDs. id and location are the ID
+// and Location of the Caller of its stream. It returns nil for any other caller. The result must be ended with Done.
 func (h *Hub) BeginReissue(id, location string) *ReissueCall {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -85,7 +85,7 @@ func (l *listStream) set(update []byte) {
 	l.unsent = mem.BufferSlice{mem.SliceBuffer(update)}
 }
 
-// Parts implements subscriber.
+// Parts returns the queued update, once.
 func (l *listStream) Parts() (parts mem.BufferSlice) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,7 +94,7 @@ func (l *listStream) Parts() (parts mem.BufferSlice) {
 	return parts
 }
 
-// Close implements subscriber.
+// Close stops the watch, and keeps a later start from running one.
 func (l *listStream) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// Numbers of the other fields of a ServedSvid.
+// Protobuf field numbers of a ServedSvid, besides those in served.go.
 const (
 	fieldServedSerial   = 2
 	fieldServedHash     = 3
@@ -57,7 +57,8 @@ func (a Agent) Clone() Agent {
 	return a
 }
 
-// decodeInto overwrites l.n messages, whose bytes fields then alias l. A SPIFFE ID that equals own is not allocated.
+// decodeInto decodes the list into the first l.n messages of all, reusing their memory. Their bytes fields then alias
+// l. own is the agent's SPIFFE ID: an SVID with that ID shares the string instead of allocating one.
 func (l servedList) decodeInto(all []*chanceryv1.ServedSvid, own string) {
 	for _, data := range bytesFields(l.data) {
 		x := all[0]

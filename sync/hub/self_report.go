@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// releaseName matches a version that is safe to print, such as "v1.2.0-rc.1+abc".
 var releaseName = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z.+_~-]{0,63}$`)
 
 // validRelease returns what to show for a reported release.
@@ -40,7 +41,7 @@ func validFindings(reported []*chanceryv1.AgentFinding) (all []*chanceryv1.Agent
 	return all
 }
 
-// quotable replaces what could control a terminal, end a quotation, or be shown as a command.
+// quotable replaces a character that could control a terminal, end a quotation, or make text appear as a command.
 func quotable(r rune) rune {
 	switch {
 	case r == '"', r == '`':
@@ -51,6 +52,7 @@ func quotable(r rune) rune {
 	return r
 }
 
+// validTime copies a reported time in whole seconds, or returns nil if it is absent or invalid.
 func validTime(t *timestamppb.Timestamp) *timestamppb.Timestamp {
 	if !t.IsValid() {
 		return nil
@@ -58,11 +60,14 @@ func validTime(t *timestamppb.Timestamp) *timestamppb.Timestamp {
 	return &timestamppb.Timestamp{Seconds: t.GetSeconds()}
 }
 
-// Claims returns the agent's own findings. renewalAge is for how long after its last token its cluster accepts an SVID
-// instead.
+// Claims returns the health findings that the agent reports about itself. renewalAge is how long after the agent's last
+// token its cluster still accepts an SVID instead. A finding with the time of that token does no harm until then, so
+// its Hurts time is moved there if that is later.
 func (a Agent) Claims(renewalAge time.Duration) (all []syncwire.Claim) {
+	// An agent that asks for a node's pods without being a node agent is ignored: its findings would be shown under
+	// the name of a node that it does not serve.
 	if a.NodeMode && !a.Origin.NodeAgent {
-		return nil // it would be named after a node that it does not serve
+		return nil
 	}
 	for _, f := range a.findings {
 		c := syncwire.Claim{ID: f.GetId(), Text: f.GetText(), Hurts: f.GetHurts()}

@@ -19,7 +19,7 @@ const (
 // they are rarely read. It is immutable.
 type servedList struct {
 	data []byte // a ServedByAgent that has no other field
-	n    int
+	n    int    // the number of SVIDs
 }
 
 func newServedList(all []*chanceryv1.ServedSvid) servedList {

@@ -6,14 +6,14 @@ import (
 	"sync/atomic"
 )
 
-// Standing says whether another replica has published what this one cannot. Package handover decides that, and package
-// csr acts on it. The zero value is a replica that is not behind.
+// Standing records whether this replica is behind: another replica has published roots or CRLs that this one cannot.
+// Package handover decides that, and package csr acts on it. The zero value is a replica that is not behind.
 type Standing struct {
 	behind atomic.Bool
 
-	mu       sync.Mutex // guards the rest
-	next     context.Context
-	handOver context.CancelFunc
+	mu       sync.Mutex         // guards the rest
+	next     context.Context    // canceled by the next HandOver; nil until it is asked for
+	handOver context.CancelFunc // cancels next
 }
 
 // Standing returns the standing of the hub's replica.

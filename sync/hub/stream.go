@@ -52,9 +52,9 @@ var ErrBusy = errors.New("too many Sync streams")
 // Keep its frame small, and those of its callers. The collector shrinks the stack of a waiting stream to 8 KiB only if
 // its frames, with gRPC's, take less than 3,296 bytes.
 func (h *Hub) Serve(c *Caller, g grpc.ServerStream) error {
-	s, over := newStream(c)
+	s, maxAge := newStream(c)
 	defer s.timer.Stop()
-	defer over.Stop()
+	defer maxAge.Stop()
 	if err := h.join(s); err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (h *Hub) Serve(c *Caller, g grpc.ServerStream) error {
 			return nil
 		case <-h.closing:
 			return &moved{"the server is stopping", stopSpread}
-		case <-over.C:
+		case <-maxAge.C:
 			return &moved{"the stream reached its maximum age; reconnect", moveSpread}
 		case <-changed:
 		case <-s.timer.C:
@@ -87,8 +87,8 @@ func (h *Hub) Serve(c *Caller, g grpc.ServerStream) error {
 	}
 }
 
-// newStream returns a caller's stream, and the timer of its end.
-func newStream(c *Caller) (s *stream, over *time.Timer) {
+// newStream returns a caller's stream, and a timer that fires when the stream has reached its maximum age.
+func newStream(c *Caller) (s *stream, maxAge *time.Timer) {
 	s = &stream{
 		id: c.ID, remote: c.Remote, quotaKey: c.ID + " " + c.Location, origin: c.Origin, pod: c.Pod,
 		node: c.Node, machine: c.Machine, podNames: c.PodNames, access: c.Access,
@@ -97,7 +97,7 @@ func newStream(c *Caller) (s *stream, over *time.Timer) {
 	return s, time.NewTimer(c.lifetime(time.Now()))
 }
 
-// sendDue sends messages until none is due or ctx is canceled. It returns the channel of Hub.next.
+// sendDue sends messages until none is due or ctx is canceled. It returns a channel that is closed at the next update.
 func (h *Hub) sendDue(ctx context.Context, s *stream, g grpc.ServerStream) (<-chan struct{}, error) {
 	for {
 		s.pods.refreshIfDue()
@@ -109,6 +109,7 @@ func (h *Hub) sendDue(ctx context.Context, s *stream, g grpc.ServerStream) (<-ch
 		if err != nil {
 			return nil, err
 		}
+		// Everything that was pending is withheld from a revoked caller, so there is nothing to send.
 		if len(m.parts) == 0 && s.withheld.Load() {
 			continue
 		}
@@ -229,9 +230,11 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	findings := validFindings(m.GetFindings())
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	// The stream may have closed while this request was validated. Its quota is then released already.
 	if _, open := h.streams[s]; !open {
 		return nil
 	}
+	// Only a version that this process has sent on this stream counts. Versions begin at the process's start time.
 	if n := m.GetAcknowledged(); n >= uint64(h.start.UnixMicro()) && n <= s.sent && n > s.acknowledged {
 		s.acknowledged = n
 	}
@@ -264,7 +267,8 @@ func sizeOf(x *chanceryv1.ServedSvid) int {
 		len(x.GetIssuer()) + len(x.GetPodHash())
 }
 
-// keep replaces a stream's reported SVIDs, up to the limits. list is the encoding of served. The caller holds mu.
+// keep replaces a stream's reported SVIDs with as many of served as the limits allow, and counts the rest as omitted.
+// list is the encoding of all of served, made outside the lock. The caller holds mu.
 func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid, list servedList) {
 	h.kept -= s.served.n
 	h.reportBytes.Add(s.quotaKey, -s.bytes)
@@ -353,7 +357,7 @@ func (h *Hub) behind() (out []string, reported map[string]bool) {
 	return out, reported
 }
 
-// some lists the first few identities, followed by the verb that agrees with their number.
+// some lists the first five identities, followed by the verb that agrees with their number, as in "a, b run".
 func some(ids []string, singular, plural string) string {
 	slices.Sort(ids)
 	if len(ids) == 1 {

@@ -38,16 +38,19 @@ type unsupportedAgents struct {
 	unnamed time.Time // when an agent was last refused that did not fit
 }
 
-// agentKey identifies an agent by its consumer table, which outlasts an upgrade in place, or else by its location.
+// agentKey identifies an agent. instance is the ID of the agent's table of consumers, which outlasts an upgrade in
+// place. For an agent that sends none, it is the stream's quota key.
 type agentKey struct{ identity, instance string }
 
+// refusedAgent is the latest refusal of one agent.
 type refusedAgent struct {
 	agent Agent // only what its credential shows
 	name  string
 	last  time.Time
 }
 
-// admit decides on a stream by its first request, before anything in that request takes effect.
+// admit refuses a stream whose first request names no release, and records the refusal. It runs before anything in that
+// request takes effect.
 func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
 	key := agentKey{s.id, s.quotaKey}
 	if table := first.GetConsumers().GetAgent(); len(table) == evidence.AgentID {
@@ -71,7 +74,7 @@ func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
 
 const upgradeAgent = "upgrade the agent to " + syncwire.Baseline + " or later"
 
-// add records a refusal, and reports whether the agent is newly named.
+// add records a refusal. It reports whether the agent was added to the named ones, so that the caller logs it once.
 func (u *unsupportedAgents) add(key agentKey, refused refusedAgent) (isNew bool) {
 	now := refused.last
 	u.mu.Lock()
@@ -94,6 +97,7 @@ func (u *unsupportedAgents) remove(key agentKey) {
 	delete(u.named, key)
 }
 
+// stopped reports whether the agent has not retried for unsupportedTime.
 func (a refusedAgent) stopped(now time.Time) bool { return now.Sub(a.last) >= unsupportedTime }
 
 // expire removes the agents that have stopped trying. The caller holds mu.

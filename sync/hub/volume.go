@@ -17,8 +17,11 @@ const (
 // Misra-Gries summary: a count is too low by at most 1% of all certificates of its step, and never too high.
 type volume map[int64]map[string]int
 
+// stepOf returns the number of the volumeStep that contains t.
 func stepOf(t time.Time) int64 { return t.Unix() / int64(volumeStep/time.Second) }
 
+// add counts a certificate. If its step already tracks volumeIdentities other identities, every count of the step is
+// lowered by one instead, which drops the smallest.
 func (v volume) add(id string, notAfter time.Time) {
 	counts := v[stepOf(notAfter)]
 	if counts == nil {
@@ -43,6 +46,7 @@ func (h *Hub) LargeHolders(now time.Time, atLeast int) map[string]int {
 	defer h.issuedMu.Unlock()
 	out := map[string]int{}
 	for step, counts := range h.volume {
+		// The current step is left out, because some of its certificates may have expired.
 		if step > stepOf(now) {
 			for id, n := range counts {
 				out[id] += n

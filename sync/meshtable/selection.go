@@ -283,6 +283,7 @@ func (s *selection) takeDirty() (transitions []transition, changes []change, mar
 		if r := x.records[key]; r != nil && s.selects(r.current) {
 			t.to = r.current
 		}
+		// Send nothing if the agent has this version already, or one with the same content.
 		if t.to != from && (from == nil || t.to == nil || from.digest != t.to.digest) {
 			transitions = append(transitions, t)
 		}

@@ -53,6 +53,8 @@ type cachedPatch struct {
 	patch []byte
 }
 
+// newVersion decodes a resource to find its topics. A zone has the topic of its node, a destination has its own, and
+// anything else goes to every agent.
 func newVersion(key string, value []byte) *version {
 	v := &version{value: value, digest: mesh.DigestOf(key, value)}
 	if mesh.IsZoneKey(key) {

@@ -20,8 +20,8 @@ type Request struct {
 
 // Interest changes the topics of an agent. Its fields are those of a MeshInterest.
 type Interest struct {
-	Serial      uint64
-	Restart     bool
+	Serial      uint64   // identifies the interest in the server's answer
+	Restart     bool     // the agent starts its subscription anew, with only the topics in Add
 	Add, Remove [][]byte // each is a mesh.Topic
 	Held        []byte   // with Restart: the mesh.Digest of each resource that the agent has
 	All         bool     // the agent wants the whole table from now on
@@ -75,6 +75,7 @@ type change struct {
 // encode returns the change as a field of a SyncUpdate, in two parts. The second is c.value itself.
 func (c change) encode() (header, value mem.Buffer) {
 	var scratch [128]byte
+	// Assume a marker, whose flag is set to 1. For a resource, the key and the value's tag and length overwrite that.
 	inner := protowire.AppendVarint(protowire.AppendTag(scratch[:0], c.field, protowire.VarintType), 1)
 	if c.key != "" {
 		inner = protowire.AppendString(protowire.AppendTag(inner[:0], fieldKey, protowire.BytesType), c.key)

@@ -38,6 +38,7 @@ func PinOf(key []byte) string {
 	return hex.EncodeToString(sum[:pinSize])
 }
 
+// signedText returns the bytes that an endorsement signs. header is the public key followed by the flags.
 func signedText(header []byte, leaf *x509.Certificate) []byte {
 	sum := sha256.Sum256(leaf.Raw)
 	return slices.Concat([]byte(prefix), header, sum[:])
@@ -62,6 +63,7 @@ func Staple(endorsement, history []byte) []byte {
 	return slices.Concat([]byte{byte(len(endorsement))}, endorsement, history)
 }
 
+// split reverses Staple. Both results are nil if the staple is empty or truncated.
 func split(staple []byte) (endorsement, history []byte) {
 	if len(staple) == 0 || int(staple[0]) >= len(staple) {
 		return nil, nil
@@ -76,7 +78,9 @@ func Attach(c *tls.Certificate, hello *tls.ClientHelloInfo, endorse Func) *tls.C
 		return c
 	}
 	c.OCSPStaple = endorse(c.Leaf)
-	if !slices.Contains(hello.SupportedProtos, HistoryALPN) { // an unsupported agent must connect to get its refusal
+	// An unsupported agent asks only for the endorsement, and gets it in the bare form. It must be able to connect, to
+	// be told that it is refused.
+	if !slices.Contains(hello.SupportedProtos, HistoryALPN) {
 		c.OCSPStaple, _ = split(c.OCSPStaple)
 	}
 	return c

@@ -51,10 +51,12 @@ const (
 	MaxHistoryBytes = 40 << 10
 )
 
+// addField appends a field, preceded by its length in one byte.
 func addField(b *cryptobyte.Builder, field []byte) {
 	b.AddUint8LengthPrefixed(func(b *cryptobyte.Builder) { b.AddBytes(field) })
 }
 
+// text returns the bytes that are signed: a prefix, and all fields but the two signatures.
 func (s *Statement) text(prefix string) []byte {
 	b := cryptobyte.NewBuilder([]byte(prefix))
 	b.AddUint8(uint8(s.Kind))
@@ -126,8 +128,8 @@ func (h History) Last() Statement {
 	return h[len(h)-1]
 }
 
-// With returns the history with a further statement. A full one loses its oldest rotation, and the pins up to that
-// one then stop working.
+// With returns the history with a further statement. A full history loses its oldest Succeed statement, or its oldest
+// statement if it has none. The pins from before that rotation then stop working.
 func (h History) With(s Statement) History {
 	next := append(slices.Clone(h), s)
 	if len(next) > MaxHistory {
@@ -167,10 +169,10 @@ func (h History) Predecessors(key []byte) (pins []string) {
 // Trust is what a client knows of a CA's keys. It must be stored: a client that has only its configured pin believes
 // whoever has that key.
 type Trust struct {
-	Origin   string `json:"origin,omitempty"` // the pin that an admin configured; empty after trust on first use
-	Pin      string `json:"pin,omitempty"`    // of the only bundle key that is accepted now
-	Recovery string `json:"recovery,omitempty"`
-	Serial   uint64 `json:"serial,omitempty"` // of the last statement that a recovery key approved
+	Origin   string `json:"origin,omitempty"`   // the pin that an admin configured; empty after trust on first use
+	Pin      string `json:"pin,omitempty"`      // of the only bundle key that is accepted now
+	Recovery string `json:"recovery,omitempty"` // the pin of the recovery key; empty if none is known
+	Serial   uint64 `json:"serial,omitempty"`   // of the last statement that a recovery key approved
 	// Epoch is the Serial of the last Overrule. When it changes, everything from earlier keys may be a thief's.
 	Epoch uint64 `json:"epoch,omitempty"`
 }
@@ -190,8 +192,11 @@ func (t Trust) Configured(pin string) Trust {
 	return Pinned(pin)
 }
 
-// Reconfigured is like Configured for a pin file, which may lag behind the history that the client has last seen. It
-// applies that history, unless the pin has gone back over planned rotations alone, as it does after a restore.
+// Reconfigured is Configured for the pin in a pin file. A new pin in that file may lag behind the history that the
+// client has last seen, so that history is applied to it.
+//
+// The exception is a pin that is older than the previous one, with no Overrule after it. That happens when the CA is
+// restored from a backup and uses the older key again, so the pin is taken as it is.
 func (t Trust) Reconfigured(pin string, history []byte) Trust {
 	pinned := t.Configured(pin)
 	if pinned == t {
@@ -207,7 +212,7 @@ func (t Trust) Reconfigured(pin string, history []byte) Trust {
 	return followed
 }
 
-// Learned reports whether t holds more than a pin.
+// Learned reports whether t holds more than a pin: a recovery key, or a successor of the configured key.
 func (t Trust) Learned() bool { return t.Recovery != "" || (t.Origin != "" && t.Origin != t.Pin) }
 
 // Follow applies the statements of a history that concern t, and ignores all others. The history may come from anyone.
@@ -242,7 +247,8 @@ func (t Trust) after(s *Statement) Trust {
 	case s.Kind == Succeed && by == t.Pin:
 		t.Pin = key
 	}
-	if key == t.Pin && t.Recovery == "" && recovery != "" { // a bundle key can name only the first
+	// A statement by the accepted bundle key may name the first recovery key, but can never replace one.
+	if key == t.Pin && t.Recovery == "" && recovery != "" {
 		t.Recovery = recovery
 		t.Serial = s.Serial
 	}

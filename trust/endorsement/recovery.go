@@ -43,6 +43,8 @@ func ParseRecoveryKey(data []byte) (ed25519.PrivateKey, error) {
 	return key, nil
 }
 
+// decodeBlock returns the content of the first PEM block, which must be of the given kind. want describes the file in
+// errors.
 func decodeBlock(data []byte, kind, want string) ([]byte, error) {
 	blocks, err := pki.Decode(data)
 	switch {

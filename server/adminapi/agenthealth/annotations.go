@@ -12,15 +12,15 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// choosingCluster is a Cluster that knows the annotations of its pods.
+// choosingCluster is a Cluster that knows the annotations with which its pods choose a key type or a lifetime.
 type choosingCluster interface {
 	Cluster
 	Ready() error
 	PodChoices(ctx context.Context, namespace, name, node string, hash []byte) (names.PodAnnotations, error)
 }
 
-// withoutMisannotated records the suspects that are refused because of their own annotation, and returns the others.
-// It needs no query, so any number of such pods leaves the queries to those with real failures.
+// withoutMisannotated records the suspects that are refused because of their own annotations, and returns the others.
+// It asks no agent, so such pods do not use up the limited queries that real failures need.
 func (s *Service) withoutMisannotated(
 	ctx context.Context, a hub.Agent, suspects []suspect, out *adminv1.SurveyedAgent,
 ) (others []suspect) {
@@ -39,6 +39,7 @@ func (s *Service) withoutMisannotated(
 	return others
 }
 
+// addMisannotated records that a workload is refused because of its annotations.
 func addMisannotated(out *adminv1.SurveyedAgent, x suspect, why string) {
 	out.Misannotated = append(out.Misannotated, text.Shorten(x.owner+": "+why, maxFailure))
 }

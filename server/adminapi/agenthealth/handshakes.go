@@ -25,14 +25,16 @@ type handshakeTable struct {
 	hosts map[string]rejections
 }
 
+// rejections counts the aborted handshakes of one host.
 type rejections struct {
 	count uint64
 	last  time.Time
 }
 
-// CertificateRejected implements csr.HandshakeObserver.
+// CertificateRejected records that a client aborted a handshake because of the server's certificate.
 func (s *Service) CertificateRejected(remote string) { s.handshakes.add(limits.Host(remote)) }
 
+// add counts a rejection. It ignores a new host while the table is full, and restarts the count after a long pause.
 func (t *handshakeTable) add(host string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -49,7 +51,7 @@ func (t *handshakeTable) add(host string) {
 	t.hosts = collect.Put(t.hosts, host, rejections{r.count + 1, time.Now()})
 }
 
-// sweep drops the hosts that have stopped. mu is held.
+// sweep drops the hosts without a rejection in the last rejectionMemory. The caller holds mu.
 func (t *handshakeTable) sweep() {
 	oldest := time.Now().Add(-rejectionMemory)
 	maps.DeleteFunc(t.hosts, func(_ string, r rejections) bool { return r.last.Before(oldest) })

@@ -19,6 +19,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file finds the connected agents that fail to get SVIDs. It picks suspects from the agents' reports, and then
+// queries only the agents that have any.
+
 const (
 	// overdueDivisor: agents renew with at least 35% of the lifetime left, so less than a third is overdue.
 	overdueDivisor = 3
@@ -40,9 +43,11 @@ type suspect struct {
 	owner   string // names the workload if it can have annotations
 }
 
+// earliestFirst orders suspects by expiry. One without an SVID comes first.
 func earliestFirst(a, b suspect) int { return a.notAfter.Compare(b.notAfter) }
 
-// checkRenewals fills in the failure of each agent, querying those with suspects. out corresponds to connected.
+// checkRenewals sets Failure or Unknown for each agent with a problem. out[i] belongs to connected[i]. It queries the
+// agents with suspects, up to maxQueried of them, those with the earliest expiry first.
 func (s *Service) checkRenewals(ctx context.Context, connected []hub.Agent, out []*adminv1.SurveyedAgent) {
 	suspects := make([][]suspect, len(connected))
 	var due []int
@@ -138,7 +143,8 @@ func ask(ctx context.Context, a hub.Agent, suspects []suspect, out *adminv1.Surv
 	}
 }
 
-// judgeReport records the worst failure in an agent's report.
+// judgeReport records the worst failure in an agent's report. A missing or expired SVID is worse than a failed renewal
+// of a valid one.
 func judgeReport(x suspect, report *adminv1.AgentReport, out *adminv1.SurveyedAgent) {
 	for _, id := range report.GetIdentities() {
 		if id.GetSvid() == nil {
@@ -148,7 +154,7 @@ func judgeReport(x suspect, report *adminv1.AgentReport, out *adminv1.SurveyedAg
 		}
 		invalid := !time.Now().Before(x.notAfter)
 		switch why := id.GetError(); {
-		case strings.Contains(why, csr.ReasonRevoked), out.WithoutSvid:
+		case strings.Contains(why, csr.ReasonRevoked), out.WithoutSvid: // a revoked identity is no failure, and nothing is worse than WithoutSvid
 		case x.owner != "" && strings.Contains(why, syncwire.ChoiceRefused): // the pod watch did not show it
 			addMisannotated(out, x, "its agent was refused the chosen key type or lifetime")
 			return
@@ -175,6 +181,7 @@ func unanswered(x suspect, why error, out *adminv1.SurveyedAgent) {
 	}
 }
 
+// describe says whose SVID is missing, or when it expires. registration names a machine's registration, or is empty.
 func (x suspect) describe(registration string) string {
 	who := "its workload"
 	if x.pod != "" {

@@ -37,16 +37,17 @@ type Cluster interface {
 	NodeGivenUp(name string) bool
 }
 
-// Authority is an *authority.Manager.
+// Authority is the part of an *authority.Manager that the service reads.
 type Authority interface {
 	Document() *document.Document
 	CurrentDomain() trust.Domain
 }
 
-// Records is a *distribute.Distributor.
+// Records knows the agents that were connected earlier. *distribute.Distributor implements it.
 type Records interface {
-	// AbsentAgents returns those that may be missing a revocation, and RecordedAgents also the other absent ones.
+	// AbsentAgents returns the absent agents that may be missing a revocation.
 	AbsentAgents(state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent
+	// RecordedAgents returns all absent agents.
 	RecordedAgents() []evidence.AbsentAgent
 }
 
@@ -74,10 +75,10 @@ type Service struct {
 	clusters   map[string]Cluster
 	handshakes handshakeTable
 	lastSize   atomic.Int64 // the number of agents in the last summary, to allocate the next at once
-	hadAgents  bool         // before the start
+	hadAgents  bool         // an earlier run of the server had agents
 	reached    atomic.Bool  // an agent has connected since the start
 
-	mu        sync.Mutex           // guards the rest, which is indexed by an agent's key
+	mu        sync.Mutex           // guards the maps below, whose keys are those of appendKey
 	nodes     map[string]*expected // nodes with pods
 	sidecars  map[string]*expected // running pods whose agent has been connected
 	rejecting map[string]time.Time // since when an agent has rejected updates
@@ -87,10 +88,10 @@ type Service struct {
 type expected struct {
 	name     string
 	since    time.Time // when it was last connected, or first expected
-	agentPod string    // of a node
+	agentPod string    // the name of a node's agent pod
 
 	cluster, node string
-	pod, id       string // of a sidecar
+	pod, id       string // a sidecar's pod hash and SPIFFE ID; empty for a node
 }
 
 // New returns a service that has observed nothing yet.
@@ -118,7 +119,8 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// SurveyAgents implements adminv1.FleetServer.
+// SurveyAgents returns this replica's connected agents with their problems, and the agents that it expects. With
+// Summarize, it describes only the agents that may have a problem, and returns fingerprints of all.
 func (s *Service) SurveyAgents(
 	ctx context.Context, q *adminv1.SurveyAgentsRequest,
 ) (*adminv1.SurveyAgentsResponse, error) {
@@ -157,6 +159,7 @@ func (s *Service) SurveyAgents(
 	}
 	for _, table := range []map[string]*expected{s.nodes, s.sidecars} {
 		for key, e := range table {
+			// A connected sidecar need not be listed as expected.
 			if e.pod != "" && isConnected(out.Summary, key) {
 				continue
 			}
@@ -181,7 +184,7 @@ func (s *Service) describeAbsent(agents []evidence.AbsentAgent) (all []*adminv1.
 	for _, a := range agents {
 		one := new(adminv1.SurveyedAgent)
 		switch o := a.Origin; {
-		case a == evidence.AbsentAgent{}:
+		case a == evidence.AbsentAgent{}: // the zero value stands for all agents whose records were lost
 			one.Key = "lost"
 			one.Name = "any agent from before the record of consumers was lost"
 		case o.Machine != "":
@@ -201,7 +204,8 @@ func (s *Service) describeAbsent(agents []evidence.AbsentAgent) (all []*adminv1.
 	return all
 }
 
-// sample updates the tables, and returns the clusters whose nodes are unknown.
+// sample updates which agents are expected, when each was last connected, and which reject updates. It returns the
+// clusters whose nodes are unknown.
 func (s *Service) sample(connected []hub.Agent) (unsynced []string) {
 	if len(connected) > 0 {
 		s.reached.Store(true)
@@ -239,6 +243,7 @@ func (s *Service) sample(connected []hub.Agent) (unsynced []string) {
 			}
 		}
 	}
+	// Stop expecting a sidecar once its pod no longer runs, its identity is revoked, or its node is given up.
 	for key, e := range s.sidecars {
 		id, err := trust.ParseID(e.id)
 		if err != nil || !s.needsSVID(e.cluster, []byte(e.pod), id) || s.clusters[e.cluster].NodeGivenUp(e.node) {
@@ -274,6 +279,8 @@ func (s *Service) identify(a hub.Agent) (key, name string) {
 	return key, a.ID + " at " + limits.Host(a.Remote)
 }
 
+// appendKey appends the key by which all replicas know an agent: "machine NAME", "node CLUSTER NODE", "pod HASH" with
+// the hash in hex, or else its identity and address.
 func appendKey(to []byte, a hub.Agent) []byte {
 	switch o := a.Origin; {
 	case a.IsMachine():

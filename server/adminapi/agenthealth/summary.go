@@ -12,7 +12,8 @@ import (
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
-// summarize returns the fingerprints of all agents, and the agents that may have a problem.
+// summarize returns the fingerprints of all agents, and copies of the agents that may have a problem. With byNode, the
+// summary also groups the agents by node.
 func (s *Service) summarize(byNode bool) (sum *adminv1.AgentSummary, doubtful []hub.Agent) {
 	size := s.lastSize.Load()
 	sum = &adminv1.AgentSummary{Keys: make([]uint64, 0, size), Hosts: make([]uint64, 0, size)}
@@ -46,12 +47,15 @@ func (s *Service) summarize(byNode bool) (sum *adminv1.AgentSummary, doubtful []
 	return sum, doubtful
 }
 
+// addToNode adds an agent to the summary of its node. key is the agent's fingerprint.
 func addToNode(n *adminv1.SurveyedNode, a hub.Agent, key uint64) {
 	if a.IsMachine() || (a.NodeMode && a.Origin.Node != "") {
 		n.Agents = append(n.Agents, key)
+		// A node may have two agents during an upgrade, and both serve the same pods. max picks the same values in any
+		// order.
 		n.AgentPod = max(n.AgentPod, a.Origin.PodName)
 		n.AgentHost = max(n.AgentHost, limits.Host(a.Remote))
-		n.AgentSvids = max(n.AgentSvids, uint64(len(a.Served))+a.Omitted) // during an upgrade, two serve the same pods
+		n.AgentSvids = max(n.AgentSvids, uint64(len(a.Served))+a.Omitted)
 	} else {
 		n.Sidecars = append(n.Sidecars, key)
 	}
@@ -75,6 +79,7 @@ func listError(a hub.Agent) string {
 	return cmp.Or(a.NodePods().GetError(), a.Registrations().GetError())
 }
 
+// claimsOf returns the health findings that an agent reports about itself.
 func (s *Service) claimsOf(a hub.Agent) []syncwire.Claim {
 	return a.Claims(s.config.Clusters[a.Origin.Cluster].RenewalAge())
 }

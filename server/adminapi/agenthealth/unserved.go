@@ -18,10 +18,10 @@ import (
 // This file judges the pods that have got nothing from Chancery. They count under the holder of their node, so the
 // replica that had the latest contact with the node's agent decides.
 
-// unservedNode has those pods of one node.
+// unservedNode has the pods of one node that have got nothing.
 type unservedNode struct {
 	holder   delivered.Holder // stands for an agent that this replica does not know
-	hasAgent bool
+	hasAgent bool             // the ledger has a holder for the node's agent
 	pods     []podauth.Unserved
 }
 
@@ -43,10 +43,12 @@ func (v *pass) unservedPods() map[uint64]*unservedNode {
 	return all
 }
 
+// addUnserved counts the pods that wait for their proxy or volumes, and those that still lack a proxy some time after
+// their namespace opted in.
 func (t tally) addUnserved(pods []podauth.Unserved) {
 	for _, p := range pods {
 		switch {
-		case !t.includes(p.Hash):
+		case !t.includes(p.Hash): // not asked for
 		case p.Wait != nil:
 			t.addWaiting(p.Pod)
 		case p.LacksProxy && t.now.Sub(p.OptedInLater) >= health.Grace("proxy.not-injected"):
@@ -67,6 +69,8 @@ func (t tally) addWaiting(p *podwatch.Pod) {
 	awaited := "its proxy"
 	if p.Wait.Proxy == "" {
 		awaited = "its volumes"
+		// The wait is not Chancery's fault if the pod has an SVID, or if no volume of the CSI driver is known to be
+		// missing.
 		if lease.Expires != 0 || !t.lacksVolumes(p) {
 			return
 		}
@@ -89,8 +93,8 @@ func (t tally) lacksVolumes(p *podwatch.Pod) bool {
 	switch {
 	case h.Mounted != nil:
 		return int(h.Mounted[p.Hash]) < p.Wait.Volumes
-	case h.Connected, t.now.Sub(t.started) < restartTime:
+	case h.Connected, t.now.Sub(t.started) < restartTime: // the agent has not said, or may be about to reconnect
 		return false
 	}
-	return h.At < 1000*p.Wait.Since // the node has had no agent since
+	return h.At < 1000*p.Wait.Since // no agent has reported since the pod began to wait; At is in milliseconds
 }

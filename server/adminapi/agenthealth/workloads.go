@@ -20,7 +20,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file finds the running workloads behind each holder in the ledger. leases.go judges their SVIDs.
+// This file finds the running workloads behind each holder in the ledger. A holder is an agent, or one identity of a
+// client that gets its certificates without an agent, such as a Linkerd proxy or a ztunnel. It has a lease for each
+// SVID that a workload was delivered. leases.go judges those.
 
 // WorkloadsConfig connects Workloads to the server's components.
 type WorkloadsConfig struct {
@@ -36,7 +38,7 @@ type WorkloadsConfig struct {
 	ExpectsMachine func(name, uid string) bool
 }
 
-// Refusals is an *inspection.Refusals.
+// Refusals knows the recent refusals. *inspection.Refusals implements it.
 type Refusals interface {
 	// Last returns this replica's last refusal for the pod NAMESPACE/NAME, or nil.
 	Last(cluster, pod string) *adminv1.RecentRefusal
@@ -60,7 +62,8 @@ type Workloads struct {
 // NewWorkloads returns the check of a server that has just started.
 func NewWorkloads(c WorkloadsConfig) *Workloads { return &Workloads{c, time.Now()} }
 
-// SurveyWorkloads implements adminv1.FleetServer.
+// SurveyWorkloads counts the workloads of every holder by state. If the request lists the keys of holders to describe,
+// it covers only those, and adds examples.
 func (s *Service) SurveyWorkloads(
 	_ context.Context, q *adminv1.SurveyWorkloadsRequest,
 ) (*adminv1.WorkloadSurvey, error) {
@@ -80,7 +83,7 @@ func (w *Workloads) OfMachine(name string) *adminv1.WorkloadSurvey {
 	return v.run(func(h *delivered.Holder) bool { return h.Agent != nil && h.Agent.Machine == name })
 }
 
-// OfPod surveys the workloads of one pod. If pods are not watched, it has only a name.
+// OfPod surveys the workloads of one pod. If pods are not watched, hash is zero, and the pod is found by its name.
 func (w *Workloads) OfPod(cluster, node, name string, hash delivered.PodHash) *adminv1.WorkloadSurvey {
 	v := w.newPass()
 	v.describe = true
@@ -89,7 +92,7 @@ func (w *Workloads) OfPod(cluster, node, name string, hash delivered.PodHash) *a
 		switch {
 		case h.Cluster != cluster:
 			return false
-		case h.Agent == nil:
+		case h.Agent == nil: // a client; any ztunnel may serve the pod
 			return h.Client == dataplane.Ztunnel || (h.Pod == hash && hash != delivered.PodHash{})
 		case h.Agent.NodeAgent:
 			return h.Agent.Node == node
@@ -109,16 +112,16 @@ func (w *Workloads) Run(ctx context.Context) error {
 	return nil
 }
 
-// pass is one look at the holders.
+// pass holds what one survey of the holders needs.
 type pass struct {
 	*Workloads
 	now      time.Time
-	issuers  map[uint64]string // see issuerFaults
+	issuers  map[uint64]string // what is wrong with each issuer's SVIDs; see issuerFaults
 	clusters map[string]watch
 	ambient  map[ambientKey][]*podwatch.Pod // filled in by node, on demand
 	frozen   map[delivered.PodHash]bool     // the running pods that mount their SVID by a subPath
-	describe bool
-	only     delivered.PodHash // unless it is zero, no other pod counts
+	describe bool                           // add examples to the groups
+	only     delivered.PodHash              // unless it is zero, no other pod counts
 }
 
 // watch is the pods of a cluster. PodIndex is nil if they are not watched.
@@ -127,9 +130,11 @@ type watch struct {
 	synced bool
 }
 
-// ambientKey names the pods of an identity on a node. One without an account marks a node as read.
+// ambientKey names the ambient pods of an identity on a node. A key without namespace and account records that the
+// node's pods have been read.
 type ambientKey struct{ cluster, node, namespace, account string }
 
+// newPass starts a survey with the current issuers and pod watches.
 func (w *Workloads) newPass() *pass {
 	v := &pass{
 		Workloads: w, now: time.Now(), issuers: issuerFaults(w.config.Document().Of(w.config.Domain)),
@@ -144,8 +149,11 @@ func (w *Workloads) newPass() *pass {
 	return v
 }
 
+// run surveys the holders that match.
 func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
 	out := new(adminv1.WorkloadSurvey)
+	// Certificates from before this time may be missing from the survey: this replica has no record of them, or a
+	// replica that was declared dead has issued them.
 	unrecorded := v.config.Ledger.Unrecorded(v.now)
 	for _, l := range v.config.Document().Logs {
 		if l.DeclaredDead != nil {
@@ -177,7 +185,8 @@ func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
 	}
 	v.config.Ledger.Holders(add)
 	for _, n := range unserved {
-		if !n.hasAgent { // here, at least; the holder of any other replica takes precedence
+		// No agent of that node is known here. If another replica knows one, its holder takes precedence.
+		if !n.hasAgent {
 			add(&n.holder)
 		}
 	}
@@ -188,22 +197,22 @@ func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
 // nothing is gone. Without a watch, the last certificate of a client is all that shows it to exist.
 func (v *pass) isGone(h *delivered.Holder) bool {
 	pods := v.clusters[h.Cluster]
-	o := h.Agent
+	agent := h.Agent
 	switch {
-	case o != nil && o.Machine != "":
-		return !v.config.ExpectsMachine(o.Machine, o.MachineUID)
-	case pods.PodIndex == nil:
-		return o != nil || v.hasExpired(h.Leases[0])
+	case agent != nil && agent.Machine != "":
+		return !v.config.ExpectsMachine(agent.Machine, agent.MachineUID)
+	case pods.PodIndex == nil: // pods are not watched
+		return agent != nil || v.hasExpired(h.Leases[0])
 	case !pods.synced:
 		return false
-	case o != nil && o.NodeAgent:
-		return len(pods.LivePodsOn(o.Node)) == 0
-	case o == nil && h.Pod == delivered.PodHash{}:
+	case agent != nil && agent.NodeAgent:
+		return len(pods.LivePodsOn(agent.Node)) == 0
+	case agent == nil && h.Pod == delivered.PodHash{}: // a client that is not bound to a pod
 		return v.hasExpired(h.Leases[0])
 	}
 	p := pods.LivePod(h.Pod)
 	switch {
-	case p == nil || o != nil:
+	case p == nil || agent != nil: // a sidecar agent lasts as long as its pod
 		return p == nil
 	case h.Client == dataplane.Ztunnel:
 		return len(v.ambientPods(h, p.Node)) == 0
@@ -235,7 +244,8 @@ func (v *pass) ambientPods(h *delivered.Holder, node string) []*podwatch.Pod {
 	return v.ambient[key]
 }
 
-// addClient counts the pods that depend on a client's certificate.
+// addClient counts the pods that depend on the certificate of a client without an agent. A client that need not renew
+// counts as unobserved.
 func (t tally) addClient() {
 	h := t.holder
 	pods := t.clusters[h.Cluster]
@@ -263,7 +273,9 @@ func (t tally) addClient() {
 func (t tally) addAgent() {
 	h := t.holder
 	renews := h.Renewal.At > h.At && t.now.Unix() < int64(h.Renewal.Overdue)
-	if renews { // but it does not say whether it delivers
+	// The agent has renewed a certificate here since its last report. So it runs, but nothing shows whether it
+	// delivers.
+	if renews {
 		t.out.Age = max(1, t.now.UnixMilli()-h.Renewal.At)
 		t.group(adminv1.WorkloadState_WORKLOAD_STATE_UNKNOWN).Count = uint32(max(1, len(h.Leases)))
 		return
@@ -274,18 +286,20 @@ func (t tally) addAgent() {
 	pods := t.clusters[h.Cluster]
 	for i, x := range h.Leases {
 		n := uint32(1)
+		// The leases are sorted worst first, and the omitted workloads are no worse than the last.
 		if i == len(h.Leases)-1 && t.includes(delivered.PodHash{}) {
 			n += h.Omitted
 		}
 		hash := cmp.Or(x.Pod, h.Pod)
 		inPod := pods.PodIndex != nil && hash != delivered.PodHash{}
 		switch {
-		case !t.includes(hash):
+		case !t.includes(hash): // not asked for
 		case h.Connected && t.isCurrent(x) && !t.frozen[hash]: // spares most lookups
 			t.out.Current += n
 		case !inPod:
 			t.add(x, nil, n)
 		default:
+			// A lease whose pod is known to be gone does not count.
 			if p := pods.LivePod(hash); p != nil || !pods.synced {
 				t.add(x, p, n)
 			}

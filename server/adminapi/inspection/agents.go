@@ -20,7 +20,8 @@ const (
 	maxAgents    = 8 // of one workload
 )
 
-// agentsOf returns the connected agents that serve the subject, or ask to. Unlisted ones come last.
+// agentsOf returns up to maxAgents connected agents that serve the subject, or ask to. Those that are unlisted come
+// last.
 func (s *Service) agentsOf(w *subject) []hub.Agent {
 	var found []hub.Agent
 	for a := range s.config.Agents.Scan() {
@@ -40,6 +41,7 @@ func (s *Service) agentsOf(w *subject) []hub.Agent {
 	return found[:min(len(found), maxAgents)]
 }
 
+// isServedBy reports whether an agent is the subject's sidecar, or runs on the subject's node or machine as its agent.
 func (w *subject) isServedBy(a hub.Agent) bool {
 	switch {
 	case a.Origin.Cluster != w.cluster:
@@ -50,6 +52,8 @@ func (w *subject) isServedBy(a hub.Agent) bool {
 	return w.is(a.Pod, a.Origin.PodName)
 }
 
+// unlisted reports whether an agent asks for the pods of the subject's node, although its service account is not listed
+// as a node agent.
 func (w *subject) unlisted(a hub.Agent) bool {
 	return a.NodeMode && !w.isMachine() && !w.isNodeAgent(a.ID)
 }
@@ -67,6 +71,8 @@ func (s *Service) inspectAgents(ctx context.Context, w *subject, found []hub.Age
 	return all
 }
 
+// inspectAgent describes one agent, with its own report on the subject. If it gives none, the SVIDs that it last
+// reported over Sync take its place. An unlisted agent is not queried.
 func (s *Service) inspectAgent(ctx context.Context, w *subject, a hub.Agent) *adminv1.InspectedAgent {
 	out := &adminv1.InspectedAgent{
 		Kind: kindSidecar, SpiffeId: a.ID, Pod: a.Origin.PodName, Remote: a.Remote, Unlisted: w.unlisted(a),
@@ -106,6 +112,7 @@ func (s *Service) inspectAgent(ctx context.Context, w *subject, a hub.Agent) *ad
 	return out
 }
 
+// query asks an agent for its report on a workload. podUID selects the pod of a node agent.
 func query(ctx context.Context, a hub.Agent, podUID string) (*adminv1.AgentReport, error) {
 	data, err := a.Query(ctx, podUID)
 	switch {

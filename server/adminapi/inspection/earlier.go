@@ -27,7 +27,8 @@ type earlierTable struct {
 	all     atomic.Value // byHolder
 }
 
-// issuedEarlier returns nil if the log cannot be read in time. A long read continues for the next call.
+// issuedEarlier returns the unexpired certificates that this replica issued before it started. It returns nil if the
+// log cannot be read within queryTimeout; the read then continues for the next call.
 func (s *Service) issuedEarlier(ctx context.Context) byHolder {
 	if s.config.Log == nil || time.Since(s.started) > max(s.config.Profile.MaxTTL(), ca.DefaultMaxTTL) {
 		s.earlier.all.Store(byHolder{}) // all have expired
@@ -42,6 +43,7 @@ func (s *Service) issuedEarlier(ctx context.Context) byHolder {
 	return all
 }
 
+// readEarlier fills s.earlier from the issuance log, with at most maxIssued certificates of pods and machines.
 func (s *Service) readEarlier(ctx context.Context) error {
 	all := byHolder{}
 	count := 0

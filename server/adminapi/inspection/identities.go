@@ -37,7 +37,8 @@ const (
 	maxLaggards      = 100_000
 )
 
-// ListIdentities returns the SVIDs that connected agents report, and the last certificate of each direct client.
+// ListIdentities returns the SVIDs that connected agents report, and the last certificate of each client without an
+// agent. With a query it returns one page, and otherwise as many as fit in a response.
 func (s *Service) ListIdentities(
 	ctx context.Context, q *adminv1.ListIdentitiesRequest,
 ) (*adminv1.ListIdentitiesResponse, error) {
@@ -59,6 +60,7 @@ func (s *Service) ListIdentities(
 	} else {
 		size := 0
 		unknown := s.eachIdentity(ctx, now, func(x *adminv1.IdentityInUse) {
+			// 90 bytes estimate the fields of fixed size.
 			if size += 90 + len(x.SpiffeId) + len(x.Pod) + len(x.Node) + len(x.Cluster); size > maxIdentityBytes {
 				resp.Omitted++
 			} else {
@@ -81,7 +83,8 @@ func (s *Service) eachIdentity(
 	row := new(adminv1.IdentityInUse)
 	seed := maphash.MakeSeed()
 	listed := map[uint64]struct{}{}
-	once := func() { // an agent without a consumer table is also in the ledger
+	// An agent without a consumer table is also in the ledger as a client, so each serial is visited only once.
+	once := func() {
 		key := maphash.Bytes(seed, row.Serial)
 		if _, repeated := listed[key]; !repeated && scope.ShowsSVID(ctx, row) {
 			listed[key] = struct{}{}
@@ -104,6 +107,7 @@ func (s *Service) eachIdentity(
 	return omitted
 }
 
+// describeServed overwrites out with an SVID that an agent reports serving.
 func (s *Service) describeServed(out *adminv1.IdentityInUse, a *hub.Agent, x *chanceryv1.ServedSvid) {
 	*out = adminv1.IdentityInUse{
 		SpiffeId: x.GetSpiffeId(), Node: a.Origin.Node, Via: "agent", Serial: x.GetSerial(), Issuer: x.GetIssuer(),
@@ -124,6 +128,7 @@ func (s *Service) describeServed(out *adminv1.IdentityInUse, a *hub.Agent, x *ch
 	}
 }
 
+// describeClient overwrites out with the last certificate of a client without an agent.
 func (s *Service) describeClient(out *adminv1.IdentityInUse, h evidence.Holding) {
 	c := h.Client
 	pod, _ := s.podByHash(c.Cluster, c.Pod)
@@ -172,12 +177,15 @@ func (s *Service) podByHash(cluster string, hash []byte) (pod, node string) {
 	return "", ""
 }
 
+// nodeOf returns a client's node, from its Location "CLUSTER/NODE".
 func nodeOf(c *evidence.Client) string { return strings.TrimPrefix(c.Location, c.Cluster+"/") }
 
 // apiOf returns the API that a client called. Only the Kubernetes signers name none.
 func apiOf(c *evidence.Client) string { return cmp.Or(c.API, "kubernetes") }
 
-// ListLagging returns the consumers that a rotation waits for.
+// ListLagging returns the consumers that a rotation waits for. The request can select another list instead: the writers
+// of files whose use is unconfirmed, the consumers that were only delivered the roots, or those of the gate verifiers.
+// With Foresee, it adds those that a later phase may wait for.
 func (s *Service) ListLagging(
 	_ context.Context, q *adminv1.ListLaggingRequest,
 ) (*adminv1.ListLaggingResponse, error) {
@@ -231,9 +239,9 @@ func (s *Service) ListLagging(
 	}
 	resp.Laggards = collect.Map(all, describe)
 	if q.GetForesee() {
-		later, whole := s.config.Agents.Ledger().Foresee(time.Now(), maxLaggards, q.GetNewRoot())
+		later, complete := s.config.Agents.Ledger().Foresee(time.Now(), maxLaggards, q.GetNewRoot())
 		resp.Later = collect.Map(later, describe)
-		resp.Foreseen = whole
+		resp.Foreseen = complete
 		resp.OneDomain = collect.Map(s.config.Agents.Ledger().OneDomain(defaultLaggards), describe)
 	}
 	slices.SortFunc(resp.Laggards, func(a, b *adminv1.Laggard) int {

@@ -20,7 +20,7 @@ const (
 )
 
 const (
-	maxIssued     = 200_000
+	maxIssued     = 200_000 // certificates in an issuedTable, and in the earlierTable
 	sweepInterval = time.Minute
 )
 
@@ -33,7 +33,7 @@ type issuedCertificate struct {
 	issued time.Time
 }
 
-// issuedTable has the last certificate of each identity that agents were issued for a holder.
+// issuedTable has, for each holder, the last certificate of each identity that its agent was issued.
 type issuedTable struct {
 	mu    sync.Mutex
 	all   map[holder][]issuedCertificate
@@ -41,6 +41,8 @@ type issuedTable struct {
 	swept time.Time
 }
 
+// add records a certificate in place of an earlier one with the same path. A new identity is ignored if the table is
+// full. At most once per sweepInterval, add drops the holders whose certificates have all expired.
 func (t *issuedTable) add(h holder, c issuedCertificate) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -69,7 +71,7 @@ func (t *issuedTable) of(h holder) []issuedCertificate {
 	return slices.Clone(t.all[h])
 }
 
-// IssuedToAgent implements csr.Observer.
+// IssuedToAgent records a certificate under its pod or machine. It ignores one that is bound to neither.
 func (s *Service) IssuedToAgent(c csr.AgentCertificate) {
 	h := holder{kindSidecar, string(c.PodHash)}
 	if c.NodeMode {

@@ -18,6 +18,7 @@ func (s *Service) members(q *adminv1.InspectWorkloadRequest) (all []*adminv1.Mem
 		if q.GetMachine() != "" {
 			return p.Node == q.GetMachine() && !p.Static
 		}
+		// The pods of a Deployment are named DEPLOYMENT-TEMPLATEHASH-RANDOM.
 		prefix := q.GetPod() + "-" + p.TemplateHash + "-"
 		named := strings.HasPrefix(p.Name, prefix[:min(len(prefix), maxNamePrefix)])
 		return p.Namespace == q.GetNamespace() && p.TemplateHash != "" && named

@@ -30,6 +30,7 @@ func (s *Service) describePrograms(w *subject, resp *adminv1.InspectWorkloadResp
 	}
 	ledger := s.config.Agents.Ledger()
 	for _, f := range ledger.Failures() {
+		// A failure of the node's agent itself concerns every pod on the node.
 		ofNodeAgent := f.Pod == "" && f.PodKey == 0 && f.Node == w.cluster+"/"+w.node
 		concerns := w.owns(f.Laggard) || (ofNodeAgent && f.Process == syncwire.TheAgent)
 		if concerns && f.Kind != syncwire.FailedRenewal && len(resp.ProgramFailures) < maxWorkloadPrograms {
@@ -42,6 +43,7 @@ func (s *Service) describePrograms(w *subject, resp *adminv1.InspectWorkloadResp
 	slices.Sort(resp.Assurances)
 	resp.Assurances = text.First(resp.Assurances, maxAssurances)
 	state := s.config.Authority.Document().Of(s.config.Domain)
+	// A goal that is only shown holds up nothing.
 	if state == nil || state.Rotation == nil || state.Goal().Shown {
 		return
 	}
@@ -76,12 +78,13 @@ func (w *subject) owns(l evidence.Laggard) bool {
 	return name == w.name && namespace == w.namespace && (l.Node == "" || strings.HasPrefix(l.Node, w.cluster+"/"))
 }
 
-// groupNames has the word for people of each assurance.
+// groupNames maps the code of each assurance to the word that is shown for it. An assurance says what shows that a
+// program uses the new roots.
 var groupNames = map[string]string{
 	syncwire.Proven: "tested", syncwire.Acknowledged: "confirmed", syncwire.Delivered: "unconfirmed",
 }
 
-// inWords replaces the code that starts an assurance.
+// inWords replaces the code in an assurance, "CODE: DETAILS", with its word from groupNames.
 func inWords(assurance string) string {
 	code, _, _ := strings.Cut(assurance, ": ")
 	return groupNames[code] + assurance[len(code):]

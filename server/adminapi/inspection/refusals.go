@@ -32,11 +32,13 @@ const (
 // source is a caller: an identity on a node, or else an address.
 type source struct{ id, cluster, node, host string }
 
+// refusalKey identifies a row: refusals of one caller, for one reason, requested ID and pod.
 type refusalKey struct {
 	source
 	reason, requested, pod string
 }
 
+// refusal is one row. detail and remote are those of the latest refusal.
 type refusal struct {
 	refusalKey
 	detail, remote string
@@ -44,7 +46,7 @@ type refusal struct {
 	first, last    time.Time
 }
 
-// recentRefusals evicts the row that was refused least recently.
+// recentRefusals holds a limited number of rows, and evicts the one that was refused least recently.
 type recentRefusals struct {
 	rows     map[refusalKey]*list.Element
 	order    list.List // of *refusal, the most recent first
@@ -57,6 +59,7 @@ type Refusals struct {
 	authenticated, anonymous recentRefusals
 }
 
+// add counts a refusal. limit is the most rows to keep.
 func (r *recentRefusals) add(key refusalKey, detail, remote string, limit int) {
 	if r.rows == nil {
 		r.rows = map[refusalKey]*list.Element{}
@@ -119,13 +122,13 @@ func (t *Refusals) list(match func(*refusal) bool) []*adminv1.RecentRefusal {
 	return out
 }
 
-// Last implements agenthealth.Refusals.
+// Last returns the most recent refusal for the pod NAMESPACE/NAME, or nil.
 func (t *Refusals) Last(cluster, pod string) *adminv1.RecentRefusal {
 	all := t.list(func(r *refusal) bool { return r.cluster == cluster && r.pod == pod })
 	return append(all, nil)[0]
 }
 
-// Refused implements csr.Observer. A denial's detail never quotes a token. The requested name is kept only if it is a
+// Refused records a refused request. A denial's detail never quotes a token. The requested name is kept only if it is a
 // SPIFFE ID from an authenticated caller, because a misconfigured client could send anything there.
 func (s *Service) Refused(r csr.RefusedRequest) {
 	key := refusalKey{reason: r.Denial.Reason}
@@ -142,7 +145,8 @@ func (s *Service) Refused(r csr.RefusedRequest) {
 	s.config.Refusals.add(key, strings.Clone(text.Shorten(r.Denial.Detail, maxDetail)), r.Remote)
 }
 
-// podOfRequest returns the pod that a request was for. A caller can name only a pod of its own node.
+// podOfRequest returns the pod that a request was for, as NAMESPACE/NAME, or "". That is the caller's own pod, or one
+// on its node, unless the caller was refused for not being a node agent.
 func (s *Service) podOfRequest(r csr.RefusedRequest) string {
 	c := r.Caller
 	if cluster := s.clusters[c.Cluster]; cluster != nil {

@@ -94,6 +94,7 @@ func (s *Service) pods() map[uint64]*podauth.PodRef {
 	return all
 }
 
+// isRevoked looks up a serial, given as big-endian bytes, in the revocations.
 func isRevoked(set *revocation.Set, serial []byte) (revoked, sure bool) {
 	return set.Serial(new(big.Int).SetBytes(serial))
 }

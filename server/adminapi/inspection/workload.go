@@ -29,6 +29,7 @@ const (
 	maxWorkloadIssued   = 200
 )
 
+// validPodName matches the name of a pod or a namespace, such as "web-7d4b9.a".
 var validPodName = text.NewPattern(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 
 // subject is the pod or machine of a request. Apart from cluster, any field may be unknown.
@@ -45,7 +46,8 @@ type subject struct {
 func (w *subject) isMachine() bool { return w.cluster == csr.MachineCluster }
 func (w *subject) pod() string     { return w.namespace + "/" + w.name }
 
-// is reports whether a caller is the pod. Where pods are not watched, only the name in the caller's token tells.
+// is reports whether a caller's pod, given by its hash and as NAMESPACE/NAME, is the subject. The name decides only if
+// the subject's hash is unknown, as where pods are not watched.
 func (w *subject) is(hash, name string) bool {
 	if w.hash != "" {
 		return hash == w.hash
@@ -101,6 +103,7 @@ func (s *Service) InspectWorkload(
 	return resp, nil
 }
 
+// findPod validates the request, looks up the pod and sets resp.Pod. A pod that does not exist is not an error.
 func (s *Service) findPod(
 	ctx context.Context, q *adminv1.InspectWorkloadRequest, resp *adminv1.InspectWorkloadResponse,
 ) (*subject, error) {
@@ -147,6 +150,7 @@ func (s *Service) findPod(
 	return w, nil
 }
 
+// findMachine validates the request, looks up the machine and sets resp.Machine.
 func (s *Service) findMachine(
 	_ context.Context, q *adminv1.InspectWorkloadRequest, resp *adminv1.InspectWorkloadResponse,
 ) (*subject, error) {
@@ -169,6 +173,7 @@ func (s *Service) findMachine(
 	return w, nil
 }
 
+// present returns the CA's current trust domain.
 func (s *Service) present() trust.Domain { return s.config.Authority.CurrentDomain() }
 
 // learnFrom takes the identity of a pod that the server cannot look up from the credentials that it presented.
@@ -221,10 +226,13 @@ func (s *Service) clientsOf(w *subject) []evidence.Holding {
 	})
 }
 
+// isZtunnel reports whether a client has asked the Istio API for another identity than its own, as ztunnel does.
 func isZtunnel(c *evidence.Client) bool {
 	return c.API == hub.Istio && document.IdentityPath(c.Identity) != document.IdentityPath(c.Caller)
 }
 
+// issuedTo returns the subject's unexpired certificates: those of its agents, those of its clients, and those from
+// before this server started.
 func (s *Service) issuedTo(
 	ctx context.Context, w *subject, clients []evidence.Holding,
 ) (all []*adminv1.InspectedCertificate) {
@@ -258,6 +266,7 @@ func (s *Service) issuedTo(
 	return all
 }
 
+// withRevocation sets whether c is revoked, and returns c.
 func (s *Service) withRevocation(c *adminv1.InspectedCertificate) *adminv1.InspectedCertificate {
 	revoked, sure := isRevoked(s.config.Revocations.Revoked(), c.GetSerial())
 	c.Revoked = revoked
@@ -278,10 +287,12 @@ func (w *subject) concerns(r *refusal) bool {
 	case r.pod == w.pod():
 		return true
 	}
+	// A refusal of the node's agent counts unless it names another workload's pod or identity.
 	forOtherPod := r.pod != "" && !slices.Contains(w.nodeAgentPods, r.pod)
 	return r.node == w.node && w.isNodeAgent(r.id) && !forOtherPod && (r.requested == "" || w.has(r.requested))
 }
 
+// isNodeAgent reports whether an identity is one of the service accounts that may serve the subject's node.
 func (w *subject) isNodeAgent(id string) bool {
 	parsed, err := trust.ParseID(id)
 	if err != nil {

@@ -18,6 +18,10 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
+// This file copies an issuance log to a client while the server appends to it. The log has the layout of C2SP
+// tlog-tiles: a checkpoint, tiles of 256 hashes on several levels, and bundles of 256 entries. Full tiles and bundles
+// do not change. The checkpoint, the partial tiles and the journals do.
+
 const (
 	// partSize is the most data in one message.
 	partSize = 1 << 20
@@ -27,11 +31,12 @@ const (
 	attempts = 20
 )
 
-// publicFile matches the names in a copy of a log.
+// publicFile matches the names in a copy of a log, such as "checkpoint", "journal.0", "tile/0/x001/234",
+// "tile/1/005.p/17" and "tile/entries/007.zst".
 var publicFile = regexp.MustCompile(
 	`^(checkpoint|pruned|journal\.[01]|tile/(\d+|entries)(/x\d{3})*/\d{3}(\.p/\d+|\.zst)?)$`)
 
-// CopyLog implements chancery.v1.Operator.
+// CopyLog streams the public files of the issuance log, so that the client can verify it.
 func (s *Service) CopyLog(_ *adminv1.CopyLogRequest, out grpc.ServerStreamingServer[adminv1.LogFilePart]) error {
 	return s.read(out.Context(), "log verify", func(slot *reader) error {
 		if s.config.LogDir == "" {
@@ -48,6 +53,7 @@ type copier struct {
 	send     func(*adminv1.LogFilePart) error
 }
 
+// copy sends a checkpoint with the files that belong to it, and then all full tiles and bundles of that size.
 func (c copier) copy() error {
 	size, head, err := c.head()
 	if err != nil {
@@ -58,6 +64,8 @@ func (c copier) copy() error {
 			return err
 		}
 	}
+	// A tile on one level covers 256 times as many entries as one on the level below, so a level has
+	// size>>(8*(level+1)) full tiles.
 	for level := 0; size>>(8*(level+1)) > 0; level++ {
 		for n := range size >> (8 * (level + 1)) {
 			err := c.sendFirst(issuelog.TilePath(level, n, issuelog.TileWidth))
@@ -72,7 +80,8 @@ func (c copier) copy() error {
 	return c.sendFirst("pruned") // last, so that it explains the files that were deleted meanwhile
 }
 
-// head reads the files that change with every checkpoint, and returns the size of that checkpoint.
+// head reads the files that change with every checkpoint, and returns the size of that checkpoint. If a partial file is
+// missing and the checkpoint has changed meanwhile, it starts again.
 func (c copier) head() (size int64, files map[string][]byte, err error) {
 	for range attempts {
 		note, err := c.read(issuelog.CheckpointFile)
@@ -92,7 +101,7 @@ func (c copier) head() (size int64, files map[string][]byte, err error) {
 				files[name] = data
 			}
 		}
-		if now, _ := c.read(issuelog.CheckpointFile); complete || bytes.Equal(now, note) {
+		if latest, _ := c.read(issuelog.CheckpointFile); complete || bytes.Equal(latest, note) {
 			return size, files, c.addJournals(files)
 		}
 	}
@@ -181,6 +190,7 @@ func ReceiveLog(dir string, receive func() (*adminv1.LogFilePart, error)) error 
 	}
 }
 
+// appendPart appends data to a file, up to maxLogFile bytes in all.
 func appendPart(path string, data []byte) error {
 	if info, err := os.Stat(path); err == nil && info.Size()+int64(len(data)) > maxLogFile {
 		return fmt.Errorf("the server sent more than %d bytes for %s", maxLogFile, filepath.Base(path))

@@ -14,9 +14,12 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// gaps describes the periods since a time whose files are gone. FILE.starts has the first time of each file, in order.
+// gaps describes the periods after since for which the audit log's files are gone. The file PATH.starts lists, in
+// order, the time of the first record of each file that the log has had. A start that no existing file begins with is a
+// gap, which lasts until the next start that one does.
 func gaps(path string, since time.Time) (out []string, _ error) {
 	data, err := infile.Read(path+".starts", maxRecordBytes)
+	// starts gets the last start at or before since, and all later ones.
 	var starts []time.Time
 	for line := range bytes.Lines(data) {
 		if t, _, ok := headOf(line); ok && t.After(since) {
@@ -30,13 +33,15 @@ func gaps(path string, since time.Time) (out []string, _ error) {
 	} else if len(starts) == 0 {
 		return nil, err
 	}
-	have := []time.Time{firstTime(path)} // before the segments, one of which it may become
+	// Read the current file before listing the segments, because a rotation may turn it into one.
+	have := []time.Time{firstTime(path)}
 	segments, err := segmentsSince(path, starts[0].Add(-recordDisorder))
 	for _, segment := range segments {
 		have = append(have, firstTime(segment))
 	}
 	present := func(t time.Time) bool { return slices.ContainsFunc(have, t.Equal) }
 	for i, start := range starts {
+		// Consecutive missing files are reported as one gap.
 		if present(start) || (i > 0 && !present(starts[i-1])) {
 			continue
 		}

@@ -12,8 +12,8 @@ import (
 
 const blockSize = 256 << 10
 
-// linesBackward calls each for the lines of a file, from the last to the first, while it returns true. Long lines are
-// abridged; size is the original one.
+// linesBackward calls each for the lines of a file, from the last to the first, while it returns true. A line longer
+// than audit.MaxLine is abridged; size is its original length.
 func linesBackward(path string, each func(line []byte, size int64) (bool, error)) error {
 	f, err := infile.OpenGuarded(path)
 	if err != nil {
@@ -24,7 +24,7 @@ func linesBackward(path string, each func(line []byte, size int64) (bool, error)
 	if err != nil {
 		return err
 	}
-	var data []byte   // the part of a line that starts in an earlier block
+	var data []byte   // read but not delivered: the end of a line that starts in an earlier block
 	var dropped int64 // bytes of that line which followed data
 	deliver := func(line []byte) (bool, error) {
 		size := int64(len(line)) + dropped
@@ -34,6 +34,7 @@ func linesBackward(path string, each func(line []byte, size int64) (bool, error)
 		return each(line, size)
 	}
 	for offset := info.Size(); offset > 0; {
+		// Keep only the beginning of an overlong line, so that memory stays bounded.
 		if extra := len(data) - audit.MaxLine; extra > 0 {
 			data = data[:audit.MaxLine]
 			dropped += int64(extra)

@@ -19,6 +19,10 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
+// This file searches the audit log. Its current file is PATH. A rotation renames that to a segment, PATH.TIME, which is
+// later compressed to PATH.TIME.zst. PATH.admin has a copy of the admin records, and PATH.starts the time at which each
+// file began.
+
 const (
 	// MaxRecords is the highest limit of a request for audit records.
 	MaxRecords = 10_000
@@ -30,13 +34,13 @@ const (
 	maxGaps = 10
 	// recordDisorder is how much older than its predecessors a record may be before the search ends.
 	recordDisorder = time.Minute
-	// segmentTime is the suffix of a rotated audit log.
+	// segmentTime is the time format in the suffix of a segment.
 	segmentTime = "20060102T150405.000Z"
 )
 
 var errScanLimit = errors.New("scan limit reached")
 
-// ListAuditRecords implements chancery.v1.Operator.
+// ListAuditRecords returns the newest matching records of this server's audit log.
 func (s *Service) ListAuditRecords(
 	ctx context.Context, q *adminv1.ListAuditRecordsRequest,
 ) (resp *adminv1.AuditRecords, err error) {
@@ -55,6 +59,7 @@ func ReadRecords(
 	return readRecords(ctx, path, q, maxScanned)
 }
 
+// readRecords is ReadRecords with a limit on the bytes to scan.
 func readRecords(
 	ctx context.Context, path string, q *adminv1.ListAuditRecordsRequest, budget int64,
 ) (*adminv1.AuditRecords, error) {
@@ -94,11 +99,11 @@ type recordSearch struct {
 	budget int64 // bytes left to scan
 
 	found      [][]byte
-	size       int
+	size       int               // the bytes of found
 	files      map[string]string // where each record was found; during a rotation, two files can have it
 	reached    time.Time         // time of the last record that was scanned
 	oldest     time.Time         // of the last record that was found
-	more, done bool
+	more, done bool              // more records match than the response holds; the search has ended
 }
 
 // log searches the current file, and then the segments. Listing them second ensures that a rotation hides no record.
@@ -108,7 +113,8 @@ func (s *recordSearch) log(path string) error {
 		time.Sleep(10 * time.Millisecond)
 		info, err = os.Stat(path)
 	}
-	if _, none := os.Stat(path + ".starts"); err != nil && none != nil { // otherwise it was only moved away
+	// A missing file is an error only if PATH.starts is missing too. Otherwise the file was moved away.
+	if _, startsErr := os.Stat(path + ".starts"); err != nil && startsErr != nil {
 		return err
 	} else if err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("%s is not a regular file; read the records where they are collected", path)
@@ -132,7 +138,7 @@ func (s *recordSearch) log(path string) error {
 	return sys.IgnoreMissing(s.plain(path + ".admin"))
 }
 
-// adminOnly reports whether FILE.admin has all that is wanted.
+// adminOnly reports whether the query asks only for admin records, all of which PATH.admin has.
 func (s *recordSearch) adminOnly() bool {
 	return slices.Equal(s.query.GetEvents(), []string{string(audit.Admin)})
 }
@@ -149,6 +155,7 @@ func segmentsSince(path string, t time.Time) (names []string, err error) {
 	return slices.Compact(names), err
 }
 
+// plain searches an uncompressed file from its end.
 func (s *recordSearch) plain(path string) error {
 	return linesBackward(path, func(line []byte, size int64) (bool, error) {
 		if err := s.scan(size); err != nil {
@@ -157,7 +164,9 @@ func (s *recordSearch) plain(path string) error {
 		if s.matches(line) {
 			s.add(path, line)
 		}
-		if !strings.HasSuffix(path, ".admin") { // which is out of order wherever it had to catch up
+		// An old record in PATH.admin does not end the search, because that file is out of order wherever it had to
+		// catch up.
+		if !strings.HasSuffix(path, ".admin") {
 			s.passed(line)
 		}
 		return !s.done, nil
@@ -195,6 +204,7 @@ func (s *recordSearch) compressed(path string) error {
 	return nil
 }
 
+// scan charges a line and its newline to the budget. It fails when the budget is used up or the call is canceled.
 func (s *recordSearch) scan(size int64) error {
 	s.budget -= size + 1
 	if s.budget < 0 {
@@ -203,7 +213,7 @@ func (s *recordSearch) scan(size int64) error {
 	return s.ctx.Err()
 }
 
-// passed ends the search at a record that is clearly older than the period.
+// passed notes how far back the search has come, and ends it at a record that is clearly older than the period.
 func (s *recordSearch) passed(line []byte) {
 	if t, _, ok := headOf(line); ok {
 		s.reached = t
@@ -211,6 +221,7 @@ func (s *recordSearch) passed(line []byte) {
 	}
 }
 
+// add adds a matching record, unless another file had it too. If the response is full, it ends the search instead.
 func (s *recordSearch) add(path string, line []byte) {
 	if other, seen := s.files[string(line)]; seen && other != path {
 		return
@@ -234,6 +245,7 @@ func (s *recordSearch) matches(line []byte) bool {
 	if !ok || t.Before(s.since) || (len(events) > 0 && !slices.Contains(events, string(event))) {
 		return false
 	}
+	// Avoid decoding a record that has neither field in which the actor could be.
 	if actor != "" && !bytes.Contains(line, []byte(`"actor":`)) && !bytes.Contains(line, []byte(`"user":`)) {
 		return false
 	}

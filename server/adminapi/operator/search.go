@@ -45,6 +45,7 @@ func Search(
 	ctx context.Context, r *verify.Reader, req *adminv1.SearchLogRequest, each func(verify.Found) error,
 ) error {
 	q := verify.Query{SPIFFEID: req.GetSpiffeId()}
+	// The query can name one serial if it names no ID. Otherwise a filter selects the serials.
 	if serials := req.GetSerials(); len(serials) == 1 && q.SPIFFEID == "" {
 		q.Serial = serials[0]
 	} else if len(serials) > 0 {
@@ -59,7 +60,7 @@ func Search(
 	return r.Search(ctx, q, each)
 }
 
-// SearchLog implements chancery.v1.Operator.
+// SearchLog streams the entries of the issuance log that match a request.
 func (s *Service) SearchLog(q *adminv1.SearchLogRequest, out grpc.ServerStreamingServer[adminv1.LogEntry]) error {
 	return s.read(out.Context(), "log search", func(slot *reader) error {
 		r, err := s.openLog()
@@ -72,7 +73,7 @@ func (s *Service) SearchLog(q *adminv1.SearchLogRequest, out grpc.ServerStreamin
 	})
 }
 
-// ProveSerial implements chancery.v1.Operator.
+// ProveSerial returns the proof that the issuance log has a certificate, or says why it is absent.
 func (s *Service) ProveSerial(ctx context.Context, q *adminv1.ProveSerialRequest) (*adminv1.SerialProof, error) {
 	resp := new(adminv1.SerialProof)
 	err := s.read(ctx, "log prove", func(*reader) error {

@@ -65,6 +65,7 @@ type Service struct {
 // New returns the service.
 func New(c Config) *Service { return &Service{config: c} }
 
+// admit identifies the caller and records the read, described by detail.
 func (s *Service) admit(ctx context.Context, detail string) error {
 	return access.RecordedRead(ctx, s.config.ActorOf, s.config.RecordRead, detail)
 }
@@ -86,7 +87,7 @@ func (s *Service) read(ctx context.Context, detail string, do func(*reader) erro
 	return status.Error(codes.FailedPrecondition, err.Error())
 }
 
-// DescribeServer implements chancery.v1.Operator.
+// DescribeServer returns the settings that commands would otherwise read from the server's config.
 func (s *Service) DescribeServer(
 	ctx context.Context, _ *adminv1.DescribeServerRequest,
 ) (*adminv1.ServerDescription, error) {
@@ -96,7 +97,7 @@ func (s *Service) DescribeServer(
 	return s.config.Server.Describe()
 }
 
-// Diagnose implements chancery.v1.Operator.
+// Diagnose runs the checks of `chancery doctor` in the server.
 func (s *Service) Diagnose(ctx context.Context, _ *adminv1.DiagnoseRequest) (*adminv1.Diagnosis, error) {
 	if err := s.admit(ctx, "doctor"); err != nil {
 		return nil, err
@@ -104,7 +105,7 @@ func (s *Service) Diagnose(ctx context.Context, _ *adminv1.DiagnoseRequest) (*ad
 	return s.config.Server.Diagnose(ctx)
 }
 
-// ExportCheckedState implements chancery.v1.Operator.
+// ExportCheckedState exports the state, checks that the sealing key can restore it, and records it as a backup.
 func (s *Service) ExportCheckedState(
 	ctx context.Context, _ *adminv1.ExportCheckedStateRequest,
 ) (*adminv1.CheckedExport, error) {
@@ -136,7 +137,7 @@ func CheckExport(data []byte, sealingKeyFile string) (*adminv1.CheckedExport, er
 	return &adminv1.CheckedExport{Export: data, Summary: summary, SealingKeyFile: sealingKeyFile}, err
 }
 
-// PlanRevocation implements chancery.v1.Operator.
+// PlanRevocation is a dry run of Revoke. It takes one of the slots for reading logs.
 func (s *Service) PlanRevocation(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
 	slot, err := s.readers.take(ctx) // it searches the issuance log
 	if err != nil {

@@ -17,13 +17,15 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
-// Limits on the calls that read a log at the same time, so that they cannot starve issuance. Viewers cannot take all
-// slots, nor one viewer all of theirs. A call has no slot while it waits for its client, such as a pager.
+// Limits on the calls that read a log at the same time, so that they cannot starve issuance. A call needs a slot while
+// it reads, but not while it waits for its client, such as a pager. Viewers cannot take all slots, and one viewer
+// cannot take all of the viewers' slots.
 const (
 	maxReaders       = 4
 	maxViewerReaders = 3
-	maxOwnReaders    = 2 // of one viewer, with those that wait
-	// maxOpenReaders bounds the memory of the calls that wait. One more ends the one that has waited longest.
+	maxOwnReaders    = 2 // calls of one viewer, including those that wait
+	// maxOpenReaders bounds all calls, and so the memory of those that wait. A further call aborts the one that has
+	// waited longest.
 	maxOpenReaders = 16
 )
 
@@ -41,8 +43,8 @@ type slots struct {
 type reader struct {
 	slots  *slots
 	ctx    context.Context
-	viewer string    // empty for an admin
-	paused time.Time // zero while it has a slot
+	viewer string    // the name of a viewer or a scoped admin; empty for an admin
+	paused time.Time // since when it waits for its client; zero while it has a slot
 }
 
 // take reserves a slot for the caller, or returns a gRPC error.
@@ -68,13 +70,16 @@ func (s *slots) take(ctx context.Context) (*reader, error) {
 	return r, nil
 }
 
+// working reports whether the call has a slot.
 func (r *reader) working() bool { return r.paused.IsZero() }
 
+// hasRoom reports whether a slot is free for r. The caller holds mu.
 func (s *slots) hasRoom(r *reader) bool {
 	viewers := collect.Count(s.open, func(o *reader) bool { return o.working() && o.viewer != "" })
 	return collect.Count(s.open, (*reader).working) < maxReaders && (r.viewer == "" || viewers < maxViewerReaders)
 }
 
+// remove drops a call, and wakes those that wait for a slot. The caller holds mu.
 func (s *slots) remove(r *reader) {
 	s.open = slices.DeleteFunc(s.open, func(o *reader) bool { return o == r })
 	s.freed.Notify()

@@ -18,7 +18,8 @@ import (
 // maxListBytes keeps a list of SVIDs within the limit of admin clients.
 const maxListBytes = 60 << 20
 
-// ListSVIDs implements chancery.v1.Operator.
+// ListSVIDs returns the SVIDs in use, followed by the unexpired ones in the issuance log. One SVID may be in both
+// parts; only its row from the log has the subject and the holder.
 func (s *Service) ListSVIDs(ctx context.Context, _ *adminv1.ListSVIDsRequest) (*adminv1.SVIDList, error) {
 	const tooMany = "there are too many to list"
 	list := new(adminv1.SVIDList)
@@ -66,8 +67,9 @@ func holderOf(c *x509.Certificate) uint64 {
 	return paging.Fingerprint(fmt.Append(nil, c.URIs[0].Path, " ", a.Cluster, " ", a.Node, a.PodHash))
 }
 
-// EachUnexpired visits the unexpired certificates in the issuance log. Only an intent has the expiry as text, so a first
-// pass finds their serials without decoding the other entries.
+// EachUnexpired visits the unexpired certificates in the issuance log. The log has two entries for each: an intent,
+// with the expiry as text, and the certificate itself. A first pass finds the serials of unexpired intents without
+// decoding the other entries, and a second pass reads their certificates.
 func (s *Service) EachUnexpired(ctx context.Context, visit func(*x509.Certificate)) error {
 	r, err := s.openLog()
 	if err != nil {
@@ -78,7 +80,7 @@ func (s *Service) EachUnexpired(ctx context.Context, visit func(*x509.Certificat
 	stamp := now.AppendFormat(nil, time.RFC3339)
 	unexpired := func(entry []byte) bool {
 		_, expiry, _ := bytes.Cut(entry, []byte(`"not_after":"`))
-		return bytes.Compare(expiry, stamp) > 0
+		return bytes.Compare(expiry, stamp) > 0 // times in RFC 3339 and UTC sort as text
 	}
 	var serials []string
 	err = r.Search(ctx, verify.Query{From: from, Keep: unexpired}, func(f verify.Found) error {

@@ -61,6 +61,7 @@ func Parse(c Config) (*Settings, error) {
 	if port == DefaultPort {
 		return nil, fmt.Errorf("listen uses port %s, the default of adminListen; set adminListen", port)
 	}
+	// Port 0 stays, so that both listeners get a free port.
 	if port != "0" {
 		port = DefaultPort
 	}
@@ -68,6 +69,7 @@ func Parse(c Config) (*Settings, error) {
 	return s, nil
 }
 
+// add gives a role to the identities in one list of the config. field names that list in errors.
 func (s *Settings) add(field string, entries []string, role roles.Role) error {
 	for i, entry := range entries {
 		id, err := trust.ParseID(strings.TrimSpace(entry))

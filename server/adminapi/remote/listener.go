@@ -92,6 +92,7 @@ func (l *Listener) Serve(
 	return nil
 }
 
+// expectedDomain returns the trust domain that a client names in an ALPN value, or the zero value.
 func expectedDomain(hello *tls.ClientHelloInfo) trust.Domain {
 	for _, protocol := range hello.SupportedProtos {
 		if name, ok := strings.CutPrefix(protocol, client.ALPNDomain); ok {

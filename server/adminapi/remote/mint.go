@@ -33,7 +33,7 @@ const mintBurst = 1000
 // ReasonMintRefused rejects an identity that has power over the CA or its agents, or is revoked.
 const ReasonMintRefused = "MINT_REFUSED"
 
-// Minter implements chancery.v1.Mint.
+// Minter implements chancery.v1.Mint, which issues short-lived SVIDs to admins for tests.
 type Minter struct {
 	adminv1.UnimplementedMintServer
 	Access        *Service
@@ -45,7 +45,7 @@ type Minter struct {
 	Privileged func() map[string]string
 }
 
-// MintSVID issues an SVID for a test.
+// MintSVID issues an SVID for a test: a JWT-SVID if the request has audiences, and otherwise an X.509-SVID for its CSR.
 func (m *Minter) MintSVID(ctx context.Context, q *adminv1.MintSVIDRequest) (*adminv1.MintedSVID, error) {
 	c := m.Access.config
 	actor, err := c.ActorOf(ctx)
@@ -89,6 +89,7 @@ func (m *Minter) MintSVID(ctx context.Context, q *adminv1.MintSVIDRequest) (*adm
 	return m.certificate(ctx, r)
 }
 
+// checkUnprivileged rejects an identity that has any power over the CA or its agents, or that is revoked.
 func (m *Minter) checkUnprivileged(id trust.ID) *access.Rejection {
 	svids := m.Access.config.SVIDs
 	var problem string
@@ -107,9 +108,11 @@ func (m *Minter) checkUnprivileged(id trust.ID) *access.Rejection {
 	return access.Reject(ReasonMintRefused, "%s %s", id, problem)
 }
 
-// certificate signs an X.509-SVID, and makes it a consumer that never acknowledges anything.
+// certificate signs an X.509-SVID. It records the SVID in the rotation ledger as a consumer that never acknowledges
+// anything.
 func (m *Minter) certificate(ctx context.Context, r ca.Request) (_ *adminv1.MintedSVID, err error) {
 	c := m.Access.config
+	// Count the call under its issuer, so that a rotation does not miss a certificate that is being signed.
 	var calls *evidence.Calls
 	issuer := evidence.Enter(c.Ledger, func() (issuer *ca.Issuer, _ *evidence.Calls) {
 		issuer, r.ID, err = c.Authority.IssuerFor(r.ID)

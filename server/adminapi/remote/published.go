@@ -16,8 +16,9 @@ import (
 )
 
 // This file carries the calls of package handover: a replica tells another which version of the document it has
-// published. The other may have missed a change of roots, so neither verifies the other's certificate. The sealing key
-// authenticates the statement instead. It is no secret, and a replay affects only a replica that lacks that version.
+// published. The other may have missed a change of roots, so neither verifies the other's certificate. A MAC by the
+// sealing key authenticates the statement instead. The statement is no secret, and a replay affects only a replica that
+// lacks that version.
 
 // publishedHeader has the version, in eight bytes, and the MAC.
 const publishedHeader = "chancery-published-bin"
@@ -30,7 +31,7 @@ func (r *Relay) publishedText(replica string, version uint64) []byte {
 	return fmt.Appendf(nil, "chancery published version v1\n%s\n%s\n%d\n", r.Authority.Domain(), replica, version)
 }
 
-// Tell implements handover.Config.Tell.
+// Tell tells another replica that this one has published a version, and reports whether the other lacks it.
 func (r *Relay) Tell(ctx context.Context, replica string, version uint64) (lacks bool, _ error) {
 	conn, err := r.dial(replica, r.Own(), func(endorsement.Peer) error { return nil })
 	if err != nil {

@@ -13,13 +13,15 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A recorded certificate keeps its role without its chain. The thief of a CA key can forge an admin's certificate until
-// the key is tainted, so a caller that has only a chain must not cause a record.
+// This file records admin certificates in the authority document. A recorded certificate keeps its role even when its
+// chain no longer verifies. The thief of a CA key can forge an admin's certificate until the key is tainted, so a
+// caller that has only a valid chain must not cause a record.
 
 // mayRecord reports whether the caller proved more than a chain: it is on the admin socket, has a Kubernetes session,
 // or shows a recorded certificate.
 func (s *Service) mayRecord(ctx context.Context) bool {
 	caller, ok := access.CallerOf(ctx)
+	// A caller whose name is not a SPIFFE ID did not authenticate with a certificate.
 	if _, err := trust.ParseID(caller.Name); err != nil {
 		return ok
 	}
@@ -43,7 +45,8 @@ func (s *Service) keep(ctx context.Context, leaf *x509.Certificate) error {
 	})
 }
 
-// keepOrTell is keep for a certificate that is useful without a record.
+// keepOrTell records a certificate that is useful without a record too. If that fails, it only sends the caller a
+// notice.
 func (s *Service) keepOrTell(ctx context.Context, leaf *x509.Certificate) {
 	if err := s.keep(ctx, leaf); err != nil {
 		notice.Send(ctx, fmt.Sprintf("The certificate is not recorded, so it stops working when its root is tainted "+
@@ -56,8 +59,8 @@ func (s *SVIDs) recorded(leaf *x509.Certificate) (recorded, revoked bool) {
 	return s.Document().Of(s.Domain).RecordedAdmin(leaf)
 }
 
-// lasting returns the certificates that work after a rotation which their holders have missed. The server knows the
-// holder by the record, and the holder knows the server by the CA pin.
+// lasting returns the recorded certificates. They still work after a rotation that their holders have missed: the
+// server knows the holder by the record, and the holder knows the server by the CA pin.
 func (s *SVIDs) lasting() []document.AdminCertificate {
 	return s.Document().Of(s.Domain).AdminCertificates
 }

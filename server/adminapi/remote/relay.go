@@ -61,6 +61,7 @@ type Relay struct {
 	Told          func(version uint64) (lacks bool) // answers the other replicas' Tell
 }
 
+// relayHeader returns a header of the incoming call, or "".
 func relayHeader(ctx context.Context, name string) string {
 	return strings.Join(metadata.ValueFromIncomingContext(ctx, name), ",")
 }
@@ -151,7 +152,8 @@ func (r *Relay) dial(
 	}
 	var state resolver.State
 	for _, address := range published[replica] {
-		if !slices.Contains(published[r.StatusRecords.Replica()], address) { // hosts may share one, such as a bridge's
+		// Skip an address that this replica has too, such as that of a container bridge.
+		if !slices.Contains(published[r.StatusRecords.Replica()], address) {
 			state.Addresses = append(state.Addresses, resolver.Address{Addr: address})
 		}
 	}
@@ -184,7 +186,8 @@ func explainingDialer() func(context.Context, string) (net.Conn, error) {
 	}
 }
 
-// Desc describes the service for other replicas. It authenticates a replica before it reads the request.
+// Desc returns the service that other replicas call. Its handler authenticates the calling replica before it reads the
+// request, and then runs the relayed RPC through handlers.
 func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
 	serve := func(_ any, stream grpc.ServerStream) error {
 		ctx := stream.Context()

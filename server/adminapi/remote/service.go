@@ -94,6 +94,7 @@ func (s *Service) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*adminv
 	}, nil
 }
 
+// present returns the CA's current trust domain.
 func (s *Service) present() trust.Domain {
 	return s.config.SVIDs.Document().CurrentDomain(s.config.SVIDs.Domain)
 }
@@ -182,7 +183,8 @@ func (s *Service) issuable(id trust.ID) error {
 	return status.Errorf(codes.FailedPrecondition, "%s %s", id, problem)
 }
 
-// RefreshAdminCertificate replaces the caller's roots and certificate if a rotation has outdated them.
+// RefreshAdminCertificate replaces the caller's roots and certificate if a rotation has outdated them. A new
+// certificate keeps the key and the expiry of the old one. The response has no chain if the caller's files are current.
 func (s *Service) RefreshAdminCertificate(
 	ctx context.Context, q *adminv1.RefreshAdminCertificateRequest,
 ) (*adminv1.AdminCertificate, error) {
@@ -190,13 +192,13 @@ func (s *Service) RefreshAdminCertificate(
 	if err != nil {
 		return nil, err
 	}
-	issuer, as, err := s.config.Authority.IssuerFor(id)
+	issuer, currentID, err := s.config.Authority.IssuerFor(id)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	leaf := chain[0]
 	out := s.response(issuer, id)
-	outdated := as != id || hex.EncodeToString(leaf.AuthorityKeyId) != issuer.SKI() ||
+	outdated := currentID != id || hex.EncodeToString(leaf.AuthorityKeyId) != issuer.SKI() ||
 		!bytes.Equal(leaf.RawIssuer, issuer.Certificate().RawSubject)
 	switch {
 	case outdated && s.config.SVIDs.Tainted(issuer.Certificate()): // only the roots are worth having
@@ -208,18 +210,20 @@ func (s *Service) RefreshAdminCertificate(
 				"too many certificates of this identity are being replaced; retry in a minute")
 		}
 		next, err := s.issue(ctx, issuer.Until(leaf.NotAfter), ca.Request{
-			ID: as, PublicKey: leaf.PublicKey, TTL: time.Until(leaf.NotAfter) + time.Second,
+			ID: currentID, PublicKey: leaf.PublicKey, TTL: time.Until(leaf.NotAfter) + time.Second,
 			Requester: audit.Requester{Method: "admin-cert refresh", SPIFFEID: id.String(),
 				CredentialID: audit.CertificateID(leaf.SerialNumber)},
 		})
 		if err != nil {
 			return nil, err
 		}
-		// The holder of a recorded certificate must not give it up for one that is not.
+		// The holder of a recorded certificate must not give it up for one that is not, so a failure to record fails
+		// the call. The exception is a document that has no room for another record.
 		if err := s.keep(ctx, next); err != nil && s.mayRecord(ctx) && !errors.Is(err, document.ErrAdminCertificates) {
 			return nil, status.Errorf(codes.Unavailable, "recording the new certificate: %v", err)
 		}
-		return s.deliver(issuer, as, next), nil
+		return s.deliver(issuer, currentID, next), nil
+	// The leaf is current, but the caller's roots or intermediates are not.
 	case !slices.EqualFunc(q.GetRoots(), out.Roots, bytes.Equal) ||
 		!slices.EqualFunc(chain[1:], issuer.Chain(), (*x509.Certificate).Equal): // one key may have two certificates
 		out.Chain = append([][]byte{leaf.Raw}, rawOf(issuer.Chain())...)
@@ -259,6 +263,7 @@ func peerChain(ctx context.Context) []*x509.Certificate {
 	return info.State.PeerCertificates
 }
 
+// issue signs an admin certificate and reports it to the rotation ledger.
 func (s *Service) issue(ctx context.Context, issuer *ca.Issuer, r ca.Request) (*x509.Certificate, error) {
 	leaf, err := s.sign(ctx, issuer, s.profile, r)
 	if err == nil {
@@ -267,6 +272,7 @@ func (s *Service) issue(ctx context.Context, issuer *ca.Issuer, r ca.Request) (*
 	return leaf, err
 }
 
+// sign issues a certificate. While the store is unreachable, the ledger may shorten its lifetime; see Ledger.Reserve.
 func (s *Service) sign(ctx context.Context, issuer *ca.Issuer, p *ca.Profile, r ca.Request) (*x509.Certificate, error) {
 	until, err := s.config.Ledger.Reserve(ctx, time.Now().Add(p.Lifetime(r.TTL)+time.Second))
 	if err != nil {
@@ -297,6 +303,7 @@ func (s *Service) deliver(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate
 	return out
 }
 
+// issuanceError converts an error of the issuer to a gRPC status.
 func issuanceError(err error) error {
 	if errors.Is(err, ca.ErrKey) || errors.Is(err, ca.ErrName) {
 		return status.Error(codes.InvalidArgument, err.Error())
@@ -304,6 +311,7 @@ func issuanceError(err error) error {
 	return status.Error(codes.Unavailable, err.Error())
 }
 
+// response returns a response with the current roots, role and CA pin, but without a chain.
 func (s *Service) response(issuer *ca.Issuer, id trust.ID) *adminv1.AdminCertificate {
 	svids := s.config.SVIDs
 	return &adminv1.AdminCertificate{
@@ -312,8 +320,9 @@ func (s *Service) response(issuer *ca.Issuer, id trust.ID) *adminv1.AdminCertifi
 	}
 }
 
-// record tells the rotation's gates that a certificate was issued, or that its holder has shown it. The key takes the
-// place of a pod: it identifies the holder across refreshes and replicas.
+// record tells the rotation's gates that an admin's certificate was issued or, with shown, that its holder has
+// presented it. Other roles are not recorded, so that they cannot hold a rotation. The hash of the key takes the place
+// of a pod's: it identifies the holder across refreshes and replicas.
 func (s *Service) record(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate, shown bool) {
 	if s.config.SVIDs.roleOf(id) < roles.Admin {
 		return

@@ -41,7 +41,8 @@ type SVIDs struct {
 	OwnClusters []string                     // those whose API server controls this CA anyway
 }
 
-// Authenticate implements access.Authenticator.
+// Authenticate verifies a caller's SVID, and returns its role and scopes. The role is zero if the config does not list
+// it.
 func (s *SVIDs) Authenticate(_ context.Context, p access.Peer) (access.Caller, error) {
 	if len(p.Chain) == 0 || len(p.Chain[0].URIs) == 0 {
 		return access.Caller{}, access.ErrNoCredential
@@ -100,15 +101,18 @@ func (s *SVIDs) bundleOf(d trust.Domain) *trust.Bundle {
 	return b
 }
 
+// verify returns the identity of a chain that may authenticate an admin call, or why it is refused.
 func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
 	leaf := chain[0]
 	now := time.Now()
+	// An expired certificate is verified as of its expiry, so that the refusal can name its owner.
 	at := now
 	if now.After(leaf.NotAfter) {
 		at = leaf.NotAfter // to learn whose it was
 	}
 	id, paths, err := trust.Verify(chain, s.bundleOf, at)
-	recorded, covered := s.recorded(leaf)
+	recorded, recordRevoked := s.recorded(leaf)
+	// A recorded certificate needs no valid chain.
 	if recorded && !at.Before(leaf.NotBefore) {
 		id, err = trust.LeafID(leaf)
 	}
@@ -136,7 +140,7 @@ func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
 	switch {
 	case set.Identity(id.String()):
 		return refuse(ReasonRevoked, "%s is revoked; another admin can restore it", id)
-	case revoked || covered:
+	case revoked || recordRevoked:
 		return refuse(ReasonRevoked, "certificate %x of %s is revoked; %s", leaf.SerialNumber.Bytes(), id, getAnother)
 	case recorded:
 		return id, nil

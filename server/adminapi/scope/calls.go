@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Enforcer implements access.Scopes.
+// Enforcer runs the calls of scoped admins, and confines each to the caller's scopes. It implements access.Scopes.
 type Enforcer struct {
 	Set    func() *Set
 	Rows   *rows.Table
@@ -66,19 +66,20 @@ var rules = map[string]func(call, context.Context, any) (any, error){
 	"/chancery.v1.Traffic/DescribeCall":       call.describeCall,
 }
 
-// Covers implements access.Scopes.
+// Covers reports whether the scoped role may call an RPC.
 func (*Enforcer) Covers(method string) bool { return rules[method] != nil }
 
-// Call implements access.Scopes.
+// Call runs an RPC for which Covers is true through its rule. The context carries the caller's scope as a rows.Limit.
 func (e *Enforcer) Call(ctx context.Context, method string, request any, handle grpc.UnaryHandler) (any, error) {
 	caller, _ := access.CallerOf(ctx)
 	s := e.Set().ofCaller(caller.Scopes)
 	return rules[method](call{e, s, caller, handle}, rows.WithLimit(ctx, s), request)
 }
 
+// pass is the rule for an RPC whose request and response need no further check.
 func (c call) pass(ctx context.Context, request any) (any, error) { return c.handle(ctx, request) }
 
-// describeServer keeps what a command needs to ask every replica.
+// describeServer removes all from the response but what a command needs to ask every replica.
 func (c call) describeServer(ctx context.Context, request any) (any, error) {
 	response, err := c.handle(ctx, request)
 	if err != nil {

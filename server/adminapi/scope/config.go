@@ -83,6 +83,7 @@ func Parse(configs []Config, privileged map[string]string) (*Set, error) {
 	return set, nil
 }
 
+// add validates the i-th scope, checks that it overlaps no earlier one, and indexes it.
 func (set *Set) add(i int) error {
 	c := set.configs[i]
 	s, err := c.parse()
@@ -112,6 +113,7 @@ func (set *Set) add(i int) error {
 	return nil
 }
 
+// parse validates the values of one scope.
 func (c Config) parse() (*scope, error) {
 	switch {
 	case !join.ValidName(c.Name):
@@ -135,6 +137,7 @@ func (c Config) parse() (*scope, error) {
 	return s, cmp.Or(errs...)
 }
 
+// parseList parses each value of a list. key names the list in errors.
 func parseList[T any](key string, texts []string, parse func(string) (T, error)) (all []T, _ error) {
 	if len(texts) > maxValues {
 		return nil, fmt.Errorf("%s has %d values; the limit is %d", key, len(texts), maxValues)
@@ -176,8 +179,11 @@ func parseSuffix(text string) (string, error) {
 	return hostname.Parse(text)
 }
 
+// parseName parses the name of a machine or a group, or a prefix such as shop-*.
 func parseName(text string) (pattern, error) { return parsePattern(text, "-_.", join.ValidName) }
 
+// parseCommonName parses a common name, or a prefix such as shop_*. A prefix must not contain "." or "@", because it
+// would then match nothing; see hasCommonName.
 func parseCommonName(text string) (pattern, error) {
 	return parsePattern(text, "-_", func(name string) bool {
 		neverMatches := name != text && strings.ContainsAny(name, ".@")
@@ -188,6 +194,7 @@ func parseCommonName(text string) (pattern, error) {
 // parsePattern requires a prefix to end with a separator, so that one for "shop" cannot include "shop2".
 func parsePattern(text, separators string, valid func(string) bool) (pattern, error) {
 	sample, wild := strings.CutSuffix(text, "*")
+	// A prefix is validated through a sample name: shop-* is valid if shop-x is.
 	separated := strings.TrimRight(sample, separators) != sample
 	if wild {
 		sample += "x"
@@ -251,7 +258,8 @@ func (set *Set) OfUser(user string, groups []string) (names []string) {
 	return names
 }
 
-// Accepts reports whether some scope has a path, and every namespace and account that it stands for.
+// Accepts reports whether some scope has a path, and also every namespace and account for which policies take that
+// path.
 func (set *Set) Accepts(path string) bool {
 	for _, s := range set.byName {
 		if s.hasPath(path) { // scopes do not overlap

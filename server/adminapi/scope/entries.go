@@ -32,6 +32,8 @@ func outside(has bool, what, value string, allowed any) *access.Rejection {
 	return reject("%s %.260q is outside your scope, which has %v", what, value, allowed)
 }
 
+// checkPath rejects the path of an ID unless the scope has it. The scope must also have each namespace and account for
+// which policies would take the path: /shop/ns/pay/sa/db would pass as the account db of namespace pay.
 func (s *scope) checkPath(path string) *access.Rejection {
 	if refused := outside(s.hasPath(path), "the path", path, s.paths); refused != nil {
 		return refused
@@ -81,8 +83,9 @@ func (s *scope) checkEntry(name string, entry any) *access.Rejection {
 
 var _ registrations.Scope = (*scope)(nil)
 
-// CheckRegistration rejects a registration outside the scope. The transaction would too, but only after other checks,
-// whose messages may describe what others have. One without a machine or group is an identity to mint.
+// CheckRegistration rejects a registration outside the scope. The transaction would reject it too, but only after other
+// checks, whose messages may describe the entries of others. A registration without a machine or group stands for an
+// identity to mint, which the scope must also allow.
 func (s *scope) CheckRegistration(r *document.Registration) *access.Rejection {
 	if refused := s.checkEntry("", r); refused != nil {
 		return refused
@@ -94,10 +97,10 @@ func (s *scope) CheckRegistration(r *document.Registration) *access.Rejection {
 	return nil
 }
 
-// Shows implements rows.Limit.
+// Shows reports whether the caller may read an entry: all its values must be within the scope.
 func (s *scope) Shows(name string, entry any) bool { return s.checkEntry(name, entry) == nil }
 
-// Check implements rows.Limit.
+// Check returns an error unless the caller may make all writes of a transaction.
 func (s *scope) Check(all rows.View, writes []rows.Write) error {
 	t := s.targets(all)
 	for _, w := range writes {
@@ -108,20 +111,24 @@ func (s *scope) Check(all rows.View, writes []rows.Write) error {
 	return nil
 }
 
-// targets finds the machine names and groups of a scope that are closed to it.
+// targets finds the machine names and groups of a scope that are closed to it. A name or group is closed while an entry
+// outside the scope uses it too, because the scope's admin could then obtain or block that entry's identity.
 type targets struct {
 	*scope
 	all        rows.View
-	outOfScope map[rows.Tag]bool // a cache
+	outOfScope map[rows.Tag]bool // caches the results of hasOutOfScope
 }
 
 func (s *scope) targets(all rows.View) targets { return targets{s, all, map[rows.Tag]bool{}} }
 
+// checkWrite rejects a write unless the entry is within the scope before and after it, and the machine or group that it
+// affects is not closed.
 func (t targets) checkWrite(w rows.Write) *access.Rejection {
-	if _, used := w.After.(*time.Time); used && strings.HasPrefix(w.Name, rows.EvictedID("")) {
+	// Entries that hold only a time are markers, which the store writes together with another entry.
+	if _, isMarker := w.After.(*time.Time); isMarker && strings.HasPrefix(w.Name, rows.EvictedID("")) {
 		return nil // it accompanies the deletion of a machine, which is checked
 	}
-	if _, used := cmp.Or(w.After, w.Before).(*time.Time); used && strings.HasPrefix(w.Name, rows.UpdatedID("")) {
+	if _, isMarker := cmp.Or(w.After, w.Before).(*time.Time); isMarker && strings.HasPrefix(w.Name, rows.UpdatedID("")) {
 		return nil // it accompanies the change of a registration, which is checked
 	}
 	if w.After != nil {
@@ -179,6 +186,7 @@ func hasOutOfScope[T any](t targets, kind rows.Kind[T], tag rows.Tag) bool {
 	return outOfScope
 }
 
+// closed returns the rejection for a closed name if outOfScope is set, and otherwise nil.
 func closed(outOfScope bool, what, name string) *access.Rejection {
 	if !outOfScope {
 		return nil

@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/trust/idpath"
 )
 
-// ShowsSVID reports whether the caller may see a certificate of this CA. It clears the names of a holder that is outside
-// the caller's scope.
+// ShowsSVID reports whether the caller may see a certificate of this CA. It clears x.Node and x.Pod if they name a
+// machine or a pod outside the caller's scope.
 func ShowsSVID(ctx context.Context, x *adminv1.IdentityInUse) bool {
 	s, scoped := rows.LimitOf(ctx).(*scope)
 	if !scoped {
@@ -37,7 +37,7 @@ func (c call) listIdentities(ctx context.Context, request any) (any, error) {
 	return c.handle(ctx, request)
 }
 
-// listReplicas keeps what `why` needs to name the replicas that it could not ask.
+// listReplicas removes all from the response but what `chancery why` needs to name the replicas that it could not ask.
 func (c call) listReplicas(ctx context.Context, request any) (any, error) {
 	response, err := c.handle(ctx, request)
 	if err != nil {
@@ -70,6 +70,7 @@ func (c call) inspectWorkload(ctx context.Context, request any) (any, error) {
 		return nil, err
 	}
 	r := response.(*adminv1.InspectWorkloadResponse)
+	// The scope has only some accounts of this namespace, and only the response tells which one the pod uses.
 	if isPod && !c.hasNamespace(q.GetNamespace()) && !c.hasID(r.SpiffeId) {
 		return nil, outside(false, "the pod", pod, c.paths).Status()
 	}

@@ -25,7 +25,7 @@ func (s *scope) foreignPod(name string) bool {
 	return !s.hasNamespace(namespace)
 }
 
-// summarized replaces messages that may name the objects of others.
+// summarized replaces messages that may name the objects of others with one summary. No messages give an empty list.
 func summarized(messages []string, summary string) []string {
 	return []string{summary + askViewer}[:min(len(messages), 1)]
 }
@@ -92,7 +92,8 @@ func (c call) hideRevoked(set *policy.Set) {
 	})
 }
 
-// listPolicies keeps the objects of the scope's namespaces, unless they also select the pods of others.
+// listPolicies returns only the objects of the scope's namespaces, and among those only the ones whose examples name no
+// pod of others.
 func (c call) listPolicies(ctx context.Context, request any) (any, error) {
 	namespace := request.(*chanceryv1.ListPoliciesRequest).GetNamespace()
 	if refused := outside(namespace == "" || c.hasNamespace(namespace), "the namespace", namespace, c.paths); refused != nil {

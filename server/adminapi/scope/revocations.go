@@ -22,6 +22,8 @@ const maxRevocations = 500
 // machineNode begins the node of a machine.
 const machineNode = csr.MachineCluster + "/"
 
+// revoke is the rule for Revoke. It checks that all affected certificates are within the scope, and that the scope has
+// not reached maxRevocations.
 func (c call) revoke(ctx context.Context, request any) (any, error) {
 	q := request.(*chanceryv1.RevokeRequest)
 	if q.GetDryRun() {
@@ -45,6 +47,7 @@ func (c call) revoke(ctx context.Context, request any) (any, error) {
 	return c.revoked(response.(*chanceryv1.RevokeResponse), q.GetWait().AsDuration() > 0), nil
 }
 
+// planRevocation is the rule for a dry run of Revoke.
 func (c call) planRevocation(ctx context.Context, request any) (any, error) {
 	plan, err := c.plan(ctx, request.(*chanceryv1.RevokeRequest))
 	if err != nil {
@@ -88,6 +91,7 @@ func (c call) plan(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv
 	return plan, nil
 }
 
+// restore is the rule for Restore, which needs the same rights as revoking the identity.
 func (c call) restore(ctx context.Context, request any) (any, error) {
 	if refused := c.checkIdentity(request.(*chanceryv1.RestoreRequest).GetSpiffeId()); refused != nil {
 		return nil, refused.Status()
@@ -95,7 +99,8 @@ func (c call) restore(ctx context.Context, request any) (any, error) {
 	return c.handle(ctx, request)
 }
 
-// checkIdentity also checks the machines that have an ID, because revoking it stops all their registrations.
+// checkIdentity rejects a SPIFFE ID outside the scope. It also rejects the ID of a machine that is closed to the scope,
+// because revoking that ID stops all of the machine's registrations.
 func (c call) checkIdentity(id string) *access.Rejection {
 	if !c.hasID(id) {
 		return outside(false, "the SPIFFE ID", id, c.paths)
@@ -110,17 +115,20 @@ func (c call) checkIdentity(id string) *access.Rejection {
 	return nil
 }
 
+// hasID reports whether a SPIFFE ID is in one of the CA's trust domains, and has a path of the scope.
 func (c call) hasID(text string) bool {
 	id, err := trust.ParseID(text)
 	return err == nil && slices.Contains(c.Rows.Document().Names(c.Domain), id.Domain()) && c.hasPath(id.Path())
 }
 
+// hasNode reports whether a node, written as @machines/NAME, is a machine of the scope.
 func (c call) hasNode(node string) bool {
 	name, ok := strings.CutPrefix(node, machineNode)
 	return ok && c.HasMachine(name)
 }
 
-// stored counts the scope's revocations. One by serial records no identity, so it belongs to the caller that made it.
+// stored counts the scope's revocations that are still in effect. A revocation by serial records no identity, so it
+// belongs to the caller that made it.
 func (c call) stored() (n int) {
 	now := time.Now()
 	for _, r := range c.Rows.Document().Revocations(c.Domain) {
@@ -132,6 +140,8 @@ func (c call) stored() (n int) {
 	return n
 }
 
+// listRevocations returns the revocations of the scope's IDs and machines, and those that the caller has made by
+// serial. It hides the names of other admins.
 func (c call) listRevocations(ctx context.Context, request any) (any, error) {
 	response, err := c.handle(ctx, request)
 	if err != nil {
@@ -160,7 +170,8 @@ func (c call) listRevocations(ctx context.Context, request any) (any, error) {
 	}, nil
 }
 
-// revoked returns the part of a response that the caller may read.
+// revoked returns the part of a response that the caller may read. waited says whether the request waited for the
+// agents.
 func (c call) revoked(r *chanceryv1.RevokeResponse, waited bool) *chanceryv1.RevokeResponse {
 	if c.caller.Role >= roles.Viewer {
 		return r
@@ -193,6 +204,7 @@ const (
 	otherLog = ": a dry run searches only the log"
 )
 
+// summary replaces any lines with one text.
 func summary(lines []string, text string) []string {
 	if len(lines) == 0 {
 		return nil
@@ -200,6 +212,7 @@ func summary(lines []string, text string) []string {
 	return []string{text}
 }
 
+// gaps replaces the lines about unsearched logs and incomplete CRLs with someGaps. It keeps those marked by otherLog.
 func gaps(lines []string) (out []string) {
 	for _, line := range lines {
 		if !strings.Contains(line, otherLog) {
@@ -210,6 +223,7 @@ func gaps(lines []string) (out []string) {
 	return out
 }
 
+// published keeps the number of the CRLs, and summarizes their gaps.
 func published(p *chanceryv1.PublishedCRLs) *chanceryv1.PublishedCRLs {
 	if p == nil {
 		return nil
@@ -217,6 +231,7 @@ func published(p *chanceryv1.PublishedCRLs) *chanceryv1.PublishedCRLs {
 	return &chanceryv1.PublishedCRLs{Number: p.Number, Gaps: gaps(p.Gaps)}
 }
 
+// delayed returns why a revocation is not yet in effect everywhere, without details, or "".
 func delayed(why string, agentsLag bool) string {
 	switch {
 	case why != "":

@@ -16,8 +16,8 @@ type scope struct {
 	paths, suffixes               []string
 	commonNames, machines, groups []pattern
 
-	mints    bool   // of an entry: whether its admins may mint
-	mintable *scope // of a caller: the union of only those entries
+	mints    bool   // for one entry of the config: whether its admins may mint
+	mintable *scope // for a caller: the union of those of its scopes that may mint
 }
 
 // pattern is a name, or a prefix followed by "*".
@@ -40,12 +40,14 @@ func inZone(suffix, name string) bool {
 	return ok && (rest == "" || strings.HasSuffix(rest, "."))
 }
 
-// HasMachine implements rows.Limit.
+// HasMachine reports whether a machine's name is within the scope.
 func (s *scope) HasMachine(name string) bool { return matchesAny(s.machines, name) }
 
-// HasGroup implements rows.Limit.
+// HasGroup reports whether a group of machines is within the scope.
 func (s *scope) HasGroup(name string) bool { return matchesAny(s.groups, name) }
 
+// hasPath reports whether the path of an ID is at or below one of the scope's paths. /machine/NAME belongs to the scope
+// that has the machine NAME.
 func (s *scope) hasPath(path string) bool {
 	if name, ok := strings.CutPrefix(path, machinePath+"/"); ok {
 		return !strings.Contains(name, "/") && s.HasMachine(name)
@@ -67,7 +69,8 @@ func (s *scope) hasDNSName(name string) bool {
 	return slices.ContainsFunc(s.suffixes, func(suffix string) bool { return inZone(suffix, name) })
 }
 
-// hasCommonName lets no "*" match a dot or an "@", because clients may read the result as anyone's host or address.
+// hasCommonName reports whether a common name is one of the scope's DNS names, or matches its commonNames. A prefix
+// matches no name with a dot or an "@", because clients may read that as anyone's host or address.
 func (s *scope) hasCommonName(name string) bool {
 	if host, err := hostname.Parse(name); err == nil && s.hasDNSName(host) {
 		return true

@@ -38,8 +38,9 @@ type CRLs struct {
 
 // crl is one issuer's verified CRL, reduced to what lookups need.
 type crl struct {
-	der        []byte
-	full       []byte            // a larger version with further entries, or nil; revoked is then from it, and signed covers both
+	der []byte
+	// A larger version with further entries, or nil; revoked is then from it, and signed covers both.
+	full       []byte
 	shorter    [2]shorterCRL     // versions with fewer entries; see WithShorter
 	signed     [sha256.Size]byte // hash of what the signature is over
 	signer     [sha256.Size]byte // hash of the issuer's certificate, whose chain was verified

@@ -27,7 +27,8 @@ type podNamesResource struct {
 	served func() ([]*trust.Identity, <-chan struct{}) // Handler.Served
 	renew  func(*x509.Certificate)                     // Renamer.Rename
 
-	wanted   map[string][]string  // the DNS names that each pod should have, by pod hash; nil until the server has sent them
+	// The DNS names that each pod should have, by pod hash; nil until the server has sent them.
+	wanted   map[string][]string
 	renewals map[string]*renaming // by pod hash
 }
 

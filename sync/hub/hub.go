@@ -90,7 +90,8 @@ type Hub struct {
 	jwt       jwtType
 	mesh      meshType
 	policies  *PolicyRegistry
-	onUnknown atomic.Pointer[func(trust.Domain)]                            // called for a federated trust domain with an unknown authority
+	// Called for a federated trust domain with an unknown authority.
+	onUnknown atomic.Pointer[func(trust.Domain)]
 	istioCRLs atomic.Pointer[func(cluster string) (ztunnel, sidecars bool)] // set by SetIstioCRLs
 
 	unsupported unsupportedAgents // the agents whose streams were refused recently

@@ -22,6 +22,7 @@ const (
 )
 
 var (
+	// label matches one label of a DNS name in lower case, such as "web-1".
 	label = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 	// number matches a last label with which inet_aton may read the whole name as an IPv4 address.
 	number = regexp.MustCompile(`(^|\.)([0-9]+|0x[0-9a-f]*)$`)
@@ -44,6 +45,7 @@ func Parse(text string) (string, error) {
 	return name, nil
 }
 
+// check validates a DNS name that is already in lower case and has no trailing dot.
 func check(name string) error {
 	rest, wildcard := strings.CutPrefix(name, "*.")
 	switch {

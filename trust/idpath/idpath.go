@@ -96,7 +96,8 @@ func Under(prefix, path string) bool {
 	return ok && (rest == "" || rest[0] == '/')
 }
 
-// Ambiguous returns the last owner that a path stands for although it does not begin with that owner's path.
+// Ambiguous returns the last owner that a path stands for although it does not begin with that owner's path. For
+// /shop/ns/pay/sa/api, that is the account pay/api.
 func Ambiguous(path string) (hidden Owner, found bool) {
 	for o := range Owners(path) {
 		if !Under(o.Path(), path) {

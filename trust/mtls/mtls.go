@@ -45,7 +45,7 @@ type Config struct {
 type Endpoint struct {
 	config Config
 
-	mu    sync.Mutex // guards conns and, of each, what it knows of its peer
+	mu    sync.Mutex // guards conns, and the fields of each conn that describe its peer
 	conns map[*conn]struct{}
 }
 
@@ -153,6 +153,7 @@ func (e *Endpoint) ServerTLS() *tls.Config {
 // ticketPrefix marks this package's data in a session ticket: the peer's chain, which crypto/tls does not expose.
 const ticketPrefix = "chancery peer v1\n"
 
+// ticketChain returns the peer's chain that WrapSession has stored in a session, or nil.
 func ticketChain(s *tls.SessionState) []*x509.Certificate {
 	for _, extra := range s.Extra {
 		if len(extra) > len(ticketPrefix) && string(extra[:len(ticketPrefix)]) == ticketPrefix {
@@ -165,6 +166,7 @@ func ticketChain(s *tls.SessionState) []*x509.Certificate {
 	return nil // which does not verify
 }
 
+// certificate returns the current SVID for a handshake.
 func (e *Endpoint) certificate() (*tls.Certificate, error) {
 	own := e.config.Own()
 	if own == nil {

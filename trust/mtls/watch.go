@@ -22,11 +22,11 @@ type conn struct {
 
 	id     trust.ID
 	chain  []*x509.Certificate
-	role   x509.ExtKeyUsage
-	bundle *trust.Bundle // that the chain was verified against last; nil before
-	expiry time.Time     // of what was verified
-	timer  *time.Timer   // for that end
-	closed bool          // by its owner: it is watched no more
+	role   x509.ExtKeyUsage // what the peer's certificate must allow: serverAuth or clientAuth
+	bundle *trust.Bundle    // the bundle that chain was last verified against; nil before that
+	expiry time.Time        // when the verified chain expires
+	timer  *time.Timer      // checks the peer again at expiry
+	closed bool             // its owner has called Close
 }
 
 // Listener returns a listener whose connections are watched after a ServerTLS handshake. Layer TLS on top of it with
@@ -69,7 +69,7 @@ func (e *Endpoint) Dial(ctx context.Context, network, address string) (net.Conn,
 	return c, nil
 }
 
-// watching returns a configuration for this connection alone.
+// watching returns a copy of config whose handshake starts watching this connection.
 func (c *conn) watching(config *tls.Config, role x509.ExtKeyUsage) *tls.Config {
 	own := config.Clone()
 	own.GetConfigForClient = nil
@@ -88,7 +88,7 @@ func (c *conn) watch(chain []*x509.Certificate, role x509.ExtKeyUsage) error {
 	}
 	e := c.endpoint
 	e.mu.Lock()
-	closed := c.closed // a handshake may go on for a moment in a connection that is given up
+	closed := c.closed // a handshake may go on for a moment after Close
 	if !closed {
 		c.id = id
 		c.chain = chain
@@ -115,6 +115,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
+// forget stops watching the connection, and reports whether it was watched.
 func (c *conn) forget() bool {
 	e := c.endpoint
 	e.mu.Lock()
@@ -127,8 +128,8 @@ func (c *conn) forget() bool {
 	return watched
 }
 
-// judge checks whether a connection's peer is still authorized. It does not verify an unexpired chain again if the
-// roots and CRLs are unchanged.
+// judge checks whether a connection's peer is still authorized, and schedules the next check for the chain's expiry. It
+// does not verify an unexpired chain again if the roots and CRLs are unchanged.
 func (e *Endpoint) judge(c *conn) error {
 	e.mu.Lock()
 	last := c.bundle
@@ -151,7 +152,8 @@ func (e *Endpoint) judge(c *conn) error {
 		c.timer.Stop()
 	}
 	if _, open := e.conns[c]; open {
-		c.timer = time.AfterFunc(time.Until(until)+time.Millisecond, func() { e.cut(c) }) // at the end itself it is still valid
+		// A certificate is still valid at NotAfter itself, so the check runs a millisecond later.
+		c.timer = time.AfterFunc(time.Until(until)+time.Millisecond, func() { e.cut(c) })
 	}
 	return nil
 }
@@ -161,7 +163,7 @@ func sameTrust(a, b *trust.Bundle) bool {
 	return a == b || (a.SameRoots(b) && a.CRLs().Equal(b.CRLs()))
 }
 
-// cut closes a connection whose peer is no longer authorized.
+// cut checks a connection's peer, and closes the connection if the peer is no longer authorized.
 func (e *Endpoint) cut(c *conn) {
 	err := e.judge(c)
 	if err == nil || !c.forget() {

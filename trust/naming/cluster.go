@@ -10,19 +10,24 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file stores the objects of a cluster, by namespace. A source is an object that gives a service identities: a
+// Service, an EndpointSlice or a ServiceEntry. A class is the pods of a namespace that have the same service account
+// and labels. Selectors match classes, and EndpointSlices refer to single pods. Every change adjusts the sources'
+// counts of identities at once, so nothing is computed from scratch.
+
 // Cluster receives the objects of one cluster.
 type Cluster struct {
 	engine *Engine
 	name   string
 	domain trust.Domain
-	shared bool
+	shared bool // its objects count for every cluster; see Config.Shared
 
 	// Guarded by the engine's mutex.
 	spaces map[string]*space
-	listed map[listing][]*source // the slices of Services without a selector
-	links  quota.Quota[string]   // see maxLinks
-	read   map[Kind]bool
-	epoch  uint32 // incremented by Replace; objects that it did not list keep an older epoch
+	listed map[listing][]*source // the slices of Services without a selector, by how they name a pod
+	links  quota.Quota[string]   // what each namespace uses of maxLinks
+	read   map[Kind]bool         // the kinds that have synced
+	epoch  uint32                // incremented by Replace; objects that it did not list keep an older epoch
 }
 
 // space is a namespace of a cluster.
@@ -30,16 +35,16 @@ type space struct {
 	cluster   *Cluster
 	name      string
 	pods      *podSet // includes pods that slices refer to but that have not been seen
-	workloads *podSet
+	workloads *podSet // WorkloadEntries
 	classes   map[classKey]*class
-	byLabel   map[label][]*class
-	services  map[string]*source
-	slices    map[string]*source
-	entries   map[string]*source
-	selectors map[label][]*source
+	byLabel   map[label][]*class   // the classes that have each label
+	services  map[string]*source   // Services, by name
+	slices    map[string]*source   // EndpointSlices, by name
+	entries   map[string]*source   // ServiceEntries, by name
+	selectors map[label][]*source  // the sources with a selector, each under one of its labels
 	backends  map[string][]*source // EndpointSlices by service
 	problems  map[string]string    // of WorkloadEntries, by name
-	starved   map[*source]bool     // sources that were refused links
+	starved   map[*source]bool     // the sources that were refused identities because of a limit
 }
 
 // pod is a pod or WorkloadEntry.
@@ -47,11 +52,11 @@ type pod struct {
 	name  string
 	uid   UID
 	class *class // nil if the pod has not been seen or has terminated
-	uses  []use
-	epoch uint32
+	uses  []use  // the EndpointSlices that refer to it
+	epoch uint32 // the cluster's epoch when it was last put
 
 	hostNetwork bool
-	addresses   [2]address
+	addresses   [2]address // one of each IP family, or zero
 }
 
 // podSet holds pods by their name.
@@ -72,7 +77,7 @@ type class struct {
 	space   *space
 	id      trust.ID // zero for a WorkloadEntry without a service account
 	labels  []label
-	n       int
+	n       int       // the number of pods
 	sources []*source // sources whose selectors match
 }
 
@@ -131,7 +136,7 @@ func (c *Cluster) older(kind Kind) (keys []Key) {
 	return keys
 }
 
-// of returns the map that stores objects of a kind.
+// of returns where the objects of a kind are stored. One of the two results is nil.
 func (sp *space) of(kind Kind) (*podSet, map[string]*source) {
 	switch kind {
 	case KindPod:
@@ -146,6 +151,7 @@ func (sp *space) of(kind Kind) (*podSet, map[string]*source) {
 	return nil, sp.entries
 }
 
+// put adds or updates an object. The caller holds the engine's mutex.
 func (c *Cluster) put(o Object) {
 	k := o.Key()
 	sp := c.spaces[k.Namespace]
@@ -176,6 +182,7 @@ func (c *Cluster) put(o Object) {
 	sp.tidy()
 }
 
+// drop removes an object. The caller holds the engine's mutex.
 func (c *Cluster) drop(k Key) {
 	sp := c.spaces[k.Namespace]
 	if sp == nil {
@@ -188,6 +195,7 @@ func (c *Cluster) drop(k Key) {
 			delete(sp.problems, k.Name)
 		}
 		p.uid = 0
+		// A pod that slices still refer to stays as a placeholder, without a class.
 		if len(p.uses) == 0 {
 			pods.Delete(k.Name)
 		}
@@ -198,7 +206,7 @@ func (c *Cluster) drop(k Key) {
 	sp.tidy()
 }
 
-// tidy removes the namespace if it is empty.
+// tidy runs after each change. It retries the starved sources, and removes the namespace if it is empty.
 func (sp *space) tidy() {
 	sp.readmit()
 	if sp.pods.Len()+sp.workloads.Len()+len(sp.services)+len(sp.slices)+len(sp.entries) == 0 {
@@ -230,6 +238,7 @@ func (sp *space) setPod(in *podSet, o *Pod, account string) *pod {
 	return p
 }
 
+// setWorkload adds or updates a WorkloadEntry. If it is unreadable, its last valid version stays in effect.
 func (sp *space) setWorkload(o *Workload) {
 	if o.Problem != "" {
 		p := sp.workloads.Get(o.Name)
@@ -269,7 +278,7 @@ func (sp *space) class(key classKey) *class {
 	return c
 }
 
-// join records that a source's selector matches the class.
+// join records that a source's selector matches the class, unless that would exceed a limit.
 func (c *class) join(s *source) {
 	if !s.admit(s.joinCost()) {
 		return

@@ -9,11 +9,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file keeps the identities of each cluster apart, so that none can add one to another cluster's service.
+// This file keeps the identities of each cluster apart, so that no cluster can add one to another cluster's service.
+// With several clusters, a service has one part for each cluster that gives it identities, and one for the rules. A
+// part is a serviceState of its own.
 
-// LookupIn is like trust.Naming.Lookup for the clients of a cluster. If that cluster gives the service identities, they
-// get only those and the rules'. Otherwise they get those of all clusters. The result is trust.NamingUnread while their
-// cluster has not synced, or while one that has not might have the only identities.
+// LookupIn returns the identities that may serve a service, for the clients of one cluster. If that cluster, or the
+// shared one, gives the service identities, they get only those and the rules' identities. Otherwise they get those of
+// all clusters. The result is trust.NamingUnread while their cluster has not synced, or while the list is empty and
+// another cluster has not synced.
 func (e *Engine) LookupIn(cluster, service string) ([]trust.ID, trust.NamingStanding) {
 	if !e.several {
 		return e.config.Naming.Lookup(service)
@@ -45,8 +48,8 @@ func (e *Engine) InheritsIn(cluster, service, id string) bool {
 	return !declared || !slices.ContainsFunc(own, func(x trust.ID) bool { return x.String() == id })
 }
 
-// listIn returns the identities that a cluster, the shared ones and the rules give a service, and whether any but the
-// rules do. s and c may be nil.
+// listIn returns the identities that cluster c, the shared cluster and the rules give a service. declared reports
+// whether one of those clusters gives any. s and c may be nil.
 func (s *serviceState) listIn(c *Cluster) (ids []trust.ID, declared bool) {
 	if s == nil || c == nil {
 		return nil, false
@@ -62,8 +65,8 @@ func (s *serviceState) listIn(c *Cluster) (ids []trust.ID, declared bool) {
 	return ids[:min(len(ids), maxListed)], declared
 }
 
-// Conflicts describes the services of which a cluster's clients reject an identity that another cluster gives them,
-// sorted.
+// Conflicts describes, in sorted lines, each service for which a cluster's clients reject an identity that another
+// cluster gives it.
 func (e *Engine) Conflicts() (all []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -87,13 +90,14 @@ func (e *Engine) Conflicts() (all []string) {
 	return all
 }
 
-// Proceed stops waiting for all of several clusters. Lists are then published once one cluster and the shared ones have
-// synced.
+// Proceed makes an engine with several clusters stop waiting for all of them to sync. Lists are then published once the
+// shared cluster and any other one have synced.
 func (e *Engine) Proceed() { e.change(func() { e.partial = e.several }) }
 
+// synced reports whether every kind of the cluster has synced.
 func (c *Cluster) synced() bool { return len(c.read) >= len(Kinds) }
 
-// progress returns how many clusters have synced, and whether lists are published.
+// progress reports whether lists are published and, if so, how many clusters have synced.
 func (e *Engine) progress() (synced int, publishes bool) {
 	if e.unread == 0 || !e.partial {
 		return len(e.clusters), e.unread == 0
@@ -109,7 +113,8 @@ func (e *Engine) progress() (synced int, publishes bool) {
 	return synced, publishes
 }
 
-// countIn adjusts the number of sources of one of a target's identities.
+// countIn adjusts the number of sources that give service t an identity. With several clusters, it also adjusts the
+// count in the part of the source's cluster.
 func (s *source) countIn(t *serviceState, id trust.ID, by int32) {
 	t.count(id, by)
 	if !t.engine.several {

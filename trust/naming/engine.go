@@ -66,13 +66,13 @@ type Engine struct {
 
 	mu       sync.Mutex // guards the remaining fields and everything they refer to
 	services map[string]*serviceState
-	dirty    []*serviceState
+	dirty    []*serviceState       // the services whose lists must be rebuilt
 	unread   int                   // kinds not yet synced, in all clusters
 	synced   int                   // clusters that had synced when Changed was last called without names; -1 before
 	partial  bool                  // Proceed was called
-	several  bool                  // services have parts; constant
+	several  bool                  // there are several clusters besides the shared one; constant
 	leaving  []graceExpiry         // ordered by expiry, since all grace periods have the same length
-	graces   quota.Quota[graceKey] // entries of leaving
+	graces   quota.Quota[graceKey] // limits the entries of leaving for each namespace
 }
 
 // graceExpiry is the scheduled expiry of an identity's grace period.
@@ -186,6 +186,7 @@ func (e *Engine) expire(now time.Time) (next time.Duration) {
 		for ; n < len(e.leaving) && !now.Before(e.leaving[n].until); n++ {
 			d := e.leaving[n]
 			e.releaseGrace(d.from)
+			// The grace period may have been canceled, or restarted with a later expiry. Remove only this one.
 			if had := len(d.from.leaving); had > 0 {
 				d.from.leaving = slices.DeleteFunc(d.from.leaving, func(l graceEntry) bool {
 					return l.id == d.id && !l.until.After(d.until)
@@ -205,23 +206,24 @@ func (e *Engine) expire(now time.Time) (next time.Duration) {
 
 // change applies f, rebuilds the affected lists and calls Changed.
 func (e *Engine) change(f func()) {
-	if changed, first := e.locked(f); len(changed) > 0 || first {
+	if changed, newlySynced := e.locked(f); len(changed) > 0 || newlySynced {
 		e.config.Changed(changed)
 	}
 }
 
-// locked is the part of change that holds the lock. A caller may recover from a panic in it.
-func (e *Engine) locked(f func()) (changed []string, first bool) {
+// locked is the part of change that holds the lock. It unlocks with defer, because a caller may recover from a panic in
+// f. newlySynced means that further clusters have synced, so any list may have changed.
+func (e *Engine) locked(f func()) (changed []string, newlySynced bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f()
 	changed = e.publishChanges()
 	if synced, publishes := e.progress(); publishes && synced != e.synced {
 		changed = nil
-		first = true
+		newlySynced = true
 		e.synced = synced
 	}
-	return changed, first
+	return changed, newlySynced
 }
 
 // service returns a service's record, creating it if necessary.
@@ -234,7 +236,7 @@ func (e *Engine) service(name string) *serviceState {
 	return s
 }
 
-// touch marks a service's list for rebuilding.
+// touch marks a service's list for rebuilding. For a part, it marks the whole service too.
 func (e *Engine) touch(s *serviceState) {
 	if s.whole != nil {
 		s.dirty = true
@@ -268,10 +270,12 @@ func (e *Engine) publishChanges() (changed []string) {
 			delete(e.services, s.name)
 		}
 	}
+	// Release the large array that a full sync leaves behind.
 	if cap(e.dirty) > 1000 {
 		e.dirty = nil
 	}
 	e.dirty = e.dirty[:0]
+	// The first Update marks the index as synced, so it is needed even without changes.
 	if _, standing := e.config.Naming.Lookup(""); len(changes) > 0 || standing == trust.NamingUnread {
 		e.config.Naming.Update(changes...)
 	}

@@ -67,8 +67,8 @@ func (e *Engine) Why(service string) Explanation {
 	return out
 }
 
-// Saying returns the objects and rules that explicitly list an identity of trust domain d, sorted and limited to most,
-// with one such identity each, and their total number.
+// Saying finds the objects and rules that explicitly list an identity of trust domain d. It returns the sorted titles
+// of at most most of them, one such identity for each, and the number of all.
 func (e *Engine) Saying(d trust.Domain, most int) (objects []string, ids []trust.ID, all int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -104,13 +104,14 @@ func (c *Cluster) Pods(most int) (all []Pod) {
 	return all
 }
 
-// why collects reasons.
+// why collects the reasons and problems for one call of Why.
 type why struct {
 	engine *Engine
 	byID   map[trust.ID]*Reasons
-	wrong  []string
+	wrong  []string // the problems
 }
 
+// because adds a reason for an identity, and returns all its reasons.
 func (w *why) because(id trust.ID, reason string) *Reasons {
 	r := w.byID[id]
 	if r == nil {

@@ -14,9 +14,10 @@ import (
 // Limits on what the objects of one namespace make the engine hold. Hosts, identities and selected pods multiply, so
 // limits on single objects are not enough. An identity that is refused cannot serve, so the limits fail closed.
 const (
-	// maxLinks limits the pairs of a service and a listed identity, or of a service and a selected class of pods.
+	// maxLinks limits the links of a namespace. A link is a pair of a service and a listed identity, or of a service
+	// and a selected class of pods.
 	maxLinks = 200_000
-	// hostLinks is what a host of a ServiceEntry counts as.
+	// hostLinks is the number of links that a host of a ServiceEntry counts as.
 	hostLinks = 8
 	// maxCounted is the number of identities at which a service takes no more from lists and selectors. It exceeds
 	// maxListed, so that below it the truncation does not depend on the order of events.
@@ -38,11 +39,13 @@ func (e *Engine) PairsUsage() (used, limit int64) {
 	return used, maxLinks
 }
 
-// admit reserves links for a source, or reports that it gets none. The objects here have no creation time, so the
-// links that exist stay, and a service that is being served never loses an identity to another.
+// admit reserves links for a source. If a limit is reached, it records the source as starved and returns false. The
+// objects here have no creation time to rank them by, so existing links stay: a service that is being served never
+// loses an identity to another.
 func (s *source) admit(links int) bool {
 	sp := s.space
-	// A tenant must not starve an entry of the root namespace that also names the services of others.
+	// Only a full service of the source's own namespace counts. Otherwise a tenant could fill its service to starve a
+	// ServiceEntry of the root namespace that also names the services of others.
 	full := func(t *serviceState) bool { return t.countedIn(sp.cluster) >= maxCounted && t.namespace() == sp.name }
 	if !slices.ContainsFunc(s.targets, full) && sp.cluster.links.Take(sp.name, quota.Cost{Count: links}) {
 		s.links += links
@@ -63,13 +66,16 @@ func (s *source) admitFixed() {
 	}
 }
 
+// joinCost returns the links that the source needs for each class that it selects.
 func (s *source) joinCost() int { return max(len(s.targets), 1) }
 
+// release returns links that admit has reserved.
 func (s *source) release(links int) {
 	s.space.cluster.links.Release(s.space.name, quota.Cost{Count: links})
 	s.links -= links
 }
 
+// halfFree reports whether the namespace uses at most half of maxLinks.
 func (sp *space) halfFree() bool {
 	return sp.cluster.links.Fits(sp.name, quota.Cost{Count: maxLinks / 2})
 }
@@ -98,6 +104,7 @@ func (sp *space) readmit() {
 	}
 }
 
+// namespace returns the namespace in the service's name.
 func (s *serviceState) namespace() string {
 	namespace, _, _ := strings.Cut(s.name, "/")
 	return namespace
@@ -116,4 +123,5 @@ func (e *Engine) admitGrace(s *serviceState) bool {
 	return len(s.leaving) < maxListed && e.graces.Take(s.graceKey(), quota.Cost{Count: 1})
 }
 
+// releaseGrace reverses admitGrace.
 func (e *Engine) releaseGrace(s *serviceState) { e.graces.Release(s.graceKey(), quota.Cost{Count: 1}) }

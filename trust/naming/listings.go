@@ -9,7 +9,7 @@ import (
 
 // This file finds the pods behind the Endpoints of a Service without a selector.
 
-// address stands for an IP address in 8 bytes, because each pod has two. It is zero for none.
+// address is an 8-byte hash of an IP address, which saves memory because each pod has two. It is zero for none.
 type address uint64
 
 func addressOf(a netip.Addr) address {
@@ -25,7 +25,8 @@ type listing struct {
 	address address
 }
 
-// listings appends those that name a pod with an identity. A node's address alone names none of its pods.
+// listings appends the listings that name the pod, if it has an identity. A pod on the host's network has its node's
+// address, so that address alone does not name it.
 func (p *pod) listings(all []listing) []listing {
 	if p == nil || p.class == nil || p.class.id.IsZero() {
 		return all
@@ -41,7 +42,7 @@ func (p *pod) listings(all []listing) []listing {
 	return all
 }
 
-// countListed adds or removes the pod's identity in the slices that list it.
+// countListed adds the pod's identity to the slices that list it if by is 1, or removes it if by is -1.
 func (p *pod) countListed(by int32) {
 	for _, l := range p.listings(make([]listing, 0, 4)) {
 		for _, s := range p.class.space.cluster.listed[l] {
@@ -50,6 +51,7 @@ func (p *pod) countListed(by int32) {
 	}
 }
 
+// listingOf returns how an endpoint names its pod. Without a targetRef, it means an address in the slice's namespace.
 func (s *source) listingOf(e Endpoint) listing {
 	if e.Pod.Name == "" {
 		e.Pod = PodRef{Namespace: s.space.name}
@@ -86,7 +88,7 @@ func (s *source) resolve() map[listing][]*pod {
 	return found
 }
 
-// setListing makes a slice's Endpoints count, or not.
+// setListing turns on or off whether a slice's Endpoints add identities. It is on while its Service has no selector.
 func (s *source) setListing(on bool) {
 	if s.listing == on {
 		return
@@ -107,7 +109,8 @@ func (s *source) setListing(on bool) {
 	}
 }
 
-// reported returns the problems of a source. The only one of a slice is about other namespaces' pods.
+// reported returns the problems to show for a source. A slice's only problem is that it names pods of other namespaces,
+// and that is allowed if its Service has no selector.
 func (s *source) reported() []string {
 	if s.listing {
 		return nil

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// CheckName checks the name of a service: a namespace, a slash, and the service's name there, which for one outside of Kubernetes
-// is its host, such as "payments/api.example.com" or "payments/*.example.com".
+// CheckName checks the name of a service: a namespace, a slash, and the service's name there. For a service outside of
+// Kubernetes that name is its host, as in "payments/api.example.com" or "payments/*.example.com".
 func CheckName(s string) error {
 	ns, name, ok := strings.Cut(s, "/")
 	if !ok {

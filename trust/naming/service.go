@@ -12,20 +12,21 @@ import (
 type serviceState struct {
 	engine  *Engine
 	name    string
-	defs    int     // number of objects that define the service
-	tallies tallies // number of sources for each identity
-	counted int     // tallies that are not zero
-	leaving []graceEntry
-	sources []*source // objects that refer to the service, including unauthorized ones, for Why
-	dirty   bool
+	defs    int          // number of objects that define the service
+	tallies tallies      // number of sources for each identity
+	counted int          // tallies that are not zero
+	leaving []graceEntry // the identities in their grace period
+	sources []*source    // objects that refer to the service, including unauthorized ones, for Why
+	dirty   bool         // the list must be rebuilt
 
-	listed bool // whether the service is in the index
-	list   []trust.ID
+	listed bool       // whether the service is in the index
+	list   []trust.ID // the list that was built last
 
-	// With several clusters, a service has a part for each that gives it identities. A part has only what concerns them.
+	// With several clusters, a service has a part for each cluster that gives it identities, and one for the rules. A
+	// part uses only the fields that concern identities and grace periods.
 	parts   []*serviceState
-	whole   *serviceState // of a part
-	cluster *Cluster      // of a part; nil for that of the rules
+	whole   *serviceState // for a part, the service that it belongs to; otherwise nil
+	cluster *Cluster      // for a part, its cluster; nil for the part of the rules
 }
 
 // graceEntry is an identity in its grace period.
@@ -34,15 +35,17 @@ type graceEntry struct {
 	until time.Time
 }
 
+// known reports whether the service belongs in the index: an object defines it, or an identity is in its grace period.
 func (s *serviceState) known() bool { return s.defs > 0 || len(s.leaving) > 0 }
 
+// empty reports whether nothing refers to the service any more, so that it can be deleted.
 func (s *serviceState) empty() bool {
 	return s.defs == 0 && len(s.tallies) == 0 && len(s.leaving) == 0 && len(s.sources) == 0 && len(s.parts) == 0
 }
 
-// count adjusts the number of sources of an identity.
+// count adjusts the number of sources of an identity. The list is rebuilt only if that number leaves or reaches zero.
 func (s *serviceState) count(id trust.ID, by int32) {
-	if was, is := s.tallies.add(id, by, true); (was == 0) != (is == 0) {
+	if before, after := s.tallies.add(id, by, true); (before == 0) != (after == 0) {
 		s.counted += cmp.Compare(by, 0)
 		s.engine.touch(s)
 	}
@@ -99,6 +102,7 @@ type tally struct {
 // tallies is a slice because a service runs under few service accounts.
 type tallies []tally
 
+// of returns the count of an identity.
 func (ts tallies) of(id trust.ID) int32 {
 	for i := range ts {
 		if ts[i].id == id {
@@ -108,17 +112,17 @@ func (ts tallies) of(id trust.ID) int32 {
 	return 0
 }
 
-// add adjusts a count. An entry that reaches zero is removed, unless keep is set.
-func (ts *tallies) add(id trust.ID, by int32, keep bool) (was, is int32) {
+// add adjusts a count, and returns it before and after. An entry that reaches zero is removed, unless keep is set.
+func (ts *tallies) add(id trust.ID, by int32, keep bool) (before, after int32) {
 	for i := range *ts {
 		if t := &(*ts)[i]; t.id == id {
-			was = t.n
-			is = t.n + by
-			t.n = is
-			if is == 0 && !keep {
+			before = t.n
+			after = t.n + by
+			t.n = after
+			if after == 0 && !keep {
 				*ts = slices.Delete(*ts, i, i+1)
 			}
-			return was, is
+			return before, after
 		}
 	}
 	*ts = append(*ts, tally{id: id, n: by})

@@ -31,8 +31,8 @@ type source struct {
 	problems  []string
 	object    Object // as received; for a slice, only its service and Endpoints
 	broken    bool   // a later version was unreadable
-	epoch     uint32
-	links     int // its part of the namespace's
+	epoch     uint32 // the cluster's epoch when it was last put
+	links     int    // how much of the namespace's maxLinks it uses
 }
 
 // ref is an endpoint's pod.
@@ -81,10 +81,11 @@ func (s *source) define(by int) {
 	}
 }
 
-// count adjusts the source's reference count for an identity.
+// count adjusts the source's reference count for an identity. Its services are told only when that count leaves or
+// reaches zero, so each counts the source once.
 func (s *source) count(id trust.ID, by int32) {
-	was, is := s.tallies.add(id, by, false)
-	if !s.live || (was == 0) == (is == 0) {
+	before, after := s.tallies.add(id, by, false)
+	if !s.live || (before == 0) == (after == 0) {
 		return
 	}
 	for _, t := range s.targets {
@@ -109,7 +110,7 @@ func (s *source) setLive(live bool) {
 	}
 }
 
-// follow adds or removes the identity of an endpoint's pod.
+// follow adds the identity of an endpoint's pod if by is 1, or removes it if by is -1.
 func (s *source) follow(r ref, by int32) {
 	if id, ok := r.names(); ok {
 		s.count(id, by)
@@ -124,7 +125,7 @@ func (r ref) names() (trust.ID, bool) {
 	return r.pod.class.id, !r.pod.class.id.IsZero()
 }
 
-// selects matches a selector against existing pods and indexes it for future ones.
+// selects joins the source to the existing classes that its selector matches, and indexes the selector for future ones.
 func (s *source) selects() {
 	if len(s.selector) == 0 {
 		return
@@ -144,7 +145,7 @@ func leastUsed[T any](index map[label][]T, selector []label) label {
 	return slices.MinFunc(selector, func(a, b label) int { return len(index[a]) - len(index[b]) })
 }
 
-// forget removes a selector from the index.
+// forget reverses selects: it removes the selector from the index, and the identities of the classes that it matched.
 func (s *source) forget() {
 	if len(s.selector) == 0 {
 		return

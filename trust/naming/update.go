@@ -49,9 +49,9 @@ func (sp *space) setSlice(o *Slice) {
 	old := sp.slices[o.Name]
 	if old != nil {
 		old.epoch = sp.cluster.epoch
-		was := old.object.(*Slice)
-		samePods := slices.EqualFunc(old.refs, o.Pods, ref.is) && slices.Equal(was.Endpoints, o.Endpoints)
-		if was.Service == o.Service && len(old.problems) == 0 && samePods {
+		previous := old.object.(*Slice)
+		samePods := slices.EqualFunc(old.refs, o.Pods, ref.is) && slices.Equal(previous.Endpoints, o.Endpoints)
+		if previous.Service == o.Service && len(old.problems) == 0 && samePods {
 			return
 		}
 		sp.remove(old)
@@ -61,17 +61,17 @@ func (sp *space) setSlice(o *Slice) {
 		return // it belongs to no Service
 	}
 	own := o.Pods
-	stranger := func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name }
-	strangers := collect.Count(o.Pods, stranger)
-	if strangers > 0 {
-		own = slices.DeleteFunc(slices.Clone(o.Pods), stranger)
+	inOtherNamespace := func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name }
+	others := collect.Count(o.Pods, inOtherNamespace)
+	if others > 0 {
+		own = slices.DeleteFunc(slices.Clone(o.Pods), inOtherNamespace)
 	}
 	kept := &Slice{Service: o.Service, Endpoints: o.Endpoints}
 	s := &source{kind: KindSlice, space: sp, name: o.Name, object: kept, epoch: sp.cluster.epoch}
-	if strangers > 0 {
+	if others > 0 {
 		s.problems = []string{fmt.Sprintf(
 			"ignoring %s of pods in other namespaces; they may serve only a Service without a selector",
-			text.Count(strangers, "endpoint"))}
+			text.Count(others, "endpoint"))}
 	}
 	s.targets = []*serviceState{sp.cluster.engine.service(service)}
 	sp.slices[o.Name] = s
@@ -129,6 +129,7 @@ func sameEntry(a, b *Entry) bool {
 	return a.Problem == b.Problem && a.Note == b.Note && a.Selector == b.Selector && slices.Equal(a.Hosts, b.Hosts) && slices.Equal(a.IDs, b.IDs) && slices.Equal(a.Accounts, b.Accounts)
 }
 
+// problem records a problem of the source, up to maxProblems.
 func (s *source) problem(format string, args ...any) {
 	if len(s.problems) < maxProblems {
 		s.problems = append(s.problems, fmt.Sprintf(format, args...))
@@ -140,7 +141,7 @@ func (s *source) problem(format string, args ...any) {
 func (sp *space) target(s *source, host, field string) {
 	e := sp.cluster.engine
 	host = strings.ToLower(host)
-	service, of := serviceOf(host, sp.name, e.config.ClusterDomain)
+	service, owner := serviceOf(host, sp.name, e.config.ClusterDomain)
 	if !strings.Contains(host, ".") {
 		s.problem("%s: %.80q must be a fully qualified DNS name", field, host)
 		return
@@ -151,18 +152,19 @@ func (sp *space) target(s *source, host, field string) {
 	}
 	t := e.service(service)
 	switch {
-	case slices.Contains(s.targets, t) || slices.Contains(s.refused, t):
-	case of != sp.name && sp.name != e.config.RootNamespace:
+	case slices.Contains(s.targets, t) || slices.Contains(s.refused, t): // the host is a duplicate
+	case owner != sp.name && sp.name != e.config.RootNamespace:
 		s.refused = append(s.refused, t)
 		s.problem("%s: %s belongs to namespace %s; an object in namespace %s cannot assign identities to another "+
-			"namespace's service", field, service, of, sp.name)
+			"namespace's service", field, service, owner, sp.name)
 	default:
 		s.targets = append(s.targets, t)
 	}
 }
 
-// serviceOf returns the service that a host refers to from a namespace, and the namespace that owns it.
-func serviceOf(host, namespace, clusterDomain string) (service, of string) {
+// serviceOf returns the service that a host refers to from a namespace, and the namespace that owns it. cart.shop.svc
+// and cart.shop.svc.cluster.local are shop/cart. Any other host is NAMESPACE/HOST.
+func serviceOf(host, namespace, clusterDomain string) (service, owner string) {
 	rest, ok := strings.CutSuffix(host, ".svc."+clusterDomain)
 	if !ok {
 		rest, ok = strings.CutSuffix(host, ".svc")

@@ -51,9 +51,11 @@ func Twins(a, b *x509.Certificate) bool {
 	return SameCA(a, b) && identifiersDiffer(a.SubjectKeyId, b.SubjectKeyId)
 }
 
+// identifiersDiffer reports whether two key identifiers are both present and differ.
 func identifiersDiffer(a, b []byte) bool { return len(a) > 0 && len(b) > 0 && !bytes.Equal(a, b) }
 
-// rootsOfCA returns the roots that are certificates of c's CA. It leaves out c's twins if there is a closer match.
+// rootsOfCA returns the roots that have c's subject and key. Twins of c, which have another key identifier, are
+// returned only if there is no other.
 func rootsOfCA(c *x509.Certificate, roots []*x509.Certificate) []*x509.Certificate {
 	var same, twins []*x509.Certificate
 	for _, r := range roots {
@@ -130,7 +132,7 @@ func CheckCA(c *x509.Certificate, now time.Time) error {
 		return errors.New("it is not a CA certificate (basicConstraints cA is not true)")
 	case !Allows(c, x509.KeyUsageCertSign):
 		return errors.New("its key usage lacks keyCertSign")
-	case len(c.RawSubject) <= 2:
+	case len(c.RawSubject) <= 2: // an empty SEQUENCE has two bytes
 		return errors.New("its subject is empty; verifiers could not find it")
 	case now.After(c.NotAfter):
 		return fmt.Errorf("it expired at %s", c.NotAfter.UTC().Format(time.RFC3339))

@@ -57,7 +57,8 @@ func Verify(chain, roots []*x509.Certificate, names Names, now time.Time) ([]*x5
 		chain[0].Subject, whyNoPath(chain[0], slices.Concat(roots, chain)))
 }
 
-// whyNoPath follows the signatures up from c, and describes where they stop.
+// whyNoPath follows the signatures up from c, and describes where they stop. The loop is bounded by the number of
+// certificates, because they may sign each other.
 func whyNoPath(c *x509.Certificate, certs []*x509.Certificate) string {
 	for range certs {
 		if SelfSigned(c) {
@@ -135,6 +136,7 @@ func expiries(path []*x509.Certificate) (times []int64) {
 	return append(times, math.MaxInt64) // of otherwise equal paths, the shorter comes first
 }
 
+// checkPath validates a path, from the issuing certificate to its root, for leaves with the given names.
 func checkPath(path []*x509.Certificate, names Names, now time.Time) error {
 	for i, c := range path {
 		below := path[:i]
@@ -195,6 +197,7 @@ type authorityID struct {
 	Serial *big.Int        `asn1:"optional,tag:2"`
 }
 
+// authorityOf returns all of c's authority key identifier. crypto/x509 keeps only the key ID.
 func authorityOf(c *x509.Certificate) (aki authorityID, err error) {
 	err = readExtension(c, asn1.ObjectIdentifier{2, 5, 29, 35}, &aki)
 	return aki, err

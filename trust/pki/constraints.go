@@ -27,7 +27,7 @@ func checkURIs(c *x509.Certificate, below []*x509.Certificate, trustDomain strin
 			return host == constraint || (strings.HasPrefix(constraint, ".") && strings.HasSuffix(host, constraint))
 		}
 		switch {
-		case host == "":
+		case host == "": // no trust domain was given, or the URI has no host
 		case len(c.PermittedURIDomains) > 0 && !slices.ContainsFunc(c.PermittedURIDomains, matches):
 			return fmt.Errorf("its name constraints permit URIs of %v only, not of %s", c.PermittedURIDomains, host)
 		case slices.ContainsFunc(c.ExcludedURIDomains, matches):

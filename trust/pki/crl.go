@@ -16,6 +16,8 @@ const MaxCRLFileSize = 24 << 20
 // ParseAnyCRL is like x509.ParseRevocationList, but also reads version 1, which has no version field.
 func ParseAnyCRL(der []byte) (*x509.RevocationList, error) {
 	var outer, signed, fields cryptobyte.String
+	// In version 2 the signed fields begin with an INTEGER, and in version 1 with the algorithm's SEQUENCE. A CRL of
+	// version 1 is rebuilt with a version field, so that crypto/x509 parses it.
 	input := cryptobyte.String(der)
 	framed := input.ReadASN1(&outer, asn1.SEQUENCE) && outer.ReadASN1Element(&signed, asn1.SEQUENCE)
 	if unread := signed; !framed || !unread.ReadASN1(&fields, asn1.SEQUENCE) || !fields.PeekASN1Tag(asn1.SEQUENCE) {
@@ -42,7 +44,7 @@ func ParseAnyCRL(der []byte) (*x509.RevocationList, error) {
 	return crl, nil
 }
 
-// ParseCRL returns an empty CRL in place of a malformed one.
+// ParseCRL parses a CRL, and returns an empty one in place of a malformed one.
 func ParseCRL(der []byte) *x509.RevocationList {
 	crl, err := x509.ParseRevocationList(der)
 	if err != nil {
@@ -81,6 +83,7 @@ func SplitCRL(der []byte) (*x509.RevocationList, cryptobyte.String, error) {
 	if !ok || !fields.ReadOptionalASN1(&entries, nil, asn1.SEQUENCE) {
 		return nil, nil, errMalformedCRL
 	}
+	// Rebuild the CRL without its entries, and let crypto/x509 parse that.
 	var empty cryptobyte.Builder
 	empty.AddASN1(asn1.SEQUENCE, func(b *cryptobyte.Builder) {
 		b.AddASN1(asn1.SEQUENCE, func(b *cryptobyte.Builder) { b.AddBytes(slices.Concat(head, fields)) })

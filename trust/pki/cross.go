@@ -20,13 +20,14 @@ func Servable(c *x509.Certificate, now time.Time) bool {
 }
 
 // CrossCertificates returns the certificates in pool that extend a verified path beyond its root: a cross-certificate
-// of that root, and then the CAs above it, without any self-signed one. The result is a single line, because OpenSSL
-// and BoringSSL try only one. Of several, it has the certificates that expire last.
+// of that root, and then the CAs above it, without any self-signed one. The result is a single chain, because OpenSSL
+// and BoringSSL try only one. Where several certificates fit, it takes the one that expires last.
 func CrossCertificates(path, pool []*x509.Certificate, now time.Time) []*x509.Certificate {
 	root := path[len(path)-1]
 	below := len(path) - 1
 	pool = slices.SortedStableFunc(slices.Values(pool),
 		func(a, b *x509.Certificate) int { return b.NotAfter.Compare(a.NotAfter) })
+	// line is the path without its root, and grows by one certificate at a time.
 	line := slices.Clone(path[:below])
 	follows := func(c *x509.Certificate) bool {
 		if len(line) == below {
@@ -45,8 +46,9 @@ func CrossCertificates(path, pool []*x509.Certificate, now time.Time) []*x509.Ce
 	}
 }
 
-// extends reports whether the last certificate of a line leads to a further CA, and the line is valid as far as pool
-// shows. The further CA may be missing, as a root is once it has left the bundle.
+// extends reports whether the last certificate of a chain was signed by a CA outside it, and the chain is valid as far
+// as pool shows. That CA may be missing from pool, as a root is once it has left the bundle. If pool has certificates
+// with its name, one of them must verify the chain.
 func extends(line, pool []*x509.Certificate, now time.Time) bool {
 	last := line[len(line)-1]
 	if slices.ContainsFunc(line, func(c *x509.Certificate) bool { return Issued(c, last) }) { // a root, or a loop
@@ -82,8 +84,8 @@ func NearestRoot(chain, roots []*x509.Certificate) []byte {
 	return ParentID(chain[len(chain)-1], roots)
 }
 
-// ChainID names the SVIDs of an issuer that have a number of certificates after the leaf, and so tells those with a
-// cross-certificate from those without. See the message Reissue of the API.
+// ChainID returns an issuer's key ID followed by one byte, the number of certificates after the leaf. It tells the
+// issuer's SVIDs with a cross-certificate from those without. See the message Reissue of the API.
 func ChainID(issuerKeyID []byte, length int) []byte {
 	return append(slices.Clip(issuerKeyID), byte(length))
 }

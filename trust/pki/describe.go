@@ -33,11 +33,11 @@ func DescribeAttribute(oid, value []byte) string {
 // DescribeSAN formats an untrusted GeneralName (RFC 5280 section 4.2.1.6) other than a URI for a message.
 func DescribeSAN(tag cbasn1.Tag, value []byte) string {
 	switch ip, isIP := netip.AddrFromSlice(value); {
-	case tag == 0x81:
+	case tag == 0x81: // rfc822Name
 		return fmt.Sprintf("the email address %.80q", value)
-	case tag == 0x82:
+	case tag == 0x82: // dNSName
 		return fmt.Sprintf("the DNS name %.80q", value)
-	case tag == 0x87 && isIP:
+	case tag == 0x87 && isIP: // iPAddress
 		return "the IP address " + ip.String()
 	}
 	return cmp.Or(map[cbasn1.Tag]string{

@@ -74,6 +74,7 @@ func mldsaContent(der []byte) (set mldsaSet, content []byte, ok bool) {
 	return set, info.Key, ok
 }
 
+// unmarshals reports whether der decodes into a value without trailing data.
 func unmarshals(der []byte, into any) bool {
 	rest, err := asn1.Unmarshal(der, into)
 	return err == nil && len(rest) == 0

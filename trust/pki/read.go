@@ -18,6 +18,7 @@ import (
 const MaxFileSize = 1 << 20
 
 var (
+	// marker matches a line such as "-----BEGIN CERTIFICATE-----". Its second group is the label.
 	marker = regexp.MustCompile(`-----(BEGIN|END) ([^-\r\n]{1,60})-----`)
 	// escapes removes the line breaks of PEM that was copied from a JSON or YAML string.
 	escapes = strings.NewReplacer(`\n`, "", `\r`, "")
@@ -36,6 +37,7 @@ func IsBlank(data []byte) bool { return strings.TrimSpace(infile.Text(data)) == 
 // padded with 00 or FF as in a TPM; and base64 of either. A damaged block is an error, so that no part of a file is
 // skipped silently. Errors never quote the data.
 func Decode(data []byte) ([]*pem.Block, error) {
+	// The second round reads the result of decoding base64.
 	for range 2 {
 		if blocks := decodeDER(data); blocks != nil {
 			return blocks, nil
@@ -52,10 +54,13 @@ func Decode(data []byte) ([]*pem.Block, error) {
 	return nil, ErrNoObject
 }
 
+// decodeBase64 decodes base64, ignoring white space and escaped line breaks.
 func decodeBase64(s string) ([]byte, error) {
 	return base64.StdEncoding.DecodeString(strings.Join(strings.Fields(escapes.Replace(s)), ""))
 }
 
+// decodePEM returns the blocks of a PEM text, with their labels normalized. Unlike encoding/pem, it fails at a damaged
+// block instead of skipping it.
 func decodePEM(s string) (blocks []*pem.Block, _ error) {
 	for strings.Contains(s, "-----BEGIN") || strings.Contains(s, "-----END") {
 		n := len(blocks) + 1
@@ -101,7 +106,7 @@ func decodeDER(data []byte) (blocks []*pem.Block) {
 	for len(bytes.TrimSpace(data)) > 0 {
 		var v asn1.RawValue
 		rest, err := asn1.Unmarshal(data, &v)
-		if err != nil || data[0] != 0x30 {
+		if err != nil || data[0] != 0x30 { // 0x30 is the tag of a SEQUENCE
 			return nil
 		}
 		label := labelOf(v)
@@ -127,13 +132,16 @@ func afterHeader(der []byte) []byte {
 	if len(der) < 2 || der[0] != 0x30 {
 		return nil
 	}
+	// A length byte above 0x80 gives, in its low bits, the number of further length bytes.
 	return der[min(len(der), 2+max(0, int(der[1])-0x80)):]
 }
 
+// isPKCS7 reports whether der is a SEQUENCE that begins with an OID under 1.2.840.113549.1.7, a PKCS #7 content type.
 func isPKCS7(der []byte) bool {
 	return bytes.HasPrefix(afterHeader(der), []byte("\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07"))
 }
 
+// labelOf returns the PEM label for a DER object, or "" if its type is unknown.
 func labelOf(v asn1.RawValue) string {
 	ok := func(_ any, err error) bool { return err == nil }
 	_, _, isMLDSA := mldsaContent(v.FullBytes)
@@ -144,7 +152,8 @@ func labelOf(v asn1.RawValue) string {
 		return "X509 CRL"
 	case ok(x509.ParseCertificateRequest(der)):
 		return "CERTIFICATE REQUEST"
-	case bytes.HasPrefix(afterHeader(v.Bytes), []byte("\xa0\x03\x02\x01")): // its reader says what is wrong with it
+	// It begins with a certificate's version field but does not parse. The caller's parser will say what is wrong.
+	case bytes.HasPrefix(afterHeader(v.Bytes), []byte("\xa0\x03\x02\x01")):
 		return "CERTIFICATE"
 	case ok(x509.ParsePKCS8PrivateKey(der)) || isMLDSA:
 		return "PRIVATE KEY"
@@ -154,7 +163,7 @@ func labelOf(v asn1.RawValue) string {
 		return "RSA PRIVATE KEY"
 	case isPKCS7(der):
 		return "PKCS7"
-	case bytes.HasPrefix(v.Bytes, []byte("\x02\x01\x03\x30")):
+	case bytes.HasPrefix(v.Bytes, []byte("\x02\x01\x03\x30")): // a PFX begins with version 3 and a SEQUENCE
 		return "PKCS12"
 	}
 	return ""

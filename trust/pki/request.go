@@ -17,8 +17,8 @@ var pssHashes = map[string]crypto.Hash{
 	"2.16.840.1.101.3.4.2.3": crypto.SHA512,
 }
 
-// PSSOf returns the parameters of a request that is signed with RSA-PSS and SHA-2 (RFC 4055 section 3.1), or nil.
-// crypto/x509 knows only a salt as long as the hash, whereas OpenSSL 3.0 takes the longest that fits.
+// PSSOf returns the parameters of a request that is signed with RSA-PSS and SHA-2 (RFC 4055 section 3.1), or nil. It is
+// needed because crypto/x509 knows only a salt as long as the hash, whereas OpenSSL 3.0 takes the longest that fits.
 func PSSOf(r *x509.CertificateRequest) *rsa.PSSOptions {
 	var request struct {
 		Info      asn1.RawValue

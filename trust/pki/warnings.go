@@ -49,8 +49,9 @@ func OfOtherDomains(trustDomain string, roots []*x509.Certificate) (out []string
 	return out
 }
 
-// Shortening says that SVIDs do not always get the lifetime asked for, or returns "". None outlives its issuer, which
-// is replaced at half of its own lifetime.
+// Shortening returns the end of a warning if SVIDs may get less than the lifetime asked for, and otherwise "". issuer
+// is the issuer's lifetime. No SVID outlives its issuer, and an issuer is replaced at half of its lifetime, so only
+// that half is certain.
 func Shortening(asked, issuer time.Duration) string {
 	if asked <= issuer/2 {
 		return ""
@@ -121,7 +122,7 @@ func Flaws(c *x509.Certificate) (out []string) {
 	return out
 }
 
-// LastToExpire returns nil if there are no certificates.
+// LastToExpire returns the certificate with the latest expiry, or nil if there are none.
 func LastToExpire(certs []*x509.Certificate) *x509.Certificate {
 	if len(certs) == 0 {
 		return nil

@@ -33,7 +33,7 @@ type Bundle struct {
 	Keys        []Key               // in the order of use and ID
 	Sequence    uint64
 	HasSequence bool
-	RefreshHint time.Duration // whole seconds; 0: none said
+	RefreshHint time.Duration // whole seconds; 0 if the bundle has none
 
 	// Pin is the fingerprint of the bundle key of the Chancery that published the bundle, or "". Follows lists the
 	// pins by which that CA fetches the bundles of its peers. Other implementations ignore both members.
@@ -87,7 +87,7 @@ func parse(td trust.Domain, data []byte) (*Bundle, error) {
 		Learned  endorsement.Trust `json:"chancery_keys"`
 		Domains  jsontext.Value    `json:"trust_domains"`
 	}
-	if err := object(data, &doc); err != nil { // refuses names that occur twice, on all levels, and what is not UTF-8
+	if err := object(data, &doc); err != nil { // rejects duplicate names at any level, and invalid UTF-8
 		return nil, err
 	}
 	if doc.Keys == nil && doc.Domains != nil {
@@ -117,6 +117,7 @@ func parse(td trust.Domain, data []byte) (*Bundle, error) {
 	return b, b.arrange()
 }
 
+// checkPins requires each of Chancery's pins to be in normal form.
 func (b *Bundle) checkPins() error {
 	invalid := func(s string) bool {
 		pin, err := endorsement.ParsePin(s)
@@ -151,6 +152,7 @@ func integer(data jsontext.Value, n *uint64) error {
 	return json.Unmarshal(data, n)
 }
 
+// readEntries parses the member "keys", and records in Ignored the entries that it skips.
 func (b *Bundle) readEntries(data jsontext.Value) error {
 	if data.Kind() != '[' {
 		return errors.New("missing keys array; a bundle that trusts nothing must have an empty one")
@@ -226,13 +228,13 @@ func (b *Bundle) arrange() error {
 	slices.SortFunc(b.Keys, Key.compare)
 	seen := make(map[string]bool, len(b.Keys))
 	for _, k := range b.Keys {
-		// One entry for both uses would be two keys of one ID, which a WIT-SVID's may not have.
+		// The ID of a WIT-SVID key must be unique in the bundle, so IDs must differ across uses too.
 		if seen[k.ID] {
 			return fmt.Errorf("the key ID %.40q occurs twice", k.ID)
 		}
 		seen[k.ID] = true
 	}
-	_, err := b.Trust() // what is no root is refused here
+	_, err := b.Trust() // rejects a certificate that cannot be a root
 	return err
 }
 

@@ -154,7 +154,8 @@ func judgeReport(x suspect, report *adminv1.AgentReport, out *adminv1.SurveyedAg
 		}
 		invalid := !time.Now().Before(x.notAfter)
 		switch why := id.GetError(); {
-		case strings.Contains(why, csr.ReasonRevoked), out.WithoutSvid: // a revoked identity is no failure, and nothing is worse than WithoutSvid
+		// A revoked identity is no failure, and nothing is worse than WithoutSvid.
+		case strings.Contains(why, csr.ReasonRevoked), out.WithoutSvid:
 		case x.owner != "" && strings.Contains(why, syncwire.ChoiceRefused): // the pod watch did not show it
 			addMisannotated(out, x, "its agent was refused the chosen key type or lifetime")
 			return

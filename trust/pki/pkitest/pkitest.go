@@ -90,6 +90,7 @@ func Renews(old *CA) func(*Spec) {
 // Expired is the option for a certificate that has expired.
 func Expired(s *Spec) { s.NotAfter = time.Now().Add(-time.Minute) }
 
+// certificate is the ASN.1 structure of a certificate, with only the fields decoded that rewrite changes.
 type certificate struct {
 	TBS struct {
 		Version                        int `asn1:"optional,explicit,default:0,tag:0"`

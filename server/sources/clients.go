@@ -27,6 +27,7 @@ type parentClients struct {
 	clients  sync.Map // by trust.Domain
 }
 
+// client returns the parent's client for a trust domain, and creates it on first use. A failure is not cached.
 func (p *parentClients) client(td trust.Domain) (renewal.Parent, error) {
 	if have, ok := p.clients.Load(td); ok {
 		return have.(renewal.Parent), nil
@@ -41,7 +42,7 @@ func (p *parentClients) client(td trust.Domain) (renewal.Parent, error) {
 	return have.(renewal.Parent), nil
 }
 
-// Sign implements renewal.Parent, for the trust domain that the request names.
+// Sign sends a CSR to the client of the trust domain that the CSR names.
 func (p *parentClients) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	parent, err := p.clientFor(der)
 	if err != nil {
@@ -60,6 +61,7 @@ func (p *parentClients) Abandon(ctx context.Context, der []byte) error {
 	return nil
 }
 
+// clientFor returns the client for the trust domain in a CSR's URI SAN.
 func (p *parentClients) clientFor(der []byte) (renewal.Parent, error) {
 	request, err := x509.ParseCertificateRequest(der)
 	if err != nil || len(request.URIs) != 1 {
@@ -72,6 +74,7 @@ func (p *parentClients) clientFor(der []byte) (renewal.Parent, error) {
 	return p.client(td)
 }
 
+// open creates a client of the configured kind of parent, for e.Domain.
 func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 	switch c := p.config; p.kind {
 	case "files":
@@ -106,7 +109,7 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 // web is webFor for callers that do not need the trust domain.
 func (p *ParentSettings) web() (renewal.Parent, error) { return p.webFor(trust.Domain{}) }
 
-// webFor creates the parents that are called over HTTPS.
+// webFor creates the client of a Vault or cfssl parent, which are called over HTTPS.
 func (p *ParentSettings) webFor(td trust.Domain) (renewal.Parent, error) {
 	if f := p.config.Vault; f != nil {
 		if standIn, ok := network.StandIn[renewal.Parent](f.Address); ok {
@@ -122,6 +125,7 @@ func (p *ParentSettings) webFor(td trust.Domain) (renewal.Parent, error) {
 	return p.config.Vault.open(td, p.lifetime)
 }
 
+// chanceryClient returns the config of a client of a parent that is another Chancery.
 func (p *ParentSettings) chanceryClient(td trust.Domain, pinnedState *client.PinnedTrust) client.Config {
 	f := p.config.Chancery
 	return client.Config{

@@ -14,10 +14,13 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
+// A server follows its parent if that is another Chancery whose CA pin is in the config. It then takes over the
+// parent's roots, taints, revocations and CRLs through a stream; see package fleet.
+
 // Followed describes the Chancery parent that a server follows. It is zero for any other parent, and without one.
 type Followed struct {
-	Pin     string
-	Stolen  string // an earlier pin; may be empty
+	Pin     string // the parent's CA pin
+	Stolen  string // an earlier pin whose key was stolen; may be empty
 	Server  string
 	Cluster string
 	Joins   bool // with a join token
@@ -49,7 +52,7 @@ type parentStream struct{ *fleet.Follower }
 // followedParent is a Chancery that this server follows. It signs under the root that a request names.
 type followedParent struct {
 	client *client.Parent
-	root   string
+	root   string // the ID of the root to sign under; see Under
 	stream *parentStream
 }
 
@@ -64,7 +67,8 @@ func (p followedParent) Under(root string) renewal.Parent {
 	return p
 }
 
-// Sign implements renewal.Parent. A request without a root is a probe, which the parent's state makes unnecessary.
+// Sign has the parent sign an issuer under the chosen root, once its first state has arrived. A request without a root
+// only probes which root the parent uses. That is refused, because the parent's state says so already.
 func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	if p.root == "" {
 		return nil, errors.New("a followed parent is not probed")

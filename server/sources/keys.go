@@ -42,7 +42,7 @@ func OpenKeyStores(
 	return k
 }
 
-// Err returns why a store did not open.
+// Err returns why a store did not open, or nil.
 func (k *KeyStores) Err() error { return errors.Join(k.currentErr, k.previousErr) }
 
 // Store returns the stores as one, or nil if all keys are sealed in the state.
@@ -53,10 +53,10 @@ func (k *KeyStores) Store() keys.Store {
 	return k
 }
 
-// SealsNewKeys tells package authority that only a previous store is configured.
+// SealsNewKeys reports whether no current store is configured, so that new keys are sealed in the state.
 func (k *KeyStores) SealsNewKeys() bool { return k.current == nil && k.currentErr == nil }
 
-// Generate implements keys.Store.
+// Generate creates a key in the current store.
 func (k *KeyStores) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	if k.currentErr != nil {
 		return "", k.currentErr
@@ -68,7 +68,7 @@ func (k *KeyStores) Generate(ctx context.Context, kt ca.KeyType) (string, error)
 	return ref, err
 }
 
-// Open implements keys.Store.
+// Open opens a key in the current store, or else in the previous one.
 func (k *KeyStores) Open(ctx context.Context, ref string) (crypto.Signer, error) {
 	err := k.Err()
 	if k.current != nil {
@@ -93,7 +93,8 @@ func (k *KeyStores) Open(ctx context.Context, ref string) (crypto.Signer, error)
 	return nil, err
 }
 
-// Delete implements keys.Store. One of two stores may reject the reference, so only a failure of all is an error.
+// Delete deletes a key from both stores. The store that lacks it may reject the reference, so one success is enough. It
+// still returns an error if a store did not open, because the key may be there.
 func (k *KeyStores) Delete(ctx context.Context, ref string) error {
 	k.inCurrent.Delete(ref)
 	err := k.Err()
@@ -163,6 +164,7 @@ func (k *KeyStores) SignRate() float64 {
 	return least
 }
 
+// throttled reports whether any store is being throttled.
 func (k *KeyStores) throttled() bool {
 	return slices.ContainsFunc(k.metered(), func(m metered) bool {
 		_, throttled := m.Rate()

@@ -69,10 +69,10 @@ func (c *KeysConfig) backends() int {
 // KeySettings is a validated KeysConfig.
 type KeySettings struct {
 	config KeysConfig
-	kind   ca.KeyType
-	svids  ca.KeyType
-	token  *pkcs11.URI
-	cloud  *kms.URI
+	kind   ca.KeyType  // the type of new CA keys; empty for the default
+	svids  ca.KeyType  // the type of the SVIDs' keys; empty for the default
+	token  *pkcs11.URI // set for keys.pkcs11
+	cloud  *kms.URI    // set for keys.kms
 }
 
 // KeyStore is a key store that this process opened.

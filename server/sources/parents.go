@@ -98,17 +98,17 @@ func (r *Renewer) ForRotations() planner.Parent {
 	return r
 }
 
-// Roots implements planner.Parent.
+// Roots returns the roots of the parent's last offer.
 func (r *Renewer) Roots() []*x509.Certificate { return r.renewer.Offer().Roots }
 
-// Probe implements planner.Parent.
+// Probe asks the parent under which roots it signs for a trust domain now.
 func (r *Renewer) Probe(ctx context.Context, td trust.Domain) ([]*x509.Certificate, error) {
 	offer := r.renewer.Probe(ctx, td)
 	return offer.Roots, offer.Err
 }
 
-// HasLeft reports whether the parent, and the previous one if there is one, last signed under another root. It asks
-// each of them again, unless that one last signed under this root.
+// HasLeft reports whether the parent, and the previous parent if there is one, now sign under another root than the
+// given one. A parent whose last answer was under that root is taken to still use it. Any other is probed again.
 func (r *Renewer) HasLeft(ctx context.Context, td trust.Domain, root *x509.Certificate) bool {
 	left := func(parent *renewal.Renewer) bool {
 		if last := parent.Offer(); last.Chain != nil && last.Under(root) {
@@ -120,7 +120,7 @@ func (r *Renewer) HasLeft(ctx context.Context, td trust.Domain, root *x509.Certi
 	return left(r.renewer) && (r.previous == nil || left(r.previous))
 }
 
-// Intermediate is that method of the renewer, for rotations.
+// Intermediate calls renewal.Renewer.Intermediate for rotations, and shortens its error for display.
 func (r *Renewer) Intermediate(
 	ctx context.Context, td trust.Domain, ask bool,
 ) (chain []*x509.Certificate, requested bool, err error) {
@@ -134,7 +134,7 @@ func (r *Renewer) Intermediate(
 // IsChancery reports whether the parent is another Chancery.
 func (r *Renewer) IsChancery() bool { return r.renewer.Name() == "chancery" }
 
-// Err implements planner.Parent.
+// Err returns the renewer's current failure, shortened for display, or nil.
 func (r *Renewer) Err() error {
 	if err := r.renewer.Err(); err != nil {
 		return errors.New(renewal.Shorten(err))
@@ -142,7 +142,7 @@ func (r *Renewer) Err() error {
 	return nil
 }
 
-// Run renews until ctx is canceled.
+// Run renews the issuer, and maintains the credentials for Vault, until ctx is canceled.
 func (r *Renewer) Run(ctx context.Context) error {
 	if r == nil {
 		return nil

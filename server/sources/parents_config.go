@@ -263,6 +263,7 @@ func ParseParent(c *ParentConfig) (*ParentSettings, error) {
 	return p, nil
 }
 
+// parseLifetime sets the issuer lifetime to request.
 func (p *ParentSettings) parseLifetime() error {
 	if p.kind == "cfssl" {
 		p.lifetime = 0
@@ -288,7 +289,8 @@ func CheckLifetime(field string, d time.Duration) error {
 	return nil
 }
 
-// parseKind returns errors that begin with the rest of the field's path.
+// parseKind validates the fields of the configured kind. Its errors begin with "." or ":", because the caller puts
+// "parent.KIND" before them. So do those of the functions below.
 func (p *ParentSettings) parseKind() error {
 	switch c := p.config; p.kind {
 	case "files":
@@ -354,6 +356,7 @@ func checkJoin(c *ChanceryConfig) error {
 	return nil
 }
 
+// required returns an error for the first field, by name, whose value is empty.
 func required(fields map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		if fields[name] == "" {

@@ -22,6 +22,10 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// This file reports three findings. root.offered: a source signs under a new root, which an admin must accept.
+// source.unused: the config has a source that the CA does not use. source.missing: the CA needs a source that is not
+// set or does not work.
+
 // Checker reports where the config and the authority document disagree about the sources of roots, issuers and keys.
 type Checker struct {
 	Domain    trust.Domain
@@ -34,8 +38,8 @@ type Checker struct {
 	// What the config sets.
 	SVIDKeyType                  ca.KeyType
 	HasIssuer, HasPreviousIssuer bool
-	HasParent                    bool // under `parent`; without it, Parent is the previous one
-	HasPreviousParent            bool // beside `parent`
+	HasParent                    bool // `parent` is set; otherwise Parent is from `previous.parent`
+	HasPreviousParent            bool // `previous.parent` is set in addition to `parent`
 }
 
 // Problems returns the findings about offered roots, and about sources that are missing or no longer used.
@@ -74,6 +78,7 @@ func (c *Checker) rotatesRoot() bool {
 	return r != nil && r.Kind == document.KindRoot
 }
 
+// filesProblems compares the plugged-in issuer files, the config's `issuer`, with the active issuer.
 func (c *Checker) filesProblems() []health.Finding {
 	a := c.Authority
 	issuer, err := a.Document().Active(c.Domain, document.KindIssuer)
@@ -87,7 +92,7 @@ func (c *Checker) filesProblems() []health.Finding {
 	set, step, err := a.Swap(time.Now())
 	switch {
 	case set == nil || err != nil || c.rotatesRoot() || step.Kind == authority.SwapAdd:
-		return nil
+		return nil // nothing to compare, or a change is under way
 	case step.Kind == authority.SwapOffer:
 		return []health.Finding{offered("issuer", step.Root)}
 	case !a.UsesFiles():
@@ -131,6 +136,8 @@ func (c *Checker) OfferedRootGauge() prometheus.Collector {
 	})
 }
 
+// parentProblems compares the parent's last answer, its offer, with the CA's roots. An offer has a chain if the parent
+// has signed, and otherwise an error.
 func (c *Checker) parentProblems() []health.Finding {
 	if c.Parent == nil || c.Parent.followed != nil { // a followed parent's roots need no admin
 		return nil
@@ -141,16 +148,17 @@ func (c *Checker) parentProblems() []health.Finding {
 		key = "previous.parent"
 	}
 	offer := c.Parent.renewer.Offer()
-	roots := a.ExternalRoots()
+	externalRoots := a.ExternalRoots()
 	if root := c.offeredRoot(); root != nil {
 		p := offered(key, root)
-		if i := a.InUse(); i != nil && len(roots) > 0 {
+		if i := a.InUse(); i != nil && len(externalRoots) > 0 {
 			p.Problem += ". The issuer under the old root expires at " + text.Time(i.NotAfter())
 		}
 		return []health.Finding{p}
 	} else if c.Rotation.RootToFollow() != nil {
 		return nil
 	}
+	// trusted: the parent signs under a root that is in the bundle.
 	trusted := false
 	if bundle, err := a.Document().Bundle(c.Domain); err == nil {
 		trusted = slices.ContainsFunc(bundle.All(), offer.Under)
@@ -158,12 +166,12 @@ func (c *Checker) parentProblems() []health.Finding {
 	switch {
 	case c.ParentErr != nil && offer.Chain == nil:
 		return missing(key, "cannot be used: "+c.ParentErr.Error())
-	case c.rotatesRoot():
-	case offer.Chain != nil && !trusted && len(offer.Roots) == 0 && len(roots) > 0 && !c.leftRoot(offer.Chain):
+	case c.rotatesRoot(): // a root rotation may need both sources, so neither is unused
+	case offer.Chain != nil && !trusted && len(offer.Roots) == 0 && len(externalRoots) > 0 && !c.leftRoot(offer.Chain):
 		return []health.Finding{health.Found("root.offered", health.Warning, key,
 			"signs under an unknown root, %.200q, and does not send it; get that certificate from its owner, then "+
 				"run `chancery rotate start --root --new-root FILE`", offer.Chain[len(offer.Chain)-1].Issuer.String())}
-	case offer.Err != nil && offer.Chain == nil && len(roots) == 0: // such as a former parent after a migration
+	case offer.Err != nil && offer.Chain == nil && len(externalRoots) == 0: // such as a former parent after a migration
 		return unused(key, "the issuers under the active root have another source. Remove it, or correct it before "+
 			"you move to its root: "+offer.Err.Error())
 	case offer.Err != nil && offer.Chain == nil && c.HasPreviousParent:
@@ -171,10 +179,10 @@ func (c *Checker) parentProblems() []health.Finding {
 	case offer.Chain != nil && !trusted && c.isTainted(offer.Chain):
 		return unused(key, "it signs under a root that was given up as compromised. Remove it, or give that CA a "+
 			"root with a new key. If only an issuer was stolen, see docs/move-in/existing-ca.md#readmit-a-root")
-	case offer.Chain != nil && (len(roots) == 0 || !trusted):
+	case offer.Chain != nil && (len(externalRoots) == 0 || !trusted):
 		return unused(key, "the issuers under the active root have another source. Remove it, or move to its root "+
 			"with `chancery rotate start --root --new-root FILE`")
-	case c.HasPreviousParent && len(roots) > 0 && offer.Under(roots[0].Certificate):
+	case c.HasPreviousParent && len(externalRoots) > 0 && offer.Under(externalRoots[0].Certificate):
 		return unused("previous.parent", "`parent` signs under the active root. Remove it")
 	}
 	return nil
@@ -194,6 +202,7 @@ func (c *Checker) leftRoot(chain []*x509.Certificate) bool {
 	})
 }
 
+// keyStoreProblems reports a key store that is throttled or did not open, and a previous one that is no longer needed.
 func (c *Checker) keyStoreProblems() []health.Finding {
 	k := c.Keys
 	switch {

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// open creates the client of a Vault, with the defaults of the config applied.
 func (v *VaultConfig) open(td trust.Domain, lifetime time.Duration) (*vault.Parent, error) {
 	c := vault.Config{
 		Address: v.Address, Roots: v.Roots, Namespace: v.Namespace, Mount: cmp.Or(v.Mount, "pki"), Issuer: v.Issuer,
@@ -37,9 +38,11 @@ func (v *VaultConfig) open(td trust.Domain, lifetime time.Duration) (*vault.Pare
 type vaultCredential struct {
 	address string
 	parent  *vault.Parent
-	failure atomic.Pointer[error]
+	failure atomic.Pointer[error] // the last result of maintaining the credential
 }
 
+// vaultCredentials returns the credentials of the current and the previous parent. One is nil if that parent is not a
+// Vault, or if its client cannot be created.
 func vaultCredentials(current, previous *ParentSettings) (all [2]*vaultCredential) {
 	for i, p := range []*ParentSettings{current, previous} {
 		if p == nil || p.config.Vault == nil {

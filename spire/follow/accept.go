@@ -50,20 +50,22 @@ func parse(td trust.Domain, data []byte) (*spiffebundle.Bundle, error) {
 	return b, nil
 }
 
-// accept returns the record for a bundle of SPIRE's, without its source. It sets apart the roots and keys that are or
-// were this CA's: SPIRE is given them and cannot remove them, so they would otherwise outlive a rotation or a taint.
+// accept validates SPIRE's bundle, and returns the record to store, without its source.
+//
+// SPIRE is given this CA's roots and keys and cannot remove them, so they come back in its bundle. They are not stored
+// as SPIRE's, or they would outlive a rotation or a taint. Followed.Ours only records since when SPIRE has had them.
 func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now time.Time) (*document.Followed, error) {
-	was := s.Followed
-	if was == nil {
-		was = &document.Followed{Retired: formerRoots(s)}
+	previous := s.Followed
+	if previous == nil {
+		previous = &document.Followed{Retired: formerRoots(s)}
 	}
-	if b.Sequence < was.Sequence && !force {
+	if b.Sequence < previous.Sequence && !force {
 		return nil, access.Reject(ReasonOlder, "the bundle has sequence number %d, and %d was already accepted; "+
-			"if SPIRE was restored or recreated, run `chancery spire follow --force FILE`", b.Sequence, was.Sequence)
+			"if SPIRE was restored or recreated, run `chancery spire follow --force FILE`", b.Sequence, previous.Sequence)
 	}
-	f := &document.Followed{Sequence: b.Sequence, Retired: was.Retired, Ours: map[string]time.Time{}}
-	seen := func(id string) {
-		f.Ours[id] = was.Ours[id]
+	f := &document.Followed{Sequence: b.Sequence, Retired: previous.Retired, Ours: map[string]time.Time{}}
+	markOurs := func(id string) {
+		f.Ours[id] = previous.Ours[id]
 		if f.Ours[id].IsZero() {
 			f.Ours[id] = now.UTC()
 		}
@@ -73,7 +75,7 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 	for _, root := range b.Roots {
 		id := pki.ID(root)
 		if s.Get(document.KindRoot, id) != nil || slices.Contains(f.Retired, id) || generated(root) {
-			seen(id)
+			markOurs(id)
 		} else {
 			theirs = append(theirs, root)
 			f.Roots = append(f.Roots, root.Raw)
@@ -82,10 +84,10 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 	}
 	for _, k := range b.Keys {
 		switch {
-		case k.Use != spiffebundle.UseJWT:
+		case k.Use != spiffebundle.UseJWT: // not a key for JWT-SVIDs
 		case s.JWTKey(k.ID) != nil:
-			seen(k.ID)
-		case !jwtkeys.KeyID.MatchString(k.ID):
+			markOurs(k.ID)
+		case !jwtkeys.KeyID.MatchString(k.ID): // a key with an ID in Chancery's form is not SPIRE's
 			jwk, err := normalize(k)
 			if err != nil {
 				return nil, err
@@ -101,7 +103,7 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 	case len(f.Roots) > maxRoots || len(f.JWTKeys) > maxKeys || size > maxBytes:
 		return nil, access.Reject(ReasonTooLarge, "the bundle has %d roots and %d JWT keys in %d bytes; "+
 			"the limits are %d, %d and %d", len(f.Roots), len(f.JWTKeys), size, maxRoots, maxKeys, maxBytes)
-	case !force && ofOtherDomain(theirs, was, b.Domain):
+	case !force && ofOtherDomain(theirs, previous, b.Domain):
 		return nil, access.Reject(ReasonOtherDomain, "the roots name %.300s, not %s; federate with another trust "+
 			"domain, or add --force if they are those of SPIRE's upstream CA", theirs[0].URIs[0], b.Domain.URI())
 	}
@@ -133,12 +135,13 @@ func formerRoots(s *document.DomainState) (ids []string) {
 	return ids
 }
 
-// ofOtherDomain reports whether all roots are new and name only other trust domains.
-func ofOtherDomain(roots []*x509.Certificate, was *document.Followed, td trust.Domain) bool {
+// ofOtherDomain reports whether the bundle seems to be that of another trust domain: it has roots, none was accepted
+// before, and the only URI of each names another trust domain.
+func ofOtherDomain(roots []*x509.Certificate, previous *document.Followed, td trust.Domain) bool {
 	other := func(u *url.URL) bool { return u.Scheme == "spiffe" && u.Host != td.String() }
 	return len(roots) > 0 && !slices.ContainsFunc(roots, func(root *x509.Certificate) bool {
 		return len(root.URIs) != 1 || !other(root.URIs[0]) ||
-			slices.ContainsFunc(was.Roots, func(der []byte) bool { return bytes.Equal(der, root.Raw) })
+			slices.ContainsFunc(previous.Roots, func(der []byte) bool { return bytes.Equal(der, root.Raw) })
 	})
 }
 
@@ -151,8 +154,8 @@ func normalize(k spiffebundle.Key) (json.RawMessage, error) {
 	return jose.JSONWebKey{Key: jwk.Key, KeyID: k.ID, Use: spiffebundle.UseJWT}.MarshalJSON()
 }
 
-// verifier returns the roots that verify SPIRE's endpoint: its own or, if it has none, those that it shares with this
-// CA. A tainted root would let a thief add roots that outlast the rotation.
+// verifier returns the roots that verify SPIRE's endpoint. Those are SPIRE's own or, if it has none, the untainted
+// roots that it shares with this CA. A tainted root would let a thief add roots that outlast the rotation.
 func verifier(s *document.DomainState, f *document.Followed, td trust.Domain) (*trust.Bundle, error) {
 	roots, err := f.Certificates()
 	if err != nil {

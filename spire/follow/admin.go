@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
+// service implements the RPCs of chancery.v1.SPIRE that concern the followed bundle.
 type service struct {
 	adminv1.UnimplementedSPIREServer
 	*Controller
@@ -23,6 +24,7 @@ type service struct {
 // Admin returns the admin service.
 func (c *Controller) Admin() adminv1.SPIREServer { return service{Controller: c} }
 
+// GetFollowed returns the status of the followed bundle.
 func (s service) GetFollowed(ctx context.Context, _ *adminv1.GetFollowedRequest) (*adminv1.FollowedStatus, error) {
 	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "spire status"); err != nil {
 		return nil, err
@@ -30,6 +32,7 @@ func (s service) GetFollowed(ctx context.Context, _ *adminv1.GetFollowedRequest)
 	return s.respond(false)
 }
 
+// FollowBundle stores a bundle from the request or from SPIRE's endpoint. A rejection is audited.
 func (s service) FollowBundle(ctx context.Context, q *adminv1.FollowBundleRequest) (*adminv1.FollowedStatus, error) {
 	actor, err := s.env.ActorOf(ctx)
 	if err != nil {
@@ -49,6 +52,7 @@ func (s service) FollowBundle(ctx context.Context, q *adminv1.FollowBundleReques
 	return s.respond(changed)
 }
 
+// DropFollowed stops trusting SPIRE's roots and keys.
 func (s service) DropFollowed(ctx context.Context, q *adminv1.DropFollowedRequest) (*adminv1.FollowedStatus, error) {
 	actor, err := s.env.ActorOf(ctx)
 	if err != nil {
@@ -87,12 +91,13 @@ func (c *Controller) updateOf(ctx context.Context, actor string, q *adminv1.Foll
 		if err != nil || u.endpoint == nil || e.URL == "" {
 			return u, err
 		}
-		if known, err = accept(state, u.bundle, true, time.Now()); err != nil { // it only verifies the endpoint
+		// The supplied bundle only verifies the endpoint.
+		if known, err = accept(state, u.bundle, true, time.Now()); err != nil {
 			return u, err
 		}
 	} else if e.URL == "" {
 		return u, access.Reject(ReasonInvalid, "the bundle is empty, and there is no endpoint to fetch it from")
-	} else if u.endpoint == nil {
+	} else if u.endpoint == nil { // a fetch from the stored endpoint must not undo a drop
 		u.updateOnly = true
 	}
 	client, err := c.client(e, func() *document.Followed { return known })
@@ -120,7 +125,7 @@ func (c *Controller) endpointFrom(m *adminv1.FollowedEndpoint) (e document.Follo
 	case len(e.Roots) > maxBytes:
 		return e, access.Reject(ReasonEndpoint,
 			"the endpoint's roots have %d bytes; the limit is %d", len(e.Roots), maxBytes)
-	case e.Profile != string(federation.ProfileSPIFFE):
+	case e.Profile != string(federation.ProfileSPIFFE): // https_web has no defaults
 	case e.Roots != "":
 		return e, access.Reject(ReasonEndpoint, "roots apply only to the profile %s", federation.ProfileWeb)
 	default:

@@ -66,6 +66,7 @@ const (
 // New returns a Controller.
 func New(env Env) *Controller { return &Controller{env: env} }
 
+// stateOf returns this CA's state in a document, or an empty one.
 func (c *Controller) stateOf(doc *document.Document) *document.DomainState {
 	return cmp.Or(doc.Of(c.env.Authority.Domain()), new(document.DomainState))
 }
@@ -76,6 +77,7 @@ func (c *Controller) domain() trust.Domain {
 	return c.env.Authority.Document().CurrentDomain(c.env.Authority.Domain())
 }
 
+// endpointOf returns SPIRE's stored bundle endpoint, or the zero value.
 func endpointOf(s *document.DomainState) (e document.FollowedEndpoint) {
 	if s.Followed != nil {
 		e = s.Followed.Endpoint
@@ -125,7 +127,8 @@ type polledEndpoint struct {
 	endpoint   document.FollowedEndpoint
 }
 
-// RefreshHint is always the shortest interval: a new root of SPIRE's is needed by all workloads, not only by partners.
+// RefreshHint always returns the shortest interval, because all workloads need a new root of SPIRE's, and not only
+// those that talk to a federated partner.
 func (polledEndpoint) RefreshHint(trust.Domain) (time.Duration, bool) {
 	return federation.MinRefreshHint, true
 }
@@ -194,21 +197,22 @@ func (c *Controller) client(e document.FollowedEndpoint, known func() *document.
 
 // update is a bundle to be stored.
 type update struct {
-	bundle            *spiffebundle.Bundle
-	actor, source     string
+	bundle        *spiffebundle.Bundle
+	actor, source string // who is audited, and where the bundle came from: an actor or a URL
+	// force accepts an older bundle, or roots that name another trust domain. updateOnly refuses to start following.
 	force, updateOnly bool
 	endpoint          *document.FollowedEndpoint // replaces the stored one, if set
 	polled            *document.FollowedEndpoint // must still be the stored one, if set
 }
 
-// apply changes next, or returns replica.ErrUnchanged.
+// apply stores an update in the next document. It returns replica.ErrUnchanged if that changes nothing.
 func (c *Controller) apply(next *document.Document, u update) error {
 	s := c.stateOf(next)
-	was := s.Followed
+	previous := s.Followed
 	switch {
 	case u.polled != nil && endpointOf(s) != *u.polled:
 		return replica.ErrUnchanged
-	case was == nil && u.updateOnly:
+	case previous == nil && u.updateOnly:
 		return errNotFollowing
 	case (s.Rotation != nil && s.Rotation.Migration != nil) ||
 		next.CurrentDomain(c.env.Authority.Domain()) != u.bundle.Domain:
@@ -227,8 +231,8 @@ func (c *Controller) apply(next *document.Document, u update) error {
 	}
 	generation := s.Generation
 	next.Follow(c.env.Authority.Domain(), f)
-	sameBundle := was != nil && s.Generation == generation && f.Sequence == was.Sequence
-	if sameBundle && f.Endpoint == was.Endpoint && maps.EqualFunc(f.Ours, was.Ours, time.Time.Equal) {
+	sameBundle := previous != nil && s.Generation == generation && f.Sequence == previous.Sequence
+	if sameBundle && f.Endpoint == previous.Endpoint && maps.EqualFunc(f.Ours, previous.Ours, time.Time.Equal) {
 		return replica.ErrUnchanged
 	}
 	if _, err := next.Bundle(u.bundle.Domain); err != nil {
@@ -266,6 +270,7 @@ func (c *Controller) store(ctx context.Context, u update) (changed bool, err err
 	return true, nil
 }
 
+// describe returns the audit record's text for an update.
 func describe(f *document.Followed, u update) string {
 	detail := fmt.Sprintf("spire follow: sequence %d, roots %s, JWT keys %.80q, from %s",
 		f.Sequence, rootIDs(f), keyIDs(f), u.source)

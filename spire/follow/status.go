@@ -22,7 +22,8 @@ import (
 
 const (
 	// SPIRE publishes a root's successor when half of its lifetime or 30 days are left, and signs with it at a sixth or
-	// 7 days. A bundle without a successor is reported in between.
+	// 7 days. A root without a successor is reported in between: when a third of its lifetime or 14 days are left,
+	// whichever is less.
 	overdueShare = 3
 	overdueMost  = 14 * 24 * time.Hour
 )
@@ -59,7 +60,8 @@ func (c *Controller) Status(now time.Time) (*adminv1.FollowedStatus, error) {
 	}
 	for _, fetch := range c.Fetches() {
 		st.LastSuccess = rpc.Timestamp(fetch.LastSuccess)
-		if fetch.Error != "" && fetch.LastTry.After(f.Since) && c.env.Authority.IsLeader() { // else it is outdated
+		// A failed fetch is outdated if a bundle was stored since, or if this replica no longer polls.
+		if fetch.Error != "" && fetch.LastTry.After(f.Since) && c.env.Authority.IsLeader() {
 			st.Problems = append(st.Problems, "the last fetch failed: "+fetch.Error)
 		}
 	}
@@ -78,6 +80,7 @@ func missing(s *document.DomainState) (names []string) {
 		}
 	}
 	for _, k := range s.PublishedJWTKeys() {
+		// If SPIRE has no JWT keys of its own, it is not expected to have this CA's.
 		if _, has := s.Followed.Ours[k.ID]; !has && len(s.Followed.JWTKeys) > 0 {
 			names = append(names, "JWT key "+k.ID)
 		}
@@ -85,7 +88,7 @@ func missing(s *document.DomainState) (names []string) {
 	return names
 }
 
-// problems returns those that the document shows.
+// problems returns the problems of the followed bundle that the document alone shows.
 func problems(s *document.DomainState, now time.Time) (all []string) {
 	if names := missing(s); len(names) > 0 {
 		all = append(all, "SPIRE's bundle lacks "+strings.Join(names, ", ")+

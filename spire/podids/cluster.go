@@ -40,27 +40,29 @@ type Cluster struct {
 	namespaceWatch, nodeWatch *kube.Watch
 	pods                      *podwatch.Watch
 	follower                  *podwatch.Follower
-	podChanges                atomic.Uint64
+	podChanges                atomic.Uint64            // counts pod events, so that report knows when to survey again
 	problems                  atomic.Pointer[[]string] // from the last survey
 
-	mu           sync.RWMutex // guards the rest
-	namespaces   map[string]*corev1.Namespace
+	mu           sync.RWMutex                 // guards the rest
+	namespaces   map[string]*corev1.Namespace // by name; this map and the next two are nil until they are listed
 	nodes        map[string]*node
 	objects      map[string]*object
-	parsedFrom   map[string]*object
+	parsedFrom   map[string]*object // objects, as they were when parsed was built
 	parsed       snapshot
-	changes      uint64
+	changes      uint64          // the part of Epoch that this cluster counts
 	domain       trust.Domain    // at the last call of Epoch
 	namesChanged <-chan struct{} // likewise
 }
 
+// current returns the parsed objects.
 func (k *Cluster) current() snapshot {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
 	return k.parsed
 }
 
-// Ready returns an error until every watch has listed its objects. Their last state counts from then on.
+// Ready returns an error until every watch has listed its objects. From then on their last known state is used, even
+// while a watch fails.
 func (k *Cluster) Ready() error {
 	k.mu.RLock()
 	listed := k.objects != nil && k.namespaces != nil && k.nodes != nil
@@ -80,7 +82,7 @@ func (k *Cluster) failure() error {
 	return cmp.Or(objects, namespaces, nodes)
 }
 
-// Epoch returns a number that grows whenever Listed may have another result for the same record.
+// Epoch returns a number that grows whenever Listed may have another result for the same pod.
 func (k *Cluster) Epoch() (uint64, error) {
 	if err := k.Ready(); err != nil {
 		return 0, err
@@ -97,7 +99,8 @@ func (k *Cluster) Epoch() (uint64, error) {
 	return k.changes + owners, nil
 }
 
-// render returns a pod's results. With the error, they may lack names of Services.
+// render returns the outcome of each object that selects a pod. If there is an error, the results are still valid, but
+// may lack the names of Services.
 func (k *Cluster) render(p *podwatch.Pod) ([]Result, error) {
 	return k.renderIn(k.env.Rows.Document().CurrentDomain(k.env.Domain), p)
 }
@@ -146,6 +149,7 @@ func (k *Cluster) renderIn(domain trust.Domain, p *podwatch.Pod) (_ []Result, se
 
 var errTooLarge = errors.New("the pod's labels or annotations are too large for templates")
 
+// addDetails copies the fields of a pod that only some templates read.
 func addDetails(pod *Pod, details *corev1.Pod) {
 	if details == nil {
 		return
@@ -160,6 +164,7 @@ func addDetails(pod *Pod, details *corev1.Pod) {
 	}
 }
 
+// taken returns an error if an ID belongs to an admin or a machine, or if the profile does not allow it.
 func (k *Cluster) taken(id trust.ID) error {
 	switch {
 	case k.env.Admins.Listed(id):
@@ -170,8 +175,8 @@ func (k *Cluster) taken(id trust.ID) error {
 	return machine.CheckProfile(id, k.env.Profile)
 }
 
-// allowedNames returns the DNS names that a result's SVID gets, and why it lacks the first of the others. The denial
-// means that this cannot be decided now.
+// allowedNames returns the DNS names that a result's SVID gets. omitted says why the first name that it does not get
+// was left out. A denial means that the names cannot be checked now.
 func (k *Cluster) allowedNames(r *Result) (names []string, _ *csr.Denial, omitted error) {
 	if configured, services := k.env.Names.Configured(); !configured && r.HasNames() {
 		return nil, nil, errors.New("DNS names need the group dnsNames in the server's config")
@@ -202,10 +207,13 @@ func (k *Cluster) Listed(p *podwatch.Pod) (all []*chanceryv1.PodRegistration) {
 		}
 		listed := &chanceryv1.PodRegistration{Hint: r.Hint}
 		_, _, ownAccount := r.ID.Workload()
+		// An object that only renders the service account's ID, without names or lifetimes, needs no path: it adds a
+		// hint.
 		if hasTerms := r.HasNames() || r.TTL > 0 || r.JWTTTL > 0; hasTerms || !ownAccount {
 			names, _, _ := k.allowedNames(&r)
-			listed.Path = strings.Clone(r.ID.Path()) // the list is cached, and does not need the trust domain
-			listed.Revision = crc32.ChecksumIEEE(fmt.Append(nil, names, r.TTL))
+			// The list is cached, and does not need the trust domain.
+			listed.Path = strings.Clone(r.ID.Path())
+			listed.Revision = crc32.ChecksumIEEE(fmt.Append(nil, names, r.TTL)) // changes with the names and the lifetime
 		}
 		all = append(all, listed)
 	}

@@ -33,6 +33,7 @@ type service struct {
 // Admin adds ComparePods to the other methods of the admin service.
 func (c *Controller) Admin(others adminv1.SPIREServer) adminv1.SPIREServer { return service{others, c} }
 
+// ComparePods lists the pods that get something else from Chancery than from SPIRE, with the differences.
 func (s service) ComparePods(
 	ctx context.Context, q *adminv1.ComparePodsRequest,
 ) (*adminv1.ComparePodsResponse, error) {
@@ -95,8 +96,8 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 	add := func(format string, args ...any) { changes = append(changes, fmt.Sprintf(format, args...)) }
 	var federated []trust.Domain
 	served := 0
-	hadAny := false
-	hadAccount := false
+	hadAny := false     // SPIRE gives the pod some ID
+	hadAccount := false // SPIRE gives it the ID of its service account
 	for _, r := range results {
 		if r.Failed != nil {
 			continue
@@ -180,7 +181,7 @@ func (k *Cluster) compareTerms(r *Result, names []string, add func(format string
 	}
 }
 
-// lacking returns the sorted names of the wanted trust domains that are not among some others.
+// lacking returns the sorted names of the trust domains in wanted that are not in among.
 func lacking(wanted, among []trust.Domain) (names []string) {
 	for _, d := range wanted {
 		if !slices.Contains(among, d) {

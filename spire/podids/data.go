@@ -57,6 +57,7 @@ type data struct {
 // errUnsupported marks a template that would work in SPIRE.
 var errUnsupported = errors.New("is not supported")
 
+// execute runs a template. If it fails at a field that only SPIRE provides, the error wraps errUnsupported.
 func (d *data) execute(t boundedTemplate) (string, error) {
 	if t.refused != nil {
 		return "", t.refused
@@ -72,9 +73,10 @@ func (d *data) execute(t boundedTemplate) (string, error) {
 	return "", err
 }
 
+// boundedText collects a template's output, up to maxRendered bytes.
 type boundedText struct{ strings.Builder }
 
-// Write implements io.Writer.
+// Write appends p, or fails with errTooLong.
 func (b *boundedText) Write(p []byte) (int, error) {
 	if b.Len()+len(p) > maxRendered {
 		return 0, errTooLong
@@ -82,7 +84,8 @@ func (b *boundedText) Write(p []byte) (int, error) {
 	return b.Builder.Write(p)
 }
 
-// matches decides a workload selector. Only those that hold for all processes of a pod are supported.
+// matches reports whether the pod matches a workload selector, such as "k8s:pod-label:app:web". Only selectors that
+// hold for all processes of a pod are supported.
 func (p *Pod) matches(selector string) (bool, error) {
 	kind, rest, _ := strings.Cut(selector, ":")
 	if kind == "" || rest == "" {

@@ -19,7 +19,8 @@ type missingField string
 // Error implements error.
 func (f missingField) Error() string { return "the field " + string(f) }
 
-// trapMissingFields changes a template from node downward, so that it fails with a missingField when it reaches one.
+// trapMissingFields changes a template from node downward. It replaces each use of a missing field with a call of a
+// function that fails with a missingField.
 func trapMissingFields(t *template.Template, node parse.Node) {
 	switch n := node.(type) {
 	case *parse.ListNode:
@@ -76,6 +77,8 @@ func missingIn(node parse.Node) string {
 	return ""
 }
 
+// isMissing reports whether SPIRE's templates have a field, or a getter method, that data lacks. parent is the name
+// before it in the path.
 func isMissing(parent, name string) bool {
 	switch parent {
 	case "PodMeta", "NodeMeta":
@@ -88,6 +91,7 @@ func isMissing(parent, name string) bool {
 	return false
 }
 
+// lacks reports whether the Kubernetes type Whole has a field that its reduced form Part does not.
 func lacks[Part, Whole any](field string) bool {
 	_, inPart := reflect.TypeFor[Part]().FieldByName(field)
 	_, inWhole := reflect.TypeFor[Whole]().FieldByName(field)

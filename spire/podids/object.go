@@ -89,6 +89,8 @@ func Parse(meta *metav1.ObjectMeta, data []byte) *Object {
 	return o
 }
 
+// compile parses the templates and selectors, and returns why the object is invalid. It also records which data the
+// templates read, and whether one is unsupported.
 func (o *Object) compile(s *spec) error {
 	var errs []error
 	parse := func(field string, texts ...string) (all []boundedTemplate) {

@@ -8,12 +8,13 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// owners indexes the paths of machines and their registrations.
+// owners indexes the ID paths of machines and their registrations, which no pod may get. The table's callback only
+// marks rows as stale, because it runs under the table's lock. They are read at the next lookup.
 type owners struct {
 	table *rows.Table
 
-	staleMu sync.Mutex // guards stale; taken inside the table's lock
-	stale   map[owner]bool
+	staleMu sync.Mutex     // guards stale; taken inside the table's lock
+	stale   map[owner]bool // the rows that have changed since the last refresh
 
 	mu      sync.Mutex // guards the rest; taken outside the table's lock
 	pathOf  map[owner]string
@@ -21,6 +22,7 @@ type owners struct {
 	changes uint64
 }
 
+// owner names the row of a machine or a registration.
 type owner struct {
 	machine bool // otherwise a registration
 	name    string
@@ -65,7 +67,7 @@ func (o *owners) set(who owner, path string) {
 	}
 }
 
-// refresh reads the rows that have changed. mu is held.
+// refresh reads the rows that have changed. The caller holds mu.
 func (o *owners) refresh() {
 	var stale map[owner]bool
 	o.staleMu.Lock()

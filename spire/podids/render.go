@@ -42,7 +42,8 @@ type Result struct {
 // Served reports whether the pod gets the ID.
 func (r *Result) Served() bool { return r.Failed == nil && r.Refused == nil }
 
-// Render returns a pod's results in order of preference. It leaves out those that an older object masks.
+// Render returns a pod's results in order of preference. It leaves out those that an older object masks. Fallback
+// objects apply only if no other object renders for the pod.
 func (r *Renderer) Render(p *Pod) (all []Result) {
 	if slices.ContainsFunc(r.Ignored, func(e *regexp.Regexp) bool { return e.MatchString(p.Meta.Namespace) }) {
 		return nil
@@ -110,6 +111,7 @@ func (r *Result) maskedBy(earlier Result) bool {
 func (r *Renderer) render(o *Object, p *Pod, d *data) (x Result, matches bool) {
 	x.Object = o
 	matches = true
+	// ok files an error under Refused if only Chancery has it, and otherwise under Failed.
 	ok := func(err error) bool {
 		if errors.Is(err, errUnsupported) {
 			x.Refused = cmp.Or(x.Refused, err)
@@ -155,6 +157,7 @@ func (r *Renderer) parseID(text string) (trust.ID, error) {
 	return id.WithDomain(r.Domains[0]), nil
 }
 
+// serviceNames returns the four DNS names of each Service that selects the pod, from NAME to NAME.NS.svc.DOMAIN.
 func (r *Renderer) serviceNames(p *Pod) (all []string) {
 	for _, name := range p.Services() {
 		short := name + "." + p.Meta.Namespace
@@ -164,6 +167,7 @@ func (r *Renderer) serviceNames(p *Pod) (all []string) {
 	return all
 }
 
+// checkNames requires valid DNS names that are already in normal form.
 func checkNames(all []string) error {
 	for _, name := range all {
 		if parsed, err := hostname.Parse(name); err != nil {

@@ -19,8 +19,8 @@ import (
 
 const (
 	conditionType = "chancery.dev/Accepted"
-	// surveyInterval is the minimum time between two surveys of all pods. In a large cluster it is surveyPause times
-	// the length of the last one.
+	// surveyInterval is the minimum time between two surveys of all pods. The pause is also at least surveyPause times
+	// as long as the last survey took, so that surveys use at most about 1% of a core.
 	surveyInterval = time.Second
 	surveyPause    = 100
 	// rewriteInterval is the time before the same condition is written again. SPIRE's CRD and controller remove it.
@@ -29,8 +29,8 @@ const (
 
 // tally counts the outcomes of one object.
 type tally struct {
-	served, failing int
-	example         string // the first in alphabetical order, so that it is stable
+	served, failing int    // the pods that get the ID, and those that lack the ID or one of its names
+	example         string // one failing pod: the first in alphabetical order, so that it is stable
 }
 
 // survey renders all pods, and returns each object's condition.
@@ -61,6 +61,7 @@ func (k *Cluster) survey() map[*Object]metav1.Condition {
 	return all
 }
 
+// conditionOf returns the status condition of an object with these outcomes.
 func (k *Cluster) conditionOf(o *Object, t tally) metav1.Condition {
 	c := metav1.Condition{Type: conditionType, Status: metav1.ConditionFalse}
 	switch {
@@ -101,7 +102,7 @@ type written struct {
 
 // report keeps the problems and, on the leader, the objects' conditions up to date until ctx is canceled.
 func (k *Cluster) report(ctx context.Context) {
-	var surveyed [2]uint64
+	var surveyed [2]uint64 // the epoch and the count of pod changes at the last survey
 	var conditions map[*Object]metav1.Condition
 	var sent map[*Object]written
 	task.Loop{Every: surveyInterval, Delayed: true}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
@@ -110,9 +111,9 @@ func (k *Cluster) report(ctx context.Context) {
 		if err != nil || !k.follower.Synced() {
 			return pause, nil
 		}
-		if now := [2]uint64{epoch, k.podChanges.Load()}; now != surveyed {
+		if versions := [2]uint64{epoch, k.podChanges.Load()}; versions != surveyed {
 			start := time.Now()
-			surveyed = now
+			surveyed = versions
 			conditions = k.survey()
 			pause = max(pause, surveyPause*time.Since(start))
 			var problems []string
@@ -140,6 +141,7 @@ func (k *Cluster) write(
 		stored := k.objects[o.Name]
 		surveyed := slices.Contains(k.parsed.objects, o)
 		k.mu.RUnlock()
+		// The object has changed or was deleted since the survey.
 		if !surveyed {
 			continue
 		}

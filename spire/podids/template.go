@@ -23,6 +23,8 @@ type boundedTemplate struct {
 // collections are the names of the lists and maps in data.
 var collections = []string{"Labels", "Annotations", "OwnerReferences", "Containers", "Taints", "PodCIDRs"}
 
+// parseTemplate parses the template in a field of an object. One that may run for too long is not an error here: the
+// result has it as refused.
 func parseTemplate(field, text string) (boundedTemplate, error) {
 	t, err := template.New(field).Funcs(boundedFuncs).Parse(text)
 	if err != nil {
@@ -64,7 +66,8 @@ func unbounded(list *parse.ListNode, inRange bool) (what string) {
 	return ""
 }
 
-// isCollection reports whether a pipeline only names a list or a map. Any other may yield a number.
+// isCollection reports whether a pipeline only names a list or a map. Any other may yield a number, and a range over a
+// number can run for arbitrarily long.
 func isCollection(pipe *parse.PipeNode) bool {
 	if len(pipe.Cmds) != 1 || len(pipe.Cmds[0].Args) != 1 {
 		return false
@@ -81,7 +84,8 @@ func isCollection(pipe *parse.PipeNode) bool {
 
 var (
 	errTooLong = fmt.Errorf("a template's result is longer than %d bytes", maxRendered)
-	wideVerb   = regexp.MustCompile(`%[^a-zA-Z%]*(\*|\d{4})`)
+	// wideVerb matches a printf verb whose width or precision is * or has four digits, such as %*s or %1000s.
+	wideVerb = regexp.MustCompile(`%[^a-zA-Z%]*(\*|\d{4})`)
 )
 
 // boundedFuncs replaces the functions that build text. Otherwise each call could double a variable's length.
@@ -96,10 +100,12 @@ var boundedFuncs = template.FuncMap{
 	},
 }
 
+// bounded wraps a function so that it fails if its result is too long.
 func bounded(f func(...any) string) func(...any) (string, error) {
 	return func(args ...any) (string, error) { return short(f(args...)) }
 }
 
+// short returns text, or errTooLong if it exceeds maxRendered.
 func short(text string) (string, error) {
 	if len(text) > maxRendered {
 		return "", errTooLong

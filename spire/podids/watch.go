@@ -48,7 +48,7 @@ func (n *node) DeepCopyObject() runtime.Object { return n }
 // snapshot is the parsed objects of the configured class. It is immutable.
 type snapshot struct {
 	objects                            []*Object
-	hasNames, readsNodes, readsDetails bool
+	hasNames, readsNodes, readsDetails bool // whether any object has that property; see Object
 }
 
 // connect creates the watches.
@@ -77,6 +77,7 @@ func (k *Cluster) connect() {
 	})
 }
 
+// hint adds the remedy to an error that is caused by missing RBAC permissions.
 func hint(err error) error {
 	if apierrors.IsForbidden(err) {
 		return fmt.Errorf("%w; let the server list and watch it, or set spire.clusterSPIFFEIDs.enabled in the chart",
@@ -85,6 +86,7 @@ func hint(err error) error {
 	return err
 }
 
+// trim keeps only the fields of a watched object that are used, to save memory.
 func trim(in runtime.Object) runtime.Object {
 	switch o := in.(type) {
 	case *corev1.Namespace:
@@ -139,7 +141,7 @@ func mirror[T runtime.Object](k *Cluster, w *kube.Watch, byName *map[string]T, c
 	}
 }
 
-// parse brings k.parsed up to date, unless only a status has changed. k.mu is held.
+// parse brings k.parsed up to date, unless only a status has changed. The caller holds k.mu.
 func (k *Cluster) parse() {
 	sameSpec := func(a, b *object) bool { return a.UID == b.UID && slices.Equal(a.Spec, b.Spec) }
 	if maps.EqualFunc(k.objects, k.parsedFrom, sameSpec) {

@@ -49,6 +49,7 @@ func (c *Client) failed(what string, err error) error {
 	return fmt.Errorf("%s at SPIRE's socket %s: %w", what, c.socket, err)
 }
 
+// bundle returns SPIRE's bundle, and fails if that is of another trust domain.
 func (c *Client) bundle(ctx context.Context) (*types.Bundle, error) {
 	b, err := bundlev1.NewBundleClient(c.conn).GetBundle(ctx, new(bundlev1.GetBundleRequest))
 	if err != nil {
@@ -103,6 +104,7 @@ func (c *Client) Share(
 	return c.convert(b)
 }
 
+// convert returns SPIRE's bundle in Chancery's form.
 func (c *Client) convert(b *types.Bundle) (*spiffebundle.Bundle, error) {
 	out := &spiffebundle.Bundle{Domain: c.domain, Sequence: b.GetSequenceNumber(), HasSequence: true}
 	for _, a := range b.GetX509Authorities() {
@@ -114,7 +116,7 @@ func (c *Client) convert(b *types.Bundle) (*spiffebundle.Bundle, error) {
 	}
 	for _, a := range b.GetJwtAuthorities() {
 		if slices.ContainsFunc(out.Keys, func(k spiffebundle.Key) bool { return k.ID == a.GetKeyId() }) {
-			continue // with an extended expiry
+			continue // the same key again, which Share appended to extend its expiry
 		}
 		public, err := x509.ParsePKIXPublicKey(a.GetPublicKey())
 		if err != nil {

@@ -178,7 +178,7 @@ func (d *Federation) take(s trust.SignedFederation) error {
 	}
 	same := d.current != nil && bytes.Equal(next.content, d.current.content)
 	switch old := d.current; {
-	// Newer; each key has its own versions.
+	// The set is the first, has a higher version, or has another key. Each key has its own versions.
 	case old == nil || next.version > old.version || !bytes.Equal(s.Key, d.signed.Key):
 	case same: // servers can report different versions for the same content
 		d.save()

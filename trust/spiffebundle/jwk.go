@@ -17,11 +17,12 @@ import (
 	"strings"
 )
 
-// keyTypes are those that are known; AKP is ML-DSA.
+// keyTypes are the known values of a JWK's "kty". AKP is ML-DSA.
 var keyTypes = []string{"RSA", "EC", "OKP", "AKP"}
 
-// entry is a JWK: its members, each read where it matters. An entry to be ignored may have whatever it likes in the others; a root's key ID is
-// passed over, since only who makes a bundle may not set it (X509-SVID section 6.1).
+// entry is a JWK whose members are still encoded. Each is decoded only where it is needed, so that an entry which must
+// be ignored is not rejected for its other members. A root's key ID is never read: X509-SVID section 6.1 forbids it
+// only to the bundle's author.
 type entry map[string]jsontext.Value
 
 // text returns a string member, treating any other type as absent.
@@ -43,10 +44,10 @@ func (e entry) private() string {
 	return ""
 }
 
-// certificate returns the entry's first certificate, and nil if it has none. The key that the entry shows must be the certificate's
-// (RFC 7517 section 4.7).
+// certificate returns the entry's first certificate, or nil if it has none. The key in the entry's other members must
+// be the certificate's (RFC 7517 section 4.7).
 func (e entry) certificate(kty string) (*x509.Certificate, error) {
-	if k := e["x5c"].Kind(); k == 0 || k == 'n' {
+	if k := e["x5c"].Kind(); k == 0 || k == 'n' { // absent or null
 		return nil, nil
 	}
 	var chain []jsontext.Value // what follows the first is ignored, whatever it is (X509-SVID section 6.2)
@@ -93,7 +94,7 @@ type jwk struct {
 	X5C []string `json:"x5c"`
 }
 
-// members returns those that depend on the key.
+// members returns the members that describe the public key, without the empty ones.
 func (j *jwk) members() map[string]string {
 	all := map[string]string{"crv": j.Crv, "x": j.X, "y": j.Y, "n": j.N, "e": j.E, "pub": j.Pub}
 	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
@@ -108,7 +109,7 @@ func publicKey(key any) (*jwk, error) {
 	case *rsa.PublicKey:
 		return &jwk{Kty: "RSA", N: encode(k.N.Bytes()), E: encode(big.NewInt(int64(k.E)).Bytes())}, nil
 	case *ecdsa.PublicKey:
-		point, err := k.Bytes() // 4, X and Y, each with all its bytes
+		point, err := k.Bytes() // the byte 4, then X and Y at full length
 		if err != nil {
 			return nil, err
 		}

@@ -24,6 +24,7 @@ type greeted struct {
 	mysql   bool // the server has greeted like MySQL, whatever the probe's protocol
 }
 
+// Read inspects the server's first bytes on the first call, and then reads as usual.
 func (g *greeted) Read(p []byte) (int, error) {
 	if !g.started {
 		g.started = true
@@ -84,7 +85,8 @@ func readMySQL(conn io.Reader) (payload []byte, sequence byte, err error) {
 	return payload, header[3], err
 }
 
-// mysqlRequest returns SSLRequest, or with the rest of a login HandshakeResponse.
+// mysqlRequest returns an SSLRequest packet if rest is empty. With the user and the other fields of a login in rest, it
+// is a HandshakeResponse.
 func mysqlRequest(sequence byte, rest string) []byte {
 	const (
 		longPassword, protocol41, secureConnect, plugins = 0x0001, 0x0200, 0x8000, 0x80000
@@ -130,7 +132,8 @@ func finishMySQL(conn io.ReadWriter) error {
 	answer, sequence, err := readMySQL(conn)
 	if err == nil && answer[0] == switchPlugin {
 		var password []byte
-		if bytes.HasPrefix(answer[1:], []byte("client_ed25519")) { // any other length counts
+		// A response of any other length would count against the address.
+		if bytes.HasPrefix(answer[1:], []byte("client_ed25519")) {
 			password = make([]byte, ed25519.SignatureSize)
 		}
 		conn.Write(append([]byte{byte(len(password)), 0, 0, sequence + 1}, password...))

@@ -34,7 +34,7 @@ const (
 	// http2Preface ends with an empty SETTINGS frame.
 	http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 
-	// Closed is the refusal that may also be an outage.
+	// Closed describes a connection that was closed without a reason. That may be a refusal, or an outage.
 	Closed = "it closed the connection without a TLS alert"
 )
 
@@ -49,7 +49,7 @@ type Result struct {
 	refusal string // how the listener ended the connection; empty if it did not
 	status  int    // of its response, if it speaks HTTP
 	alpn    string // the protocol that it selected
-	counted bool   // see Lockout
+	counted bool   // MySQL may count this handshake towards blocking the address; see Lockout
 }
 
 // Accepted reports whether the listener has seen the certificate and has not refused it.
@@ -67,8 +67,8 @@ func (r Result) Refusal() string {
 	return r.refusal
 }
 
-// RefusalBeside is Refusal, given the result of a certificate that works. A server that refuses a request at first may
-// refuse every client that way.
+// RefusalBeside is Refusal, but also counts the HTTP status 401 or 403 as a refusal, unless the result of a working
+// certificate has the same status. A server may answer every client that way.
 func (r Result) RefusalBeside(working Result) string {
 	denied := r.status == http.StatusUnauthorized || r.status == http.StatusForbidden
 	if denied && r.status != working.status {
@@ -100,7 +100,9 @@ func (e Endpoint) Try(ctx context.Context, chain []*x509.Certificate, key crypto
 	}
 	r := p.try(ctx, []string{http1})
 	noOverlap := r.Err != nil && strings.Contains(r.Err.Error(), "no application protocol") // alerts are not exported
-	if noOverlap || (r.alpn == "" && r.refusal == Closed) {                                 // as gRPC does
+	// Try HTTP/2 if the server has refused HTTP/1.1, or has closed the connection without choosing a protocol, as gRPC
+	// does.
+	if noOverlap || (r.alpn == "" && r.refusal == Closed) {
 		if second := p.try(ctx, []string{http2}); second.alpn == http2 {
 			return second
 		}
@@ -111,6 +113,7 @@ func (e Endpoint) Try(ctx context.Context, chain []*x509.Certificate, key crypto
 	return r
 }
 
+// prober holds what the attempts of one Try share.
 type prober struct {
 	Endpoint
 	cert       tls.Certificate
@@ -125,6 +128,7 @@ func (p *prober) loopback() net.IP {
 	return net.IPv6loopback
 }
 
+// try makes one connection, and offers the given ALPN protocols.
 func (p *prober) try(ctx context.Context, protocols []string) Result {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -152,8 +156,10 @@ func (p *prober) try(ctx context.Context, protocols []string) Result {
 	return r
 }
 
+// handshake runs the preamble and the TLS handshake on a connection, and classifies what follows.
 func (p *prober) handshake(ctx context.Context, plain net.Conn, protocols []string) (r Result) {
 	raw := &greeted{Conn: plain, reader: bufio.NewReader(plain)}
+	// MySQL does not count failures from the loopback address, which try uses as the source for a MySQL probe.
 	exempt := p.OnHost && (p.Protocol == MySQL || p.Address.Addr().IsLoopback())
 	defer func() { r.counted = raw.mysql && !exempt && !r.Accepted() }()
 	err := startTLS(p.Protocol, raw)
@@ -215,6 +221,7 @@ func (p *prober) listen(conn *tls.Conn) (status int, _ error) {
 	return status, nil
 }
 
+// describe says how a listener ended a connection: with a TLS alert, or by closing it.
 func describe(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return fmt.Sprintf("TLS alert %q", strings.TrimPrefix(op.Err.Error(), "tls: "))

@@ -65,7 +65,7 @@ func Parse(text string) (Target, error) {
 	if err != nil || addr.Zone() != "" {
 		return invalid("the host must be localhost or one of the machine's own IP addresses")
 	}
-	if !addr.IsUnspecified() { // as copied from the program's config
+	if !addr.IsUnspecified() { // 0.0.0.0 or ::, as copied from the program's config, means the default
 		t.Host = addr.Unmap()
 	}
 	return t, nil
@@ -125,8 +125,8 @@ func (t Target) OnHost() (netip.AddrPort, error) {
 	return netip.AddrPort{}, fmt.Errorf("%s is not an address of this host, and a probe dials no other", addr)
 }
 
-// InPod returns the address to dial for a program in a pod. It is always the pod's, because the loopback address of the
-// dialing node agent is not.
+// InPod returns the address to dial for a program in a pod. It is always the pod's address, even for a loopback target,
+// because the node agent that dials does not share the pod's loopback interface.
 func (t Target) InPod(pod netip.Addr) (netip.AddrPort, error) {
 	switch {
 	case !pod.IsValid():

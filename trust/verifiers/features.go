@@ -121,6 +121,7 @@ func OfChain(path ...*x509.Certificate) (f Features) {
 // All yields each feature of the set.
 func (f Features) All() iter.Seq[Features] {
 	return func(yield func(Features) bool) {
+		// rest&-rest is the lowest bit of rest, and the loop's body clears that bit.
 		for rest := f; rest != 0 && yield(rest&-rest); {
 			rest &= rest - 1
 		}
@@ -145,6 +146,7 @@ func (f Features) String() string {
 	return list(names)
 }
 
+// list joins names as "a, b and c".
 func list(names []string) string {
 	if n := len(names); n > 1 {
 		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]

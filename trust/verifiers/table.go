@@ -30,6 +30,7 @@ type row struct {
 	tested           Features // the cells that a test confirms on the real program; the others come from reading
 }
 
+// cas returns the features of key types as both root and issuer.
 func cas(types ...string) Features { return Keys(Root, types...) | Keys(Issuer, types...) }
 
 var (

@@ -66,8 +66,9 @@ func (v Verifier) compare(o Verifier) int {
 	return cmp.Or(cmp.Compare(v.Major, o.Major), cmp.Compare(v.Minor, o.Minor))
 }
 
-// Class returns the lowest version of v's program for which the table gives the same verdicts. That bounds the number
-// of distinct verifiers, whatever consumers report.
+// Class returns one version that stands for all versions of v's program for which the table gives the same verdicts.
+// That bounds the number of distinct verifiers, whatever consumers report. With rows for Envoy 1.36 and 1.40, those two
+// stand for themselves, 1.37 for 1.37 to 1.39, 1.41 for all later versions, and 0.1 for all earlier ones.
 func (v Verifier) Class() Verifier {
 	class := Verifier{Program: v.Program, Configured: v.Configured && v.Program == Envoy}
 	for _, r := range table {
@@ -77,7 +78,7 @@ func (v Verifier) Class() Verifier {
 		switch order := r.compare(v); {
 		case order <= 0:
 			class.Major = r.Major
-			class.Minor = r.Minor - order // the next version stands for all up to the next row
+			class.Minor = r.Minor - order // order is -1 if v is newer than the row, which adds 1
 		case !class.hasVersion():
 			class.Minor = 1 // stands for all before the first row
 		}

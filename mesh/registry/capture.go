@@ -10,10 +10,10 @@ import (
 // istioMetricsPort is where Istio's proxy serves its metrics. It is never captured.
 const istioMetricsPort = 15090
 
-// Capture describes which inbound ports of a pod lead to its proxy, if it has one. The zero value has all.
+// Capture describes which inbound ports of a pod lead to its proxy, if it has one. In the zero value, all ports do.
 type Capture struct {
 	Excluded []uint16
-	// If Limited is set, only the ports in Only do.
+	// If Limited is set, only the ports in Only lead to the proxy.
 	Limited bool
 	Only    []uint16
 }

@@ -18,7 +18,8 @@ import (
 const (
 	// maxMetadata bounds the labels and mesh annotations of a cluster's object, as metadataSize counts them.
 	maxMetadata = podwatch.MaxMetadata
-	// maxClosedMetadata bounds each of the two for an object that is too large or over its quota.
+	// maxClosedMetadata bounds the labels, and separately the annotations, that are kept of an object that is too large
+	// or over its quota.
 	maxClosedMetadata = 1 << 10
 	// maxProblems and maxProblemText bound what is kept of an object's errors, and of its warnings.
 	maxProblems    = 20
@@ -90,10 +91,12 @@ func tooMuchMetadata(size int) policy.Problem {
 // topFields are the top-level fields that custom kinds have.
 var topFields = []string{"apiVersion", "kind", "metadata", "mesh", "spec", "status"}
 
-// knownFields returns an object of a custom kind without the fields that could be mistaken for others, because parsers
-// ignore case: a CRD may keep a stray "Metadata" or "Spec". A file may spell a field that way if it lacks the exact
-// one. A cluster's object loses the values that are not used, which would count against its quota. The names of unknown
-// fields stay, because one may be a restriction with the wrong indentation.
+// knownFields returns the JSON of a custom kind's object without the top-level fields that could mislead a parser.
+// Parsers ignore case, and a CRD may keep a stray "Metadata" or "Spec" beside the real field. In a file, such a
+// spelling is accepted if the exact one is absent.
+//
+// An object from a cluster also loses the values that nothing reads, because they would count against its quota. The
+// names of unknown fields stay, because such a field may be a restriction with the wrong indentation.
 func knownFields(kind *Kind, data []byte, fromCluster bool) []byte {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal(data, &fields) != nil || fields["metadata"] == nil {
@@ -138,7 +141,8 @@ func knownMetadata(data json.RawMessage) json.RawMessage {
 	return out
 }
 
-// invalidate records an object's errors, and replaces its Value with the one that closes its targets, if any.
+// invalidate records an object's errors, and replaces its Value with the result of Kind.Close, or with nil if the kind
+// has no Close.
 func (o *Object) invalidate(data []byte, errors []policy.Problem) {
 	o.Errors = bounded(errors)
 	o.Value = nil

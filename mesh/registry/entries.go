@@ -48,7 +48,7 @@ const tunnelLabel = "networking.istio.io/tunnel"
 // maxEntryItems is Istio's limit on a ServiceEntry's hosts.
 const maxEntryItems = 256
 
-// entryEndpoint is a WorkloadEntry's spec.
+// entryEndpoint has the fields that a WorkloadEntry's spec shares with an endpoint of a ServiceEntry.
 type entryEndpoint struct {
 	Address string            `json:"address"`
 	Labels  map[string]string `json:"labels"`
@@ -58,15 +58,17 @@ type entryEndpoint struct {
 type entryReader struct {
 	Entry
 	object *Object
-	hasUDP bool // a ServiceEntry has such a port
+	hasUDP bool // the ServiceEntry lists a UDP port
 }
 
+// warn adds a warning to the object, unless the field already has one.
 func (r *entryReader) warn(field, format string, args ...any) {
 	if o := r.object; !slices.ContainsFunc(o.Warnings, func(w policy.Problem) bool { return w.Field == field }) {
 		o.Warnings = append(o.Warnings, policy.Problem{Field: field, Message: fmt.Sprintf(format, args...)})
 	}
 }
 
+// decode unmarshals data. An error becomes a warning, and makes the entry Unreadable.
 func (r *entryReader) decode(data []byte, into any) {
 	err := json.Unmarshal(data, into)
 	r.Unreadable = r.Unreadable || err != nil
@@ -81,6 +83,7 @@ func (r *entryReader) decode(data []byte, into any) {
 	}
 }
 
+// add appends an IP address or CIDR range to a list. An invalid one becomes a warning, and makes the entry Unreadable.
 func (r *entryReader) add(to []netip.Prefix, field, text string) []netip.Prefix {
 	p, err := netip.ParsePrefix(text)
 	if a, notAddr := netip.ParseAddr(text); notAddr == nil {
@@ -107,6 +110,7 @@ func (r *entryReader) checkEndpoint(e entryEndpoint) {
 	}
 }
 
+// parseServiceEntry is the Parse function of ServiceEntries. It never returns errors; problems become warnings.
 func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	var in struct {
 		Spec struct {
@@ -148,7 +152,7 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	if in.Spec.Selector == nil {
 		r.Outside = parseOutside(r, data)
 		r.Declared = declaredPorts(data)
-		onlyUDP := r.hasUDP && len(r.Declared) == 0 // which proxies do not capture
+		onlyUDP := r.hasUDP && len(r.Declared) == 0 // proxies do not capture UDP, so nothing is missing
 		r.Incomplete = !onlyUDP && (r.Incomplete || r.Outside == nil)
 	} else {
 		r.checkSelecting(data)
@@ -156,6 +160,7 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	return &r.Entry, nil
 }
 
+// declaredPorts returns the value of Entry.Declared: the ports that have a number and are not UDP.
 func declaredPorts(data []byte) (all []ServicePort) {
 	var in struct{ Spec struct{ Ports []entryPort } }
 	_ = stdjson.Unmarshal(data, &in) // parseOutside warns of what cannot be read

@@ -53,8 +53,8 @@ func KindOf(kinds []*Kind, d yamldoc.Document) *Kind {
 	})
 }
 
-// DecodeDocument is like Decode for a document of the kind that KindOf returned. A typo in its kind or a missing name
-// makes it invalid.
+// DecodeDocument decodes a document of the kind that KindOf returned for it. Unlike Decode, it makes the object invalid
+// if the document misspells its kind or group, or has no name.
 func DecodeDocument(cluster string, kind *Kind, d yamldoc.Document, namespace string) *Object {
 	o := Decode(cluster, kind, d.JSON, namespace)
 	switch {
@@ -67,22 +67,23 @@ func DecodeDocument(cluster string, kind *Kind, d yamldoc.Document, namespace st
 	return o
 }
 
-// Restorable reports whether Restore can use an object of a saved file, so that its reader need not hold the others.
+// Restorable reports whether Restore can use an object of a saved file, so that the file's reader can discard the other
+// objects at once.
 func (r *Registry) Restorable(s Saved) bool {
 	return slices.ContainsFunc(r.Persistent(), func(kind *Kind) bool {
 		return kind.Kind == s.Kind && len(Decode(s.Cluster, kind, s.Object, s.Namespace).Errors) == 0
 	})
 }
 
-// ReplaceFiles sets all objects of the cluster Files. Of two with the same name the first counts, and the second is
-// described in the result.
+// ReplaceFiles sets all objects of the cluster Files. If two have the same kind and name, the first applies, and the
+// result has a message about the second.
 func (r *Registry) ReplaceFiles(all []*Object) (duplicates []string) {
 	byKind := map[*Kind][]*Object{}
 	first := map[Key]*Object{}
 	for _, o := range all {
-		if was := first[o.Key]; was != nil {
+		if earlier := first[o.Key]; earlier != nil {
 			duplicates = append(duplicates, fmt.Sprintf("%s: %s %s is also defined at %s, which takes precedence",
-				o.Source, o.Kind.Kind, o.Name, was.Source))
+				o.Source, o.Kind.Kind, o.Name, earlier.Source))
 			continue
 		}
 		first[o.Key] = o

@@ -8,6 +8,10 @@ import (
 	"github.com/chancery-project/chancery/internal/quota"
 )
 
+// This file sits between the watch of a kind and the registry. It sends each object through the ledger of its
+// namespace, which decides whether the object fits the quota. quota.go defines the terms: closed, forgotten, stand-in,
+// stale and refill.
+
 // gate passes the objects of one kind in one cluster to the registry, within each namespace's quota.
 type gate struct {
 	registry *Registry
@@ -30,7 +34,8 @@ func (g *gate) ledger(all map[string]*ledger, namespace string) *ledger {
 	return all[namespace]
 }
 
-// charged adds the size of the last valid version that would stay in effect to a newly decoded object.
+// charged returns o. If o is invalid, it first adds the size of the last valid version to o's size, because the
+// registry then keeps both.
 func (g *gate) charged(o *Object) *Object {
 	if len(o.Errors) > 0 {
 		g.registry.mu.RLock()
@@ -46,6 +51,8 @@ func (g *gate) put(o *Object) { g.change(o.Name, func(l *ledger) { l.put(g.charg
 
 func (g *gate) drop(name Name) { g.change(name, func(l *ledger) { l.drop(name.Name, g.registry) }) }
 
+// change runs apply on the ledger of an object's namespace, for an event of the watch. It tells a running refill to
+// skip that object, and deletes the ledger once that has nothing left to track.
 func (g *gate) change(name Name, apply func(*ledger)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -59,27 +66,33 @@ func (g *gate) change(name Name, apply func(*ledger)) {
 	}
 }
 
-// listing applies the quota while a list is read, so that the list is never in memory in full.
+// listing applies the quota while a list is read, so that the list is never in memory in full. It is the sink of its
+// own temporary ledgers.
 type listing struct {
 	gate    *gate
 	ledgers map[string]*ledger
-	cells   map[Name]*decoded // which the watch collects, and a later object may still change
+	// cells are the values that the watch collects for gate.replace. An older object later in the list may push an
+	// object out of the quota; its cell is then changed in place.
+	cells map[Name]*decoded
 }
 
 func (g *gate) listing() *listing { return &listing{g, map[string]*ledger{}, map[Name]*decoded{}} }
 
+// add accounts for a listed object, and returns its cell.
 func (l *listing) add(d *decoded) *decoded {
 	l.cells[d.Name] = d
 	l.gate.ledger(l.ledgers, d.Namespace).put(l.gate.charged(d.Object), l)
 	return d
 }
 
+// Put replaces the object in a cell. It ignores the stand-in, which has no cell.
 func (l *listing) Put(o *Object) {
 	if d := l.cells[o.Name]; d != nil {
 		d.Object = o
 	}
 }
 
+// Drop empties the cell of a forgotten object, and leaves only its namespace.
 func (l *listing) Drop(key Key) {
 	d := l.cells[key.Name]
 	d.Object = nil
@@ -87,13 +100,14 @@ func (l *listing) Drop(key Key) {
 	delete(l.cells, key.Name)
 }
 
-// collection is a sink that keeps the newest decisions.
+// collection is a sink that holds the latest version of each object.
 type collection map[Name]*Object
 
 func (c collection) Put(o *Object) { c[o.Name] = o }
 func (c collection) Drop(key Key)  { delete(c, key.Name) }
 
-// replace sets all objects, from the results of a listing.
+// replace sets all objects, from the cells of a complete listing. It builds new ledgers, and adds the objects oldest
+// first, so that none is admitted and then pushed out.
 func (g *gate) replace(all []*decoded) {
 	ledgers := map[string]*ledger{}
 	objects := collection{}
@@ -140,7 +154,9 @@ func (g *gate) stale() (namespaces []string) {
 	return namespaces
 }
 
-// refill reads a namespace's objects again. The watch continues meanwhile, and takes precedence.
+// refill lists a stale namespace again, to recover the objects that were closed or forgotten and now fit. The watch
+// continues meanwhile, and takes precedence. A full list may replace the ledger meanwhile; the refill then no longer
+// changes the registry.
 func (g *gate) refill(namespace string, list func(visit func(*Object)) error) error {
 	r := &refill{changed: map[string]bool{}}
 	g.mu.Lock()
@@ -163,6 +179,7 @@ func (g *gate) refill(namespace string, list func(visit func(*Object)) error) er
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	l.refill = nil
+	// If the whole namespace was listed and no object had to be forgotten again, the stand-in is no longer needed.
 	if err == nil && g.ledgers[namespace] == l && l.forgot && !r.forgot {
 		l.forgot = false
 		g.registry.Drop(l.standIn())

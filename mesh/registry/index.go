@@ -9,7 +9,9 @@ import (
 
 // This file finds slices by their Service and their pods, and pods and Services by their addresses.
 
-// index adds or removes a slice, and returns its Service. other is the slice's other version, or nil.
+// index adds a slice to the indexes or removes it, and returns the name of its Service. It also announces a change of
+// each pod that the slice names, unless other has the same endpoint at the same position. other is the version of the
+// slice that o replaces or is replaced by. Both may be nil. The caller holds mu.
 func (r *Registry) index(o, other *Object, add bool) []Name {
 	if o == nil {
 		return nil
@@ -21,7 +23,7 @@ func (r *Registry) index(o, other *Object, add bool) []Name {
 	} else {
 		r.slices.remove(service, o)
 	}
-	var alike []SliceEndpoint // those of other, if the two versions differ only in endpoints
+	var alike []SliceEndpoint // other's endpoints, if the two versions differ in nothing else
 	if other != nil && maps.Equal(o.Labels, other.Labels) {
 		if v := other.Value.(*Slice); v.Service == slice.Service && maps.Equal(v.Ports, slice.Ports) {
 			alike = v.Endpoints
@@ -45,7 +47,8 @@ func (r *Registry) index(o, other *Object, add bool) []Name {
 	return []Name{service.Name}
 }
 
-// hash stands for a key in an index that has an entry for each pod, in 8 bytes.
+// hash replaces a larger key in the indexes that have an entry for each pod, to save memory. Different keys may
+// collide, so a lookup can return extra values.
 type hash uint64
 
 var hashSeed = maphash.MakeSeed()
@@ -59,6 +62,7 @@ func (r *Registry) ServicesOf(pod Key) []Name {
 	return r.servicesOf(pod)
 }
 
+// servicesOf is ServicesOf for a caller that holds mu.
 func (r *Registry) servicesOf(pod Key) (all []Name) {
 	for slice := range r.byPod.of(hashOf(Key{pod.Cluster, Pods, pod.Name})) {
 		if slice.Cluster == pod.Cluster && slice.Namespace == pod.Namespace {
@@ -90,6 +94,7 @@ func (r *Registry) Holders(a netip.Addr) []*Object {
 	return r.holdersOf(a)
 }
 
+// holdersOf is Holders for a caller that holds mu.
 func (r *Registry) holdersOf(a netip.Addr) []*Object {
 	all := slices.DeleteFunc(slices.Collect(r.holders.of(a)), func(o *Object) bool { return !r.has(o) })
 	for _, s := range r.podSets() {
@@ -124,8 +129,8 @@ func (r *Registry) ServicesAt(a netip.Addr) (all []*Object) {
 	return all
 }
 
-// Addresses returns the addresses that have Holders, in no order. Some may repeat, and a view may add
-// some that have none.
+// Addresses returns the addresses that have Holders, in no order. Some may repeat. On a View, the result may include
+// addresses whose holders are all outside the view.
 func (r *Registry) Addresses() []netip.Addr {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

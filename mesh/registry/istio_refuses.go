@@ -59,7 +59,7 @@ func IstioRefuses(data []byte, strict bool) (all []policy.Problem) {
 		known := to == "." || to == "*" || to == "~" || len(validation.IsDNS1123Label(strings.ToLower(to))) == 0
 		refuseIf(!known, ".exportTo", "%.80q is not a namespace", to)
 	}
-	seen := map[uint16]bool{0: true}
+	seen := map[uint16]bool{0: true} // a port without a number is reported like a repeated one
 	for _, p := range spec.Ports {
 		refuseIf(seen[p.Number], ".ports.number", "%d is missing or repeated", p.Number)
 		refuseIf(!slices.Contains(istioProtocols, strings.ToUpper(p.Protocol)), ".ports.protocol", "%.40q is unknown",

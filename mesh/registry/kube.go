@@ -57,7 +57,7 @@ func (c *Cluster) Failures(long time.Duration) (all []string) {
 	return all
 }
 
-// QuotaUsage returns the percentage of its quota that the fullest kind of any namespace takes, and 100.
+// QuotaUsage returns the highest quota usage of any kind in any namespace. used is a percentage, so limit is 100.
 func (c *Cluster) QuotaUsage() (used, limit int64) {
 	most := c.registry.podUsage(c.name)
 	for _, f := range c.feeds {

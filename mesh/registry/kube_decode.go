@@ -17,8 +17,8 @@ type item struct {
 	data []byte
 }
 
-// UnmarshalJSON matches names case-sensitively, so it decodes only what the API server has validated. Any other error
-// is left to Decode, where it is the object's own.
+// UnmarshalJSON matches names case-sensitively, so it decodes only what the API server has validated. Other errors are
+// left to Decode, where they make one object invalid instead of failing the whole list.
 func (o *item) UnmarshalJSON(data []byte) error {
 	var head struct {
 		metav1.TypeMeta `json:",inline"`
@@ -59,7 +59,8 @@ const largeObject = 64 << 10
 
 var decodingLarge sync.Mutex
 
-// decode converts an object from a watch, which may also hand back an earlier result.
+// decode converts an object from a watch. The watch may also pass in an earlier result of decode, which is returned as
+// it is.
 func (f *kindFeed) decode(o runtime.Object) *decoded {
 	switch o := o.(type) {
 	case *decoded:

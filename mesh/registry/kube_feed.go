@@ -59,7 +59,8 @@ func (f *kindFeed) replace(list []runtime.Object) {
 	f.listed.Store(true)
 }
 
-// absent counts a missing CRD as an empty list, but only at the start: removing a CRD deletes its objects first.
+// absent handles a missing CRD. At the start, that counts as an empty list. Later there is nothing to do, because the
+// API server deletes a CRD's objects before the CRD, and the watch reports those deletions.
 func (f *kindFeed) absent() {
 	if !f.listed.Load() {
 		f.replace(nil)
@@ -81,7 +82,8 @@ func (f *kindFeed) refill(ctx context.Context, w *kube.Watch) {
 		for _, namespace := range f.gate.stale() {
 			f.refillNamespace(ctx, w, namespace)
 		}
-		return max(refillPause, min(10*time.Since(began), time.Minute)), nil // so that no tenant keeps a processor busy
+		// Pause ten times as long as the lists took, so that no tenant can keep a processor busy.
+		return max(refillPause, min(10*time.Since(began), time.Minute)), nil
 	})
 }
 

@@ -7,8 +7,8 @@ import (
 
 // multimap holds a set of values for each key, compactly if most keys have one. The zero value is empty.
 type multimap[K, V comparable] struct {
-	first map[K]V
-	rest  map[K][]V
+	first map[K]V   // one value of every key
+	rest  map[K][]V // the further values, only for keys that have some
 }
 
 func (m *multimap[K, V]) add(key K, v V) {
@@ -27,13 +27,13 @@ func (m *multimap[K, V]) remove(key K, v V) {
 	first, ok := m.first[key]
 	rest := m.rest[key]
 	switch i := slices.Index(rest, v); {
-	case i >= 0:
+	case i >= 0: // v is among the further values
 		rest = slices.Delete(rest, i, i+1)
-	case !ok || first != v:
+	case !ok || first != v: // the key does not have v
 		return
-	case len(rest) == 0:
+	case len(rest) == 0: // v is the only value
 		delete(m.first, key)
-	default:
+	default: // v is the first value; another takes its place
 		m.first[key] = rest[len(rest)-1]
 		rest = slices.Delete(rest, len(rest)-1, len(rest))
 	}

@@ -8,6 +8,9 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
+// This file passes the registry's objects on to secure naming (trust/naming), which works out the identities that may
+// serve each service. Object.named holds an object in the form that secure naming takes.
+
 // Istio's kinds that describe workloads outside Kubernetes, and their services.
 var (
 	ServiceEntries = &Kind{
@@ -29,7 +32,8 @@ var namingKinds = map[*Kind]naming.Kind{
 // start.
 func (r *Registry) FeedNaming(cluster func(name string) *naming.Cluster) { r.naming = cluster }
 
-// namingOf returns where the objects of a kind go, or nil.
+// namingOf returns the receiver in secure naming for a cluster's objects of a kind. It returns nil if secure naming
+// does not read the kind, or FeedNaming was not called.
 func (r *Registry) namingOf(cluster string, kind *Kind) *naming.Cluster {
 	if _, ok := namingKinds[kind]; !ok || r.naming == nil {
 		return nil
@@ -37,7 +41,8 @@ func (r *Registry) namingOf(cluster string, kind *Kind) *naming.Cluster {
 	return r.naming(cluster)
 }
 
-// forNaming returns what secure naming gets of an object, or nil. o may be nil.
+// forNaming returns an object in the form that secure naming takes, or nil. For a slice, it rebuilds what compactNaming
+// has dropped. o may be nil.
 func (o *Object) forNaming() naming.Object {
 	if o == nil {
 		return nil
@@ -55,7 +60,8 @@ func (o *Object) forNaming() naming.Object {
 	return named
 }
 
-// compactNaming drops a slice's second list of pods if its endpoints name the same ones, as they usually do.
+// compactNaming saves memory for an EndpointSlice. Its form for secure naming usually lists the same pods as its
+// endpoints. If so, that form is dropped, and only the pods' UIDs are kept.
 func (o *Object) compactNaming() {
 	s, _ := o.Value.(*Slice)
 	named, _ := o.named.(*naming.Slice)
@@ -76,7 +82,9 @@ func (i Instance) HasSelector() bool {
 	return named == nil || named.Selector != ""
 }
 
-// listedPods returns the values of Endpoint.Listed for a slice of a Service. The caller holds mu.
+// listedPods returns the values of Endpoint.Listed by address, for a slice of a Service without a selector. An endpoint
+// stands for a pod that has its address in two cases: the endpoint has no targetRef and the pod is in the slice's
+// namespace and not on the host network, or its targetRef has the pod's namespace, name and UID. The caller holds mu.
 func (r *Registry) listedPods(service, slice *Object) map[netip.Addr]*Object {
 	named, _ := slice.named.(*naming.Slice)
 	if named == nil || (Instance{Object: service}).HasSelector() {

@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// customObject is an object of a CustomResourceDefinition. Its spec is read by itself, so that a bad one does not spoil
-// the list.
+// customObject is an object of a CustomResourceDefinition. Its spec is decoded separately, so that one invalid spec
+// does not fail the whole list.
 type customObject struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -38,7 +38,8 @@ const (
 	canonicalAccounts  = "alpha.istio.io/canonical-serviceaccounts"
 )
 
-// convertForNaming extracts the fields that naming needs. The kind distinguishes Istio's objects.
+// convertForNaming extracts the fields that naming needs. kind is needed only to tell a ServiceEntry from a
+// WorkloadEntry, which are both a customObject.
 func convertForNaming(kind naming.Kind, o any) naming.Object {
 	switch o := o.(type) {
 	case *corev1.Pod:
@@ -74,7 +75,8 @@ func namingService(o *corev1.Service) *naming.Service {
 	}
 }
 
-// namingSlice extracts the fields that naming needs from an EndpointSlice.
+// namingSlice extracts the fields that naming needs from an EndpointSlice. Pods gets every pod that an endpoint refers
+// to. Endpoints gets the addresses of the endpoints that have no targetRef or refer to a pod of another namespace.
 func namingSlice(o *discoveryv1.EndpointSlice) *naming.Slice {
 	out := &naming.Slice{Namespace: o.Namespace, Name: o.Name, Service: o.Labels[discoveryv1.LabelServiceName]}
 	for i := range o.Endpoints {
@@ -121,6 +123,8 @@ type entrySpec struct {
 	} `json:"endpoints"`
 }
 
+// entryOf extracts the fields that naming needs from a ServiceEntry. It cuts each list one item beyond naming's limit,
+// so that naming can still tell that the list is too long.
 func entryOf(o *customObject) *naming.Entry {
 	out := &naming.Entry{Namespace: o.Namespace, Name: o.Name}
 	var spec entrySpec
@@ -157,6 +161,7 @@ type workloadSpec struct {
 	Labels         map[string]string `json:"labels"`
 }
 
+// workloadOf extracts the fields that naming needs from a WorkloadEntry.
 func workloadOf(o *customObject) *naming.Workload {
 	out := &naming.Workload{Namespace: o.Namespace, Name: o.Name}
 	var spec workloadSpec

@@ -5,6 +5,7 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
+// followPods subscribes secure naming to the server's watch of a cluster's pods.
 func followPods(c NamingConfig) *podwatch.Follower {
 	return c.Pods.Subscribe("secure naming", podwatch.Needs{Labels: true}, podwatch.Handler{
 		Put: func(p *podwatch.Pod) { c.Cluster.Put(namingPods(p)[0]) },

@@ -28,11 +28,11 @@ import (
 type NamingConfig struct {
 	Cluster *naming.Cluster
 	Logger  *slog.Logger
-	// Pods is the server's watch of the cluster's pods, whose view has the other kinds.
+	// Pods is the server's watch of the cluster's pods, whose View is used to watch the other kinds.
 	Pods *podwatch.Watch
 }
 
-// watchedForNaming are those besides pods.
+// watchedForNaming are the kinds that secure naming reads, other than pods.
 var watchedForNaming = map[naming.Kind]*kube.Kind{
 	naming.KindService: kube.Services, naming.KindSlice: kube.Slices,
 	naming.KindEntry: asCustomObjects(ServiceEntries), naming.KindWorkload: asCustomObjects(WorkloadEntries),
@@ -93,14 +93,14 @@ func (r *NamingReader) Failures(long time.Duration) (all []string) {
 	return all
 }
 
-// parseForNaming is convertForNaming for an object of a watch. A spec that makes it panic counts as invalid, and so
-// names no identity.
+// parseForNaming converts an object of a watch. If the spec of a ServiceEntry or WorkloadEntry makes the conversion
+// panic, the object counts as invalid, and so names no identity.
 func parseForNaming(kind naming.Kind, o runtime.Object) (kept naming.Object) {
 	panicked := kube.Survive(func() { kept = convertForNaming(kind, o) })
 	if panicked == nil {
 		return kept
 	}
-	c, isCustom := o.(*customObject) // the other kinds are only copied
+	c, isCustom := o.(*customObject) // the other kinds need no parsing, so a panic is a bug
 	if !isCustom {
 		panic(panicked)
 	}

@@ -35,10 +35,11 @@ type Kind struct {
 	// Parse returns the object's Value from its JSON, or the errors that make it invalid. Optional.
 	// It may set o.Warnings.
 	Parse func(o *Object, data []byte) (any, []policy.Problem)
-	// Close returns the Value that stands for an invalid object without an earlier valid version. That value must close
-	// what the object targets, as far as its author's reach goes, and be small whatever data holds. Close returns nil
-	// for an object that could only have granted access. It also gets valid objects that are over their namespace's
-	// quota, and "{}" for any number of unknown ones. Optional: without it, such objects are ignored.
+	// Close returns the Value that stands for an invalid object without an earlier valid version. That value must fail
+	// closed: it denies the traffic that the object targets, but only traffic that the object's author could have
+	// configured. It must be small, whatever data holds. Close returns nil for an object that could only have granted
+	// access. Close also gets valid objects that are over their namespace's quota, and "{}" for the stand-in of
+	// forgotten objects (see quota.go). Optional: without it, such objects are ignored.
 	Close func(o *Object, data []byte) any
 }
 
@@ -88,7 +89,7 @@ type Object struct {
 	// Closed is set if the object is invalid or over its namespace's quota, and Value closes its targets.
 	Closed bool
 
-	data  []byte        // for kinds with Persist or Close
+	data  []byte        // its JSON, for kinds with Persist or Close
 	named naming.Object // for the kinds of secure naming
 	size  int           // what it costs in its namespace's quota
 	// overQuota marks the remains of an object that does not fit. No earlier version stays in effect.
@@ -105,6 +106,7 @@ type Pod struct {
 	Capture              Capture
 }
 
+// parsePod is the Parse function of Pods. A pod that is being deleted is not ready.
 func parsePod(o *Object, data []byte) (any, []policy.Problem) {
 	var in struct {
 		Metadata struct {
@@ -196,6 +198,7 @@ func parseService(_ *Object, data []byte) (any, []policy.Problem) {
 	return serviceOf(&in.Spec)
 }
 
+// serviceOf returns a *Service, or the errors that make the Service invalid.
 func serviceOf(spec *corev1.ServiceSpec) (any, []policy.Problem) {
 	s := &Service{
 		Headless: spec.ClusterIP == "None", External: spec.Type == "ExternalName",
@@ -212,7 +215,7 @@ func serviceOf(spec *corev1.ServiceSpec) (any, []policy.Problem) {
 		}
 		repeated := slices.ContainsFunc(s.Ports, func(q ServicePort) bool { return q.Number == port.Number })
 		switch {
-		case cmp.Or(p.Protocol, "TCP") != "TCP":
+		case cmp.Or(p.Protocol, "TCP") != "TCP": // UDP and SCTP ports are left out
 		case p.Port <= 0 || p.Port > math.MaxUint16 || repeated:
 			return nil, []policy.Problem{{Field: fmt.Sprintf("spec.ports[%d].port", i),
 				Message: "is missing or repeated, or above 65535"}}
@@ -227,7 +230,8 @@ func serviceOf(spec *corev1.ServiceSpec) (any, []policy.Problem) {
 	return s, problems
 }
 
-// protocolOf reads a port's appProtocol or name as Istio does.
+// protocolOf reads a port's appProtocol or name as Istio does: the part before the first hyphen decides, so
+// "http-admin" is HTTP.
 func protocolOf(name string, port uint16) mesh.Protocol {
 	switch word, _, _ := strings.Cut(strings.ToLower(name), "-"); word {
 	case "http", "kubernetes.io/ws":
@@ -288,6 +292,7 @@ func parseSlice(o *Object, data []byte) (any, []policy.Problem) {
 	return sliceOf(o, &in)
 }
 
+// sliceOf returns a *Slice, or the errors that make the slice invalid. Each endpoint keeps only its first address.
 func sliceOf(o *Object, in *discoveryv1.EndpointSlice) (any, []policy.Problem) {
 	s := &Slice{Service: o.Labels[discoveryv1.LabelServiceName], Ports: map[string]uint16{}}
 	if in.AddressType == discoveryv1.AddressTypeFQDN {
@@ -325,6 +330,7 @@ func sliceOf(o *Object, in *discoveryv1.EndpointSlice) (any, []policy.Problem) {
 	return s, nil
 }
 
+// hintsOf returns the values of Topology.ForNodes and Topology.ForZones.
 func hintsOf(h *discoveryv1.EndpointHints) (forNodes, forZones string) {
 	if h == nil {
 		return "", ""

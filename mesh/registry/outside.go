@@ -34,7 +34,8 @@ type Outside struct {
 	Endpoints []OutsideEndpoint
 	// Loopback is set if the endpoints are in the client's own pod. Only an ext_authz provider can use them.
 	Loopback bool
-	// Host is the entry's first host. With ToHost, Ranges lead to it.
+	// Host is the entry's first host. ToHost is set if the entry is resolved by DNS and has no endpoints. Connections
+	// to Ranges then go to Host.
 	Host   string
 	ToHost bool
 	// ExportTo has the namespaces that the entry asks to serve, or is nil for all.
@@ -139,6 +140,8 @@ func parseOutside(r *entryReader, data []byte) *Outside {
 	return x
 }
 
+// takesPorts reports whether the entry has TakesPortsAnnotation and qualifies for it. It warns if the annotation is
+// invalid or cannot apply.
 func (r *entryReader) takesPorts(x *Outside) bool {
 	const field = "metadata.annotations"
 	oneHost := len(x.Hosts) == 1 && x.Hosts[0][0] != '*'
@@ -155,7 +158,7 @@ func (r *entryReader) takesPorts(x *Outside) bool {
 	return false
 }
 
-// omit warns of something that the entry asks to open, and does not.
+// omit warns that something which the entry lists is not opened, and marks the entry Incomplete.
 func (r *entryReader) omit(field, format string, args ...any) {
 	r.Incomplete = true
 	r.warn(field, format, args...)
@@ -183,7 +186,8 @@ func (r *entryReader) isOutside(spec *serviceEntrySpec) bool {
 	return false
 }
 
-// resolution sets where connections go, and reports whether they can go anywhere.
+// resolution sets where connections go (x.Endpoints, x.Loopback and x.ToHost), and reports whether they can go
+// anywhere. Loopback addresses are accepted only if all endpoints have one.
 func (r *entryReader) resolution(x *Outside, spec *serviceEntrySpec) bool {
 	mode := cmp.Or(spec.Resolution, "NONE")
 	byDNS := mode == "DNS" || mode == "DNS_ROUND_ROBIN" || mode == "DYNAMIC_DNS"
@@ -255,7 +259,8 @@ func (r *entryReader) exportTo(x *Outside, all []string) bool {
 // dialed sets the hosts and addresses that clients may dial.
 func (r *entryReader) dialed(x *Outside, spec *serviceEntrySpec) {
 	for _, p := range r.Addresses {
-		// Only an entry that lists it alone opens a link-local address.
+		// A range must start at a global unicast address, or be a wide one from zero, such as 0.0.0.0/0. A link-local
+		// address is accepted only as a single address.
 		fromZero := p.Addr().IsUnspecified() && p.Bits() < 8
 		remoteHost := p.IsSingleIP() && isRemote(p.Addr())
 		if usable := p.Addr().IsGlobalUnicast() || fromZero || remoteHost; !usable {
@@ -284,6 +289,7 @@ func (r *entryReader) dialed(x *Outside, spec *serviceEntrySpec) {
 // proxyPorts are those on which a proxy listens itself, and so cannot recognize names.
 var proxyPorts = []uint16{15001, 15006, 15021}
 
+// outsidePorts sets x.Ports, and warns of the ports that it leaves out.
 func (r *entryReader) outsidePorts(x *Outside, spec *serviceEntrySpec) {
 	seen := map[uint16]bool{0: true}
 	for _, p := range spec.Ports {
@@ -292,6 +298,8 @@ func (r *entryReader) outsidePorts(x *Outside, spec *serviceEntrySpec) {
 		protocol := protocolOf(declared, p.Number)
 		web := p.Number == 80 || p.Number == 443
 		tcp := protocol == mesh.TCP && word != "tls" && word != "https"
+		// On ports 80 and 443, clients are expected to send a host name even if the port is declared as TCP. An entry
+		// with addresses needs no name to recognize a connection, so none of its ports is opaque.
 		byName := !tcp || (web && len(x.Ranges) == 0)
 		opaque := (tcp || (protocol == mesh.Unknown && !web)) && len(x.Ranges) == 0
 		if !byName && opaque && slices.ContainsFunc(x.Hosts, func(host string) bool { return host[0] == '*' }) {
@@ -323,12 +331,14 @@ func IsEntryHost(host string) bool {
 		len(validation.IsDNS1123Subdomain(host)) == 0
 }
 
-// isDNSName rejects what a resolver could take for an IP address or for the local host.
+// isDNSName reports whether host is a DNS name that a resolver cannot take for an IP address or for the local host. Its
+// last label must start with a letter, which rules out forms such as "127.1".
 func isDNSName(host string) bool {
 	last := host[strings.LastIndexByte(host, '.')+1:]
 	return len(validation.IsDNS1123Subdomain(host)) == 0 && last[0] >= 'a' && last != "localhost"
 }
 
+// isRemote reports whether ip can be the address of another host: a global unicast or IPv4 link-local address.
 func isRemote(ip netip.Addr) bool {
 	linkLocal4 := ip.Unmap().Is4() && ip.IsLinkLocalUnicast()
 	return ip.Zone() == "" && (ip.IsGlobalUnicast() || linkLocal4)

@@ -16,12 +16,12 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// podSet holds the pods of a watched cluster. They are the records of the server's pod watch, and become an Object
-// only while a reader has one. The registry's lock guards it.
+// podSet holds the pods of a watched cluster. To save memory, it stores the records of the server's pod watch, and
+// builds an Object only when a reader asks for one. The registry's lock guards it.
 type podSet struct {
 	registry *Registry
 	cluster  string
-	spaces   map[string]*podSpace
+	spaces   map[string]*podSpace          // by namespace
 	at       multimap[hash, *podwatch.Pod] // those within their quota, by address
 }
 
@@ -29,7 +29,7 @@ type podSet struct {
 // anyway.
 type podSpace struct {
 	quota.Ledger[podwatch.Pod]
-	excess int // how many of the refused pods get a status
+	excess int // how many of the pods over the quota get a Status of their own
 	byName *podwatch.Names
 }
 
@@ -106,7 +106,8 @@ func (s *podSet) all() []*podwatch.Pod {
 	return all
 }
 
-// podsOf returns the pods of the files as objects, and those of a watched cluster as the records of its set.
+// podsOf returns a cluster's pods. Pods from files are returned as objects. Those of a watched cluster are returned as
+// records, which s.object converts.
 func (r *Registry) podsOf(cluster string) (objects []*Object, s *podSet, records []*podwatch.Pod) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -156,7 +157,7 @@ func (r *Registry) PodsIn(cluster, namespace string) (all []*Object) {
 type Replicas struct {
 	namespace string
 	n         int
-	first     [dataplane.MaxExamples]string // sorted names
+	first     [dataplane.MaxExamples]string // the alphabetically first names, sorted
 }
 
 // Alone returns the Replicas of a single object.
@@ -166,6 +167,7 @@ func Alone(o *Object) Replicas {
 	return r
 }
 
+// add counts a pod, and keeps its name if that is among the alphabetically first.
 func (r *Replicas) add(name string) {
 	named := min(r.n, len(r.first))
 	if i, _ := slices.BinarySearch(r.first[:named], name); i < len(r.first) {
@@ -175,7 +177,7 @@ func (r *Replicas) add(name string) {
 	r.n++
 }
 
-// Group returns their number and their first names.
+// Group returns the number of pods, with the first names as examples.
 func (r *Replicas) Group() dataplane.Group {
 	g := dataplane.Group{Workloads: r.n}
 	for _, name := range r.first[:min(r.n, len(r.first))] {
@@ -203,7 +205,9 @@ func (r *Registry) AllReplicas() iter.Seq2[*Object, Replicas] {
 	}
 }
 
-// replicasOf groups pods that are in the order of podSet.all, one namespace at a time.
+// replicasOf groups the pods that have an address by their template, and yields the first pod of each group with the
+// group's Replicas. The pods of a namespace must be adjacent, as in podSet.all, so that only one namespace's groups are
+// in memory at a time.
 func replicasOf(pods []*podwatch.Pod) iter.Seq2[*podwatch.Pod, Replicas] {
 	return func(yield func(*podwatch.Pod, Replicas) bool) {
 		var first []*podwatch.Pod
@@ -223,6 +227,7 @@ func replicasOf(pods []*podwatch.Pod) iter.Seq2[*podwatch.Pod, Replicas] {
 			if n+1 < len(pods) && pods[n+1].Namespace == p.Namespace {
 				continue
 			}
+			// p was the last pod of its namespace, so the groups are complete.
 			for i, p := range first {
 				delete(index, p.Template)
 				if !yield(p, groups[i]) {
@@ -235,6 +240,8 @@ func replicasOf(pods []*podwatch.Pod) iter.Seq2[*podwatch.Pod, Replicas] {
 	}
 }
 
+// change stores a pod, or removes it if p is nil. It tells secure naming about every pod that this moves into or out of
+// the quota.
 func (s *podSet) change(name Name, p *podwatch.Pod) {
 	r := s.registry
 	r.mu.Lock()
@@ -245,21 +252,22 @@ func (s *podSet) change(name Name, p *podwatch.Pod) {
 		return
 	}
 	for _, one := range affected {
-		if now := s.get(Name{one.Namespace, one.Name}); now != nil {
-			to.Put(namingPods(now)[0])
+		if current := s.get(Name{one.Namespace, one.Name}); current != nil {
+			to.Put(namingPods(current)[0])
 		} else {
 			to.Drop(naming.Key{Kind: naming.KindPod, Namespace: one.Namespace, Name: one.Name})
 		}
 	}
 }
 
+// replace sets all pods from a full list, and marks the cluster's pods as listed.
 func (s *podSet) replace(all []*podwatch.Pod) {
 	slices.SortFunc(all, podwatch.CompareAge) // so that none is admitted and then pushed out
 	listed := map[string]map[string]bool{}
 	r := s.registry
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.pods[s.cluster] != nil {
+	if r.pods[s.cluster] != nil { // not the first list: remove the pods that have gone
 		for _, p := range all {
 			listed[p.Namespace] = collect.Put(listed[p.Namespace], p.Name, true)
 		}

@@ -11,6 +11,18 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file limits how much memory one namespace's objects of one kind can take. An object is in one of three states:
+//
+// Admitted: the oldest objects that fit the quota are in effect as written.
+//
+// Closed: of each of the next maxExcess objects, only a small invalid object is kept, which fails closed for that
+// object's targets (see Kind.Close).
+//
+// Forgotten: of any further objects, nothing is kept. A single stand-in object fails closed for all of them.
+//
+// The contents of closed and forgotten objects are gone. When such an object may fit again, the namespace's ledger
+// becomes stale, and a refill lists the namespace from the API server again.
+
 // maxExcess is how many objects over a quota are closed one by one. One stand-in closes for all further ones.
 const maxExcess = 1000
 
@@ -47,7 +59,8 @@ func exceeded(namespace string, kind *Kind, limit quota.Cost) policy.Problem {
 		namespace, describeLimit(limit), kind.Resource)}
 }
 
-// percentOf returns how much of its quota a namespace takes, by the fuller of the two parts.
+// percentOf returns how much of its quota a namespace takes, by count or by bytes, whichever is higher. It is at least
+// 100 if any object does not fit.
 func percentOf[T any](l *quota.Ledger[T]) int {
 	return max(100*len(l.All())/l.Limit.Count, 100*l.Used().Bytes/l.Limit.Bytes, 100*min(len(l.Refused()), 1))
 }
@@ -61,8 +74,7 @@ type sink interface {
 	Drop(Key)
 }
 
-// ledger applies a quota to one namespace. Its memory is bounded, so it cannot admit an object later by itself: it
-// becomes stale, and the namespace is then listed again.
+// ledger applies a quota to the objects of one kind in one namespace. Its entries are the admitted and closed objects.
 type ledger struct {
 	quota.Ledger[Object]
 	part
@@ -70,8 +82,8 @@ type ledger struct {
 	excess    int // see maxExcess
 
 	byName map[string]*Object
-	forgot bool // there are objects beyond the entries, and the stand-in is in effect
-	stale  bool
+	forgot bool    // some objects are forgotten, so the stand-in is in effect
+	stale  bool    // a refill is needed
 	refill *refill // nil unless the namespace is being listed
 }
 
@@ -81,15 +93,18 @@ type refill struct {
 	forgot  bool
 }
 
+// byAge orders objects from the oldest to the newest, and those of equal age by name.
 func byAge(x, y *Object) int {
 	return cmp.Or(x.Created.Compare(y.Created), strings.Compare(x.Name.Name, y.Name.Name))
 }
 
 func costOf(o *Object) quota.Cost { return quota.Cost{Count: 1, Bytes: o.size} }
 
+// put adds or updates an object, and passes the consequences to the sink: o itself may be closed or forgotten, and so
+// may newer objects that it pushes out.
 func (l *ledger) put(o *Object, to sink) {
 	name := o.Name.Name
-	if was := l.byName[name]; was != nil && l.forgot && byAge(was, o) != 0 {
+	if previous := l.byName[name]; previous != nil && l.forgot && byAge(previous, o) != 0 {
 		l.stale = true // it was created anew, so a forgotten object may be older now
 	}
 	l.set(name, o, to)
@@ -108,24 +123,27 @@ func (l *ledger) put(o *Object, to sink) {
 	l.stale = l.stale || (l.refill == nil && l.hasRoom())
 }
 
+// drop removes a deleted object. If objects were forgotten, the ledger becomes stale, because there may now be room for
+// one, or the deleted object may have been the last of them.
 func (l *ledger) drop(name string, to sink) {
 	l.set(name, nil, to)
 	l.stale = l.stale || l.forgot
 	to.Drop(Key{l.cluster, l.kind, Name{l.namespace, name}})
 }
 
-// set stores or, with nil, removes an entry, and closes the other entries that no longer fit.
+// set stores an entry, or removes it if o is nil, and closes the other entries that no longer fit. If a closed entry
+// now fits, the ledger becomes stale, because that object must be read again.
 func (l *ledger) set(name string, o *Object, to sink) {
-	was := l.byName[name]
+	previous := l.byName[name]
 	delete(l.byName, name)
 	if o != nil {
 		l.byName[name] = o
 	}
 	var displaced []*Object
-	l.Replace(was, o, func(x *Object, admitted bool) {
+	l.Replace(previous, o, func(x *Object, admitted bool) {
 		if admitted {
 			l.stale = l.stale || x.overQuota
-		} else if x != was {
+		} else if x != previous {
 			displaced = append(displaced, x)
 		}
 	})
@@ -134,7 +152,7 @@ func (l *ledger) set(name string, o *Object, to sink) {
 	}
 }
 
-// close replaces an entry with what is kept of an object over the quota.
+// close replaces an entry with its closed form, unless it is closed already, and returns that form.
 func (l *ledger) close(o *Object, to sink) *Object {
 	if !o.overQuota {
 		o = o.shrunk(o.data, exceeded(l.namespace, l.kind, l.Limit))
@@ -144,6 +162,7 @@ func (l *ledger) close(o *Object, to sink) *Object {
 	return o
 }
 
+// forget records that an object is being forgotten. The first time, it puts the stand-in into effect.
 func (l *ledger) forget(to sink) {
 	if l.refill != nil {
 		l.refill.forgot = true
@@ -161,7 +180,8 @@ func (l *ledger) forget(to sink) {
 
 func (l *ledger) standIn() Key { return Key{l.cluster, l.kind, Name{l.namespace, standInName}} }
 
-// incomplete reports whether a list would change anything that the entries show.
+// incomplete reports whether a refill would recover an object: a forgotten one for which there is room, or a closed one
+// that now fits the quota.
 func (l *ledger) incomplete() bool {
 	return l.hasRoom() || slices.ContainsFunc(l.Admitted(), func(o *Object) bool { return o.overQuota })
 }

@@ -34,14 +34,14 @@ type store struct {
 	naming func(cluster string) *naming.Cluster // may be nil
 	exempt []string                             // namespaces without a quota
 
-	mu       sync.RWMutex // guards the rest
-	objects  map[part]map[Name]*Object
-	pods     map[string]*podSet // by cluster; the pods of the others are in objects
-	invalid  map[Key]*Object
-	restored map[Key]*Object               // until their kind is listed
+	mu       sync.RWMutex                  // guards the rest
+	objects  map[part]map[Name]*Object     // the versions in effect; a part is absent until it has been listed
+	pods     map[string]*podSet            // by cluster; the pods of the others are in objects
+	invalid  map[Key]*Object               // the newest versions that are invalid
+	restored map[Key]*Object               // from Restore, until their kind is listed
 	slices   multimap[Key, *Object]        // by Service
 	byPod    multimap[hash, *Object]       // the slices that name each pod, or list its address without it
-	holders  multimap[netip.Addr, *Object] // those in objects
+	holders  multimap[netip.Addr, *Object] // the pods and Services in objects, by address
 	watches  map[*Watch]bool
 	version  uint64 // counts changes
 }
@@ -49,7 +49,7 @@ type store struct {
 // builtIn are the kinds that every API server has.
 var builtIn = []*Kind{Pods, Services, Slices, Namespaces, Nodes}
 
-// part is what one watch supplies.
+// part identifies the objects of one kind in one cluster, which one watch supplies.
 type part struct {
 	cluster string
 	kind    *Kind
@@ -71,6 +71,7 @@ func (r *Registry) View(cluster string) *Registry {
 	return &Registry{slices.DeleteFunc(slices.Clone(r.clusters), other), r.store}
 }
 
+// has reports whether an object is in one of the clusters that this registry or view covers.
 func (r *Registry) has(o *Object) bool { return slices.Contains(r.clusters, o.Cluster) }
 
 // Exempt frees namespaces from the quota: those whose objects configure the whole mesh. Call it before the sources
@@ -90,6 +91,7 @@ func (r *Registry) Replace(cluster string, kind *Kind, all []*Object) {
 	r.replace(cluster, kind, all)
 }
 
+// replace is Replace for a caller that holds mu.
 func (r *Registry) replace(cluster string, kind *Kind, all []*Object) {
 	at := part{cluster, kind}
 	r.markListed(at)
@@ -117,6 +119,8 @@ func (r *Registry) replace(cluster string, kind *Kind, all []*Object) {
 	}
 }
 
+// markListed records that a part has been listed. The first time, it wakes the watches, because the registry may now be
+// synced.
 func (r *Registry) markListed(at part) {
 	if r.objects[at] == nil {
 		r.objects[at] = map[Name]*Object{}
@@ -143,6 +147,8 @@ func (r *Registry) Drop(key Key) {
 	r.updateNaming(key)
 }
 
+// put puts a valid object into effect. For an invalid one, it uses the last valid version, or else the object's closed
+// form, or else nothing. The caller holds mu.
 func (r *Registry) put(o *Object) {
 	if len(o.Errors) == 0 {
 		delete(r.invalid, o.Key)
@@ -162,7 +168,8 @@ func (r *Registry) lastGood(o *Object) *Object {
 	current := r.objects[part{o.Cluster, o.Kind}][o.Name]
 	saved := r.restored[o.Key]
 	switch {
-	case o.overQuota:
+	case o.overQuota: // an earlier version would take the memory that the quota denies
+	// A recreated object, which has another UID, keeps its predecessor only if it cannot fail closed itself.
 	case current != nil && !current.Closed && (current.UID == o.UID || !o.Closed):
 		return current
 	case saved != nil && saved.UID == o.UID:
@@ -171,6 +178,8 @@ func (r *Registry) lastGood(o *Object) *Object {
 	return nil
 }
 
+// set makes o the version in effect, or removes the object if o is nil. Unless nothing has changed, it updates the
+// indexes and tells the watches. The caller holds mu.
 func (r *Registry) set(key Key, o *Object) {
 	objects := r.objects[part{key.Cluster, key.Kind}]
 	before := objects[key.Name]
@@ -199,6 +208,8 @@ func (r *Registry) set(key Key, o *Object) {
 	r.announce(key, services, slices.Concat(addressesOf(before), addressesOf(o)))
 }
 
+// announce tells the watches that an object has changed, with the Services and addresses that this affects. It adds the
+// Services whose slices list one of the addresses without naming a pod. The caller holds mu.
 func (r *Registry) announce(key Key, services []Name, addresses []netip.Addr) {
 	r.version++
 	for _, a := range addresses {
@@ -220,6 +231,7 @@ func (r *Registry) Version() uint64 {
 	return r.version
 }
 
+// same reports whether two versions of an object look the same to consumers.
 func (o *Object) same(p *Object) bool {
 	return o.UID == p.UID && o.Created.Equal(p.Created) && o.Source == p.Source && maps.Equal(o.Labels, p.Labels) &&
 		maps.Equal(o.Annotations, p.Annotations) && reflect.DeepEqual(o.Value, p.Value) &&
@@ -385,7 +397,7 @@ type Backend struct {
 	Port    uint16
 }
 
-// Backends returns those of the instance that are in a cluster.
+// Backends returns the ports of the instance's pods that are in a cluster.
 func (i Instance) Backends(cluster string) (all []Backend) {
 	for _, e := range i.Endpoints {
 		if e.Owner == nil || e.Owner.Kind != Pods || e.Owner.Cluster != cluster {

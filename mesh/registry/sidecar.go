@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Sidecars is Istio's kind, of which only outboundTrafficPolicy applies. An invalid one may have meant REGISTRY_ONLY.
+// Sidecars is Istio's kind, of which only outboundTrafficPolicy applies. An invalid Sidecar counts as REGISTRY_ONLY,
+// because its author may have meant that.
 var Sidecars = &Kind{
 	Group: "networking.istio.io", Kind: "Sidecar", Resource: "sidecars", Versions: []string{"v1", "v1beta1", "v1alpha3"},
 	Parse: parseSidecar, Persist: true, Close: func(*Object, []byte) any { return &Sidecar{Mode: RegistryOnly} },
@@ -39,6 +40,7 @@ func parseSidecar(o *Object, data []byte) (any, []policy.Problem) {
 		Egress  any `json:"egress"`
 		Pool    any `json:"inboundConnectionPool"`
 	}
+	// The reader first collects its warnings in a scratch object. They are returned as errors.
 	r := &entryReader{object: new(Object)}
 	if !r.strictSpec(data, &spec, "the Sidecar is invalid") {
 		return nil, r.object.Warnings
@@ -56,6 +58,7 @@ func parseSidecar(o *Object, data []byte) (any, []policy.Problem) {
 	if len(r.object.Warnings) > 0 {
 		return nil, r.object.Warnings
 	}
+	// From here on, warnings are only warnings. An egress to all hosts restricts nothing, so it gets none.
 	r.object = o
 	others := map[string]any{"ingress": spec.Ingress, "egress": spec.Egress, "inboundConnectionPool": spec.Pool}
 	for _, name := range slices.Sorted(maps.Keys(others)) {

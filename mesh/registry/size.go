@@ -67,8 +67,8 @@ func (o *Object) measure(data []byte) int {
 	return size
 }
 
-// shrunk returns a small invalid object in the place of one that is not kept, which closes its targets. data is the
-// object's JSON if it is valid.
+// shrunk returns a small invalid object to keep instead of o, which is too large or over its quota. The result fails
+// closed for o's targets if the kind supports that. data is o's JSON, or nil if that is no longer available.
 func (o *Object) shrunk(data []byte, why policy.Problem) *Object {
 	s := &Object{
 		Key: o.Key, UID: o.UID, Created: o.Created, Source: o.Source, size: o.size, Errors: []policy.Problem{why},

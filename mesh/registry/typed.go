@@ -12,14 +12,14 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
-// typedKinds are those that the cluster's view decodes, by resource.
+// typedKinds are the kinds that are watched as Kubernetes' Go types instead of as raw JSON, by resource name.
 var typedKinds = map[string]*kube.Kind{
 	"services": kube.Services, "endpointslices": kube.Slices, "namespaces": kube.Namespaces, "nodes": kube.Nodes,
 }
 
-// decodeTyped is Decode for one of typedKinds.
+// decodeTyped returns the same as Decode, for an object of typedKinds that the watch has already decoded.
 func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
-	if !slices.Contains(builtIn, kind) { // another package's reading of the same objects
+	if !slices.Contains(builtIn, kind) { // another package's Kind for this resource, whose Parse needs JSON
 		data, _ := json.Marshal(in) // an API type always encodes
 		return Decode(cluster, kind, data, "")
 	}

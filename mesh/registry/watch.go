@@ -83,6 +83,7 @@ func (w *Watch) Touch(services ...Name) {
 	w.wake()
 }
 
+// add records a change, unless the watch ignores the object's kind or cluster.
 func (w *Watch) add(key Key, services []Name, addresses []netip.Addr) {
 	if (w.kinds != nil && !slices.Contains(w.kinds, key.Kind)) || !slices.Contains(w.clusters, key.Cluster) {
 		return

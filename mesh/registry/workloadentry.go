@@ -19,7 +19,7 @@ type Workload struct {
 	// Machine names the enrolled machine that runs it, if there is one.
 	Machine string
 	Account string
-	// Endpoint has no valid address if the entry has none, or a name.
+	// Endpoint has no valid address if the entry's address is missing or is a DNS name.
 	Endpoint SliceEndpoint
 	Ports    map[string]uint16
 	// Proxied is set if it takes mTLS.
@@ -34,6 +34,7 @@ func (w *Workload) port(p ServicePort) uint16 {
 	return cmp.Or(w.Ports[p.Name], p.Target)
 }
 
+// parseWorkloadEntry is the Parse function of WorkloadEntries. It never returns errors; problems become warnings.
 func parseWorkloadEntry(o *Object, data []byte) (any, []policy.Problem) {
 	r := &entryReader{Entry: Entry{Labels: map[string]string{}}, object: o}
 	var in struct {
@@ -45,7 +46,7 @@ func parseWorkloadEntry(o *Object, data []byte) (any, []policy.Problem) {
 	}
 	r.decode(data, &in)
 	spec := &in.Spec
-	r.rejectUnknownFields(data) // the chart's CRD keeps them
+	r.rejectUnknownFields(data) // the API server does not drop them with the chart's CRD
 	maps.Copy(r.Labels, spec.Labels)
 	maps.Copy(r.Labels, o.Labels)
 	if err := naming.CheckLabels(spec.Labels); err != nil {

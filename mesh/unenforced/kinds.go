@@ -13,17 +13,18 @@ import (
 // Kind is a kind that Chancery does not implement.
 type Kind struct {
 	Group, Kind string
-	// Resource and Version are set if clusters are searched for the kind. They are not for those that usually belong to
-	// another controller.
+	// Resource and Version are set if clusters are searched for the kind. They are empty for a kind whose objects
+	// usually belong to another controller.
 	Resource, Version string
-	effect            string // what is lost
+	effect            string // ends the warning: what does not happen, or what to use instead
 }
 
 const istioNetworking, istioExtensions = "networking.istio.io", "extensions.istio.io"
 
 const backendTLS = "BackendTLSPolicy"
 
-// Kinds are those whose effect is known. The chart lets a server watch them, and sends most to its webhook.
+// Kinds are the unimplemented kinds for which a warning can name the consequence. The chart lets a server watch them,
+// and sends most to its webhook.
 var Kinds = []Kind{
 	{istioNetworking, "Sidecar", "sidecars", "v1alpha3", ""}, // see IsSidecar
 	{istioNetworking, "EnvoyFilter", "envoyfilters", "v1alpha3", "its filters do not run"},
@@ -43,7 +44,7 @@ var Kinds = []Kind{
 		"proxies do not use its TLS settings; use a DestinationRule"},
 }
 
-// Document returns the head of an object of the kind, for Why and Describe.
+// Document returns a document with only the kind's apiVersion and kind, and a name, for Why and Describe.
 func (k Kind) Document(name string) yamldoc.Document {
 	return yamldoc.Document{APIVersion: k.Group + "/" + k.Version, Kind: k.Kind, Name: name}
 }
@@ -65,7 +66,8 @@ var harmless = []string{
 	"MeshTimeout",
 }
 
-// MayRestrict reports whether a document may restrict traffic where it is implemented. An unknown kind may.
+// MayRestrict reports whether a document may restrict traffic where it is implemented. An unknown kind is assumed to
+// restrict traffic.
 func MayRestrict(d yamldoc.Document) bool {
 	kind := registry.Typed(d).Kind
 	if kind == virtualService {

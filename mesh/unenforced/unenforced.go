@@ -21,8 +21,8 @@ import (
 	"github.com/chancery-project/chancery/policy/parse"
 )
 
-// projects maps the domain of API groups to the name of their project. A kind of theirs that is neither read nor in
-// ingress is reported, so a new upstream kind needs no entry here.
+// projects maps the domain of API groups to the name of their project. Every kind of these projects is reported unless
+// Chancery reads it or it is listed in ingress, so a new upstream kind needs no entry here.
 var projects = map[string]string{
 	"istio.io": "Istio", "linkerd.io": "Linkerd", "smi-spec.io": "Linkerd", kuma.Group: "Kuma",
 	linkerd.GatewayGroup: "the Gateway API", "gateway.networking.x-k8s.io": "the Gateway API",
@@ -88,6 +88,7 @@ func Describe(d yamldoc.Document, why string) string {
 	return fmt.Sprintf("%s is not enforced: %s", strings.TrimSpace(fmt.Sprintf("%.80s %.253s", d.Kind, d.Name)), why)
 }
 
+// projectOf returns the project that an API group belongs to, such as "Istio" for networking.istio.io, or "".
 func projectOf(group string) string {
 	for domain, project := range projects {
 		if strings.HasSuffix("."+strings.ToLower(group), "."+domain) {
@@ -109,14 +110,15 @@ func resembled(d yamldoc.Document) (group, kind string, ok bool) {
 	for _, k := range MeshKinds() {
 		kinds = append(kinds, [2]string{k.Group, k.Kind})
 	}
-	has := cmp.Or(d.Group(), d.APIVersion) // the version may be missing
+	written := cmp.Or(d.Group(), d.APIVersion) // the version may be missing
 	if slices.Contains(kinds, [2]string{d.Group(), d.Kind}) || slices.Contains(otherRoutes, d.Kind) {
 		return "", "", false
 	}
 	for _, k := range kinds {
-		// Many names resemble a kind as short as Server, so that one needs its group.
-		related := manifests.Resembles(has, k[0]) || projectOf(has) == projectOf(k[0]) ||
-			(!strings.Contains(has, ".") && len(k[1]) > len(linkerd.KindServer))
+		// The document's group must resemble the kind's, or be of the same project. A document without a real group
+		// passes too, but not for a kind as short as Server, which many names resemble.
+		related := manifests.Resembles(written, k[0]) || projectOf(written) == projectOf(k[0]) ||
+			(!strings.Contains(written, ".") && len(k[1]) > len(linkerd.KindServer))
 		if related && manifests.Resembles(d.Kind, k[1]) {
 			return k[0], k[1], true
 		}

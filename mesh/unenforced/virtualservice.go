@@ -31,7 +31,7 @@ type virtualDestination struct {
 }
 
 // protectedHost returns an outside host that a VirtualService would lead to TLS or to an egress gateway, or "". Other
-// routes protect nothing, so it is no gap that they are not implemented.
+// routes only steer traffic, so ignoring them removes no protection.
 func protectedHost(d yamldoc.Document) string {
 	var in struct {
 		Spec struct {
@@ -70,7 +70,9 @@ func protectedHost(d yamldoc.Document) string {
 	return ""
 }
 
-// changesPort reports whether a route may lead to a port that the client did not dial, for which a rule can start TLS.
+// changesPort reports whether a route with the destination port to may lead to a port that the client did not dial,
+// such as from 80 to 443. A DestinationRule can start TLS on that port. A route that matches any port counts only if it
+// sends HTTP to 443.
 func (r virtualRoute) changesPort(to uint32, isHTTP bool) bool {
 	anyPort := len(r.Match) == 0
 	for _, m := range r.Match {
@@ -87,6 +89,7 @@ func routesByClaims(d yamldoc.Document) bool {
 	return bytes.Contains(d.JSON, []byte(`"@request.auth.claims`))
 }
 
+// isOutside reports whether a host, which may have a wildcard, is a full DNS name and not a Service's.
 func isOutside(host string) bool {
 	return registry.IsEntryHost(strings.Replace(strings.ToLower(host), "*", "x", 1))
 }

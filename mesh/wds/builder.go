@@ -15,27 +15,33 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file builds a view: the resources that the ztunnels of one cluster are sent. One goroutine for each view takes
+// the registry's changes, rebuilds the affected resources into a batch, and publishes the batch to the table that the
+// streams read. doc.go describes what a view contains.
+
 // builder keeps the view of one cluster's ztunnels up to date. Other goroutines use only table, missing and warnings.
 type builder struct {
 	*Config
 	cluster string
-	table   notify.Table[*Resource]
+	table   notify.Table[*Resource] // the published resources, by keyOf
 	missing missingClusters
 
 	gateways
-	domain      string
-	batch       batch
-	policies    policies
-	built       map[registry.Name]*service
-	dependents  map[registry.Name]bool // the Services that depend on others
-	memberships map[registry.Key]map[registry.Name]membership
-	pods        map[registry.Key]bool
+	domain   string // the trust domain that the resources were built with
+	batch    batch
+	policies policies
+	// built has what was derived from each Service, and from each of copyNames.
+	built map[registry.Name]*service
+	// dependents are the Services whose resources depend on a waypoint's Service.
+	dependents  map[registry.Name]bool
+	memberships map[registry.Key]map[registry.Name]membership // by pod, then by Service
+	pods        map[registry.Key]bool                         // the pods that have a resource
 	claims      claims
 	entries     entries
 	shares      map[string]map[string]*Resource // all resources of each namespace, published or not
-	quota       quota.Quota[string]             // what they cost
+	quota       quota.Quota[string]             // what the shares cost, by namespace
 	warnings    warnings
-	gatewayKeys []string
+	gatewayKeys []string // the keys of the network gateways' resources
 }
 
 // batch collects changes, which readers see all at once.
@@ -77,7 +83,9 @@ func (b *builder) home(cluster string) string {
 
 func (b *builder) local(cluster string) bool     { return b.home(cluster) == b.cluster }
 func (b *builder) network(cluster string) string { return b.Networks[b.home(cluster)] }
-func (b *builder) visible(cluster string) bool   { return b.local(cluster) || !b.SingleCluster }
+
+// visible reports whether the view may use the objects of a cluster.
+func (b *builder) visible(cluster string) bool { return b.local(cluster) || !b.SingleCluster }
 
 // reachable reports whether clients can dial the pods of a cluster.
 func (b *builder) reachable(cluster string) bool {
@@ -94,6 +102,7 @@ func (b *builder) clusterObject(cluster string, kind *registry.Kind, name string
 	return b.Registry.Get(key)
 }
 
+// namespace returns the Namespace object of o's namespace, or nil.
 func (b *builder) namespace(o *registry.Object) *registry.Object {
 	return b.clusterObject(o.Cluster, registry.Namespaces, o.Namespace)
 }
@@ -101,6 +110,7 @@ func (b *builder) namespace(o *registry.Object) *registry.Object {
 // pollInterval is how often a view looks for changes that nothing signals, such as the end of WaitUntil.
 const pollInterval = time.Second
 
+// run keeps the view up to date until ctx is canceled.
 func (b *builder) run(ctx context.Context) {
 	watch := b.Registry.Watch()
 	b.policies = policies{
@@ -119,7 +129,8 @@ func (b *builder) run(ctx context.Context) {
 			return
 		}
 		b.update(watch.Take())
-		// A client that reconnects would drop the pods that the first version lacks.
+		// A pod is left out until its policies are known, and a client that reconnects drops the pods that the table
+		// lacks. So the first version waits for the policies of all pods.
 		published = published || b.policies.unknown == 0
 		if published {
 			b.publish()
@@ -128,6 +139,8 @@ func (b *builder) run(ctx context.Context) {
 	}))
 }
 
+// awaitPolicies waits until the cluster's policies are synced, which it learns by subscribing for a dummy workload. It
+// returns false if ctx is canceled first.
 func (b *builder) awaitPolicies(ctx context.Context) bool {
 	if b.Subscribe == nil {
 		return true
@@ -142,6 +155,7 @@ func (b *builder) awaitPolicies(ctx context.Context) bool {
 	}
 }
 
+// publish applies the batch to the table, without the entries that would change nothing, and starts a new batch.
 func (b *builder) publish() {
 	b.applyQuotas()
 	var removed []string
@@ -158,7 +172,8 @@ func (b *builder) publish() {
 	b.batch = batch{}
 }
 
-// update rebuilds what the changes may affect.
+// update rebuilds what the changes may affect. A change of the trust domain or of the gateways rebuilds everything.
+// Each step adds to c.Services and pods, for the later steps to rebuild.
 func (b *builder) update(c registry.Changes) {
 	domain := b.TrustDomain()
 	all := domain != b.domain
@@ -195,7 +210,8 @@ func (b *builder) update(c registry.Changes) {
 	}
 }
 
-// affected returns the pods to rebuild, and adds the Services that are affected indirectly.
+// affected returns the pods to rebuild, and adds to c.Services the Services that are affected indirectly, through their
+// namespace or their waypoint.
 func (b *builder) affected(c registry.Changes) (pods map[registry.Key]bool) {
 	pods = map[registry.Key]bool{}
 	namespaces := map[string]bool{}
@@ -236,43 +252,44 @@ func (b *builder) affected(c registry.Changes) (pods map[registry.Key]bool) {
 // updateService rebuilds a Service and its copies, and adds the pods whose membership has changed to dirty.
 func (b *builder) updateService(name registry.Name, dirty map[registry.Key]bool) {
 	defer b.warnings.finish(registry.Key{Kind: registry.Services, Name: name})
-	now, resources := b.buildService(name)
-	now = b.setService(name, now, resources, dirty)
+	next, resources := b.buildService(name)
+	next = b.setService(name, next, resources, dirty)
 	for i, name := range copyNames(name) {
-		copied, resources := b.buildCopy(name, now.copies[i])
+		copied, resources := b.buildCopy(name, next.copies[i])
 		b.setService(name, copied, resources, dirty)
-		now.copies[i] = nil
+		next.copies[i] = nil
 	}
 }
 
-// setService replaces what was built from a Service or, with nil, removes it. It returns now, or an empty one for nil.
+// setService replaces what was built from a Service with next and its resources, or removes it if next is nil. It adds
+// the pods whose membership has changed to dirty. It returns next, or an empty service for nil.
 func (b *builder) setService(
-	name registry.Name, now *service, resources []*Resource, dirty map[registry.Key]bool,
+	name registry.Name, next *service, resources []*Resource, dirty map[registry.Key]bool,
 ) *service {
 	before := b.built[name]
 	if before == nil {
 		before = &service{}
 	}
 	delete(b.dependents, name)
-	b.built[name] = now
-	if now == nil {
+	b.built[name] = next
+	if next == nil {
 		delete(b.built, name)
-		now = &service{}
-	} else if now.depends != nil {
+		next = &service{}
+	} else if next.depends != nil {
 		b.dependents[name] = true
 	}
-	now.keys = b.batch.replace(before.keys, resources)
+	next.keys = b.batch.replace(before.keys, resources)
 	for pod := range before.members {
-		if _, stays := now.members[pod]; !stays {
+		if _, stays := next.members[pod]; !stays {
 			collect.DeleteFrom(b.memberships, pod, name)
 			dirty[pod] = true
 		}
 	}
-	for pod, m := range now.members {
-		if old, was := before.members[pod]; !was || !old.equal(m) {
+	for pod, m := range next.members {
+		if old, existed := before.members[pod]; !existed || !old.equal(m) {
 			b.memberships[pod] = collect.Put(b.memberships[pod], name, m)
 			dirty[pod] = true
 		}
 	}
-	return now
+	return next
 }

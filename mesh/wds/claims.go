@@ -19,10 +19,11 @@ type claim struct {
 	created      time.Time
 }
 
-// compare puts the owner first. Clusters often have the same ranges, so local objects come first. A later object cannot
-// displace one that is ready. Among pods that are not, the address has been passed on to the newest.
+// compare orders the claims to one address, the winner first. Clusters often use the same ranges, so local objects come
+// first. Then ready objects come first, and among them the oldest, so that a later object cannot displace one. Among
+// pods that are not ready, the newest wins, because the address has been passed on to it. Services count as ready.
 func (c claim) compare(o claim) int {
-	first := map[bool]int{true: -1}
+	first := map[bool]int{true: -1} // sorts true before false
 	age := c.created.Compare(o.created)
 	if !c.ready {
 		age = -age
@@ -32,14 +33,15 @@ func (c claim) compare(o claim) int {
 		strings.Compare(c.Cluster, o.Cluster))
 }
 
+// claims indexes all claims of a view, by address and by object.
 type claims struct {
-	on map[netip.Addr][]claim   // sorted
+	on map[netip.Addr][]claim   // sorted by claim.compare, so the first is the owner's
 	by map[registry.Key][]claim // a Service's key has no cluster
 }
 
 // set replaces the claims of an object, and adds the old and new addresses to changed.
-func (c claims) set(key registry.Key, now []claim, changed map[netip.Addr]bool) {
-	if slices.Equal(c.by[key], now) {
+func (c claims) set(key registry.Key, next []claim, changed map[netip.Addr]bool) {
+	if slices.Equal(c.by[key], next) {
 		return
 	}
 	for _, old := range c.by[key] {
@@ -50,13 +52,13 @@ func (c claims) set(key registry.Key, now []claim, changed map[netip.Addr]bool) 
 		}
 		changed[a] = true
 	}
-	for _, one := range now {
+	for _, one := range next {
 		i, _ := slices.BinarySearchFunc(c.on[one.address], one, claim.compare)
 		c.on[one.address] = slices.Insert(c.on[one.address], i, one)
 		changed[one.address] = true
 	}
-	c.by[key] = now
-	if now == nil {
+	c.by[key] = next
+	if next == nil {
 		delete(c.by, key)
 	}
 }
@@ -66,8 +68,8 @@ func (c claims) owns(key registry.Key, a netip.Addr) bool {
 	return len(c.on[a]) == 0 || c.on[a][0].Key == key
 }
 
-// updateClaims records the addresses of the changed Services and pods, and adds those that compete with them. It
-// returns the addresses whose claims have changed.
+// updateClaims records the addresses of the changed Services and pods, and adds the objects that claim the same
+// addresses to services and pods, to be rebuilt. It returns the addresses whose claims have changed.
 func (b *builder) updateClaims(services map[registry.Name]bool, pods map[registry.Key]bool) map[netip.Addr]bool {
 	changed := map[netip.Addr]bool{}
 	add := func(to []claim, o *registry.Object, addresses []netip.Addr, ready bool) []claim {
@@ -79,21 +81,21 @@ func (b *builder) updateClaims(services map[registry.Name]bool, pods map[registr
 		return to
 	}
 	for name := range services {
-		var now []claim
+		var next []claim
 		instances, _ := b.instances(name)
 		for _, in := range instances {
-			now = add(now, in.Object, in.Addresses, true)
+			next = add(next, in.Object, in.Addresses, true)
 		}
-		b.claims.set(registry.Key{Kind: registry.Services, Name: name}, now, changed)
+		b.claims.set(registry.Key{Kind: registry.Services, Name: name}, next, changed)
 	}
 	for key := range pods {
-		var now []claim
+		var next []claim
 		if o := b.Registry.Get(key); o != nil {
 			if pod := o.Value.(*registry.Pod); !pod.HostNetwork {
-				now = add(nil, o, pod.Addresses, pod.Ready)
+				next = add(nil, o, pod.Addresses, pod.Ready)
 			}
 		}
-		b.claims.set(key, now, changed)
+		b.claims.set(key, next, changed)
 	}
 	for a := range changed {
 		b.claims.mark(a, services, pods)
@@ -101,7 +103,7 @@ func (b *builder) updateClaims(services map[registry.Name]bool, pods map[registr
 	return changed
 }
 
-// mark adds the objects that claim an address.
+// mark adds the objects that claim an address to services or pods, to be rebuilt.
 func (c claims) mark(a netip.Addr, services map[registry.Name]bool, pods map[registry.Key]bool) {
 	for _, one := range c.on[a] {
 		if one.Kind == registry.Services {
@@ -112,7 +114,8 @@ func (c claims) mark(a netip.Addr, services map[registry.Name]bool, pods map[reg
 	}
 }
 
-// keeps reports whether an object may have an address, and warns if another one in its cluster has it.
+// keeps reports whether an object may have an address, and warns if another object of its own cluster owns it. An
+// object of another cluster also loses the address to an entry that applies to all clients; see entryKeeps.
 func (b *builder) keeps(o *registry.Object, a netip.Addr) bool {
 	if !b.local(o.Cluster) && b.entries.addresses[a] {
 		return false

@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/api/istiosecurity"
 )
 
-// ServeClient is Serve for a real connection. It returns as soon as ctx ends, even if the client has stopped reading;
-// the caller must then end the stream.
+// ServeClient serves a ztunnel's stream with Serve, and adapts the responses to that ztunnel's version. It returns as
+// soon as ctx is canceled, even if the client has stopped reading; the caller must then close the stream.
 func (s *Server) ServeClient(ctx context.Context, cluster, client string, stream Stream) error {
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(ctx, cluster, client, &versioned{Stream: stream}) }()
@@ -29,10 +29,11 @@ func (s *Server) ServeClient(ctx context.Context, cluster, client string, stream
 // apply to all clients, and dry runs before 1.29, which would be enforced.
 type versioned struct {
 	Stream
-	old     atomic.Bool // it reports a version before 1.31
-	dryRuns atomic.Bool // it reports 1.29 or later
+	old     atomic.Bool // the client reports a version before 1.31
+	dryRuns atomic.Bool // the client reports 1.29 or later
 }
 
+// RecvMsg receives a request, and records the client's version if the request states it.
 func (v *versioned) RecvMsg(m any) error {
 	if err := v.Stream.RecvMsg(m); err != nil {
 		return err
@@ -48,6 +49,7 @@ func (v *versioned) RecvMsg(m any) error {
 	return nil
 }
 
+// SendMsg sends a response, after removing from it what the client would misread.
 func (v *versioned) SendMsg(m any) error {
 	r, ok := m.(*response)
 	if ok && r.TypeUrl == AuthorizationType && !v.dryRuns.Load() {
@@ -58,7 +60,7 @@ func (v *versioned) SendMsg(m any) error {
 	if ok && v.old.Load() {
 		r.Resources = slices.DeleteFunc(r.Resources, func(one *Resource) bool {
 			private := strings.HasPrefix(one.Version, privateMark)
-			if private { // it may have been public
+			if private { // the client may have an earlier, public version of it
 				r.RemovedResources = append(r.RemovedResources, one.Name)
 			}
 			return private

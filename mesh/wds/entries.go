@@ -22,18 +22,23 @@ const privateMark = "n."
 var noAddress = netip.MustParsePrefix("192.0.0.8/32")
 
 // entries is what a view has derived from ServiceEntries and WorkloadEntries. An entry is published only if it has a
-// restriction, and only as a service without endpoints: its connections go to its waypoint, or fail.
+// restriction, which means that it has a waypoint or requires HBONE, and only as a service without endpoints: its
+// connections go to its waypoint, or fail.
 type entries struct {
-	keys      []string               // of their resources
-	addresses map[netip.Addr]bool    // true for those that other clusters' objects must not have
-	depends   map[registry.Name]bool // see setWaypoints
+	keys []string // of their resources
+	// addresses are the single addresses that entries ask for. True means that other clusters' objects must not have
+	// it.
+	addresses map[netip.Addr]bool
+	depends   map[registry.Name]bool // the waypoints' Services whose endpoints the entries depend on
 }
 
+// affected reports whether the entries must be rebuilt. addresses are those whose claims have changed.
 func (e *entries) affected(c registry.Changes, addresses map[netip.Addr]bool) bool {
 	return c.Has(registry.ServiceEntries, registry.WorkloadEntries, registry.Namespaces) ||
 		intersect(addresses, e.addresses) || intersect(c.Services, e.depends)
 }
 
+// intersect reports whether two maps have a key in common, whatever its values.
 func intersect[K comparable](x, y map[K]bool) bool {
 	for key := range x {
 		if _, has := y[key]; has {
@@ -113,13 +118,15 @@ func (b *builder) restrict(o *registry.Object, e *registry.Entry) *istioworkload
 	return s
 }
 
-// buildEntry returns a service for each host of an entry. Taken has the hosts that older entries have.
+// buildEntry returns a service for each host of an entry. It skips the hosts in taken, which older entries have, and
+// adds its own. Addresses that end up without a host get a service with a made-up name under .invalid.
 func (b *builder) buildEntry(o *registry.Object, taken map[registry.Name]bool) (services []*istioworkload.Service) {
 	e := o.Value.(*registry.Entry)
 	common := b.restrict(o, e)
 	if common == nil {
 		return nil
 	}
+	// add appends a service. A closed one has neither a waypoint nor endpoints, so connections to it fail.
 	add := func(host string, prefixes []netip.Prefix, closed bool) {
 		s := proto.CloneOf(common)
 		s.Hostname = host
@@ -182,8 +189,8 @@ func (b *builder) freeAddresses(o *registry.Object, prefixes []netip.Prefix) (al
 	return all
 }
 
-// entryKeeps reports whether an entry may have an address. One that applies to all clients takes it from another
-// cluster's Service or pod, which would otherwise lead connections past the entry's waypoint.
+// entryKeeps reports whether an entry may have an address. An entry that applies to all clients takes the address from
+// another cluster's Service or pod, which would otherwise lead connections past the entry's waypoint.
 func (b *builder) entryKeeps(o *registry.Object, a netip.Addr) bool {
 	public := o.Namespace == b.rootNamespace() && !o.Value.(*registry.Entry).Private
 	b.entries.addresses[a] = b.entries.addresses[a] || public

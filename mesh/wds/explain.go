@@ -40,6 +40,8 @@ func (s *Server) Explain(ctx context.Context, from, to string) (none route.Resul
 	return state.Route(client, netip.AddrPortFrom(address.Addr().Unmap(), address.Port())), nil
 }
 
+// findPod parses [CLUSTER/]NAMESPACE/POD. Without a cluster, it returns the only cluster that there is, or else the
+// only one that has the pod.
 func (s *Server) findPod(from string) (cluster string, pod registry.Name, _ error) {
 	parts := strings.Split(from, "/")
 	if len(parts) < 2 || slices.Contains(parts, "") {
@@ -70,6 +72,8 @@ func (s *Server) findPod(from string) (cluster string, pod registry.Name, _ erro
 	return found[0], pod, nil
 }
 
+// serviceAddress resolves NAMESPACE/SERVICE[:PORT] to the address that a client in the cluster would dial. The port may
+// be left out if the service has only one.
 func (s *Server) serviceAddress(state *route.State, cluster, to string) (none netip.AddrPort, _ error) {
 	text, digits, hasPort := strings.Cut(to, ":")
 	namespace, name, ok := strings.Cut(text, "/")

@@ -17,8 +17,9 @@ func copyNames(service registry.Name) [2]registry.Name {
 	}
 }
 
-// withBackends returns the instances of a waypoint's Service in the clusters where it has backends of a Service. If the
-// Service is down everywhere, it returns all, so that callers get the waypoint's error.
+// withBackends filters all, the instances of the Service of waypoint u. It keeps those in the clusters where service
+// uses that waypoint and has a usable endpoint. If service is down everywhere, it keeps all, so that clients get the
+// waypoint's error.
 func (b *builder) withBackends(u use, all, service []registry.Instance) []registry.Instance {
 	clusters := map[string]bool{}
 	up := false
@@ -37,11 +38,13 @@ func (b *builder) withBackends(u use, all, service []registry.Instance) []regist
 	return slices.DeleteFunc(slices.Clone(all), idle)
 }
 
-// buildCopy returns the resources of a copy of a waypoint's Service, which has no address.
+// buildCopy builds a copy of a waypoint's Service from some of its instances. The copy has the given name and no
+// address.
 func (b *builder) buildCopy(name registry.Name, of []registry.Instance) (*service, []*Resource) {
 	if len(of) == 0 {
 		return nil, nil
 	}
+	// The registry's objects are immutable, so they are copied before they are changed.
 	for i := range of {
 		of[i].Object = new(*of[i].Object)
 		of[i].Object.Name = name

@@ -35,13 +35,13 @@ const (
 
 // gateway is the Value of a Gateway. Only its HBONE listener matters.
 type gateway struct {
-	eastWest            bool
-	own                 bool   // an agent configures it
+	eastWest            bool   // a network gateway, and not a waypoint
+	own                 bool   // a waypoint of Chancery's class, which an agent configures
 	port                uint32 // 0 without an HBONE listener
 	hostname            string
 	address             netip.Addr
-	services, workloads bool            // what a waypoint is for
-	namespaces          labels.Selector // that may use a waypoint; nil for only its own
+	services, workloads bool            // which traffic a waypoint is for, by istio.io/waypoint-for
+	namespaces          labels.Selector // the other namespaces that may use a waypoint; nil for none
 	binding             *binding
 }
 
@@ -55,6 +55,8 @@ func problem(field, format string, args ...any) []policy.Problem {
 	return []policy.Problem{{Field: field, Message: fmt.Sprintf(format, args...)}}
 }
 
+// parseGateway is the Parse function of Gateways. It uses the first HBONE or PROXY listener, and the first hostname and
+// IP address in the status, or else in the spec.
 func parseGateway(o *registry.Object, data []byte) (any, []policy.Problem) {
 	type address struct{ Type, Value string }
 	var in struct {
@@ -111,7 +113,7 @@ func parseGateway(o *registry.Object, data []byte) (any, []policy.Problem) {
 		switch ip, err := netip.ParseAddr(a.Value); {
 		case a.Type == "Hostname":
 			g.hostname = cmp.Or(g.hostname, a.Value)
-		case cmp.Or(a.Type, "IPAddress") != "IPAddress":
+		case cmp.Or(a.Type, "IPAddress") != "IPAddress": // other types of address are ignored
 		case err != nil:
 			return nil, problem(fmt.Sprintf("%s[%d].value", field, i), "invalid IP address %.80q", a.Value)
 		case !g.address.IsValid():
@@ -121,6 +123,7 @@ func parseGateway(o *registry.Object, data []byte) (any, []policy.Problem) {
 	return g, g.parseMetadata(o)
 }
 
+// parseMetadata reads the label istio.io/waypoint-for and the annotation for the binding, such as "PROXY/15088".
 func (g *gateway) parseMetadata(o *registry.Object) []policy.Problem {
 	switch kind := cmp.Or(o.Labels[labelWaypointFor], "service"); kind {
 	case "service", "workload", "all", "none":

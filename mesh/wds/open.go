@@ -19,16 +19,18 @@ import (
 const (
 	// stablePrefix starts their names. The name of an object has no underscore.
 	stablePrefix = "_open_"
-	// maxStableBytes limits each, because every group of pods has a copy of the policies that select it.
+	// maxStableBytes limits each of the two policies, because every group of pods has a copy of the policies that
+	// select it.
 	maxStableBytes = 16 << 10
 )
 
-// stablePolicies returns the two policies of a group. whole is false if one is empty because the rules do not fit.
+// stablePolicies returns the two policies with fixed names for a group of pods. complete is false if one of them is
+// empty because its rules exceed maxStableBytes.
 func stablePolicies(
 	namespace, groupID string, all []*istiosecurity.Authorization,
-) (stable []*istiosecurity.Authorization, whole bool) {
+) (stable []*istiosecurity.Authorization, complete bool) {
 	sum := sha256.Sum256([]byte(groupID))
-	whole = true
+	complete = true
 	for _, action := range []istiosecurity.Action{istiosecurity.Action_DENY, istiosecurity.Action_ALLOW} {
 		// Without rules, a DENY has no effect, but an ALLOW refuses everything. So an unused one is a DENY.
 		merged := &istiosecurity.Authorization{
@@ -44,11 +46,11 @@ func stablePolicies(
 		if proto.Size(merged) > maxStableBytes {
 			merged.Action = istiosecurity.Action_DENY
 			merged.Groups = nil
-			whole = false
+			complete = false
 		}
 		stable = append(stable, merged)
 	}
-	return stable, whole
+	return stable, complete
 }
 
 // selectorSuffix makes the name of an ALLOW policy depend on its selector. Otherwise the policy would go on admitting

@@ -20,6 +20,9 @@ import (
 	"github.com/chancery-project/chancery/policy/ztunnel"
 )
 
+// This file compiles the policies of a view's pods into ztunnel's Authorization resources. Pods with the same policies
+// form a group, which has one subscription. Groups may share resources, so those are reference-counted.
+
 // Subscription tracks a workload's policy set.
 type Subscription interface {
 	// Set returns the set, which is nil until the policies are synced, and a channel that is closed when it changes.
@@ -36,8 +39,9 @@ type group struct {
 	set          *policy.Set // the last one compiled
 	offered      *policy.Set // the last one seen, even if it failed to compile
 	keys         []string    // of its resources
-	references   []string
-	// ambient marks pods that ztunnel serves. unchecked is set if their stable policies lack some rules.
+	references   []string    // the names of the policies that its pods' workloads must list
+	// ambient marks pods that ztunnel serves. unchecked is set if their policies for open connections (see open.go)
+	// lack some rules.
 	ambient, unchecked bool
 }
 
@@ -48,17 +52,18 @@ type policies struct {
 	cluster string
 	perPod  bool
 	logger  *slog.Logger
-	wake    func()
+	wake    func() // makes the builder run an update
 	batch   *batch
 
 	groups  map[string]*group
 	ofPod   map[registry.Key]*group
-	users   map[string]int // the groups that have each resource
-	unknown int            // groups that have no set yet
-	changed atomic.Bool    // some group's set
+	users   map[string]int // how many groups use each resource, by key
+	unknown int            // how many groups have not received their first set
+	changed atomic.Bool    // some group's set has changed since the last update
 }
 
-// join returns the policies that a pod must refer to, and false if they are not known yet.
+// join puts a pod into the group for its account and labels. It returns the names of the policies that the pod must
+// refer to, and false if they are not known yet.
 func (p *policies) join(o *registry.Object) (references []string, known bool) {
 	if p.follow == nil {
 		return nil, true
@@ -79,8 +84,9 @@ func (p *policies) join(o *registry.Object) (references []string, known bool) {
 	if g == nil {
 		g = p.open(id, w, ambient)
 	}
-	if g.set == nil { // a relabeled pod keeps its former policies meanwhile
+	if g.set == nil {
 		g.pods[o.Key] = true
+		// Until the new group's set arrives, a relabeled pod is in both groups, and keeps its former policies.
 		if before := p.ofPod[o.Key]; before != nil && before.set != nil {
 			return before.references, true
 		}
@@ -93,6 +99,7 @@ func (p *policies) join(o *registry.Object) (references []string, known bool) {
 	return g.references, g.set != nil
 }
 
+// open creates a group, and starts a goroutine that wakes the builder whenever the group's set changes.
 func (p *policies) open(id string, w policy.Workload, ambient bool) *group {
 	ctx, stop := context.WithCancel(p.ctx)
 	g := &group{id: id, subscription: p.follow(w), stop: stop, pods: map[registry.Key]bool{}, ambient: ambient}
@@ -119,6 +126,8 @@ func (p *policies) leave(pod registry.Key) {
 	}
 }
 
+// closeIfEmpty ends the subscription of a group without pods, and releases its resources. It does nothing if the group
+// is closed already.
 func (p *policies) closeIfEmpty(g *group) {
 	if len(g.pods) > 0 || p.groups[g.id] != g {
 		return
@@ -131,6 +140,7 @@ func (p *policies) closeIfEmpty(g *group) {
 	delete(p.groups, g.id)
 }
 
+// release drops one use of each resource, and removes those that no group uses any more.
 func (p *policies) release(keys []string) {
 	for _, key := range keys {
 		if collect.AddCount(p.users, key, -1) == 0 {
@@ -169,6 +179,8 @@ func (p *policies) update(dirty map[registry.Key]bool) (done func()) {
 	}
 }
 
+// compile replaces a group's resources with those for a set. If the set does not compile, the group keeps its previous
+// resources, or denies everything if it has none.
 func (p *policies) compile(g *group, set *policy.Set) {
 	g.offered = set
 	if set == nil || set == g.set {

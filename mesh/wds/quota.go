@@ -35,7 +35,9 @@ const (
 	rankStable = 2 * rankRemote
 )
 
-// classify returns the namespace and rank of the resource with a key.
+// classify returns the namespace and rank of the resource with a key. After its prefix, a key is NAMESPACE/NAME for a
+// policy, NAMESPACE/HOST for a Service, CLUSTER//Pod/NAMESPACE/NAME for a pod, and CLUSTER//Service/NAMESPACE/... for
+// other endpoints.
 func classify(key string) (namespace string, rank int) {
 	name, isPolicy := strings.CutPrefix(key, prefixes[AuthorizationType])
 	if !isPolicy {
@@ -58,7 +60,8 @@ func classify(key string) (namespace string, rank int) {
 	return namespace, rank
 }
 
-// namespaceLimit counts the bytes of names in Count.
+// namespaceLimit is the quota of one namespace. Its Count is not a number of resources, but the bytes that their names
+// take in a reconnecting client's request.
 var namespaceLimit = quota.Cost{Count: maxListed, Bytes: maxEncoded}
 
 func costOf(r *Resource) quota.Cost {
@@ -86,8 +89,9 @@ func (b *builder) applyQuotas() {
 		}
 	}
 	for namespace, change := range changes {
-		fitted := b.quota.Used(namespace).Within(namespaceLimit)
-		if fits := b.quota.Add(namespace, change); !fitted || !fits {
+		fitBefore := b.quota.Used(namespace).Within(namespaceLimit)
+		// A namespace that was over its quota is decided again too, so that withheld resources come back.
+		if fits := b.quota.Add(namespace, change); !fitBefore || !fits {
 			b.withhold(namespace, b.shares[namespace])
 		}
 	}
@@ -109,7 +113,8 @@ func (s *Server) declareLimits() {
 		func() (used, limit int64) { return int64(fullest().Bytes), maxEncoded })
 }
 
-// remote reports whether the resource with a key and rank is only another cluster's.
+// remote reports whether a resource comes only from other clusters: a pod or endpoint of another cluster, or a Service
+// that the view's own cluster does not have.
 func (b *builder) remote(key string, rank int) bool {
 	name := strings.TrimPrefix(key, prefixes[AddressType])
 	if rank == rankPod || rank == rankEndpoint {
@@ -138,7 +143,7 @@ func (b *builder) withhold(namespace string, share map[string]*Resource) {
 	}
 	sent := quota.Quota[string]{Limit: namespaceLimit}
 	withheld := 0
-	stable := 0 // not counted as withheld
+	stable := 0 // the policies for open connections that do not fit; they get a milder warning
 	byRank := func(x, y string) int { return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y)) }
 	for _, key := range slices.SortedFunc(maps.Keys(ranks), byRank) {
 		if sent.Add(namespace, costOf(share[key])) {

@@ -23,6 +23,7 @@ type Resource = discovery.Resource
 // prefixes distinguish the types in the keys of a view's table.
 var prefixes = map[string]string{AddressType: "a ", AuthorizationType: "p "}
 
+// keyOf returns a resource's key in a view's table, such as "p shop/allow-web".
 func keyOf(r *Resource) string { return prefixes[r.Resource.TypeUrl] + r.Name }
 
 func encode(m proto.Message) []byte {

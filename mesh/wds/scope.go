@@ -93,7 +93,8 @@ func NewScopes(entries []ScopeConfig) (_ Scopes, warnings []error, _ error) {
 	return all, warnings, nil
 }
 
-// Global reports whether a Service is GLOBAL. It is not while its namespace is unknown.
+// Global reports whether a Service is GLOBAL. A matching LOCAL rule wins over any GLOBAL one. If namespace is nil, the
+// Service is LOCAL.
 func (s Scopes) Global(namespace, service *registry.Object) (global bool) {
 	for _, rule := range s {
 		if namespace != nil && rule.namespaces.Matches(labels.Set(namespace.Labels)) &&

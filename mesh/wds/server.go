@@ -46,7 +46,7 @@ type Config struct {
 	Metrics   prometheus.Registerer // optional
 }
 
-// Server maintains the views and serves them.
+// Server maintains a view for each cluster, which is the set of resources for its ztunnels, and serves the views.
 type Server struct {
 	config  Config
 	ctx     context.Context
@@ -87,6 +87,8 @@ func (s *Server) Close() {
 	s.running.Wait()
 }
 
+// builderOf returns the builder of a cluster's view, and starts it on first use. If the registry has only files, any
+// cluster name but the empty one is accepted.
 func (s *Server) builderOf(cluster string) (*builder, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

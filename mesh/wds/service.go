@@ -12,23 +12,28 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
+// This file builds the resources of a Service. An instance is the Service as one cluster defines it. The twins of a
+// waypoint's Service are additional services that have only its endpoints in the client's cluster or network; see
+// builder.twin.
+
 const annotationDistribution = "networking.istio.io/traffic-distribution"
 
-// Each endpoint lists each port, so a small Service with many of both would take a lot of memory.
+// A Service with more than manyPorts ports gets no endpoints if ports times endpoints exceeds maxEndpointPorts. Each
+// endpoint lists each port, so a small Service object could otherwise take a lot of memory.
 const manyPorts, maxEndpointPorts = 100, 20_000
 
 // service is what a view has derived from a Service.
 type service struct {
-	keys    []string // of its resources
-	members map[registry.Key]membership
-	depends []registry.Name        // the waypoints' Services whose endpoints it depends on
-	copies  [2][]registry.Instance // for copyNames, until they are built
+	keys    []string                    // of its resources
+	members map[registry.Key]membership // by pod
+	depends []registry.Name             // the waypoints' Services whose endpoints it depends on
+	copies  [2][]registry.Instance      // the instances for each of copyNames; cleared once the copies are built
 }
 
 // membership is what an endpoint's workload says about a Service.
 type membership struct {
-	ports    [][2]uint16 // the Service's and the endpoint's
-	waypoint bool        // the Service has twins
+	ports    [][2]uint16 // pairs of the Service's port and the endpoint's port
+	waypoint bool        // the Service is a waypoint's, and so has twins
 	// allowAll is the health policy. ztunnel applies it when it receives a workload, so a change must resend those.
 	allowAll bool
 }
@@ -59,12 +64,12 @@ func (b *builder) instances(name registry.Name) (all []registry.Instance, global
 	var remote []registry.Instance
 	global = !b.SingleCluster
 	for _, in := range b.Registry.Service(name) {
-		switch is := b.Scopes.Global(b.namespace(in.Object), in.Object); {
-		case in.External:
+		switch isGlobal := b.Scopes.Global(b.namespace(in.Object), in.Object); {
+		case in.External: // an ExternalName Service is not published
 		case b.local(in.Cluster):
 			all = append(all, in)
-			global = global && is
-		case is:
+			global = global && isGlobal
+		case isGlobal:
 			remote = append(remote, in)
 		}
 	}
@@ -74,7 +79,8 @@ func (b *builder) instances(name registry.Name) (all []registry.Instance, global
 	return all, global
 }
 
-// usable reports whether ztunnel may select an endpoint of a Service.
+// usable reports whether ztunnel may select an endpoint of a Service. base is the instance whose settings apply. An
+// endpoint that names a pod which the registry has not seen is not usable.
 func usable(base registry.Instance, e registry.Endpoint) bool {
 	if e.Owner != nil {
 		return base.PublishNotReady || e.Owner.Value.(*registry.Pod).Ready
@@ -156,6 +162,8 @@ func families(instances []registry.Instance) (all istioworkload.IPFamilies) {
 	return all
 }
 
+// membership returns how an endpoint of the instance in belongs to its Service. base is the Service's first instance,
+// whose settings apply in all clusters.
 func (b *builder) membership(base, in registry.Instance, e registry.Endpoint) membership {
 	m := membership{waypoint: b.isWaypoint(base.Name), allowAll: base.PublishNotReady}
 	for _, p := range in.Ports {
@@ -209,6 +217,8 @@ func standFor(w *istioworkload.Workload, pod *registry.Object) {
 	w.TunnelProtocol = istioworkload.TunnelProtocol_HBONE
 }
 
+// salt returns text to mix into the version of an endpoint's workload, so that the workload is sent again when allowAll
+// changes.
 func (m membership) salt(name registry.Name) string {
 	if m.allowAll {
 		return name.String() + " "
@@ -257,6 +267,8 @@ func (b *builder) behindGateway(s *istioworkload.Service, base, in registry.Inst
 	return w
 }
 
+// loadBalancing translates a Service's traffic distribution, internalTrafficPolicy and publishNotReadyAddresses. It
+// returns nil if ztunnel's defaults apply.
 func (b *builder) loadBalancing(in registry.Instance) *istioworkload.LoadBalancing {
 	lb := &istioworkload.LoadBalancing{}
 	if in.PublishNotReady {

@@ -45,13 +45,15 @@ type session struct {
 	table   *notify.Table[*Resource]
 	missing *missingClusters
 	logger  *slog.Logger
-	warn    rate.Sometimes
-	version uint64 // of the table, as last sent
+	warn    rate.Sometimes // limits the logging of NACKs
+	version uint64         // of the table, as last sent
 	nonce   uint64
-	ztunnel bool
+	ztunnel bool // the client's node ID is a ztunnel's
 
 	missingAtRetain int // how many clusters were missing when retainWorkloads withheld a removal; else 0
-	// subscribed has the types that were requested; initial has the client's versions for those not answered yet.
+	// These three are by type URL. subscribed has the types that the client has requested. initial has the versions
+	// that the client holds, for the types not answered yet. demanded has the names that it has asked for one by one,
+	// until they are answered.
 	subscribed map[string]bool
 	initial    map[string]map[string]string
 	demanded   map[string][]string
@@ -63,6 +65,7 @@ const (
 	maxDemandedBytes = 8 << 20
 )
 
+// typeName returns the last part of a type URL, such as "Address".
 func typeName(typeURL string) string { return typeURL[strings.LastIndex(typeURL, ".")+1:] }
 
 // Serve serves the stream of an authenticated client in a cluster, until it or ctx ends.
@@ -116,6 +119,8 @@ func (s *Server) Serve(ctx context.Context, cluster, client string, stream Strea
 	return err
 }
 
+// take records a request's subscriptions, and logs it if it is a NACK. A first request for an unknown type gets an
+// empty response at once; push answers all others.
 func (c *session) take(r *request) error {
 	typeURL := r.GetTypeUrl()
 	c.ztunnel = c.ztunnel || strings.HasPrefix(r.GetNode().GetId(), "ztunnel~")
@@ -123,7 +128,7 @@ func (c *session) take(r *request) error {
 	case prefixes[typeURL] == "" && r.GetResponseNonce() == "": // ztunnel is not ready until each type is answered
 		return c.send(&response{TypeUrl: typeURL})
 	case prefixes[typeURL] == "":
-		return nil
+		return nil // the ACK of that empty response
 	case r.GetErrorDetail() != nil:
 		c.nacks.WithLabelValues(typeName(typeURL)).Inc()
 		c.warn.Do(func() {
@@ -149,25 +154,26 @@ func (c *session) take(r *request) error {
 	return nil
 }
 
-// push sends what the client lacks.
+// push sends what the client lacks: first the full state of each newly subscribed type, less what the client already
+// has, and then the table's changes since the last push. It returns an error if the client must reconnect.
 func (c *session) push() error {
 	// ztunnel asks for addresses first, and would not enforce the policies that it has not received.
 	if len(c.subscribed) == 0 || (c.ztunnel && !c.subscribed[AuthorizationType]) {
 		return nil
 	}
 	missing, published := c.missing.get()
-	if len(missing) < c.missingAtRetain {
+	if len(missing) < c.missingAtRetain { // the workloads that retainWorkloads kept may be stale
 		return status.Error(codes.Unavailable, "another cluster has synced; reconnect with initial_resource_versions")
 	}
 	if len(c.initial) > 0 {
-		whole, _ := c.table.Since(0)
-		if whole.Version == 0 || !published {
+		snapshot, _ := c.table.Since(0)
+		if snapshot.Version == 0 || !published {
 			return nil
 		}
-		c.version = cmp.Or(c.version, whole.Version)
+		c.version = cmp.Or(c.version, snapshot.Version)
 		responses := map[string]*response{}
 		for typeURL, has := range c.initial {
-			responses[typeURL] = difference(typeURL, whole.Put, has)
+			responses[typeURL] = difference(typeURL, snapshot.Put, has)
 			c.retainWorkloads(responses[typeURL], missing)
 		}
 		clear(c.initial)

@@ -18,7 +18,8 @@ const maxWarningsPerNamespace, maxWarnings = 10, 1000
 
 type warning struct{ namespace, text string }
 
-// warnings holds what a view has closed or left out, by the step of the builder that found it.
+// warnings holds the messages about what a view leaves out or makes fail. They are grouped by step: the part of a
+// rebuild that handles one pod, one Service, one namespace's quota, all Gateways or all entries.
 type warnings struct {
 	pending []warning // of the running step
 
@@ -37,12 +38,14 @@ func (w *warnings) finish(step registry.Key) {
 	w.pending = nil
 }
 
+// warn adds a warning about an object to the running step.
 func (b *builder) warn(o *registry.Object, format string, args ...any) {
 	text := fmt.Sprintf("ztunnel: %s %s: %.500s", o.Kind.Kind, o.Name, fmt.Sprintf(format, args...))
 	b.warnings.pending = append(b.warnings.pending, warning{cmp.Or(o.Namespace, o.Name.Name), text})
 }
 
-// Warnings describes what the views of all clusters close or leave out. It waits until they are built.
+// Warnings describes what the views of all clusters leave out or make fail. It waits until the views of the synced
+// clusters are built.
 func (s *Server) Warnings(ctx context.Context) (texts []string, _ error) {
 	for _, cluster := range s.config.Registry.Clusters() {
 		if cluster == registry.Files && len(s.config.Registry.Clusters()) > 1 {

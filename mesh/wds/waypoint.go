@@ -16,6 +16,10 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file resolves Gateways to waypoints, and decides which waypoint a Service or pod uses. A limit says how far from
+// the client the waypoint's pods may be: anywhere, sameNetwork or sameCluster. A stock ztunnel cannot apply such a
+// limit, so it is sent a twin of the waypoint's Service that has only the endpoints within the limit.
+
 const (
 	labelWaypoint    = "istio.io/use-waypoint"
 	labelCanary      = "istio.io/use-waypoint-canary"
@@ -36,12 +40,13 @@ type waypoint struct {
 // gateways is what a view derives from all Gateways.
 type gateways struct {
 	waypoints map[registry.Key]waypoint
-	services  map[registry.Name]bool      // of the waypoints; true if one is local
+	services  map[registry.Name]bool      // the waypoints' Services; true if a local Gateway names it
 	networks  map[string]*registry.Object // the gateway of each other network
 	// byAddress has the namespaces in which Services and pods decide what a waypoint's IP address means.
 	byAddress map[string]bool
 }
 
+// affected reports whether the changes require resolveGateways to run again.
 func (g *gateways) affected(c registry.Changes) bool {
 	for key := range c.Objects {
 		holder := key.Kind == registry.Services || key.Kind == registry.Pods
@@ -52,7 +57,7 @@ func (g *gateways) affected(c registry.Changes) bool {
 	return false
 }
 
-// resolveGateways reports whether the result has changed.
+// resolveGateways rebuilds b.gateways from all Gateways, and reports whether a waypoint or network gateway has changed.
 func (b *builder) resolveGateways() bool {
 	defer b.warnings.finish(registry.Key{Kind: Gateways})
 	holders := sync.OnceValue(b.addressHolders)
@@ -85,7 +90,9 @@ func (b *builder) resolveGateways() bool {
 		default: // no controller has written its status
 			w.service = o.Name
 		}
-		if w.service.Namespace != o.Namespace { // a waypoint's Service has no waypoint, so it must not be another's
+		// A waypoint's Service gets no waypoint itself. A Gateway that named another namespace's Service could
+		// therefore take that Service's waypoint away.
+		if w.service.Namespace != o.Namespace {
 			w.service = registry.Name{}
 		}
 		g.waypoints[o.Key] = w
@@ -96,8 +103,8 @@ func (b *builder) resolveGateways() bool {
 	return !maps.Equal(g.waypoints, before.waypoints) || !maps.Equal(g.networks, before.networks)
 }
 
-// isWaypoint reports whether a Service is a waypoint's. It then has no waypoint itself, so another cluster's Gateway
-// does not count for a local Service.
+// isWaypoint reports whether a Service is a waypoint's. Such a Service gets no waypoint itself, so another cluster's
+// Gateway must not be able to make a local Service one.
 func (b *builder) isWaypoint(name registry.Name) bool {
 	local, named := b.gateways.services[name]
 	return local || (named && !b.hasLocal(name))
@@ -153,16 +160,17 @@ func (b *builder) waypointNamed(cluster string, name registry.Name) waypoint {
 	return b.waypoints[registry.Key{Cluster: registry.Files, Kind: Gateways, Name: name}]
 }
 
-// use is an object's choice of a waypoint. Its gateway is nil if that is missing or does not allow the namespace.
+// use is an object's choice of a waypoint. The embedded waypoint is zero if the Gateway is missing or may not be used.
 type use struct {
 	waypoint
-	name registry.Name
+	name registry.Name // of the Gateway, as the label has it
 	// refused is the Gateway if it exists and may not be used.
 	refused *gateway
 	from    *registry.Object // has the label: the object or its namespace
 }
 
-// choiceOf reads a label of an object, or else of its namespace, which may be nil.
+// choiceOf reads the waypoint's name from a label of an object, or else of its namespace, which may be nil. ok is false
+// if neither has the label, or its value is "none". It sets only u.name and u.from.
 func choiceOf(o, namespace *registry.Object, label string) (u use, ok bool) {
 	u.from = o
 	if o.Labels[label] == "" && namespace != nil {
@@ -177,7 +185,7 @@ func WaypointsOf(service, namespace *registry.Object) (names []string) {
 	for _, label := range []string{labelWaypoint, labelCanary} {
 		u, ok := choiceOf(service, namespace, label)
 		if !ok {
-			break // a canary needs the other
+			break // a canary applies only beside a primary waypoint
 		}
 		if u.name.Namespace == service.Namespace {
 			names = append(names, u.name.Name)
@@ -204,7 +212,8 @@ func UsesOtherNamespace(service, namespace *registry.Object) bool {
 	return ok && u.name.Namespace != service.Namespace
 }
 
-// uses returns the waypoint that choiceOf names.
+// uses returns the waypoint that a label of an object or of its namespace names, resolved to its Gateway. ok is false
+// if no waypoint is named.
 func (b *builder) uses(o *registry.Object, label string) (u use, ok bool) {
 	namespace := b.namespace(o)
 	u, ok = choiceOf(o, namespace, label)
@@ -239,7 +248,7 @@ func (b *builder) waypointFor(o *registry.Object, suits func(*gateway) bool) (us
 	return u, ok
 }
 
-// required is address for a waypoint that connections must pass. It warns if they cannot.
+// required returns the address of a waypoint that connections must pass, and warns if the waypoint cannot be used.
 func (b *builder) required(u use, limit istioworkload.LoadBalancing_Scope) *istioworkload.GatewayAddress {
 	const prefix = "connections fail: waypoint %s "
 	switch {
@@ -253,7 +262,9 @@ func (b *builder) required(u use, limit istioworkload.LoadBalancing_Scope) *isti
 	return b.address(u, limit)
 }
 
-// twinHost returns the hostname of a Service, of its twin for a limit, or of one of copyNames.
+// twinHost returns the hostname of a Service (web.shop.svc.cluster.local), of its twin for a limit (that name plus
+// .same-cluster.internal or .same-network.internal), or of one of copyNames (plus .waypoint.internal or
+// .canary.internal).
 func (b *builder) twinHost(name registry.Name, limit istioworkload.LoadBalancing_Scope) string {
 	service, role, isCopy := strings.Cut(name.Name, ":")
 	host := service + "." + name.Namespace + ".svc." + b.ClusterDomain
@@ -287,6 +298,7 @@ func (b *builder) address(u use, limit istioworkload.LoadBalancing_Scope) *istio
 	return byHostname(u.name.Namespace, u.name.Name+".unusable-waypoint.invalid", hbonePort)
 }
 
+// usablePod reports whether a waypoint's address is that of a pod within the limit.
 func (b *builder) usablePod(u use, limit istioworkload.LoadBalancing_Scope) bool {
 	return u.pod.Kind != nil && (limit != sameCluster || b.local(u.pod.Cluster))
 }
@@ -303,7 +315,8 @@ func byAddress(network string, ip []byte, port uint32) *istioworkload.GatewayAdd
 		HboneMtlsPort: port}
 }
 
-// setWaypoints sets a Service's waypoint and canary.
+// setWaypoints sets the waypoint of s and, if it has a canary, the weights of both. of has the Service's instances, and
+// the first one's labels decide. It records in out which Services the result depends on, and which copies it needs.
 func (b *builder) setWaypoints(out *service, s *istioworkload.Service, of []registry.Instance,
 	limit istioworkload.LoadBalancing_Scope) {
 	o := of[0].Object
@@ -311,7 +324,8 @@ func (b *builder) setWaypoints(out *service, s *istioworkload.Service, of []regi
 	if !ok {
 		return
 	}
-	// resolve returns the address of the first or second waypoint, and whether that leads to a backend.
+	// resolve returns the address of the primary waypoint (i is 0) or the canary (i is 1), and whether it has a usable
+	// endpoint. If only some of its clusters have backends, the address is that of a copy; see failover.go.
 	resolve := func(i int, u use) (_ *istioworkload.GatewayAddress, serving bool) {
 		out.depends = append(out.depends, u.service)
 		pods, _ := b.instances(u.service)

@@ -104,7 +104,8 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 	return workloadResource(w, salt)
 }
 
-// setWaypoint sets the waypoint for connections to a pod's address or, if it is a waypoint itself, its binding.
+// setWaypoint sets the waypoint for connections to a pod's address or, if it is a waypoint itself, how ztunnel hands
+// connections to it.
 func (b *builder) setWaypoint(w *istioworkload.Workload, o *registry.Object, isWaypoint bool) {
 	if g := policy.GatewayOf(o.Labels); g != nil {
 		own := b.waypointNamed(o.Cluster, registry.Name{Namespace: o.Namespace, Name: g.Name})

@@ -11,17 +11,18 @@ import (
 	"github.com/chancery-project/chancery/internal/quota"
 )
 
-// maxListedBytes bounds what the lists of all kinds hold of one namespace until they are complete. It is above the
-// server's quota, so it affects only namespaces that are over that anyway.
+// maxListedBytes bounds the memory that one namespace's objects take in the lists that are being read, summed over all
+// kinds. It is above the server's quota, so it affects only namespaces that exceed that quota anyway.
 const maxListedBytes = 40 << 20
 
 // budget counts the bytes of the lists that are being read.
 type budget struct {
 	mu    sync.Mutex
-	lists map[*feed]*quota.Quota[string]
+	lists map[*feed]*quota.Quota[string] // the bytes of each feed's current list, by namespace
 }
 
-// begin starts a feed's list, and returns the function that empties the objects beyond their namespace's budget.
+// begin starts counting a feed's list. It returns the function to call for each listed object, which discards the spec
+// of an object that does not fit its namespace's budget. The root namespace has no budget.
 func (b *budget) begin(f *feed) func(runtime.Object) runtime.Object {
 	own := &quota.Quota[string]{Limit: quota.Cost{Bytes: maxListedBytes}}
 	root := cmp.Or(f.r.config.Options.RootNamespace, "istio-system")
@@ -50,7 +51,8 @@ func (b *budget) begin(f *feed) func(runtime.Object) runtime.Object {
 	}
 }
 
-// discardSpec leaves a spec that every parser finds invalid. It closes what an object without a known target closes.
+// discardSpec frees an object's contents, and leaves a spec that every parser finds invalid. The object then fails
+// closed, like any invalid policy whose target is unknown.
 func (o *object) discardSpec() {
 	o.spec = json.RawMessage(`""`)
 	o.Labels = nil
@@ -58,12 +60,14 @@ func (o *object) discardSpec() {
 	o.Status = status{}
 }
 
+// end stops counting a feed's list, which is complete or abandoned.
 func (b *budget) end(f *feed) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.lists, f)
 }
 
+// size returns the bytes that discardSpec would free.
 func (o *object) size() int {
 	size := len(o.spec)
 	for _, entries := range []map[string]string{o.Labels, o.Annotations} {

@@ -10,12 +10,12 @@ type Kind struct {
 	Group, Kind, Resource string
 	// Versions are tried in this order.
 	Versions []string
-	// Controller is set for a route, whose status has an entry for each parent and controller. ParentKind is the kind
-	// of the parents whose entries are ours.
+	// Controller is set only for routes, whose status has an entry for each parent and controller. Chancery writes the
+	// entries that have this controller name and a parent of the kind ParentKind.
 	Controller, ParentKind string
 }
 
-// istioVersions have the same fields. Istio has served the first since 1.22.
+// istioVersions are API versions with identical fields. Istio has served v1 since 1.22.
 var istioVersions = []string{"v1", "v1beta1"}
 
 var istioKinds = []Kind{
@@ -27,6 +27,7 @@ var istioKinds = []Kind{
 // Name returns the kind as policy.Ref.GroupKind does. Callbacks and the Reader's methods name kinds this way.
 func (k *Kind) Name() string { return k.ref("", "").GroupKind() }
 
+// ref returns the reference to an object of the kind. References to Istio's kinds have no group.
 func (k *Kind) ref(namespace, name string) policy.Ref {
 	ref := policy.Ref{Kind: k.Kind, Namespace: namespace, Name: name}
 	if !k.isIstio() {

@@ -13,7 +13,7 @@ import (
 // lastApplied is kubectl's copy of the object within the object.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
-// maxKept bounds the status, and a route's references to parents, which are kept of every object.
+// maxKept bounds the bytes of an object's status, and of a route's parentRefs. A Reader keeps both for every object.
 const maxKept = 64 << 10
 
 // maxParents is well above the 32 that the Gateway API allows.
@@ -25,11 +25,11 @@ type object struct {
 	metav1.ObjectMeta `json:"metadata"`
 	Status            status `json:"-"`
 	spec              json.RawMessage
-	typed             metav1.TypeMeta // the client clears the embedded one
+	typed             metav1.TypeMeta // a copy of TypeMeta, because client-go clears the embedded one
 	unread            bool            // its spec was discarded, because its namespace's lists are too large
 }
 
-// wire is an object in JSON.
+// wire is the JSON of an object as the API server sends it.
 type wire struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -37,7 +37,7 @@ type wire struct {
 	Status            json.RawMessage `json:"status"`
 }
 
-// kept is what stays of one.
+// kept is the JSON of an object as the parser and the Sink get it; see object.text.
 type kept struct {
 	APIVersion string                    `json:"apiVersion"`
 	Kind       string                    `json:"kind"`
@@ -77,7 +77,8 @@ func (o *object) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// text returns the object without the fields that change along with its status. A route keeps its acceptance.
+// text returns the object as JSON, without its status and the fields that change along with the status, such as
+// resourceVersion. For a route, it keeps whether each parent has accepted it, which decides where the route applies.
 func (o *object) text(kind *Kind) []byte {
 	k := kept{APIVersion: o.typed.APIVersion, Kind: o.typed.Kind, Spec: o.spec, Metadata: meta{
 		Name: o.Name, Namespace: o.Namespace, UID: string(o.UID), Generation: o.Generation, Labels: o.Labels,
@@ -93,7 +94,7 @@ func (o *object) text(kind *Kind) []byte {
 	return text
 }
 
-// parents returns a route's spec.parentRefs.
+// parents returns a route's spec.parentRefs, as many as fit into maxKept and maxParents.
 func (o *object) parents() []json.RawMessage {
 	var spec struct {
 		ParentRefs []json.RawMessage `json:"parentRefs"`
@@ -108,7 +109,7 @@ func (o *object) parents() []json.RawMessage {
 	return spec.ParentRefs
 }
 
-// DeepCopyObject implements runtime.Object. Nobody changes spec or status.
+// DeepCopyObject implements runtime.Object. The copy shares the spec and status, which are never modified in place.
 func (o *object) DeepCopyObject() runtime.Object {
 	out := *o
 	out.ObjectMeta = *o.ObjectMeta.DeepCopy()

@@ -26,7 +26,8 @@ import (
 // requestTimeout limits requests other than watches and full lists.
 const requestTimeout = 10 * time.Second
 
-// Read is a policy from a cluster, with its JSON. That has no status, except for a route's acceptance.
+// Read is a parsed policy from a cluster, with its JSON. The JSON has no status, except for a route's Accepted
+// conditions.
 type Read struct {
 	policy.Object
 	JSON []byte
@@ -43,8 +44,9 @@ type Sink interface {
 	// Replace takes all objects of a kind, at the start and whenever changes may have been missed. A kind without a CRD
 	// has none.
 	Replace(kind string, all []Read)
-	// Advance must call apply, which may call one of those three. The kind is then current up to the resourceVersion
-	// (empty if unknown). If listed is set, the previous version is void.
+	// Advance must call apply, which may call Put, Drop or Replace. The Sink then has every change of the kind up to
+	// version, a resourceVersion that is empty if unknown. listed means that version is that of a full list, and
+	// replaces the previous version even if it is lower.
 	Advance(kind, version string, listed bool, apply func())
 	// Changed is called once Write and WriteRoutes can see a change that may outdate a status.
 	Changed(kind string)
@@ -70,7 +72,7 @@ type Config struct {
 type Reader struct {
 	config            Config
 	feeds             []*feed
-	limit, routeLimit *rate.Limiter
+	limit, routeLimit *rate.Limiter // for the status writes of Write and of WriteRoutes
 	budget            budget
 }
 
@@ -114,7 +116,7 @@ func (r *Reader) Failures(long time.Duration) (all []string) {
 	return all
 }
 
-// Failing names the kinds that cannot be read now, or were not yet.
+// Failing names the kinds that cannot be read now, or have never been read.
 func (r *Reader) Failing() (kinds []string) {
 	for _, f := range r.feeds {
 		failing := f.failure(0) != ""
@@ -151,16 +153,16 @@ func (r *Reader) Identify(ref policy.Ref) (apiVersion, uid string, ok bool) {
 	return "", "", false
 }
 
-// entry is what is kept of an object, to see whether it changed, and for its status.
+// entry is what a feed remembers of an object, to detect changes and to write its status.
 type entry struct {
-	digest     [sha256.Size]byte
+	digest     [sha256.Size]byte // of Read.JSON
 	uid        string
 	resource   string // resourceVersion
 	generation int64
 	status     status
 	parents    []json.RawMessage // of a route's spec
 	last       lastWrite
-	fits       *Outcome // its status says this already
+	fits       *Outcome // an outcome that this version's status is known to show; saves computing the status again
 }
 
 // lastWrite is the last status that this Reader wrote to an object.
@@ -178,15 +180,15 @@ type feed struct {
 	log   *slog.Logger
 
 	mu     sync.Mutex // guards the rest
-	read   bool       // it was read once
+	read   bool       // the Sink has received a full list
 	known  map[policy.Ref]*entry
 	upTo   string           // resourceVersion of the list that the sink gets next
-	client *rest.RESTClient // of the version that is followed, or was last
+	client *rest.RESTClient // for the API version that is watched, or was watched last
 }
 
 func (f *feed) sink() Sink { return f.r.config.Sink }
 
-// newWatch returns the watch of one version.
+// newWatch returns the watch of one API version.
 func (f *feed) newWatch() *kube.Watch {
 	return &kube.Watch{
 		Put: f.put, Drop: f.drop, Replace: f.replace, Version: f.version, Logger: f.log,
@@ -221,6 +223,7 @@ func (f *feed) hint(err error) error {
 	return err
 }
 
+// failure describes the watch's error if that has lasted for at least long. Otherwise it returns "".
 func (f *feed) failure(long time.Duration) string {
 	since, err := f.watch.Failing()
 	if err == nil || time.Since(since) < long {
@@ -230,7 +233,8 @@ func (f *feed) failure(long time.Duration) string {
 		f.kind.resourceName(), f.r.config.Source, text.Time(since), strings.ToValidUTF8(err.Error(), "?"))
 }
 
-// parse parses an object. The entry is nil if the object is not a policy.
+// parse parses an object. The entry is nil if the object is not a policy. An object that makes the parser panic becomes
+// an invalid policy.
 func (f *feed) parse(o *object) (r Read, e *entry) {
 	err := kube.Survive(func() { r, e = f.parseAsIs(o) })
 	if err == nil {
@@ -243,6 +247,7 @@ func (f *feed) parse(o *object) (r Read, e *entry) {
 	return r, e
 }
 
+// parseAsIs does the work of parse, without recovering from a panic.
 func (f *feed) parseAsIs(o *object) (Read, *entry) {
 	c := &f.r.config
 	r := Read{JSON: o.text(&f.kind)}
@@ -271,7 +276,8 @@ func (f *feed) parseAsIs(o *object) (Read, *entry) {
 	return r, e
 }
 
-// version takes the resourceVersion that a watch has reached, or that of the list which follows.
+// version receives a resourceVersion from the watch. If listed is set, it belongs to the list that replace gets next,
+// and is kept until then. Otherwise the Sink learns of it at once.
 func (f *feed) version(version string, listed bool) {
 	if listed {
 		f.mu.Lock()
@@ -282,6 +288,7 @@ func (f *feed) version(version string, listed bool) {
 	f.sink().Advance(f.kind.Name(), version, false, func() {})
 }
 
+// put handles an added or modified object. The Sink gets the object only if its JSON has changed.
 func (f *feed) put(x runtime.Object) {
 	o, ok := x.(*object)
 	if !ok {
@@ -294,9 +301,9 @@ func (f *feed) put(x runtime.Object) {
 	}
 	f.watch.ClearFailure()
 	f.mu.Lock()
-	was := f.known[r.Ref]
+	previous := f.known[r.Ref]
 	f.mu.Unlock()
-	differs := was == nil || was.digest != e.digest
+	differs := previous == nil || previous.digest != e.digest
 	f.sink().Advance(f.kind.Name(), o.ResourceVersion, false, func() {
 		if differs {
 			f.sink().Put(r)
@@ -304,8 +311,8 @@ func (f *feed) put(x runtime.Object) {
 	})
 	// Record the version only now, so that anyone who sees it knows that the callbacks have run.
 	f.mu.Lock()
-	if was != nil {
-		e.last = was.last // not earlier: the write that made this version may have been noted meanwhile
+	if previous != nil {
+		e.last = previous.last // read only now, because Write may have updated it since the lookup above
 	}
 	f.known[r.Ref] = e
 	f.mu.Unlock()
@@ -314,6 +321,7 @@ func (f *feed) put(x runtime.Object) {
 	}
 }
 
+// drop handles an object that was deleted or is no longer a policy.
 func (f *feed) drop(x runtime.Object) {
 	o, ok := x.(*object)
 	if !ok {
@@ -327,13 +335,14 @@ func (f *feed) drop(x runtime.Object) {
 		f.version(o.ResourceVersion, false)
 		return
 	}
-	f.sink().Advance(f.kind.Name(), o.ResourceVersion, false, func() { f.sink().Drop(ref) }) // of the deletion
+	f.sink().Advance(f.kind.Name(), o.ResourceVersion, false, func() { f.sink().Drop(ref) })
 	f.mu.Lock()
 	delete(f.known, ref)
 	f.mu.Unlock()
 	f.sink().Changed(f.kind.Name())
 }
 
+// replace handles a full list. An object that still has the same UID keeps the record of its last status write.
 func (f *feed) replace(list []runtime.Object) {
 	defer f.r.budget.end(f)
 	next := make(map[policy.Ref]*entry, len(list))
@@ -355,8 +364,8 @@ func (f *feed) replace(list []runtime.Object) {
 	f.watch.ClearFailure()
 	f.mu.Lock()
 	for ref, e := range next {
-		if was := f.known[ref]; was != nil && was.uid == e.uid {
-			e.last = was.last
+		if previous := f.known[ref]; previous != nil && previous.uid == e.uid {
+			e.last = previous.last
 		}
 	}
 	f.known = next

@@ -24,8 +24,8 @@ type parentStatus struct {
 	Conditions []condition     `json:"conditions"`
 }
 
-// ownParent decodes an entry of status.parents, and reports whether it is ours. Linkerd's policy controller uses the
-// same controller name for other kinds of parents.
+// ownParent decodes an entry of status.parents, and reports whether Chancery owns it. The parent's kind is compared
+// too, because Linkerd's policy controller uses the same controller name for other kinds of parents.
 func (k *Kind) ownParent(raw json.RawMessage) (p parentStatus, ours bool) {
 	var ref struct{ Kind string }
 	ours = json.Unmarshal(raw, &p) == nil && p.Controller == k.Controller &&
@@ -53,7 +53,7 @@ func findCondition(all []condition, name string) (condition, bool) {
 	return condition{}, false
 }
 
-// routeStatus returns a route's status with our entries updated, and the kind of change.
+// routeStatus returns a route's status with Chancery's entries updated, and the kind of change.
 func (k *Kind) routeStatus(e *entry, o Outcome, now time.Time) (next status, c change) {
 	next.Parents = []json.RawMessage{} // the field is required
 	var ours []parentStatus
@@ -69,31 +69,32 @@ func (k *Kind) routeStatus(e *entry, o Outcome, now time.Time) (next status, c c
 			return e.status, same // the outcome is of a newer version, which the next call writes
 		}
 		p := parentStatus{ParentRef: e.parents[parent.Index], Controller: k.Controller}
-		var was []condition
+		var previous []condition
 		sameParent := func(x parentStatus) bool { return sameJSON(x.ParentRef, p.ParentRef) }
 		if i := slices.IndexFunc(ours, sameParent); i >= 0 {
-			was = ours[i].Conditions
+			previous = ours[i].Conditions
 			ours = slices.Delete(ours, i, i+1)
 		}
-		p.Conditions = parentConditions(o, parent, was)
-		c = max(c, stamp(p.Conditions, was, e.generation, now))
-		if before, _ := findCondition(was, Accepted); before.Status != p.Conditions[0].Status {
+		p.Conditions = parentConditions(o, parent, previous)
+		c = max(c, stamp(p.Conditions, previous, e.generation, now))
+		if before, _ := findCondition(previous, Accepted); before.Status != p.Conditions[0].Status {
 			c = attachment
 		}
 		if raw, err := json.Marshal(p); err == nil {
 			next.Parents = append(next.Parents, raw)
 		}
 	}
-	if len(ours) > 0 { // of former parents
+	if len(ours) > 0 { // entries remain for parents that the route no longer has
 		c = max(c, more)
 	}
 	return next, c
 }
 
-// parentConditions returns a route's conditions for one parent, Accepted first.
-func parentConditions(o Outcome, parent Parent, was []condition) []condition {
+// parentConditions returns a route's conditions for one parent, Accepted first. previous has the conditions that the
+// status shows now.
+func parentConditions(o Outcome, parent Parent, previous []condition) []condition {
 	all := conditions(o)
-	before, _ := findCondition(was, Accepted)
+	before, _ := findCondition(previous, Accepted)
 	switch {
 	case o.LastGood && before.Status == "True":
 		// As the Gateway API specifies. Otherwise the route would detach when it is fixed, until it is accepted again.
@@ -102,7 +103,7 @@ func parentConditions(o Outcome, parent Parent, was []condition) []condition {
 			Type: partiallyInvalid, Status: "True", Reason: "UnsupportedValue",
 			Message: listing("Fall Back: the last valid version remains in effect: ", o.Errors),
 		})
-	case !o.Accepted:
+	case !o.Accepted: // the conditions already say why the route is invalid
 	case parent.Unmatched != "":
 		return []condition{
 			{Type: Accepted, Status: "False", Reason: "NoMatchingParent", Message: clip(parent.Unmatched, maxMessage)},

@@ -25,7 +25,8 @@ const (
 
 const (
 	maxMessage = 1024
-	// codePrefix marks Chancery's validation messages. Their schema has no text, so that goes in the conditions.
+	// codePrefix marks Chancery's validation messages. Their schema has no field for text, so the details are in the
+	// conditions.
 	codePrefix = "CHANCERY-"
 )
 
@@ -53,7 +54,7 @@ type status struct {
 	Parents    []json.RawMessage `json:"parents,omitempty"`
 }
 
-// condition is one of ours.
+// condition is an entry of status.conditions, with the fields that Chancery writes.
 type condition struct {
 	Type               string `json:"type"`
 	Status             string `json:"status"`
@@ -63,7 +64,7 @@ type condition struct {
 	ObservedGeneration int64  `json:"observedGeneration,omitempty"`
 }
 
-// message is one of ours among the validation messages.
+// message is an entry of Istio's status.validationMessages.
 type message struct {
 	Type struct {
 		Name string `json:"name"`
@@ -72,14 +73,14 @@ type message struct {
 	Level string `json:"level"`
 }
 
-// What changes of a status.
+// change classifies how a new status differs from the present one. Greater values are written first.
 type change int
 
 const (
-	same change = iota
-	counts
-	more
-	attachment // whether a route is accepted
+	same       change = iota // nothing differs
+	counts                   // only the message of Attached or Programmed differs, which counts workloads
+	more                     // any other difference
+	attachment               // a parent starts or stops accepting a route
 )
 
 // with returns the status with Chancery's part updated, and the kind of change. Other entries keep their order and come
@@ -112,22 +113,23 @@ func (s status) with(o Outcome, generation int64, now time.Time) (next status, c
 	return next, c
 }
 
-// stamp sets the generation and transition time of new conditions, and returns how they differ from the previous ones.
+// stamp sets the generation and transition time of the conditions in next, and returns how they differ from the
+// previous ones. A condition keeps its transition time as long as its Status stays the same.
 func stamp(next, previous []condition, generation int64, now time.Time) (c change) {
 	if len(next) != len(previous) {
 		c = more
 	}
 	for i := range next {
 		want := &next[i]
-		was, there := findCondition(previous, want.Type)
+		old, found := findCondition(previous, want.Type)
 		want.ObservedGeneration = cmp.Or(want.ObservedGeneration, generation)
 		want.LastTransitionTime = text.Time(now)
-		if there && was.Status == want.Status {
-			want.LastTransitionTime = was.LastTransitionTime
+		if found && old.Status == want.Status {
+			want.LastTransitionTime = old.LastTransitionTime
 		}
-		sameVerdict := was.Status == want.Status && was.Reason == want.Reason && was.ObservedGeneration == generation
+		sameVerdict := old.Status == want.Status && old.Reason == want.Reason && old.ObservedGeneration == generation
 		switch {
-		case *want == was:
+		case *want == old: // this condition is unchanged
 		case sameVerdict && (want.Type == Attached || want.Type == Programmed):
 			c = max(c, counts)
 		default:
@@ -137,6 +139,7 @@ func stamp(next, previous []condition, generation int64, now time.Time) (c chang
 	return c
 }
 
+// sameJSON reports whether two JSON texts have the same value, regardless of spacing and the order of keys.
 func sameJSON(a, b json.RawMessage) bool {
 	if bytes.Equal(a, b) {
 		return true
@@ -145,6 +148,7 @@ func sameJSON(a, b json.RawMessage) bool {
 	return json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && fmt.Sprint(x) == fmt.Sprint(y)
 }
 
+// conditions returns the conditions that describe an outcome, Accepted first.
 func conditions(o Outcome) []condition {
 	attached := condition{Type: Attached, Status: "True", Reason: "Attached",
 		Message: "selects " + text.Count(o.Attached, "workload")}
@@ -156,7 +160,7 @@ func conditions(o Outcome) []condition {
 		attached.Reason = "NoWorkload"
 		attached.Message = "its selector or targetRefs match no known workload"
 	}
-	if o.Ref.Group == "" {
+	if o.Ref.Group == "" { // one of Istio's kinds
 		return []condition{accepted(o), attached, programmed(o)}
 	}
 	if o.Attached == 0 {
@@ -165,6 +169,7 @@ func conditions(o Outcome) []condition {
 	return []condition{accepted(o), resolved(o), attached, programmed(o)}
 }
 
+// accepted returns the Accepted condition. For an invalid object, its message says what is in effect instead.
 func accepted(o Outcome) condition {
 	invalid := func(reason, effect string) condition {
 		return condition{Type: Accepted, Status: "False", Reason: reason, Message: listing(effect, o.Errors)}
@@ -185,6 +190,7 @@ func accepted(o Outcome) condition {
 	return condition{Type: Accepted, Status: "True", Reason: "Valid"}
 }
 
+// programmed returns the Programmed condition. Its message always ends with o.Proxies.
 func programmed(o Outcome) condition {
 	applied := fmt.Sprintf("applied by %d of %s", o.Acknowledged, text.Count(o.Agents, "connected workload"))
 	c := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: applied}
@@ -197,7 +203,7 @@ func programmed(o Outcome) condition {
 		c.Status = "False"
 		c.Reason = "NotEnforced"
 		c.Message = ""
-	case o.Agents == 0 && o.Enforced > 0:
+	case o.Agents == 0 && o.Enforced > 0: // no agent needs the object, but proxies are known to have it
 		c.Message = ""
 	case o.Agents == 0:
 		c.Status = "Unknown"
@@ -212,6 +218,7 @@ func programmed(o Outcome) condition {
 	return c
 }
 
+// resolved returns the ResolvedRefs condition.
 func resolved(o Outcome) condition {
 	switch {
 	case len(o.Unresolved) > 0:
@@ -235,9 +242,10 @@ func clip(s string, limit int) string {
 	return text.Shorten(s, limit-len("..."))
 }
 
-// messages returns validation messages with ours among them: one for errors, and one for warnings, if there are any.
-func messages(was []json.RawMessage, o Outcome) (all []json.RawMessage) {
-	for _, raw := range was {
+// messages returns an object's validation messages with Chancery's replaced: one if the outcome has errors, and one if
+// it has warnings. The messages of other writers stay.
+func messages(previous []json.RawMessage, o Outcome) (all []json.RawMessage) {
+	for _, raw := range previous {
 		var m message
 		if json.Unmarshal(raw, &m) != nil || !strings.HasPrefix(m.Type.Code, codePrefix) {
 			all = append(all, raw)

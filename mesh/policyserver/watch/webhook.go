@@ -84,6 +84,8 @@ func (h *Webhook) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
+// answer decides on a request. It validates only the creation or update of a policy itself, and admits everything else,
+// including writes to subresources such as the status.
 func (h *Webhook) answer(q *admissionv1.AdmissionRequest, logger *slog.Logger) *admissionv1.AdmissionResponse {
 	changes := q.Operation == admissionv1.Create || q.Operation == admissionv1.Update
 	finalizing := q.Operation == admissionv1.Update && deleted(q.Object.Raw)
@@ -127,6 +129,7 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest, logger *slog.Logger) *
 	return &admissionv1.AdmissionResponse{Result: status, Warnings: lines(object.Ref, warnings)}
 }
 
+// parse parses the request's object. ours is false if the object is not a policy.
 func (h *Webhook) parse(q *admissionv1.AdmissionRequest) (_ policy.Object, ours bool) {
 	o := h.Options
 	o.DefaultNamespace = cmp.Or(q.Namespace, o.DefaultNamespace)
@@ -139,6 +142,7 @@ func (h *Webhook) parse(q *admissionv1.AdmissionRequest) (_ policy.Object, ours 
 	return policy.Object{}, false
 }
 
+// generated reports whether an object has metadata.generateName.
 func generated(raw []byte) bool {
 	var m struct {
 		Metadata struct {

@@ -32,11 +32,11 @@ func newLimiter(perSecond int) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(perSecond), perSecond)
 }
 
-// write is a status that is about to be written.
+// write is a pending update of one object's status.
 type write struct {
 	feed    *feed
 	client  *rest.RESTClient
-	entry   entry // the version that it describes
+	entry   entry // a copy of the object's entry, from before the outcome was computed
 	outcome Outcome
 	next    status
 	change  change
@@ -56,7 +56,7 @@ func (r *Reader) WriteRoutes(ctx context.Context, outcomes func() []Outcome) err
 	return r.write(ctx, r.routeLimit, r.outdated(true, outcomes))
 }
 
-// outdated returns the statuses to write, the most urgent first.
+// outdated returns the statuses to write, the most urgent first. It looks either at routes or at all other kinds.
 func (r *Reader) outdated(routes bool, outcomes func() []Outcome) (all []*write) {
 	noted := map[policy.Ref]*write{}
 	for _, f := range r.feeds {
@@ -81,7 +81,7 @@ func (r *Reader) outdated(routes bool, outcomes func() []Outcome) (all []*write)
 	return all
 }
 
-// prepare computes the status for an outcome, and reports whether it is due.
+// prepare computes the status for an outcome, and reports whether it should be written now.
 func (w *write) prepare(o Outcome) bool {
 	e := &w.entry
 	kind := &w.feed.kind
@@ -95,18 +95,21 @@ func (w *write) prepare(o Outcome) bool {
 		w.next, w.change = e.status.with(o, e.generation, time.Now())
 	}
 	if w.change == same {
-		w.mark(func(now *entry) {
-			if now.resource == e.resource {
-				now.fits = &o
+		w.mark(func(current *entry) {
+			if current.resource == e.resource {
+				current.fits = &o
 			}
 		})
 		return false
 	}
-	// Linkerd's policy controller reverts our statuses at once, so doing the same would be a loop.
+	// If this outcome was already written for this generation, another writer has undone it. Linkerd's policy
+	// controller does so at once, so writing it again at once would be an endless loop.
 	undone := !kind.isIstio() && e.last.generation == e.generation && reflect.DeepEqual(e.last.outcome, &o)
 	return (w.change != counts && !undone) || time.Since(e.last.at) >= countsEvery
 }
 
+// write sends the statuses within the rate limit, and returns the first error. It asks once for each kind whether that
+// has a status subresource.
 func (r *Reader) write(ctx context.Context, limit *rate.Limiter, all []*write) (first error) {
 	writable := map[*feed]bool{}
 	for _, w := range all {
@@ -165,15 +168,16 @@ func (w *write) patch(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	w.mark(func(now *entry) { now.last = lastWrite{time.Now(), w.entry.generation, &w.outcome} })
+	w.mark(func(current *entry) { current.last = lastWrite{time.Now(), w.entry.generation, &w.outcome} })
 	return nil
 }
 
-// mark updates the object's entry if it still has the same UID, in any version.
-func (w *write) mark(note func(now *entry)) {
+// mark calls update with the feed's current entry for the object, under the feed's lock. It does nothing if the object
+// has been deleted or recreated meanwhile.
+func (w *write) mark(update func(current *entry)) {
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
-	if now := w.feed.known[w.outcome.Ref]; now != nil && now.uid == w.entry.uid {
-		note(now)
+	if current := w.feed.known[w.outcome.Ref]; current != nil && current.uid == w.entry.uid {
+		update(current)
 	}
 }

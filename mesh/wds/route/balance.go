@@ -16,10 +16,11 @@ const sameCluster = ".same-cluster.internal"
 type choice struct {
 	*istioworkload.Workload
 	port  uint32
-	share float64
+	share float64 // the fraction of the connections that it gets
 }
 
-// balance returns the endpoints that connections to a service's port are spread over, and records why not the others.
+// balance returns the endpoints that connections to a service's port are spread over, with their shares. It records a
+// step for each endpoint that it leaves out. waypoint is set if s is a waypoint's service.
 func (t *trace) balance(s *istioworkload.Service, port uint32, waypoint bool) (best []choice) {
 	lb := s.GetLoadBalancing()
 	if len(lb.GetRoutingPreference()) > 0 {
@@ -103,23 +104,24 @@ func portOf(ports []*istioworkload.Port, port uint32) (target uint32, ok bool) {
 	return 0, false
 }
 
-// rank returns how close an endpoint is to the client, and the first preference that it does not meet.
+// rank returns how close an endpoint is to the client, higher being closer, and the first routing preference in which
+// the two differ, such as "zone". Counting stops at the first difference, unless that is a leading NETWORK.
 func (t *trace) rank(lb *istioworkload.LoadBalancing, w *istioworkload.Workload) (rank int, differs string) {
 	if lb.GetMode() == istioworkload.LoadBalancing_UNSPECIFIED_MODE {
 		return 0, ""
 	}
 	for i, scope := range lb.RoutingPreference {
 		same := localityOf(t.from, scope) == localityOf(w, scope)
-		first := i == 0 && scope == istioworkload.LoadBalancing_NETWORK
+		leadingNetwork := i == 0 && scope == istioworkload.LoadBalancing_NETWORK
 		if !same && differs == "" {
 			differs = strings.ToLower(scope.String())
 		}
 		switch {
-		case same && first: // outweighs all the rest, which still orders the endpoints of other networks
+		case same && leadingNetwork: // outweighs all the rest, which still orders the endpoints of other networks
 			rank += len(lb.RoutingPreference)
 		case same:
 			rank++
-		case !first:
+		case !leadingNetwork:
 			return rank, differs
 		}
 	}

@@ -42,6 +42,7 @@ type Result struct {
 	Hops  []Hop
 }
 
+// trace follows the connections of one client to one address, and collects the Result.
 type trace struct {
 	*State
 	Result
@@ -139,6 +140,8 @@ func (t *trace) endpoints(g *istioworkload.GatewayAddress, waypoint bool) ([]cho
 	return nil, nil
 }
 
+// toWaypoint adds the hops for the share of the connections that must pass waypoint g. target is the service that the
+// client addressed, or nil for a workload. within ends the error message if the waypoint has no eligible endpoint.
 func (t *trace) toWaypoint(g *istioworkload.GatewayAddress, target *istioworkload.Service, share float64,
 	within string) {
 	_, _, name := t.resolve(g)
@@ -158,7 +161,8 @@ func (t *trace) toWaypoint(g *istioworkload.GatewayAddress, target *istioworkloa
 	}
 }
 
-// connect adds the hop to an endpoint of a service. target is the service that the client addressed.
+// connect adds the hop to endpoint c of the service of. target is the service that the client addressed, which differs
+// from of if c is a waypoint. Either may be nil.
 func (t *trace) connect(c choice, of, target *istioworkload.Service, waypoint bool) {
 	hop := Hop{Share: c.share, Workload: c.Workload, Waypoint: waypoint, Protocol: HBONE}
 	identity := "spiffe://" + c.TrustDomain + "/ns/" + c.Namespace + "/sa/" + c.ServiceAccount

@@ -65,7 +65,8 @@ func matching[V any](all map[string]V, match func(V) bool) (found []V) {
 	return found
 }
 
-// at returns the workload or else the service with an address, as a client in a namespace sees it.
+// at returns the workload or else the service with an address, as a client in a namespace sees it. Among workloads, it
+// prefers a healthy one; among services, the one with the highest addressRank.
 func (s *State) at(network, namespace string, ip netip.Addr) (*istioworkload.Workload, *istioworkload.Service) {
 	is := func(address []byte) bool { return bytes.Equal(address, ip.AsSlice()) }
 	found := matching(s.Workloads, func(w *istioworkload.Workload) bool {

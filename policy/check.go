@@ -77,6 +77,6 @@ func (m *Mesh) check() error {
 	if m.Compat != "" && m.Compat != CompatIstio {
 		return fmt.Errorf("mesh.compat is %.80q; it should be empty or %q", m.Compat, CompatIstio)
 	}
-	_, err := m.aliases()
+	_, err := m.aliases() // validates the trust domains
 	return err
 }

@@ -37,6 +37,7 @@ func (e *Effective) Decide(q Query) Decision {
 	if unreadable || e.edge.Refuses(f.host, f.path) {
 		return Decision{Outcome: Denied, Rule: -1, Why: whyGateway}
 	}
+	// Match the CUSTOM rules on the original headers. An unasked rule is one whose provider is unusable; it denies.
 	f.Early()
 	custom := v.custom.First(&f)
 	unasked := v.unasked.First(&f)
@@ -60,7 +61,7 @@ func (e *Effective) Decide(q Query) Decision {
 		return d
 	}
 	port := Decision{Outcome: Allowed, Rule: -1, Why: whyNoPolicy}
-	if len(e.ports) > 0 && q.Capability != Ztunnel { // ztunnel has them as DENY policies
+	if len(e.ports) > 0 && q.Capability != Ztunnel { // for ztunnel, port policies are among the DENY rules
 		if port = e.port(q.Destination.Port()).decide(&f); port.Outcome == Denied {
 			return port
 		}
@@ -88,7 +89,8 @@ func (e *Effective) world(q *Query, mode Mode) RuleScope {
 }
 
 // normalize defaults the capability to HTTP if the query has a request, and drops the request for other capabilities.
-// It also finds the client's address and the host as the workload's proxy does, and reports an unreadable address.
+// It also finds the client's address and the host as the workload's proxy does. unreadable is set if a gateway would
+// refuse the request's X-Forwarded-For.
 func (e *Effective) normalize(q *Query) (unreadable bool) {
 	if q.Capability == "" {
 		q.Capability = TCP
@@ -112,8 +114,9 @@ func (e *Effective) normalize(q *Query) (unreadable bool) {
 	return unreadable
 }
 
-// transport returns the decision that the mTLS mode alone makes. A TCP client may speak TLS to a DISABLE port; it is
-// accepted without an identity.
+// transport returns a denial and true if the port's mTLS mode alone refuses the connection. from is the object that
+// sets the mode. A DISABLE port refuses TLS only if it speaks HTTP and the proxy does not terminate HTTPS there. A TCP
+// client may speak TLS to such a port; it is accepted without an identity.
 func (e *Effective) transport(q *Query, mode Mode, from *Ref) (Decision, bool) {
 	plain := q.Peer.ID.IsZero()
 	terminated := plain && e.edge.Terminates(q.Destination.Port())

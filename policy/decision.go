@@ -1,6 +1,6 @@
 package policy
 
-// Outcome of a decision.
+// Outcome says whether a request is allowed.
 type Outcome string
 
 // Outcomes. NeedsExternal means that nothing else denies the request, so the provider decides.

@@ -8,8 +8,10 @@ import (
 	"github.com/chancery-project/chancery/policy/gateway"
 )
 
-// This file widens the rules that restrict a path, because a client chooses freely how to spell it. Package gateway
-// defines the decoded forms.
+// This file widens the rules that restrict a path, because a client chooses freely how to spell it: a DENY of /admin*
+// must also match /%2Fadmin. Package gateway defines the decoded forms of a path (Decoded, Resolved, Merged and
+// Collapsed). A path that needs no decoding is plain, and has no forms. A twin is a copy of a clause that tests one
+// form in place of the path itself.
 
 // Decodes reports whether the policies of an action also match the decoded forms of a path at a workload.
 func (m *Mesh) Decodes(action Action, at gateway.Edge) bool {
@@ -34,8 +36,8 @@ func (m *Match) PathForm() string {
 	return m.Key[0]
 }
 
-// withDecodedPaths returns a rule's operations. Those of an ALLOW also exclude their notPaths when decoded. Those of any
-// other action get twins that match a decoded form of the path.
+// withDecodedPaths returns a rule's To clauses, widened. A clause of an ALLOW also excludes the decoded forms of its
+// notPaths. A clause of any other action is followed by its twins.
 func withDecodedPaths(to []Clause, action Action) (out []Clause) {
 	for _, c := range to {
 		i := slices.IndexFunc(c, func(m Match) bool { return m.Field == FieldPath })
@@ -43,6 +45,7 @@ func withDecodedPaths(to []Clause, action Action) (out []Clause) {
 			out = append(out, c)
 			continue
 		}
+		// in returns a match on one form of the path, or on the path itself if form is empty.
 		in := func(form string, values, not []Value) Match {
 			m := Match{Field: FieldPath, Values: values, Not: not, At: c[i].At}
 			if form != "" {
@@ -98,10 +101,11 @@ func decodeValues(values []Value) decodedValues {
 var (
 	// operators restores a template's operators after decoding.
 	operators = strings.NewReplacer(gateway.Decode(oneSegment), oneSegment, gateway.Decode(anySegments), anySegments)
-	filled    = strings.NewReplacer(oneSegment, "x", anySegments, "x")
+	// filled replaces a template's operators with a letter, so that the rest can be tested like a path.
+	filled = strings.NewReplacer(oneSegment, "x", anySegments, "x")
 )
 
-// in returns the values in a form.
+// in returns the values with their slashes as a form has them.
 func (d decodedValues) in(form string) []Value {
 	return collect.Map(d, func(v Value) Value {
 		v.Text = gateway.Separate(form, v.Text)
@@ -109,17 +113,18 @@ func (d decodedValues) in(form string) []Value {
 	})
 }
 
-// narrow is like in, without the values that the form widens.
+// narrow is like in, but leaves out the values that would match unrelated paths in the form; see gateway.Widens.
 func (d decodedValues) narrow(form string) []Value {
 	return decodedValues(collect.Filter(d, func(v Value) bool { return !gateway.Widens(form, v.Text) })).in(form)
 }
 
-// unmerged returns the values that the form gateway.Merged widens.
+// unmerged returns the values that narrow leaves out for gateway.Merged. They are matched in gateway.Decoded instead.
 func (d decodedValues) unmerged() []Value {
 	return collect.Filter(d, func(v Value) bool { return gateway.Widens(gateway.Merged, v.Text) })
 }
 
-// plainValues returns the plain spelling of those values that are written otherwise, because a plain path has no forms.
+// plainValues returns the decoded spelling of the values that have escapes and become plain without them, such as /a:b
+// for /a%3Ab. A request for /a:b has no forms, so it must be matched directly.
 func plainValues(values []Value) []Value {
 	escaped := collect.Filter(values, func(v Value) bool { return strings.Contains(v.Text, "%") })
 	return collect.Filter(decodeValues(escaped).narrow(gateway.Merged), func(v Value) bool {
@@ -127,7 +132,8 @@ func plainValues(values []Value) []Value {
 	})
 }
 
-// pathIn returns a form of the request's path, which is empty if the path lacks it, or else the path itself.
+// pathIn returns a form of the request's path, or "" if the path has no such form. For an empty form it returns the
+// path itself.
 func (f *Facts) pathIn(form string) string {
 	if form == "" {
 		return f.path

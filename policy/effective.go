@@ -28,8 +28,8 @@ type Effective struct {
 // capabilities, in the order of Effective.views.
 var capabilities = [...]Capability{HTTP, TCP, Ztunnel}
 
-// lazyView is one enforcer's view. Most workloads have one kind of enforcer, and a caller either compiles or decides,
-// so each half is built on first use.
+// lazyView holds the policies as one kind of enforcer sees them: view for compiling, and ready for deciding. Most
+// workloads have one kind of enforcer, and most callers need only one of the two, so each is built on first use.
 type lazyView struct {
 	once  sync.Once // guards view
 	view  *view
@@ -80,6 +80,8 @@ func (p *PeerModes) At(port uint16) (Mode, *Ref) {
 	return p.Mode, p.From
 }
 
+// lazy returns the lazyView of a capability, and the capability that it is for. Any capability without a view of its
+// own gets that of TCP.
 func (e *Effective) lazy(c Capability) (*lazyView, Capability) {
 	i := slices.Index(capabilities[:], c)
 	if i < 0 {
@@ -139,7 +141,7 @@ func parseDomains(field string, names []string) ([]trust.Domain, error) {
 }
 
 // expand returns the policy with trust domain aliases and a gateway's hosts expanded, or the policy itself if nothing
-// changes.
+// changes. left is how many more values the set may have; expand subtracts the policy's.
 func (e *Effective) expand(a *Authorization, left *int) (*Authorization, error) {
 	var changed bool
 	clause := func(c Clause) Clause {
@@ -150,7 +152,7 @@ func (e *Effective) expand(a *Authorization, left *int) (*Authorization, error) 
 				x, differs = withAnyPort(m, a.Action)
 			}
 			if differs {
-				if &out[0] == &c[0] {
+				if &out[0] == &c[0] { // copy the clause before its first change
 					out = slices.Clone(c)
 				}
 				out[i] = x
@@ -176,6 +178,8 @@ func (e *Effective) expand(a *Authorization, left *int) (*Authorization, error) 
 	return &x, nil
 }
 
+// expandMatch expands the trust domain aliases in a match on principals or trust domains, and reports whether that
+// changes it. It subtracts the values of any match from left.
 func expandMatch(m Match, aliases trust.Aliases, left *int) (Match, bool) {
 	var of func(string) []string
 	switch m.Field {
@@ -194,7 +198,8 @@ func expandMatch(m Match, aliases trust.Aliases, left *int) (Match, bool) {
 	return m, a || b
 }
 
-// expandValues stops early if there are too many values.
+// expandValues replaces each value with the patterns that the function of returns for it, without duplicates, and
+// reports whether that changes the list. It subtracts them from left, and gives up once that is negative.
 func expandValues(values []Value, of func(string) []string, left *int) ([]Value, bool) {
 	var out []Value
 	var seen map[Value]bool

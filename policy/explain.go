@@ -22,7 +22,7 @@ type Trace struct {
 	Tried []Tried `json:"tried,omitempty"`
 	// DryRun is the decision if dry-run policies were enforced; nil if there are none.
 	DryRun *Decision `json:"dryRun,omitempty"`
-	// Audited: an AUDIT policy matches.
+	// Audited is set if an AUDIT policy matches.
 	Audited bool `json:"audited,omitempty"`
 	// Problems are what the enforcer cannot express of these policies.
 	Problems []Problem `json:"problems,omitempty"`
@@ -32,12 +32,12 @@ type Trace struct {
 type Tried struct {
 	Policy Ref    `json:"policy"`
 	Action Action `json:"action"` // the effective action: DENY for a policy that fails closed
-	// DryRun: decides nothing.
+	// DryRun is set for a rule of a dry-run policy, which decides nothing.
 	DryRun bool `json:"dryRun,omitempty"`
 	// Rule is the index in Policy; -1 for a policy without rules.
 	Rule    int  `json:"rule"`
 	Matched bool `json:"matched"`
-	// Decided: this rule made the decision.
+	// Decided is set if this rule made the decision.
 	Decided bool `json:"decided,omitempty"`
 	// Fields that did not match, such as spec.rules[0].to[0].operation.paths: the first in each from and to entry, and
 	// the first in when.
@@ -50,9 +50,9 @@ func (e *Effective) Explain(q Query) Trace {
 	if x := e.ForService(q.Service); x != e {
 		return e.explainService(x, q)
 	}
-	asked := q // normalizing twice would remove a second dot from the host
+	original := q // normalizing twice would remove a second dot from the host
 	e.normalize(&q)
-	t := Trace{Decision: e.Decide(asked)}
+	t := Trace{Decision: e.Decide(original)}
 	t.Mode, t.ModeFrom = e.Mode(q.Destination.Port())
 	var f Facts
 	if q.Capability == Linkerd {
@@ -63,14 +63,14 @@ func (e *Effective) Explain(q Query) Trace {
 	}
 	v := e.ready(q.Capability)
 	t.Problems = e.view(q.Capability).problems
-	taken := f.Read(&q, e.world(&q, t.Mode))
+	validPath := f.Read(&q, e.world(&q, t.Mode))
 	if q.Request != nil && f.Path() != q.Request.Path {
 		t.Path = f.Path()
 	}
-	if _, denied := e.transport(&q, t.Mode, t.ModeFrom); !denied && taken {
+	if _, denied := e.transport(&q, t.Mode, t.ModeFrom); !denied && validPath {
 		t.try(v, &f)
 		t.tryGrants(e.port(q.Destination.Port()), &f)
-		t.DryRun = e.dryRun(asked)
+		t.DryRun = e.dryRun(original)
 	}
 	t.Why = e.reason(t.Decision, &q, v)
 	return t
@@ -87,13 +87,14 @@ func (e *Effective) Why(q Query) (Decision, string) {
 	return d, e.reason(d, &q, e.ready(q.Capability))
 }
 
-// try evaluates every rule.
+// try evaluates every rule, and adds its result to t.Tried.
 func (t *Trace) try(v *ready, f *Facts) {
 	for _, action := range []Action{Custom, Audit, Deny, Allow} {
 		for i, p := range v.policies {
 			if p.Action != action {
 				continue
 			}
+			// CUSTOM rules see the original headers, as in Decide.
 			f.Late()
 			if p.Authorization.Action == Custom {
 				f.Early()
@@ -136,9 +137,9 @@ func (e *Effective) dryRun(q Query) *Decision {
 	s.Authorizations = slices.Clone(s.Authorizations)
 	for i, a := range s.Authorizations {
 		if a.DryRun {
-			counts := *a
-			counts.DryRun = false
-			s.Authorizations[i] = &counts
+			live := *a
+			live.DryRun = false
+			s.Authorizations[i] = &live
 		}
 	}
 	x, err := NewEffective(&s)

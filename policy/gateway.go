@@ -46,15 +46,15 @@ func (w *Workload) IsIngress() bool {
 // Edge returns how the workload's proxy treats its clients.
 func (w *Workload) Edge() gateway.Edge { return gateway.Of(w.Labels, w.IsIngress()) }
 
-// Reaches reports whether the reference of an object in a namespace names a workload's gateway or one of its Services.
-// root says that this is the root namespace.
+// Reaches reports whether a targetRef names a workload's gateway or one of its Services. namespace is that of the
+// object that has the targetRef, and root says that this is the root namespace.
 func (r TargetRef) Reaches(w *Workload, namespace string, root bool) bool {
 	g := w.EffectiveGateway()
 	if g == nil || (r.Namespace != "" && r.Namespace != namespace) { // a policy cannot target another namespace
 		return false
 	}
 	switch {
-	case r.Name == "":
+	case r.Name == "": // invalid; see below
 	case r.Kind == "Gateway":
 		return r.Name == g.Name && namespace == w.Namespace
 	case r.Kind == "GatewayClass":
@@ -71,6 +71,7 @@ func (r TargetRef) Reaches(w *Workload, namespace string, root bool) bool {
 // Paths returns how the workload's proxy normalizes paths.
 func (s *Set) Paths() PathNormalization { return s.pathsAt(s.Workload.Edge()) }
 
+// pathsAt returns the mesh's path normalization, or the stricter one that a gateway applies.
 func (s *Set) pathsAt(edge gateway.Edge) PathNormalization {
 	switch {
 	case edge.DecodesSlashes:

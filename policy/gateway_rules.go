@@ -7,7 +7,9 @@ import (
 	"github.com/chancery-project/chancery/policy/gateway"
 )
 
-// withAnyPort makes the hosts that a gateway's match restricts match with any port.
+// withAnyPort widens the hosts that a gateway's match restricts, so that a client cannot evade them by adding a port.
+// Those are the notHosts of an ALLOW, and the hosts of any other action. For example, a.example gains the prefix
+// "a.example:". A value that has a port already is left alone.
 func withAnyPort(m Match, action Action) (_ Match, changed bool) {
 	restricted := &m.Values
 	if action == Allow {

@@ -30,8 +30,9 @@ type index struct {
 	ports                                       map[uint16][]int32
 	headers                                     map[string]*texts      // by name, in lower case
 	claims                                      map[string]*claimTexts // by path, joined with NUL
-	rest                                        []int32
-	decodes                                     bool // some paths are of a decoded form
+	// the rules without a key, which every query is compared with
+	rest    []int32
+	decodes bool // some paths are of a decoded form
 }
 
 type account struct{ namespace, name string }
@@ -39,7 +40,7 @@ type account struct{ namespace, name string }
 // texts finds rules by exact string, prefix or suffix.
 type texts struct {
 	exact, prefix, suffix map[string][]int32
-	prefixes, suffixes    []int // their lengths
+	prefixes, suffixes    []int // the distinct lengths of the keys in prefix and suffix, sorted
 }
 
 // claimTexts finds rules by one claim.
@@ -51,7 +52,7 @@ type claimTexts struct {
 // networks finds rules by an address.
 type networks struct {
 	by   map[netip.Prefix][]int32
-	bits []int // their lengths
+	bits []int // the distinct prefix lengths in by
 }
 
 // Add puts rules at the end.
@@ -133,7 +134,8 @@ type key struct {
 	net       netip.Prefix
 }
 
-// keys returns the values that a field must have one of for the rule to match; none if any value will do.
+// keys returns the values of which a query's field must have one for the rule to match, or none if any value will do.
+// The clauses of from or to are alternatives, so they yield keys only if every clause has some.
 func (r *CompiledRules) keys(f indexedField) []key {
 	if keys := clauseKeys(r.when, f); keys != nil {
 		return keys
@@ -158,6 +160,7 @@ func (r *CompiledRules) keys(f indexedField) []key {
 // maxKeys limits the index keys of one field of a rule.
 const maxKeys = 1024
 
+// clauseKeys returns the keys of the first condition on a field whose values all have a key, or nil.
 func clauseKeys(c []condition, f indexedField) []key {
 next:
 	for i := range c {
@@ -176,7 +179,8 @@ next:
 	return nil
 }
 
-// keyOf returns a key that every query has if it matches the value. Its kind is Present if there is none.
+// keyOf returns a key that every query has if it matches the value. If there is no such key, the result's kind is
+// Present. Audiences, presenters and request principals are indexed as the claims that they come from.
 func keyOf(m *Match, v Value, tail bool) key {
 	k := key{field: m.Field, kind: v.Type, text: v.Text, port: v.Number, net: v.Net.Masked()}
 	switch m.Field {
@@ -223,6 +227,7 @@ func keyOf(m *Match, v Value, tail bool) key {
 	return k
 }
 
+// file adds a rule to the index under each of its keys, or to rest if it has none.
 func (x *index) file(keys []key, rule int32) {
 	if keys == nil {
 		x.rest = append(x.rest, rule)
@@ -317,13 +322,14 @@ func (l *RuleLayer) All(f *Facts) []int {
 // search finds the first rule that matches a query, or all of them.
 type search struct {
 	rules []CompiledRules
-	best  int // the first match so far
+	best  int // the earliest rule that has matched so far; len(rules) if none
 	all   bool
 	found []int
 }
 
+// run tries the rules that the index has for each attribute of a query. Without an index, it tries all in order.
 func (s *search) run(x *index, f *Facts) {
-	if x == nil || (f.odd && x.hasOwners()) { // an odd ID can be in several namespaces and accounts
+	if x == nil || (f.odd && x.hasOwners()) { // the index cannot look up an ID with several readings
 		for i := 0; i < s.best; i++ {
 			s.try(i, f)
 		}
@@ -368,6 +374,7 @@ func (x *index) hasOwners() bool {
 	return len(x.accounts)+len(x.namespaces.exact)+len(x.namespaces.prefix)+len(x.namespaces.suffix) > 0
 }
 
+// try tests rule i, and records it if it matches.
 func (s *search) try(i int, f *Facts) {
 	switch {
 	case !s.rules[i].Matches(f):

@@ -9,14 +9,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A migration gives each local identity a name in every trust domain of Mesh.Lineage. A value that matches one of those
-// names matches all of them. Configured aliases are not part of that: they expand only as in Istio.
+// A trust domain migration gives each local identity a name in every trust domain of Mesh.Lineage. A value that matches
+// one of those names matches all of them. Configured aliases are not part of that: they expand only as in Istio. In
+// this file, a path is the part of a SPIFFE ID after its trust domain.
 
 // allPaths matches the path of every identity.
 var allPaths = Value{Type: Prefix, Text: "/"}
 
-// Follow returns a policy that treats an identity alike in all trust domains of the lineage. It is a itself if that
-// already does. It only adds ordinary values and matches, so agents need not know the lineage.
+// Follow returns a policy that treats an identity alike in all trust domains of the lineage. For example, the principal
+// old.example/ns/a/* gains new.example/ns/a/*. It returns a itself if nothing needs adding. It only adds ordinary
+// values and matches, so agents need not know the lineage.
 func (m *Mesh) Follow(a *Authorization) *Authorization {
 	if a == nil || len(m.Lineage) < 2 {
 		return a
@@ -48,20 +50,20 @@ func (m *Mesh) Follow(a *Authorization) *Authorization {
 	return &out
 }
 
-// Gains reports the lists of a policy that match more identities of a trust domain with these settings than with
-// earlier ones, which have fewer local domains or a shorter lineage.
+// Gains reports the lists of values in a policy that match more identities of a trust domain with the settings m than
+// with before, which has fewer local domains or a shorter lineage. It names one example for each list.
 func (m *Mesh) Gains(before *Mesh, a *Authorization, domain string) (all []Problem) {
-	was := before.localNames()
-	is := m.localNames()
+	oldNames := before.localNames()
+	newNames := m.localNames()
 	for _, r := range a.Rules {
 		for _, x := range append(slices.Concat(r.From...), r.When...) {
 			if !x.namesIdentity() {
 				continue
 			}
 			for _, list := range [][]Value{x.Values, x.Not} {
-				had := was.pathSet(&x, list, was.equals(domain)...)
-				for v, path := range is.paths(&x, list, is.equals(domain)...) {
-					if !had.covers(path) {
+				oldPaths := oldNames.pathSet(&x, list, oldNames.equals(domain)...)
+				for v, path := range newNames.paths(&x, list, newNames.equals(domain)...) {
+					if !oldPaths.covers(path) {
 						all = append(all, Problem{Field: x.At, Message: fmt.Sprintf("%.200q also matches %s%s%.200s",
 							v.Pattern(), scheme, domain, path.Pattern())})
 						break
@@ -87,7 +89,9 @@ func (m *Match) head(domain string) string {
 	return domain
 }
 
-// pathsIn returns the paths that a value matches because of the name of their trust domain.
+// pathsIn returns, as one pattern, the paths that a value matches in a trust domain because it names that domain. For
+// example, the prefix "a.example/ns/x/" gives the prefix "/ns/x/" in a.example. ok is false if the value does not name
+// the domain.
 func (m *Match) pathsIn(v Value, domain string) (_ Value, ok bool) {
 	head := m.head(domain)
 	switch {
@@ -120,7 +124,7 @@ func (m *Mesh) localNames() localNames {
 	return localNames{aliases, m.Lineage}
 }
 
-// equals returns the trust domains that have the same identities as one, including itself.
+// equals returns the trust domains that have the same identities as domain, including domain itself.
 func (n localNames) equals(domain string) []string {
 	if slices.Contains(n.lineage, domain) {
 		return n.lineage
@@ -155,6 +159,7 @@ func (n localNames) pathSet(m *Match, list []Value, domains ...string) pathSet {
 	return set
 }
 
+// covers reports whether the set has a path, or a prefix of it.
 func (s pathSet) covers(path Value) bool {
 	found := s[path]
 	for end := 1; !found && end <= len(path.Text); end++ {
@@ -163,8 +168,8 @@ func (s pathSet) covers(path Value) bool {
 	return found
 }
 
-// missing returns the values that a list lacks to match the same paths in the whole lineage. Those for a list of trust
-// domains are principals.
+// missing returns the values that a list lacks to match the same paths in the whole lineage. The results have the form
+// of principals even if the list holds trust domains.
 func (n localNames) missing(m *Match, list []Value) (out []Value) {
 	for _, domain := range n.lineage {
 		has := n.pathSet(m, list, domain)
@@ -178,7 +183,8 @@ func (n localNames) missing(m *Match, list []Value) (out []Value) {
 	return out
 }
 
-// follow returns the matches that together replace one, if it needs replacing.
+// follow returns the matches that must all hold in place of m, so that it treats the whole lineage alike. differs is
+// false if m already does.
 func (n localNames) follow(m Match) (_ Clause, differs bool) {
 	if !m.namesIdentity() {
 		return nil, false

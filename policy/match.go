@@ -28,7 +28,8 @@ type Facts struct {
 	remote             netip.Addr
 	source             netip.Addr
 	workload           bool // the enforcer reads workload identities only (ztunnel)
-	// odd is set if the ID can match in more ways than by its namespace and account.
+	// odd is set if Envoy's patterns may find other namespaces or accounts in the ID than the fields above: the ID is
+	// not of the form /ns/NAMESPACE/sa/ACCOUNT, or its namespace is "ns". Package idpath finds those readings.
 	odd bool
 	// untrustedDomain is set if the enforcer is ztunnel and the trust domain is neither local nor federated. ztunnel
 	// matches a trust domain suffix against a list of the known domains.
@@ -120,6 +121,7 @@ type condition struct {
 	name        string // of a header, in lower case
 }
 
+// valueSet is a list of values, prepared for matching. A value is either in list or in exact.
 type valueSet struct {
 	list  []Value
 	exact map[string]struct{}
@@ -128,6 +130,8 @@ type valueSet struct {
 // manyValues is the number of exact values from which a map is faster than a linear scan.
 const manyValues = 8
 
+// compileValues prepares the values of a field. Service accounts and request principals always stay in the list,
+// because they are compared in two parts.
 func compileValues(f Field, values []Value) valueSet {
 	s := valueSet{list: values}
 	if f == FieldHost {
@@ -190,6 +194,7 @@ func (r *CompiledRules) Matches(f *Facts) bool {
 	return some(r.from, f) && some(r.to, f) && every(r.when, f)
 }
 
+// some reports whether one of the clauses holds, or there are none.
 func some(clauses [][]condition, f *Facts) bool {
 	for _, c := range clauses {
 		if every(c, f) {
@@ -208,6 +213,7 @@ func every(conditions []condition, f *Facts) bool {
 	return true
 }
 
+// holds reports whether a query meets the condition: it fits one of the values, if there are any, and no excluded one.
 func (c *condition) holds(f *Facts) bool {
 	included := len(c.match.Values) == 0 || c.fits(&c.values, f)
 	return included && (len(c.match.Not) == 0 || !c.fits(&c.not, f))
@@ -268,6 +274,7 @@ func (c *condition) fitsRequest(s *valueSet, f *Facts) bool {
 	return false
 }
 
+// text reports whether t matches one of the values.
 func (s *valueSet) text(t string) bool {
 	if s.exact != nil {
 		if _, ok := s.exact[t]; ok {
@@ -282,7 +289,7 @@ func (s *valueSet) text(t string) bool {
 	return false
 }
 
-// butSuffix is like text, but ignores Suffix values.
+// butSuffix reports whether t matches one of the values other than those of type Suffix.
 func (s *valueSet) butSuffix(t string) bool {
 	_, is := s.exact[t]
 	return is || slices.ContainsFunc(s.list, func(v Value) bool { return v.Type != Suffix && v.fits(t) })
@@ -377,7 +384,7 @@ func (f *Facts) hasHeader(name string, s *valueSet) bool {
 	return anyValue || slices.ContainsFunc(values, s.text)
 }
 
-// header returns the values of a header.
+// header returns the values of a header. For a pseudo-header, the result is valid only until the next call.
 func (f *Facts) header(name string) []string {
 	r := f.query.Request
 	if r == nil {

@@ -16,10 +16,10 @@ func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
 	var fields, reasons []string
 	add := func(c *condition) {
 		if form := c.match.PathForm(); form != "" && f.pathIn(form) == "" {
-			return // the clause of which this is a twin says why
+			return // the clause on the path itself gives the reason; see decoded.go
 		}
 		at := cmp.Or(c.match.At, string(c.match.Field))
-		fields = collect.AppendNew(fields, at) // the twins of a clause repeat its fields
+		fields = collect.AppendNew(fields, at) // the clauses for decoded paths repeat the same fields
 		reasons = collect.AppendNew(reasons, c.mismatch(f))
 	}
 	for _, clauses := range [][][]condition{r.from, r.to} {

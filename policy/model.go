@@ -152,7 +152,8 @@ type ClaimToHeader struct {
 type Mesh struct {
 	// RootNamespace holds the objects that apply to all namespaces. Default istio-system.
 	RootNamespace string `json:"rootNamespace"`
-	// TrustDomains are the trust domains treated as local, the current one first. Foreign are the federated ones.
+	// TrustDomains are the trust domains treated as local, the current one first. Federated are the domains of other
+	// meshes.
 	TrustDomains []string `json:"trustDomains"`
 	Federated    []string `json:"foreign,omitempty"`
 	// Lineage lists those of TrustDomains that are the CA's own names in migrations, rather than configured aliases.
@@ -283,7 +284,8 @@ func (p Problem) String() string {
 	return p.Field + ": " + p.Message
 }
 
-// Object is a parsed policy. Exactly one of the three kinds or Spec is set, but none of the three if there are Errors.
+// Object is a parsed policy. Exactly one of Authorization, Peer, Request and Spec is set. If there are Errors, only
+// Spec can be set.
 type Object struct {
 	Ref      Ref
 	Source   string // file:line, or the cluster

@@ -66,7 +66,7 @@ func mergeSlashes(path string) string {
 
 // What canonicalPath does with a byte of a path.
 const (
-	keep     = iota // also stays escaped
+	keep     = iota // stays as it came, escaped or not
 	unescape        // is unescaped if it came escaped
 	escape          // is escaped if it came unescaped
 )
@@ -102,10 +102,10 @@ func canonicalPath(path string) (string, bool) {
 				out = append(out, '.')
 				continue
 			}
-			up, used, is := afterDot(path[i:])
+			up, used, isDotSegment := afterDot(path[i:])
 			i += used
 			switch {
-			case !is:
+			case !isDotSegment:
 				out = append(out, '.')
 			case up:
 				out = parent(out)
@@ -137,7 +137,7 @@ func canonicalPath(path string) (string, bool) {
 }
 
 // defuseEscape escapes a stray % if it would form an escape with the last character, which has just been unescaped. So
-// %%32F does not become %2F.
+// %%32F does not become %2F. rest is the input that follows.
 func defuseEscape(out []byte, rest string) []byte {
 	for i := max(len(out)-3, 0); i < len(out)-1; i++ {
 		if _, escape := unhex(string(out[i:]) + rest[:min(len(rest), 1)]); escape {
@@ -195,8 +195,8 @@ func dot(s string) int {
 	return 0
 }
 
-// afterDot classifies a segment that starts with a dot as ".", ".." or neither, from what follows the dot. used is the
-// number of bytes consumed, including the slash.
+// afterDot looks at what follows the first dot of a segment. is reports that the segment is "." or "..", and up that it
+// is "..". used is the number of bytes consumed, including the slash.
 func afterDot(s string) (up bool, used int, is bool) {
 	if end, n := segmentEnd(s); end {
 		return false, n, true

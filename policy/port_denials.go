@@ -9,7 +9,8 @@ import (
 // KindPort is the Ref.Kind of a DENY policy that stands in for a port policy.
 const KindPort = "PortPolicy"
 
-// portDenials expresses the port policies as DENY policies, for an enforcer that sees only connections.
+// portDenials expresses the port policies as DENY policies, for an enforcer that sees only connections. A port whose
+// routes need HTTP to be enforced is denied entirely. On any other port, the clients that no grant admits are denied.
 func (s *Set) portDenials() (all []*Authorization) {
 	for _, p := range s.Ports {
 		on := s.portClause(p.Port)
@@ -96,7 +97,8 @@ func (s *Set) denials(grants []*Grant, to Clause) (rules []Rule) {
 	return rules
 }
 
-// admitted returns the principals that the grants admit in a region.
+// admitted returns the principals that the grants admit from a region of addresses. everyone is set if a grant admits
+// all clients there, even those without an identity.
 func (s *Set) admitted(grants []*Grant, region netip.Prefix) (principals []Value, everyone bool) {
 	covers := func(n Subnet) bool {
 		return within(region, n.Net) && !slices.ContainsFunc(n.Except,
@@ -104,7 +106,7 @@ func (s *Set) admitted(grants []*Grant, region netip.Prefix) (principals []Value
 	}
 	for _, g := range grants {
 		switch {
-		case len(g.Networks) > 0 && !slices.ContainsFunc(g.Networks, covers):
+		case len(g.Networks) > 0 && !slices.ContainsFunc(g.Networks, covers): // the grant is for other addresses
 		case g.Clients == ClientsAll:
 			return nil, true
 		case g.Clients == ClientsListed:
@@ -116,6 +118,7 @@ func (s *Set) admitted(grants []*Grant, region netip.Prefix) (principals []Value
 	return principals, false
 }
 
+// within reports whether the network inner is a part of outer, or equal to it.
 func within(inner, outer netip.Prefix) bool {
 	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 }

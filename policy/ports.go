@@ -92,8 +92,9 @@ var (
 		{Net: netip.MustParsePrefix("127.0.0.1/32")}, {Net: netip.MustParsePrefix("::1/128")},
 	}}
 	defaultRoute = &Route{Ref: Default("default"), Rules: []RouteRule{{}}}
-	openRef      = Default("all-unauthenticated")
-	openPort     = &PortPolicy{
+	// openPort, with its reference, is the policy of a port that has none: it admits every client.
+	openRef  = Default("all-unauthenticated")
+	openPort = &PortPolicy{
 		Ref: openRef, Grants: []*Grant{{Ref: openRef, Clients: ClientsAll}}, Routes: []*Route{defaultRoute},
 	}
 )

@@ -62,16 +62,17 @@ func (s Scope) String() string {
 // portView is a port policy prepared for deciding.
 type portView struct {
 	*PortPolicy
-	once           sync.Once // guards the rest
-	envoy, linkerd []Selector
+	once           sync.Once  // guards the rest
+	envoy, linkerd []Selector // the routes' selectors, as each of the two proxies evaluates them
 	patterns       patterns
-	principals     map[*Grant]*valueSet
-	// named has the positions in Grants of those that list only exact identities, by DNS name and by SPIFFE ID.
-	// scanned has the others'.
+	principals     map[*Grant]*valueSet // for the grants of the port and its routes that list clients
+	// named indexes the grants that list only exact identities: it has their positions in Grants, by DNS name and by
+	// SPIFFE ID. scanned has the positions of all other grants, which every decision must try.
 	named   map[string][]int
 	scanned []int
 }
 
+// prepare fills in the view on its first use, and returns it.
 func (v *portView) prepare(m *Mesh) *portView {
 	v.once.Do(func() {
 		v.linkerd = selectors(v.Routes)
@@ -95,6 +96,7 @@ func (v *portView) prepare(m *Mesh) *portView {
 	return v
 }
 
+// index fills in named and scanned.
 func (v *portView) index(m *Mesh) {
 	v.named = map[string][]int{}
 	for i, g := range v.Grants {
@@ -126,6 +128,7 @@ func (v *portView) first(route []*Grant, f *Facts) *Grant {
 	if i := slices.IndexFunc(route, admits); i >= 0 {
 		return route[i]
 	}
+	// Each list of positions is sorted, so the search stops at a list's first match, or once it is past the best.
 	best := len(v.Grants)
 	for _, positions := range [][]int{v.named[f.dns], v.named[f.query.Peer.ID.String()], v.scanned} {
 		for _, i := range positions {
@@ -214,6 +217,7 @@ func (v *portView) decide(f *Facts) Decision {
 	return d
 }
 
+// route returns the most specific selector that matches a request, or nil.
 func (v *portView) route(f *Facts) *Selector {
 	all := v.envoy
 	if f.query.Capability == Linkerd {
@@ -227,6 +231,7 @@ func (v *portView) route(f *Facts) *Selector {
 	return nil
 }
 
+// authenticates reports whether the client has the authentication that a grant requires. It ignores the networks.
 func (v *portView) authenticates(g *Grant, f *Facts) bool {
 	switch g.Clients {
 	case ClientsAll:
@@ -312,6 +317,7 @@ func (t *Trace) tryGrants(v *portView, f *Facts) {
 	t.Audited = t.Audited || (s.Grant != nil && *s.Grant == Default(DefaultAudit))
 }
 
+// requirement describes the authentication that a grant requires, for messages.
 func (g *Grant) requirement() string {
 	switch g.Clients {
 	case ClientsTLS:

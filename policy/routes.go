@@ -87,6 +87,8 @@ type Selector struct {
 	// denied, because it might belong to this route.
 	Unsupported string
 
+	// rank orders selectors, highest first. Its parts are the host, the length of the path or gRPC service, the length
+	// of the gRPC method, the number of headers, the number of query parameters, and 1 if there is an HTTP method.
 	rank        [6]int
 	linkerdOnly bool
 }
@@ -121,6 +123,8 @@ func selectors(routes []*Route) []Selector {
 	return all
 }
 
+// selectors returns the selectors of a rule, without their route and host. A path prefix gives two, because it matches
+// whole segments: /a becomes the exact path /a and the string prefix /a/.
 func (r RouteRule) selectors() (all []Selector) {
 	for _, m := range collect.OrZero(r.Matches) {
 		add := func(path, rpcMethod int, method string, paths ...Value) {
@@ -145,6 +149,7 @@ func (r RouteRule) selectors() (all []Selector) {
 	return all
 }
 
+// paths returns the values that match the calls' paths, which have the form /SERVICE/METHOD.
 func (r *RPC) paths() []Value {
 	path := "/" + r.Service + "/" + r.Method
 	switch {
@@ -158,7 +163,8 @@ func (r *RPC) paths() []Value {
 	return []Value{{Type: Regex, Text: "/[^/]*/.*"}}
 }
 
-// QueryPattern returns the regular expression over a path and its query that finds an Exact parameter, undecoded.
+// QueryPattern returns the regular expression over a path and its query that finds an Exact parameter, undecoded. The
+// pattern for a=b matches /x?a=b and /x?c=d&a=b&e.
 func (v NamedValue) QueryPattern() string {
 	value := "=" + regexp.QuoteMeta(v.Value.Text)
 	return `[^?]*\?(.*&)?` + regexp.QuoteMeta(v.Name) + value + `(&.*)?`
@@ -271,6 +277,8 @@ func decodeQuery(s string) string {
 	return cmp.Or(decoded, s)
 }
 
+// hostMatches reports whether a request's authority matches a name or *.SUFFIX, ignoring a port and a trailing dot. A
+// wildcard is tried before every colon, as the rule that policy/envoy compiles for it is.
 func hostMatches(pattern, authority string) bool {
 	suffix, wild := strings.CutPrefix(pattern, "*")
 	for part := range strings.SplitSeq(authority, ":") {

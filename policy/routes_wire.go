@@ -6,15 +6,16 @@ import (
 	"slices"
 )
 
-// linkerdOnly encodes RouteRule.LinkerdOnly. It is no field of its own, because agents of 0.8.0 reject unknown fields.
-// A route that has this very condition is denied like any match with a query pattern.
+// linkerdOnly is a made-up query condition that encodes RouteRule.LinkerdOnly in JSON. A new field would not do,
+// because agents of 0.8.0 reject unknown fields. Envoy cannot evaluate a query pattern, so those agents deny what the
+// rule matches, as intended. A route that really has this condition is denied in the same way.
 var linkerdOnly = NamedValue{Name: "(needs Linkerd's proxy)", Value: Value{Type: Regex, Text: ".*"}}
 
 type wireRule struct {
 	Matches []RouteMatch `json:"matches,omitempty"`
 }
 
-// MarshalJSON implements json.Marshaler.
+// MarshalJSON encodes the rule's matches, and adds linkerdOnly to each if LinkerdOnly is set. Filters are not sent.
 func (r RouteRule) MarshalJSON() ([]byte, error) {
 	w := wireRule{r.Matches}
 	if r.LinkerdOnly {
@@ -27,7 +28,7 @@ func (r RouteRule) MarshalJSON() ([]byte, error) {
 	return json.Marshal(w)
 }
 
-// UnmarshalJSON implements json.Unmarshaler. It rejects unknown fields, as DecodeSet does.
+// UnmarshalJSON reverses MarshalJSON. It rejects unknown fields, as DecodeSet does.
 func (r *RouteRule) UnmarshalJSON(data []byte) error {
 	var w wireRule
 	dec := json.NewDecoder(bytes.NewReader(data))

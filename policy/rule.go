@@ -143,7 +143,7 @@ type Peer struct {
 	// Source is the direct peer's address. Remote is the client's address behind proxies. If it is zero, it comes from
 	// the request's X-Forwarded-For, or else is Source. A gateway that declares no proxies takes Source in any case.
 	Source, Remote netip.Addr
-	// ServerName and ALPN are from the TLS handshake.
+	// ServerName is the SNI of the TLS handshake.
 	ServerName string
 	// Metadata is Envoy's dynamic metadata, by filter and key.
 	Metadata map[string]map[string]string
@@ -219,7 +219,8 @@ func (v Value) Pattern() string {
 	return v.Text
 }
 
-// RequestPrincipal splits a FieldRequestPrincipal value into issuer and subject, which enforcers match separately.
+// RequestPrincipal splits a FieldRequestPrincipal value into issuer and subject, which enforcers match separately. It
+// splits at the last slash: "https://a.example/bob*" is the exact issuer https://a.example and the subject prefix bob.
 func (v Value) RequestPrincipal() (issuer, subject Value) {
 	slash := strings.LastIndexByte(v.Text, '/')
 	before := v.Text

@@ -84,16 +84,18 @@ func (s *Set) limitedTo(ref Ref, t *Target) (services []string) {
 	w := &s.Workload
 	for _, r := range t.Refs {
 		switch {
+		// the reference is to another gateway or its Services
 		case !r.Reaches(w, ref.Namespace, ref.Namespace == s.Mesh.RootNamespace):
 		case r.isService():
 			services = append(services, r.Service(ref.Namespace))
-		default:
+		default: // the reference is to the gateway as a whole
 			return nil
 		}
 	}
 	if len(services) == 0 {
 		return nil
 	}
+	// A policy that names every Service of the waypoint is not limited either.
 	listed := w.EffectiveGateway().Services
 	omitted := func(r TargetRef) bool { return !slices.Contains(services, r.Service(w.Namespace)) }
 	if len(listed) > 0 && !slices.ContainsFunc(listed, omitted) {
@@ -102,7 +104,7 @@ func (s *Set) limitedTo(ref Ref, t *Target) (services []string) {
 	return services
 }
 
-// Services returns the sorted names of the Services that have policies which others of the waypoint's lack.
+// Services returns the sorted names of the waypoint's Services that some policy is limited to.
 func (s *Set) Services() []string {
 	var all []string
 	for _, a := range s.Authorizations {
@@ -178,15 +180,15 @@ const (
 	anyUnserved = "!"
 )
 
-// ForService is like Set.ForService. It returns the same pointer for each call with a Service. Decide and Explain call
-// it with the query's Service, and For with none.
+// ForService returns the prepared form of Set.ForService. It returns the same pointer for each call with a Service.
+// Decide and Explain call it with the query's Service, and For with none.
 func (e *Effective) ForService(service string) *Effective {
 	key := service
 	switch _, limited := slices.BinarySearch(e.services.limited, service); {
-	case limited:
+	case limited: // the Service has policies of its own, and so its own view
 	case service != "" && !e.set.Workload.Serves(service):
 		key = anyUnserved
-	case len(e.services.limited) == 0:
+	case len(e.services.limited) == 0: // the same policies apply to all traffic
 		return e
 	case service != "":
 		key = anyServed

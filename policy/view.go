@@ -92,7 +92,8 @@ type dropper struct {
 	problems []Problem
 }
 
-// rule returns what is left of a rule, or false if it can never match.
+// rule returns what is left of a rule, or false if it can never match. An ALLOW rule with an invisible field never
+// matches. Any other rule loses only that field.
 func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 	invisible := collect.Filter(r.AllMatches(), func(m Match) bool { return !d.capability.Sees(m.Field) })
 	if len(invisible) == 0 {
@@ -122,6 +123,7 @@ func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 	return out, true
 }
 
+// clauses removes the invisible fields from alternative clauses. It returns false if no clause is left to match.
 func (d *dropper) clauses(cs []Clause) ([]Clause, bool) {
 	var out []Clause
 	for _, c := range cs {
@@ -214,6 +216,7 @@ type view struct {
 	problems []Problem
 }
 
+// newView works out what an enforcer sees of a set. A CUSTOM policy whose provider is unusable becomes a DENY.
 func newView(e *Effective, c Capability) *view {
 	v := &view{}
 	bad := e.set.Mesh.providers(e.set.Authorizations, c)
@@ -245,7 +248,7 @@ func newView(e *Effective, c Capability) *view {
 	return v
 }
 
-// ready holds a view's rules, indexed for deciding.
+// ready holds a view's rules, compiled and indexed by action for deciding.
 type ready struct {
 	policies []*Enforced
 	custom   RuleLayer

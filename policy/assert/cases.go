@@ -49,6 +49,7 @@ func (t *Test) Cases(own trust.Domain, all *workloads.Index) ([]Case, error) {
 	return out, nil
 }
 
+// cases returns a case for each combination of the assertion's To, From, Methods and Paths.
 func (a *Assertion) cases(own trust.Domain, all *workloads.Index) ([]Case, error) {
 	if n := len(a.To) * len(a.From) * max(1, len(a.Methods)) * max(1, len(a.Paths)); n > maxCases {
 		return nil, fmt.Errorf("it expands to %d requests; at most %d are allowed", n, maxCases)
@@ -86,6 +87,7 @@ func (a *Assertion) cases(own trust.Domain, all *workloads.Index) ([]Case, error
 	return out, nil
 }
 
+// or returns s, or a list of only the default if s is empty.
 func or(s Strings, def string) []string {
 	if len(s) == 0 {
 		return []string{def}
@@ -112,6 +114,8 @@ func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 	return q, err
 }
 
+// query does the work of Query, except that it ignores c.Linkerd: the port's protocol decides whether there is a
+// request.
 func (c *Call) query(own trust.Domain, w *workloads.Workload, port uint16) (policy.Query, error) {
 	q := policy.Query{Capability: cmp.Or(policy.Capability(c.Protocol), w.Capability(port))}
 	var err error
@@ -197,9 +201,11 @@ const Plaintext = "plaintext"
 // anonymousTLS is the name of a peer that uses TLS without a certificate.
 const anonymousTLS = "tls"
 
+// dnsIdentity matches a DNS name with at least two labels, such as
+// web.shop.serviceaccount.identity.linkerd.cluster.local.
 var dnsIdentity = regexp.MustCompile(`^[a-z0-9-]+(\.[a-z0-9-]+)+$`)
 
-// caller is like ParsePeer, and also accepts tls and a DNS identity.
+// caller parses an assertion's from: "tls", a DNS identity, or anything that ParsePeer accepts.
 func caller(own trust.Domain, s string) (p policy.Peer, err error) {
 	switch {
 	case s == anonymousTLS:
@@ -287,6 +293,7 @@ func refOr(r *policy.Ref) string {
 	return r.String()
 }
 
+// names reports whether an assertion's by names the policy r, which is nil if no policy decided.
 func names(by string, r *policy.Ref) bool {
 	if r == nil || by == "none" {
 		return r == nil && by == "none"

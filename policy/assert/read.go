@@ -146,6 +146,7 @@ func Read(d yamldoc.Document, file string) (*Test, error) {
 	return t, nil
 }
 
+// named formats an assertion's optional name for an error message.
 func named(name string) string {
 	if name == "" {
 		return ""
@@ -194,6 +195,7 @@ func (a *Assertion) requestField() string {
 	return ""
 }
 
+// check validates an assertion after it has inherited the defaults.
 func (a *Assertion) check() error {
 	switch {
 	case len(a.To) == 0:

@@ -22,15 +22,15 @@ type Attacher struct {
 	mu          sync.Mutex
 	mesh        policy.Mesh
 	generation  uint64
-	waiting     map[string]bool // sources that have not synced yet
-	entries     map[policy.Ref]*entry
-	objectIndex objectIndex // of entries
-	followed    map[string]*node
-	index       *workloadIndex // of followed
-	touched     uint64
-	peers       notify.Signal // see PeersChanged
-	resolver    Resolver      // may be nil
-	limits      *limits       // nil unless Limit was called
+	waiting     map[string]bool       // sources that have not synced yet
+	entries     map[policy.Ref]*entry // all objects
+	objectIndex objectIndex           // of entries
+	followed    map[string]*node      // the subscribed workloads, by keyOf
+	index       *workloadIndex        // of followed
+	touched     uint64                // counts recomputed sets
+	peers       notify.Signal         // see PeersChanged
+	resolver    Resolver              // may be nil
+	limits      *limits               // nil unless Limit was called
 }
 
 // New returns an empty Attacher. Sets are nil until every source is ready, so that "not loaded yet" is never mistaken
@@ -64,6 +64,7 @@ func (a *Attacher) Change(source string, put []policy.Object, gone []policy.Ref)
 	a.change(source, put, gone)
 }
 
+// change is Change for a caller that holds mu.
 func (a *Attacher) change(source string, put []policy.Object, gone []policy.Ref) {
 	var changes []change
 	for _, o := range put {
@@ -95,7 +96,8 @@ func (a *Attacher) Replace(source string, objects []policy.Object) {
 	a.ready(source)
 }
 
-// once returns the objects without duplicate names, and an index by name.
+// once keeps the first object of each name, and gives it a warning if there are more. It also returns the position of
+// each name in the result.
 func once(objects []policy.Object) ([]policy.Object, map[policy.Ref]int) {
 	has := make(map[policy.Ref]int, len(objects))
 	out := make([]policy.Object, 0, len(objects))
@@ -120,6 +122,7 @@ func (a *Attacher) Ready(source string) {
 	a.ready(source)
 }
 
+// ready is Ready for a caller that holds mu. When the last source is ready, it computes all sets.
 func (a *Attacher) ready(source string) {
 	if !a.waiting[source] {
 		return
@@ -137,7 +140,7 @@ func (a *Attacher) Known() bool {
 	return len(a.waiting) == 0
 }
 
-// SetMesh sets the mesh-wide settings.
+// SetMesh sets the mesh-wide settings. If they differ, it reindexes all objects and recomputes all sets.
 func (a *Attacher) SetMesh(mesh policy.Mesh) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 type entry struct {
 	ref policy.Ref
 	by  map[string]*version // by source
-	now part
+	now part                // what the version in effect adds to sets
 }
 
 // version is an object as one source has it.
@@ -25,7 +25,7 @@ type version struct {
 	good   *policy.Object // the last valid version, or nil
 }
 
-// part is what an object adds to the sets of its workloads: one of the three, or nothing.
+// part is what an object adds to the sets of its workloads. At most one of auth, request and peer is set.
 type part struct {
 	object  *policy.Object // nil: nothing
 	auth    *policy.Authorization
@@ -50,7 +50,7 @@ func (e *entry) inEffect() *policy.Object {
 func partOf(o *policy.Object, m *policy.Mesh) part {
 	p := part{object: o}
 	switch {
-	case o == nil || o.Spec != nil:
+	case o == nil || o.Spec != nil: // deleted, or left to the Resolver
 	case len(o.Errors) > 0 && o.Advisory:
 	case len(o.Errors) > 0:
 		p.auth = broken(o)
@@ -81,6 +81,7 @@ func broken(o *policy.Object) *policy.Authorization {
 	return &policy.Authorization{Ref: o.Ref, Target: o.Target, Action: policy.Deny, Broken: strings.Join(why, "; ")}
 }
 
+// keyOf returns a key that is equal for equal workloads.
 func keyOf(w policy.Workload) string {
 	data, _ := json.Marshal(w) // strings and maps of strings always encode
 	return string(data)
@@ -100,7 +101,7 @@ type change struct {
 // take records a source's version of an object, and reports whether the version in effect changed.
 func (a *Attacher) take(source string, o policy.Object) (change, bool) {
 	if len(o.Errors) > 0 && o.Target.Namespace == "" && o.Ref.Namespace != a.mesh.RootNamespace {
-		o.Target.Namespace = o.Ref.Namespace // of an unreadable object; ztunnel would apply its denial to all
+		o.Target.Namespace = o.Ref.Namespace // otherwise ztunnel would apply its denial to all namespaces
 	}
 	e := a.entries[o.Ref]
 	if e == nil {
@@ -134,21 +135,22 @@ func (a *Attacher) forget(source string, ref policy.Ref) (change, bool) {
 	return a.reindex(e)
 }
 
-// reindex reindexes an object after a source changed it.
+// reindex updates an entry's part, index key and weight after a source changed it. It returns false if the object's
+// effect is the same as before.
 func (a *Attacher) reindex(e *entry) (change, bool) {
 	before := e.now
-	now := partOf(e.inEffect(), &a.mesh)
-	if before.same(now) {
-		e.now.object = now.object
+	next := partOf(e.inEffect(), &a.mesh)
+	if before.same(next) {
+		e.now.object = next.object
 		return change{}, false
 	}
 	if before.object != nil && !before.resolved() {
 		a.objectIndex.remove(e, filed(before.object, a.mesh.RootNamespace))
 	}
-	if now.object != nil && !now.resolved() {
-		a.objectIndex.add(e, filed(now.object, a.mesh.RootNamespace))
+	if next.object != nil && !next.resolved() {
+		a.objectIndex.add(e, filed(next.object, a.mesh.RootNamespace))
 	}
-	e.now = now
-	a.limits.weigh(before, now, &a.mesh)
-	return change{e, before, now}, true
+	e.now = next
+	a.limits.weigh(before, next, &a.mesh)
+	return change{e, before, next}, true
 }

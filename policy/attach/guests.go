@@ -7,7 +7,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// guests returns the Services that a gateway serves for namespaces other than its own and the root namespace.
+// guests returns a gateway's Services by guest. A guest is a namespace, other than the gateway's own and the root
+// namespace, that has Services on the gateway.
 func (a *Attacher) guests(w *policy.Workload) (all map[string][]policy.TargetRef) {
 	if w.Gateway == nil {
 		return nil
@@ -21,7 +22,8 @@ func (a *Attacher) guests(w *policy.Workload) (all map[string][]policy.TargetRef
 }
 
 // confine keeps each guest's policies to its own Services: an invalid object with an unknown target would otherwise
-// deny all of the waypoint's traffic. A guest in denials gets that in place of its policies.
+// deny all of the waypoint's traffic. If denials has an entry for a guest, that denial replaces all of the guest's
+// policies.
 func confine(
 	s *policy.Set, guests map[string][]policy.TargetRef, denials map[string]*policy.Authorization,
 ) *policy.Set {
@@ -56,6 +58,7 @@ func confine(
 	return &out
 }
 
+// unknownRef reports whether a targetRef has no name or an unsupported kind, which only an invalid object can have.
 func unknownRef(r policy.TargetRef) bool {
 	return r.Name == "" || !slices.Contains([]string{"Service", "ServiceEntry", "Gateway", "GatewayClass"}, r.Kind)
 }

@@ -10,14 +10,18 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file has two indexes with the same keys: workloadIndex finds the workloads that an object may select, and
+// objectIndex finds the objects that may select a workload. A workload is filed under every key that fits it, and an
+// object under one.
+
 // node is a workload, or several that differ only in their name.
 type node struct {
-	key      string
+	key      string // from keyOf
 	workload policy.Workload
 	users    []*Subscription
 	set      *policy.Set // what subscribers get: whole, unless that exceeds a limit
-	whole    *policy.Set // nil while the workload is closed for the sake of memory
-	held     int         // see limits.hold
+	whole    *policy.Set // the set before limits apply; nil if none was computed (see refusal)
+	held     int         // the bytes charged to its namespace; see limits.hold
 	// peers are the attached PeerAuthentications, sorted by name; set.Peer is their merged result.
 	peers   []*policy.PeerAuthentication
 	changed notify.Signal
@@ -29,7 +33,7 @@ type indexKey struct{ namespace, label string }
 // workloadIndex finds the workloads that an object may select without scanning all.
 type workloadIndex struct {
 	at       map[indexKey]map[*node]bool
-	only     map[indexKey]*node // instead of at, for a label that one workload has, as most do
+	only     map[indexKey]*node // replaces at for a label that only one workload has, as most labels do
 	gateways map[*node]bool
 }
 
@@ -79,7 +83,7 @@ func (p *workloadIndex) remove(n *node) {
 	delete(p.gateways, n)
 }
 
-// labeled returns the workloads of a key that has a label.
+// labeled returns the workloads under a key with a label, which may be in either map.
 func (p *workloadIndex) labeled(at indexKey) map[*node]bool {
 	if n := p.only[at]; n != nil {
 		return map[*node]bool{n: true}
@@ -90,7 +94,7 @@ func (p *workloadIndex) labeled(at indexKey) map[*node]bool {
 // attached returns the workloads that an object attaches to.
 func (p *workloadIndex) attached(o *policy.Object, root string) iter.Seq[*node] {
 	among := p.gateways
-	if ambiguous(o) {
+	if ambiguous(o) { // the gateways, and all workloads in the object's scope
 		among = maps.Clone(p.gateways)
 		maps.Copy(among, p.at[scope(o.Ref, root)])
 	} else if len(o.Target.Refs) == 0 {
@@ -117,7 +121,8 @@ func ambiguous(o *policy.Object) bool {
 	return len(o.Errors) > 0 && len(o.Target.Refs) > 0 && o.Target.Labels != nil
 }
 
-// scope returns the namespace that an object applies to.
+// scope returns the key of all workloads that an object could apply to: those of its namespace or, for the root
+// namespace, all.
 func scope(ref policy.Ref, root string) indexKey {
 	if ref.Namespace == root {
 		return indexKey{}
@@ -131,11 +136,12 @@ type objectIndex map[indexKey]map[*entry]bool
 // refs is the index label of objects that target only gateways. It is not a valid Kubernetes label.
 const refs = "\x00"
 
-// filed returns an object's index key.
+// filed returns an object's index key. A workload must have all of a selector's labels, so any one of them will do; the
+// smallest is taken, to get the same key every time.
 func filed(o *policy.Object, root string) indexKey {
 	at := scope(o.Ref, root)
 	switch {
-	case ambiguous(o):
+	case ambiguous(o): // under no label, so that every workload in its scope finds it
 	case len(o.Target.Refs) > 0:
 		at.label = refs
 	case len(o.Target.Labels) > 0:

@@ -11,6 +11,10 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file bounds the size of one set (its weight; see weight.go) and the memory that all sets of a namespace hold.
+// Where a limit is exceeded, a denial of all traffic replaces the policies, which is called closing. A workload is
+// starved if it is closed because its namespace has no memory left. Guests are defined in guests.go.
+
 const (
 	// maxHeld limits the memory of the sets of one namespace's workloads, without the objects that they share.
 	maxHeld = 64 << 20
@@ -22,17 +26,17 @@ var strict = policy.PeerModes{Mode: policy.Strict}
 
 // limits keeps each namespace's sets within its budgets. Methods that only record or report accept nil.
 type limits struct {
-	auths    map[*policy.Authorization]int // weights
+	auths    map[*policy.Authorization]int // the weight of each policy in effect
 	requests map[*policy.RequestAuthentication]int
 	closed   map[string]*policy.Authorization // by CloseNamespace
-	held     quota.Quota[string]              // see hold
+	held     quota.Quota[string]              // the memory of each namespace's sets
 	starved  map[string]map[*node]bool        // the workloads for which their namespace has no memory left
 	// over has the workloads whose sets lack a namespace's policies, by that namespace, with the reason.
 	over map[string]map[*node]string
 }
 
-// Limit makes the Attacher close what exceeds a limit, in place of a set that could not be sent, or that would exhaust
-// an enforcer. Call it before adding objects or subscribers.
+// Limit turns the limits on. A workload whose set could not be sent, or would exhaust an enforcer, then gets a set that
+// denies everything. Call it before adding objects or subscribers.
 func (a *Attacher) Limit() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -45,14 +49,14 @@ func (a *Attacher) Limit() {
 	}
 }
 
-// CloseNamespace denies all traffic to a namespace's workloads, and to its Services on waypoints. An empty reason ends
-// that. It needs Limit.
+// CloseNamespace denies all traffic to a namespace's workloads, and to its Services on waypoints. An empty reason opens
+// the namespace again. Limit must have been called.
 func (a *Attacher) CloseNamespace(namespace, why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	was := a.limits.closed[namespace]
-	staysOpen := was == nil && why == ""
-	staysClosed := was != nil && was.Broken == why
+	previous := a.limits.closed[namespace]
+	staysOpen := previous == nil && why == ""
+	staysClosed := previous != nil && previous.Broken == why
 	if staysOpen || staysClosed {
 		return
 	}
@@ -109,6 +113,7 @@ func (l *limits) warning(namespace string) string {
 		text.Count(count, "workload"), first.named(first.names()[0]), l.over[namespace][first])
 }
 
+// closure returns the denial that CloseNamespace has set for a namespace, or nil.
 func (l *limits) closure(namespace string) *policy.Authorization {
 	if l == nil {
 		return nil
@@ -117,16 +122,16 @@ func (l *limits) closure(namespace string) *policy.Authorization {
 }
 
 // weigh records the weight of an object's new version.
-func (l *limits) weigh(before, now part, m *policy.Mesh) {
+func (l *limits) weigh(before, next part, m *policy.Mesh) {
 	if l == nil {
 		return
 	}
 	delete(l.auths, before.auth)
 	delete(l.requests, before.request)
-	if weight := now.weight(len(m.TrustDomains)); now.auth != nil {
-		l.auths[now.auth] = weight
-	} else if now.request != nil {
-		l.requests[now.request] = weight
+	if weight := next.weight(len(m.TrustDomains)); next.auth != nil {
+		l.auths[next.auth] = weight
+	} else if next.request != nil {
+		l.requests[next.request] = weight
 	}
 }
 
@@ -149,7 +154,7 @@ func (l *limits) forget(n *node) {
 
 // hold charges a workload's namespace for the lists of its set.
 func (l *limits) hold(n *node, s *policy.Set) {
-	const pointer, port = 8, 160
+	const pointer, port = 8, 160 // bytes of each
 	n.held = pointer*(len(s.Authorizations)+len(s.Requests)+len(n.peers)) + port*len(s.Ports) + 24*len(s.Peer.Ports)
 	l.held.Add(n.workload.Namespace, quota.Cost{Bytes: n.held})
 }
@@ -164,8 +169,9 @@ func (a *Attacher) HeldUsage() (used, limit int64) {
 	return int64(a.limits.held.Fullest().Bytes), maxHeld
 }
 
-// refusal returns the denial of a workload for which no set is computed, or nil. A set's size is unknown until it is
-// computed, so a workload gets one as long as the others leave it a single byte.
+// refusal returns the denial for a workload whose namespace is closed or out of memory, or else nil. No set is computed
+// for such a workload. A set's size is unknown until it is computed, so a workload gets one as long as the namespace's
+// other workloads leave a single byte.
 func (a *Attacher) refusal(n *node) *policy.Authorization {
 	l := a.limits
 	own := n.workload.Namespace
@@ -198,7 +204,8 @@ func (a *Attacher) reopenAll() {
 	}
 }
 
-// fit records a workload's whole set, and returns the one that subscribers get.
+// fit records a workload's whole set, and returns the set that subscribers get. That denies everything if the workload
+// is refused or its set is too heavy. A guest that is closed or over its share has only its own Services denied.
 func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 	l := a.limits
 	own := n.workload.Namespace
@@ -238,7 +245,8 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 	return confine(whole, guests, denials)
 }
 
-// weighSet returns a set's weight with the whole reserve for guests, if it has any, and the weight of each guest.
+// weighSet returns the weight of a set, and separately that of each guest's policies. If there are guests, the set's
+// weight includes all of guestWeight in place of their policies.
 func (l *limits) weighSet(s *policy.Set, guests map[string][]policy.TargetRef) (own int, ofGuests map[string]int) {
 	own = baseWeight(s) + portsWeight(s.Ports, len(s.Mesh.TrustDomains))
 	if len(guests) > 0 {
@@ -264,8 +272,8 @@ func (l *limits) weighSet(s *policy.Set, guests map[string][]policy.TargetRef) (
 	return own, ofGuests
 }
 
-// Outgrown returns the namespaces whose policies fit into a workload's set now, but would not with other settings. It
-// needs Limit.
+// Outgrown returns the namespaces whose policies fit into a workload's set now, but would not with the given settings.
+// Limit must have been called.
 func (a *Attacher) Outgrown(mesh policy.Mesh) []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -36,7 +36,8 @@ func (a *Attacher) shareMesh() {
 // resolved reports whether the part belongs to the resolver rather than to the index of targets.
 func (p part) resolved() bool { return p.object != nil && p.object.Spec != nil }
 
-// resolve passes changes to the resolver, and returns the others and the workloads that may be affected.
+// resolve passes the changes of objects with a Spec to the resolver. It returns the other changes, and the workloads
+// whose port policies may have changed.
 func (a *Attacher) resolve(changes []change) (others []change, touched map[*node]bool) {
 	namespaces := map[string]bool{}
 	for _, c := range changes {

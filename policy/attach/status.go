@@ -84,8 +84,8 @@ type selection struct {
 	examples []string
 }
 
-// selectionOf finds an object's workloads. Objects with the same target, such as all namespace-wide ones, share one
-// search through known.
+// selectionOf finds an object's workloads. known caches the results, so that objects with the same target, such as all
+// namespace-wide ones, share one search.
 func (a *Attacher) selectionOf(o *policy.Object, all *workloadIndex, known map[string]selection) selection {
 	key := fmt.Sprintf("%q %q %q %q %t", o.Ref.Namespace, o.Ref.Kind, o.Target.Labels, o.Target.Refs, ambiguous(o))
 	if s, ok := known[key]; ok {
@@ -102,6 +102,8 @@ func (a *Attacher) selectionOf(o *policy.Object, all *workloadIndex, known map[s
 	return known[key]
 }
 
+// status returns an object's status with respect to the workloads in all. reviewed has the resolver's statuses, and
+// selections is the cache of selectionOf. The caller holds mu.
 func (a *Attacher) status(
 	e *entry, all *workloadIndex, reviewed map[policy.Ref]*policy.Status, selections map[string]selection,
 ) policy.Status {

@@ -32,6 +32,7 @@ func (a *Attacher) Share(w policy.Workload) *Subscription {
 	return a.subscribe(w, name)
 }
 
+// subscribe adds a subscription under a name to the node of w, and creates that node if necessary.
 func (a *Attacher) subscribe(w policy.Workload, name string) *Subscription {
 	w.Cluster = ""
 	key := keyOf(w)
@@ -79,6 +80,7 @@ func (s *Subscription) Close() {
 	if s.index < 0 {
 		return
 	}
+	// Remove s in constant time, by moving the last subscription into its place.
 	last := len(n.users) - 1
 	moved := n.users[last]
 	n.users[s.index] = moved
@@ -166,6 +168,7 @@ func (x namedNode) compare(y namedNode) int {
 	return cmp.Or(strings.Compare(x.name, y.name), strings.Compare(x.node.key, y.node.key))
 }
 
+// subscribed returns each subscribed workload once, in no order.
 func (a *Attacher) subscribed() []namedNode {
 	a.mu.Lock()
 	defer a.mu.Unlock()

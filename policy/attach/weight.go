@@ -8,7 +8,8 @@ import (
 
 // A weight is an upper bound of the bytes that a part of a set takes as JSON, plus a share of what compiling it for an
 // enforcer multiplies. A set within policy.MaxSetBytes by weight can be sent, and is within the limits of
-// policy.NewEffective.
+// policy.NewEffective. The small numbers in this file allow for JSON's field names and punctuation. The parameter
+// domains is the number of local trust domains, over which identities are repeated.
 
 const (
 	// heavy exceeds every limit. Weighing stops there, because shared parts can make a small set stand for gigabytes.
@@ -30,7 +31,7 @@ func (p part) weight(domains int) int {
 	return 0
 }
 
-// texts weighs strings in a list or a field. JSON may need six bytes for one.
+// texts weighs strings, each with its quotes and a comma. JSON escapes some bytes, and needs up to six for one.
 func texts(all ...string) (n int) {
 	for _, s := range all {
 		n += len(s) + 3
@@ -50,6 +51,7 @@ func texts(all ...string) (n int) {
 
 func refWeight(r policy.Ref) int { return 48 + texts(r.Group, r.Kind, r.Namespace, r.Name) }
 
+// headWeight weighs the fields that every policy has, including its reference and target.
 func headWeight(r policy.Ref, t *policy.Target) int {
 	n := 160 + refWeight(r) + texts(t.Namespace)
 	for k, v := range t.Labels {
@@ -176,7 +178,8 @@ func portsWeight(ports []policy.PortPolicy, domains int) (n int) {
 	return min(n, heavy)
 }
 
-// grantsWeight also returns the number of networks, and the part of the weight that is identities.
+// grantsWeight returns the weight of grants, the number of their networks, and the part of the weight that is
+// identities.
 func grantsWeight(all []*policy.Grant) (n, networks, clients int) {
 	for i := 0; i < len(all) && n < heavy; i++ {
 		g := all[i]
@@ -191,7 +194,7 @@ func grantsWeight(all []*policy.Grant) (n, networks, clients int) {
 	return n, networks, clients
 }
 
-// routeWeight also returns an upper bound of the number of selectors.
+// routeWeight returns the weight of a route, and an upper bound of the number of selectors.
 func routeWeight(r *policy.Route) (n, selectors int) {
 	matches := 0
 	for _, rule := range r.Rules {
@@ -215,7 +218,8 @@ func routeWeight(r *policy.Route) (n, selectors int) {
 	return n, selectors * hosts
 }
 
-// patternWeight allows for the compiled form of a regular expression, which a repeat or a Unicode class multiplies.
+// patternWeight weighs a value of a route. A regular expression weighs ten times as much, for its compiled form, and 16
+// KiB more if it may have a repeat ({n}) or a Unicode class (\p or \P), which multiply that form.
 func patternWeight(v policy.Value) int {
 	n := valueWeight(v)
 	if v.Type != policy.Regex {

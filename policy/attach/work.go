@@ -35,9 +35,9 @@ func (a *Attacher) apply(changes []change) {
 	for n := range touched {
 		a.touched++
 		switch {
-		case n.whole == nil:
+		case n.whole == nil: // there is no earlier set to derive it from
 			a.gather(n)
-		case len(changes) == 0:
+		case len(changes) == 0: // only the resolver's objects have changed
 			s := *n.whole
 			s.Ports = a.ports(n)
 			a.publish(n, &s)
@@ -112,9 +112,10 @@ func (a *Attacher) exchange(n *node, c change) {
 	a.publish(n, &s)
 }
 
-// replace returns a copy of a sorted list without one item and with another; the list itself where there is neither.
-func replace[T any](list []*T, before, now *T, ref func(*T) policy.Ref) []*T {
-	if before == nil && now == nil {
+// replace returns a copy of a sorted list without the item before and with the item next. Either may be nil. If both
+// are, it returns the list itself.
+func replace[T any](list []*T, before, next *T, ref func(*T) policy.Ref) []*T {
+	if before == nil && next == nil {
 		return list
 	}
 	find := func(l []*T, x *T) (int, bool) {
@@ -127,9 +128,9 @@ func replace[T any](list []*T, before, now *T, ref func(*T) policy.Ref) []*T {
 			out = slices.Delete(out, i, i+1)
 		}
 	}
-	if now != nil {
-		i, _ := find(out, now)
-		out = slices.Insert(out, i, now)
+	if next != nil {
+		i, _ := find(out, next)
+		out = slices.Insert(out, i, next)
 	}
 	if len(out) == 0 {
 		return nil // as in a set built from scratch
@@ -176,7 +177,7 @@ func attaches(o *policy.Object, w *policy.Workload, rootNamespace string) bool {
 		return false
 	case ignored(o, root):
 		return false
-	case w.IsWaypoint() && o.Ref.Kind != peerKind:
+	case w.IsWaypoint() && o.Ref.Kind != peerKind: // a waypoint gets other kinds only through targetRefs
 		return false
 	}
 	return (&policy.Target{Labels: t.Labels}).Selects(w.Labels)
@@ -193,7 +194,7 @@ const (
 	ofMesh = iota
 	ofNamespace
 	ofWorkload
-	scopes
+	scopes // the number of scopes
 )
 
 func (a *Attacher) scopeOf(p *policy.PeerAuthentication) int {

@@ -81,6 +81,7 @@ func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
 	o.MaxPair = cmp.Or(o.MaxPair, defaultMaxPair)
 	o.MaxSteps = cmp.Or(o.MaxSteps, DefaultMaxSteps)
 	r := &Result{Changed: map[policy.Outcome]Count{}}
+	// First collect the comparisons that are needed, because the peers to try depend on all of their sets.
 	var changed []comparison
 	var sets []*policy.Set
 	v := versions{numbers: map[*policy.Authorization]uint32{}, byRef: map[policy.Ref][]*policy.Authorization{},
@@ -123,7 +124,7 @@ func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
 	return r, ctx.Err()
 }
 
-// add adds the result of one workload or Service.
+// add adds the result of one workload or Service, and lists its changes until r has limit of them.
 func (r *Result) add(w *workloads.Workload, service string, one *Result, limit int) {
 	listed := one.Changes[:min(len(one.Changes), limit-len(r.Changes))]
 	for _, c := range listed {
@@ -152,6 +153,8 @@ type comparison struct {
 	settings bool
 }
 
+// run searches one workload for changes, and lists at most limit of them. It runs one search for each group of ports
+// that have the same capability.
 func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int) *Result {
 	t := &tally{sides: [2]*policy.Effective{c.Old, c.New}, max: limit, maxPair: o.MaxPair,
 		result: Result{Changed: map[policy.Outcome]Count{}}, listed: map[portPeer]int{},
@@ -198,10 +201,10 @@ func (v *versions) number(a *policy.Authorization) uint32 {
 		return n
 	}
 	for _, other := range v.byRef[a.Ref] {
-		aged := *a
-		aged.Created = other.Created
-		aged.Target = other.Target
-		if reflect.DeepEqual(&aged, other) {
+		normalized := *a
+		normalized.Created = other.Created
+		normalized.Target = other.Target
+		if reflect.DeepEqual(&normalized, other) {
 			v.numbers[a] = v.numbers[other]
 			return v.numbers[a]
 		}

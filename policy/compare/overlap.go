@@ -10,6 +10,10 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file narrows down which shapes (see shapes.go) can match the same request. Each condition is reduced to stems on
+// axes: the path /api/* has the stem "/api/" on the path read forward, and the host *.example has the stem "elpmaxe."
+// on the host read backward. Two shapes whose stems on one axis cannot start the same text do not overlap.
+
 // overlapIndex finds the shapes that may match the same request as another, without comparing every pair. It groups
 // them by the kinds of axes that they constrain, because each group may be told apart on a different one.
 type overlapIndex []*overlaps
@@ -36,6 +40,7 @@ func newOverlapIndex(list []*shape) (index overlapIndex) {
 	return index
 }
 
+// with returns the shapes that may match a request which also matches a clause. It may return too many, never too few.
 func (index overlapIndex) with(clause policy.Clause) (out []*shape) {
 	stems := stemsOf(clause)
 	for _, o := range index {
@@ -50,7 +55,7 @@ type overlaps struct {
 	axes map[axis][]stem // sorted by text
 	// free caches the shapes that an axis does not constrain.
 	free map[axis][]int
-	// constrained counts the other shapes.
+	// constrained counts the shapes that an axis does constrain.
 	constrained map[axis]int
 }
 
@@ -66,7 +71,7 @@ type axis struct {
 type stem struct {
 	text   string
 	closed bool
-	shape  int
+	shape  int // the position in overlaps.list
 }
 
 func (o *overlaps) add(h *shape, axes map[axis][]stem) {
@@ -120,6 +125,7 @@ func stemOf(a axis, v policy.Value) stem {
 	case a.segment > 0:
 		return segmentOf(v, a.segment)
 	case v.Type == policy.Network && !backward:
+		// A network becomes a text with one byte for its family and one for each bit of its prefix.
 		bytes := v.Net.Addr().AsSlice()
 		bits := []byte{byte(len(bytes))}
 		for i := range v.Net.Bits() {
@@ -147,6 +153,8 @@ func stemOf(a axis, v policy.Value) stem {
 // maxSegments is how many segments of a path have an axis.
 const maxSegments = 6
 
+// segmentOf returns the stem of one segment of a path, or the zero stem if the value leaves that segment open. After
+// {**}, the positions of segments are unknown.
 func segmentOf(v policy.Value, position int) stem {
 	if v.Type != policy.Exact && v.Type != policy.Prefix && v.Type != policy.Template {
 		return stem{}
@@ -210,6 +218,7 @@ func (o *overlaps) compatible(a axis, stems []stem) [][]stem {
 	return out
 }
 
+// unconstrained returns the positions of the shapes that have no stem on an axis, and so are compatible with any.
 func (o *overlaps) unconstrained(a axis) []int {
 	free, ok := o.free[a]
 	if !ok {

@@ -13,6 +13,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file numbers all callers, so that a set of them is a few ranges of positions (spans). A cut is a position at
+// which some rule may start or stop matching. The peers between two cuts are decided alike, so only one of them is
+// tried.
+
 // span is the peers from one position up to, but not including, another.
 type span struct{ from, to int }
 
@@ -95,7 +99,7 @@ type selection struct {
 	cuts  []int
 }
 
-// column finds peers by one attribute. Backward has the same entries with reversed keys.
+// column finds peers by one attribute. Both lists are sorted by key. backward has the keys reversed, to find suffixes.
 type column struct{ forward, backward []entry }
 
 type entry struct {
@@ -144,7 +148,7 @@ func newPeers(o Options, sets []*policy.Set) *peers {
 	for _, id := range ids {
 		p.list = append(p.list, policy.Peer{ID: id})
 	}
-	for i := 1; i < len(p.list); i++ {
+	for i := 1; i < len(p.list); i++ { // peer 0 is plaintext, which has no attributes
 		add := func(f policy.Field, key string) {
 			c := p.columns[f]
 			c.forward = append(c.forward, entry{key, i})

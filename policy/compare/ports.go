@@ -13,10 +13,11 @@ import (
 	"github.com/chancery-project/chancery/policy/witness"
 )
 
-// request is the conditions of a way on the request. Those of a route are not all expressible as a clause.
+// request holds the conditions that a way (see shapes.go) puts on the request. A clause cannot express all conditions
+// of a route, such as regular expressions, so they are approximated from both sides.
 type request struct {
-	// clause generates probes, and a probe that satisfies it and has one of queries matches. bound holds for every
-	// request that matches; it is nil if that is the clause.
+	// clause is narrow enough: a probe that satisfies it and has one of queries matches, so probes are generated from
+	// it. bound is wide enough: it holds for every request that matches. A nil bound means the same as clause.
 	clause, bound policy.Clause
 	queries       []string
 	// id tells apart conditions that have the same clause.
@@ -135,6 +136,8 @@ func requestsOf(route *policy.Route) (out []request) {
 	return out
 }
 
+// requestOf returns the conditions of one match of a route for one host. pathBinds is false if Envoy may drop a
+// condition of the route; a path that is not exact or a prefix then gives no bound.
 func requestOf(m policy.RouteMatch, host string, pathBinds bool) request {
 	r := request{bound: policy.Clause{}}
 	add := func(f policy.Field, key []string, values []policy.Value, bound ...policy.Value) {
@@ -179,7 +182,8 @@ func requestOf(m policy.RouteMatch, host string, pathBinds bool) request {
 	return r
 }
 
-// pathsOf returns values that match only paths of the route match, and values that match all of them.
+// pathsOf approximates the paths of a route match. Every path that fits paths matches, and every path that matches fits
+// bound, unless that is empty.
 func pathsOf(m policy.RouteMatch) (paths, bound []policy.Value) {
 	switch text := m.Path.Text; {
 	case m.RPC != nil:

@@ -10,6 +10,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file looks for probes, which are concrete requests, that the two sets decide differently. It starts with the
+// probes of each changed shape (see shapes.go). Other rules may hide the change, so it then moves a probe into the
+// rules that must allow it (enter), and out of the rules that decide it anyway (escape).
+
 // search generates and tries the requests for those ports of one workload that share a capability.
 type search struct {
 	*tally
@@ -20,8 +24,9 @@ type search struct {
 	ports   []uint16 // sorted
 	// wide is set if decisions can differ where no changed rule matches.
 	wide bool
-	seen map[string]bool // probes
-	// literal is the probe of which the current one is another spelling, or nil. A change of both is reported once.
+	seen map[string]bool // the probes that have been tried
+	// literal is set while respell tries another spelling of this probe. If the decision changes for both spellings,
+	// only the literal one is reported.
 	literal *witness.Probe
 }
 
@@ -32,7 +37,7 @@ const escapeDepth = 2
 func (s *search) run() {
 	before := len(s.changed)
 	if s.wide {
-		top := s.list[0]
+		top := s.list[0] // the shape without conditions, which matches every probe
 		top.changed = s.peers.all()
 		top.restricted = s.peers.all()
 		top.anyPort = s.peers.all()
@@ -101,6 +106,8 @@ func (s *search) combine(all []*shape) {
 	}
 }
 
+// variants iterates over the probes that a shape's conditions suggest. Not all of them match it. Only the first is
+// combined with every query string.
 func (s *search) variants(h *shape) iter.Seq[witness.Probe] {
 	return func(yield func(witness.Probe) bool) {
 		queries := collect.OrZero(h.queries)
@@ -131,8 +138,9 @@ func (s *search) inside(h *shape) []witness.Probe {
 	return all
 }
 
-// enter moves a probe into a changed restriction and the rules that follow it, because a denial shows only on requests
-// that would otherwise be allowed. It reports whether it found such a request.
+// enter changes a probe so that it matches all shapes in within, and tries it. The first of them is a changed
+// restriction, and the rest are rules that allow, because a denial shows only on requests that would otherwise be
+// allowed. It reports whether it found such a request.
 func (s *search) enter(p witness.Probe, within ...*shape) bool {
 	for _, h := range within {
 		var ok bool
@@ -149,7 +157,8 @@ func (s *search) enter(p witness.Probe, within ...*shape) bool {
 	return true
 }
 
-// fit changes the fields of a probe that fail a shape's conditions.
+// fit changes the fields of a probe that fail a shape's conditions, one condition at a time and without breaking the
+// earlier ones. It returns false if no candidate meets some condition.
 func (s *search) fit(p witness.Probe, h *shape) (witness.Probe, bool) {
 	if s.matches(&p, h) {
 		return p, true
@@ -201,6 +210,7 @@ func (s *search) escape(p witness.Probe, depth int, within ...*shape) {
 		if slices.Contains(within, other) || !other.peers.meets(within[0].changed) || !s.matches(&p, other) {
 			continue
 		}
+		// leaves tries q and returns true if q has left the other rule and is still within the given shapes.
 		leaves := func(q witness.Probe) bool {
 			if s.matches(&q, other) || !s.matchesAll(&q, within) {
 				return false
@@ -302,7 +312,7 @@ func (s *search) classes(some span, matching []*shape) []int {
 	if some.to-some.from == 1 {
 		return cuts
 	}
-	for _, cut := range []int{1, s.peers.spiffe} { // the mTLS mode tells these apart
+	for _, cut := range []int{1, s.peers.spiffe} { // plaintext, TLS without a SPIFFE ID, and mTLS
 		if some.from < cut && cut < some.to {
 			cuts = append(cuts, cut)
 		}

@@ -8,10 +8,15 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file breaks the rules of both sets into ways, and groups the ways by shape. A rule with two sources and two
+// operations has four ways. A way that only one of the sets has is a change. Requests are generated for each shape
+// once, however many peers and ports its ways name. A side is 0 for the old set and 1 for the new.
+
 // way is one way in which a rule can match: one clause of from, one of to, and when.
 type way struct {
-	sides [2]bool // it is in the old set, in the new set
-	// allows is set if it can let a request through, and restricts if a change of it shows only where others do.
+	sides [2]bool // whether the old set has it, and whether the new set does
+	// allows is set if it can let a request through. restricts is set if a change of it shows only on requests that
+	// other rules let through, as for a DENY.
 	allows, restricts bool
 	shape             *shape
 	peers             spans    // that it may match
@@ -21,9 +26,9 @@ type way struct {
 // shape is a condition on the request or connection, without identity and port. Many ways can share one.
 type shape struct {
 	request
-	set  *policy.Set          // one that has it
-	rule policy.CompiledRules // of clause
-	// route is set if a route has it, and grants if a port's grant does.
+	set  *policy.Set          // the first set in which it was found
+	rule policy.CompiledRules // request.clause, compiled
+	// route is set if the shape comes from a route, and grants if it comes from a port's own grant.
 	route, grants bool
 	// peers are those of all its ways, and allowed those of the ways that allow. Between two cuts, its ways treat
 	// all peers alike.
@@ -38,7 +43,7 @@ type shape struct {
 // shapes are the rules of both sets, as one kind of enforcer sees them.
 type shapes struct {
 	list  []*shape
-	layer policy.RuleLayer // of list
+	layer policy.RuleLayer // finds the shapes in list that may match a probe
 	// allows reports for each set whether it has an ALLOW policy, which makes it deny by default.
 	allows [2]bool
 
@@ -82,6 +87,7 @@ func newShapes(of *search, peers *peers, b *budget) *shapes {
 	return s
 }
 
+// addPolicy adds the ways of a policy's rules. Dry runs and AUDIT policies decide nothing, so they are skipped.
 func (s *shapes) addPolicy(side int, set *policy.Set, p *policy.Enforced) {
 	if p.DryRun || p.Action == policy.Audit {
 		return
@@ -155,6 +161,7 @@ func (s *shapes) way(clause policy.Clause, r request, set *policy.Set) *way {
 	return w
 }
 
+// shape returns the shape with the given conditions, and creates it if necessary.
 func (s *shapes) shape(r request, set *policy.Set) *shape {
 	key := string(appendClause(appendClause([]byte(r.id+"\x00"), r.clause), r.bound))
 	h := s.byKey[key]
@@ -186,6 +193,7 @@ func appendClause(b []byte, clause policy.Clause) []byte {
 	return b
 }
 
+// add adds a way's peers to the shape's sets. If only one side has the way, they count as changed.
 func (h *shape) add(w *way) {
 	h.peers = append(h.peers, w.peers...)
 	if w.allows {
@@ -206,6 +214,7 @@ func (h *shape) add(w *way) {
 	}
 }
 
+// seal sorts and merges the shape's spans and cuts, once all ways are added.
 func (h *shape) seal() {
 	for _, s := range []*spans{&h.peers, &h.allowed, &h.changed, &h.restricted, &h.anyPort} {
 		*s = union(*s)

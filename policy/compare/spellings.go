@@ -8,8 +8,8 @@ import (
 	"github.com/chancery-project/chancery/policy/gateway"
 )
 
-// decodedMatch returns the match by which a shape requires a decoded form of the path, or nil. Such a shape is the twin
-// of another, which has the same plain requests.
+// decodedMatch returns the match by which a shape requires a decoded form of the path, or nil. Such a shape is a twin:
+// package policy derives it from a rule on the path itself, to match other spellings.
 func (h *shape) decodedMatch() *policy.Match {
 	i := slices.IndexFunc(h.clause, func(m policy.Match) bool { return m.PathForm() != "" && len(m.Values) > 0 })
 	if i < 0 {
@@ -18,8 +18,8 @@ func (h *shape) decodedMatch() *policy.Match {
 	return &h.clause[i]
 }
 
-// respell tries the requests of the changed twins in a spelling that only those match. An ALLOW of all but /admin*
-// differs from a DENY of /admin* in nothing else.
+// respell tries the requests of the changed twins in a spelling that only a twin matches, such as /%2Fadmin. Only such
+// a request tells an ALLOW of everything but /admin* from a DENY of /admin*.
 func (s *search) respell(twins []*shape) {
 	for _, h := range twins {
 		m := h.decodedMatch()

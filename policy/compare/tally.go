@@ -13,7 +13,7 @@ import (
 type budget struct {
 	ctx   context.Context
 	left  int
-	calls int
+	calls int // counts calls of spend, which checks ctx only now and then
 }
 
 // spend takes n steps, and reports whether the search may continue.
@@ -33,8 +33,8 @@ type tally struct {
 	sides        [2]*policy.Effective // old and new
 	result       Result
 	max, maxPair int
-	listed       map[portPeer]int
-	changed      map[portOutcome][]span
+	listed       map[portPeer]int       // how many changes are listed for each port and peer
+	changed      map[portOutcome][]span // the peers with a change, by port and new outcome
 }
 
 type portPeer struct {

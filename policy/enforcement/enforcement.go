@@ -73,7 +73,7 @@ type Cell struct {
 	// ByHand is set if the outcome depends on configuration that the user writes and the server cannot see.
 	ByHand bool
 
-	// The cell holds only under a condition, if it has one.
+	// The cell applies only if the Setup has every bit of condition. If not, otherwise applies.
 	condition Setup
 	otherwise *Cell
 }
@@ -84,6 +84,7 @@ func closes(note string) Cell      { return Cell{Outcome: Closes, Note: note} }
 func notEnforced(note string) Cell { return Cell{Outcome: NotEnforced, Note: note} }
 func delegated(note string) Cell   { return Cell{Outcome: Delegated, Note: note} }
 
+// when returns a cell that is then if all circumstances of condition hold, and otherwise if not.
 func when(condition Setup, then, otherwise Cell) Cell {
 	then.condition = condition
 	then.otherwise = &otherwise
@@ -115,7 +116,7 @@ func (r *Restriction) cell(e dataplane.Enforcer) Cell {
 // On returns what an enforcer does with the restriction.
 func (r *Restriction) On(e dataplane.Enforcer, s Setup) Cell {
 	c := r.cell(e)
-	for c.condition&^s != 0 {
+	for c.condition&^s != 0 { // the setup lacks a circumstance that the cell needs
 		c = *c.otherwise
 	}
 	return Cell{Outcome: c.Outcome, Note: c.Note, ByHand: c.ByHand}

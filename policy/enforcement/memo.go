@@ -13,7 +13,8 @@ const (
 	maxReuse    = time.Minute
 )
 
-// Memo limits the time that a server spends on surveys of all pods to 2%. Small surveys are always fresh.
+// Memo caches the result of a survey of all pods, so that a server spends about 2% of its time on it at most. A survey
+// that took 200 ms is reused for 10 s. One that took less than quickSurvey is always run again.
 type Memo[T any] struct {
 	mu    sync.Mutex // guards the rest
 	value T
@@ -24,8 +25,8 @@ type Memo[T any] struct {
 // Get returns a recent result of survey, which callers must not change.
 func (m *Memo[T]) Get(survey func() T) T { return m.Of(nil, survey) }
 
-// Of is like Get, but also keeps the result for as long as the inputs are equal. They are comparable values that stand
-// for all that survey reads.
+// Of is like Get, but also keeps the result for as long as the inputs are equal. The inputs are comparable values, such
+// as version numbers, that change whenever anything that survey reads does.
 func (m *Memo[T]) Of(inputs []any, survey func() T) T {
 	m.mu.Lock()
 	defer m.mu.Unlock()

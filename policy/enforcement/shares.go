@@ -44,7 +44,8 @@ func Plain(text string) string {
 	return strings.ReplaceAll(link.ReplaceAllString(text, "$1"), "`", "")
 }
 
-// Judge returns the verdict on a restriction. Seen says that the server has evidence of a proxy that follows it.
+// Judge returns the verdict on a restriction. seen is set if the server has evidence that the proxy has received the
+// restriction.
 func (r *Restriction) Judge(e dataplane.Enforcer, s Setup, seen bool) Verdict {
 	c := r.On(e, s)
 	v := Verdict{Enforcer: e, Outcome: c.Outcome, Reason: c.Note, Expected: r.Advisory}
@@ -90,13 +91,13 @@ func Count(e dataplane.Enforcer, g dataplane.Group) string {
 	return text + " (" + strings.Join(g.Examples, ", ") + more + ")"
 }
 
-// Share is the workloads that have one verdict.
+// Share is a group of workloads that have the same verdict.
 type Share struct {
 	Verdict
 	dataplane.Group
 }
 
-// String describes the share, as the predicate of a restriction.
+// String describes the share in words that can follow a restriction's name, such as "enforced for 2 pods with ztunnel".
 func (s Share) String() string {
 	if (s.Outcome == Enforced && s.Reason == "") || s.Outcome == Logged {
 		s.Examples = nil
@@ -126,6 +127,7 @@ func (all *Shares) Add(v Verdict, g dataplane.Group) {
 	(*all)[i].Group = (*all)[i].Plus(g)
 }
 
+// rank orders verdicts: gaps first, and expected outcomes last.
 func (v Verdict) rank() int {
 	switch {
 	case v.Gap():

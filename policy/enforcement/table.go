@@ -52,7 +52,7 @@ func istioPolicy(name string, ztunnel Cell) *Restriction {
 	}}
 }
 
-// linkerdPolicy is istioPolicy for Linkerd's objects.
+// linkerdPolicy returns a row for Linkerd's objects. ztunnel is the cell for ztunnel when Chancery serves it.
 func linkerdPolicy(name string, ztunnel Cell) *Restriction {
 	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
 		dataplane.Injected: captured, dataplane.OwnEnvoy: withFilters, dataplane.Machine: listeners,
@@ -247,7 +247,8 @@ var (
 	staysOpen = notEnforced("connections continue until their next handshake")
 )
 
-// restarts has what replaces a revoked certificate that each enforcer holds. It is empty where an agent does so.
+// restarts explains, for each enforcer, why it keeps using a revoked certificate until it is restarted. The text is
+// empty where an agent replaces the certificate.
 var restarts = map[dataplane.Enforcer]string{
 	dataplane.Injected: "", dataplane.OwnEnvoy: "", dataplane.Machine: "",
 	dataplane.Istio:    "Istio's proxy renews only on its own schedule",

@@ -50,12 +50,17 @@ func decodedPath(form string, values []policy.Value) (*rbacv3.Permission, error)
 
 var present = &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_PresentMatch{PresentMatch: true}}
 
+// formPart matches one part of a decoded form, which the Lua filter has put into metadata. key is gateway.WholePath or
+// the number of a segment, from 1.
 func formPart(form, key string, m *matcherv3.ValueMatcher) *rbacv3.Permission {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_SourcedMetadata{
 		SourcedMetadata: &rbacv3.SourcedMetadata{MetadataMatcher: rbacMetadata(gateway.PathMetadata, m, form, key)},
 	}}
 }
 
+// decodedTemplate matches a path template against a decoded form, segment by segment. For /users/{*}, segment 1 must be
+// "users", segment 2 must exist and not be empty, and segment 3 must not exist. With {**}, further segments may exist,
+// and the text after it must end the path.
 func decodedTemplate(form string, v policy.Value) *rbacv3.Permission {
 	part := func(key string, m *matcherv3.ValueMatcher) *rbacv3.Permission { return formPart(form, key, m) }
 	var all []*rbacv3.Permission

@@ -55,7 +55,7 @@ func Compile(e *policy.Effective, o Options) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.http.decodes = c.http.decodes || sharesDecoder // with the chains of its Services
+	c.http.decodes = c.http.decodes || sharesDecoder // a waypoint's Services share this decoder
 	c.tcp, err = compile(e, o, policy.TCP, c)
 	if err != nil {
 		return nil, err

@@ -176,7 +176,8 @@ func ExtAuthzAlone(f proto.Message) proto.Message {
 	return f
 }
 
-// matched matches the policies of exactly this provider: "[" cannot occur in a longer name with the same prefix.
+// matched matches the metadata that the RBAC filter sets when a policy of exactly this provider has matched. Policy
+// names continue with "ns[" after the provider's, and "[" cannot occur in a longer provider name with the same prefix.
 func matched(filter, provider string) *matcherv3.MetadataMatcher {
 	return matching(filter, PolicyPrefix(provider)+"ns[")
 }
@@ -186,6 +187,7 @@ func matching(filter, begin string) *matcherv3.MetadataMatcher {
 	return rbacMetadata(filter, stringValue(prefix(begin)), effectiveID)
 }
 
+// grpc returns the gRPC service of a provider. The node's agent also gets the metadata that it needs to decide.
 func grpc(name string, p policy.Provider, agent AgentProvider) *corev3.GrpcService {
 	s := &corev3.GrpcService_EnvoyGrpc{ClusterName: clusterName(p, agent.Cluster)}
 	g := &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: s}, Timeout: timeout(p)}

@@ -19,6 +19,7 @@ import (
 )
 
 const (
+	// Prefixes of the metadata keys under which Envoy records the results of shadow rules.
 	dryRunAllow = "istio_dry_run_allow_"
 	dryRunDeny  = "istio_dry_run_deny_"
 	audited     = "chancery_audit_"
@@ -42,10 +43,10 @@ const (
 
 // filter is an Envoy filter before it is wrapped for HTTP or TCP.
 type filter struct {
-	kind    string
+	kind    string // the end of Envoy's name for it, such as "rbac"
 	rules   *rbacv3.RBAC
-	shadow  *rbacv3.RBAC
-	prefix  string
+	shadow  *rbacv3.RBAC  // rules whose result is only recorded in metadata
+	prefix  string        // of the shadow rules' metadata keys
 	message proto.Message // if it is not an RBAC filter
 	written **anypb.Any   // cache of the encoded config; nil: not cached
 }
@@ -75,7 +76,8 @@ func (s *stack) filters(http bool) []filter {
 	return out
 }
 
-// asked records in metadata which of a provider's policies matches. It denies nothing.
+// asked returns the RBAC filter that precedes a provider's ext_authz filter. It records in metadata which of the
+// provider's policies matches, and denies nothing.
 func asked(policies map[string]*rbacv3.Policy) filter {
 	return filter{kind: "rbac", shadow: set(rbacv3.RBAC_DENY, policies), prefix: ShadowPrefix}
 }
@@ -87,6 +89,7 @@ func (s *stack) extAuthz(c custom, http bool) proto.Message {
 	return ExtAuthzTCP(c.name, c.provider, s.agent)
 }
 
+// filter returns the RBAC filter for the rules of one action, with their dry runs as shadow rules.
 func (r *rules) filter() filter {
 	f := filter{kind: "rbac", prefix: dryRunAllow,
 		rules: set(r.action, r.active), shadow: set(r.action, r.shadow), written: &r.written}
@@ -104,7 +107,7 @@ func set(action rbacv3.RBAC_Action, policies map[string]*rbacv3.Policy) *rbacv3.
 	return &rbacv3.RBAC{Action: action, Policies: policies}
 }
 
-// config returns the filter's own message.
+// config returns the filter's encoded configuration, from the cache if keep has filled that.
 func (f filter) config(http bool) (*anypb.Any, error) {
 	if f.written != nil && *f.written != nil {
 		return *f.written, nil
@@ -213,7 +216,8 @@ func (s *stack) namedAudit() filter {
 	return f
 }
 
-// single returns the first usable provider, or nil, and the rules that deny what all others match.
+// single picks the one provider that the ECDS extensions can call: the first usable one, or nil. denied has the rules
+// of all other providers, whose requests must be denied.
 func (s *stack) single() (denied map[string]*rbacv3.Policy, one *custom) {
 	denied = map[string]*rbacv3.Policy{}
 	for i, c := range s.custom {
@@ -236,8 +240,8 @@ func Nothing() *Config {
 	c := Idle()
 	c.http.jwt = JWTFilter([]*policy.RequestAuthentication{{Rules: []policy.JWTRule{{}}}}) // accepts no token
 	for _, s := range []*stack{&c.http, &c.tcp} {
-		// Each of the three denies on its own. A proxy receives them separately, and a partly applied first policy set
-		// must not allow what the rest of it would deny.
+		// Each of the CUSTOM, DENY and ALLOW filters denies on its own. A proxy receives them separately, and a partly
+		// applied first policy set must not allow what the rest of it would deny.
 		s.custom = []custom{{denied: map[string]*rbacv3.Policy{nothingKnown: RBACEverything()}}}
 		s.deny.active[nothingKnown] = RBACEverything()
 		s.allow.active[nothingKnown] = RBACNever()

@@ -31,6 +31,8 @@ var (
 )
 
 const (
+	// The constants here are parts of a connection manager in JSON, which AdaptToGateway fills in. edgeTemplate takes
+	// the number of trusted proxies, the header mutations (edgeTrim, edgeRemove) and the RBAC policies (refuse*).
 	edgeTypes = "type.googleapis.com/envoy.extensions."
 
 	edgeTemplate = `{
@@ -49,6 +51,8 @@ const (
 	edgeTrim = `{"append": {"appendAction": "OVERWRITE_IF_EXISTS", "header": {"key": "x-forwarded-for", "value": %q}}}`
 	// forwardedEntry is printable ASCII without a comma. [^,] would exceed Envoy's limit on the size of an expression.
 	forwardedEntry = `[ -+\--~]*`
+	// trustedEntries is the value for edgeTrim, and takes the number of trusted proxies minus one. With two proxies, it
+	// turns "1.1.1.1, 2.2.2.2:80, 3.3.3.3" into "2.2.2.2, 3.3.3.3".
 	trustedEntries = `%%CEL(re.extract(request.headers['x-forwarded-for'], ` +
 		`r'(?:^|,) *(?:` + gateway.AddressWithPort + `|(` + forwardedEntry + `?)) *((?:,` + forwardedEntry + `){%d})$', r'\1\2\3\4'))%%`
 
@@ -56,8 +60,9 @@ const (
   {"header": {"name": ":authority", "invertMatch": true, "stringMatch": {"safeRegex": {"regex": %q}}}}]}`
 	refusePath = `%q: {"principals": [{"any": true}], "permissions": [
   {"urlPath": {"path": {"safeRegex": {"regex": %q}}}}]}`
-	// Envoy has appended its peer by now, so a comma shows that the request came with the header. An address from the
-	// header has no port, so the condition source.port != 0 shows that Envoy has taken its peer's instead.
+	// refuseAddress denies a request whose X-Forwarded-For has no address in the trusted place. Envoy has appended its
+	// peer by now, so a comma shows that the request came with the header. An address from the header has no port, so
+	// the condition source.port != 0 shows that Envoy has taken its peer's instead.
 	refuseAddress = `"unreadable-forwarded-for": {"principals": [{"any": true}], "permissions": [
   {"header": {"name": "x-forwarded-for", "stringMatch": {"contains": ","}}}],
   "condition": {"callExpr": {"function": "_!=_", "args": [

@@ -78,6 +78,7 @@ func anyOf(of ...*jwtv3.JwtRequirement) *jwtv3.JwtRequirement {
 	return &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_RequiresAny{RequiresAny: list}}
 }
 
+// provider translates a JWT rule. Its keys are inlined, so Envoy never fetches any.
 func provider(r policy.JWTRule) *jwtv3.JwtProvider {
 	p := &jwtv3.JwtProvider{
 		Issuer:               r.Issuer,
@@ -109,8 +110,8 @@ func SpaceDelimited(r policy.JWTRule) []string {
 	return collect.Distinct(append([]string{"permission", "scope"}, r.SpaceDelimitedClaims...))
 }
 
-// nobody is the key of jwt.NoKeys. Envoy rejects a filter whose key set has no usable key, and the whole update with
-// it.
+// nobody is a placeholder key, that of jwt.NoKeys, which every key set gets. Envoy rejects a filter whose key set has
+// no usable key, and the whole update with it.
 var nobody = strings.TrimSuffix(strings.TrimPrefix(jwt.NoKeys, `{"keys":[`), `]}`)
 
 // keySet returns the parsable keys unchanged, plus the placeholder key. A malformed key set contributes none.

@@ -147,6 +147,8 @@ func httpFilters(e *policy.Effective, c *Config, o ListenerOptions) ([]*listener
 // maxEarly limits the bytes buffered from a client before connecting to the workload.
 const maxEarly = 64 << 10
 
+// tcpFilters returns the network filters of a TCP chain: the policy filters, the HTTP guard if the protocol is
+// detected, and the TCP proxy.
 func tcpFilters(c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {
 	proxy := &tcpproxyv3.TcpProxy{StatPrefix: "inbound", ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: o.Upstream}}
 	if len(c.TCP) > 0 && !o.ServerFirst {

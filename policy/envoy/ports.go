@@ -17,12 +17,14 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// maxRepeated limits the bytes that routes repeat to exclude the more specific ones that overlap them, which grow with
-// the square of their number. A port that exceeds it is closed.
+// maxRepeated limits the bytes of repeated matchers. RBAC has no "first match wins", so each route's rule must exclude
+// the more specific routes that overlap it, and these copies grow with the square of their number. A port that exceeds
+// the limit is closed.
 const maxRepeated = 8 << 20
 
 // addPorts adds the port policies. They go into the deny filter, as denials of whatever no grant admits, so that they
-// apply in addition to ALLOW policies and need no filter of their own. A rule's name is its Linkerd metric labels.
+// apply in addition to ALLOW policies and need no filter of their own. A rule's name is its Linkerd metric labels. only
+// is Options.Port: if it is set, just that port's policy is added, for all traffic.
 func (s *stack) addPorts(e *policy.Effective, only uint16, http bool) {
 	set := e.Set()
 	if only != 0 && len(set.Ports) > 0 {
@@ -30,7 +32,7 @@ func (s *stack) addPorts(e *policy.Effective, only uint16, http bool) {
 		return
 	}
 	var listed []*rbacv3.Permission
-	for i, p := range slices.Backward(set.Ports) { // port 0, for all others, is first
+	for i, p := range slices.Backward(set.Ports) { // port 0 comes last, as it must exclude all the others
 		on := &rbacv3.Permission{Rule: &rbacv3.Permission_DestinationPort{DestinationPort: uint32(p.Port)}}
 		if p.Port == 0 {
 			on = notRule(anyRule(listed))
@@ -40,6 +42,9 @@ func (s *stack) addPorts(e *policy.Effective, only uint16, http bool) {
 	}
 }
 
+// addPort adds the rules of one port policy, which apply to the traffic that on matches. With routes, it denies a
+// request that matches no route, one that Envoy cannot assign to a route, and one that no grant of its route or port
+// admits.
 func (s *stack) addPort(e *policy.Effective, p *policy.PortPolicy, port uint16, on *rbacv3.Permission, http bool) {
 	scope := policy.Scope{Server: &p.Ref, Port: port}
 	if !http || len(p.Routes) == 0 {
@@ -106,6 +111,7 @@ func (s *stack) require(scope policy.Scope, on *rbacv3.Permission, grants []*pol
 	into.active[scope.String()] = rbacPolicy(on, notID(anyID(admitted)))
 }
 
+// grantPrincipal matches the clients that a grant admits, by network and authentication.
 func grantPrincipal(g *policy.Grant, mesh *policy.Mesh) *rbacv3.Principal {
 	var client *rbacv3.Principal
 	switch g.Clients {
@@ -143,8 +149,9 @@ func grantPrincipal(g *policy.Grant, mesh *policy.Mesh) *rbacv3.Principal {
 	return andIDs([]*rbacv3.Principal{orIDs(networks), client})
 }
 
-// dnsPrincipal matches a DNS identity. Envoy tries a matcher on every SAN, so a suffix must not count when it is the
-// path of a SPIFFE ID that ends like this. Only the tail is compared there, to keep the expression small.
+// dnsPrincipal matches a DNS identity. Envoy tries a matcher on every SAN, so *.a.example would also match the URI
+// spiffe://evil/x.a.example. The result therefore excludes SPIFFE IDs with that ending. It compares only the last 50
+// bytes there, to keep the expression small.
 func dnsPrincipal(name string) *rbacv3.Principal {
 	end, wild := strings.CutPrefix(name, "*")
 	if !wild {
@@ -160,6 +167,7 @@ func sourceIn(n netip.Prefix) *rbacv3.Principal {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: r}}
 }
 
+// selectorRule matches the requests that meet all conditions of a selector.
 func selectorRule(s *policy.Selector) *rbacv3.Permission {
 	and := []*rbacv3.Permission{anyPermission(true)}
 	if s.Host != "" {
@@ -178,7 +186,7 @@ func selectorRule(s *policy.Selector) *rbacv3.Permission {
 	for _, q := range s.Query {
 		and = append(and, headerRule(":path", regex(q.QueryPattern())))
 	}
-	return allRules(and[min(1, len(and)-1):]...)
+	return allRules(and[min(1, len(and)-1):]...) // drops the leading "any" if there are conditions
 }
 
 // hostRule matches a host with or without a trailing dot and a port.

@@ -14,7 +14,7 @@ const PrecheckDeny, PrecheckAllow = "chancery.tcp.precheck_deny", "chancery.tcp.
 // a certificate lacks it.
 const NamesKey = "chancery-names"
 
-// Served returns the extensions of ECDS, and those of the precheck.
+// Served returns all extensions that an agent serves: those of Config.ECDS, and PrecheckDeny and PrecheckAllow.
 func (c *Config) Served() (map[string]*corev3.TypedExtensionConfig, error) {
 	all, err := c.ECDS()
 	if err != nil {
@@ -36,7 +36,8 @@ func (c *Config) Served() (map[string]*corev3.TypedExtensionConfig, error) {
 
 // precheck returns a copy of TCP rules for an internal connection, which has its caller in the filter state; see
 // policy/wasm/precheck. It cannot test a server name or metadata, and leaves those to the filters of the client's own
-// connection. So it denies nothing that they allow.
+// connection. Such a test is replaced by the constant that allows more, so the precheck denies nothing that those
+// filters allow.
 func precheck(action rbacv3.RBAC_Action, all ...map[string]*rbacv3.Policy) filter {
 	unknown := func(m proto.Message) bool {
 		p := m.(*rbacv3.Permission)
@@ -55,7 +56,9 @@ func precheck(action rbacv3.RBAC_Action, all ...map[string]*rbacv3.Policy) filte
 	return filter{kind: "rbac", rules: set(action, copied)}
 }
 
-// precheckCaller tests the names of a certificate that is described in the filter state.
+// precheckCaller translates a test of the certificate's names into one of the filter state. A nil name, or one that
+// matches anything, requires only that the caller has a certificate. An exact name or a suffix may match the SPIFFE ID
+// or a DNS name; any other matcher is tried only on the SPIFFE ID.
 func precheckCaller(name *matcherv3.StringMatcher) *rbacv3.Principal {
 	uri := inState(WaypointPeerKey, name)
 	switch {

@@ -101,6 +101,7 @@ func ordered(c policy.Clause) policy.Clause {
 	return c
 }
 
+// permissions returns the permission that requires all matches of a clause.
 func (w writer) permissions(c policy.Clause) (*rbacv3.Permission, error) {
 	var and []*rbacv3.Permission
 	for _, m := range c {
@@ -118,6 +119,7 @@ func (w writer) permissions(c policy.Clause) (*rbacv3.Permission, error) {
 	return allRules(and...), nil
 }
 
+// principals returns the principal that requires all matches of a clause.
 func (w writer) principals(c policy.Clause) (*rbacv3.Principal, error) {
 	var and []*rbacv3.Principal
 	for _, m := range c {
@@ -163,6 +165,7 @@ func orIDs(ids []*rbacv3.Principal) *rbacv3.Principal {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: ids}}}
 }
 
+// anyPermission returns the permission that matches everything if yes is set, and otherwise nothing.
 func anyPermission(yes bool) *rbacv3.Permission {
 	p := &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
 	if !yes {
@@ -171,6 +174,7 @@ func anyPermission(yes bool) *rbacv3.Permission {
 	return p
 }
 
+// anyPrincipal returns the principal that matches everyone if yes is set, and otherwise no one.
 func anyPrincipal(yes bool) *rbacv3.Principal {
 	p := &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
 	if !yes {

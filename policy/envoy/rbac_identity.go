@@ -27,6 +27,7 @@ func rbacIdentity(f policy.Field, v policy.Value) (*rbacv3.Principal, error) {
 	return trustDomain(v)
 }
 
+// authenticated matches a peer whose certificate has a name that s matches. With nil, it matches any TLS connection.
 func authenticated(s *matcherv3.StringMatcher) *rbacv3.Principal {
 	name := &rbacv3.Principal_Authenticated{PrincipalName: s}
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Authenticated_{Authenticated: name}}
@@ -37,6 +38,7 @@ func all(of ...*matcherv3.StringMatcher) *rbacv3.Principal {
 	return andIDs(collect.Map(of, authenticated))
 }
 
+// wholeID matches a principal, which is a SPIFFE ID without its scheme.
 func wholeID(v policy.Value) (*rbacv3.Principal, error) {
 	s, err := text(v, scheme, scheme+anything) // Envoy also tries DNS SANs and the subject
 	if err != nil {
@@ -45,7 +47,8 @@ func wholeID(v policy.Value) (*rbacv3.Principal, error) {
 	if fits(s) {
 		return authenticated(s), nil
 	}
-	// A suffix that starts like the end of the scheme could match partly inside the scheme.
+	// Only a suffix can be too long. Match it without a regular expression, and exclude the IDs in which it would begin
+	// inside the scheme: the suffix "/a.example/x" must not match spiffe://a.example/x.
 	p := all(prefix(scheme), suffix(v.Text))
 	for n := 1; n <= min(len(scheme), len(v.Text)); n++ {
 		if rest, ok := strings.CutPrefix(v.Text, scheme[len(scheme)-n:]); ok {
@@ -84,6 +87,7 @@ func namespace(v policy.Value) (*rbacv3.Principal, error) {
 	return nil, badType(v)
 }
 
+// trustDomain matches the part of a SPIFFE ID between the scheme and the first slash.
 func trustDomain(v policy.Value) (*rbacv3.Principal, error) {
 	switch v.Type {
 	case policy.Exact:

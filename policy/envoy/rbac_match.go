@@ -62,6 +62,7 @@ func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permi
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: or}}}, nil
 }
 
+// permissionValue returns the permission for one value of a match.
 func (w writer) permissionValue(m policy.Match, v policy.Value) (*rbacv3.Permission, error) {
 	switch m.Field {
 	case policy.FieldPort:
@@ -122,6 +123,7 @@ func (w writer) principal(m policy.Match, values []policy.Value) (*rbacv3.Princi
 	return orIDs(or), nil
 }
 
+// principalValue returns the principal for one value of a match.
 func (w writer) principalValue(m policy.Match, v policy.Value) (*rbacv3.Principal, error) {
 	if w.direct && m.Field == policy.FieldRemoteIP {
 		m.Field = policy.FieldSourceIP
@@ -244,7 +246,8 @@ func header(name string, v policy.Value, ignoreCase bool) (*routev3.HeaderMatche
 	return h, nil
 }
 
-// text returns the matcher for a value after a fixed prefix.
+// text returns the string matcher for a value. begin is fixed text that precedes the value, such as "spiffe://".
+// present is the regular expression to use for a value of type Present.
 func text(v policy.Value, begin, present string) (*matcherv3.StringMatcher, error) {
 	if v.Text == "" && v.Type != policy.Present && v.Type != policy.Exact {
 		return nil, fmt.Errorf("empty %s", v.Type)

@@ -31,7 +31,8 @@ type stack struct {
 	decodes     bool // a rule matches a decoded form of the path
 }
 
-// custom holds one provider's policies: asked are the rules sent to it, and denied is filled if it is unusable.
+// custom holds the rules of one provider's policies. The provider is called for what the rules in asked match. If it is
+// unusable, the rules are in denied instead.
 type custom struct {
 	name          string
 	provider      policy.Provider
@@ -54,7 +55,7 @@ func newStack(agent AgentProvider) stack {
 	return stack{agent: agent, audit: of(rbacv3.RBAC_LOG), deny: of(rbacv3.RBAC_DENY), allow: of(rbacv3.RBAC_ALLOW)}
 }
 
-// compile sorts the policies of a workload into a stack.
+// compile sorts the policies of a workload into the stack for HTTP or for TCP. It adds its problems to c.
 func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (stack, error) {
 	policies, _ := e.For(as)
 	s := newStack(AgentProvider{Cluster: o.AgentCluster, Port: o.Port, Service: o.Service})
@@ -87,6 +88,7 @@ func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (s
 	return s, nil
 }
 
+// behindZtunnel makes all rules take the caller from ztunnel's PROXY header, in place of the connection.
 func (s *stack) behindZtunnel() {
 	s.agent.BehindZtunnel = true
 	all := []map[string]*rbacv3.Policy{s.audit.active, s.deny.active, s.deny.shadow, s.allow.active, s.allow.shadow}
@@ -110,6 +112,7 @@ func matches(policies []*policy.Enforced) (all []policy.Match) {
 	return all
 }
 
+// add adds a policy's rules to the filter of its action. Those of a CUSTOM policy go into customs, by provider.
 func (s *stack) add(
 	p *policy.Enforced, e *policy.Effective, o Options, as policy.Capability, customs map[string]*custom, c *Config,
 ) error {
@@ -160,7 +163,8 @@ func (c *Config) problem(p *policy.Enforced, field, message string) {
 	c.Problems = collect.AppendNew(c.Problems, x)
 }
 
-// strict denies peers without an identity on the ports that are STRICT.
+// strict returns the rules that deny peers without an identity on the ports that are STRICT. only is Options.Port: if
+// it is set, that port's mode applies to all traffic.
 func strict(modes policy.PeerModes, only uint16) map[string]*rbacv3.Policy {
 	out := map[string]*rbacv3.Policy{}
 	add := func(ref *policy.Ref, what string, on *rbacv3.Permission) {

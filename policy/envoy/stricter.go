@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// Stricter returns an RBAC filter without regular expressions, which a proxy may reject because of its settings. Each
-// is replaced by the constant that denies more, so the result allows nothing that the filter denies.
+// Stricter returns a copy of an RBAC filter without regular expressions, for a proxy whose settings make it reject
+// them. Each is replaced by the constant that denies more, so the result allows nothing that the filter denies.
 func Stricter(filter *anypb.Any) (*anypb.Any, error) {
 	m, err := filter.UnmarshalNew()
 	if err != nil {
@@ -31,7 +31,8 @@ func Stricter(filter *anypb.Any) (*anypb.Any, error) {
 	return Pack(m)
 }
 
-// simplifyPermissions replaces some tests by a constant, which is match unless the test is negated.
+// simplifyPermissions replaces, in place, each test for which replace returns true. The replacement always matches if
+// match is set, and never otherwise. Under a negation it is the opposite, so that the whole rule moves the same way.
 func simplifyPermissions(replace func(proto.Message) bool, match bool, all ...*rbacv3.Permission) {
 	for _, p := range all {
 		switch r := p.GetRule().(type) {
@@ -49,6 +50,7 @@ func simplifyPermissions(replace func(proto.Message) bool, match bool, all ...*r
 	}
 }
 
+// simplifyPrincipals does the same as simplifyPermissions for the principals that have a regular expression.
 func simplifyPrincipals(match bool, all ...*rbacv3.Principal) {
 	for _, p := range all {
 		switch r := p.GetIdentifier().(type) {

@@ -60,7 +60,8 @@ func DenyAll(_, after *anypb.Any) (*anypb.Any, error) {
 	return Pack(m)
 }
 
-// denials decodes a deny filter, and also returns its rules, for adding to.
+// denials decodes a deny filter. It also returns the filter's own map of rules, which is never nil, so that the caller
+// can add to it.
 func denials(filter *anypb.Any) (proto.Message, map[string]*rbacv3.Policy, error) {
 	m, err := filter.UnmarshalNew()
 	if err != nil {

@@ -21,7 +21,9 @@ const (
 	AddressKey = "chancery-address"
 )
 
-// In listener, 208 is the type of the field in which ztunnel sends the identity.
+// waypointListener holds the filters of WaypointFilters, in JSON. The listener filter reads the PROXY header, in which
+// ztunnel sends the caller's identity as a TLV of type 208. The filter "caller" copies the identity and address into
+// the filter state, and "identified" closes a connection without a SPIFFE ID.
 const waypointListener = `{
   "listenerFilters": [{"name": "ztunnel", "typedConfig": {"@type": "%[1]s.listener.proxy_protocol.v3.ProxyProtocol",
     "rules": [{"tlvType": 208, "onTlvPresent": {"metadataNamespace": "ztunnel", "key": "peer"}}]}}],
@@ -49,7 +51,8 @@ func WaypointFilters() (*listenerv3.ListenerFilter, []*listenerv3.Filter) {
 	return l.ListenerFilters[0], l.DefaultFilterChain.Filters
 }
 
-// waypointCaller tests the caller in the header. Every caller has used TLS.
+// waypointCaller tests the identity from ztunnel's PROXY header. A nil name asks only for TLS, which every caller has
+// used.
 func waypointCaller(name *matcherv3.StringMatcher) *rbacv3.Principal {
 	if name == nil {
 		return anyPrincipal(true)
@@ -63,7 +66,8 @@ func inState(key string, text *matcherv3.StringMatcher) *rbacv3.Principal {
 	}}}
 }
 
-// adaptToState makes principals test the filter state, where they test a certificate or the connection's source.
+// adaptToState rewrites principals in place, so that they test the filter state instead of the certificate or the
+// connection's source address. caller returns the replacement for a test of the certificate's names.
 func adaptToState(caller func(name *matcherv3.StringMatcher) *rbacv3.Principal, all ...*rbacv3.Principal) {
 	for _, p := range all {
 		switch id := p.GetIdentifier().(type) {

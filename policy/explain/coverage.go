@@ -45,7 +45,7 @@ func AuthorizationCoverage(set *policy.Set) Coverage {
 		switch {
 		case a.Broken != "": // denies everything
 			return CoversAll
-		case a.DryRun || a.Action == policy.Audit:
+		case a.DryRun || a.Action == policy.Audit: // these restrict nothing
 		case strings.HasPrefix(a.Ref.Name, "chancery:"): // the server's own denial of revoked identities
 		case a.Action == policy.Allow:
 			allows = true
@@ -80,13 +80,14 @@ func hasGrant(p *policy.PortPolicy, test func(*policy.Grant) bool) bool {
 	})
 }
 
-// onPorts tests each port that has a mode or a policy of its own, and one that stands for the others.
+// onPorts returns whether all, some or none of the ports pass a test. It tests each port that has a mode or a policy of
+// its own, and one that stands for the others.
 func onPorts(set *policy.Set, test func(port uint16) bool) Coverage {
 	ports := []uint16{0}
 	if len(set.Peer.Ports)+len(set.Ports) > 0 {
 		ports = witness.Ports(nil, set)
 	}
-	switch all := len(ports); len(slices.DeleteFunc(ports, test)) {
+	switch all := len(ports); len(slices.DeleteFunc(ports, test)) { // how many ports fail
 	case 0:
 		return CoversAll
 	case all:

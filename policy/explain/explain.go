@@ -89,7 +89,8 @@ func Decision(q Question) *Explanation {
 	return x
 }
 
-// OnTCP returns the outcome of a plain connection, if HTTP is only assumed and has another one. Otherwise it is empty.
+// OnTCP returns the outcome for a plain TCP connection, if the port is only assumed to speak HTTP and that outcome
+// differs from the request's. Otherwise it is empty.
 func (q Question) OnTCP() policy.Outcome {
 	if !q.AnyProtocol || q.Query.Capability != policy.HTTP || !q.Workload.AssumesHTTP(q.Query.Destination.Port()) {
 		return ""

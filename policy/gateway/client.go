@@ -9,9 +9,11 @@ import (
 
 // Regular expressions for what a gateway refuses, because applications read it in different ways.
 const (
-	// AmbiguousPath matches a normalized path that has a parameter before its last segment. Java servers drop it.
+	// AmbiguousPath matches a normalized path that has a parameter before its last segment. Java servers drop the
+	// parameter, and read /a;x/b as /a/b.
 	AmbiguousPath = `.*;.*/.*`
-	// HiddenDotSegment matches a normalized path that gains the segment . or .. if its escapes are decoded.
+	// HiddenDotSegment matches a normalized path that gains the segment . or .. if its escapes are decoded, such as
+	// /x%2F..%2Fadmin.
 	HiddenDotSegment = `(?i)[ -~]*(/|%2f|%5c)\.\.?((/|%2f|%5c|;|%3b)[ -~]*)?`
 	// ValidHost matches a name without a trailing dot, or an address, with an optional port.
 	ValidHost = `([\w-]+(\.[\w-]+)*|\[[0-9a-fA-F:.]+\])(:\d+)?`
@@ -27,7 +29,8 @@ var (
 // for a suffix with any port, because a valid host has nothing but its port after a colon.
 const Contains = "contains"
 
-// AddressWithPort matches an entry of X-Forwarded-For as some load balancers write it. One group has the address.
+// AddressWithPort matches an entry of X-Forwarded-For as some load balancers write it: 10.1.2.3:4711, [::1] or
+// [::1]:4711. The first or the second group has the address.
 const AddressWithPort = `([0-9.]+):\d+|\[([0-9a-fA-F:.]+)\](?::\d+)?`
 
 // Host returns a request's host without a trailing dot, if the workload is a gateway.
@@ -58,6 +61,7 @@ func (e Edge) Client(peer netip.Addr, forwardedFor []string) (_ netip.Addr, refu
 	if e.Proxies == 0 || rest == "" {
 		return peer, false
 	}
+	// Take entries off the end, one for each trusted proxy. more is false once none is left.
 	for range e.Proxies {
 		if !more {
 			return peer, e.Gateway

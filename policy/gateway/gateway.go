@@ -46,7 +46,7 @@ type Edge struct {
 	Err error
 }
 
-// Of reads a workload's labels. Ingress says that it implements a Gateway and is no waypoint.
+// Of reads a workload's labels. ingress is set if the workload implements a Gateway and is not a waypoint.
 func Of(labels map[string]string, ingress bool) Edge {
 	proxies, hasProxies := labels[ProxiesLabel]
 	_, hasHTTPS := labels[HTTPSLabel]

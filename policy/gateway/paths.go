@@ -122,7 +122,7 @@ func Decode(path string) string {
 		if s != "/" && s != "%" && !respelled.MatchString(s) {
 			return s
 		}
-		return strings.ReplaceAll(fmt.Sprintf(" % X", s), " ", "%")
+		return strings.ReplaceAll(fmt.Sprintf(" % X", s), " ", "%") // escapes each byte as %XX
 	})
 }
 
@@ -155,8 +155,9 @@ func resolve(path string) string {
 	return "/" + strings.Join(kept, "/")
 }
 
-// Widens reports whether a decoded value would match unrelated paths in a form. That is so if its slashes would merge
-// with others, by which /%2F* would stand for every path, or if the form drops its parameters.
+// Widens reports whether a policy's decoded value would match unrelated paths if it were converted to a form. That is
+// so if an escaped slash would merge with a neighbor or stands at either end: /%2F* would become /*, which matches
+// every path. It is also so if the value has a parameter, which the forms Merged and Collapsed drop.
 func Widens(form, decoded string) bool {
 	split := escapedSlashes.Replace(decoded)
 	atEdge := strings.Trim(split, "/") != escapedSlashes.Replace(strings.Trim(decoded, "/"))

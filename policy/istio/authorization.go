@@ -12,6 +12,7 @@ import (
 // maxRules limits an AuthorizationPolicy's rules, and the sources of one rule.
 const maxRules = 512
 
+// authorization parses the spec of an AuthorizationPolicy.
 func authorization(spec node, h head) *policy.Authorization {
 	spec.known("selector", "targetRef", "targetRefs", "rules", "action", "provider")
 	r := spec.r
@@ -32,6 +33,7 @@ func authorization(spec node, h head) *policy.Authorization {
 	return a
 }
 
+// provider reads spec.provider, which a CUSTOM policy must have and no other may.
 func provider(spec node, a *policy.Authorization) {
 	n, ok := spec.object("provider")
 	if ok {
@@ -48,6 +50,7 @@ func provider(spec node, a *policy.Authorization) {
 	}
 }
 
+// dryRun reads the annotation istio.io/dry-run, which only ALLOW and DENY policies may have.
 func dryRun(r *reader, h head, action policy.Action) bool {
 	s, ok := h.annotations[dryRunAnnotation]
 	if !ok {
@@ -90,7 +93,8 @@ func rule(n node, a *policy.Authorization, h head) policy.Rule {
 	return out
 }
 
-// entries are the objects that lie one level below those of a list: from[i].source.
+// entries returns the object inner of each item in the list field, such as from[i].source. The list may have at most
+// most items, and neither it nor an inner object may be empty.
 func entries(n node, field, inner string, most int) []node {
 	if n.has(field) && n.empty(field) {
 		n.r.fail(n.place(field), "is empty; add an entry or remove it")
@@ -111,14 +115,14 @@ func entries(n node, field, inner string, most int) []node {
 	return all
 }
 
-// field is one that a source or an operation may have, with its negation.
+// field describes a field of a source or an operation: its name, the name of its negation, and how to parse its values.
 type field struct {
 	name, not string
 	field     policy.Field
 	values    func(node, string, head) []policy.Value
 }
 
-// The order is that of Istio's generated Envoy configuration.
+// sourceFields and operationFields are in the order of Istio's generated Envoy configuration.
 var sourceFields = []field{
 	{"principals", "notPrincipals", policy.FieldPrincipal, patterns},
 	{"requestPrincipals", "notRequestPrincipals", policy.FieldRequestPrincipal, patterns},
@@ -136,6 +140,7 @@ var operationFields = []field{
 	{"ports", "notPorts", policy.FieldPort, ports},
 }
 
+// clause parses a source or an operation, which may have the given fields.
 func clause(n node, h head, fields []field) policy.Clause {
 	var names []string
 	for _, f := range fields {
@@ -164,6 +169,7 @@ func clause(n node, h head, fields []field) policy.Clause {
 
 func operation(n node) policy.Clause { return clause(n, head{}, operationFields) }
 
+// source parses a source. As in Istio, it cannot have service accounts together with principals or namespaces.
 func source(n node, h head) policy.Clause {
 	out := clause(n, h, sourceFields)
 	account := n.has("serviceAccounts") || n.has("notServiceAccounts")

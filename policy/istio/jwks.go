@@ -15,17 +15,17 @@ func keySet(n node, text string) string {
 		n.r.fail(at, "has %d bytes; at most %d are allowed", len(text), maxJWKS)
 		return ""
 	}
-	var one struct {
+	var parsed struct {
 		Kty  string           `json:"kty"`
 		Keys []jsontext.Value `json:"keys"`
 	}
-	if err := json.Unmarshal([]byte(text), &one); err != nil {
+	if err := json.Unmarshal([]byte(text), &parsed); err != nil {
 		// The decoder's error might quote a key.
 		n.r.fail(at, `is not a JSON Web Key Set; it should be JSON like {"keys": [{"kty": "RSA", ...}]}`)
 		return ""
 	}
-	list := one.Keys
-	if one.Kty != "" {
+	list := parsed.Keys
+	if parsed.Kty != "" { // a single key, not a set
 		list = []jsontext.Value{jsontext.Value(text)}
 	}
 	if list == nil {
@@ -49,7 +49,7 @@ func keySet(n node, text string) string {
 			}
 		}
 	}
-	if one.Kty == "" && !stripped {
+	if parsed.Kty == "" && !stripped {
 		return text
 	}
 	b, err := json.Marshal(map[string][]jsontext.Value{"keys": list})

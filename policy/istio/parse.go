@@ -114,9 +114,10 @@ type head struct {
 	ref         policy.Ref
 	created     time.Time
 	annotations map[string]string
-	root        bool
+	root        bool // the object is in the root namespace
 }
 
+// read parses an object's head, and then its spec according to its kind.
 func (o Options) read(r *reader, n node, out *policy.Object) {
 	if n.fields == nil {
 		return
@@ -124,7 +125,7 @@ func (o Options) read(r *reader, n node, out *policy.Object) {
 	n.known("apiVersion", "kind", "metadata", "spec", "status")
 	h := o.head(n, out)
 	spec, _ := n.object("spec")
-	out.Advisory, _ = strconv.ParseBool(h.annotations[dryRunAnnotation]) // another value may not mean a dry run
+	out.Advisory, _ = strconv.ParseBool(h.annotations[dryRunAnnotation]) // an invalid value counts as false
 	switch h.ref.Kind {
 	case KindAuthorization:
 		out.Authorization = authorization(spec, h)
@@ -139,6 +140,8 @@ func (o Options) read(r *reader, n node, out *policy.Object) {
 	}
 }
 
+// head validates an object's type and metadata. It sets out.Ref, and a target that covers the object's whole namespace,
+// or the whole mesh for the root namespace.
 func (o Options) head(n node, out *policy.Object) head {
 	version, _ := n.text("apiVersion")
 	kind, _ := n.text("kind")
@@ -166,6 +169,7 @@ func (o Options) head(n node, out *policy.Object) head {
 }
 
 var (
+	// subdomain and label match a DNS subdomain (a.b-c) and a DNS label (b-c), as Kubernetes defines them.
 	subdomain = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 	label     = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`)
 )

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// peer parses the spec of a PeerAuthentication.
 func peer(spec node, h head) *policy.PeerAuthentication {
 	spec.known("selector", "mtls", "portLevelMtls")
 	h.noDryRun(spec.r, "a "+KindPeer)
@@ -25,7 +26,7 @@ func peer(spec node, h head) *policy.PeerAuthentication {
 		return p
 	case len(n.fields) == 0:
 		n.r.fail(n.at, "is empty; add a port or remove it")
-	case len(p.Target.Labels) == 0 && len(spec.r.errors) == 0: // else a label may be what is wrong
+	case len(p.Target.Labels) == 0 && len(spec.r.errors) == 0: // after an error, a label may have been dropped
 		n.r.fail(n.at, "needs a selector with labels, because ports are workload ports")
 	}
 	p.Ports = map[uint16]policy.Mode{}
@@ -43,6 +44,7 @@ func peer(spec node, h head) *policy.PeerAuthentication {
 	return p
 }
 
+// mode parses an object with an mTLS mode, such as spec.mtls.
 func mode(n node) policy.Mode {
 	n.known("mode")
 	m := policy.Mode(n.choice("mode", "UNSET", string(policy.Disable), string(policy.Permissive), string(policy.Strict)))

@@ -18,6 +18,7 @@ const (
 	defaultPresence = "OPTIONAL"
 )
 
+// request parses the spec of a RequestAuthentication.
 func request(spec node, h head) *policy.RequestAuthentication {
 	spec.known("selector", "targetRef", "targetRefs", "jwtRules")
 	h.noDryRun(spec.r, "a "+KindRequest)
@@ -26,6 +27,7 @@ func request(spec node, h head) *policy.RequestAuthentication {
 	return q
 }
 
+// jwtRule parses one entry of spec.jwtRules.
 func jwtRule(n node) policy.JWTRule {
 	n.known("issuer", "audiences", "jwksUri", "jwks_uri", "jwks", "fromHeaders", "fromParams", "fromCookies",
 		"outputPayloadToHeader", "outputClaimToHeaders", "forwardOriginalToken", "timeout", "spaceDelimitedClaims",
@@ -93,7 +95,7 @@ func checkIssuer(n node, rule *policy.JWTRule) {
 
 var headerName = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
 
-// filled reads a string that must not be empty if present; required reads one that must be present.
+// filled reads a string that must not be empty if it is present.
 func (n node) filled(field string) string {
 	s, ok := n.text(field)
 	if ok && s == "" {
@@ -102,6 +104,7 @@ func (n node) filled(field string) string {
 	return s
 }
 
+// required reads a string that must be present and not empty.
 func (n node) required(field string) string {
 	if !n.has(field) {
 		n.r.fail(n.place(field), "is missing")
@@ -109,7 +112,7 @@ func (n node) required(field string) string {
 	return n.filled(field)
 }
 
-// keys reads where a rule's keys are. The CustomResourceDefinition has jwks_uri as well.
+// keys reads a rule's inline keys or their URL. Istio's CRD accepts jwks_uri as another spelling of jwksUri.
 func keys(n node, out *policy.JWTRule) {
 	given := collect.Count([]string{"jwksUri", "jwks_uri", "jwks"}, n.has)
 	if given > 1 {
@@ -125,7 +128,7 @@ func keys(n node, out *policy.JWTRule) {
 		switch {
 		case len(s) > maxURI:
 			n.r.fail(n.place(f), "has %d bytes; at most %d are allowed", len(s), maxURI)
-		case err == nil && u.User != nil, err != nil && strings.Contains(s, "@"): // not quoted: it may be a password
+		case err == nil && u.User != nil, err != nil && strings.Contains(s, "@"): // do not quote a password
 			n.r.fail(n.place(f), "must not contain a user name or password")
 		case err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || !portInRange(u.Port()):
 			n.r.fail(n.place(f), "invalid key set URL %q; it should be like https://issuer.example/jwks.json", clip(s))

@@ -15,7 +15,7 @@ const (
 	gateways  = "gateway.networking.k8s.io"
 )
 
-// attachable are the groups of the kinds that targetRefs may name.
+// attachable maps each kind that targetRefs may name to its API group.
 var attachable = map[string]string{
 	"Service": "", "ServiceEntry": "networking.istio.io", "Gateway": gateways, "GatewayClass": gateways,
 }
@@ -23,7 +23,7 @@ var attachable = map[string]string{
 // unknownRefs stands for references that could not be read. It reaches every gateway that they could have named.
 var unknownRefs = []policy.TargetRef{{}}
 
-// target reads selector, targetRef and targetRefs. PeerAuthentications have the selector alone.
+// target reads selector, targetRef and targetRefs. refs is false for a PeerAuthentication, which has only a selector.
 func target(spec node, h head, refs bool) policy.Target {
 	t := policy.Target{Namespace: h.ref.Namespace, Labels: selector(spec)}
 	if h.root {
@@ -42,10 +42,11 @@ func target(spec node, h head, refs bool) policy.Target {
 	for _, n := range spec.objects("targetRefs", maxRefs) {
 		t.Refs = append(t.Refs, targetRef(n, h))
 	}
+	// Some references could not be read, so the invalid object must deny traffic to all that they could have meant.
 	if len(t.Refs) < writtenRefs(spec) {
 		t.Refs = append(t.Refs, unknownRefs...)
 		if t.Labels == nil {
-			t.Labels = map[string]string{} // nothing shows that it is only for gateways
+			t.Labels = map[string]string{} // not nil: it may be meant for ordinary workloads too
 		}
 	}
 	return t
@@ -66,6 +67,7 @@ func writtenRefs(spec node) (n int) {
 	return n
 }
 
+// selector returns the labels of spec.selector, without the invalid ones, or nil if there is no selector.
 func selector(spec node) map[string]string {
 	n, ok := spec.object("selector")
 	if !ok {
@@ -93,7 +95,7 @@ func selector(spec node) map[string]string {
 		default:
 			continue
 		}
-		delete(labels, k) // with this error, the object denies a wider target
+		delete(labels, k) // the object is invalid now, and its denial must not miss its workloads
 	}
 	return labels
 }

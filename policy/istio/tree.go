@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file has the helpers with which the parsers read an object's JSON. Each reports a field of the wrong type as an
+// error with its path, and returns a usable value, so that parsing can go on.
+
 // maxProblems limits the problems reported for one object.
 const maxProblems = 100
 
@@ -32,7 +35,7 @@ func (r *reader) warn(at, format string, args ...any) {
 	}
 }
 
-// node is an object of the tree, at a place in it.
+// node is a JSON object within a policy, with its path, such as spec.rules[0].
 type node struct {
 	r      *reader
 	at     string
@@ -53,6 +56,7 @@ func (r *reader) tree(data []byte) node {
 	return node{r: r, fields: m}
 }
 
+// place returns the path of one of the node's fields.
 func (n node) place(field string) string {
 	if n.at == "" {
 		return field
@@ -65,7 +69,7 @@ func (n node) has(field string) bool {
 	return ok
 }
 
-// empty says that a field is not there, or is a list without entries.
+// empty reports whether a field is absent or an empty list.
 func (n node) empty(field string) bool {
 	v, ok := n.fields[field]
 	l, isList := v.([]any)
@@ -91,11 +95,13 @@ func (n node) known(fields ...string) {
 	}
 }
 
+// fold removes the differences of case and underscores from a field name.
 func fold(s string) string { return strings.ToLower(strings.ReplaceAll(s, "_", "")) }
 
 // clip shortens user input that is quoted in a message.
 func clip(s string) string { return text.Shorten(s, 100) }
 
+// kindOf describes a JSON value's type for a message.
 func kindOf(v any) string {
 	switch v := v.(type) {
 	case nil:
@@ -112,7 +118,7 @@ func kindOf(v any) string {
 	return "an object"
 }
 
-// object is an object in a field. The second result says whether there is one.
+// object returns the object in a field, and whether there is one.
 func (n node) object(field string) (node, bool) {
 	v, ok := n.fields[field]
 	if !ok {
@@ -129,7 +135,7 @@ func (r *reader) asObject(v any, at string) (node, bool) {
 	return node{r, at, m}, ok
 }
 
-// text is a text in a field. The second result says whether there is one.
+// text returns the string in a field, and whether there is one.
 func (n node) text(field string) (string, bool) {
 	v, ok := n.fields[field]
 	if !ok {
@@ -146,7 +152,7 @@ func (r *reader) asText(v any, at string) (string, bool) {
 	return s, ok
 }
 
-// flag is a boolean in a field.
+// flag returns the boolean in a field, or false if it is absent.
 func (n node) flag(field string) bool {
 	v, ok := n.fields[field]
 	if !ok {
@@ -159,7 +165,7 @@ func (n node) flag(field string) bool {
 	return b
 }
 
-// list is a list in a field, of at most so many.
+// list returns the list in a field. More than most items are an error, and are cut off.
 func (n node) list(field string, most int) []any {
 	v, ok := n.fields[field]
 	if !ok {
@@ -176,7 +182,7 @@ func (n node) list(field string, most int) []any {
 	return l
 }
 
-// objects are those of a list in a field.
+// objects returns the objects of the list in a field.
 func (n node) objects(field string, most int) []node {
 	var all []node
 	for i, v := range n.list(field, most) {
@@ -189,7 +195,7 @@ func (n node) objects(field string, most int) []node {
 
 func (n node) item(field string, i int) string { return fmt.Sprintf("%s[%d]", n.place(field), i) }
 
-// texts are those of a list in a field, none of them empty.
+// texts returns the valid strings of the list in a field; see eachText.
 func (n node) texts(field string, most int) []string {
 	var all []string
 	for _, s := range n.eachText(field, most) {
@@ -198,7 +204,8 @@ func (n node) texts(field string, most int) []string {
 	return all
 }
 
-// eachText goes over them with their places in the list as it is written, for errors to name.
+// eachText iterates over the strings of the list in a field, with their indexes for error messages. It reports and
+// skips items that are empty, too long or not strings.
 func (n node) eachText(field string, most int) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		for i, v := range n.list(field, most) {
@@ -215,7 +222,7 @@ func (n node) eachText(field string, most int) iter.Seq2[int, string] {
 	}
 }
 
-// labels are a map of texts in a field.
+// labels returns the map of strings in a field, or nil if it is absent.
 func (n node) labels(field string) map[string]string {
 	o, ok := n.object(field)
 	if !ok {

@@ -14,7 +14,8 @@ const (
 	maxAccount  = 320
 )
 
-// patterns matches an inner * literally, as Istio does, and warns because that is rarely intended.
+// patterns parses a list of strings that may each have a leading or trailing *. It matches an inner * literally, as
+// Istio does, and warns because that is rarely intended.
 func patterns(n node, field string, _ head) []policy.Value {
 	var all []policy.Value
 	for i, s := range n.eachText(field, maxList) {
@@ -32,8 +33,8 @@ func patterns(n node, field string, _ head) []policy.Value {
 // size.
 const maxWild = 70
 
-// namePatterns rejects what patterns only warns about, for fields where Istio treats every * as a wildcard or rejects
-// it too. Namespaces and trust domains cannot contain a /.
+// namePatterns parses namespaces or trust domains. Unlike patterns, it rejects an inner *, because in these fields
+// Istio treats every * as a wildcard or rejects it too. Neither can contain a /.
 func namePatterns(n node, field string, _ head) []policy.Value {
 	var all []policy.Value
 	for i, s := range n.eachText(field, maxList) {
@@ -54,6 +55,7 @@ func namePatterns(n node, field string, _ head) []policy.Value {
 	return all
 }
 
+// accounts parses service accounts to NAMESPACE/NAME. The default namespace is the policy's.
 func accounts(n node, field string, h head) []policy.Value {
 	var all []policy.Value
 	for i, s := range n.eachText(field, maxAccounts) {
@@ -77,6 +79,7 @@ func accounts(n node, field string, h head) []policy.Value {
 	return all
 }
 
+// networks parses a list of IP addresses and CIDR ranges.
 func networks(n node, field string, _ head) []policy.Value {
 	var all []policy.Value
 	for i, s := range n.eachText(field, maxList) {
@@ -121,14 +124,14 @@ func ports(n node, field string, _ head) []policy.Value {
 }
 
 const (
-	one  = "{*}"  // of a path's segments
-	many = "{**}" // or none
+	one  = "{*}"  // matches one segment of a path
+	many = "{**}" // matches any number of segments
 )
 
 // literal is a segment of a path template: pchar of RFC 3986.
 var literal = regexp.MustCompile(`^[a-zA-Z0-9._~%!$&'()+,;:@=-]+$`)
 
-// paths reads templates as well.
+// paths parses a list of paths, each of which is a pattern with a leading or trailing *, or a template.
 func paths(n node, field string, _ head) []policy.Value {
 	var all []policy.Value
 	for i, s := range n.eachText(field, maxList) {
@@ -155,8 +158,9 @@ func paths(n node, field string, _ head) []policy.Value {
 // maxTemplate is Envoy's limit on the length of a template, which excludes braces.
 const maxTemplate = 256
 
+// template reports the errors for which Envoy would reject a path template, such as /users/{*}/files/{**}.
 func template(r *reader, at, s string) {
-	last := false
+	afterMany := false
 	if n := len(s) - 2*strings.Count(s, "{"); n > maxTemplate {
 		r.fail(at, "%q has %d characters without its braces; at most %d are allowed", clip(s), n, maxTemplate)
 	}
@@ -165,11 +169,11 @@ func template(r *reader, at, s string) {
 	}
 	for segment := range strings.SplitSeq(strings.TrimSuffix(strings.TrimPrefix(s, "/"), "/"), "/") {
 		switch {
-		case last && (segment == one || segment == many):
+		case afterMany && (segment == one || segment == many):
 			r.fail(at, "%q has an operator after {**}, which should be the last", clip(s))
 			return
 		case segment == many:
-			last = true
+			afterMany = true
 		case segment == one:
 		case !literal.MatchString(segment):
 			r.fail(at, "%q has the segment %q; a template segment should be {*}, {**}, or valid path characters",

@@ -22,7 +22,7 @@ var conditions = map[string]field{
 	"connection.sni":         {field: policy.FieldSNI, values: patterns},
 }
 
-// Keys with a name in brackets begin so.
+// The prefixes of the keys that have a name in brackets.
 const (
 	keyHeader   = "request.headers"
 	keyClaims   = "request.auth.claims"
@@ -37,6 +37,7 @@ var gone = map[string]string{
 	"destination.user":      "it belongs to a removed API",
 }
 
+// condition parses one entry of when. It returns false if the key is missing or invalid.
 func condition(n node, h head) (policy.Match, bool) {
 	n.known("key", "values", "notValues")
 	key, _ := n.text("key")
@@ -55,7 +56,7 @@ func condition(n node, h head) (policy.Match, bool) {
 	return m, true
 }
 
-// keyOf returns what a key is about.
+// keyOf returns the field that a condition's key tests, and the names for policy.Match.Key, such as a header's.
 func keyOf(n node, key string) (f field, names []string, ok bool) {
 	if f, ok := conditions[key]; ok {
 		return f, nil, true
@@ -106,7 +107,8 @@ func isHeader(name string) bool {
 	return name != "" && len(name) <= 256 && !strings.ContainsFunc(name, invalid)
 }
 
-// claimPath parses a][b. As in Istio, other brackets are part of a name.
+// claimPath splits the text between a key's outer brackets: "a][b" is the claim b within a. As in Istio, other brackets
+// are part of a name.
 func claimPath(s string) ([]string, bool) {
 	names := strings.Split(s, "][")
 	for _, name := range names {

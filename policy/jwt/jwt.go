@@ -17,7 +17,7 @@ import (
 
 // Verifier verifies tokens against one workload's rules. It is safe for concurrent use.
 type Verifier struct {
-	rules []*rule // by issuer; those of the same issuer as they came
+	rules []*rule // sorted by issuer; rules with the same issuer keep their order
 }
 
 // New compiles the rules. A rule with missing or unparsable keys rejects all its tokens.
@@ -78,6 +78,7 @@ func (v *Verifier) Verify(r *policy.Request, now time.Time) Outcome {
 	if preflight(r) {
 		return p.done(nil)
 	}
+	// First pass: one rule whose tokens are all valid is enough.
 	var worst *bad
 	for _, rule := range v.rules {
 		tokens, b := p.rule(rule)
@@ -86,6 +87,7 @@ func (v *Verifier) Verify(r *policy.Request, now time.Time) Outcome {
 		}
 		worst = worse(worst, b)
 	}
+	// After a rejection, try all rules again: another rule may since have accepted and removed the rejected token.
 	if len(v.rules) == 1 || worst == nil {
 		return p.done(worst)
 	}
@@ -123,10 +125,11 @@ type pass struct {
 	now     time.Time
 	claims  map[string]any
 	outcome Outcome
-	copied  bool
-	keyless string
+	copied  bool   // request.Headers is a copy, which may be changed
+	keyless string // see Outcome.Keyless
 }
 
+// done records the result in the request, and returns the outcome. b is nil if the request is accepted.
 func (p *pass) done(b *bad) Outcome {
 	if b != nil {
 		p.request.BadToken = b.why
@@ -136,8 +139,8 @@ func (p *pass) done(b *bad) Outcome {
 	return p.outcome
 }
 
-// rule reports whether the rule's locations have tokens, and why they are rejected. The last is checked first. All must
-// be valid, because the workload may read a different one.
+// rule verifies the tokens in a rule's locations, the last one first. It reports whether there are any, and why one is
+// rejected. All must be valid, because the workload may read any of them.
 func (p *pass) rule(r *rule) (tokens bool, b *bad) {
 	p.sanitize(r)
 	found := r.extract(p.request, p.outcome.RemoveParams)

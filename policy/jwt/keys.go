@@ -30,7 +30,7 @@ const NoKeys = `{"keys":[{"kty":"EC","crv":"P-256","alg":"ES256","kid":"no keys 
 // maxModulus bounds what verifying may cost; BoringSSL has the same bound.
 const maxModulus = 8192
 
-// KeySet are the keys of an issuer.
+// KeySet holds the keys of an issuer.
 type KeySet struct {
 	keys []key
 }
@@ -230,10 +230,11 @@ func (f fields) rsa(algorithm string) (*rsa.PublicKey, error) {
 	return k, nil
 }
 
-// The curves by algorithm, and by name.
+// curves has the curves by a key's alg, and byName by its crv.
 var curves = map[string]elliptic.Curve{"ES256": elliptic.P256(), "ES384": elliptic.P384(), "ES512": elliptic.P521()}
 var byName = map[string]elliptic.Curve{"P-256": curves["ES256"], "P-384": curves["ES384"], "P-521": curves["ES512"]}
 
+// ec parses an EC key. Its curve comes from alg or crv, which must agree if both are given, and defaults to P-256.
 func (f fields) ec(algorithm string) (*ecdsa.PublicKey, error) {
 	if algorithm != "" && curves[algorithm] == nil {
 		return nil, fmt.Errorf("alg %.40q is invalid for EC keys", algorithm)
@@ -265,7 +266,7 @@ func (f fields) ec(algorithm string) (*ecdsa.PublicKey, error) {
 	return k, nil
 }
 
-// padded returns a number with that many bytes, or more if it is too large. Some issuers leave out zeros at its start.
+// padded returns a big-endian number in size bytes, or in more if it does not fit. Some issuers omit its leading zeros.
 func padded(n []byte, size int) []byte {
 	n = bytes.TrimLeft(n, "\x00")
 	return append(make([]byte, max(size-len(n), 0)), n...)
@@ -321,7 +322,8 @@ func (s *KeySet) verify(t *token) string {
 	return "its signature does not verify with any key of its issuer"
 }
 
-// hash is that of an algorithm whose name ends so; SHA-256 for those that name none.
+// hash returns SHA-384 or SHA-512 if the algorithm is one of names followed by that size, such as RS384. For any other
+// algorithm it returns SHA-256.
 func hash(algorithm string, names ...string) crypto.Hash {
 	for _, name := range names {
 		if algorithm == name+"384" {
@@ -334,6 +336,7 @@ func hash(algorithm string, names ...string) crypto.Hash {
 	return crypto.SHA256
 }
 
+// verify reports whether the key verifies the token's signature.
 func (k key) verify(t *token) bool {
 	digest := func(h crypto.Hash) []byte {
 		d := h.New()

@@ -26,9 +26,9 @@ type rule struct {
 	cookies   []string
 	audiences map[string]bool
 	sanitize  []string // headers that only a verified token sets
-	spaced    []string // claims that are lists in one string
+	spaced    []string // the claims that hold space-separated lists
 	keys      *KeySet
-	why       string // there are no keys
+	why       string // why keys is nil
 }
 
 func newRule(j *policy.JWTRule) *rule {
@@ -66,7 +66,7 @@ func newRule(j *policy.JWTRule) *rule {
 
 func sorted(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// audience is an audience as the filter compares it: without the scheme of a URL and one slash at the end.
+// audience normalizes an audience as Envoy's filter does: "https://a.example/" becomes "a.example".
 func audience(a string) string {
 	if rest, ok := strings.CutPrefix(a, "http://"); ok {
 		a = rest
@@ -82,11 +82,11 @@ func (r *rule) verify(t *token, now time.Time) *bad {
 		return unauthorized(otherIssuer)
 	}
 	at := uint64(max(0, now.Unix()))
-	late := uint64(skew / time.Second)
-	if at+late < t.notBefore {
+	leeway := uint64(skew / time.Second)
+	if at+leeway < t.notBefore {
 		return unauthorized("it is not valid yet")
 	}
-	if t.expires != 0 && at > t.expires && at-t.expires > late {
+	if t.expires != 0 && at > t.expires && at-t.expires > leeway {
 		return unauthorized("it has expired")
 	}
 	if len(r.audiences) > 0 && !slices.ContainsFunc(t.audiences, func(a string) bool { return r.audiences[audience(a)] }) {
@@ -104,7 +104,7 @@ func (r *rule) verify(t *token, now time.Time) *bad {
 // normalised returns the claims with space-delimited ones split into lists.
 func (r *rule) normalised(claims map[string]any) map[string]any {
 	out := claims
-	own := false
+	copied := false
 	for _, name := range r.spaced {
 		text, ok := claims[name].(string)
 		if !ok || text == "" {
@@ -116,9 +116,9 @@ func (r *rule) normalised(claims map[string]any) map[string]any {
 				list = append(list, word)
 			}
 		}
-		if !own {
+		if !copied {
 			out = maps.Clone(claims)
-			own = true
+			copied = true
 		}
 		out[name] = list
 	}
@@ -128,7 +128,7 @@ func (r *rule) normalised(claims map[string]any) map[string]any {
 // found is a token, and where it was.
 type found struct {
 	token         string
-	header, param string // one of the two, or none: a cookie
+	header, param string // at most one is set; neither for a cookie
 }
 
 // extract finds the rule's tokens: in headers, then in parameters not yet removed, then in cookies.
@@ -171,7 +171,9 @@ func values(q *policy.Request, name string) []string {
 
 const tokenChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_."
 
-// afterPrefix returns the token in a header's value: the prefix may be anywhere in it, and what cannot begin a token is skipped.
+// afterPrefix returns the token in a header's value, or false if the value lacks the prefix. The prefix may be anywhere
+// in the value, and the characters after it that cannot begin a token are skipped. If none can, the whole value is
+// returned.
 func afterPrefix(value, prefix string) (string, bool) {
 	if prefix == "" {
 		return value, true

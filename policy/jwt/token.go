@@ -19,7 +19,7 @@ import (
 // maxToken is how long a token may be. Proxies take headers of 60 KiB in all.
 const maxToken = 64 << 10
 
-// token is one that was read.
+// token is a parsed JWT that has not been verified.
 type token struct {
 	signed    string // what the signature is over
 	payload   string // as it came, in base64url
@@ -28,11 +28,11 @@ type token struct {
 	algorithm, keyID   string
 	issuer             string
 	audiences          []string
-	notBefore, expires uint64
+	notBefore, expires uint64 // Unix seconds; 0 if absent
 	claims             map[string]any
 }
 
-// algorithms that the filter knows.
+// algorithms are those that Envoy's jwt_authn filter supports.
 var algorithms = []string{
 	"ES256", "ES384", "ES512", "HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "EdDSA",
 }
@@ -130,7 +130,7 @@ func section(text string) (map[string]any, error) {
 	return object, nil
 }
 
-// stringOf returns a string of an object; empty where it has none.
+// stringOf returns a string member of an object, or "" if it is absent.
 func stringOf(object map[string]any, name string) (string, error) {
 	v, there := object[name]
 	s, ok := v.(string)
@@ -140,7 +140,7 @@ func stringOf(object map[string]any, name string) (string, error) {
 	return s, nil
 }
 
-// seconds returns a time of an object, in whole seconds; 0 where it has none.
+// seconds returns a time member of an object in whole Unix seconds, or 0 if it is absent.
 func seconds(object map[string]any, name string) (uint64, error) {
 	v, there := object[name]
 	if !there {
@@ -178,7 +178,8 @@ func decode(s string) ([]byte, error) {
 	return data, nil
 }
 
-// claimText returns the claim at a dotted path as a header value, or "" if there is none.
+// claimText returns the claim at a dotted path as a header value, or "" if there is none. An object or a list becomes
+// its JSON in base64.
 func claimText(claims map[string]any, name string) string {
 	switch v := policy.ClaimAt(claims, strings.Split(name, ".")).(type) {
 	case string:

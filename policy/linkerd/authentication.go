@@ -23,6 +23,7 @@ type Authentication struct {
 	clients policy.Grant
 }
 
+// meshTLS parses a MeshTLSAuthentication. It turns references to service accounts and Namespaces into DNS identities.
 func (p *parser) meshTLS() *Authentication {
 	var spec struct {
 		Identities []string    `json:"identities"`
@@ -50,6 +51,7 @@ func (p *parser) meshTLS() *Authentication {
 	return a
 }
 
+// identities validates a list of identities, and returns it unchanged.
 func (p *parser) identities(field string, all []string) []string {
 	for i, id := range all {
 		if strings.HasPrefix(id, spiffeScheme) {
@@ -66,8 +68,9 @@ func (p *parser) identities(field string, all []string) []string {
 
 const spiffeScheme = "spiffe://"
 
-// admit makes a grant require one of the identities. A local service account has both a DNS name and a SPIFFE ID, so
-// a name that covers such accounts also lists them.
+// admit makes a grant require one of the identities. A local service account has both a DNS name and a SPIFFE ID, so a
+// name that covers such accounts is also added to g.Accounts, which matches their SPIFFE IDs. For example,
+// *.shop.serviceaccount.identity.linkerd.cluster.local adds shop/*.
 func (s Settings) admit(g *policy.Grant, identities []string) {
 	g.Clients = policy.ClientsListed
 	for _, id := range identities {
@@ -107,6 +110,7 @@ func (p *parser) networkAuthentication() *Authentication {
 	return &Authentication{Networks: networks, Invalid: len(p.out.Errors) > 0}
 }
 
+// networks parses networks with their exceptions. Each exception must be a proper part of its network.
 func (p *parser) networks(field string, all []network) (out []policy.Subnet) {
 	for i, n := range all {
 		net, err := parseNetwork(n.CIDR)

@@ -29,7 +29,7 @@ type ServerAuthorization struct {
 	// Grant is nil if the object is invalid.
 	Grant *policy.Grant
 
-	terms       int  // labels, expressions and values of Servers
+	terms       int  // the size of the selector Servers, for tooComplex
 	clusterWide bool // it lists no networks, and so has the cluster's
 }
 
@@ -63,6 +63,8 @@ func (p *parser) authorization() *Authorization {
 	return a
 }
 
+// target validates an AuthorizationPolicy's targetRef. It returns the zero reference if the kind is not allowed or the
+// target is in another namespace.
 func (p *parser) target(r reference) policy.Ref {
 	const field = "spec.targetRef"
 	kinds := []policy.Ref{
@@ -140,6 +142,7 @@ type client struct {
 	} `json:"meshTLS"`
 }
 
+// client turns the client of a ServerAuthorization into a grant. Without networks, it gets the cluster's.
 func (p *parser) client(c *client) *policy.Grant {
 	g := &policy.Grant{Ref: p.out.Ref, Networks: p.networks("spec.client.networks", c.Networks)}
 	if len(c.Networks) == 0 {
@@ -153,7 +156,7 @@ func (p *parser) client(c *client) *policy.Grant {
 		g.Clients = policy.ClientsAll
 	case m == nil:
 		p.fail("spec.client", "should have meshTLS, or unauthenticated: true")
-	case m.Unauthenticated == (len(m.Identities)+len(m.Accounts) > 0):
+	case m.Unauthenticated == (len(m.Identities)+len(m.Accounts) > 0): // both, or neither
 		p.fail(field, "should have either unauthenticatedTLS: true, or identities or serviceAccounts")
 	case m.Unauthenticated:
 		g.Clients = policy.ClientsTLS

@@ -84,8 +84,8 @@ func networkEntries(g *policy.Grant) int {
 	return collect.Sum(g.Networks, func(s policy.Subnet) int { return 1 + len(s.Except) })
 }
 
-// narrowNetworks limits a grant to some networks, and reports whether any are left. An empty list means all addresses,
-// so the grant must not be used otherwise.
+// narrowNetworks limits a grant to some networks, and reports whether any are left. If none are, the grant must be
+// discarded, because its empty list would mean all addresses.
 func narrowNetworks(g *policy.Grant, to []policy.Subnet) bool {
 	if len(to) == 0 {
 		return true
@@ -110,7 +110,8 @@ func CommonSubnets(xs, ys []policy.Subnet) (common []policy.Subnet) {
 	return common
 }
 
-// commonSubnet relies on two prefixes being either nested or disjoint.
+// commonSubnet returns the addresses that two subnets have in common, or false if there are none. Two prefixes are
+// either nested or disjoint, so the result is the smaller one, with the exceptions of both.
 func commonSubnet(a, b policy.Subnet) (policy.Subnet, bool) {
 	if !a.Net.Overlaps(b.Net) {
 		return policy.Subnet{}, false
@@ -130,9 +131,10 @@ func commonSubnet(a, b policy.Subnet) (policy.Subnet, bool) {
 // narrowClients limits a grant to the clients of another, and reports whether any are left.
 func (c *combiner) narrowClients(g, to *policy.Grant) bool {
 	switch {
+	// to requires nothing that g does not.
 	case to.Clients == policy.ClientsAll, to.Clients == policy.ClientsAuthenticated && g.Clients != policy.ClientsAll:
 		return true
-	case g.Clients != policy.ClientsListed:
+	case g.Clients != policy.ClientsListed: // to is the stricter of the two
 		g.Clients = to.Clients
 		g.Names = to.Names
 		g.IDs = to.IDs
@@ -152,7 +154,7 @@ func (c *combiner) narrowClients(g, to *policy.Grant) bool {
 	return clientEntries(g) > 0
 }
 
-// admitted returns the SPIFFE IDs that a grant lists, as such or as local service accounts.
+// admitted returns those of the SPIFFE IDs that a grant admits, by its IDs or by its local service accounts.
 func (c *combiner) admitted(g *policy.Grant, ids []string) []string {
 	if len(ids) == 0 {
 		return nil

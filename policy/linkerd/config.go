@@ -132,7 +132,7 @@ func parseNetwork(s string) (netip.Prefix, error) {
 	return n.Masked(), nil
 }
 
-// Name returns the DNS identity of a service account.
+// Name returns the DNS identity of a service account, such as web.shop.serviceaccount.identity.linkerd.cluster.local.
 func (s Settings) Name(namespace, account string) string {
 	return account + "." + namespace + s.suffix()
 }

@@ -77,6 +77,8 @@ type objectRef struct {
 	Name      string `json:"name"`
 }
 
+// convert adds the objects that replace a ServerAuthorization to c.made: its authentications, and one
+// AuthorizationPolicy for each combination of a Server and a MeshTLSAuthentication.
 func (c *converter) convert(a *ServerAuthorization) error {
 	servers := c.serversOf(a)
 	switch {
@@ -111,6 +113,7 @@ func (c *converter) convert(a *ServerAuthorization) error {
 	return nil
 }
 
+// serversOf returns the name of the Server that an authorization names, or those of the known Servers that it selects.
 func (c *converter) serversOf(a *ServerAuthorization) (names []string) {
 	if a.Servers == nil {
 		return []string{a.Server}

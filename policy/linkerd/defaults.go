@@ -41,8 +41,8 @@ func (s Settings) defaultGrants() map[string][]*policy.Grant {
 
 // podDefaults is what a pod's annotations say.
 type podDefaults struct {
-	policy           string
-	opaque, identity []uint16
+	policy           string   // the name of the default policy
+	opaque, identity []uint16 // the sorted ports that are opaque, and those that require an identity
 	warnings         []string
 }
 
@@ -100,11 +100,14 @@ func (d *podDefaults) at(port uint16) (string, policy.Protocol) {
 	return name, protocol
 }
 
+// requireIdentity returns the authenticated variant of a default policy, such as all-authenticated for
+// all-unauthenticated. Other policies are unchanged.
 func requireIdentity(name string) string {
 	return strings.Replace(name, "unauthenticated", "authenticated", 1)
 }
 
-// parsePorts reads an annotation that lists numbers, ranges and port names, and returns the sorted ports.
+// parsePorts reads an annotation that lists numbers, ranges and port names, such as "25,4000-4010,mysql", and returns
+// the sorted ports. With a nil pod, valid names are skipped.
 func parsePorts(pod *policy.Pod, annotation, value string) (ports []uint16, _ error) {
 	for item := range strings.SplitSeq(value, ",") {
 		switch item = strings.TrimSpace(item); {

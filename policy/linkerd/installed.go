@@ -24,11 +24,13 @@ import (
 type Installed map[string]string
 
 const (
+	// The keys of Installed. Inherit also uses them as the names of annotations.
 	keyPolicy          = "linkerd.defaultPolicy"
 	keyClusterNetworks = "linkerd.clusterNetworks"
 	keyProbeNetworks   = "linkerd.probeNetworks"
 	keyLifetime        = "profile.defaultTTL"
-	// injected precedes the key of a value that Linkerd's injector has given a pod's proxy.
+	// injected is the prefix of the annotations in which RecordInjected stores the values that Linkerd's injector has
+	// given a pod's proxy.
 	injected = "injected "
 )
 
@@ -145,7 +147,7 @@ func (r *Resolver) inheritNetworks(pod *policy.Pod, ports []policy.PortPolicy) {
 	if len(networks) == 0 {
 		return
 	}
-	done := map[**policy.Grant][]*policy.Grant{} // ports share lists
+	done := map[**policy.Grant][]*policy.Grant{} // ports share lists, so each is replaced once
 	replace := func(grants []*policy.Grant) (out []*policy.Grant) {
 		if len(grants) == 0 {
 			return grants

@@ -8,7 +8,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// maxPairs limits the work of binding one namespace's authorizations to its Servers, which all namespaces wait for.
+// maxPairs limits the work of binding one namespace's authorizations to its Servers, because the updates of all other
+// namespaces wait for that work.
 const maxPairs = 1 << 20
 
 // tooComplex returns why a namespace's objects are not compiled, or "". Only the authorizations that can apply to every
@@ -41,7 +42,7 @@ func tooComplex(specs map[policy.Ref]any) string {
 // megabytes in each server and agent.
 const maxRegexSize = 5000
 
-// checkRegex is policy.CheckRegex, but compiles only an expression that is small enough.
+// checkRegex validates a route's regular expression. It checks the size first, so that a huge one is never compiled.
 func checkRegex(expr string) error {
 	if re, err := syntax.Parse(expr, syntax.Perl); err == nil && regexSize(re) > maxRegexSize {
 		return fmt.Errorf("the regular expression needs more than %d instructions; use fewer or smaller repeats",

@@ -59,8 +59,9 @@ const (
 	maxProblems = 100
 )
 
-// Claims reports whether a document is meant as an inbound policy object, even with a typo in its group or kind. A
-// route is one only if it names a Server as a parent, and a Namespace only if its annotations set defaults.
+// Claims reports whether this package should parse a document, because it is meant as an inbound policy object, even
+// with a typo in its group or kind. A route is one only if it names a Server as a parent, and a Namespace only if its
+// annotations set defaults.
 func Claims(d yamldoc.Document) bool {
 	group := strings.ToLower(d.Group())
 	switch {
@@ -86,6 +87,8 @@ type envelope struct {
 	Status     jsontext.Value `json:"status"`
 }
 
+// metadata lists every field of Kubernetes' object metadata, because unknown fields are errors. The raw ones are not
+// read.
 type metadata struct {
 	Name        string            `json:"name"`
 	Namespace   string            `json:"namespace"`
@@ -230,6 +233,7 @@ func (p *parser) head(namespace string) {
 	p.out.Target.Namespace = ref.Namespace
 }
 
+// name reports an error unless name is a valid name of an object.
 func (p *parser) name(field, name string) {
 	if name == "" {
 		p.fail(field, "is missing")
@@ -238,6 +242,7 @@ func (p *parser) name(field, name string) {
 	}
 }
 
+// namespace reports an error unless name is a valid name of a namespace.
 func (p *parser) namespace(field, name string) {
 	if len(validation.IsDNS1123Label(name)) > 0 {
 		p.fail(field, "invalid namespace %q; it should have at most 63 lower-case letters, digits and -", clip(name))
@@ -273,6 +278,7 @@ var (
 	}
 )
 
+// kind returns a reference that has only a kind of Linkerd's group, to compare with the result of kindOf.
 func kind(name string) policy.Ref { return policy.Ref{Group: Group, Kind: name} }
 
 // kindOf returns a reference without its namespace and name.

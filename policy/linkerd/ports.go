@@ -13,14 +13,15 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// grantsKey names the grants of a port.
+// grantsKey has everything that the grants of a port depend on, so that ports with equal keys can share one list.
 type grantsKey struct {
 	server                     *boundServer // nil for a port without one
 	account, owner, replicaSet policy.Ref   // zero unless a policy targets them
 }
 
-// Ports implements attach.Resolver. It returns nothing if all ports are open by default, so that a workload which uses
-// none of Linkerd's features has the same set as without them.
+// Ports returns a workload's port policies: one for each port that a Server, a probe or an annotation names, and one
+// under port 0 for all others. It returns nothing if all ports are open by default, so that a workload which uses none
+// of Linkerd's features has the same set as without them.
 func (r *Resolver) Ports(w *policy.Workload) []policy.PortPolicy {
 	c := r.compiled(w.Namespace)
 	if c.closed != "" {
@@ -43,10 +44,10 @@ func (r *Resolver) Ports(w *policy.Workload) []policy.PortPolicy {
 		p.Port = port
 		key.server = servers[port]
 		switch s := cmp.Or(key.server, servers[0]); {
-		case s != nil && s.Broken != "":
+		case s != nil && s.Broken != "": // an invalid Server closes the port
 			p.Ref = s.Ref
 			p.Broken = s.Broken
-		case s != nil && s == servers[0]:
+		case s != nil && s == servers[0]: // so does a Server whose port is unknown
 			p.Ref = s.Ref
 			p.Broken = unknown
 		case s != nil:
@@ -55,7 +56,7 @@ func (r *Resolver) Ports(w *policy.Workload) []policy.PortPolicy {
 			p.Broken = s.broken
 			p.Grants = r.grants(c, w.Namespace, key)
 			p.Routes = s.routes
-		default:
+		default: // no Server: the default policy, unless policies cover the workload
 			var name string
 			name, p.Protocol = defaults.at(port)
 			p.Ref = policy.Default(name)
@@ -141,8 +142,9 @@ func (c *compiled) selecting(w *policy.Workload) (out []*boundServer) {
 	return slices.Compact(out)
 }
 
-// choose returns the Server of each port: the first that names it. A Server whose port is unknown, because it is
-// invalid or the pod's port names are, is at port 0 and closes all ports that have no other.
+// choose returns the Server of each port: the first that names it. A Server's port is unknown if the Server is invalid,
+// or if it uses a port name and the pod is unknown. Such a Server is stored under port 0, and closes all ports that
+// have no other. unknown is the reason in the second case.
 func choose(servers []*boundServer, pod *policy.Pod) (byPort map[uint16]*boundServer, unknown string) {
 	if len(servers) == 0 {
 		return nil, ""
@@ -161,6 +163,7 @@ func choose(servers []*boundServer, pod *policy.Pod) (byPort map[uint16]*boundSe
 	return byPort, unknown
 }
 
+// ports returns the ports of a pod that the Server selects. It returns port 0 if they are unknown.
 func (s *Server) ports(pod *policy.Pod) []uint16 {
 	if s.PortName != "" && pod != nil {
 		return pod.PortNames[s.PortName]
@@ -170,7 +173,8 @@ func (s *Server) ports(pod *policy.Pod) []uint16 {
 
 var onlyDefaultRoute = []*policy.Route{policy.DefaultRoute()}
 
-// defaultRoutes returns the routes of a port that has none attached.
+// defaultRoutes returns the routes of a port that has none attached: the default route, and one for the paths of the
+// pod's HTTP probes, if it has any.
 func (r *Resolver) defaultRoutes(protocol policy.Protocol, probes []string) []*policy.Route {
 	switch {
 	case protocol == policy.ProtocolOpaque || protocol == policy.ProtocolTLS:

@@ -20,7 +20,7 @@ type Resolver struct {
 	settings   Settings
 	mesh       policy.Mesh
 	defaults   map[string][]*policy.Grant // by default policy
-	probe      []*policy.Grant
+	probe      []*policy.Grant            // the grants of the route for HTTP probes
 	namespaces map[string]*namespace
 	// users counts, for each authentication, the policies of each namespace that require it.
 	users map[policy.Ref]map[string]int
@@ -29,13 +29,13 @@ type Resolver struct {
 // namespace holds one namespace's objects.
 type namespace struct {
 	specs map[policy.Ref]any
-	stale bool
+	stale bool // compiled is out of date
 	*compiled
 }
 
 // compiled is what a namespace's objects amount to.
 type compiled struct {
-	// closed is why nothing else is set, and all ports are closed.
+	// closed is the reason from tooComplex, or empty. If it is set, all ports are closed and no other field is set.
 	closed string
 	// annotations are the Namespace's.
 	annotations map[string]string
@@ -55,9 +55,9 @@ type compiled struct {
 // boundServer is a Server with what is attached to it.
 type boundServer struct {
 	*Server
-	own    []*policy.Grant
+	own    []*policy.Grant // of the authorizations that target the Server itself
 	routes []*policy.Route
-	broken string
+	broken string // why the Server, or one of its routes, is invalid
 }
 
 // NewResolver returns a Resolver without objects.
@@ -79,7 +79,8 @@ func (r *Resolver) SetMesh(mesh policy.Mesh) {
 	}
 }
 
-// Update implements attach.Resolver.
+// Update records an object, or its removal if o is nil. It returns the namespaces that must be compiled again: the
+// object's own and, for an authentication, those whose policies require it.
 func (r *Resolver) Update(ref policy.Ref, o *policy.Object) []string {
 	ns := r.namespaces[ref.Namespace]
 	if ns == nil {
@@ -138,6 +139,7 @@ func (r *Resolver) compiled(name string) *compiled {
 	return ns.compiled
 }
 
+// compile turns a namespace's authorizations into grants, and attaches those and the routes to its Servers.
 func (r *Resolver) compile(ns *namespace) *compiled {
 	if why := tooComplex(ns.specs); why != "" {
 		return &compiled{closed: why}
@@ -179,8 +181,8 @@ func (r *Resolver) compile(ns *namespace) *compiled {
 		}
 		grants := c.byTarget[a.Target]
 		if g != nil {
-			if was := ns.grants[a.Ref]; reflect.DeepEqual(was, g) {
-				g = was // so that unchanged sets compare by pointer
+			if previous := ns.grants[a.Ref]; reflect.DeepEqual(previous, g) {
+				g = previous // so that unchanged sets compare by pointer
 			}
 			c.grants[a.Ref] = g
 			grants = append(grants, g)
@@ -203,6 +205,7 @@ func requiredLabel(s labels.Selector) string {
 	return ""
 }
 
+// bindGrants gives each Server the grants of the AuthorizationPolicies and ServerAuthorizations that target it.
 func (c *compiled) bindGrants(legacy []*ServerAuthorization) {
 	for _, s := range c.byName {
 		s.own = slices.Clip(c.byTarget[s.Ref])
@@ -228,6 +231,8 @@ func (c *compiled) selectedBy(a *ServerAuthorization) (out []*boundServer) {
 	return out
 }
 
+// bindRoutes attaches routes to their Servers, oldest first. An invalid route, which matches nothing, replaces all
+// routes of its Servers.
 func (c *compiled) bindRoutes(routes []*Route) {
 	slices.SortFunc(routes, func(x, y *Route) int {
 		return cmp.Or(x.Created.Compare(y.Created), compareRefs(x.Ref, y.Ref))

@@ -20,7 +20,8 @@ type review struct {
 	shadowed map[policy.Ref]policy.Ref
 }
 
-// Review implements attach.Resolver.
+// Review returns the status of every object: the workloads that it applies to, its unresolved references and its
+// warnings.
 func (r *Resolver) Review(workloads []*policy.Workload) map[policy.Ref]*policy.Status {
 	v := &review{Resolver: r, statuses: map[policy.Ref]*policy.Status{}, shadowed: map[policy.Ref]policy.Ref{}}
 	for _, ns := range r.namespaces {
@@ -56,7 +57,7 @@ func (v *review) signature(w *policy.Workload) string {
 		for _, port := range s.ports(w.Pod) {
 			if winner := chosen[port]; winner == s {
 				signature += " " + s.Ref.Name
-			} else if was, ok := v.shadowed[s.Ref]; port != 0 && (!ok || winner.Ref.Name < was.Name) {
+			} else if recorded, ok := v.shadowed[s.Ref]; port != 0 && (!ok || winner.Ref.Name < recorded.Name) {
 				v.shadowed[s.Ref] = winner.Ref
 			}
 		}

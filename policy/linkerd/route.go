@@ -21,7 +21,7 @@ type Route struct {
 	policy.Route
 	Created time.Time
 	Parents []Parent
-	// Broken is set for an invalid route, which leaves its Servers without any.
+	// Broken is set for an invalid route, so that no request matches any route on its Servers.
 	Broken string
 }
 
@@ -40,6 +40,7 @@ type parentRef struct {
 	SectionName string `json:"sectionName"`
 }
 
+// isServer reports whether a parent is meant as a Server, even if its group is missing or mistyped.
 func (r *parentRef) isServer() bool {
 	return strings.EqualFold(r.Kind, KindServer) &&
 		(r.Group == "" || strings.Contains(strings.ToLower(r.Group), "linkerd"))
@@ -129,6 +130,7 @@ func (p *parser) route() *Route {
 	return r
 }
 
+// parents returns the route's parents that are whole Servers of its own namespace. It skips other kinds of parents.
 func (p *parser) parents(refs []parentRef) (out []Parent) {
 	tooMany := len(refs) > maxParents
 	if tooMany {
@@ -153,7 +155,8 @@ func (p *parser) parents(refs []parentRef) (out []Parent) {
 	return out
 }
 
-// accepted reports whether the route's status accepts it for a Server.
+// accepted reports whether the route's status accepts it for a Server. If the status says nothing about that Server,
+// only a route without a UID is accepted, which comes from a file.
 func (p *parser) accepted(server string) bool {
 	var status struct {
 		Parents []struct {

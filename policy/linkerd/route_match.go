@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// namedMatch is a header or query parameter in a match or a filter.
 type namedMatch struct {
 	Type  string `json:"type"`
 	Name  string `json:"name"`
@@ -118,6 +119,7 @@ func (p *parser) value(field, kind, text string, prefix ...string) policy.Value 
 	return v
 }
 
+// filter is a route's filter. The raw fields are only checked for their presence.
 type filter struct {
 	Type    string `json:"type"`
 	Headers *struct {
@@ -147,7 +149,7 @@ type redirect struct {
 	} `json:"path"`
 }
 
-// filter returns false for a filter that has no effect on inbound traffic.
+// filter parses a route's filter. It returns false for one that is unsupported or has no effect on inbound traffic.
 func (p *parser) filter(field string, f *filter) (out policy.RouteFilter, ok bool) {
 	isSet := func(v jsontext.Value) bool { return len(v) > 0 && v.Kind() != 'n' }
 	switch {

@@ -32,6 +32,8 @@ type Server struct {
 
 var protocols = []string{"unknown", "HTTP/1", "HTTP/2", "gRPC", "opaque", "TLS"}
 
+// server parses a Server. If its selector is missing or invalid, it selects every pod of the namespace, so that it
+// closes its port on all that it could mean.
 func (p *parser) server() *Server {
 	var spec struct {
 		Pods          *metav1.LabelSelector `json:"podSelector"`
@@ -70,6 +72,7 @@ func (p *parser) server() *Server {
 	return s
 }
 
+// port parses spec.port, which is a number or a name. If both results are zero, the port is unknown.
 func (p *parser) port(value jsontext.Value) (number uint16, name string) {
 	switch {
 	case len(value) == 0 || value.Kind() == 'n':

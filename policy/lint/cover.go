@@ -9,13 +9,16 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file finds rules that have no effect because another rule covers them: it matches everything that they match. A
+// way of a rule is one combination of a from clause, a to clause and its when conditions; see combos.
+
 // maxCombos limits the ways in which a rule can match. A rule with more is not compared, which is reported.
 const maxCombos = 256
 
-// ready is a rule that is compared.
+// ready is a rule that has been prepared for comparison.
 type ready struct {
 	policy *policy.Authorization
-	index  int
+	index  int // in policy.Rules
 	// seen holds, per enforcer, the ways in which the rule matches; nil if it never does.
 	seen [len(enforcers)][]policy.Clause
 }
@@ -92,7 +95,9 @@ func (o *ready) over(r *ready) bool {
 	return true
 }
 
-// hides reports whether o makes r useless. Of two equal rules, the earlier one hides the later.
+// hides reports whether o makes r useless: o has the same action or is a DENY, applies to all of r's workloads, and
+// matches everything that r matches. Of two equivalent rules, only the earlier one hides the other. earlier says that o
+// comes before r.
 func (o *ready) hides(r *ready, earlier bool) bool {
 	same := o.policy.Action == r.policy.Action
 	if (!same && o.policy.Action != policy.Deny) || !wider(o.policy.Target, r.policy.Target) || !o.over(r) {
@@ -101,6 +106,7 @@ func (o *ready) hides(r *ready, earlier bool) bool {
 	return !same || earlier || !wider(r.policy.Target, o.policy.Target) || !r.over(o)
 }
 
+// coveredBy reports that rule o hides rule r.
 func (l *linter) coveredBy(r, o *ready) {
 	field := fmt.Sprintf("spec.rules[%d]", r.index)
 	by := fmt.Sprintf("rule %d of %s", o.index, o.policy.Ref)
@@ -135,7 +141,7 @@ func covers(a, b []policy.Clause) bool {
 	return len(b) > 0
 }
 
-// implied reports whether all matches of a hold where those of way do.
+// implied reports whether every request that matches way also matches the clause a.
 func implied(a, way policy.Clause) bool {
 	for i := range a {
 		if !slices.ContainsFunc(way, func(m policy.Match) bool { return narrower(&m, &a[i]) }) {
@@ -145,7 +151,7 @@ func implied(a, way policy.Clause) bool {
 	return true
 }
 
-// narrower reports whether what m matches w matches, too.
+// narrower reports whether w matches everything that m matches: m includes no more than w, and excludes no less.
 func narrower(m, w *policy.Match) bool {
 	if m.Field != w.Field || !slices.Equal(m.Key, w.Key) {
 		return false
@@ -164,17 +170,17 @@ func allWithin(f policy.Field, values, wider []policy.Value) bool {
 	return true
 }
 
-// fieldWithin reports whether all that fits v fits w, in a field.
+// fieldWithin reports whether everything that fits v also fits w, given the field that they are values of.
 func fieldWithin(f policy.Field, v, w policy.Value) bool {
 	if f != policy.FieldRequestPrincipal {
 		return within(v, w)
 	}
 	issuer, subject := v.RequestPrincipal() // compared one by one: "https://a*" is about an issuer named "https:/"
-	wider, any := w.RequestPrincipal()
-	return within(issuer, wider) && within(subject, any)
+	widerIssuer, widerSubject := w.RequestPrincipal()
+	return within(issuer, widerIssuer) && within(subject, widerSubject)
 }
 
-// within reports whether all that fits v fits w.
+// within reports whether everything that fits v also fits w.
 func within(v, w policy.Value) bool {
 	if v == w {
 		return true

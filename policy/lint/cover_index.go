@@ -8,8 +8,9 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// coverIndex finds the rules that may cover a rule, without comparing every pair. Each way of a rule is filed under one
-// condition that every rule it covers must have too: the one that the fewest rules share.
+// coverIndex finds the rules that may cover a rule, without comparing every pair. A rule can be covered only by one
+// whose conditions it meets too. So each way of a rule (see cover.go) is filed under just one of its conditions, the
+// one that the fewest rules share. The index uses the rules as an HTTP enforcer sees them.
 type coverIndex struct {
 	by map[term][]int // positions of rules, sorted
 	// lengths are those of the prefixes, suffixes and networks in by.
@@ -67,6 +68,7 @@ func newCoverIndex(rules []ready) *coverIndex {
 	return x
 }
 
+// file adds a rule under a term, and records what lookups of wider values need to find it.
 func (x *coverIndex) file(t term, rule int) {
 	if list := x.by[t]; len(list) == 0 || list[len(list)-1] != rule {
 		x.by[t] = append(list, rule)
@@ -79,7 +81,7 @@ func (x *coverIndex) file(t term, rule int) {
 	}
 }
 
-// conditionsOf returns what a way requires, each condition as its alternatives.
+// conditionsOf returns the conditions of a target and a way. Each condition is a list of terms, of which one must hold.
 func conditionsOf(target policy.Target, way policy.Clause) [][]term {
 	var out [][]term
 	if target.Namespace != "" {
@@ -117,6 +119,7 @@ func parts(f policy.Field) int {
 	return 1
 }
 
+// termOf returns the term for a value of a match. For a request principal, part 0 is the issuer and part 1 the subject.
 func termOf(m *policy.Match, v policy.Value, part int) term {
 	t := term{field: m.Field, key: strings.Join(m.Key, "\x00")}
 	if m.Field == policy.FieldRequestPrincipal {

@@ -87,7 +87,8 @@ func (l *linter) evasions(a *policy.Authorization) {
 	})
 }
 
-// withDoubleSlash returns a path's pattern with a second slash that keeps it from matching, or "" if none does.
+// withDoubleSlash returns an example of a path that evades a value by a doubled slash, such as //admin* for /admin*, or
+// "" if there is none.
 func withDoubleSlash(v policy.Value) string {
 	anyStart := v.Type == policy.Suffix || v.Type == policy.Present || strings.HasPrefix(v.Text, "/{**}")
 	if !anyStart {
@@ -100,7 +101,8 @@ func withDoubleSlash(v policy.Value) string {
 	return ""
 }
 
-// onlyGateways reports whether a policy has known workloads that are all gateways, and whether all have strict paths.
+// onlyGateways reports whether a policy applies to known workloads and all of them are gateways, and whether all have
+// strict paths.
 func (l *linter) onlyGateways(a *policy.Authorization) (gateways, strict bool) {
 	gateways = len(l.on[a.Ref]) > 0
 	strict = gateways
@@ -122,8 +124,9 @@ func (l *linter) pathsOf(ref policy.Ref) policy.PathNormalization {
 	return l.Mesh.Paths
 }
 
-// behindWaypoint finds an ALLOW policy that no longer keeps anybody out, because its pods admit a waypoint by the policy
-// that `chancery proxy waypoint` prints, and that waypoint admits every client to a Service.
+// behindWaypoint finds an ALLOW policy that clients can get around through a waypoint. That is so if its pods also
+// admit the waypoint, by the policy that `chancery proxy waypoint` prints, and the waypoint has no ALLOW policy for one
+// of its Services.
 func (l *linter) behindWaypoint(a *policy.Authorization) {
 	allows := func(x *policy.Authorization) bool { return x.Action == policy.Allow && !x.DryRun }
 	for _, i := range l.waypoints {
@@ -210,6 +213,7 @@ func unverified(a *policy.Authorization, requests []*policy.RequestAuthenticatio
 	return all
 }
 
+// issues reports whether a rule has the issuer or, if begins is set, one that starts with it.
 func issues(requests []*policy.RequestAuthentication, issuer string, begins bool) bool {
 	for _, r := range requests {
 		for _, rule := range r.Rules {
@@ -295,6 +299,7 @@ func portWords(port uint16) string {
 	return fmt.Sprintf("none of its workloads listens on port %d; use the workload's port, not the Service's", port)
 }
 
+// peerPorts finds the ports of a PeerAuthentication on which none of its workloads listens.
 func (l *linter) peerPorts(p *policy.PeerAuthentication) {
 	known, listens := l.listens(l.portsOn[p.Ref])
 	if !known {
@@ -307,7 +312,8 @@ func (l *linter) peerPorts(p *policy.PeerAuthentication) {
 	}
 }
 
-// listens returns the workloads' ports, and whether every workload declares its ports.
+// listens returns the ports of the workloads with the given indexes. known is false if there are no workloads, or if
+// the ports of one are unknown.
 func (l *linter) listens(on []int) (known bool, ports map[uint16]bool) {
 	ports = map[uint16]bool{}
 	for _, i := range on {

@@ -65,7 +65,7 @@ var Catalogue = []Lint{
 	{formerDomain, "a value that matches local identities only by their names in a migration's other trust domain"},
 }
 
-// Input is what is looked at.
+// Input holds the policies to check, and the workloads that they apply to.
 type Input struct {
 	Mesh      policy.Mesh
 	Objects   []policy.Object
@@ -73,7 +73,7 @@ type Input struct {
 	// Effectives are those of Workloads, in their order, and Statuses those of the objects with these workloads.
 	Effectives []*policy.Effective
 	Statuses   []policy.Status
-	// Ztunnel also says what ztunnel cannot express.
+	// Ztunnel also reports what ztunnel cannot express.
 	Ztunnel bool
 }
 
@@ -91,9 +91,10 @@ type linter struct {
 	Input
 	found []Finding
 	seen  map[Finding]bool
-	// on are the workloads by object. Of those with the same Effective and ports, it has only the first.
+	// on has the workloads that each object applies to, as indexes in Workloads. Workloads with the same Effective and
+	// ports are checked once, so it has only the first of them.
 	on map[policy.Ref][]int
-	// alike are all workloads that such a first one stands for, itself included.
+	// alike maps each such first workload to all that it stands for, itself included.
 	alike   map[int][]int
 	source  map[policy.Ref]string
 	objects map[policy.Ref]*policy.Object // the first of each name

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// alphabet is the characters that the values of a field can have.
+// alphabet has the characters that the values of a field can have, and the message that states the rule.
 type alphabet struct {
 	chars, rule string
 }
@@ -68,8 +68,8 @@ func misspelled(a alphabet, text string) string {
 // urlList finds a list of URLs in one string.
 var urlList = regexp.MustCompile(`^https?://[^?]*, ?https?://`)
 
-// mistyped finds the traces of an editor or of copying in a value of any field. Where a field is free text, such values
-// are possible, but no real header or token has them.
+// mistyped returns why a value of any field looks damaged by an editor or by copying, or "". Where a field is free
+// text, such values are possible, but no real header or token has them.
 func mistyped(v policy.Value) string {
 	first, _ := utf8.DecodeRuneInString(v.Text)
 	last, _ := utf8.DecodeLastRuneInString(v.Text)

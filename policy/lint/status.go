@@ -54,7 +54,8 @@ func (l *linter) selectsWaypoint(ref policy.Ref) bool {
 	return l.objects[ref].Target.Labels[dataplane.OwnProxyLabel] == string(dataplane.Waypoint)
 }
 
-// hasOwnLint reports whether a status warning is about an unattached Istio object or an inexpressible field.
+// hasOwnLint reports whether another lint already covers a status warning, because that is about an unattached Istio
+// object or an inexpressible field.
 func hasOwnLint(ref policy.Ref, w policy.Problem) bool {
 	unattached := w.Field == "" && strings.HasPrefix(w.Message, "attached to nothing")
 	aboutRules := ref.Kind != istio.KindPeer && w.Field != "metadata.name"

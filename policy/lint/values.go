@@ -30,7 +30,8 @@ func (l *linter) values(a *policy.Authorization) {
 	})
 }
 
-// migrated finds the values that follow a migration, but would not follow an alias.
+// migrated finds the values that match identities of the current trust domain only because of a migration. They would
+// not match if the former domain were an ordinary alias, as it is in Istio.
 func (l *linter) migrated(a *policy.Authorization) {
 	if len(l.Mesh.Lineage) == 0 || len(l.Mesh.TrustDomains) == 0 {
 		return
@@ -139,7 +140,7 @@ func (l *linter) neverPrincipal(v policy.Value) string {
 		if _, _, workload := id.Workload(); workload && l.ours(id.Domain().String()) && text != strings.ToLower(text) {
 			return "namespaces and service accounts are lower case"
 		}
-	case v.Type != policy.Prefix || !strings.Contains(text, "/"):
+	case v.Type != policy.Prefix || !strings.Contains(text, "/"): // the value does not name a whole trust domain
 		return ""
 	}
 	domain, _, _ := strings.Cut(text, "/")
@@ -161,6 +162,7 @@ func (l *linter) unknownDomain(domain string) string {
 		domain, l.Mesh.TrustDomains[0])
 }
 
+// ours reports whether a trust domain is local. As in Istio, cluster.local stands for the local one.
 func (l *linter) ours(domain string) bool {
 	return domain == "cluster.local" || slices.Contains(l.Mesh.TrustDomains, domain)
 }

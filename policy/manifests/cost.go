@@ -13,10 +13,10 @@ import (
 
 // Limits on one build, because kustomize holds all its objects as trees, several times over.
 const (
-	// maxBuildEntries limits the entries (see yamldoc.Entries) of its inputs, with the copies that it makes of labels,
-	// annotations and patches.
+	// maxBuildEntries limits the entries (see yamldoc.Entries) of a build's inputs, with the copies that kustomize
+	// makes of labels, annotations and patches.
 	maxBuildEntries = 120_000
-	// maxBuildBytes limits its output.
+	// maxBuildBytes limits a build's output.
 	maxBuildBytes = 2 * MaxFile
 )
 
@@ -29,7 +29,8 @@ func (s *snapshot) charge(entries int) error {
 	return nil
 }
 
-// entriesOf counts the entries of JSON, which has more commas than the same YAML.
+// entriesOf estimates the entries of a JSON text. It scales the count down, because JSON has more commas than the same
+// YAML.
 func entriesOf(text []byte) int { return yamldoc.Entries(text) * 2 / 3 }
 
 // maxSchemaEntries is the size from which a CustomResourceDefinition is built without its schemas.
@@ -53,7 +54,8 @@ func withoutSchemas(d yamldoc.Document) []byte {
 	return text
 }
 
-// copies estimates the entries that a kustomization adds to its objects, of which it knows the kinds.
+// copies estimates the entries that a kustomization adds by copying its labels, annotations and patches into its
+// objects. kinds has the kind of each of those objects.
 func (r *references) copies(k *types.Kustomization, kinds []string) int {
 	//lint:ignore SA1019 kustomize still applies the deprecated fields
 	each := len(k.CommonLabels) + len(k.CommonAnnotations)

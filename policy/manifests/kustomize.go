@@ -28,7 +28,9 @@ var building sync.Mutex
 // A JSON patch's copy operations can double an object again and again, as aliases can.
 func init() { jsonpatch.AccumulatedCopySizeLimit = yamldoc.MaxExpansion }
 
-// build builds each directory that no other one includes.
+// build builds each kustomize directory that no other one includes. It first reads and checks all inputs into a
+// snapshot, then runs kustomize on that, and last handles the files that no kustomization lists. room and visit are as
+// in Read.
 func (s Source) build(room int64, visit func(string)) (c Content, err error) {
 	snap := &snapshot{
 		FileSystem: filesys.MakeFsOnDisk(), visit: visit, room: room, data: map[string][]byte{},
@@ -51,7 +53,7 @@ func (s Source) build(room int64, visit func(string)) (c Content, err error) {
 		switch {
 		case err != nil:
 			return c, err
-		case snap.included[root]:
+		case snap.included[root]: // it is built as a part of another directory
 		case snap.components[root]:
 			c.Skipped = append(c.Skipped, dir+" is skipped: no kustomization uses this component")
 		default:
@@ -198,7 +200,7 @@ func (s *snapshot) unlisted(file string, c *Content) error {
 	}
 	restricts := func(d yamldoc.Document) bool { return !MeantAsOwn(d) && mayRestrict(d.JSON) }
 	switch {
-	case err == nil && len(own) == len(docs):
+	case err == nil && len(own) == len(docs): // nothing is left out
 	case err != nil && mayRestrict(data), slices.ContainsFunc(docs, restricts):
 		c.Skipped = append(c.Skipped, note)
 	default:

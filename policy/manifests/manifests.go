@@ -37,7 +37,8 @@ type Source struct {
 
 // Content is the result of reading a Source.
 type Content struct {
-	// Files are YAML files for yamldoc.Read. A build has one for each resource file, with objects on their first lines.
+	// Files are YAML files for yamldoc.Read. A build has one for each resource file, in which each object starts on the
+	// same line as in that file.
 	Files []File
 	// Skipped describes what was left out and may hold a restriction. Notes describe the rest, and nested builds.
 	Skipped, Notes []string
@@ -93,7 +94,8 @@ func below(dirs []string, path string) bool {
 	return false
 }
 
-// Count returns an error if the sources of a path, added to have files, exceed MaxFiles. Otherwise it returns the sum.
+// Count returns have, the number of files so far, plus the files of a path's sources. It is an error if that exceeds
+// MaxFiles.
 func Count(have int, path string, sources []Source) (int, error) {
 	total := have
 	for _, s := range sources {

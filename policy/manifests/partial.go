@@ -11,7 +11,8 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/resid"
 )
 
-// omitRemote removes what a build would have to download.
+// omitRemote removes the remote resources and components and the Helm charts from a kustomization. It records each, and
+// marks the outermost directory of the build as incomplete.
 func (r *references) omitRemote(file string, k *types.Kustomization) {
 	omit := func(err error) bool {
 		if err != nil {
@@ -29,8 +30,9 @@ func (r *references) omitRemote(file string, k *types.Kustomization) {
 	k.HelmCharts = slices.DeleteFunc(k.HelmCharts, func(types.HelmChart) bool { return omit(errHelm) })
 }
 
-// withOptionalPatches returns the part of an added kustomization that builds although objects are missing. It gives
-// each patch a selector, because only a patch without one must match.
+// withOptionalPatches returns a reduced kustomization that still builds when omitRemote has removed objects. It leaves
+// out generators and replacements, and gives each patch a target selector: kustomize fails if a patch without one
+// matches nothing. The kustomization's files must be in the snapshot already.
 func (r *references) withOptionalPatches(k *types.Kustomization) *types.Kustomization {
 	out := &types.Kustomization{
 		TypeMeta: k.TypeMeta, Resources: k.Resources, Components: k.Components, BuildMetadata: k.BuildMetadata,

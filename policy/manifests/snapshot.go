@@ -32,15 +32,15 @@ type snapshot struct {
 	filesys.FileSystem // the disk, to resolve paths
 
 	visit      func(file string)
-	size, room int64
-	reads      int
+	size, room int64    // the bytes read so far, and their limit
+	reads      int      // counts towards MaxFiles
 	entries    int      // of the current build
-	kinds      []string // of its objects
+	kinds      []string // the kind of each object in the current build
 
-	data       map[string][]byte
+	data       map[string][]byte             // what kustomize gets when it reads a file
 	docs       map[string][]yamldoc.Document // of resource files
 	included   map[string]bool               // directories that a kustomization names
-	components map[string]bool
+	components map[string]bool               // directories whose kustomization is a Component
 
 	// For Source.Partial.
 	partial    bool
@@ -49,7 +49,7 @@ type snapshot struct {
 	lenient    map[string][]byte // see withOptionalPatches
 }
 
-// ReadFile implements filesys.FileSystem.
+// ReadFile serves kustomize's reads from the snapshot. Any other file appears not to exist.
 func (s *snapshot) ReadFile(path string) ([]byte, error) {
 	if data, ok := s.data[path]; ok {
 		return data, nil
@@ -57,6 +57,7 @@ func (s *snapshot) ReadFile(path string) ([]byte, error) {
 	return nil, &fs.PathError{Op: "read", Path: path, Err: fs.ErrNotExist}
 }
 
+// realPath returns the absolute path of an existing file, without symbolic links.
 func realPath(path string) (string, error) {
 	resolved, err := filepath.EvalSymlinks(path)
 	if err != nil || filepath.IsAbs(resolved) {
@@ -177,13 +178,15 @@ func located(file string, err error) error {
 type references struct {
 	*snapshot
 	dir    string
-	within []string
+	within []string // the directories that include dir, outermost first, and then dir itself
 }
 
 const buildYourself = "run `kustomize build` and use its output instead"
 
 var errHelm = errors.New("helmCharts are not supported, because they run a program; " + buildYourself)
 
+// add adds every file that a kustomization names to the snapshot, and converts its inline patches to JSON. It stops at
+// the first error.
 func (r *references) add(k *types.Kustomization) error {
 	if len(k.HelmCharts) > 0 {
 		return errHelm
@@ -293,6 +296,7 @@ func (r *references) file(name string, convert func(path string, data []byte) ([
 	return nil
 }
 
+// resource adds an entry of resources or components: a directory with its own kustomization, or a file of objects.
 func (r *references) resource(name string) error {
 	path, err := r.local(name)
 	if err != nil {
@@ -318,6 +322,7 @@ func (r *references) resource(name string) error {
 
 var separator = []byte("\n---\n")
 
+// toJSON converts a YAML file to documents in JSON. It has the signature that references.file needs.
 func (r *references) toJSON(_ string, data []byte) ([]byte, error) {
 	texts, err := yamldoc.Values(data)
 	if err != nil {

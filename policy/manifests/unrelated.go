@@ -20,8 +20,8 @@ func searchable(data []byte) []byte { return bytes.ReplaceAll(data, []byte{0}, n
 // mayRestrict reports whether a file, which need not be valid, may have an object that configures a mesh.
 func mayRestrict(data []byte) bool { return meshWords.Match(searchable(data)) }
 
-// Unrelated reports whether a file is clearly not meant to hold objects for a mesh, as another tool's config or the
-// template of a Deployment is not.
+// Unrelated reports whether a file is clearly not meant to hold objects for a mesh. Examples are another tool's config,
+// and the Helm template of a Deployment.
 func Unrelated(data []byte) bool {
 	values, err := yamldoc.Values(data)
 	if err == nil {
@@ -31,7 +31,8 @@ func Unrelated(data []byte) bool {
 	return !isManifest && !mayRestrict(data)
 }
 
-// resemblesObject reports whether a value has a top-level field of a Kubernetes object, or of one of Kuma.
+// resemblesObject reports whether a value has a top-level field of a Kubernetes object, or a type with an upper-case
+// letter, as Kuma's universal format has.
 func resemblesObject(value []byte) bool {
 	var top struct {
 		Kind, Metadata, Spec, Items json.RawMessage

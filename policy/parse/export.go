@@ -3,8 +3,9 @@ package parse
 // MaxExportedPods is the number of watched pods at which a server truncates its policy export.
 const MaxExportedPods = 20_000
 
-// A call of ExportPolicies with ClusterHeader gets only that cluster's objects and workloads. The response then has
-// InheritsHeader if these also inherit the restrictions among the objects that a call without it gets.
+// Headers of the call ExportPolicies. A request with ClusterHeader gets only that cluster's objects and workloads. The
+// response then has InheritsHeader if those workloads also inherit restrictions from other clusters. To get the objects
+// of all clusters, the caller makes a second request without ClusterHeader.
 const (
 	ClusterHeader  = "clusterid"
 	InheritsHeader = "chancery-inherits"

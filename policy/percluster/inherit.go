@@ -24,8 +24,9 @@ type Outcome struct {
 func (o *Outcome) inherit(ref policy.Ref) { o.Inherited = collect.AppendNew(o.Inherited, ref) }
 func (o *Outcome) ignore(ref policy.Ref)  { o.Ignored = collect.AppendNew(o.Ignored, ref) }
 
-// Inherit returns a workload's own set with the restrictions of its set from all clusters' objects. The result admits
-// no request that own denies. annotated reports whether the workload's own Namespace sets Linkerd's defaults.
+// Inherit returns own, a workload's set from its own cluster, with the restrictions of all, its set from the objects of
+// all clusters. The result admits no request that own denies. annotated is set if the workload's own Namespace sets
+// Linkerd's defaults. The package comment lists the rules.
 func Inherit(own, all *policy.Set, annotated bool) (*policy.Set, Outcome) {
 	var o Outcome
 	out := *own
@@ -67,13 +68,15 @@ func weight(s *policy.Set) (n int) {
 
 func allows(a *policy.Authorization) bool { return a.Action == policy.Allow && !a.DryRun }
 
-// authorizations adds other clusters' policies. ALLOW policies add up, so theirs restrict only a workload that has none.
+// authorizations adds other clusters' policies. A further ALLOW policy admits more, unless it is the first, so those
+// are inherited only by a workload that has none.
 func (o *Outcome) authorizations(own, all *policy.Set) []*policy.Authorization {
 	byRef := collect.Index(own.Authorizations, func(a *policy.Authorization) policy.Ref { return a.Ref })
 	out := slices.Clip(own.Authorizations)
 	hasAllow := slices.ContainsFunc(own.Authorizations, allows)
 	for _, a := range all.Authorizations {
 		switch namesake := byRef[a.Ref]; {
+		// the workload has this policy already
 		case namesake == a || (namesake != nil && sameAuthorization(*namesake, *a)):
 		case a.DryRun || (a.Action == policy.Allow && hasAllow):
 			o.ignore(a.Ref)
@@ -123,7 +126,8 @@ func readsTokens(a *policy.Authorization) bool {
 	return slices.ContainsFunc(a.Rules, func(r policy.Rule) bool { return slices.ContainsFunc(r.AllMatches(), isOfToken) })
 }
 
-// peer takes STRICT from another cluster, unless the workload's mode comes from an own object of the same name.
+// peer returns the workload's mTLS modes with STRICT from another cluster, unless the mode comes from an object of the
+// same name in its own cluster.
 func (o *Outcome) peer(own, all policy.PeerModes) policy.PeerModes {
 	inherits := func(mode policy.Mode, from *policy.Ref, other policy.Mode, otherFrom *policy.Ref) bool {
 		switch {

@@ -30,14 +30,14 @@ func (o *Outcome) ports(own, all *policy.Set, annotated bool) []policy.PortPolic
 		case reflect.DeepEqual(mine, other):
 			out = append(out, mine)
 			continue
-		case declaredBy(mine).Kind != policy.KindDefault:
+		case declaredBy(mine).Kind != policy.KindDefault: // the workload's own cluster has objects for the port
 			from = declaredBy(mine)
-		case from.Kind == policy.KindDefault:
+		case from.Kind == policy.KindDefault: // only the default policies differ
 			from = namespace
 			if !annotated {
 				next = underDefault(mine, other)
 			}
-		case len(mine.Grants) > 0:
+		case len(mine.Grants) > 0: // without grants, the own default denies everything, and stays
 			next = withinDefault(other, mine.Grants)
 		}
 		out = append(out, next)

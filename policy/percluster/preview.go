@@ -6,7 +6,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Preview is like that of attach.Attacher, for the objects of the workload's own cluster.
+// Preview returns the objects of the workload's own cluster that select it, without subscribing and regardless of
+// limits. It returns nil until the cluster's sources are ready.
 func (v *Views) Preview(w policy.Workload) *policy.Set {
 	return cmp.Or(v.own[w.Cluster], v.all).Preview(w)
 }
@@ -19,7 +20,8 @@ func (v *Views) Objects() (all []policy.Object) {
 	return all
 }
 
-// Outgrown is like that of attach.Attacher, for each view.
+// Outgrown returns the namespaces whose policies fit into a workload's set now, but would not with the given settings.
+// A namespace is repeated if that is so in several views.
 func (v *Views) Outgrown(mesh policy.Mesh) (namespaces []string) {
 	for _, a := range v.feeds[""] {
 		namespaces = append(namespaces, a.Outgrown(mesh)...)

@@ -20,7 +20,8 @@ func (v *Views) subscribed() []*subscription {
 	return slices.Collect(maps.Keys(v.subscriptions))
 }
 
-// AllWorkloads iterates over the subscribed workloads in no particular order. With several clusters, each has its own.
+// AllWorkloads iterates over the subscribed workloads in no particular order. With several clusters, equal workloads of
+// different clusters are listed separately.
 func (v *Views) AllWorkloads() iter.Seq[policy.Workload] {
 	if len(v.own) == 0 {
 		return v.all.AllWorkloads()
@@ -57,7 +58,8 @@ func (v *Views) Subscribed() int {
 	return collect.Sum(v.feeds[""], (*attach.Attacher).Subscribed)
 }
 
-// Unassigned returns the subscribed workloads that get the objects of all of several clusters.
+// Unassigned returns the subscribed workloads that belong to none of several watched clusters, and so get the objects
+// of all.
 func (v *Views) Unassigned() (all []policy.Workload) {
 	for _, s := range v.subscribed() {
 		if s.own == nil {
@@ -73,7 +75,7 @@ func (v *Views) Generation() uint64 { return collect.Sum(v.feeds[""], (*attach.A
 // Touched returns how many sets have been recomputed.
 func (v *Views) Touched() uint64 { return collect.Sum(v.feeds[""], (*attach.Attacher).Touched) }
 
-// HeldUsage is like that of attach.Attacher, for the fullest view.
+// HeldUsage returns the memory that the sets of the fullest namespace in any view take, and its limit.
 func (v *Views) HeldUsage() (used, limit int64) {
 	for _, a := range v.feeds[""] {
 		held, most := a.HeldUsage()
@@ -135,6 +137,7 @@ func (v *Views) Statuses(known []policy.Workload) (all []policy.Status) {
 	if v.isolated {
 		known = slices.AppendSeq(slices.Clip(known), v.AllWorkloads())
 	}
+	// Add the objects that belong to no cluster, such as those from files.
 	for _, s := range v.all.Statuses(known) {
 		if v.sources[s.Source].Cluster == "" {
 			all = append(all, s)
@@ -147,7 +150,8 @@ func (v *Views) Statuses(known []policy.Workload) (all []policy.Status) {
 	return all
 }
 
-// StatusesOf is like Statuses, but with several clusters it returns only the objects of one.
+// StatusesOf returns the statuses of one cluster's objects. For a cluster without a view of its own, it returns those
+// of all objects.
 func (v *Views) StatusesOf(cluster string, known []policy.Workload) (all []policy.Status) {
 	own := v.own[cluster]
 	if own == nil {
@@ -159,7 +163,7 @@ func (v *Views) StatusesOf(cluster string, known []policy.Workload) (all []polic
 			workloads = append(workloads, w)
 		}
 	}
-	heirs := map[policy.Ref]int{}
+	heirs := map[policy.Ref]int{} // how many workloads of other clusters inherit each object
 	for e, n := range v.Effects() {
 		if e.Inherited && e.Cluster != cluster {
 			heirs[e.Ref] += n

@@ -41,7 +41,9 @@ func (v *Views) Share(w policy.Workload) Subscription {
 type subscription struct {
 	views    *Views
 	workload policy.Workload
-	own, all *attach.Subscription // either may be nil
+	// own follows the view of the workload's cluster, and is nil if it has none. all follows the view of all clusters,
+	// and is nil if own is set and the clusters are isolated.
+	own, all *attach.Subscription
 	changed  notify.Signal
 	onChange atomic.Pointer[func()]
 
@@ -51,6 +53,7 @@ type subscription struct {
 	outcome Outcome
 }
 
+// inputs are the arguments of the last call of Inherit, whose result is reused while they stay the same.
 type inputs struct {
 	own, all  *policy.Set
 	annotated bool
@@ -73,7 +76,7 @@ func (s *subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 		set, _, _ = s.own.Set()
 	case s.own != nil:
 		set, _ = s.inherit()
-	case s.views.Known(""): // stored objects may be older than those that its agent has
+	case s.views.Known(""): // wait for all sources: stored objects may be older than the agent's
 		set, _, _ = s.all.Set()
 	}
 	if set == nil {
@@ -104,7 +107,7 @@ func (s *subscription) inherit() (*policy.Set, Outcome) {
 			return s.set, outcome
 		}
 	}
-	// The sum is the same for the replicas of a workload, which then share their encoding.
+	// The sum of the generations is the same for all pods of a workload, which can then share one encoded set.
 	next.Generation = max(in.own.Generation+in.all.Generation, next.Generation+1)
 	s.set = next
 	return next, outcome

@@ -14,7 +14,8 @@ import (
 	"github.com/chancery-project/chancery/policy/linkerd"
 )
 
-// Source supplies objects. One that is not declared has no cluster, and is not waited for.
+// Source describes a supplier of objects, such as a cluster's watch or the files. A source that Config.Sources does not
+// list has no cluster, and is not waited for.
 type Source struct {
 	Name string
 	// Cluster is empty if the objects belong to every cluster.
@@ -32,18 +33,21 @@ type Config struct {
 	Isolated bool
 }
 
-// Views holds the policies of each cluster. It is safe for concurrent use, but one source's changes must not overlap.
+// Views holds the policies of each cluster. A view is an attach.Attacher with the objects of some sources. Views is
+// safe for concurrent use, but one source's changes must not overlap.
 type Views struct {
-	mesh     atomic.Value // policy.Mesh
-	all      *attach.Attacher
-	own      map[string]*attach.Attacher // by cluster; empty unless there are several
-	sources  map[string]Source
-	feeds    map[string][]*attach.Attacher // by source; under "" for those without a cluster
+	mesh    atomic.Value                // policy.Mesh
+	all     *attach.Attacher            // the view with the objects of all sources
+	own     map[string]*attach.Attacher // by cluster; empty unless there are several
+	sources map[string]Source
+	// feeds has the views that each source's objects go to. The entry "" lists every view, and serves the sources that
+	// have no entry.
+	feeds    map[string][]*attach.Attacher
 	isolated bool
 	peers    notify.Signal
 
-	mu            sync.Mutex // guards the rest
-	waiting       map[string]bool
+	mu            sync.Mutex                   // guards the rest
+	waiting       map[string]bool              // the sources that have not synced, if there are several clusters
 	closed        map[string]map[string]string // reasons by namespace, then source
 	annotated     map[[2]string]bool           // the Namespaces that set defaults, by cluster and name
 	subscriptions map[*subscription]bool       // empty unless there are several clusters
@@ -81,7 +85,7 @@ func New(c Config) *Views {
 	for cluster, has := range hasPolicies {
 		names = nil
 		for _, s := range c.Sources {
-			inherited := !has && !s.Namespaces
+			inherited := !has && !s.Namespaces // a cluster without a source of policies uses those of all others
 			if s.Cluster == "" || s.Cluster == cluster || inherited {
 				names = append(names, s.Name)
 			}
@@ -111,6 +115,7 @@ func (v *Views) Owns(cluster, source string) bool {
 	return slices.Contains(v.fedBy(source), cmp.Or(v.own[cluster], v.all))
 }
 
+// fedBy returns the views that get a source's objects.
 func (v *Views) fedBy(source string) []*attach.Attacher {
 	if some := v.feeds[source]; some != nil {
 		return some
@@ -138,19 +143,20 @@ func (v *Views) Change(source string, put []policy.Object, gone []policy.Ref) {
 	}
 }
 
-// annotate records whether a Namespace sets defaults. A set does not show that if they equal the server's.
-func (v *Views) annotate(source string, ref policy.Ref, is bool) {
+// annotate records whether a Namespace sets defaults. A workload's set cannot show that, because the Namespace's
+// defaults may equal the server's.
+func (v *Views) annotate(source string, ref policy.Ref, annotated bool) {
 	if ref.Kind != linkerd.KindNamespace || !v.Inherits() {
 		return
 	}
 	key := [2]string{v.sources[source].Cluster, ref.Name}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.annotated[key] == is {
+	if v.annotated[key] == annotated {
 		return
 	}
 	v.annotated[key] = true
-	if !is {
+	if !annotated {
 		delete(v.annotated, key)
 	}
 	for s := range v.subscriptions {
@@ -228,7 +234,7 @@ func (v *Views) Mesh() policy.Mesh {
 	return mesh
 }
 
-// Limit is like that of attach.Attacher.
+// Limit turns on the limits of attach.Attacher.Limit in every view.
 func (v *Views) Limit() {
 	for _, a := range v.feeds[""] {
 		a.Limit()

@@ -71,6 +71,7 @@ type traffic struct {
 	result  *Result
 }
 
+// begin returns the state of a query before the first filter. The outcome is Allowed until a filter changes it.
 func begin(q policy.Query, o Options, http bool) (*traffic, error) {
 	t := &traffic{Query: q, o: o, http: http, remote: q.Peer.Remote, result: &Result{Outcome: policy.Allowed, Metadata: map[string]map[string]any{}}}
 	if !t.remote.IsValid() {
@@ -95,6 +96,7 @@ func begin(q policy.Query, o Options, http bool) (*traffic, error) {
 	return t, nil
 }
 
+// set stores a value in a filter's dynamic metadata.
 func (t *traffic) set(filter, key string, v any) {
 	t.result.Metadata[filter] = collect.Put(t.result.Metadata[filter], key, v)
 }
@@ -190,8 +192,9 @@ func choose(chains []*listenerv3.FilterChain, q policy.Query, o Options) (*liste
 	return nil, fmt.Errorf("%d chains have the same match; Envoy rejects such a listener", len(chains))
 }
 
-// handshake returns what the chain's transport socket learns about the peer. Without TLS termination, the filters see
-// the raw bytes.
+// handshake reports whether the chain's transport socket accepts the client, and changes q.Peer to what the filters
+// then know about it. Without TLS termination they see the raw bytes, and so no identity, and an HTTP request inside
+// TLS fails.
 func handshake(c *listenerv3.FilterChain, q *policy.Query, o Options) (ok bool, err error) {
 	transport, _ := client(*q, o)
 	s := c.GetTransportSocket()

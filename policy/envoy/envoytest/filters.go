@@ -36,7 +36,7 @@ const (
 	statusNoToken = 401
 )
 
-// filter is one step, by the type of its configuration.
+// filter runs one HTTP or network filter, which it recognizes by the type of its configuration.
 func (t *traffic) filter(name string, a *anypb.Any) error {
 	if a == nil {
 		return errors.New("its configuration is missing: it is discovered, or empty")
@@ -102,7 +102,8 @@ func (t *traffic) decode(script string) error {
 	return nil
 }
 
-// certain says whether a fraction is all or none.
+// certain returns true for a fraction of 100% and false for 0. Any other is an error, because the outcome would be
+// random.
 func certain(f *typev3.FractionalPercent) (bool, error) {
 	switch f.GetNumerator() {
 	case 0:
@@ -113,6 +114,7 @@ func certain(f *typev3.FractionalPercent) (bool, error) {
 	return false, fmt.Errorf("a fraction of requests (%v) is not supported", f)
 }
 
+// extAuthz applies the query's External answer, if the filter's metadata condition holds or it has none.
 func (t *traffic) extAuthz(name string, enabled *matcherv3.MetadataMatcher, provider string) error {
 	if provider == "" {
 		return errors.New("it names no cluster to call")
@@ -136,7 +138,8 @@ func (t *traffic) extAuthz(name string, enabled *matcherv3.MetadataMatcher, prov
 	return nil
 }
 
-// rbac asks the shadow rules, then the others.
+// rbac runs an RBAC filter. It records the result of the shadow rules in the metadata namespace as, under keys that
+// start with prefix, and then enforces the real rules.
 func (t *traffic) rbac(name, as string, rules, shadow *rbacv3.RBAC, prefix string) error {
 	if shadow != nil {
 		allowed, id, err := t.engine(shadow)
@@ -196,6 +199,7 @@ func (t *traffic) policy(p *rbacv3.Policy) (bool, error) {
 	return some(p.GetPrincipals(), t.principal)
 }
 
+// some and all stop at the first error, as well as at the first deciding result.
 func some[M any](of []M, f func(M) (bool, error)) (bool, error) {
 	for _, m := range of {
 		if ok, err := f(m); ok || err != nil {

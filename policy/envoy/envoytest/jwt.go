@@ -67,6 +67,8 @@ type verification struct {
 
 const missed = "Jwt is missing"
 
+// requirement evaluates a requirement, and returns its status. siblings are the providers listed beside an
+// allow_missing.
 func (v *verification) requirement(r *jwtv3.JwtRequirement, siblings []string) (string, error) {
 	switch r := r.GetRequiresType().(type) {
 	case nil:
@@ -130,8 +132,8 @@ func (v *verification) provider(name string) (string, error) {
 	return "", nil
 }
 
-// missing requires no token, or a valid one, at the providers' locations. Of several, the one checked last decides,
-// which is the first found.
+// missing evaluates allow_missing: it requires no token, or a valid one, at the providers' locations. Several tokens
+// are checked in reverse order, and the status of the last check, which is that of the first token found, decides.
 func (v *verification) missing(of []string) (string, error) {
 	type found struct {
 		token string
@@ -168,7 +170,7 @@ func (v *verification) missing(of []string) (string, error) {
 	return status, nil
 }
 
-// tokens finds those at a provider's places.
+// tokens returns the tokens in the headers, parameters and cookies that a provider reads.
 func (t *traffic) tokens(p *jwtv3.JwtProvider) ([]string, error) {
 	headers := p.GetFromHeaders()
 	params := p.GetFromParams()
@@ -230,7 +232,7 @@ func parse(token string) (*jose.JSONWebSignature, error) {
 	})
 }
 
-// token verifies one, and keeps its claims.
+// token verifies a token for a provider, and returns its status. It keeps a valid token's claims for the metadata.
 func (v *verification) token(token string, p *jwtv3.JwtProvider) (string, error) {
 	payload, status, err := signedPayload(token, p.GetLocalJwks().GetInlineString())
 	if err != nil || status != "" {

@@ -14,7 +14,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// lower is of ASCII alone, as Envoy's is.
+// lower converts only ASCII letters to lower case, as Envoy does.
 func lower(s string) string {
 	return strings.Map(func(r rune) rune {
 		if 'A' <= r && r <= 'Z' {
@@ -145,7 +145,8 @@ func (t *traffic) urlPath(m *matcherv3.PathMatcher) (bool, error) {
 // literal are the characters that a wildcard of a template takes, as Envoy documents them.
 const literal = `a-zA-Z0-9\-._~%!$&'()*+,;:@=`
 
-// uriTemplate: "*" is one segment that is not empty, "**" any text of segments; "{name}" and "{name=...}" are the same with a name.
+// uriTemplate matches the path against a template, which it turns into a regular expression. "*" is one segment that is
+// not empty, and "**" is any number of segments. Named variables, such as "{name}", are not supported.
 func (t *traffic) uriTemplate(e *corev3.TypedExtensionConfig) (bool, error) {
 	var m uritemplatev3.UriTemplateMatchConfig
 	if err := unpack(e.GetTypedConfig(), &m); err != nil {

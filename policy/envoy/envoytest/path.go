@@ -31,7 +31,7 @@ func (t *traffic) findRemote(m *hcmv3.HttpConnectionManager) error {
 	return nil
 }
 
-// normalise makes the path what filters see.
+// normalise applies the connection manager's path normalization, or denies the request with 400.
 func (t *traffic) normalise(m *hcmv3.HttpConnectionManager) error {
 	if m.GetPathNormalizationOptions() != nil {
 		return fmt.Errorf("path_normalization_options are not supported")
@@ -64,13 +64,13 @@ func (t *traffic) normalise(m *hcmv3.HttpConnectionManager) error {
 		if strings.HasSuffix(path, "/") {
 			end = "/"
 		}
-		path = "/" + strings.Join(words, "/") + end // of slashes alone two stay, as in Envoy
+		path = "/" + strings.Join(words, "/") + end // a path of only slashes becomes "//", as in Envoy
 	}
 	t.path = path + query
 	return nil
 }
 
-// escapes writes what needs no escape plain, and what may not be plain escaped.
+// escapes decodes the escapes of unreserved characters, and escapes the characters that a path may not contain.
 func escapes(path string) string {
 	var out strings.Builder
 	for i := 0; i < len(path); i++ {
@@ -100,7 +100,7 @@ func isHex(b byte) bool {
 	return ('0' <= b && b <= '9') || ('a' <= b && b <= 'f') || ('A' <= b && b <= 'F')
 }
 
-// withoutDots takes each ".." away with the segment before it, also an empty one.
+// withoutDots resolves dot segments. A ".." removes the segment before it, even an empty one.
 func withoutDots(path string) string {
 	in := strings.Split(path[1:], "/")
 	var out []string

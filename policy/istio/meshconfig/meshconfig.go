@@ -97,6 +97,8 @@ func inConfigMap(d yamldoc.Document) ([]yamldoc.Document, error) {
 	return docs, nil
 }
 
+// config builds a Config from the fields that are read, and reviews all top-level fields for settings that do not
+// apply.
 func config(k known, fields map[string]jsontext.Value) (*Config, error) {
 	c := &Config{RootNamespace: cmp.Or(k.RootNamespace, DefaultRootNamespace), Aliases: k.TrustDomainAliases,
 		TrustDomain: cmp.Or(k.TrustDomain, DefaultTrustDomain), Providers: map[string]policy.Provider{}}
@@ -133,6 +135,7 @@ func config(k known, fields map[string]jsontext.Value) (*Config, error) {
 	return c, nil
 }
 
+// domains validates the trust domain and its aliases.
 func domains(c *Config) error {
 	own, err := trust.ParseDomain(c.TrustDomain)
 	if err != nil {
@@ -164,7 +167,7 @@ func (c *Config) provider(at string, raw jsontext.Value) error {
 	}
 	p, kind, err := read(kinds)
 	if kind == "" {
-		return nil // of traces, logs or metrics
+		return nil // not an authorizer, but a provider of traces, logs or metrics
 	}
 	if err == nil {
 		err = checkName(name)

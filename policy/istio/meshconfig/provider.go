@@ -23,7 +23,7 @@ const (
 	maxHeaders   = 100
 )
 
-// authorizer is envoyExtAuthzHttp or envoyExtAuthzGrpc. The latter has only the first group of fields.
+// authorizer has the fields of envoyExtAuthzGrpc, all of which envoyExtAuthzHttp has too.
 type authorizer struct {
 	Service       string `json:"service"`
 	Port          number `json:"port"`
@@ -54,6 +54,7 @@ func (n *number) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
+// httpAuthorizer has the fields of envoyExtAuthzHttp.
 type httpAuthorizer struct {
 	authorizer                 `json:",inline"`
 	PathPrefix                 string            `json:"pathPrefix"`
@@ -65,7 +66,8 @@ type httpAuthorizer struct {
 	HeadersToDownstreamOnDeny  []string          `json:"headersToDownstreamOnDeny"`
 }
 
-// read returns the provider's authorizer, if it has one. The error becomes its Invalid.
+// read parses the authorizer among the fields of an extension provider. kind is empty if it has none. An error says why
+// the provider is unusable, and becomes its Invalid.
 func read(kinds map[string]jsontext.Value) (p policy.Provider, kind string, err error) {
 	overHTTP := kinds["envoyExtAuthzHttp"]
 	overGRPC := kinds["envoyExtAuthzGrpc"]
@@ -158,7 +160,7 @@ func (h *httpAuthorizer) provider() (policy.Provider, error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(h.IncludeAdditionalHeaders)) {
 		value := h.IncludeAdditionalHeaders[name]
-		if strings.EqualFold(name, "host") { // nor :NAME, which is no name of a header at all
+		if strings.EqualFold(name, "host") { // pseudo-headers fail the check of the name below
 			return p, fmt.Errorf("includeAdditionalHeadersInCheck: Envoy does not allow setting %q", name)
 		}
 		if len(name) > 256 || !headerName.MatchString(name) || strings.ContainsAny(value, "\x00\r\n") {
@@ -175,6 +177,7 @@ var (
 	providerName = namespace
 )
 
+// checkService accepts HOST, NAMESPACE/HOST or an IP address.
 func checkService(s string) error {
 	ns, host, ok := strings.Cut(s, "/")
 	if !ok {

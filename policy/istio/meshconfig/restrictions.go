@@ -19,8 +19,8 @@ var applied = map[string]string{
 	"meshMTLS": "TLSV1_2", "meshMTLS.minProtocolVersion": "TLSV1_2", "meshMTLS.cipherSuites": "AES-GCM",
 }
 
-// RegistryOnlyOff is the only reason why an outboundTrafficPolicy is not enforced. A caller for whom it does not hold
-// leaves the problem out.
+// RegistryOnlyOff is the only reason why an outboundTrafficPolicy is not enforced. Read always reports that problem; a
+// caller that does enforce the setting removes it.
 const RegistryOnlyOff = "mesh.enforceRegistryOnly is false, or the server has no group mesh"
 
 // unimplemented has the other settings that can restrict traffic, each with what applies instead.
@@ -40,8 +40,9 @@ var unimplemented = map[string]string{
 	"defaultConfig.proxyHeaders":       "proxies pass headers on as they are",
 }
 
-// review records why a setting, or one below it, does not apply as written. It returns false if the setting is
-// irrelevant.
+// review adds to c.Unenforced why a setting, or one directly below it, does not apply as written. It also reads
+// meshMTLS into c.TLS. path is like "meshMTLS" or "meshMTLS.ecdhCurves". It returns false if the setting does not
+// affect policies.
 func (c *Config) review(path string, value jsontext.Value) (relevant bool) {
 	report := func(format string, args ...any) {
 		c.Unenforced = append(c.Unenforced, policy.Problem{Field: path, Message: fmt.Sprintf(format, args...)})
@@ -62,7 +63,8 @@ func (c *Config) review(path string, value jsontext.Value) (relevant bool) {
 			c.TLS = policy.MeshTLS{MinProtocolVersion: "TLSV1_3"}
 			report("is invalid, so only TLS 1.3 is allowed: %v", err)
 		}
-	case applied[path] != "":
+	case applied[path] != "": // it applies as written
+	// These values restrict nothing, so nothing is lost by ignoring them.
 	case mode == `"ALLOW_ANY"` || mode == `"PASSTHROUGH"` || string(value) == "[]" || string(value) == `["*"]`:
 		return false
 	case unimplemented[path] != "":

@@ -73,6 +73,7 @@ func (f *Fetcher) Restore(state []byte) error {
 	return nil
 }
 
+// take adds restored key sets, as far as the limits allow. It skips a source that has keys already.
 func (f *Fetcher) take(sets []keptSet) {
 	now := time.Now()
 	f.mu.Lock()
@@ -85,7 +86,7 @@ func (f *Fetcher) take(sets []keptSet) {
 			if !f.room() {
 				continue
 			}
-			st = &state{next: now, gone: now} // until a rule needs it
+			st = &state{next: now, gone: now} // it counts as unused until Want names it
 			f.sources[s] = st
 		}
 		if st.keys != "" || f.total+len(k.Keys) > MaxTotal {

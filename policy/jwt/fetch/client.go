@@ -24,12 +24,14 @@ const (
 	maxRedirects = 3
 )
 
-// client makes the calls.
+// client makes the HTTP requests for discovery documents and key sets.
 type client struct {
 	oidc      oidc.Client
 	allowHTTP bool
 }
 
+// newClient returns a client that checks every address that it dials, and every URL that it is redirected to. Only the
+// hosts in c.ProxyHosts are exempt from the check of addresses.
 func newClient(c Config) *client {
 	// The SSRF guard runs at dial time, on each resolved address, so DNS rebinding cannot bypass it.
 	check := func(address string) error { return checkAddress(address, c.AllowAddresses) }
@@ -111,7 +113,7 @@ func checkAddress(address string, allowed []netip.Prefix) error {
 	return nil
 }
 
-// embedded returns the IPv4 address that an IPv6 one stands for: by NAT64, 6to4, or as a compatible one.
+// embedded returns the IPv4 address within a NAT64, 6to4 or IPv4-compatible IPv6 address, or else the zero address.
 func embedded(a netip.Addr) netip.Addr {
 	if !a.Is6() {
 		return netip.Addr{}
@@ -153,6 +155,7 @@ func (c *client) keys(ctx context.Context, s source, timeout time.Duration) (str
 	return keys, err
 }
 
+// find does the work of keys. If the source has no URI, it asks the issuer for one first.
 func (c *client) find(ctx context.Context, s source) (string, error) {
 	uri := s.uri
 	if uri == "" {

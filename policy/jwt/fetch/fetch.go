@@ -53,7 +53,7 @@ const (
 	MaxTotal   = 32 << 20
 
 	forgetAfter = time.Hour // how long an unused key set is kept, in case its object returns
-	atATime     = 8
+	atATime     = 8         // concurrent fetches; see also firstFetches
 )
 
 // jitter spreads out fetches that started together.
@@ -61,7 +61,7 @@ const jitter = 0.1
 
 var retries = backoff.Backoff{Initial: Retry, Max: RetryMost, Jitter: jitter}
 
-// Config is what a Fetcher is made of.
+// Config configures a Fetcher.
 type Config struct {
 	// Roots verify the servers; nil: the system's.
 	Roots *x509.CertPool
@@ -75,7 +75,7 @@ type Config struct {
 	// (10.0.0.0/8 and the like) are always allowed.
 	AllowAddresses []netip.Prefix
 	Logger         *slog.Logger          // nil: nothing is logged
-	Metrics        prometheus.Registerer // nil: shown nowhere
+	Metrics        prometheus.Registerer // nil: no metrics are exported
 }
 
 // Fetcher fetches key sets. Its methods are safe for concurrent use.
@@ -98,6 +98,7 @@ type source struct {
 	issuer, uri string // one of the two
 }
 
+// sourceOf returns where a rule's keys come from, or false if the rule has them inline.
 func sourceOf(r *policy.JWTRule) (source, bool) {
 	switch {
 	case r.JWKS != "":
@@ -117,11 +118,11 @@ type state struct {
 	demand
 	keys     string // empty: never fetched
 	fetched  time.Time
-	next     time.Time
-	failures int // consecutive failed fetches
-	err      string
+	next     time.Time // when the next fetch is due
+	failures int       // consecutive failed fetches
+	err      string    // of the last fetch; empty if it succeeded
 	running  bool
-	gone     time.Time // since when no object needs it; zero: in use
+	gone     time.Time // since when no object has needed it; zero while one does
 }
 
 // New returns a fetcher that fetches nothing before Run.
@@ -169,7 +170,7 @@ func (f *Fetcher) Want(requests []*policy.RequestAuthentication) {
 	notify.Wake(f.wake)
 }
 
-// room reports whether there is room for one more source; those that nobody wants make room.
+// room reports whether one more source can be added. At the limit, it drops an unused source, if there is one.
 func (f *Fetcher) room() bool {
 	if len(f.sources) < MaxSources {
 		return true
@@ -183,6 +184,7 @@ func (f *Fetcher) room() bool {
 	return false
 }
 
+// forget drops the sources that have been unused for forgetAfter.
 func (f *Fetcher) forget(now time.Time) {
 	for s, st := range f.sources {
 		if !st.gone.IsZero() && now.Sub(st.gone) >= forgetAfter {
@@ -276,7 +278,7 @@ type Status struct {
 	Error string    `json:"error,omitempty"` // of the last try; empty if it worked
 }
 
-// Status returns how each key set goes that an object wants, in the order of issuers and URIs.
+// Status returns the status of each key set that an object needs, sorted by issuer and URI.
 func (f *Fetcher) Status() []Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -358,16 +360,16 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 	if err == nil {
 		err = f.makeRoom(st, len(keys))
 	}
-	was := st.err
+	previousErr := st.err
 	st.next = now.Add(backoff.Jitter(refresh, jitter))
 	if err != nil {
 		f.fetches.WithLabelValues("error").Inc()
 		st.err = err.Error()
-		if st.keys == "" { // an issuer that has worked may return with a new key
+		if st.keys == "" { // no backoff otherwise: that issuer may return with a new key
 			st.next = now.Add(retries.Delay(st.failures))
 		}
 		st.failures++
-		if st.err != was {
+		if st.err != previousErr {
 			f.changed.Notify()
 			f.cfg.Logger.Warn("failed to fetch JWT issuer keys",
 				"source", s.String(), "error", st.err, "have", st.keys != "", "next", st.next)
@@ -379,7 +381,7 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 	st.fetched = now
 	st.failures = 0
 	if keys == st.keys {
-		if was != "" {
+		if previousErr != "" {
 			f.changed.Notify()
 		}
 		return

@@ -30,13 +30,14 @@ func (f *Fetcher) registerMetrics(reg prometheus.Registerer) {
 	}
 	declare("jwks_sources", MaxSources, func() (n int) {
 		for _, st := range f.sources {
-			n += min(1, len(st.owners)) // an unused one gives way
+			n += min(1, len(st.owners)) // unused sources are not counted, as they can be dropped
 		}
 		return n
 	})
 	declare("jwks_bytes", MaxTotal, func() int { return f.total })
 }
 
+// count returns how many of the needed key sets are in a state: "fresh", "kept" or "never".
 func (f *Fetcher) count(state string) float64 {
 	return float64(collect.Count(f.Status(), func(s Status) bool {
 		switch {

@@ -15,18 +15,20 @@ const (
 	maxOwnSources = MaxSources / 4
 	maxOwnBytes   = MaxTotal / 4
 	maxOwnFetches = atATime / 2
-	// firstFetches is how many fetches may run, if those beyond atATime are each the only one of their namespace.
+	// firstFetches is a higher limit than atATime, for a namespace that has no fetch running. Slow issuers of other
+	// namespaces then do not hold it up.
 	firstFetches = 4 * atATime
 )
 
 // demand is what the objects need of one source.
 type demand struct {
 	timeout time.Duration
-	owners  []string // the namespaces within whose share it is
+	owners  []string // the namespaces that need it and have it within their share
 }
 
-// share returns the sources to fetch, and the number that each namespace is refused. Namespaces take turns, and each
-// offers first what has been fetched already. The caller holds mu.
+// share returns the sources to fetch, and the number that each namespace is refused. Namespaces take turns: all first
+// sources are granted before any second one. Each namespace puts the sources that have keys first, so that a new one
+// cannot displace them. The caller holds mu.
 func (f *Fetcher) share(requests []*policy.RequestAuthentication) (map[source]demand, map[string]int) {
 	wanted := map[string]map[source]time.Duration{}
 	for _, r := range requests {
@@ -77,7 +79,8 @@ func (f *Fetcher) share(requests []*policy.RequestAuthentication) (map[source]de
 	return granted, refused
 }
 
-// slotFor returns the namespace that has a free slot for fetching a source. The caller holds mu.
+// slotFor returns the owner of a source that has the fewest fetches running, and whether it may start another. The
+// caller holds mu.
 func (f *Fetcher) slotFor(st *state) (namespace string, ok bool) {
 	namespace = slices.MinFunc(st.owners, func(a, b string) int { return cmp.Compare(f.running[a], f.running[b]) })
 	all := 0
@@ -101,14 +104,15 @@ func (f *Fetcher) bytesOf(except *state) map[string]int {
 	return used
 }
 
-// makeRoom lets a source's keys have a size. It drops unused key sets, and then those of namespaces that use more than
-// the source's would. The caller holds mu.
+// makeRoom makes room for a source's keys to grow to size bytes, or returns an error. If the total would be exceeded,
+// it drops unused key sets, and then those of namespaces that use more than the source's namespace would. The caller
+// holds mu.
 func (f *Fetcher) makeRoom(st *state, size int) error {
 	if size <= len(st.keys) {
 		return nil
 	}
 	used := f.bytesOf(st)
-	// least is the use of the most modest namespace that needs a source, which protects it.
+	// least returns the lowest usage among a source's owners. The source with the highest result is dropped first.
 	least := func(st *state) int {
 		n := 2 * MaxTotal // unused
 		for _, namespace := range st.owners {

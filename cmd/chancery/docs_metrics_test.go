@@ -115,6 +115,7 @@ func (s *metricScan) definition(call *ast.CallExpr, scope metricScope) {
 	if len(call.Args) == 0 {
 		return
 	}
+	first := cmp.Or[ast.Node](scope[types.ExprString(call.Args[0])], call.Args[0]) // options may be in a variable
 	if types.ExprString(call.Fun) == "prometheus.NewDesc" {
 		if _, field := call.Args[0].(*ast.SelectorExpr); field { // health.Expiries, which is read where it is used
 			return
@@ -125,7 +126,7 @@ func (s *metricScan) definition(call *ast.CallExpr, scope metricScope) {
 			kind = "counter"
 		}
 		s.add(call, kind, name, scope.text(call.Args[1]), scope.labels(call.Args[2], call.Args[3]))
-	} else if opts, ok := call.Args[0].(*ast.CompositeLit); ok && opts.Type != nil {
+	} else if opts, ok := first.(*ast.CompositeLit); ok && opts.Type != nil {
 		m := metricOpts.FindStringSubmatch(types.ExprString(opts.Type))
 		f := literalFields(opts)
 		if m != nil {

@@ -72,6 +72,10 @@ func exitCodesInSource(t *testing.T) exitCodes {
 				for i, value := range n.Values {
 					constants[dir+"."+n.Names[i].Name] = types.ExprString(value)
 				}
+			case *ast.CallExpr:
+				if types.ExprString(n.Fun) == "cli.Exitf" {
+					expressions.add(dir, types.ExprString(n.Args[0]))
+				}
 			case *ast.KeyValueExpr:
 				if exits && types.ExprString(n.Key) == "Code" {
 					expressions.add(dir, types.ExprString(n.Value))

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -11,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -108,6 +110,12 @@ func TestNarrowTerminalsBreakNoWords(t *testing.T) {
 			}
 		}
 	}
+	process.Eventually(t, process.Timeout, "the issuance log has both subjects", func() error {
+		if list := inPipe(t, "svid list"+config); strings.Count(list, "CN=") != 2 {
+			return errors.New(list)
+		}
+		return nil
+	})
 	narrow := onTerminal(t, 80, "svid list"+config)
 	piped := inPipe(t, "svid list"+config)
 	if !slices.Equal(strings.Fields(narrow), strings.Fields(piped)) || strings.Count(piped, "\n") != 3 {

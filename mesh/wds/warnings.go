@@ -75,15 +75,17 @@ func (s *Server) Warnings(ctx context.Context) (texts []string, _ error) {
 		b.warnings.mu.Unlock()
 	}
 	s.mu.Unlock()
+	omitted := len(all)
 	counts := map[string]int{}
 	byText := func(x, y warning) int { return strings.Compare(x.text, y.text) }
 	for _, w := range slices.SortedFunc(maps.Keys(all), byText) {
 		counts[w.namespace]++
 		if counts[w.namespace] <= maxWarningsPerNamespace && len(texts) < maxWarnings {
 			texts = append(texts, w.text)
+			omitted--
 		}
 	}
-	if omitted := len(all) - len(texts); omitted > 0 {
+	if omitted > 0 {
 		texts = append(texts, "ztunnel: "+text.Count(omitted, "more warning"))
 	}
 	return texts, nil

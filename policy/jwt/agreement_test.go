@@ -2,6 +2,7 @@ package jwt_test
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/url"
 	"slices"
@@ -168,6 +169,8 @@ func newWorld(t testing.TB) *world {
 	k2 := keySet(t, twos...)
 	k3 := keySet(t, threes...)
 	w := &world{tokens: map[string]map[string]string{one: tokens(t, one, ones), two: tokens(t, two, twos), three: tokens(t, three, threes)}}
+	w.tokens[""] = maps.Clone(w.tokens[one]) // for the rules without an issuer
+	delete(w.tokens[""], "payload null")     // Envoy takes it for a token without claims; the verifier is stricter
 	plain := func(issuer, keys string) policy.JWTRule { return policy.JWTRule{Issuer: issuer, JWKS: keys} }
 	w.rules = map[string][]policy.JWTRule{
 		"one":           {plain(one, k1)},
@@ -186,13 +189,15 @@ func newWorld(t testing.TB) *world {
 			{Issuer: one, JWKS: k1, OutputClaimToHeaders: []policy.ClaimToHeader{{Header: "x-out-one", Claim: "sub"}}},
 			{Issuer: two, JWKS: k2, OutputClaimToHeaders: []policy.ClaimToHeader{{Header: "x-out-two", Claim: "sub"}}, FromHeaders: []policy.JWTHeader{{Name: "x-token"}}},
 		},
-		"no keys":       {plain(one, jwt.NoKeys)},
-		"wrong keys":    {plain(one, k2)},
-		"keys no alg":   {plain(one, keySet(t, es.with("kid", nil), rs.with("kid", nil), hs))},
-		"keys one bad":  {plain(one, keySet(t, rs.with("e", "AQ"), es.with("crv", "P-999"), ps.with("kty", "XYZ"), rs))},
-		"keys alg only": {plain(one, keySet(t, es.with("crv", nil).with("alg", "ES256"), rs.with("alg", "PS256")))},
-		"certificates":  {plain(one, certificates(rs))},
-		"key no crv":    {plain(one, keySet(t, es.with("crv", nil)))},
+		"no issuer":         {plain("", k1)},
+		"no issuer and two": {plain("", k1), plain(two, k2)},
+		"no keys":           {plain(one, jwt.NoKeys)},
+		"wrong keys":        {plain(one, k2)},
+		"keys no alg":       {plain(one, keySet(t, es.with("kid", nil), rs.with("kid", nil), hs))},
+		"keys one bad":      {plain(one, keySet(t, rs.with("e", "AQ"), es.with("crv", "P-999"), ps.with("kty", "XYZ"), rs))},
+		"keys alg only":     {plain(one, keySet(t, es.with("crv", nil).with("alg", "ES256"), rs.with("alg", "PS256")))},
+		"certificates":      {plain(one, certificates(rs))},
+		"key no crv":        {plain(one, keySet(t, es.with("crv", nil)))},
 	}
 	return w
 }
@@ -210,6 +215,9 @@ func (w *world) request(rng *rand.Rand, rules []policy.JWTRule) (*policy.Request
 		names := slices.Sorted(mapsKeys(w.tokens[issuer]))
 		if rng.IntN(3) == 0 {
 			names = slices.DeleteFunc(names, func(n string) bool { return !strings.HasPrefix(n, "good") })
+		}
+		if rules[0].Issuer == "" {
+			names = slices.DeleteFunc(names, func(n string) bool { return n == "payload null" })
 		}
 		name := names[rng.IntN(len(names))]
 		what = append(what, issuer+" "+name)

@@ -71,14 +71,13 @@ func show(out io.Writer, format, host string, results []preflight.Result) error 
 	for _, r := range results {
 		count[r.Status]++
 	}
+	summary := fmt.Sprintf("preflight: %d failed, %d with a warning, %d could not be checked",
+		count[preflight.Failed], count[preflight.Warning], count[preflight.Unknown])
 	var verdict error
-	if count[preflight.Failed]+count[preflight.Warning]+count[preflight.Unknown] > 0 {
-		code := 2
-		if count[preflight.Failed] > 0 {
-			code = 3
-		}
-		verdict = cli.Exitf(code, "preflight: %d failed, %d with a warning, %d could not be checked",
-			count[preflight.Failed], count[preflight.Warning], count[preflight.Unknown])
+	if count[preflight.Failed] > 0 {
+		verdict = cli.Exitf(3, "%s", summary)
+	} else if count[preflight.Warning]+count[preflight.Unknown] > 0 {
+		verdict = cli.Exitf(2, "%s", summary)
 	}
 	if format == "json" {
 		return cmp.Or(process.WriteJSON(out, struct {

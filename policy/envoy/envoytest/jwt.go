@@ -158,7 +158,7 @@ func (v *verification) missing(of []string) (string, error) {
 	for _, f := range slices.Backward(all) {
 		status = "Jwt issuer is not configured"
 		for _, p := range f.by {
-			if issuerOf(f.token) == p.GetIssuer() {
+			if p.GetIssuer() == "" || issuerOf(f.token) == p.GetIssuer() {
 				var err error
 				if status, err = v.token(f.token, p); err != nil {
 					return "", err
@@ -242,7 +242,7 @@ func (v *verification) token(token string, p *jwtv3.JwtProvider) (string, error)
 	if err := json.Unmarshal(payload, &claims); err != nil {
 		return "Jwt payload is not an object", nil
 	}
-	if iss, _ := claims["iss"].(string); iss != p.GetIssuer() {
+	if iss, _ := claims["iss"].(string); p.GetIssuer() != "" && iss != p.GetIssuer() {
 		return "Jwt issuer is not configured", nil
 	}
 	const skew = 60 * time.Second

@@ -37,28 +37,31 @@ type CacheConfig struct {
 	KeyFile string `json:"keyFile,omitempty"`
 }
 
-// setStateDefaults fills in the names of the agent's own files, and returns the paths in node, machine and cache.
+// setStateDefaults fills in the names of the agent's own files. It returns the paths in node, machine and cache, for
+// the caller to make absolute. The first default for a field wins, so each mode's defaults precede the general ones.
 func (s *Settings) setStateDefaults() (paths []*string) {
-	prefix := s.Socket
-	if s.Node != nil {
-		config.SetDefault(&s.Node.StateDir, "/var/lib/chancery-agent")
-		prefix = filepath.Join(s.Node.StateDir, "agent")
-		paths = append(paths, &s.Node.StateDir)
+	if s.Node != nil || s.Machine != nil { // these modes always have a cache
 		s.Cache = cmp.Or(s.Cache, &CacheConfig{})
-		if s.Node.CaptureInstaller != "" {
-			paths = append(paths, &s.Node.CaptureInstaller)
+	}
+	stem := s.Socket // a file's default name is this plus an extension
+	if n := s.Node; n != nil {
+		config.SetDefault(&n.StateDir, "/var/lib/chancery-agent")
+		stem = filepath.Join(n.StateDir, "agent")
+		paths = append(paths, &n.StateDir)
+		if n.CaptureInstaller != "" {
+			paths = append(paths, &n.CaptureInstaller)
 		}
 	}
 	if m := s.Machine; m != nil {
 		config.SetDefault(&m.StateDir, join.DefaultStateDir)
-		prefix = filepath.Join(m.StateDir, "agent")
-		paths = append(paths, &m.StateDir)
-		s.Cache = cmp.Or(s.Cache, &CacheConfig{})
-		config.SetDefault(&s.Cache.File, prefix+".cache")
+		stem = filepath.Join(m.StateDir, "agent")
+		config.SetDefault(&s.Cache.File, stem+".cache")
 		config.SetDefault(&s.Cache.KeyFile, filepath.Join(m.StateDir, "cache.key"))
+		paths = append(paths, &m.StateDir)
 	}
-	config.SetDefault(&s.Consumers, prefix+".consumers")
-	config.SetDefault(&s.Bundle, prefix+".bundle") // LoadEnrollment replaces it in machine mode
+
+	config.SetDefault(&s.Consumers, stem+".consumers")
+	config.SetDefault(&s.Bundle, stem+".bundle") // LoadEnrollment replaces it in machine mode
 	if s.Cache != nil {
 		config.SetDefault(&s.Cache.File, s.Bundle+".cache")
 		config.SetDefault(&s.Cache.KeyFile, "/run/chancery-agent/cache.key")

@@ -59,16 +59,24 @@ func (m *method) outlastsMachines(purgeAfter time.Duration) bool {
 // methodOf returns the method of a request, and what a proof must be bound to.
 func (r *Registry) methodOf(q *adminv1.EnrollRequest) (*method, proof.Binding, error) {
 	m := r.methods[q.GetMethod()]
-	switch {
-	case m == nil:
+	if m == nil {
 		return nil, proof.Binding{}, deny(codes.Unauthenticated, csr.ReasonEnrollMethod,
 			"machines.methods has no %.80q", q.GetMethod())
-	case (m.x509 != nil) != (q.GetCertificate() != nil) || (m.tpm != nil) != (q.GetTpm() != nil):
+	}
+	if !m.takesProofOf(q) {
 		return nil, proof.Binding{}, deny(codes.Unauthenticated, csr.ReasonEnrollMethod,
 			"method %s takes another kind of credential", m.name)
 	}
 	bundleKey, err := r.bundleKey()
 	return m, proof.Binding{BundleKey: bundleKey, MachineKey: q.GetKey()}, err
+}
+
+// takesProofOf reports whether a request has a certificate proof exactly if the method is X.509, and a TPM proof
+// exactly if it is TPM. OIDC and AWS take neither.
+func (m *method) takesProofOf(q *adminv1.EnrollRequest) bool {
+	hasCertificate := q.GetCertificate() != nil
+	hasTPM := q.GetTpm() != nil
+	return hasCertificate == (m.x509 != nil) && hasTPM == (m.tpm != nil)
 }
 
 // challenge answers the first call of an enrollment by TPM.
@@ -112,24 +120,36 @@ func (r *Registry) byMethod(ctx context.Context, q *adminv1.EnrollRequest) (*can
 		return nil, deny(codes.Unauthenticated, proof.ReasonClaim, "%v", err)
 	}
 	c := &candidate{
-		name: name, credential: got.Credential, lifetime: m.lifetime, replaces: true, share: shareOfMethods,
+		name: name, credential: got.Credential, lifetime: m.lifetime, share: shareOfMethods,
 		machine: document.Machine{
 			Path: cmp.Or(got.Path, defaultPath(name)), Group: m.group, Method: m.name, Subject: got.Subject,
 		},
-		check: func(v rows.View, _ time.Time) (bool, *csr.Denial) {
-			return rows.UsedTokens.Get(v, got.Use) != nil, m.checkEvictions(v, name, got)
-		},
-		spend: func(tx *rows.Tx, _ time.Time) { rows.UsedTokens.Put(tx, got.Use, new(got.Expires.UTC())) },
 	}
-	if m.aws != nil { // its document can be reused, so checkInstance prevents a replay
-		c.replaces = false
-		c.spend = func(*rows.Tx, time.Time) {}
-		c.check = func(v rows.View, now time.Time) (bool, *csr.Denial) {
-			retried, taken := c.checkInstance(v, now)
-			return retried, cmp.Or(m.checkEvictions(v, name, got), taken)
-		}
+	if m.aws != nil {
+		m.allowOncePerInstance(c, got)
+	} else {
+		m.allowOncePerCredential(c, got)
 	}
 	return c, nil
+}
+
+// allowOncePerCredential prevents a replay by recording the credential as used. A new credential may replace the
+// enrollment.
+func (m *method) allowOncePerCredential(c *candidate, got proof.Result) {
+	c.replaces = true
+	c.check = func(v rows.View, _ time.Time) (bool, *csr.Denial) {
+		return rows.UsedTokens.Get(v, got.Use) != nil, m.checkEvictions(v, c.name, got)
+	}
+	c.spend = func(tx *rows.Tx, _ time.Time) { rows.UsedTokens.Put(tx, got.Use, new(got.Expires.UTC())) }
+}
+
+// allowOncePerInstance prevents a replay with checkInstance, because an EC2 instance's document can be reused.
+func (m *method) allowOncePerInstance(c *candidate, got proof.Result) {
+	c.check = func(v rows.View, now time.Time) (bool, *csr.Denial) {
+		retried, taken := c.checkInstance(v, now)
+		return retried, cmp.Or(m.checkEvictions(v, c.name, got), taken)
+	}
+	c.spend = func(*rows.Tx, time.Time) {}
 }
 
 // checkInstance lets only the first enrollment of an EC2 instance succeed, across all methods. Every process on the

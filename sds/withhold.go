@@ -76,7 +76,7 @@ func (s *Server) recordOrWithhold(sub *subscription, v *View) {
 	var entries []consumers.SVID
 	var fresh []string // names with a new version
 	for _, d := range sub.wantedSVIDs(s, v) {
-		if d.sentVersion != "" && d.sentVersion != d.version && s.updateWait(sub, v, d) {
+		if d.sentVersion != "" && d.sentVersion != d.version && s.waitsForRoot(sub, v, d) {
 			withheld[d.name] = true
 			retryIn = retryAfter
 			continue
@@ -150,20 +150,21 @@ func (d wantedSVID) canWait(v *View, waited time.Duration) bool {
 	return StillWorks(d.sentChain, v.Own(), time.Now())
 }
 
-// updateWait starts, continues or ends the wait of a new SVID for the ACK of its root, and reports whether it goes on.
-func (s *Server) updateWait(sub *subscription, v *View, d wantedSVID) (waiting bool) {
-	root, unacknowledged := s.rootUnacknowledged(sub, v, d)
+// waitsForRoot reports whether a new SVID must still wait for the ACK of its root. It also starts and ends the name's
+// rootWait, and warns of a wait that is long or is given up.
+func (s *Server) waitsForRoot(sub *subscription, v *View, d wantedSVID) bool {
+	root, unacknowledged := s.rootUnacknowledged(sub, v, d) // locks the proxy's streams, so it precedes the lock
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	e := sub.Names[d.name]
-	if e == nil {
+	if e == nil { // not subscribed to by name, so there is nowhere to record a wait
 		return false
 	}
 	if !unacknowledged {
 		e.wait = rootWait{}
 		return false
 	}
-	if e.wait.since.IsZero() {
+	if e.wait.since.IsZero() { // the wait starts
 		e.wait.since = time.Now()
 		s.cfg.Metrics.kept.WithLabelValues("order").Inc()
 	}
@@ -191,12 +192,14 @@ type rootWait struct {
 	warned bool
 }
 
-// lacksRoot reports whether the stream's acknowledged version of a local validation context lacks a root.
+// lacksRoot reports whether the stream's acknowledged version of a local validation context lacks a root. A
+// context with no acknowledged version does not count.
 func (sub *subscription) lacksRoot(v *View, root []byte) bool {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	for name, e := range sub.Names {
-		if v.TrustsOwn(name) && e.Sent != nil && e.acked.Version != "" && !HasRoot(e.trusts, root) {
+		acknowledged := e.Sent != nil && e.acked.Version != ""
+		if acknowledged && v.TrustsOwn(name) && !HasRoot(e.trusts, root) {
 			return true
 		}
 	}

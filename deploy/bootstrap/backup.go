@@ -45,56 +45,29 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	if err != nil {
 		return err
 	}
-	_, doc, err := backup.OpenExport(packed, sealer)
+	doc, err := k.checkExport(ctx, c, packed, latest, sealer, now)
 	if err != nil {
-		return fmt.Errorf("the backup would not be restorable: %w", err)
-	}
-	if err := checkDomain(doc, c.Domain, "the existing CA"); err != nil {
-		return err
-	}
-	previous, err := k.readBackup(ctx, c.BackupNamespace, latest)
-	if err != nil {
-		return err
-	}
-	if err := checkLatest(c, doc, previous, sealer, now); err != nil {
 		return err
 	}
 
 	name := names.BackupPrefix + now.UTC().Format("20060102-150405")
 	secrets := backupSecrets(name, packed)
-	for _, s := range secrets {
-		if err := k.create(ctx, "secrets", c.BackupNamespace, s); err != nil {
-			return err
-		}
-	}
-	stored := new(corev1.Secret)
-	if _, err := k.get(ctx, "secrets", c.BackupNamespace, name, stored); err != nil {
+	stored, readBack, err := k.storeAndReadBack(ctx, c.BackupNamespace, secrets)
+	if err != nil {
 		return err
 	}
-	if packed, err = k.readBackup(ctx, c.BackupNamespace, stored); err != nil {
-		return err
-	}
-	export, written, err := backup.OpenExport(packed, sealer)
+	export, written, err := backup.OpenExport(readBack, sealer)
 	if err != nil {
 		return fmt.Errorf("verifying Secret %s/%s: %w", c.BackupNamespace, name, err)
 	}
-	if backup.Compare(written, doc) != backup.Same {
+	if backup.Compare(written, doc) != backup.Same { // create leaves an existing Secret as it is
 		return fmt.Errorf("another backup is already in Secret %s/%s; check the clock, and run the backup again",
 			c.BackupNamespace, name)
 	}
-	next := backupSecret(names.LatestBackup, "latest", stored.Data[backupField])
-	setParts(next, partsOf(stored))
-	if hasLatest {
-		latest.Data = next.Data
-		setParts(latest, partsOf(stored))
-		err = k.core.Put().Namespace(c.BackupNamespace).Resource("secrets").Name(names.LatestBackup).Body(latest).
-			Do(ctx).Error()
-	} else {
-		err = k.create(ctx, "secrets", c.BackupNamespace, next)
-	}
-	if err != nil {
+	if err := k.replaceLatest(ctx, c.BackupNamespace, latest, hasLatest, stored); err != nil {
 		return fmt.Errorf("writing Secret %s/%s: %w", c.BackupNamespace, names.LatestBackup, err)
 	}
+
 	fmt.Fprintf(out, "Backed up version %d to Secret %s/%s, and verified it.\n",
 		export.Version, c.BackupNamespace, name)
 	for _, ref := range export.KeyRefs {
@@ -105,6 +78,55 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 		fmt.Fprintf(out, "A backup takes %d Secrets, so only the newest %d are kept.\n", len(secrets), keep)
 	}
 	return k.prune(ctx, c.BackupNamespace, name, keep)
+}
+
+// checkExport returns the document of an export, if that can be restored, is of c.Domain, and may replace latest.
+func (k *cluster) checkExport(
+	ctx context.Context, c Config, packed []byte, latest *corev1.Secret, sealer *keys.Sealer, now time.Time,
+) (*document.Document, error) {
+	_, doc, err := backup.OpenExport(packed, sealer)
+	if err != nil {
+		return nil, fmt.Errorf("the backup would not be restorable: %w", err)
+	}
+	if err := checkDomain(doc, c.Domain, "the existing CA"); err != nil {
+		return nil, err
+	}
+	previous, err := k.readBackup(ctx, c.BackupNamespace, latest)
+	if err != nil {
+		return nil, err
+	}
+	return doc, checkLatest(c, doc, previous, sealer, now)
+}
+
+// storeAndReadBack creates the Secrets of a dated backup. It returns the first one and the whole export, as stored.
+func (k *cluster) storeAndReadBack(
+	ctx context.Context, namespace string, secrets []*corev1.Secret,
+) (first *corev1.Secret, packed []byte, err error) {
+	for _, s := range secrets {
+		if err := k.create(ctx, "secrets", namespace, s); err != nil {
+			return nil, nil, err
+		}
+	}
+	first = new(corev1.Secret)
+	if _, err := k.get(ctx, "secrets", namespace, secrets[0].Name, first); err != nil {
+		return nil, nil, err
+	}
+	packed, err = k.readBackup(ctx, namespace, first)
+	return first, packed, err
+}
+
+// replaceLatest makes the latest backup a copy of a dated backup's first Secret. The two share any further parts.
+func (k *cluster) replaceLatest(
+	ctx context.Context, namespace string, latest *corev1.Secret, exists bool, dated *corev1.Secret,
+) error {
+	next := backupSecret(names.LatestBackup, "latest", dated.Data[backupField])
+	if !exists {
+		setParts(next, partsOf(dated))
+		return k.create(ctx, "secrets", namespace, next)
+	}
+	latest.Data = next.Data
+	setParts(latest, partsOf(dated))
+	return k.core.Put().Namespace(namespace).Resource("secrets").Name(names.LatestBackup).Body(latest).Do(ctx).Error()
 }
 
 // checkLatest returns an error unless an export of the state may replace the latest backup. A latest backup that is

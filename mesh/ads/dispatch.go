@@ -30,7 +30,8 @@ const (
 	// onDemandChain names the chain that asks the agent for the cluster of the dialed address.
 	onDemandChain = "ask"
 	// byNameChain names the chain that leads to the listener which recognizes hosts by name; see named.go.
-	byNameChain = "by-name"
+	byNameChain  = "by-name"
+	byNamePrefix = byNameChain + "|" // starts the names of those listeners
 
 	dialedAddress = "%DOWNSTREAM_LOCAL_ADDRESS%"
 	clusterState  = "envoy.tcp_proxy.cluster" // the filter state that overrides a TCP proxy's cluster
@@ -65,7 +66,7 @@ func (o *own) addDispatch(r *resources) {
 }
 
 // byNameListener names the internal listener for a port of destinations that are dialed by name, and its cluster.
-func byNameListener(port uint16) string { return fmt.Sprint(byNameChain, "|", port) }
+func byNameListener(port uint16) string { return fmt.Sprint(byNamePrefix, port) }
 
 // unknownCluster returns the cluster for addresses that are not in the mesh.
 func (o *own) unknownCluster() string {

@@ -97,7 +97,7 @@ func (o *own) keepListeners() {
 // restoreListeners records the listeners for names that the proxy already had when it connected.
 func (s *stream) restoreListeners(versions map[string]string) {
 	for name := range versions {
-		if port, err := parsePort(strings.TrimPrefix(name, byNameChain+"|")); err == nil {
+		if port, err := parsePort(strings.TrimPrefix(name, byNamePrefix)); err == nil {
 			s.own.listening[port] = true // only those for Kuma's TCP services and for AnyHost may not wait
 			s.ownStale = true
 		}

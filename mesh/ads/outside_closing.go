@@ -36,16 +36,24 @@ func (o *own) addOutsideReports(r *resources) {
 	config.CustomTags = metadataTags(ofEndpoint, socketMatch, backendTag)
 	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
 	r.editListeners(func(l *listenerv3.Listener) {
-		// A listener's name starts with its kind, as in "by-name|443".
-		kind, _, _ := strings.Cut(l.Name, "|")
-		explicit, _ := o.explicitAt(addrPortOf(l.Address))
-		if kind != byNameChain && kind+"|" != outsidePrefix && kind != "egress" && !isOutside(explicit) {
+		if !o.leadsOutside(l) {
 			return
 		}
 		for _, chain := range l.FilterChains {
 			reportWhileOpen(chain, log)
 		}
 	})
+}
+
+// leadsOutside reports whether a listener's connections may leave the mesh.
+func (o *own) leadsOutside(l *listenerv3.Listener) bool {
+	kind, _, _ := strings.Cut(l.Name, "|") // a name starts with its kind, as in "by-name|443"
+	switch kind + "|" {
+	case byNamePrefix, outsidePrefix, egressPrefix:
+		return true
+	}
+	explicit, _ := o.explicitAt(addrPortOf(l.Address))
+	return isOutside(explicit)
 }
 
 func isOutside(d *mesh.Destination) bool { return d != nil && (d.External != nil || d.Outside != nil) }
@@ -63,12 +71,16 @@ func (o *own) explicitAt(a netip.AddrPort) (*mesh.Destination, uint16) {
 // reviewOutside closes a reported connection if the current configuration certainly forbids it.
 func (s *Server) reviewOutside(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
 	st, err := s.streamOf(ctx, id)
+	if err != nil {
+		return err
+	}
 	var handle wrapperspb.BytesValue
 	// After an error the handle stays empty, and nothing is closed.
 	_ = e.GetFilterStateObjects()[closer.HandleKey].UnmarshalTo(&handle)
 	c := connectionOf(e)
-	if err != nil || len(handle.Value) != len(closer.Handle{}) || st.mayAllow(c) {
-		return err
+	closable := len(handle.Value) == len(closer.Handle{})
+	if !closable || st.mayAllow(c) {
+		return nil
 	}
 	st.logger.Info("closing a connection", "workload", st.workload.Name, "reason", noLongerOpen,
 		"dialed", c.dialed.String())

@@ -62,26 +62,29 @@ func reportConfig(scope string) *grpclogv3.CommonGrpcAccessLogConfig {
 	}
 }
 
-// reportWhileOpen adds a periodic log to a chain, and the filter that closes what it reports. The chain's other logs
-// get no periodic entries from that.
+// reportWhileOpen adds a periodic log to a chain, and the filter that closes what it reports. Envoy has one flush
+// interval for all logs of a filter. So where this sets the first one, it keeps the new entries out of the other logs.
 func reportWhileOpen(chain *listenerv3.FilterChain, log *accesslogv3.AccessLog) {
 	chain.Filters = withCloser(chain.Filters)
 	every := durationpb.New(reportEvery)
-	editChain(chain, func(p *tcpproxyv3.TcpProxy) {
-		if p.AccessLogOptions == nil {
+	addToTCP := func(p *tcpproxyv3.TcpProxy) {
+		switch options := p.AccessLogOptions; {
+		case options == nil:
 			p.AccessLog = onlyIf(p.AccessLog, exceptTypes(whileOpen...))
 			p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: every}
-		} else if p.AccessLogOptions.AccessLogFlushInterval.AsDuration() > reportEvery {
-			p.AccessLogOptions.AccessLogFlushInterval = every
+		case options.AccessLogFlushInterval.AsDuration() > reportEvery: // as after reportOutboundConnections
+			options.AccessLogFlushInterval = every
 		}
-		p.AccessLog = append(p.AccessLog, log)
-	}, func(m *hcmv3.HttpConnectionManager) {
-		if m.AccessLogOptions == nil {
+		p.AccessLog = append(p.AccessLog, log) // last, so that onlyIf does not filter it
+	}
+	addToHTTP := func(m *hcmv3.HttpConnectionManager) {
+		if m.AccessLogOptions == nil { // otherwise the interval is reportEvery already
 			m.AccessLog = onlyIf(m.AccessLog, exceptTypes(whileOpen...))
 			m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{AccessLogFlushInterval: every}
 		}
 		m.AccessLog = append(m.AccessLog, log)
-	})
+	}
+	editChain(chain, addToTCP, addToHTTP)
 }
 
 // withCloser returns a chain's filters with closeFilter first.

@@ -57,8 +57,9 @@ type entryEndpoint struct {
 // entryReader collects an Entry, and warns once about each field.
 type entryReader struct {
 	Entry
-	object *Object
-	hasUDP bool // the ServiceEntry lists a UDP port
+	object  *Object
+	hasUDP  bool // the ServiceEntry lists a UDP port
+	omitted bool // something that it lists is not opened; see omit
 }
 
 // warn adds a warning to the object, unless the field already has one.
@@ -138,26 +139,30 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	for _, text := range in.Spec.Addresses {
 		r.Addresses = r.add(r.Addresses, "spec.addresses", text)
 	}
-	r.Selected = parseSelected(r, data)
+	r.Selected = parseSelected(r, data) // reads r.Addresses, so it precedes checkEndpoint, which adds to them
 	for _, a := range in.Status.Addresses {
 		r.Allocated[a.Host] = r.add(r.Allocated[a.Host], "status.addresses", a.Value)
 	}
 	for _, e := range in.Spec.Endpoints {
 		r.checkEndpoint(e)
 	}
-	r.Private = len(in.Spec.ExportTo) > 0
-	for _, to := range in.Spec.ExportTo {
-		r.Private = r.Private && (to == "." || to == o.Namespace)
-	}
+	isElsewhere := func(to string) bool { return to != "." && to != o.Namespace }
+	r.Private = len(in.Spec.ExportTo) > 0 && !slices.ContainsFunc(in.Spec.ExportTo, isElsewhere)
 	if in.Spec.Selector == nil {
-		r.Outside = parseOutside(r, data)
-		r.Declared = declaredPorts(data)
-		onlyUDP := r.hasUDP && len(r.Declared) == 0 // proxies do not capture UDP, so nothing is missing
-		r.Incomplete = !onlyUDP && (r.Incomplete || r.Outside == nil)
+		r.readOutside(data)
 	} else {
 		r.checkSelecting(data)
 	}
 	return &r.Entry, nil
+}
+
+// readOutside sets Outside, Declared and Incomplete for a ServiceEntry without a workloadSelector.
+func (r *entryReader) readOutside(data []byte) {
+	r.Outside = parseOutside(r, data) // also sets r.hasUDP and r.omitted
+	r.Declared = declaredPorts(data)
+	opensLess := r.omitted || r.Outside == nil
+	onlyUDP := r.hasUDP && len(r.Declared) == 0 // proxies do not capture UDP, so nothing is missing
+	r.Incomplete = opensLess && !onlyUDP
 }
 
 // declaredPorts returns the value of Entry.Declared: the ports that have a number and are not UDP.

@@ -120,7 +120,8 @@ func causeOf(err error) string {
 	return "invalid value"
 }
 
-// parseOutside returns what a ServiceEntry without a workloadSelector opens, or nil. It warns about everything else.
+// parseOutside returns what a ServiceEntry without a workloadSelector opens, or nil. It warns about everything else,
+// and sets r.hasUDP and r.omitted.
 func parseOutside(r *entryReader, data []byte) *Outside {
 	spec := new(serviceEntrySpec)
 	if !r.strictSpec(data, spec, opensNothing) || !r.isOutside(spec) {
@@ -158,9 +159,9 @@ func (r *entryReader) takesPorts(x *Outside) bool {
 	return false
 }
 
-// omit warns that something which the entry lists is not opened, and marks the entry Incomplete.
+// omit warns that something which the entry lists is not opened, and sets r.omitted.
 func (r *entryReader) omit(field, format string, args ...any) {
-	r.Incomplete = true
+	r.omitted = true
 	r.warn(field, format, args...)
 }
 

@@ -16,7 +16,7 @@ func (l *Ledger) HasAgentAbsentSince(since, now time.Time) (found bool) {
 	defer l.mu.Unlock()
 	reportedLater := func(x report) bool { return x.at > since.UnixMilli() }
 	l.eachAgent(now, func(e *entry, v verdict) {
-		absent := !e.standIn && !e.connected() && !slices.ContainsFunc(e.reports, reportedLater)
+		absent := !e.isStandIn && !e.connected() && !slices.ContainsFunc(e.reports, reportedLater)
 		found = found || (absent && v.reason == wait.Current && int64(l.streamedUntil(e)) > now.Unix())
 	})
 	return found

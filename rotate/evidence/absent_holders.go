@@ -140,10 +140,10 @@ func (x *report) lastingHolder() *delivered.Holder {
 // workloads, in case this process crashes and the agent never returns.
 func (s *Stream) recordPresent(x *report) {
 	s.ledger.absent.remove(x.holder().Key)
-	leased := len(x.workloads.Leases) > 0
-	if s.consumer == 0 || (leased && !s.leased) {
+	hasWorkloads := len(x.workloads.Leases) > 0
+	if s.key == 0 || (hasWorkloads && !s.journaledWorkloads) {
 		s.ledger.journal.addHolder(x.lastingHolder())
-		s.leased = leased
+		s.journaledWorkloads = hasWorkloads
 	}
 }
 

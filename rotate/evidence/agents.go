@@ -18,8 +18,11 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file validates the reports in which agents describe their consumers, and stores them in the ledger. An agent's
-// table is its own record of those consumers, and the agent ID identifies that table.
+// This file validates the reports in which agents describe their consumers, and stores them in the ledger. Its terms:
+//   - A consumer is one of an agent's clients, such as a proxy.
+//   - An agent's table is its own record of its consumers. The agent ID identifies that table.
+//   - A key identifies a ledger entry. Other files call it a consumer ID, because a gate waits for a whole entry.
+//   - A stand-in is a second entry for an agent that cannot store its table; see stand_in.go.
 
 // Limits on an agent's report.
 const (
@@ -84,31 +87,36 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 
 // report is an agent's latest report on one stream.
 type report struct {
-	stream     *Stream           // nil once it has closed
-	opened     int64             // when the stream opened, in nanoseconds; orders two streams
-	at         int64             // when it was received, in milliseconds
-	generation uint64            // the lowest bundle generation among the agent and its consumers
-	expiry     uint32            // the last expiry among the agent's certificates
+	// The stream, and when things happened on it.
+	stream *Stream // nil once it has closed
+	opened int64   // Unix nanoseconds; only orders two streams
+	at     int64   // Unix milliseconds; when the report was received
+	closed int64   // Unix milliseconds; 0 while the stream is open, and in a report from before a restart
+
+	// The roots and certificates of the agent and its consumers. Expiries are in Unix seconds.
+	generation uint64            // the lowest bundle generation
+	expiry     uint32            // the last expiry of any certificate
 	unverified uint32            // how many consumers fail isVerified
 	held       []leaf            // the last expiry for each issuer
 	pods       map[uint64]string // by issuer, one pod that holds an SVID from it
 
-	remainder *remainder // nil if single consumers cannot be skipped
+	// remainder is what still counts if an admin skips every consumer in details: the agent itself, and the omitted
+	// consumers. It is nil if single consumers cannot be skipped.
+	remainder *remainder
 
-	details []detail // its consumers, for display
-	omitted int      // consumers that are not in details
-	// omittedProven and omittedAcknowledged count the omitted consumers with those assurances; see assuranceOf.
-	omittedProven, omittedAcknowledged uint16
-	omittedDelivered                   uint16 // the same for syncwire.Delivered
-	omittedFiles                       bool   // an omitted consumer may write files whose use is unconfirmed
+	details []detail // the consumers that are kept by name
+	omitted int      // how many others there are
+	// These count the omitted consumers by assurance; see assuranceOf.
+	omittedProven, omittedAcknowledged, omittedDelivered uint16
+	omittedFiles                                         bool // one may write files whose use is unconfirmed
 
+	// How the programs behind the consumers take up new roots and SVIDs.
 	groups  []group             // the agent and all its consumers, by program
 	watched []program           // the programs that are untested, stuck or failing
-	stale   *statusrecord.Tally // nil if no consumer keeps its old roots
-	unread  *statusrecord.Tally // nil if none seems to, judging by access times
-	closed  int64               // when the stream closed, in milliseconds; 0 in a report from before a restart
+	stale   *statusrecord.Tally // the consumers that are known to keep their old roots; nil if none
+	unread  *statusrecord.Tally // those that seem not to have read the new roots, by file access times; nil if none
 
-	released uint64 // the stand-in that this process no longer needs, or 0
+	releasedKey uint64 // of the stand-in that the agent no longer needs, or 0
 
 	workloads delivered.Workloads // while the stream is open
 }
@@ -129,10 +137,11 @@ type Stream struct {
 	pod      string // as in Client.Pod
 	remote   string
 	origin   Origin
-	opened   int64
-	consumer uint64  // 0 before the first report
-	leased   bool    // the journal has a report with workloads
-	standIn  *Stream // nil until the agent needs one
+	opened   int64 // Unix nanoseconds
+
+	key                uint64  // of the entry that has its report; 0 before the first report and after Close
+	journaledWorkloads bool    // the journal has a report that lists workloads; see recordPresent
+	standInStream      *Stream // a copy that reports to the stand-in; nil until the agent needs one
 }
 
 // InPod records the agent's pod, given as in Client.Pod.
@@ -152,74 +161,98 @@ func (s *Stream) Report(m *chanceryv1.ConsumersState) error {
 	if m == nil {
 		return nil
 	}
-	consumer := Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
-	err := s.apply(consumer, s.origin.AgentName(s.identity)+" at "+s.remote, m)
+	key := Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
+	err := s.apply(key, s.origin.AgentName(s.identity)+" at "+s.remote, m)
 	if err != nil || len(m.GetStandIn()) == 0 {
 		return err
 	}
 	return s.followStandIn(m)
 }
 
-// apply stores a report in the entry of a consumer, which is the agent itself or its stand-in. If the ledger is full,
-// it records only when the report's certificates expire.
-func (s *Stream) apply(consumer uint64, name string, m *chanceryv1.ConsumersState) error {
+// apply stores a report in the entry with the given key: the agent's own, or its stand-in. If the ledger is full, it
+// records only when the report's certificates expire.
+func (s *Stream) apply(key uint64, name string, m *chanceryv1.ConsumersState) error {
 	l := s.ledger
-	if s.consumer != 0 && s.consumer != consumer { // the agent lost its table; its earlier report stays in effect
-		s.Close()
+	if s.key != 0 && s.key != key { // the agent lost its table; its earlier report stays in effect
+		s.Close() // locks a shard, so it must precede the lock below
 	}
-	now := time.Now()
-	x := s.newReport(m, now)
-	standIn := s.standInOf(m)
-	if m.GetUnrecorded() == 0 {
-		x.released = standIn
+	x := s.newReport(m, time.Now())
+	standInKey := s.standInKey(m)
+	if tableComplete := m.GetUnrecorded() == 0; tableComplete {
+		x.releasedKey = standInKey
 	}
-	sh := l.shard(consumer)
+
+	sh := l.shard(key)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	e := sh.all[consumer]
+	e := sh.all[key]
 	if e == nil {
-		e = l.add(sh, consumer, name)
+		e = l.add(sh, key, name)
 	}
 	if e == nil {
 		l.raiseExpiry(&l.overflowExpiry, time.Unix(int64(x.lastExpiry()), 0))
 		return nil
 	}
-	e.agent = true
-	e.standIn = consumer == standIn
-	if e.standIn {
-		x.watched = nil // the agent's own entry has them
+	s.describeAgent(e, name, key == standInKey)
+	e.completeReport(&x, m)
+	if err := l.addAndFlagFailures(e, x); err != nil {
+		return err
 	}
+	if !e.isStandIn {
+		s.recordPresent(&x) // before s.key is set, because it recognizes a stream's first report by a key of 0
+	}
+	s.key = key
+	e.issued = slices.DeleteFunc(e.issued, x.covers)
+	l.touch()
+	return nil
+}
+
+// describeAgent records in an entry who the stream's agent is, and where it runs.
+func (s *Stream) describeAgent(e *entry, name string, isStandIn bool) {
+	e.agent = true
+	e.isStandIn = isStandIn
 	e.identity = s.identity
 	e.origin = s.origin
 	e.setPod([]byte(s.pod))
 	e.name = shorten(name, statusrecord.MaxName)
+}
+
+// completeReport sets the parts of a new report that depend on its entry. It must follow describeAgent, whose fields it
+// reads, and precede addReport, which drops earlier reports and stores a copy of x.
+func (e *entry) completeReport(x *report, m *chanceryv1.ConsumersState) {
+	if e.isStandIn {
+		x.watched = nil // the agent's own entry has them
+	}
+	// These three set different fields, so their order does not matter.
 	x.keepStarts(e.reports)
 	x.noteRenewal(e.reports)
-	e.tally(&x, m)
+	e.tally(x, m)
+}
+
+// addAndFlagFailures calls addReport. It sets l.failing if that changes the number of failing programs, or whether any
+// consumer is stale or unread.
+func (l *Ledger) addAndFlagFailures(e *entry, x report) error {
 	wasStale := slices.ContainsFunc(e.reports, func(o report) bool { return o.stale != nil })
 	wasUnread := slices.ContainsFunc(e.reports, func(o report) bool { return o.unread != nil })
 	failures := len(e.failures())
 	if err := l.addReport(e, x); err != nil {
 		return err
 	}
-	if len(e.failures()) != failures || wasStale != (x.stale != nil) || wasUnread != (x.unread != nil) {
+	rootUseChanged := wasStale != (x.stale != nil) || wasUnread != (x.unread != nil)
+	if len(e.failures()) != failures || rootUseChanged {
 		l.failing.Store(true)
 	}
-	if !e.standIn {
-		s.recordPresent(&x)
-	}
-	s.consumer = consumer
-	e.issued = slices.DeleteFunc(e.issued, x.covers)
-	l.touch()
 	return nil
 }
 
-// covers reports whether a report includes an issued certificate, or shows that it was received and replaced since.
-func (x *report) covers(g leaf) bool {
-	// The report is the later of the two, so a negative difference means that the clock was set back.
-	return max(x.at-g.at, g.at-x.at) > deliveryTime.Milliseconds() || slices.ContainsFunc(x.held, func(h leaf) bool {
-		return h.issuer == g.issuer && h.until >= g.until
-	})
+// covers reports whether a report accounts for a certificate that was issued before it. Either the report includes it,
+// or the agent has had time to receive it, and so no longer holds it.
+func (x *report) covers(issued leaf) bool {
+	// A negative age means that the clock was set back. The true age is then unknown, and the absolute value is used.
+	age := x.at - issued.at
+	hadTimeToArrive := max(age, -age) > deliveryTime.Milliseconds()
+	includes := func(h leaf) bool { return h.issuer == issued.issuer && h.until >= issued.until }
+	return hadTimeToArrive || slices.ContainsFunc(x.held, includes)
 }
 
 // newReport converts a message that has passed Check to the compact form that the ledger keeps.
@@ -301,17 +334,17 @@ func (l *Ledger) addReport(e *entry, x report) error {
 // Close closes the stream. That alone releases no consumer: the last report stays in effect until its last certificate
 // expires, or the agent opens another stream.
 func (s *Stream) Close() {
-	if s.standIn != nil {
-		s.standIn.Close()
+	if s.standInStream != nil {
+		s.standInStream.Close()
 	}
-	if s.consumer == 0 {
+	if s.key == 0 {
 		return
 	}
-	sh := s.ledger.shard(s.consumer)
+	sh := s.ledger.shard(s.key)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	e := sh.all[s.consumer]
-	s.consumer = 0
+	e := sh.all[s.key]
+	s.key = 0
 	s.ledger.touch()
 	if e == nil {
 		return
@@ -320,11 +353,12 @@ func (s *Stream) Close() {
 	if i < 0 {
 		return
 	}
-	newer := slices.ContainsFunc(e.reports, func(o report) bool { return o.stream != nil && o.opened > s.opened })
-	if !e.standIn && !newer {
+	isNewer := func(o report) bool { return o.stream != nil && o.opened > s.opened }
+	superseded := slices.ContainsFunc(e.reports, isNewer)
+	if !e.isStandIn && !superseded {
 		s.recordAbsent(&e.reports[i], e.issued)
 	}
-	if newer && !e.sharedTable {
+	if superseded && !e.sharedTable {
 		e.reports = slices.Delete(e.reports, i, i+1)
 		return
 	}

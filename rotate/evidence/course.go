@@ -83,7 +83,7 @@ func (e *entry) withCourse(row Laggard, a *target) Laggard {
 	if e.origin.NodeAgent && e.origin.Machine == "" {
 		location = wait.Skip("node " + row.Node)
 	}
-	if location.Valid() && !e.standIn {
+	if location.Valid() && !e.isStandIn {
 		c.Skip = location
 	}
 	justLeft := func(x report) bool { return x.closed > a.now-briefAbsence.Milliseconds() }
@@ -110,7 +110,7 @@ func (e *entry) withCourse(row Laggard, a *target) Laggard {
 			c.Renewals = []time.Time{x.remainder.renewed} // its consumers are due to follow from then on
 		}
 	}
-	if e.standIn && !e.connected() {
+	if e.isStandIn && !e.connected() {
 		row.Why = "the agent stopped while it could not write its disk, so it has no record of them"
 		c.Remedy = "let their SVIDs expire"
 	}
@@ -179,7 +179,7 @@ func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard,
 			}
 		case wait.ByAgent:
 			all = append(all, row)
-			for i := 0; i < len(e.reports) && !e.standIn; i++ {
+			for i := 0; i < len(e.reports) && !e.isStandIn; i++ {
 				all = append(all, e.reports[i].notFollowing(row, &a)...)
 			}
 		default:
@@ -223,7 +223,7 @@ func (x *report) notFollowing(agentRow Laggard, a *target) (all []Laggard) {
 // would hold a migration until it is corrected.
 func (l *Ledger) OneDomain(limit int) (all []Laggard) {
 	l.each(func(consumer uint64, e *entry) {
-		for i := 0; i < len(e.reports) && !e.standIn; i++ {
+		for i := 0; i < len(e.reports) && !e.isStandIn; i++ {
 			x := &e.reports[i]
 			for _, d := range x.details {
 				if d.oneDomain && x.stream != nil && len(all) < limit {

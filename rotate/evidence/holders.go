@@ -115,7 +115,7 @@ func (e *entry) lastResponse() (_ leaf, known bool) {
 // eachOpenReport visits the reports of an agent's open streams. A stand-in's would repeat them.
 func (e *entry) eachOpenReport(visit func(*report)) {
 	for i := range e.reports {
-		if x := &e.reports[i]; x.stream != nil && !e.standIn {
+		if x := &e.reports[i]; x.stream != nil && !e.isStandIn {
 			visit(x)
 		}
 	}

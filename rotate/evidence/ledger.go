@@ -156,7 +156,7 @@ type entry struct {
 	origin      Origin // of an agent
 	pod         uint64 // PodKey of the consumer's pod; 0 if unknown
 	agent       bool
-	standIn     bool     // it is an agent's second entry; see stand_in.go
+	isStandIn   bool     // it is an agent's second entry; see stand_in.go
 	skipped     bool     // only in a result of withoutSkipped
 	sharedTable bool     // at least two processes report under this agent ID
 	reports     []report // of an agent: one for each open stream, and the last of a closed one

@@ -100,7 +100,7 @@ func (l *Ledger) listLaggards(now time.Time, limit int, keep func(*entry) bool) 
 	l.eachClassified(a, func(consumer uint64, e *entry, v verdict) {
 		switch {
 		case !v.reason.Waits() || !keep(e):
-		case v.here && e.standIn: // the agent's own entry names the same consumers
+		case v.here && e.isStandIn: // the agent's own entry names the same consumers
 		case !v.here && l.settledElsewhere(consumer): // it has reached the goal at another replica
 		case len(all) >= limit:
 			omitted++
@@ -154,7 +154,7 @@ func (e *entry) locate(row Laggard) Laggard {
 // none, it returns the entry's own row.
 func (e *entry) laggards(a *target, row Laggard) (out []Laggard) {
 	row = e.withCourse(e.locate(row), a)
-	if e.standIn { // its report may name programs that have caught up since
+	if e.isStandIn { // its report may name programs that have caught up since
 		return []Laggard{row}
 	}
 	for i := range e.reports {

@@ -280,7 +280,7 @@ func (l *Ledger) Assurances(match func(Laggard) bool) (all []Laggard) {
 			for _, d := range x.details {
 				one := e.locate(Laggard{Process: d.Name, Why: d.assurance})
 				one.Pod = cmp.Or(d.Pod, one.Pod)
-				if e.standIn || x.stream == nil || d.assurance == "" || !match(one) {
+				if e.isStandIn || x.stream == nil || d.assurance == "" || !match(one) {
 					continue
 				}
 				if d.unconfirmed != "" {

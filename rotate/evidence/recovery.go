@@ -62,7 +62,7 @@ func (l *Ledger) replay(records []journalRecord) {
 			e.pod = r.Pod
 			e.holder = r.Client
 			e.agent = r.Agent
-			e.standIn = r.StandIn
+			e.isStandIn = r.StandIn
 			e.identity = r.Identity
 			e.origin = r.Origin
 			e.addIssued(leaf{x.Issuer, x.Until, start})
@@ -87,7 +87,7 @@ func (l *Ledger) resume() {
 	}
 	behind := collect.Set(l.previous.behind, func(b statusrecord.Behind) uint64 { return b.Consumer })
 	l.each(func(consumer uint64, e *entry) {
-		if e.recovered && !behind[consumer] && !e.standIn { // a stand-in may be newer than the record
+		if e.recovered && !behind[consumer] && !e.isStandIn { // a stand-in may be newer than the record
 			e.reached = l.since
 		}
 	})
@@ -122,7 +122,7 @@ func (l *Ledger) journalRecords(all []journalRecord, shard int) []journalRecord 
 func (e *entry) journalRecord(consumer uint64, given []leaf) journalRecord {
 	return journalRecord{
 		Consumer: consumer, Given: saveLeaves(given), Name: e.name, Pod: e.pod, Agent: e.agent, Identity: e.identity,
-		Origin: e.origin, Client: e.holder, StandIn: e.standIn,
+		Origin: e.origin, Client: e.holder, StandIn: e.isStandIn,
 	}
 }
 

@@ -175,87 +175,107 @@ type scanResult struct {
 	untracked bool // it lists consumers without an entry, whose progress does not mark the ledger as dirty
 }
 
+// findings is what a scan collects from the entries, besides the scanResult.
+type findings struct {
+	sample []statusrecord.Laggard // descriptions of lagging consumers, from which fitToRecord picks the most useful
+	// judged has the consumers that the previous process listed. The value is true if this process has newer evidence.
+	judged   map[uint64]bool
+	pins     *pinned
+	programs census
+	failed   newest
+	use      rootUse
+}
+
 // scan evaluates all consumers, and drops those that have expired or terminated. The caller holds mu.
 func (l *Ledger) scan(now time.Time) (out scanResult) {
 	out.Goal = l.goal
 	a := l.targetOf(l.goal, now)
-	var sample []statusrecord.Laggard
+	f := findings{judged: map[uint64]bool{}}
 	// Calls in progress come first: one that has finished by now has its entry in the shards.
-	l.addUntracked(&out, &sample, now)
+	l.addUntracked(&out, &f.sample, now)
 	out.awaited = len(out.Behind)
 	out.untracked = len(out.Behind) > 0
-	// For each consumer that the previous process listed, judged is set if this process has newer evidence.
-	judged := map[uint64]bool{}
 	inherits := l.inherits() && !l.previous.listed
 	if inherits {
 		for _, b := range l.previous.behind {
-			judged[b.Consumer] = false
+			f.judged[b.Consumer] = false
 		}
 	}
-	pins := newPinned(&a, l.failures.expire(now))
+	f.pins = newPinned(&a, l.failures.expire(now))
 	earliest := l.earliest(now).Unix()
-	var programs census
-	var failed newest
-	var use rootUse
 	for i := range l.shards {
-		s := &l.shards[i]
-		s.mu.Lock()
-		for consumer, e := range s.all {
-			l.checkNewAgent(consumer, e, now)
-			e, v := l.classify(consumer, e, a)
-			if failures := e.failures(); l.since != 0 && len(failures) > 0 && !l.isExcluded(e) {
-				failed.add(failures)
-			}
-			switch {
-			case v.reason == wait.Expired:
-				if int64(v.lastExpiry) <= earliest || e.connected() { // otherwise it counts again once the clock is corrected
-					l.dropExpired(s, consumer, e, &a)
-				}
-				continue
-			case v.reason == wait.Gone:
-				l.setAside(s, consumer, e, judged)
-				continue
-			case v.reason.Waits():
-				out.Behind = append(out.Behind,
-					statusrecord.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
-				// Collect spare samples, with a separate limit for those that need action. fitToRecord picks the most
-				// useful.
-				if (v.why != "" && len(sample) < statusrecord.MaxBehind) || len(sample) < 10*statusrecord.MaxSample {
-					sample = append(sample, e.recorded(consumer, &a, v))
-				}
-				out.needReports = out.needReports || e.reportWouldHelp(&a)
-				if v.here {
-					out.awaited++
-				}
-			case !v.behind || !v.isExcluded(): // another replica may know of a certificate beyond the exclusion
-				l.addIfSettled(&out, consumer, e)
-				l.settleStandIns(&out, e)
-			}
-			pins.add(e, v.lastExpiry)
-			if l.verifiesHere(consumer, e, v) {
-				programs.add(consumer, e)
-				l.countRootUse(&use, e, v, &a, now)
-			}
-			// Unless the consumer was decided here or has confirmed its state, the previous process's verdict still
-			// applies.
-			decidedHere := v.reason.Waits() || e.skipped || (v.behind && v.isExcluded())
-			if _, inherited := judged[consumer]; inherited && (decidedHere || e.confirmedSince(l.start)) {
-				judged[consumer] = true
-			}
-		}
-		s.mu.Unlock()
+		l.scanShard(&out, &f, &l.shards[i], &a, now, earliest)
 	}
-	sample = append(sample, pins.report(&out, l.peerLagging, judged)...)
-	if inherits {
-		l.addInherited(&out, &sample, judged, now)
+	f.sample = append(f.sample, f.pins.report(&out, l.peerLagging, f.judged)...)
+	if inherits { // after the shards and the pins, which both update judged
+		l.addInherited(&out, &f.sample, f.judged, now)
 	}
 	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
-	l.fitToRecord(&out.Evidence, sample, &a, now)
+	l.fitToRecord(&out.Evidence, f.sample, &a, now)
 	out.unsettled = len(l.peerLagging) - len(out.Settled)
-	out.Verifiers = programs.counts()
-	out.Failure = failed.record()
-	use.record(&out.Evidence)
+	out.Verifiers = f.programs.counts()
+	out.Failure = f.failed.record()
+	f.use.record(&out.Evidence)
 	return out
+}
+
+// scanShard evaluates the consumers of one shard. earliest is Ledger.earliest in Unix seconds. The caller holds mu.
+func (l *Ledger) scanShard(out *scanResult, f *findings, s *shard, a *target, now time.Time, earliest int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for consumer, e := range s.all {
+		l.checkNewAgent(consumer, e, now)
+		e, v := l.classify(consumer, e, *a)
+		if failures := e.failures(); l.since != 0 && len(failures) > 0 && !l.isExcluded(e) {
+			f.failed.add(failures)
+		}
+		lagsButExcluded := v.behind && v.isExcluded()
+		switch {
+		case v.reason == wait.Expired:
+			certain := int64(v.lastExpiry) <= earliest // otherwise it counts again once the clock is corrected
+			if certain || e.connected() {
+				l.dropExpired(s, consumer, e, a)
+			}
+			continue
+		case v.reason == wait.Gone:
+			l.setAside(s, consumer, e, f.judged)
+			continue
+		case v.reason.Waits():
+			out.addBehind(consumer, e, v, a)
+			f.addSample(consumer, e, v, a)
+		case !lagsButExcluded: // another replica may know of a certificate beyond the exclusion
+			l.addIfSettled(out, consumer, e)
+			l.settleStandIns(out, e)
+		}
+		f.pins.add(e, v.lastExpiry)
+		if l.verifiesHere(consumer, e, v) {
+			f.programs.add(consumer, e)
+			l.countRootUse(&f.use, e, v, a, now)
+		}
+		// Unless the consumer was decided here or has confirmed its state, the previous process's verdict applies.
+		decidedHere := v.reason.Waits() || e.skipped || lagsButExcluded
+		if _, inherited := f.judged[consumer]; inherited && (decidedHere || e.confirmedSince(l.start)) {
+			f.judged[consumer] = true
+		}
+	}
+}
+
+// addBehind lists a consumer that a gate waits for. The caller holds the shard.
+func (out *scanResult) addBehind(consumer uint64, e *entry, v verdict, a *target) {
+	out.Behind = append(out.Behind,
+		statusrecord.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
+	out.needReports = out.needReports || e.reportWouldHelp(a)
+	if v.here {
+		out.awaited++
+	}
+}
+
+// addSample describes a lagging consumer, if there is room. Those that need action have a separate limit.
+func (f *findings) addSample(consumer uint64, e *entry, v verdict, a *target) {
+	needsAction := v.why != ""
+	if (needsAction && len(f.sample) < statusrecord.MaxBehind) || len(f.sample) < 10*statusrecord.MaxSample {
+		f.sample = append(f.sample, e.recorded(consumer, a, v))
+	}
 }
 
 // recorded describes a lagging consumer for the status record.

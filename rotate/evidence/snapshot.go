@@ -92,7 +92,7 @@ func (e *entry) saved(now time.Time) savedEntry {
 		Name: e.name, Agent: e.agent, Twice: e.sharedTable, Pod: e.pod, Low: e.minGeneration, Last: e.lastGeneration,
 		Serial: e.serial, Before: e.predecessor, Answered: e.respondedAt, Proof: e.confirmAfter, Sure: e.confirmedAt,
 		Keep: e.keepUntil, Given: saveLeaves(e.issued), Client: e.client,
-		Latest: e.latest, Identity: e.identity, Origin: e.origin, Recovered: e.recovered, StandIn: e.standIn,
+		Latest: e.latest, Identity: e.identity, Origin: e.origin, Recovered: e.recovered, StandIn: e.isStandIn,
 	}
 	if e.holder != e.client {
 		s.Holder = e.holder
@@ -116,7 +116,7 @@ func (s *savedEntry) load() *entry {
 		serial: s.Serial, predecessor: s.Before, respondedAt: s.Answered, confirmAfter: s.Proof, confirmedAt: s.Sure,
 		keepUntil: s.Keep, issued: loadLeaves(s.Given), client: s.Client,
 		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin,
-		recovered: s.Recovered, standIn: s.StandIn, reports: collect.Map(s.Reports, savedReport.load),
+		recovered: s.Recovered, isStandIn: s.StandIn, reports: collect.Map(s.Reports, savedReport.load),
 	}
 }
 

@@ -15,26 +15,26 @@ import (
 // followStandIn updates the stand-in and returns once the journal has it, or releases it if the table is complete.
 func (s *Stream) followStandIn(m *chanceryv1.ConsumersState) error {
 	l := s.ledger
-	consumer := s.standInOf(m)
+	key := s.standInKey(m)
 	if m.GetUnrecorded() == 0 {
-		s.release(consumer)
+		s.release(key)
 		return nil
 	}
-	if s.standIn == nil {
-		s.standIn = new(*s)
-		s.standIn.consumer = 0
+	if s.standInStream == nil {
+		s.standInStream = new(*s)
+		s.standInStream.key = 0
 	}
 	name := "unrecorded consumers of " + s.origin.AgentName(s.identity)
-	if err := s.standIn.apply(consumer, name, m); err != nil {
+	if err := s.standInStream.apply(key, name, m); err != nil {
 		return err
 	}
 	until := clock.Earlier(m.GetUntil().AsTime(), time.Now().Add(l.config.MaxLifetime))
-	l.record(consumer, Leaf{Issuer: "any", NotAfter: until}, func() string { return name }, func(*entry) {})
+	l.record(key, Leaf{Issuer: "any", NotAfter: until}, func() string { return name }, func(*entry) {})
 	return nil
 }
 
-// standInOf returns the consumer ID of a report's stand-in, or 0.
-func (s *Stream) standInOf(m *chanceryv1.ConsumersState) uint64 {
+// standInKey returns the key of a report's stand-in, or 0.
+func (s *Stream) standInKey(m *chanceryv1.ConsumersState) uint64 {
 	if len(m.GetStandIn()) == 0 {
 		return 0
 	}
@@ -42,13 +42,13 @@ func (s *Stream) standInOf(m *chanceryv1.ConsumersState) uint64 {
 }
 
 // release removes a stand-in, unless a later stream has reported for it.
-func (s *Stream) release(consumer uint64) {
-	sh := s.ledger.shard(consumer)
+func (s *Stream) release(key uint64) {
+	sh := s.ledger.shard(key)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	later := func(x report) bool { return x.opened > s.opened }
-	if e := sh.all[consumer]; e != nil && !slices.ContainsFunc(e.reports, later) {
-		s.ledger.forget(sh, consumer)
+	if e := sh.all[key]; e != nil && !slices.ContainsFunc(e.reports, later) {
+		s.ledger.forget(sh, key)
 		s.ledger.touch()
 	}
 }
@@ -57,8 +57,8 @@ func (s *Stream) release(consumer uint64) {
 // the report that released it. The caller holds mu and the shard.
 func (l *Ledger) settleStandIns(out *scanResult, e *entry) {
 	for i := range e.reports {
-		if consumer := e.reports[i].released; consumer != 0 {
-			l.addIfSettled(out, consumer, &entry{agent: true, reports: e.reports[i : i+1]})
+		if key := e.reports[i].releasedKey; key != 0 {
+			l.addIfSettled(out, key, &entry{agent: true, reports: e.reports[i : i+1]})
 		}
 	}
 }

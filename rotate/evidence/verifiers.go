@@ -84,7 +84,7 @@ func (e *entry) connected() bool {
 func (l *Ledger) verifiesHere(consumer uint64, e *entry, v verdict) bool {
 	switch {
 	case e.connected():
-		return !e.standIn
+		return !e.isStandIn
 	// A client without certificates has renewed under another consumer ID.
 	case !e.agent && len(e.issued) == 0, v.reason.Waits() && l.settledElsewhere(consumer):
 		return false

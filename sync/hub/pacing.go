@@ -64,10 +64,10 @@ type schedule struct {
 
 // turn is a stream's progress with the current reissue request.
 type turn struct {
-	queued  bool                // the stream was added to reissuer.waiting
-	grant   *grant              // nil until its turn
-	reissue *chanceryv1.Reissue // nil until its turn; every later update includes it
-	sent    bool                // an update with reissue was sent
+	queued      bool                // the stream was added to reissuer.waiting
+	grant       *grant              // nil until its turn
+	reissue     *chanceryv1.Reissue // nil until its turn; every later update includes it
+	reissueSent bool                // an update with reissue was sent
 }
 
 // message says what a stream's next message has, besides any unsent pods.
@@ -77,41 +77,49 @@ type message struct {
 	resources bool                // include the pending resources
 }
 
-// next returns what to send on the stream now, and records it as sent. If there is nothing, it sets s.timer and returns
-// a channel that is closed at the next update, and the time at which the timer fires, or zero.
+// next returns what to send on the stream now, and records it as sent. If there is nothing, changed is closed at the
+// next update, and again is when s.timer fires, or zero.
 func (h *Hub) next(s *stream, now time.Time) (n message, changed <-chan struct{}, again time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	u := h.current
-	if u == nil {
+	if u == nil { // nothing has been published
 		return message{}, h.changed.Next(), time.Time{}
 	}
-	due, again := h.isDue(s, u, now)
-	n.resources = s.pending && !now.Before(s.paused)
-	if !due && !n.resources && len(s.pods.unsent) == 0 {
-		if s.pending && (again.IsZero() || s.paused.Before(again)) {
-			again = s.paused
-		}
-		s.timer.Stop()
-		if !again.IsZero() {
-			s.timer.Reset(again.Sub(now))
-		}
-		return message{}, h.changed.Next(), again
+	updateDue, updateAt := h.isDue(s, u, now)
+	resourcesDue := s.pending && !now.Before(s.paused)
+	podsDue := len(s.pods.unsent) > 0
+	if !updateDue && !resourcesDue && !podsDue {
+		return message{}, h.changed.Next(), s.setTimer(updateAt, now)
 	}
-	if n.resources {
+	if resourcesDue {
+		n.resources = true
 		s.pending = false
 		s.paused = now.Add(resourceInterval)
 	}
-	if !due {
-		return n, nil, time.Time{}
+	if updateDue {
+		n.update = u
+		n.reissue = s.schedule.reissue
+		s.sent = u.version
+		s.schedule.checkpointsAt = time.Time{}
+		s.schedule.push = h.pushed.number
+		s.schedule.reissueSent = n.reissue != nil
 	}
-	n.update = u
-	s.sent = u.version
-	s.schedule.checkpointsAt = time.Time{}
-	s.schedule.push = h.pushed.number
-	n.reissue = s.schedule.reissue
-	s.schedule.sent = s.schedule.reissue != nil
 	return n, nil, time.Time{}
+}
+
+// setTimer sets s.timer to updateAt, or to when pending resources may be sent if that is earlier, and returns that
+// time. A zero time means never. The caller holds the hub's lock.
+func (s *stream) setTimer(updateAt, now time.Time) time.Time {
+	at := updateAt
+	if s.pending && (at.IsZero() || s.paused.Before(at)) {
+		at = s.paused
+	}
+	s.timer.Stop()
+	if !at.IsZero() {
+		s.timer.Reset(at.Sub(now))
+	}
+	return at
 }
 
 // isDue reports whether a stream is due an update, and otherwise when to check again, or zero. The caller holds mu.
@@ -124,7 +132,7 @@ func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.T
 		s.schedule.checkpointsAt = now.Add(random.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
 	}
 	checkpointsDue := lacksCheckpoints && !now.Before(s.schedule.checkpointsAt)
-	reissueDue := s.schedule.reissue != nil && !s.schedule.sent
+	reissueDue := s.schedule.reissue != nil && !s.schedule.reissueSent
 	if lacksContent || checkpointsDue || reissueDue {
 		return true, time.Time{}
 	}

@@ -172,14 +172,17 @@ func (w *Watch) Pod() (*policy.Workload, <-chan struct{}) {
 	return w.index.asLinkerd(w.query.Cluster, pod), changed
 }
 
-// find returns the pod that a query selects, or nil, and whether its cluster has been listed.
+// find returns the pod that a query selects, or nil, and whether its cluster has been listed, as Listed defines it.
+// If several clusters match, the first in x.clusters wins.
 func (x *Index) find(q Query) (_ *policy.Workload, listed bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	listed = x.pods[q.Cluster] != nil || len(x.pods) == len(x.clusters)
+	allListed := len(x.pods) == len(x.clusters)
+	listed = x.pods[q.Cluster] != nil || allListed
 	for _, cluster := range x.clusters {
 		p := x.pods[cluster][q.Key]
-		if p != nil && p.ServiceAccount == q.ServiceAccount && (q.Cluster == "" || q.Cluster == cluster) {
+		clusterMatches := q.Cluster == "" || q.Cluster == cluster
+		if clusterMatches && p != nil && p.ServiceAccount == q.ServiceAccount {
 			return p, listed
 		}
 	}

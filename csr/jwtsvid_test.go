@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
@@ -222,5 +223,25 @@ func TestD19JWTSVIDsCountAgainstTheRateLimit(t *testing.T) {
 	for _, want := range []string{"", csr.ReasonBusy} {
 		_, err := w.signJWT(bearer(token(claims{})), &chanceryv1.SignJWTRequest{Audiences: []string{"api"}})
 		wantReason(t, err, want)
+	}
+}
+
+func TestNoJWTWithoutAnIssuer(t *testing.T) {
+	var lacksIssuer atomic.Bool
+	w := newWorld(t, func(_ *world, c *csr.Config) {
+		working := standIn(c).Issuer
+		standIn(c).Issuer = func() (*ca.Issuer, error) {
+			if lacksIssuer.Load() {
+				return nil, ca.ErrNotReady
+			}
+			return working()
+		}
+	})
+	keys := w.serveJWT()
+	lacksIssuer.Store(true)
+	_, err := w.signJWT(bearer(token(claims{})), &chanceryv1.SignJWTRequest{Audiences: []string{"api"}})
+	wantStatus(t, err, codes.Unavailable, csr.ReasonNotReady, "")
+	if keys.signed.Load() != 0 {
+		t.Error("a token was signed")
 	}
 }

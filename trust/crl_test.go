@@ -364,3 +364,9 @@ func FuzzNewCRLs(f *testing.F) {
 		}
 	})
 }
+
+func TestWhatIsNoCRLHasNoValidForm(t *testing.T) {
+	if CheckCRLForm([]byte("no CRL")) == nil {
+		t.Error("accepted")
+	}
+}

@@ -77,3 +77,10 @@ func TestAPodWithoutAnSVIDGetsNoVolume(t *testing.T) {
 		}
 	})
 }
+
+func TestAVolumesGroupMustBeANumber(t *testing.T) {
+	_, err := new(driver).mountFiles("/pods/a/mount", Content{}, "0,uid=0")
+	if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "unexpected group") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
@@ -230,4 +231,28 @@ func probedAddress(p *pod) string {
 		return ""
 	}
 	return p.Addresses[0].String()
+}
+
+// announceConditions signals every node when something changes that NodePods depends on for all of them, until ctx is
+// canceled. The streams of thousands of agents then need not poll for that.
+func (c *Cluster) announceConditions(ctx context.Context) {
+	type conditions struct {
+		synced, registered bool
+		epoch              uint64
+	}
+	var last conditions
+	task.Loop{Every: time.Second}.Run(ctx, task.Do(func() {
+		_, synced := c.PodsKnown()
+		epoch, err := c.registrationsEpoch()
+		now := conditions{synced, err == nil, epoch}
+		if now == last {
+			return
+		}
+		last = now
+		c.pods.mu.RLock()
+		defer c.pods.mu.RUnlock()
+		for _, n := range c.pods.byNode {
+			n.changed.Notify()
+		}
+	}))
 }

@@ -2,13 +2,17 @@ package podauth
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
 func TestANodeAgentAsksOnlyForALivePodOfItsNode(t *testing.T) {
@@ -76,4 +80,57 @@ func TestLinkerdsProxiesAreUnknownWithoutACurrentWatch(t *testing.T) {
 		}
 		c.WatchLinkerd("linkerd")
 	}
+}
+
+// noRegistrations is a registrar that gives no pod any.
+type noRegistrations struct{ registrar }
+
+func (noRegistrations) Terms(*podwatch.Pod, string) (csr.Terms, error) {
+	return csr.Terms{}, refuse(csr.ReasonRegistration, "no such registration")
+}
+
+func TestAPodGetsOnlyItsRegistrations(t *testing.T) {
+	watched(t, func(w watching) {
+		w.c.SetRegistrar(noRegistrations{})
+		_, _, _, err := w.c.PodRegistration(agent(), "uid-0", "/other")
+		tokentest.WantDenial(w, err, codes.PermissionDenied, csr.ReasonRegistration)
+	})
+}
+
+// changingRegistrations is a registrar whose epoch a test sets.
+type changingRegistrations struct {
+	registrar
+	epoch atomic.Uint64
+}
+
+func (r *changingRegistrations) Epoch() (uint64, error) { return r.epoch.Load(), nil }
+
+func (*changingRegistrations) Listed(*podwatch.Pod) []*chanceryv1.PodRegistration { return nil }
+
+func TestANodeIsSignaledOnlyForAChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		own := podAs("ztunnel-1", agent().PodUID, "node-1", "ztunnel")
+		own.Namespace = "istio-system"
+		s.put(own)
+		c := newCluster(t, Config{Client: s.client(t), NodeAgents: []string{"istio-system/ztunnel"}})
+		r := new(changingRegistrations)
+		c.SetRegistrar(r)
+		run(t, c)
+		settle()
+		list, changed := c.NodePods(agent())
+		for _, want := range []bool{false, true} {
+			time.Sleep(2 * time.Second)
+			got := false
+			select {
+			case <-changed:
+				got = true
+			default:
+			}
+			if got != want || list.GetError() != "" {
+				t.Errorf("signaled: %t, want %t; the list's error is %q", got, want, list.GetError())
+			}
+			r.epoch.Add(1)
+		}
+	})
 }

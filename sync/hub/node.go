@@ -14,14 +14,16 @@ import (
 const (
 	// podsInterval is the minimum time between two pod lists for one agent.
 	podsInterval = 10 * time.Millisecond
-	// podsRecheck is how soon a Node's error is noticed or cleared.
+	// podsRecheck is how soon the end of a Node's error is noticed.
 	podsRecheck = 2 * time.Second
+	// podsIdle is how often a list without an error is read again, although its Node has announced no change.
+	podsIdle = time.Minute
 )
 
 // Node is the node of a stream's caller. Its pods come from Cluster.NodePods, in csr/podauth/nodes.go.
 type Node interface {
 	// Pods returns the node's pods, or the reason why the caller does not get them. The channel, which may be nil, is
-	// closed when they change. Pods does not block.
+	// closed when they change, or when an error begins. Pods does not block.
 	Pods() (*chanceryv1.NodePods, <-chan struct{})
 }
 
@@ -70,9 +72,16 @@ func (p *podsStream) refreshIfDue() {
 	case <-p.changed:
 	case <-p.timer.C:
 	default:
-		return
+		if !p.isGood() || !p.stream.revoked() { // a revocation wakes the stream, but does not close changed
+			return
+		}
 	}
 	p.refresh()
+}
+
+// isGood reports whether the latest list has no error, and will announce its next change.
+func (p *podsStream) isGood() bool {
+	return p.changed != nil && p.last.GetError() == ""
 }
 
 // refresh reads the node's pods, encodes them if they have changed, and schedules the next call.
@@ -85,8 +94,12 @@ func (p *podsStream) refresh() {
 	}
 	if samePods(list, p.last) {
 		p.changed = changed
+		every := podsRecheck
+		if p.isGood() {
+			every = podsIdle
+		}
 		// All streams recheck at the same moments, so an idle server wakes up once for them instead of once for each.
-		p.timer.Reset(time.Until(time.Now().Truncate(podsRecheck).Add(podsRecheck)))
+		p.timer.Reset(time.Until(time.Now().Truncate(every).Add(every)))
 		return
 	}
 	podsKnown := list.GetError() == "" || len(list.GetPods()) > 0 // an error may come with the last known list

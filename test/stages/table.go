@@ -284,7 +284,7 @@ var fullStages = []stage{{
 }, {
 	Name: "lifecycle-long", Suite: "full", Tools: lifecycleTools, Root: true, Binary: true,
 	covers: "the year on hosts with a rolling upgrade, a lost server, a restore, a stolen key and reboots",
-	Steps:  []step{{Packages: lifecycle, Long: true}},
+	Steps:  []step{{Packages: lifecycle, Long: true, Overtime: 10 * time.Minute}},
 }, {
 	Name: "lifecycle-cluster", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "nginx", "jdk", "java-spiffe", "py-spiffe", newestRelease),

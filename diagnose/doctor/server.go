@@ -217,9 +217,9 @@ func (e *exam) checkIssuanceLog(context.Context) {
 		return
 	}
 	if dir == "" {
-		if listed, _ := e.listedLog(""); listed != "" {
+		if listed, _ := e.listedLog(""); listed.Key != "" {
 			e.found("issuance-log.other", health.Critical, "issuanceLog",
-				"is not set, and the authority document lists %s", listed)
+				"is not set, and the authority document lists %s", listed.Key)
 		}
 		return
 	}
@@ -253,22 +253,22 @@ func (e *exam) checkIssuanceLog(context.Context) {
 		e.unchecked(subject, errors.New("the log that the authority document lists is unknown"))
 		return
 	case !registered: // it registers at its first start
-	case listed == "":
+	case listed.Key == "":
 		e.found("issuance-log.other", health.Critical, subject,
 			"is not listed in the authority document yet: run `chancery authority init` once")
-	case listed != public:
+	case listed.Key != public:
 		e.found("issuance-log.other", health.Critical, subject, "is %s, and the authority document lists %s", public,
-			listed)
+			listed.Key)
 	}
 	e.state.IssuanceLog = &health.IssuanceLog{Dir: dir, Size: c.Size, Covered: c.Size,
 		Checkpoint: modTime(filepath.Join(dir, issuelog.CheckpointFile))}
 }
 
-// listedLog returns the key of the issuance log that the authority document lists for this server, and whether it has
-// an entry for the server at all. public is the key of the server's own log, or empty if that is unknown.
-func (e *exam) listedLog(public string) (key string, registered bool) {
+// listedLog returns this server's entry among the issuance logs of the authority document, if it has one. public is the
+// key of the server's own log, or empty if that is unknown.
+func (e *exam) listedLog(public string) (entry health.Log, registered bool) {
 	if e.state == nil || e.state.Document == nil {
-		return "", false
+		return health.Log{}, false
 	}
 	// The entry is found by its key, or else by the replica's name, or else as the entry without a name.
 	for _, mine := range []func(health.Log) bool{
@@ -277,10 +277,10 @@ func (e *exam) listedLog(public string) (key string, registered bool) {
 		func(l health.Log) bool { return l.Replica == "" && !l.Dead },
 	} {
 		if i := slices.IndexFunc(e.state.Document.Logs, mine); i >= 0 {
-			return e.state.Document.Logs[i].Key, true
+			return e.state.Document.Logs[i], true
 		}
 	}
-	return "", false
+	return health.Log{}, false
 }
 
 // checkMark compares the stored document with this server's high-water mark, to detect a rollback.
@@ -300,12 +300,12 @@ func (e *exam) checkMark(context.Context) {
 		return
 	}
 	m, err := replica.ReadHighWaterMark(path, e.settings.Domain(), sealer)
-	_, registered := e.listedLog("")
+	entry, _ := e.listedLog("")
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		e.unchecked(subject, err)
 	case errors.Is(err, fs.ErrNotExist):
-		if registered && e.state.Document.Logs[0].Replica != "" { // an unnamed entry has no mark
+		if entry.Replica != "" { // a server without an entry, or with an unnamed one, has no mark
 			e.found("mark.unusable", health.Critical, subject,
 				"is missing, and the authority document lists this server, %s", e.settings.Store().Replica())
 		}

@@ -531,6 +531,29 @@ func TestD9MarkOfTheState(t *testing.T) {
 	}
 }
 
+// Whether a server must have a mark depends on its own entry in the document, wherever that stands.
+func TestMissingMarkIsJudgedByTheOwnEntry(t *testing.T) {
+	p := newServerDir(t, serverConfig)
+	s, err := server.Load(p.path("server.yaml"))
+	p.must(err)
+	p.must(os.Remove(s.Store().MarkFile()))
+	for name, c := range map[string]struct {
+		logs     []health.Log
+		findings int
+	}{
+		"named, after an unnamed entry": {[]health.Log{{Dead: true}, {Replica: s.Store().Replica()}}, 1},
+		"unnamed, after a named entry":  {[]health.Log{{Replica: "other"}, {}}, 0},
+		"not listed":                    {[]health.Log{{Replica: "other"}}, 0},
+	} {
+		e := exam{settings: s, state: new(health.State)}
+		e.state.Document = &health.Document{Logs: c.logs}
+		e.checkMark(t.Context())
+		if len(e.findings) != c.findings {
+			t.Errorf("%s: %+v, want %d findings", name, e.findings, c.findings)
+		}
+	}
+}
+
 // An unreachable shared store is reported as such, not as a refused state.
 func TestUnreachableStore(t *testing.T) {
 	p := newServerDir(t, serverConfig)

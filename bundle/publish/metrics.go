@@ -48,7 +48,7 @@ func (c progress) Collect(out chan<- prometheus.Metric) {
 	}
 	out <- prometheus.MustNewConstMetric(generation, prometheus.GaugeValue, float64(want.Generation))
 	if b != nil {
-		n := 2 - len(b.unpublished(*want))
+		n := b.countCurrent(*want)
 		out <- prometheus.MustNewConstMetric(objectsDesc, prometheus.GaugeValue, float64(n), trustBundles, "current")
 		out <- prometheus.MustNewConstMetric(objectsDesc, prometheus.GaugeValue, float64(2-n), trustBundles, "waiting")
 	}

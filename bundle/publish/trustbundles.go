@@ -278,6 +278,18 @@ func (b *bundles) hint(err error) error {
 	return err
 }
 
+// countCurrent returns how many of the two bundles have the wanted roots.
+func (b *bundles) countCurrent(want Contents) (n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, version := range []string{Live, Canary} {
+		if b.get(version).Roots == want.Roots {
+			n++
+		}
+	}
+	return n
+}
+
 func (b *bundles) unpublished(want Contents) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

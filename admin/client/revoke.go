@@ -48,6 +48,7 @@ type Delivery struct {
 	Undelivered  []string `json:"undelivered,omitempty"` // agents that lack the CRLs, or whose replica did not answer
 	Unknown      []string `json:"unknown,omitempty"`     // what could not be asked
 	Scoped       bool     `json:"scoped,omitempty"`      // the counts of agents are withheld, and 0
+	First        string   `json:"-"`                     // the replica that gave the response
 }
 
 // revocationReport is what the responses of Revoke and ListRevocations have in common.
@@ -180,6 +181,7 @@ func awaitDeliveryAt[R revocationReport](
 	}
 	d = DeliveryOf(resp)
 	d.Scoped = first.GetScoped()
+	d.First = first.GetReplica()
 	if hasPeers(first) {
 		err = d.addPeers(ctx, address, revocationAnswer{Replica: first, Value: resp}, wait)
 	} else if lag := lagging(resp); lag != "" {

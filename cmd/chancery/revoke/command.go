@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -97,7 +98,11 @@ func send(
 	}
 	resp, delivery, err := client.Revoke(ctx, address, req)
 	if err == nil { // each replica knows only its own clients
-		resp.Warnings = append(resp.Warnings, restarts(ctx, server, len(resp.Warnings) > 0)...)
+		var named []string
+		if len(resp.Warnings) > 0 {
+			named = []string{delivery.First}
+		}
+		resp.Warnings = append(resp.Warnings, restarts(ctx, server, named...)...)
 	}
 	if err == nil && req.GetPredicate().GetNode() != "" { // and its own nodes
 		dry := &chanceryv1.RevokeRequest{Predicate: req.GetPredicate(), DryRun: true}
@@ -201,7 +206,7 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			warnings := restarts(cmd.Context(), &o.Server, false)
+			warnings := restarts(cmd.Context(), &o.Server)
 			if o.Format == "json" {
 				return process.WriteJSON(cmd.OutOrStdout(), struct {
 					Restored bool     `json:"restored"`
@@ -220,9 +225,9 @@ func RestoreCommand() *cobra.Command {
 
 const restartsTimeout = 10 * time.Second
 
-// restarts asks every replica at the address which pods must restart because they hold a revoked certificate. warned
-// says that the revocation's response has named the first replica's pods already.
-func restarts(ctx context.Context, server *adminflags.Flags, warned bool) (all []string) {
+// restarts asks every replica at the address which pods must restart because they hold a revoked certificate. It
+// leaves out the replicas in named, whose pods the revocation's response has named already.
+func restarts(ctx context.Context, server *adminflags.Flags, named ...string) (all []string) {
 	const more = "more pods may need a restart: "
 	replicas, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
@@ -238,7 +243,7 @@ func restarts(ctx context.Context, server *adminflags.Flags, warned bool) (all [
 		})
 	for _, a := range answers {
 		for _, p := range a.Value.GetProblems() {
-			if named := warned && a.Replica == replicas.Reached[0]; p.GetId() == "revocation.restart" && !named {
+			if p.GetId() == "revocation.restart" && !slices.Contains(named, a.Replica.GetReplica()) {
 				all = collect.AppendNew(all, p.GetSubject()+" "+p.GetText())
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -65,7 +66,13 @@ func TestEveryReplicaIsAskedWhatToRestart(t *testing.T) {
 	targets = append(targets, client.Target{Name: "c", Dial: func(context.Context) (*client.Conn, error) {
 		return nil, errors.New("c is down")
 	}})
-	client.Register("replicas", func(context.Context, string) ([]client.Target, error) { return targets, nil })
+	var lookups atomic.Int32
+	client.Register("replicas", func(context.Context, string) ([]client.Target, error) {
+		if lookups.Add(1) == 1 { // the replica that revokes is not always the first one afterwards
+			return []client.Target{targets[1], targets[0], targets[2]}, nil
+		}
+		return targets, nil
+	})
 	for _, arg := range []string{"--node=n1", "spiffe://example.org/web"} {
 		cmd := RestoreCommand()
 		out := new(strings.Builder)

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -91,7 +92,8 @@ type Client struct {
 	batches batchQueue
 	jwt     jwtCalls
 
-	uncovered notify.Signal // an SVID has arrived whose issuer has no CRL yet, so Sync should reconnect now
+	uncovered  notify.Signal // an SVID has arrived whose issuer has no CRL yet, so Sync should reconnect now
+	journaling atomic.Bool   // the latest report asks a server to journal SVIDs
 
 	mu          sync.Mutex               // guards all below
 	last        *trust.Bundle            // the newest roots with their CRLs; nil before the first

@@ -5,9 +5,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/synchandler"
 )
 
@@ -51,4 +54,60 @@ func TestUnrecordedSVIDsWaitUntilAServerHasJournaledThem(t *testing.T) {
 	if push(3, 7); journaled.Load() != 7 {
 		t.Errorf("it has released %d", journaled.Load())
 	}
+}
+
+// connecting is an agent that signals each of its connections.
+type connecting struct {
+	client.Handler
+	connected chan struct{}
+}
+
+func (h connecting) Connected() { h.connected <- struct{}{} }
+
+// longestReconnection restarts an agent's server many times, after outages of various lengths. It returns the longest
+// time that the agent took to reconnect once the server was back.
+func longestReconnection(t *testing.T, w *world, agent client.Handler) (longest time.Duration) {
+	start := func(listen string) (addr string, stop func()) {
+		agents := hub.New(hub.Config{})
+		agents.Publish(w.update(1, 1))
+		addr, stopServer := w.serve(listen, func(c *csr.Config) { c.Agents = agents })
+		return addr, func() { agents.Close(); stopServer() }
+	}
+	addr, stop := start("127.0.0.1:0")
+	config := w.config()
+	config.Servers = []string{addr}
+	h := connecting{agent, make(chan struct{}, 1)}
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() { client.New(config).Sync(ctx, h) })
+	<-h.connected
+	for outage := range time.Duration(30) {
+		time.Sleep(time.Second)
+		stop()
+		time.Sleep(outage * time.Second)
+		_, stop = start(addr)
+		back := time.Now()
+		<-h.connected
+		longest = max(longest, time.Since(back))
+	}
+	return longest
+}
+
+// Without a stream, an agent with a failed disk withholds its renewed SVIDs, which is a finding after 5 seconds.
+func TestAgentWithAFailedDiskReconnectsAtOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		if took := longestReconnection(t, w, unrecorded{journaled: new(atomic.Uint64)}); took > time.Second {
+			t.Errorf("the agent reconnected up to %s after the server's return", took)
+		}
+	})
+}
+
+func TestOtherAgentsSpreadTheirReconnections(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		if took := longestReconnection(t, w, synchandler.Idle{}); took <= time.Second || took > 10*time.Second {
+			t.Errorf("the agent reconnected up to %s after the server's return; want between 1s and 10s", took)
+		}
+	})
 }

@@ -27,7 +27,7 @@ func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, warn
 	}
 	r, refused := errors.AsType[*Refused](err)
 	// In an outage the delay stays short. Only a refusal backs off further.
-	if !refused || r.Code == codes.Unavailable {
+	if isOutage(err) {
 		p.failures = min(p.failures, outageFailures)
 	}
 	retry := backoff.Backoff{Initial: firstBackoff, Max: maxBackoff, Jitter: jitter}
@@ -48,4 +48,10 @@ func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, warn
 		return wait + random.N(moveSpread), ""
 	}
 	return wait, "not connected to the server; keeping the last good roots and CRLs"
+}
+
+// isOutage reports whether a stream has closed or failed for lack of a server, and not because one refused the agent.
+func isOutage(err error) bool {
+	r, refused := errors.AsType[*Refused](err)
+	return !refused || r.Code == codes.Unavailable
 }

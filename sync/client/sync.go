@@ -100,6 +100,10 @@ func (c *Client) Sync(ctx context.Context, h Handler) error {
 			return nil
 		}
 		wait, warning := p.after(err, time.Since(began))
+		// An agent whose disk has failed delivers no new SVID without a stream, so it does not wait for its turn.
+		if c.journaling.Load() && isOutage(err) {
+			wait = min(wait, firstBackoff)
+		}
 		if warning != "" && warnings.Allow() {
 			c.config.Logger.Warn(warning, "server", strings.Join(c.config.Servers, ","), "reason", err.Error(),
 				"retry_in", wait.Round(time.Millisecond).String())

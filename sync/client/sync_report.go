@@ -45,6 +45,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	next.findings = w.config.Metrics.addSelfReport(w.state)
 	w.state.RecoveryKey = w.config.PinnedTrust.recoveryKey()
 	w.state.Consumers, next.consumers = w.handler.Consumers()
+	w.journaling.Store(w.state.Consumers.GetUnrecorded() > 0)
 	w.unwatch()
 	next.subscriptions, w.unwatch = subscribe(w.types, w.state)
 	unknown, former := w.handler.Names()

@@ -136,6 +136,9 @@ type JWTRule struct {
 	At                    string          `json:"at,omitempty"`
 }
 
+// Accepts reports whether the rule is for an issuer's tokens. A rule without an issuer accepts any, as in Envoy.
+func (r JWTRule) Accepts(issuer string) bool { return r.Issuer == "" || r.Issuer == issuer }
+
 // JWTHeader is a header that may have a token, after Prefix.
 type JWTHeader struct {
 	Name   string `json:"name"`

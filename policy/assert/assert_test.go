@@ -243,6 +243,19 @@ func TestPresent(t *testing.T) {
 	if _, err := Present(set, query(), nil, "secret-that-is-no-token", now); err == nil || strings.Contains(err.Error(), "secret") {
 		t.Errorf("no token: %v", err)
 	}
+
+	anyIssuer := policy.JWTRule{JWKS: string(jwks), FromHeaders: []policy.JWTHeader{{Name: "X-Any"}}}
+	set.Requests[0].Rules = append([]policy.JWTRule{anyIssuer}, set.Requests[0].Rules...)
+	for issuer, header := range map[string]string{"nobody": "x-any", "header": "x-token"} {
+		q, err := Present(set, query(), nil, sign(issuer, later), now)
+		if err != nil || q.Request.Claims["iss"] != issuer || q.Request.Before[header] == nil {
+			t.Errorf("a token from %s, with a rule without an issuer: %+v, %v", issuer, q.Request, err)
+		}
+		q, err = Present(set, query(), map[string]any{"iss": issuer}, "", now)
+		if err != nil || q.Request.Claims["iss"] != issuer {
+			t.Errorf("claims from %s, with a rule without an issuer: %+v, %v", issuer, q.Request, err)
+		}
+	}
 }
 
 func TestTheFirstRequestFieldIsNamed(t *testing.T) {

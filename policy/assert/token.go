@@ -51,7 +51,7 @@ func (e *KeylessError) Error() string {
 		e.Issuer)
 }
 
-// place puts a token where the first rule for its issuer looks for it, or else where tokens usually are.
+// place puts a token where the rule for its issuer looks for it, or else where tokens usually are.
 func place(r *policy.Request, set *policy.Set, token string) error {
 	issuer, err := issuerOf(token)
 	if err != nil {
@@ -61,7 +61,7 @@ func place(r *policy.Request, set *policy.Set, token string) error {
 	if r.Headers == nil {
 		r.Headers = map[string][]string{}
 	}
-	switch rule := collect.Find(set.JWTRules(), func(r policy.JWTRule) bool { return r.Issuer == issuer }); {
+	switch rule := ruleFor(set, issuer); {
 	case len(rule.FromHeaders) > 0:
 		h := rule.FromHeaders[0]
 		r.Headers[strings.ToLower(h.Name)] = []string{h.Prefix + token}
@@ -77,6 +77,15 @@ func place(r *policy.Request, set *policy.Set, token string) error {
 		r.Headers["authorization"] = []string{"Bearer " + token}
 	}
 	return nil
+}
+
+// ruleFor returns the first rule that names an issuer, or else the first that accepts any, or else the zero rule.
+func ruleFor(set *policy.Set, issuer string) policy.JWTRule {
+	rules := set.JWTRules()
+	if named := collect.FindPointer(rules, func(r *policy.JWTRule) bool { return r.Issuer == issuer }); named != nil {
+		return *named
+	}
+	return collect.Find(rules, func(r policy.JWTRule) bool { return r.Accepts(issuer) })
 }
 
 // maxToken bounds a token, in bytes.

@@ -78,7 +78,7 @@ func audience(a string) string {
 
 // verify checks a token against the rule.
 func (r *rule) verify(t *token, now time.Time) *bad {
-	if r.Issuer != "" && t.issuer != r.Issuer { // a rule without an issuer accepts any, as in Envoy
+	if !r.Accepts(t.issuer) {
 		return unauthorized(otherIssuer)
 	}
 	at := uint64(max(0, now.Unix()))

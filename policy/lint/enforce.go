@@ -213,11 +213,11 @@ func unverified(a *policy.Authorization, requests []*policy.RequestAuthenticatio
 	return all
 }
 
-// issues reports whether a rule has the issuer or, if begins is set, one that starts with it.
+// issues reports whether a rule accepts the issuer or, if begins is set, one that starts with it.
 func issues(requests []*policy.RequestAuthentication, issuer string, begins bool) bool {
 	for _, r := range requests {
 		for _, rule := range r.Rules {
-			if rule.Issuer == issuer || (begins && strings.HasPrefix(rule.Issuer, issuer)) {
+			if rule.Accepts(issuer) || (begins && strings.HasPrefix(rule.Issuer, issuer)) {
 				return true
 			}
 		}

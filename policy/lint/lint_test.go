@@ -143,6 +143,8 @@ var cases = []struct {
 	{NoTokens, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`), "shop/web verifies no tokens: no RequestAuthentication applies to it"},
 	{NoTokens, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["https://x/ann"]}}]}]`) + doc("RequestAuthentication", "r", "", "jwtRules: [{issuer: \"https://y\"}]"), `shop/web verifies no tokens from issuer "https://x"`},
 	{NoTokens, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["https://y/ann", "https://y/*"]}}]}]`) + doc("RequestAuthentication", "r", "", "jwtRules: [{issuer: \"https://y\"}]"), ""},
+	{NoTokens, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["https://x/ann"]}}]}]`) +
+		doc("RequestAuthentication", "r", "", `jwtRules: [{jwksUri: "https://y/keys"}]`), ""},
 	{TokenNotRequired, doc("RequestAuthentication", "r", "web", "jwtRules: [{issuer: \"https://y\"}]"), "r spec.jwtRules shop/web accepts requests without a token"},
 	{TokenNotRequired, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`) + doc("RequestAuthentication", "r", "web", "jwtRules: [{issuer: \"https://y\"}]"), ""},
 	{TokenLocation, doc("RequestAuthentication", "r", "web", "jwtRules: [{issuer: \"https://y\"}, {issuer: \"https://z\"}]"), "tokens from https://y and https://z are both read from header authorization"},

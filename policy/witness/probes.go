@@ -259,9 +259,10 @@ func (p *Probe) audience(set *policy.Set) {
 	if p.Claims == nil || p.Claims["aud"] != nil {
 		return
 	}
+	issuer, _ := p.Claims["iss"].(string)
 	for _, r := range set.Requests {
 		for _, rule := range r.Rules {
-			if rule.Issuer == p.Claims["iss"] && len(rule.Audiences) > 0 {
+			if rule.Accepts(issuer) && len(rule.Audiences) > 0 {
 				p.claim([]string{"aud"}, rule.Audiences[0])
 				return
 			}

@@ -22,7 +22,7 @@ func Authenticate(requests []*policy.RequestAuthentication, claims map[string]an
 	for _, r := range requests {
 		for _, rule := range r.Rules {
 			rules++
-			if rule.Issuer != issuer {
+			if !rule.Accepts(issuer) {
 				continue
 			}
 			knownIssuer = true

@@ -63,10 +63,7 @@ func certificateSource(c *tlsv3.TlsCertificate) ([]byte, error) {
 }
 
 // edge returns the workload's gateway settings, which come from its labels.
-func (o *own) edge() gateway.Edge {
-	w := &o.policies.Set().Workload
-	return gateway.Of(w.Labels, w.IsIngress())
-}
+func (o *own) edge() gateway.Edge { return o.policies.Set().Workload.Edge() }
 
 // httpChain returns the name of an HTTP chain in its listener, which has a suffix on a gateway with strict paths. The
 // chain's logs and filters use the name without the suffix.

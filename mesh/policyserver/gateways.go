@@ -28,7 +28,7 @@ func (s *survey) edgeOf(c cohort, set *policy.Set) *edge {
 		return nil
 	}
 	w := &set.Workload
-	e := &edge{Edge: gateway.Of(w.Labels, w.IsIngress()), set: set, opaque: map[uint16]bool{}}
+	e := &edge{Edge: w.Edge(), set: set, opaque: map[uint16]bool{}}
 	if !e.Gateway || s.mesh.proxies.OpaquePorts == nil {
 		return e
 	}

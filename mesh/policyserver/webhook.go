@@ -17,7 +17,6 @@ import (
 	meshlinkerd "github.com/chancery-project/chancery/mesh/linkerd"
 	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -130,7 +129,7 @@ func (d *Controller) selectsOnlyGateways(t *policy.Target) (some bool) {
 		if cmp.Or(t.Namespace, p.Namespace) != p.Namespace || !t.Selects(p.Labels) {
 			continue
 		}
-		if w := (policy.Workload{Labels: p.Labels}); !gateway.Of(p.Labels, w.IsIngress()).StrictPaths {
+		if w := (policy.Workload{Labels: p.Labels}); !w.Edge().StrictPaths {
 			return false
 		}
 		some = true

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -224,8 +223,8 @@ func (c *session) answerDemands(r *response) {
 	for _, name := range c.demanded[r.TypeUrl] {
 		if resource, ok := c.table.Get(prefixes[r.TypeUrl] + name); !ok {
 			r.RemovedResources = append(r.RemovedResources, name)
-		} else if !slices.Contains(r.Resources, resource) {
-			r.Resources = append(r.Resources, resource)
+		} else {
+			r.Resources = collect.AppendNew(r.Resources, resource)
 		}
 	}
 	delete(c.demanded, r.TypeUrl)

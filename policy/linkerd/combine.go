@@ -179,6 +179,4 @@ func narrower(a, b []string, covers func(pattern, other string) bool) []string {
 	return distinct(covered(a, b), covered(b, a))
 }
 
-func distinct(a, b []string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
-}
+func distinct(a, b []string) []string { return collect.Distinct(slices.Concat(a, b)) }

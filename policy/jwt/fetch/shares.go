@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -34,11 +35,9 @@ func (f *Fetcher) share(requests []*policy.RequestAuthentication) (map[source]de
 	for _, r := range requests {
 		for i := range r.Rules {
 			if s, ok := sourceOf(&r.Rules[i]); ok {
-				if wanted[r.Ref.Namespace] == nil {
-					wanted[r.Ref.Namespace] = map[source]time.Duration{}
-				}
 				timeout := cmp.Or(max(min(r.Rules[i].Timeout, TimeoutMost), 0), Timeout)
-				wanted[r.Ref.Namespace][s] = max(wanted[r.Ref.Namespace][s], timeout)
+				own := wanted[r.Ref.Namespace]
+				wanted[r.Ref.Namespace] = collect.Put(own, s, max(own[s], timeout))
 			}
 		}
 	}

@@ -253,8 +253,8 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 	b.begin(o)
 	x := *outsideOf(o)
 	if x.Loopback && !b.c.writtenByAdmins(b.entry) {
-		b.report(asHarmful, "it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
-			"address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
+		b.report(asHarmful, "it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a "+
+			"loopback address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
 		return
 	}
 	ips := collect.Sum(x.Ranges, rangeSize)
@@ -486,7 +486,8 @@ func (at opening) widestIn(all map[opening]*mesh.Destination) *mesh.Destination 
 func (b *outsideBuilder) claim(at opening) bool {
 	first := b.openedFor(at)
 	if first != nil && first.Outside.By != b.entry.Name.String() {
-		b.report(asWarning, "that entry applies", "ServiceEntry %s also opens port %d of %s", first.Outside.By, at.port, at.host)
+		b.report(asWarning, "that entry applies", "ServiceEntry %s also opens port %d of %s",
+			first.Outside.By, at.port, at.host)
 	}
 	return first == nil
 }

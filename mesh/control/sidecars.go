@@ -47,7 +47,8 @@ func (b *outsideBuilder) addSidecars(all []*registry.Object) {
 			b.begin(o)
 			client := mesh.Client{Cluster: o.Cluster, Namespace: o.Namespace, Labels: s.Labels}
 			if why := b.whyNoPassthrough(b.c, client); why != "" {
-				b.report(asHarmful, "a Sidecar can only narrow what is allowed", "ALLOW_ANY has no effect, because %s", why)
+				b.report(asHarmful, "a Sidecar can only narrow what is allowed",
+					"ALLOW_ANY has no effect, because %s", why)
 			}
 		}
 	}

@@ -67,6 +67,26 @@ func TestFailedRenewalLeavesNoKey(t *testing.T) {
 	}
 }
 
+func TestFailedRenewalOfTheSecondIssuerLeavesNoKey(t *testing.T) {
+	c := setup(t, t.TempDir())
+	store := &partlyDownKeys{Store: keys.NewMemory()}
+	c.Keys = store
+	if _, err := Init(t.Context(), c, "test"); err != nil {
+		t.Fatal(err)
+	}
+	k := openAsLeader(t, c)
+	migrate(t, k)
+	state := k.stateOf(k.Document())
+	store.down = state.Get(document.KindRoot, state.Rotation.ToRoot).KeyRef
+	due := time.Now().Add(ca.DefaultIssuerTTL * 2 / 3)
+	if err := k.renewSecond(t.Context(), k.Document(), due); !errors.Is(err, ca.ErrNotReady) {
+		t.Fatalf("renewing without the new root's key: %v", err)
+	}
+	if store.count != 4 {
+		t.Errorf("the store has %d keys; expected only those of the two roots and their issuers", store.count)
+	}
+}
+
 // hangingKeys is a key store that can stop answering.
 type hangingKeys struct {
 	counting

@@ -180,7 +180,7 @@ func LeafLifetime(notBefore, notAfter time.Time) time.Duration {
 
 // IssuedAt estimates when a leaf was signed under a profile with this backdate.
 func IssuedAt(leaf *x509.Certificate, backdate time.Duration) time.Time {
-	return leaf.NotBefore.Add(min(backdate, leaf.NotAfter.Sub(leaf.NotBefore)/(backdateDivisor+1)))
+	return leaf.NotBefore.Add(min(backdate, pki.Lifetime(leaf)/(backdateDivisor+1)))
 }
 
 // Lifetime clamps a requested lifetime between MinTTL and the profile's maximum. It returns the default if none is

@@ -217,7 +217,7 @@ func (k *Rotator) Run(ctx context.Context) error {
 		k.config.Logger.Info("identity renewed", "spiffe_id", next.ID.String(), "serial", next.Serial(),
 			"not_after", next.NotAfter().UTC(), "renew_at", at.UTC().Truncate(time.Second), "key_type", k.keyType)
 		leaf := next.Leaf()
-		rest := min(leaf.NotAfter.Sub(leaf.NotBefore)/restDivisor, maxRest)
+		rest := min(pki.Lifetime(leaf)/restDivisor, maxRest)
 		k.synced = k.sleep(ctx, rest, leaf.NotBefore, at)
 	}
 	return nil

@@ -116,6 +116,6 @@ func coversCluster(x *document.DownstreamServer, now time.Time) bool {
 	// The cluster's Until is up to a sixteenth of the lifetime after the expiry of the last issuer that it got. A gap
 	// of more than an eighth therefore means a newer issuer, whose CRL is missing. The cluster may sign with that once
 	// the known issuer must be renewed.
-	hasNewer := x.Until.Sub(issuer.NotAfter) > issuer.NotAfter.Sub(issuer.NotBefore)/8
+	hasNewer := x.Until.Sub(issuer.NotAfter) > pki.Lifetime(issuer)/8
 	return !hasNewer || !siblings.MustRenew(issuer, now)
 }

@@ -41,10 +41,9 @@ func (d *Distributor) parentGap() string {
 		}
 	}
 	lacking := map[string]bool{}
-	for i := range s.Authorities {
-		a := &s.Authorities[i]
+	for a := range s.OfKind(document.KindIssuer) {
 		issuer, err := a.X509()
-		if err != nil || a.Kind != document.KindIssuer || time.Now().After(issuer.NotAfter) {
+		if err != nil || time.Now().After(issuer.NotAfter) {
 			continue
 		}
 		confirmed := serialsOf(issuer, theirs)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/network"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -246,7 +247,7 @@ func (c *Client) endorsedBy(pin string) *tls.Config {
 			now := time.Now()
 			if now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
 				return fmt.Errorf("the server's certificate is valid only from %s to %s",
-					leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339))
+					text.Time(leaf.NotBefore), text.Time(leaf.NotAfter))
 			}
 			return nil
 		},

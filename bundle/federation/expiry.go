@@ -24,7 +24,7 @@ func expiryProblems(subject string, roots []*x509.Certificate, fetched bool, now
 	if last == nil {
 		return nil
 	}
-	lifetime := last.NotAfter.Sub(last.NotBefore)
+	lifetime := pki.Lifetime(last)
 	notice := min(lifetime/importedDivisor, importedNotice)
 	cause := "its bundle was imported, and nothing refreshes it"
 	if fetched {

@@ -118,10 +118,7 @@ func (s *Settings) Open(env Env) *Controller {
 func (c *Controller) state() *document.DomainState { return c.stateOf(c.env.Authority.Document()) }
 
 func (c *Controller) stateOf(doc *document.Document) *document.DomainState {
-	if s := doc.Of(c.env.Authority.Domain()); s != nil {
-		return s
-	}
-	return new(document.DomainState)
+	return doc.OrEmpty(c.env.Authority.Domain())
 }
 
 // Run manages the keys and serves discovery until ctx is canceled.

@@ -223,7 +223,7 @@ func (s *secret) current(data map[string][]byte, roots string, issuer *x509.Cert
 	}
 	leaf := pair.Leaf
 	// Backdating does not count, or a short certificate would be due at once.
-	lifetime := min(leaf.NotAfter.Sub(leaf.NotBefore), s.p.config.Istio.Lifetime)
+	lifetime := min(pki.Lifetime(leaf), s.p.config.Istio.Lifetime)
 	due := time.Until(leaf.NotAfter) < lifetime*2/3 && expiry.After(leaf.NotAfter)
 	if due || !pki.Issued(issuer, leaf) || !slices.Equal(leaf.DNSNames, s.p.config.Istio.DNSNames) {
 		return false

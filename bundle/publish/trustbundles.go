@@ -19,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/task"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube"
 )
 
@@ -229,7 +230,7 @@ func (b *bundles) write(ctx context.Context, version, roots string, have found, 
 	c := b.contests[version]
 	now := time.Now()
 	if now.Before(c.until) && have.other != "" {
-		return fmt.Errorf("ClusterTrustBundle %s is left to %s until %s", name, c.held, c.until.UTC().Format(time.RFC3339))
+		return fmt.Errorf("ClusterTrustBundle %s is left to %s until %s", name, c.held, text.Time(c.until))
 	}
 	force, err := c.force(name, have.ownership, b.p.config.Force, now)
 	if err != nil {

@@ -29,7 +29,7 @@ type Roots struct {
 // MustRenew reports whether a CA is about to replace an issuer without waiting for other CAs, or has done so. It stops
 // waiting with at most a sixth of the lifetime left.
 func MustRenew(issuer *x509.Certificate, now time.Time) bool {
-	return issuer.NotAfter.Sub(now) < issuer.NotAfter.Sub(issuer.NotBefore)/5
+	return issuer.NotAfter.Sub(now) < pki.Lifetime(issuer)/5
 }
 
 // AddSidecars sets Roots, RootCRLs and Gaps of a new selection. signed are the roots' CRLs that this CA has signed.

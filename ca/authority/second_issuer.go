@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
@@ -97,7 +96,7 @@ func (a *Manager) prepareSecondIfDue(ctx context.Context, doc *document.Document
 	if due := now.Sub(begin) > lifetime/2 || second.Postdated(now); !due {
 		return nil
 	}
-	cert, key, err := a.cache.NewIssuer(ctx, doc, root, cmp.Or(a.lifetimes().issuer, ca.DefaultIssuerTTL))
+	cert, key, err := a.cache.NewIssuer(ctx, doc, root, a.lifetimes().issuer)
 	if err != nil {
 		a.deleteUnusedKeys(ctx, key) // or each retry would leave one behind while the root key fails
 		return fmt.Errorf("creating the next issuer under root %s: %w", root, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // The API's limits on the lifetime of pod certificates, and on their refresh time.
@@ -194,7 +195,7 @@ func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, er
 		if err != nil {
 			return nil, err
 		}
-		switch lifetime := d.Certificate().NotAfter.Sub(d.Certificate().NotBefore); {
+		switch lifetime := pki.Lifetime(d.Certificate()); {
 		case lifetime <= o.maxLifetime && lifetime >= o.minLifetime:
 			return d, nil
 		case lifetime < o.minLifetime && !d.Certificate().NotAfter.Before(i.NotAfter()): // the chain expires too soon

@@ -29,11 +29,7 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 	p := &document.Parent{Version: d.Version, Revision: s.Revision(), Active: active.ID, Former: s.Former}
 	p.Readmitted = readmitted(s)
 	p.CrossSigned = slices.Clone(s.AllCrossSigned())
-	for i := range s.Authorities {
-		a := &s.Authorities[i]
-		if a.Kind != document.KindRoot {
-			continue
-		}
+	for a := range s.OfKind(document.KindRoot) {
 		cert, err := a.X509()
 		if err != nil {
 			return nil, err

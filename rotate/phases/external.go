@@ -35,10 +35,9 @@ func (q Request) checkNewRoot(s *document.DomainState, active *document.Authorit
 	if err := s.CheckUntainted(root); err != nil {
 		return fmt.Errorf("the new root: %w", err)
 	}
-	for i := range s.Authorities {
-		a := &s.Authorities[i]
+	for a := range s.OfKind(document.KindRoot) {
 		have, err := a.X509()
-		if err != nil || a.Kind != document.KindRoot {
+		if err != nil {
 			continue
 		}
 		collides := a.ID == pki.ID(root) || trust.SameKey(have.PublicKey, root.PublicKey)

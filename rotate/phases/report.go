@@ -28,10 +28,8 @@ func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 	if s == nil {
 		return out
 	}
-	for i := range s.Authorities {
-		if a := &s.Authorities[i]; a.Kind == document.KindRoot {
-			out.Roots = append(out.Roots, a.ID)
-		}
+	for a := range s.OfKind(document.KindRoot) {
+		out.Roots = append(out.Roots, a.ID)
 	}
 	if issuer, err := d.Active(td, document.KindIssuer); err == nil {
 		out.Signing = issuer.RootID()

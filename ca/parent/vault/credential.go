@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 const (
@@ -54,7 +55,7 @@ func (p *Parent) maintain(ctx context.Context, l *lease, now time.Time) error {
 	}
 	var ending error
 	if own != nil {
-		ending = expiresSoon("the client certificate", own.Leaf.NotAfter, own.Leaf.NotAfter.Sub(own.Leaf.NotBefore), now)
+		ending = expiresSoon("the client certificate", own.Leaf.NotAfter, pki.Lifetime(own.Leaf), now)
 	}
 	if p.config.TokenFile == "" {
 		_, err := p.credentials()

@@ -25,11 +25,6 @@ func (s *scope) foreignPod(name string) bool {
 	return !s.hasNamespace(namespace)
 }
 
-// summarized replaces messages that may name the objects of others with one summary. No messages give an empty list.
-func summarized(messages []string, summary string) []string {
-	return []string{summary + askViewer}[:min(len(messages), 1)]
-}
-
 // describeCall answers for a call from one of the scope's namespaces, to one of them or to an outside host.
 func (c call) describeCall(ctx context.Context, request any) (any, error) {
 	q := request.(*adminv1.DescribeCallRequest)
@@ -67,10 +62,10 @@ func (c call) describeCall(ctx context.Context, request any) (any, error) {
 		c.hideRevoked(b.Policies)
 	}
 	f.Scoped = true
-	f.SourceErrors = summarized(f.SourceErrors, "a source cannot be read")
-	f.Closures = summarized(f.Closures, "an object is invalid")
+	f.SourceErrors = summary(f.SourceErrors, "a source cannot be read"+askViewer)
+	f.Closures = summary(f.Closures, "an object is invalid"+askViewer)
 	if x := f.Outside; x != nil {
-		x.Misses = summarized(x.Misses, "Some entries name the host but do not open it")
+		x.Misses = summary(x.Misses, "Some entries name the host but do not open it"+askViewer)
 	}
 	facts, err := json.Marshal(f)
 	return &adminv1.DescribeCallResponse{Facts: facts}, err
@@ -110,7 +105,7 @@ func (c call) listPolicies(ctx context.Context, request any) (any, error) {
 	} else if all.Omitted > 0 {
 		out.Warnings = []string{"the list may be incomplete; name a namespace"}
 	}
-	out.Trouble = summarized(all.Trouble, "the server's policies may be out of date")
+	out.Trouble = summary(all.Trouble, "the server's policies may be out of date"+askViewer)
 	for _, p := range all.Policies {
 		var s policy.Status
 		readable := json.Unmarshal(p.Status, &s) == nil

@@ -204,7 +204,7 @@ const (
 	otherLog = ": a dry run searches only the log"
 )
 
-// summary replaces any lines with one text.
+// summary replaces any lines, which may name the objects of others, with one text.
 func summary(lines []string, text string) []string {
 	if len(lines) == 0 {
 		return nil

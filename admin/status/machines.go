@@ -24,7 +24,7 @@ func (m AbsentMachine) String() string { return m.Name + ", last seen " + text.T
 
 // AssessMachines compares the enrolled machines with the connected ones. Assess calls it.
 func (in *Installation) AssessMachines(answers []*Answer) {
-	answers = slices.DeleteFunc(slices.Clone(answers), func(a *Answer) bool { return a.Agents.GetMachines() == nil })
+	answers = collect.Filter(answers, func(a *Answer) bool { return a.Agents.GetMachines() != nil })
 	if len(answers) == 0 {
 		return
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -84,10 +85,10 @@ func PrintAuthority(out io.Writer, format string, resp *chanceryv1.GetAuthoritie
 			case format == "text":
 				tainted := ""
 				if a.Tainted != nil {
-					tainted = "  TAINTED since " + a.Tainted.Format(time.RFC3339)
+					tainted = "  TAINTED since " + text.Time(*a.Tainted)
 				}
 				fmt.Fprintf(out, "  %-6s  %-8s  %s  until %s  %s%s\n", a.Kind, a.State, a.ID,
-					a.NotAfter.Format(time.RFC3339), process.Printable(a.Subject), tainted)
+					text.Time(a.NotAfter), process.Printable(a.Subject), tainted)
 			case a.Kind == string(document.KindRoot):
 				fmt.Fprint(out, a.Certificate)
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/verifiers"
@@ -133,7 +134,7 @@ func inspectCertificate(c *x509.Certificate, now time.Time) block {
 	} else if ca.IsMinted(c) {
 		b.Attestation = "no: an admin has minted it"
 	} else if a != nil {
-		b.Attestation = fmt.Sprintf("token seen %s, cluster %s", a.Time.UTC().Format(time.RFC3339), a.Cluster)
+		b.Attestation = fmt.Sprintf("token seen %s, cluster %s", text.Time(a.Time), a.Cluster)
 		if a.Node != "" { // tokens that are bound to no pod have none
 			b.Attestation += ", node " + a.Node
 		}
@@ -237,18 +238,18 @@ func (b block) print(out io.Writer) {
 	line("issuer", b.Issuer)
 	line("serial", b.Serial)
 	if b.NotBefore != nil && b.NotAfter != nil {
-		line("valid", b.NotBefore.Format(time.RFC3339)+" to "+b.NotAfter.Format(time.RFC3339))
+		line("valid", text.Time(*b.NotBefore)+" to "+text.Time(*b.NotAfter))
 	} else if b.NotAfter != nil {
-		line("valid", "until "+b.NotAfter.Format(time.RFC3339))
+		line("valid", "until "+text.Time(*b.NotAfter))
 	}
 	line("audiences", strings.Join(b.Audiences, ", "))
 	line("keys", strings.Join(b.Keys, ", "))
 	line("refresh", b.RefreshHint)
 	line("number", b.Number)
 	if b.ThisUpdate != nil {
-		valid := "from " + b.ThisUpdate.Format(time.RFC3339)
+		valid := "from " + text.Time(*b.ThisUpdate)
 		if b.NextUpdate != nil {
-			valid = b.ThisUpdate.Format(time.RFC3339) + " to " + b.NextUpdate.Format(time.RFC3339)
+			valid = text.Time(*b.ThisUpdate) + " to " + text.Time(*b.NextUpdate)
 		}
 		line("valid", valid)
 	}
@@ -264,11 +265,11 @@ func (b block) print(out io.Writer) {
 		line("revoked", "none")
 	}
 	for _, e := range b.Revoked {
-		text := e.Serial + " at " + e.Time.Format(time.RFC3339)
+		revoked := e.Serial + " at " + text.Time(e.Time)
 		if e.Reason != 0 {
-			text += ", " + trust.ReasonName(e.Reason)
+			revoked += ", " + trust.ReasonName(e.Reason)
 		}
-		line("revoked", text)
+		line("revoked", revoked)
 	}
 	for _, f := range b.Findings {
 		line("finding", f)

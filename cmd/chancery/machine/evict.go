@@ -2,7 +2,6 @@ package machine
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -96,7 +95,7 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 	if err := in.print(e, "%s", strings.Join(lines, "\n")); err != nil || len(e.Incomplete) == 0 {
 		return err
 	}
-	return &cli.ExitError{Code: 2, Err: errors.New("INCOMPLETE: " + strings.Join(e.Incomplete, "; "))}
+	return cli.Exitf(2, "INCOMPLETE: %s", strings.Join(e.Incomplete, "; "))
 }
 
 // revoke revokes what was issued to an evicted machine.

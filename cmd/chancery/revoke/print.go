@@ -2,7 +2,6 @@ package revoke
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -230,7 +229,7 @@ func incomplete(d client.Delivery) error {
 	if len(why) == 0 {
 		return nil
 	}
-	return &cli.ExitError{Code: 2, Err: errors.New("INCOMPLETE: " + strings.Join(why, ". INCOMPLETE: "))}
+	return cli.Exitf(2, "INCOMPLETE: %s", strings.Join(why, ". INCOMPLETE: "))
 }
 
 // revocationJSON is one revocation in `revoke list -o json`.

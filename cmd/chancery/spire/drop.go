@@ -2,7 +2,6 @@ package spire
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -68,5 +67,5 @@ func (o *options) drop(cmd *cobra.Command, _ []string) error {
 	if r.Breaks == nil {
 		remedy = "; add --spire-socket to check them, or --force"
 	}
-	return &cli.ExitError{Code: 2, Err: errors.New("nothing was dropped: " + found + remedy)}
+	return cli.Exitf(2, "nothing was dropped: %s%s", found, remedy)
 }

@@ -24,9 +24,9 @@ func (r *Report) Err(command string) error {
 	if r.Severity == health.OK {
 		return nil
 	}
-	return &cli.ExitError{Code: r.Severity.ExitCode(), Err: fmt.Errorf("%s: %d critical, %s", command,
+	return cli.Exitf(r.Severity.ExitCode(), "%s: %d critical, %s", command,
 		health.CountOf(r.Findings, health.Critical),
-		text.Count(health.CountOf(r.Findings, health.Warning), "warning"))}
+		text.Count(health.CountOf(r.Findings, health.Warning), "warning"))
 }
 
 // PrintSummary prints the problems, and then the full state of the server if it is known.

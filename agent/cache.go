@@ -26,9 +26,9 @@ import (
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/rotate"
-	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 const (
@@ -244,7 +244,7 @@ func (c *svidCache) save() <-chan struct{} {
 // fill sets the stored fields from id.
 func (e *cacheEntry) fill() (err error) {
 	if e.id != nil {
-		e.Chain = sds.RawOf(e.id.Chain)
+		e.Chain = pki.DER(e.id.Chain)
 		e.Received = e.id.ReceivedAt
 		e.Key, err = x509.MarshalPKCS8PrivateKey(e.id.Key)
 	}

@@ -2,7 +2,6 @@ package csr
 
 import (
 	"bytes"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -10,24 +9,20 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // EncodeRoots returns the wire form of a bundle and its migration bundles.
 func EncodeRoots(b *trust.Bundle) *chanceryv1.Bundle {
 	m := &chanceryv1.Bundle{TrustDomain: b.Domain().String(), Generation: b.Generation()}
-	m.Roots = rawCertificates(b.Roots())
-	m.FollowedRoots = rawCertificates(b.Followed())
+	m.Roots = pki.DER(b.Roots())
+	m.FollowedRoots = pki.DER(b.Followed())
 	for _, k := range b.MigrationBundles() {
-		roots := &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: rawCertificates(k.Roots())}
+		roots := &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: pki.DER(k.Roots())}
 		m.Kin = append(m.Kin, roots)
 	}
 	return m
-}
-
-func rawCertificates(certs []*x509.Certificate) [][]byte {
-	return collect.Map(certs, func(x *x509.Certificate) []byte { return x.Raw })
 }
 
 // BundleSource supplies the bundle and its signer. *distribute.BundleSource implements it.

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Chains holds what all responses of one issuer share, in the formats of both APIs. It is encoded once for each issuer,
@@ -35,7 +36,7 @@ func (c *ChainCache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 	}
 	r := &Chains{issuer: i, ski: i.SKI(), calls: l.Calls(i.SKI(), i.Bundle().Generation()),
 		bundle: EncodeRoots(i.Bundle())}
-	r.der = rawCertificates(i.Chain())
+	r.der = pki.DER(i.Chain())
 	chain, roots := i.ChainAndRoots()
 	r.pem = collect.Map(chain, func(x *x509.Certificate) string { return string(trust.EncodeCertificates(x)) })
 	r.pem = append(r.pem, string(trust.EncodeCertificates(roots...)))

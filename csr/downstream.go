@@ -135,7 +135,7 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	case err != nil:
 		return nil, denied(codes.Internal, ReasonInternal, "%v", err)
 	}
-	return &chanceryv1.SignIssuerResponse{Chain: rawCertificates(chain)}, nil
+	return &chanceryv1.SignIssuerResponse{Chain: pki.DER(chain)}, nil
 }
 
 // issuerLifetime clamps the requested lifetime to the grant. An overflowing value is an error.

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // MaxFederated limits the federated trust domains that are sent to agents.
@@ -54,7 +55,7 @@ func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*t
 	m := &chanceryv1.Federation{TrustDomain: own.String(), Version: version}
 	for _, b := range sorted {
 		m.Bundles = append(m.Bundles, &chanceryv1.ForeignBundle{
-			TrustDomain: b.Domain().String(), Sequence: b.Generation(), Roots: rawCertificates(b.Roots()),
+			TrustDomain: b.Domain().String(), Sequence: b.Generation(), Roots: pki.DER(b.Roots()),
 		})
 	}
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)

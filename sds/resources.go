@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/sds/xds"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // This file resolves an SDS resource name in a caller's view. The package comment lists the names and their results.
@@ -150,7 +151,7 @@ func (v *View) identity(name string) *trust.Identity {
 
 // identityAnswer returns an SVID with its key.
 func identityAnswer(id *trust.Identity) Answer {
-	a := known(SecretVersion("identity", RawOf(id.Chain)...), func() (*tlsv3.Secret, error) {
+	a := known(SecretVersion("identity", pki.DER(id.Chain)...), func() (*tlsv3.Secret, error) {
 		return CertificateSecret(id.Chain, id.Key)
 	})
 	a.Identity = id
@@ -284,7 +285,7 @@ func (v *View) isAlias(p serviceIDs, id trust.ID) bool {
 // with MergeFrom, which appends repeated fields, and accepts a peer that satisfies any matcher. A matcher sent from
 // here would widen the one in Envoy's configuration instead of narrowing it.
 func rootsAnswer(roots []*x509.Certificate, crls *trust.CRLs, peers []string) Answer {
-	parts := RawOf(roots)
+	parts := pki.DER(roots)
 	for _, p := range peers {
 		parts = append(parts, []byte("san:"+p))
 	}
@@ -315,7 +316,7 @@ func spiffeAnswer(bundles []*trust.Bundle, peers []string) Answer {
 	var parts [][]byte
 	for _, b := range sorted {
 		parts = append(parts, []byte("domain:"+b.Domain().String()))
-		parts = append(parts, RawOf(b.Roots())...)
+		parts = append(parts, pki.DER(b.Roots())...)
 	}
 	for _, p := range peers {
 		parts = append(parts, []byte("san:"+p))
@@ -360,12 +361,3 @@ const NobodyVersion = "nobody"
 // secret, in delta as in state of the world, and keeps trusting the last roots that it received. So it is first sent a
 // context that no certificate satisfies, and only then the removal.
 var NobodyAnswer = known(NobodyVersion, func() (*tlsv3.Secret, error) { return NobodySecret(), nil })
-
-// RawOf returns the DER bytes of certificates.
-func RawOf(certs []*x509.Certificate) [][]byte {
-	raw := make([][]byte, len(certs))
-	for i, c := range certs {
-		raw[i] = c.Raw
-	}
-	return raw
-}

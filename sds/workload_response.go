@@ -22,7 +22,7 @@ func SVIDVersion(v *View) string {
 	var parts [][]byte
 	for i, id := range v.Identities {
 		parts = append(parts, []byte("svid:"+v.Hint(i)))
-		parts = append(parts, RawOf(id.Chain)...)
+		parts = append(parts, pki.DER(id.Chain)...)
 		parts = AppendCRLs(append(parts, v.BundleOf(id).DER()), v.BundleOf(id))
 		parts = append(parts, []byte(crlVersion(v.BundleOf(id).FileCRLs()))) // see acknowledgments.attach
 	}
@@ -89,7 +89,7 @@ func WorkloadName(id *trust.Identity) string { return "x509:" + id.ID.String() }
 
 // WorkloadVersion returns the consumer table's version for such an SVID.
 func WorkloadVersion(id *trust.Identity) string {
-	return SecretVersion("identity", RawOf(id.Chain)...)
+	return SecretVersion("identity", pki.DER(id.Chain)...)
 }
 
 // HasRoot reports whether a bundle has a root with this subject key identifier, in any of the CA's trust domains.

@@ -10,10 +10,10 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/sources"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state. The root may
@@ -37,7 +37,7 @@ func ImportIssuer(
 	ctx context.Context, t Target, chain []*x509.Certificate,
 ) (resp *chanceryv1.ImportIssuerResponse, err error) {
 	req := new(chanceryv1.ImportIssuerRequest)
-	req.Certificates = collect.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
+	req.Certificates = pki.DER(chain)
 	err = t.EitherWay(ctx, func() error {
 		return t.Settings.withAuthority(ctx, "ImportIssuer", func(ctx context.Context, c authority.Config) error {
 			if err := authority.Import(ctx, c, localActor(), chain); err != nil {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -72,6 +71,6 @@ func (i *Identity) NotAfter() time.Time { return i.Leaf().NotAfter }
 // TLSCertificate returns the chain and key for crypto/tls.
 func (i *Identity) TLSCertificate() *tls.Certificate {
 	c := &tls.Certificate{PrivateKey: i.Key, Leaf: i.Leaf()}
-	c.Certificate = collect.Map(i.Chain, func(x *x509.Certificate) []byte { return x.Raw })
+	c.Certificate = pki.DER(i.Chain)
 	return c
 }

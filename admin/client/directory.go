@@ -14,12 +14,12 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // markerFile tells the directories of `chancery admin-cert create` from those that an agent keeps up to date.
@@ -136,7 +136,7 @@ func (d Directory) refresh(ctx context.Context, conn *grpc.ClientConn, key crypt
 		return false, err
 	}
 	request := new(adminv1.RefreshAdminCertificateRequest)
-	request.Roots = collect.Map(roots, func(root *x509.Certificate) []byte { return root.Raw })
+	request.Roots = pki.DER(roots)
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	response, err := adminv1.NewAccessClient(conn).RefreshAdminCertificate(ctx, request)

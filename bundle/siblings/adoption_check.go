@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // NewCA is a CA that is about to be created from plugged-in files.
@@ -34,7 +34,7 @@ func CheckAdoption(file string, ca NewCA, now time.Time) error {
 	s.Declare(ca.Siblings != nil)
 	s.adopted = new(source)
 	s.adopted.state.Store(newState(lists))
-	all := Lists{Issuers: collect.Map(ca.Chain, func(c *x509.Certificate) []byte { return c.Raw })}
+	all := Lists{Issuers: pki.DER(ca.Chain)}
 	out := new(Selection)
 	for _, c := range ca.Siblings {
 		src := &source{Config: c}

@@ -15,7 +15,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -59,7 +58,7 @@ func Prove(certificateFile, keyFile string, b Binding, now time.Time) (Possessio
 	}
 	certs[0], certs[leaf] = certs[leaf], certs[0]
 	p := Possession{Time: now.Truncate(time.Second)}
-	p.Chain = collect.Map(certs, func(c *x509.Certificate) []byte { return c.Raw })
+	p.Chain = pki.DER(certs)
 	_, opts := algorithmOf(key.Public())
 	p.Signature, err = crypto.SignMessage(key, rand.Reader, b.message(p.Time), opts)
 	if err != nil {

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // KeyID returns a certificate's subject key identifier or, if it has none, a hash of its public key.
@@ -149,4 +151,9 @@ func Pool(certs []*x509.Certificate) *x509.CertPool {
 		pool.AddCert(c)
 	}
 	return pool
+}
+
+// DER returns the encoding of each certificate.
+func DER(certs []*x509.Certificate) [][]byte {
+	return collect.Map(certs, func(c *x509.Certificate) []byte { return c.Raw })
 }

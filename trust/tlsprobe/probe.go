@@ -18,8 +18,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/network"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 const (
@@ -91,7 +91,7 @@ type Endpoint struct {
 // because some servers refuse a certificate only in their response.
 func (e Endpoint) Try(ctx context.Context, chain []*x509.Certificate, key crypto.Signer) Result {
 	p := prober{Endpoint: e, cert: tls.Certificate{PrivateKey: key}}
-	p.cert.Certificate = collect.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
+	p.cert.Certificate = pki.DER(chain)
 	if names := chain[0].DNSNames; len(names) > 0 && !strings.HasPrefix(names[0], "*") {
 		p.serverName = names[0]
 	}

@@ -22,7 +22,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/internal/text"
@@ -248,7 +247,7 @@ func (e *Endpoint) ClientCertificate() (*tls.Certificate, error) {
 		return nil, fmt.Errorf("clientKey: %s is not the key of the first certificate in %s", e.more.Key, e.more.Certificate)
 	}
 	own := &tls.Certificate{PrivateKey: key, Leaf: chain[0]}
-	own.Certificate = collect.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
+	own.Certificate = pki.DER(chain)
 	return own, nil
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/machine/registrations"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // The lifetimes of minted SVIDs. The profile and the JWT settings may shorten both.
@@ -140,7 +141,7 @@ func (m *Minter) certificate(ctx context.Context, r ca.Request) (_ *adminv1.Mint
 		Generation: issuer.Bundle().Generation(), NotAfter: leaf.NotAfter,
 	})
 	return &adminv1.MintedSVID{
-		SpiffeId: id, Expires: timestamppb.New(leaf.NotAfter), Roots: rawOf(issuer.Bundle().All()),
-		Chain: append([][]byte{leaf.Raw}, rawOf(issuer.Chain())...),
+		SpiffeId: id, Expires: timestamppb.New(leaf.NotAfter), Roots: pki.DER(issuer.Bundle().All()),
+		Chain: append([][]byte{leaf.Raw}, pki.DER(issuer.Chain())...),
 	}, nil
 }

@@ -27,7 +27,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/evidence"
@@ -202,7 +201,7 @@ func (s *Service) RefreshAdminCertificate(
 		!bytes.Equal(leaf.RawIssuer, issuer.Certificate().RawSubject)
 	switch {
 	case outdated && s.config.SVIDs.Tainted(issuer.Certificate()): // only the roots are worth having
-		out.Chain = rawOf(chain)
+		out.Chain = pki.DER(chain)
 	case outdated:
 		// By person, so that a viewer can neither fill the logs during a rotation nor use up the admins' refreshes.
 		if _, ok := s.refreshes.Allow(id.Path()); !ok {
@@ -226,7 +225,7 @@ func (s *Service) RefreshAdminCertificate(
 	// The leaf is current, but the caller's roots or intermediates are not.
 	case !slices.EqualFunc(q.GetRoots(), out.Roots, bytes.Equal) ||
 		!slices.EqualFunc(chain[1:], issuer.Chain(), (*x509.Certificate).Equal): // one key may have two certificates
-		out.Chain = append([][]byte{leaf.Raw}, rawOf(issuer.Chain())...)
+		out.Chain = append([][]byte{leaf.Raw}, pki.DER(issuer.Chain())...)
 	default:
 		// The ledger counts a response once the next call shows its certificate; this call is both.
 		for range 2 {
@@ -299,7 +298,7 @@ func (s *Service) sign(ctx context.Context, issuer *ca.Issuer, p *ca.Profile, r 
 // deliver returns the response with a new certificate.
 func (s *Service) deliver(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate) *adminv1.AdminCertificate {
 	out := s.response(issuer, id)
-	out.Chain = append([][]byte{leaf.Raw}, rawOf(issuer.Chain())...)
+	out.Chain = append([][]byte{leaf.Raw}, pki.DER(issuer.Chain())...)
 	return out
 }
 
@@ -315,7 +314,7 @@ func issuanceError(err error) error {
 func (s *Service) response(issuer *ca.Issuer, id trust.ID) *adminv1.AdminCertificate {
 	svids := s.config.SVIDs
 	return &adminv1.AdminCertificate{
-		Roots: rawOf(issuer.Bundle().All()), Role: svids.roleOf(id).String(),
+		Roots: pki.DER(issuer.Bundle().All()), Role: svids.roleOf(id).String(),
 		Pin: svids.Document().ServerPin(svids.Domain),
 	}
 }
@@ -340,8 +339,4 @@ func (s *Service) record(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate,
 	s.config.Ledger.ToClient(holder, evidence.Leaf{
 		Issuer: issuer.SKI(), Serial: serial, Generation: issuer.Bundle().Generation(), NotAfter: leaf.NotAfter,
 	})
-}
-
-func rawOf(certs []*x509.Certificate) [][]byte {
-	return collect.Map(certs, func(c *x509.Certificate) []byte { return c.Raw })
 }

@@ -107,7 +107,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	var doc *document.Document
 	err = access.Perform(ctx, "InitAuthority", s.domain.String(), "", func(ctx context.Context) (err error) {
-		doc, err = authority.Init(ctx, config, localActor())
+		doc, err = authority.Init(ctx, config, process.OwnUser())
 		return err
 	})
 	if err != nil {

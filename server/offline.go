@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/x509"
 	"log/slog"
-	"os"
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -21,7 +20,7 @@ import (
 func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
 	err = t.eitherWay(ctx, sources.KeyTimeout, func() error {
 		return t.Settings.withAuthority(ctx, "RequestIssuer", func(ctx context.Context, c authority.Config) error {
-			der, err = authority.Request(ctx, c, localActor(), root, fresh)
+			der, err = authority.Request(ctx, c, process.OwnUser(), root, fresh)
 			return err
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
@@ -40,7 +39,7 @@ func ImportIssuer(
 	req.Certificates = pki.DER(chain)
 	err = t.EitherWay(ctx, func() error {
 		return t.Settings.withAuthority(ctx, "ImportIssuer", func(ctx context.Context, c authority.Config) error {
-			if err := authority.Import(ctx, c, localActor(), chain); err != nil {
+			if err := authority.Import(ctx, c, process.OwnUser(), chain); err != nil {
 				return err
 			}
 			state, err := t.Settings.loadState(ctx, c.Store)
@@ -98,9 +97,6 @@ func (s *Settings) withAuthority(
 	}
 	return access.Perform(ctx, action, "", "", func(ctx context.Context) error { return f(ctx, c) })
 }
-
-// localActor names the user of this process in the audit log.
-func localActor() string { return process.UserName(uint32(os.Getuid())) }
 
 // HasParent reports whether a parent CA renews the issuer.
 func (s *Settings) HasParent() bool { return s.parent != nil }

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"os"
 	"os/user"
 	"strconv"
 )
@@ -13,3 +14,6 @@ func UserName(uid uint32) string {
 	}
 	return "unix:uid-" + n
 }
+
+// OwnUser names the user of this process, who is the actor of a command that needs no server.
+func OwnUser() string { return UserName(uint32(os.Getuid())) }

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -57,7 +56,7 @@ func run(ctx context.Context, file, format string, sign bool, out, stderr io.Wri
 		return fmt.Errorf("finding the directory of %s: %w", file, err)
 	}
 	sum := sha256.Sum256(data)
-	o := ceremony.Options{Dir: dir, Digest: hex.EncodeToString(sum[:]), Actor: process.UserName(uint32(os.Getuid()))}
+	o := ceremony.Options{Dir: dir, Digest: hex.EncodeToString(sum[:]), Actor: process.OwnUser()}
 	// Plan without a log first, so that a rejected ceremony does not even create an audit log.
 	plan, err := ceremony.NewPlan(c, o)
 	if err != nil {

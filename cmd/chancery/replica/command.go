@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -87,7 +86,9 @@ const quietFor = 90 * time.Second
 func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasResponse, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
-			read := audit.Record{Actor: actor(), Action: "ListReplicas", Outcome: audit.OutcomeRead, Detail: "replica list"}
+			read := audit.Record{
+				Actor: process.OwnUser(), Action: "ListReplicas", Outcome: audit.OutcomeRead, Detail: "replica list",
+			}
 			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}
@@ -112,7 +113,7 @@ func forget(ctx context.Context, s server.Target, name, format string, out io.Wr
 	err := s.EitherWay(ctx, func() error {
 		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			return access.Perform(ctx, "ForgetReplica", name, "", func(ctx context.Context) error {
-				return replica.Forget(ctx, st.Store, st.Sealer, log, actor(), name)
+				return replica.Forget(ctx, st.Store, st.Sealer, log, process.OwnUser(), name)
 			})
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
@@ -147,8 +148,6 @@ type forgotten struct {
 	DeclaredDead bool       `json:"declaredDead"`
 	RecentlySeen *time.Time `json:"recentlySeen,omitempty"` // set if the replica may still be running
 }
-
-func actor() string { return process.UserName(uint32(os.Getuid())) }
 
 // listedReplica is an entry of `replica list -o json`.
 type listedReplica struct {

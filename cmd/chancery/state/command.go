@@ -103,7 +103,7 @@ func checkedExport(ctx context.Context, t server.Target) (checked *adminv1.Check
 		})
 		return checked, err
 	}
-	data, err := take(ctx, t.Settings, userName())
+	data, err := take(ctx, t.Settings, process.OwnUser())
 	if err != nil {
 		return nil, err
 	}
@@ -162,6 +162,3 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 	}
 	return nil
 }
-
-// userName returns the name of the user who runs the command.
-func userName() string { return process.UserName(uint32(os.Getuid())) }

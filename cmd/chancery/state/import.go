@@ -94,7 +94,9 @@ func (a *options) check(td string) error {
 }
 
 // actor names the administrator in the audit log and in the document.
-func (a *options) actor() string { return fmt.Sprintf("%s (%s)", cmp.Or(a.as, "nobody"), userName()) }
+func (a *options) actor() string {
+	return fmt.Sprintf("%s (%s)", cmp.Or(a.as, "nobody"), process.OwnUser())
+}
 
 // restoring is an import in progress, one side of a move, or the basis of a recovery.
 type restoring struct {

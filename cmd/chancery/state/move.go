@@ -89,7 +89,7 @@ func move(ctx context.Context, old, to *restoring) error {
 	detail := fmt.Sprintf("state move from %s to %s, as version %d in state format %d", old.settings.Store(),
 		to.settings.Store(), next.Version, next.Format)
 	write := func() error { return to.write(ctx, next) }
-	return to.audited(ctx, userName(), "MoveState", detail, write)
+	return to.audited(ctx, process.OwnUser(), "MoveState", detail, write)
 }
 
 // successor returns the version that follows the stored document, with all entries. It fails if servers use the store,

@@ -42,7 +42,7 @@ lint_api() {
 # Every function is reachable from the binary, except in the public packages and the few aids that tests of several
 # packages need. deadcode takes most exported methods for reachable, so test/house checks those.
 lint_dead_code() {
-	local unreachable aids='ca/keys (New)?Memory|internal/durable Inject|ca/replica Change|ca/revocation NewSet'
+	local unreachable aids='internal/durable Inject|ca/replica Change|ca/revocation NewSet'
 	aids+='|internal/network Simulate|ca/authority SinglePair'
 	unreachable=$(go tool deadcode -tags $no_plugins -filter "^$module/" \
 		-f '{{range .Funcs}}{{println $.Path .Name}}{{end}}' ./cmd/chancery)

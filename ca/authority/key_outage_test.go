@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/test/memkeys"
 )
 
 // partlyDownKeys is a key store in which one key cannot sign.
@@ -48,7 +49,7 @@ func (disabledKey) Sign(io.Reader, []byte, crypto.SignerOpts) ([]byte, error) {
 // A renewal is retried every minute, and a KMS charges for each key.
 func TestFailedRenewalLeavesNoKey(t *testing.T) {
 	c := setup(t, t.TempDir())
-	store := &partlyDownKeys{Store: keys.NewMemory()}
+	store := &partlyDownKeys{Store: memkeys.New()}
 	c.Keys = store
 	doc, err := Init(t.Context(), c, "test")
 	if err != nil {
@@ -69,7 +70,7 @@ func TestFailedRenewalLeavesNoKey(t *testing.T) {
 
 func TestFailedRenewalOfTheSecondIssuerLeavesNoKey(t *testing.T) {
 	c := setup(t, t.TempDir())
-	store := &partlyDownKeys{Store: keys.NewMemory()}
+	store := &partlyDownKeys{Store: memkeys.New()}
 	c.Keys = store
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
@@ -112,7 +113,7 @@ func (s *hangingKeys) Delete(ctx context.Context, ref string) error {
 func TestAKeyStoreThatHangsHoldsUpNoChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := setup(t, t.TempDir())
-		store := &hangingKeys{counting: counting{Memory: keys.NewMemory()}}
+		store := &hangingKeys{counting: counting{Store: memkeys.New()}}
 		c.Keys = store
 		if _, err := Init(t.Context(), c, "test"); err != nil {
 			t.Fatal(err)

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/test/memkeys"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -35,7 +36,7 @@ func stores(t *testing.T) map[string]keys.Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return map[string]keys.Store{"sealed": nil, "memory": keys.NewMemory(), "files": f}
+	return map[string]keys.Store{"sealed": nil, "memory": memkeys.New(), "files": f}
 }
 
 // issue issues one certificate, as a client sees it.
@@ -128,7 +129,7 @@ func TestKeyStoreThatIsSetLater(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	c.Keys = keys.NewMemory()
+	c.Keys = memkeys.New()
 	k := openAsLeader(t, c)
 	if err := k.renew(t.Context()); err != nil {
 		t.Fatal(err)
@@ -141,19 +142,19 @@ func TestKeyStoreThatIsSetLater(t *testing.T) {
 
 // counting records which keys are deleted.
 type counting struct {
-	*keys.Memory
+	*memkeys.Store
 	deleted []string
 }
 
 func (c *counting) Delete(ctx context.Context, ref string) error {
 	c.deleted = append(c.deleted, ref)
-	return c.Memory.Delete(ctx, ref)
+	return c.Store.Delete(ctx, ref)
 }
 
 // A key is deleted only after its issuer has expired, because until then it may have to sign a CRL.
 func TestKeysOfExpiredIssuersAreDeleted(t *testing.T) {
 	c := setup(t, t.TempDir())
-	store := &counting{Memory: keys.NewMemory()}
+	store := &counting{Store: memkeys.New()}
 	c.Keys = store
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
@@ -183,7 +184,7 @@ func TestKeysOfExpiredIssuersAreDeleted(t *testing.T) {
 
 // slowStore returns keys that sign slowly, like a busy or remote HSM.
 type slowStore struct {
-	*keys.Memory
+	*memkeys.Store
 	delay time.Duration
 }
 
@@ -193,7 +194,7 @@ type slowKey struct {
 }
 
 func (s slowStore) Open(ctx context.Context, ref string) (crypto.Signer, error) {
-	key, err := s.Memory.Open(ctx, ref)
+	key, err := s.Store.Open(ctx, ref)
 	return slowKey{key, s.delay}, err
 }
 
@@ -207,7 +208,7 @@ func (s slowKey) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) (
 func TestSlowTokenBlocksNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var all []*Manager
-		for _, store := range []keys.Store{slowStore{keys.NewMemory(), 10 * time.Second}, keys.NewMemory()} {
+		for _, store := range []keys.Store{slowStore{memkeys.New(), 10 * time.Second}, memkeys.New()} {
 			c := setup(t, t.TempDir())
 			c.Keys = store
 			if _, err := Init(t.Context(), c, "test"); err != nil {

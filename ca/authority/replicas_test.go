@@ -23,11 +23,11 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/test/memkeys"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -330,14 +330,14 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 // reports why, and resumes once it can. Other replicas are unaffected.
 func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 	c := quick(t, t.TempDir())
-	shared := keys.NewMemory()
+	shared := memkeys.New()
 	c.Keys = shared
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
 	a := openAsLeader(t, c)
 	other := beside(t, c, "b")
-	locked := &lockable{Memory: shared}
+	locked := &lockable{Store: shared}
 	other.Keys = locked
 	b := open(t, other)
 	issue(t, b)
@@ -365,8 +365,8 @@ func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 // that another replica can prepare the next issuer.
 func TestLeaderThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	c := quick(t, t.TempDir())
-	shared := keys.NewMemory()
-	locked := &lockable{Memory: shared}
+	shared := memkeys.New()
+	locked := &lockable{Store: shared}
 	c.Keys = locked
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
@@ -423,7 +423,7 @@ func TestIssuersThatAreGoneAreNotHeld(t *testing.T) {
 
 // lockable is a key store whose Open fails while shut is set.
 type lockable struct {
-	*keys.Memory
+	*memkeys.Store
 	shut atomic.Bool
 }
 
@@ -433,7 +433,7 @@ func (l *lockable) Open(ctx context.Context, ref string) (crypto.Signer, error) 
 	if l.shut.Load() {
 		return nil, errLocked
 	}
-	return l.Memory.Open(ctx, ref)
+	return l.Store.Open(ctx, ref)
 }
 
 // TestStoreDownAndBack checks that replicas keep issuing during a store outage but change nothing, and that an overdue

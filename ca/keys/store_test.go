@@ -12,13 +12,14 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/keys/keystest"
+	"github.com/chancery-project/chancery/test/memkeys"
 )
 
 var allTypes = []ca.KeyType{ca.P256, ca.P384, ca.Ed25519, ca.RSA, ca.MLDSA65}
 
 func TestMemoryContract(t *testing.T) {
 	keystest.Run(t, keystest.Config{
-		Open: func(*testing.T) keystest.Store { return keys.NewMemory() }, Types: allTypes, Forgets: true,
+		Open: func(*testing.T) keystest.Store { return memkeys.New() }, Types: allTypes, Forgets: true,
 	})
 }
 
@@ -162,7 +163,7 @@ func BenchmarkSign(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	for name, s := range map[string]keys.Store{"memory": keys.NewMemory(), "files": f} {
+	for name, s := range map[string]keys.Store{"memory": memkeys.New(), "files": f} {
 		keystest.Benchmark(b, name, s)
 	}
 	b.Run("files: first opening", func(b *testing.B) {

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/test/memkeys"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -33,7 +34,7 @@ func (s *lockableKeys) Open(ctx context.Context, ref string) (crypto.Signer, err
 }
 
 func TestRootCRL(t *testing.T) {
-	store := &lockableKeys{Store: keys.NewMemory()}
+	store := &lockableKeys{Store: memkeys.New()}
 	inStore := func(c *authority.Config) { c.Keys = store }
 	w := start(t, t.TempDir(), true, inStore)
 	root := must(w.authority.Document().Active(td, document.KindRoot))
@@ -94,7 +95,7 @@ func (s *hangingKeys) Open(ctx context.Context, ref string) (crypto.Signer, erro
 }
 
 func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
-	store := &hangingKeys{Store: keys.NewMemory(), release: make(chan struct{})}
+	store := &hangingKeys{Store: memkeys.New(), release: make(chan struct{})}
 	w := start(t, t.TempDir(), true, func(c *authority.Config) { c.Keys = store })
 	root := must(w.authority.Document().Active(td, document.KindRoot))
 	store.hanging = root.KeyRef

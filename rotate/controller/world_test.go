@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/rotate/planner"
+	"github.com/chancery-project/chancery/test/memkeys"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -144,7 +145,7 @@ func newWorld(t *testing.T, names string, change func(*authority.Config)) *world
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
-	w := &world{t: t, leaf: leafTTL, store: st, records: map[string]statusrecord.Record{}, all: map[string]*server{}, keys: &trackingKeyStore{Store: keys.NewMemory(), refs: map[string]bool{}}}
+	w := &world{t: t, leaf: leafTTL, store: st, records: map[string]statusrecord.Record{}, all: map[string]*server{}, keys: &trackingKeyStore{Store: memkeys.New(), refs: map[string]bool{}}}
 	w.config = authority.Config{
 		Domain: td, Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "key"))), Keys: w.keys, KeyType: ca.P256,
 		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, MaxTTL: leafTTL.String()}))},

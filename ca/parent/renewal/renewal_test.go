@@ -17,9 +17,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/parenttest"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
+	"github.com/chancery-project/chancery/test/memkeys"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -300,25 +300,25 @@ func TestShorterThanAsked(t *testing.T) {
 
 // counting tracks the number of keys in the store.
 type counting struct {
-	*keys.Memory
+	*memkeys.Store
 	made, deleted int
 }
 
 func (c *counting) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	c.made++
-	return c.Memory.Generate(ctx, kt)
+	return c.Store.Generate(ctx, kt)
 }
 
 func (c *counting) Delete(ctx context.Context, ref string) error {
 	c.deleted++
-	return c.Memory.Delete(ctx, ref)
+	return c.Store.Delete(ctx, ref)
 }
 
 // Each issuer's key is generated in the key store once, however often the parent fails, and is deleted when the issuer
 // expires.
 func TestKeysAreInTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := &counting{Memory: keys.NewMemory()}
+		store := &counting{Store: memkeys.New()}
 		c := &caller{w: parenttest.NewWorldWithKeyStore(t, store), lifetime: parenttest.Lifetime, fails: errors.New("down")}
 		_, stop := run(t, c)
 		time.Sleep(time.Hour)

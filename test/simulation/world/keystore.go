@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/test/memkeys"
 )
 
 // The timeouts of package kms.
@@ -18,7 +18,7 @@ const (
 
 // keyStore is one host's connection to a KMS.
 type keyStore struct {
-	keys  *keys.Memory
+	keys  *memkeys.Store
 	route path
 }
 

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/test/memkeys"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -69,7 +69,7 @@ func (w *World) NewSource(kind, name string) *Source {
 	switch kind {
 	case "sealed":
 	case "key-store":
-		kept := keys.NewMemory()
+		kept := memkeys.New()
 		w.standIns.Store(name, func(h *Host) any { return keyStore{kept, path{&h.killed, &h.Keys, &s.Switch}} })
 	case "root-in-files", "offline", "parent-without-root":
 		s.Root = pkitest.New(w.T, "root", nil) // every root has this subject, as after a renewal by cert-manager

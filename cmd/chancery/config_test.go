@@ -168,7 +168,7 @@ func TestConfigCheckByAnotherUser(t *testing.T) {
 
 func TestUnitReloadsAReleasedServer(t *testing.T) {
 	t.Parallel()
-	released := process.Tool(t, "released-df11ecd09/chancery")
+	released := process.Tool(t, "released-70f804cba/chancery")
 	s := newSite(t, "")
 	unit := string(pkitest.Must(os.ReadFile("../../deploy/systemd/chancery-server.service")))
 	lines := strings.Join(regexp.MustCompile(`(?m)^ExecReload=.*\n`).FindAllString(unit, -1), "")

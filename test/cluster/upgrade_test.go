@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	lastRelease    = "released-df11ecd09" // the tool with 0.8.0
+	lastRelease    = "released-70f804cba" // the tool with 0.9.0
 	releasedBinary = "/images/released/image/chancery"
 	upgradeData    = "test/cluster/testdata/upgrade/"
 

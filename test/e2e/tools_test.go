@@ -80,5 +80,5 @@ func readAddrs(file string) (map[string]string, error) {
 // releasedBinary returns the program of the last release.
 func releasedBinary(t testing.TB) string {
 	t.Helper()
-	return Tool(t, "released-df11ecd09/chancery")
+	return Tool(t, "released-70f804cba/chancery")
 }

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	releaseCommit   = "df11ecd09" // 0.8.0
+	releaseCommit   = "70f804cba" // 0.9.0
 	releasedPackage = "/dist/released.deb"
 	currentPackage  = "/dist/current.deb"
 	serverConfig    = "/etc/chancery/server.yaml"

@@ -51,7 +51,7 @@ func TestPlatforms(t *testing.T) {
 
 // releasedChart returns the chart of the previous release.
 func releasedChart(t *testing.T) string {
-	return filepath.Join(process.Tool(t, "released-df11ecd09"), "chart")
+	return filepath.Join(process.Tool(t, "released-70f804cba"), "chart")
 }
 
 // enforceAKS edits every webhook configuration that has not opted out, as the admissions enforcer of AKS does, and

@@ -136,7 +136,7 @@ var (
 )
 
 const (
-	newestRelease = "released-df11ecd09"
+	newestRelease = "released-70f804cba"
 	newestBinary  = "$CHANCERY_TOOLS/" + newestRelease + "/chancery"
 )
 

@@ -385,14 +385,15 @@ install_swtpm() {
 }
 
 # install_released NAME: the binary and the chart of a release. The binary is built like the one in the image, so that
-# the test cluster can run it.
+# the test cluster can run it. It reports its version, as the published one does.
 install_released() {
-	local dir=$tools/$1
+	local dir=$tools/$1 version
 	rm -rf "${dir:?}" && mkdir -p "$dir/src"
 	git -C "$here/../.." archive "$(commit_of "$1")" | tar -x -C "$dir/src" || return 1
+	version=$(awk '$1 == "version:" { print $2 }' "$dir/src/deploy/helm/chancery/Chart.yaml")
 	(cd "$dir/src" && export CGO_ENABLED=0 \
 		GOFLAGS='-trimpath -buildvcs=false -tags=kustomize_disable_go_plugin_support -gcflags=all=-dwarf=false' &&
-		go build -ldflags '-s -w' -o ../chancery ./cmd/chancery) || return 1
+		go build -ldflags "-s -w -X main.version=$version" -o ../chancery ./cmd/chancery) || return 1
 	mv "$dir/src/deploy/helm/chancery" "$dir/chart" || return 1
 	rm -rf "$dir/src"
 }

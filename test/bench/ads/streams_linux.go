@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	previousRelease = "released-df11ecd09/chancery"
+	previousRelease = "released-70f804cba/chancery"
 
 	pausedStreams = 40
 	transferBytes = 64 << 20

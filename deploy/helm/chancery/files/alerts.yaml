@@ -9,28 +9,28 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Prometheus finds no Chancery server.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryserversabsent
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryserversabsent
   - alert: ChanceryNoServerReady
     expr: max by (job, namespace) (chancery_server_ready or 0 * up{job="chancery-server"}) == 0
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: No Chancery server is known to be ready, so certificates are not renewed.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerynoserverready
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerynoserverready
   - alert: ChanceryServerDown
     expr: up{job="chancery-server"} == 0
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: Chancery server {{ $labels.instance }} cannot be scraped.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryserverdown
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryserverdown
   - alert: ChanceryServerNotReady
     expr: chancery_server_ready == 0
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: Chancery server {{ $labels.instance }} cannot issue certificates.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryservernotready
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryservernotready
   - alert: ChanceryReplicaGone
     expr: |-
       min by (job, namespace, replica) (
@@ -40,21 +40,21 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Replica {{ $labels.replica }} does not report, and the next issuer waits for it.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryreplicagone
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryreplicagone
   - alert: ChanceryAgentsAbsent
     expr: absent(up{job="chancery-agent"})
     for: 15m
     labels: {severity: warning}
     annotations:
       summary: Prometheus finds no Chancery agent.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryagentsabsent
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryagentsabsent
   - alert: ChanceryAgentDown
     expr: up{job="chancery-agent"} == 0 or chancery_agent_ready == 0
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: Chancery agent {{ $labels.instance }} is not ready or cannot be scraped.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryagentdown
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryagentdown
   # Each server counts all nodes, but only its own agents. So every server must have answered.
   - alert: ChanceryNodesWithoutAgent
     expr: |-
@@ -64,7 +64,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: '{{ $value }} nodes have pods, but no agent that is connected to a server.'
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerynodeswithoutagent
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerynodeswithoutagent
 # One alert for each code and severity, however many servers and agents report it. A finding is left to a more specific
 # alert while that is pending or firing. certificate.ending can last years, and is always left to chancery-expiry.
 - name: chancery-findings
@@ -133,7 +133,7 @@ groups:
     labels: {severity: '{{ $labels.severity }}'}
     annotations:
       summary: 'Chancery reports the finding {{ $labels.code }} (affected instances: {{ $value }}).'
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryfinding
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryfinding
 - name: chancery-parents
   rules:
   # Only the leader has the gauge. The window bridges a change of leader.
@@ -145,7 +145,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The parent CA ({{ $labels.parent }}) cannot be reached, or does not renew the issuer.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryparentlost
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryparentlost
   - alert: ChanceryDownstreamExpiring
     expr: |-
       max by (job, namespace, cluster) (chancery_ca_downstream_issuer_expiry_seconds) < 86400
@@ -156,7 +156,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Cluster {{ $labels.cluster }} is silent, and its issuer has {{ $value | humanizeDuration }} left.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerydownstreamexpiring
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerydownstreamexpiring
 # Certificates are renewed with at least a third of their lifetime left. The limits in days keep long-lived ones from
 # alerting for years.
 - name: chancery-expiry
@@ -171,7 +171,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Root {{ $labels.id }} expires in {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryrootexpiring
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryrootexpiring
   - alert: ChanceryRootExpiryImminent
     expr: |-
       min by (job, namespace, kind, id) (
@@ -182,7 +182,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Root {{ $labels.id }} expires in {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryrootexpiryimminent
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryrootexpiryimminent
   - alert: ChanceryIssuerExpiring
     expr: |-
       min by (job, namespace, kind, id) (
@@ -193,7 +193,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The {{ $labels.kind }} {{ $labels.id }} expires in {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryissuerexpiring
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryissuerexpiring
   - alert: ChanceryIssuerExpiryImminent
     expr: |-
       min by (job, namespace, kind, id) (
@@ -204,21 +204,21 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The {{ $labels.kind }} {{ $labels.id }} expires in {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryissuerexpiryimminent
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryissuerexpiryimminent
   - alert: ChanceryRootOffered
     expr: max by (job, namespace) (chancery_ca_parent_root_offered) == 1
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: The parent CA has a new root, and no longer renews the issuer.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryrootoffered
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryrootoffered
   - alert: ChanceryServerCertificateExpiring
     expr: chancery_ca_chain_remaining_ratio{kind="server"} < 0.25
     for: 2m
     labels: {severity: critical}
     annotations:
       summary: Server {{ $labels.instance }} is not renewing its own certificate.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryservercertificateexpiring
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryservercertificateexpiring
   # A CRL that expires with its issuer is not overdue. With default lifetimes, a retired issuer's runs out twice a week.
   - alert: ChanceryCRLExpiring
     expr: chancery_ca_crl_renewable_seconds_left < 3 * 86400 != 0
@@ -226,28 +226,28 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A CRL of server {{ $labels.instance }} is overdue and expires in {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerycrlexpiring
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerycrlexpiring
   - alert: ChanceryCRLExpiryImminent
     expr: chancery_ca_crl_renewable_seconds_left < 86400 != 0
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: A CRL of server {{ $labels.instance }} is overdue and expires in {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerycrlexpiryimminent
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerycrlexpiryimminent
   - alert: ChanceryCRLFailing
     expr: chancery_ca_crl_failing == 1
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: Server {{ $labels.instance }} cannot publish current CRLs.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerycrlfailing
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerycrlfailing
   - alert: ChancerySVIDExpiring
     expr: min without (certificate) (chancery_agent_svid_remaining_ratio) < 0.25
     for: 2m
     labels: {severity: critical}
     annotations:
       summary: Agent {{ $labels.instance }} is not renewing an SVID.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerysvidexpiring
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerysvidexpiring
   # Each server counts the workloads of all. One that cannot ask the others counts some as unknown instead.
   - alert: ChanceryWorkloadsStale
     expr: max by (job, namespace, state) (chancery_server_workloads{state=~"overdue|invalid"}) > 0
@@ -255,7 +255,7 @@ groups:
     labels: {severity: '{{ if eq $labels.state "invalid" }}critical{{ else }}warning{{ end }}'}
     annotations:
       summary: The SVIDs of {{ $value }} running workloads are {{ $labels.state }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryworkloadsstale
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryworkloadsstale
 - name: chancery-rotation
   rules:
   - alert: ChanceryRotationStalled
@@ -275,7 +275,7 @@ groups:
     annotations:
       summary: >-
         The {{ $labels.kind }} rotation has been in phase {{ $labels.phase }} for {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryrotationstalled
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryrotationstalled
   - alert: ChanceryRotationPaused
     expr: |-
       max by (job, namespace, kind, phase) (
@@ -285,7 +285,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The {{ $labels.kind }} rotation is paused in phase {{ $labels.phase }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryrotationpaused
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryrotationpaused
   - alert: ChanceryRotationPausedWithFailures
     expr: |-
       max by (job, namespace, kind, phase) (
@@ -296,21 +296,21 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The {{ $labels.kind }} rotation is paused in phase {{ $labels.phase }}, and programs fail.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryrotationpausedwithfailures
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryrotationpausedwithfailures
   - alert: ChanceryProgramFailing
     expr: chancery_agent_programs_failing > 0
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: '{{ $value }} programs of agent {{ $labels.instance }} have a failure of the kind {{ $labels.kind }}.'
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryprogramfailing
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryprogramfailing
   - alert: ChanceryRotationFailing
     expr: max by (job, namespace) (chancery_ca_rotation_failing) == 1
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: The leader cannot complete a rotation step.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryrotationfailing
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryrotationfailing
 # The second half of a rule on a counter covers a process that counted before its first scrape.
 - name: chancery-nacks
   rules:
@@ -324,14 +324,14 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A proxy of agent {{ $labels.instance }} rejected a certificate or roots.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerysdsrejected
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerysdsrejected
   - alert: ChanceryPolicyRejected
     expr: sum by (job, namespace) (chancery_policy_rejected) > 0
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: The proxies of {{ $value }} workloads reject their policies.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerypolicyrejected
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerypolicyrejected
   - alert: ChanceryADSRejected
     expr: chancery_agent_ads_proxies_rejecting > 0
     for: 5m
@@ -339,7 +339,7 @@ groups:
     annotations:
       summary: >-
         {{ $value }} proxies of agent {{ $labels.instance }} reject their configuration.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryadsrejected
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryadsrejected
   - alert: ChanceryZtunnelRejected
     expr: |-
       sum by (job, namespace, instance, pod, node) (
@@ -350,7 +350,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A ztunnel rejected an update from server {{ $labels.instance }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryztunnelrejected
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryztunnelrejected
   - alert: ChanceryBundleRejected
     expr: |-
       sum by (job, namespace, instance, pod, node) (
@@ -361,7 +361,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Agent {{ $labels.instance }} rejected roots and CRLs from a server.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerybundlerejected
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerybundlerejected
 - name: chancery-refusals
   rules:
   - alert: ChanceryRequestsDenied
@@ -372,7 +372,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The servers deny {{ $value | humanizePercentage }} of requests.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryrequestsdenied
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryrequestsdenied
   - alert: ChanceryRequestsFailing
     expr: |-
       sum by (job, namespace) (rate(chancery_csr_requests_total{result=~"busy|not_ready|internal"}[10m]))
@@ -381,21 +381,21 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The servers fail {{ $value | humanizePercentage }} of requests.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryrequestsfailing
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryrequestsfailing
   - alert: ChanceryCallersRefused
     expr: rate(chancery_agent_calls_refused_total[5m]) > 0
     for: 15m
     labels: {severity: warning}
     annotations:
       summary: Agent {{ $labels.instance }} keeps refusing callers on its socket.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerycallersrefused
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerycallersrefused
   - alert: ChanceryPodsWithoutSVID
     expr: chancery_agent_pods_without_svid > 0
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: Agent {{ $labels.instance }} has no SVID for {{ $value }} pods.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerypodswithoutsvid
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerypodswithoutsvid
 - name: chancery-disk
   rules:
   - alert: ChanceryDiskFilling
@@ -406,7 +406,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A disk of server {{ $labels.instance }} will be full in {{ $value | printf "%.1f" }} days.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerydiskfilling
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerydiskfilling
   - alert: ChanceryDiskLow
     expr: |-
       chancery_server_disk_available_bytes < clamp_max(chancery_server_disk_size_bytes / 10, 2 ^ 30)
@@ -415,14 +415,14 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Server {{ $labels.instance }} is low on space or inodes in {{ $labels.path }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerydisklow
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerydisklow
   - alert: ChanceryDiskFull
     expr: chancery_server_disk_full == 1 or chancery_server_disk_inodes_free_ratio == 0
     for: 1m
     labels: {severity: critical}
     annotations:
       summary: Server {{ $labels.instance }} has no space or inodes left in {{ $labels.path }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerydiskfull
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerydiskfull
   - alert: ChanceryAgentDiskFailing
     expr: |-
       sum by (job, namespace, instance, pod, node) (
@@ -433,7 +433,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Agent {{ $labels.instance }} withholds SVIDs because it cannot write to its disk.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryagentdiskfailing
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryagentdiskfailing
 - name: chancery-capacity
   rules:
   - alert: ChanceryLimitNear
@@ -442,14 +442,14 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit {{ $labels.name }}.'
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerylimitnear
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerylimitnear
   - alert: ChanceryLimitReached
     expr: chancery_capacity_used / chancery_capacity_limit >= 0.95
     for: 1m
     labels: {severity: critical}
     annotations:
       summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit {{ $labels.name }}.'
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerylimitreached
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerylimitreached
 - name: chancery-watches
   rules:
   - alert: ChanceryWatchLost
@@ -458,7 +458,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Server {{ $labels.instance }} has lost {{ $value }} watches of {{ $labels.api_server }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerywatchlost
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerywatchlost
   - alert: ChancerySourceFailing
     expr: |-
       sum by (job, namespace, instance, pod, node) (
@@ -468,14 +468,14 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Server {{ $labels.instance }} cannot read policies, services or names.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerysourcefailing
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerysourcefailing
   - alert: ChanceryClusterUnavailable
     expr: max by (job, namespace, cluster) (chancery_server_cluster_ready) == 0
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: No server can verify the workloads of cluster {{ $labels.cluster }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryclusterunavailable
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryclusterunavailable
   - alert: ChanceryStoreUnavailable
     expr: |-
       chancery_ca_store_failing == 1
@@ -484,14 +484,14 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Server {{ $labels.instance }} cannot read the store.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerystoreunavailable
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerystoreunavailable
   - alert: ChanceryAgentDisconnected
     expr: chancery_agent_sync_connected == 0
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: Agent {{ $labels.instance }} gets no updates from any server.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryagentdisconnected
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryagentdisconnected
 # A clock's reading minus the time of the scrape is its offset from Prometheus, whose own error cancels out.
 - name: chancery-clocks
   rules:
@@ -503,7 +503,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The clocks of the servers differ by {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryreplicaclockskew
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryreplicaclockskew
   - alert: ChanceryAgentClockSkew
     expr: |-
       abs(
@@ -515,7 +515,7 @@ groups:
     annotations:
       summary: >-
         The clock of agent {{ $labels.instance }} differs from the servers' by {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryagentclockskew
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryagentclockskew
   - alert: ChanceryAPIServerClockSkew
     expr: abs(chancery_kube_clock_offset_seconds) > 5
     for: 15m
@@ -523,7 +523,7 @@ groups:
     annotations:
       summary: >-
         The clock of server {{ $labels.instance }} differs from the API server's by {{ $value | humanizeDuration }}.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chanceryapiserverclockskew
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chanceryapiserverclockskew
 # These need kube-state-metrics. A CronJob that has never succeeded has no time of its last success.
 - name: chancery-backups
   rules:
@@ -538,7 +538,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The last scheduled backup of the CA did not succeed.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerybackupfailing
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerybackupfailing
   - alert: ChanceryBackupStale
     expr: |-
       time() - (
@@ -549,4 +549,4 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The CA has not been backed up for more than 26 hours.
-      runbook_url: https://github.com/chancery-project/chancery/blob/v0.9.0/docs/reference/alerts.md#chancerybackupstale
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.10.0/docs/reference/alerts.md#chancerybackupstale

@@ -99,7 +99,7 @@ func (w *meshWorld) connect(replica int, whole bool) {
 	l := &meshLink{requests: make(chan *chanceryv1.SyncRequest, 8), updates: make(chan *chanceryv1.SyncUpdate)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	w.link = l
-	first := &chanceryv1.SyncRequest{Release: "devel", Mesh: true, MeshPods: true, MeshInterest: w.agent.FirstInterest()}
+	first := &chanceryv1.SyncRequest{Release: "devel", Mesh: true, MeshInterest: w.agent.FirstInterest()}
 	if whole {
 		first.MeshInterest = nil
 	}

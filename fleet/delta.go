@@ -1,14 +1,12 @@
 package fleet
 
 import (
-	"context"
 	"crypto/sha256"
 	"fmt"
 	"sync"
 
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/grpc/mem"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -18,15 +16,8 @@ import (
 // This file lets the parent send only what has changed in its state. A delta is a Zstandard frame whose dictionary is
 // the previous state on the same stream. The signature covers the whole state, so a delta needs no trust of its own.
 
-// deltasHeader asks for deltas. Without it, a 0.8.0 parent sends the whole state each time.
-const deltasHeader = "chancery-deltas"
-
 // dictionaryID is the Zstandard dictionary ID of the previous state.
 const dictionaryID = 1
-
-func askForDeltas(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, deltasHeader, "1")
-}
 
 // responses encodes one state for all streams. They share the result, because gRPC would take a buffer of 1 MB for each
 // message that a stream has yet to deliver.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/bundle/jwtkeys"
 	"github.com/chancery-project/chancery/bundle/siblings"
@@ -207,7 +208,7 @@ func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered 
 	defer cancel()
 	silence := time.AfterFunc(answerTime, cancel)
 	defer silence.Stop()
-	stream, err := adminv1.NewParentClient(conn).Follow(askForDeltas(ctx),
+	stream, err := adminv1.NewParentClient(conn).Follow(withHeaders(ctx),
 		grpc.MaxCallRecvMsgSize(trust.MaxParentState+endorsement.MaxHistoryBytes+4<<10))
 	if err != nil {
 		return false, err
@@ -215,6 +216,9 @@ func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered 
 	var previous []byte
 	for {
 		resp, err := stream.Recv()
+		if err == nil {
+			err = syncwire.Numbered(resp.GetProtocol()).Check("parent")
+		}
 		if err == nil {
 			resp.State, err = applyDelta(previous, resp.GetState())
 		}
@@ -317,7 +321,6 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	r.LoadingCRLs = c.Distribution.LoadingCRLs()
 	r.Version = c.Version
 	r.Unenforced = c.Distribution.Unenforced()
-	r.FollowsKeys = true // without it, a 0.8.0 parent holds back a rotation of its bundle key
 	r.JWTKeys = jwtkeys.Reported(c.Authority.Document().Of(c.Domain))
 	if failure != nil {
 		r.Failure = failure.Error()

@@ -96,7 +96,7 @@ func (s *Service) Add(
 	resp.JoinToken = token
 	resp.Expires = rpc.Timestamp(join.Expires)
 	resp.IssuerLifetime = durationpb.New(join.MaxLifetime)
-	resp.RefusesReplaced = true
+	resp.RefusesReplaced = true // for commands of 0.9.0
 	return resp, nil
 }
 

@@ -120,6 +120,9 @@ func NewService(e Env) *Service {
 // Follow serves the stream of an authorized caller. It sends the parent's state whenever that changes, until the stream
 // fails or the caller is no longer served.
 func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerStream) error {
+	if err := checkProtocol(ctx); err != nil {
+		return err
+	}
 	k := key{c.Cluster, c.Namespace + "/" + c.ServiceAccount}
 	p, err := s.join(k)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/phases"
@@ -102,7 +103,7 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	content, _ := json.Marshal(st) // it was encoded without an error above
 	content = append(content, history...)
 	s.signed = &signedState{in, now, sha256.Sum256(content), newResponses(&adminv1.FollowResponse{
-		State: payload, Signature: signature, Key: signer.Public(), KeyHistory: history,
+		State: payload, Signature: signature, Key: signer.Public(), KeyHistory: history, Protocol: syncwire.Protocol,
 	})}
 	return s.signed, nil
 }

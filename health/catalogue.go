@@ -626,7 +626,7 @@ var Catalogue = slices.Concat([]Entry{
 			"workload would get none.",
 		"Fix the stated cause. `chancery why NAMESPACE/POD` examines one pod, and `chancery why MACHINE` one machine."},
 	{"agent.unsupported", criticals,
-		"The servers send no updates to an agent from before 0.8.0. It keeps serving, but its workloads get no " +
+		"The servers send no updates to an agent from before 0.9.0. It keeps serving, but its workloads get no " +
 			"revocations, new roots or policies.",
 		"Upgrade the named agents (docs/install/upgrades.md). The finding ends 2 minutes after their last attempt."},
 	{"agent.reported", warns,

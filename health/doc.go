@@ -44,8 +44,7 @@
 // counts from its scheduling, or from its proxy's start. The pod is waiting in two cases:
 //
 //   - The driver has not reported all of those volumes as mounted. The kubelet mounts volumes side by side, so a pod
-//     that waits for another volume or for its image has them. Nothing is known during an agent's first 30 seconds, or
-//     from an agent of 0.8.0.
+//     that waits for another volume or for its image has them. Nothing is known during an agent's first 30 seconds.
 //   - An injected container cannot be pulled, fails, or keeps the pod's own containers from starting.
 //
 // Once one of the pod's own containers has started, only its SVID is judged. Volumes that name csi.spiffe.io are not

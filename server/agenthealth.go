@@ -47,6 +47,6 @@ func (s *Server) programProblems() []health.Finding {
 // unsupportedAgents reports the agents that keep serving without updates, because Sync refuses them.
 func (s *Server) unsupportedAgents() []health.Finding {
 	return health.List("agent.unsupported", health.Critical, "some agents",
-		"are refused, because they are older than "+syncwire.Baseline+", and get no new roots, CRLs or policies",
+		"are refused, because they are older than "+syncwire.OldestRelease+", and get no new roots, CRLs or policies",
 		s.distributor.Agents().Unsupported()...)
 }

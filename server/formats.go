@@ -52,10 +52,6 @@ func (c *formatController) Run(ctx context.Context) error {
 
 // Change raises the stored format at an admin's request.
 func (c *formatController) Change(ctx context.Context, q *adminv1.ChangeFormatRequest) (*adminv1.FormatChange, error) {
-	if q.GetDowngrade() { // a 0.8.0 command has `state downgrade`
-		return nil, errors.New("this server cannot lower the state's format; a rollback to the previous release " +
-			"needs no command (docs/install/upgrades.md#roll-back)")
-	}
 	result := &adminv1.FormatChange{Newest: document.NewestFormat}
 	err := c.Replica.Change(ctx, func(next *document.Document) error {
 		result.From = uint32(next.Format)

@@ -28,11 +28,10 @@ func TestNoRequestChangesTheNewestFormat(t *testing.T) {
 	}
 	version := c.Replica.Document().Version
 	for q, refusal := range map[*adminv1.ChangeFormatRequest]string{
-		{}:                            "",
-		{DryRun: true}:                "",
-		{Format: 8}:                   "",
-		{Format: 15}:                  "format 15 is unknown",
-		{Format: 13, Downgrade: true}: "cannot lower the state's format",
+		{}:             "",
+		{DryRun: true}: "",
+		{Format: 8}:    "",
+		{Format: 15}:   "format 15 is unknown",
 	} {
 		got, err := c.Change(t.Context(), q)
 		if refusal != "" && (err == nil || !strings.Contains(err.Error(), refusal)) {

@@ -373,7 +373,7 @@ func TestABundleKeysRotationChangesNoRemoteEndpoint(t *testing.T) {
 			changes = append(changes, server.mesh.Resources().Changed())
 		}
 		old := west.pin()
-		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), &adminv1.RotateBundleKeyRequest{Force: true}))
+		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), new(adminv1.RotateBundleKeyRequest)))
 		w.Within(10*time.Minute, func() error {
 			if fleet.PinOf(east.state(), "west") == old {
 				return errors.New("east has west's old pin")
@@ -400,7 +400,7 @@ func TestGlobalServicesFollowABundleKeyButNotAReplacedCA(t *testing.T) {
 		parent.stopReplicas() // so that east has only west's old pin
 		old := west.pin()
 		stop := w.Always(east.hasRemote("10.100.0.1", "10.102.0.1"))
-		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), &adminv1.RotateBundleKeyRequest{Force: true}))
+		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), new(adminv1.RotateBundleKeyRequest)))
 		w.Within(10*time.Minute, func() error {
 			if endorsement.PinOf(west.state().PublicBundleKey()) == old {
 				return errors.New("west has its old bundle key")

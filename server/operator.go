@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server/adminapi"
@@ -60,7 +61,7 @@ func (s *Server) Describe() (_ *adminv1.ServerDescription, err error) {
 	d := &adminv1.ServerDescription{
 		Replica: c.stateStore.Replica(), TrustDomain: c.TrustDomain, HasParent: c.HasParent(),
 		LogDir: c.IssuanceLog, LogKey: s.logKey(), RootMaxAgeSeconds: new(int64(c.rotation.RootMaxAge.Seconds())),
-		Release: process.Release(),
+		Release: process.Release(), Protocol: syncwire.Protocol,
 	}
 	for _, l := range s.authority.Document().Logs {
 		d.Replicas = append(d.Replicas,

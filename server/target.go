@@ -67,7 +67,7 @@ func (t Target) Issuing(ctx context.Context) (trustDomain string, hasParent bool
 		return t.Settings.Domain().String(), t.Settings.HasParent(), nil
 	}
 	err = t.Operator(ctx, func(ctx context.Context, c adminv1.OperatorClient) error {
-		d, err := c.DescribeServer(ctx, new(adminv1.DescribeServerRequest))
+		d, err := client.DescribeServer(ctx, c)
 		trustDomain = d.GetTrustDomain()
 		hasParent = d.GetHasParent()
 		return err

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/notice"
 )
 
@@ -146,7 +147,8 @@ func dialExcept(ctx context.Context, address string, open *Conn) ([]*Conn, error
 		ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 		defer cancel()
 		// The command's own call reports any other error.
-		if _, err := Identify(ctx, conn); errors.Is(err, errUnsupported) || status.Code(err) == codes.Unimplemented {
+		_, err = Identify(ctx, conn)
+		if _, tooOld := errors.AsType[syncwire.TooOld](err); tooOld || status.Code(err) == codes.Unimplemented {
 			conn.Close()
 			return nil, naming(t, Explain(address, err))
 		}

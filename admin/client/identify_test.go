@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 )
 
 // describing is a server that only describes itself.
@@ -50,15 +51,19 @@ func addressOf(t *testing.T, servers ...*describing) string {
 	return "test://all"
 }
 
-func TestOnlyAServerWithoutAReleaseIsRefused(t *testing.T) {
+func TestOnlyAServerThatIsTooOldIsRefused(t *testing.T) {
+	tooOld := syncwire.TooOld{Role: "server"}
 	for name, c := range map[string]struct {
 		description *adminv1.ServerDescription
 		want        error
 	}{
-		"release":       {&adminv1.ServerDescription{Release: "0.8.0"}, nil},
+		"release":       {&adminv1.ServerDescription{Release: "0.9.0"}, nil},
+		"numbered":      {&adminv1.ServerDescription{Protocol: syncwire.Protocol}, nil},
+		"0.8.0":         {&adminv1.ServerDescription{Release: "0.8.0"}, tooOld},
+		"a low number":  {&adminv1.ServerDescription{Scoped: true, Protocol: syncwire.OldestProtocol - 1}, tooOld},
 		"untagged":      {&adminv1.ServerDescription{Release: "devel"}, nil},
 		"scoped caller": {&adminv1.ServerDescription{Scoped: true}, nil},
-		"no release":    {&adminv1.ServerDescription{Replica: "a"}, errUnsupported},
+		"no release":    {&adminv1.ServerDescription{Replica: "a"}, tooOld},
 	} {
 		server := &describing{description: c.description}
 		address := addressOf(t, server)
@@ -91,7 +96,7 @@ func TestARefusedServerIsNamedBesideTheOthers(t *testing.T) {
 		t.Fatalf("got %d connections and %v", len(conns), err)
 	}
 	defer conns[0].Close()
-	if !errors.Is(err, errUnsupported) || !strings.HasPrefix(err.Error(), "pod-a: ") {
+	if !errors.Is(err, syncwire.TooOld{Role: "server"}) || !strings.HasPrefix(err.Error(), "pod-a: ") {
 		t.Errorf("got %v", err)
 	}
 }

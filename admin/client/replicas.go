@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
@@ -85,25 +86,33 @@ func DialPeers(ctx context.Context, address string, first *Replica) *Replicas {
 	return all
 }
 
-// errUnsupported refuses a server that would ignore parts of a request, or leave out parts of its answer.
-var errUnsupported = errors.New("it reports no release, so it is too old for this command; upgrade it to 0.8.0 or " +
-	"later, or use the chancery binary of its own release (docs/install/upgrades.md)")
-
-// Identify asks a server which replica it is, once for each connection. It refuses a server that reports no release,
-// unless the caller has only scopes, because such a caller is never told the release.
+// Identify asks a server which replica it is, once for each connection. Either side refuses the other if it is too old.
 func Identify(ctx context.Context, conn *Conn) (*Replica, error) {
 	if d := conn.described.Load(); d != nil {
 		return &Replica{d, conn}, nil
 	}
-	d, err := adminv1.NewOperatorClient(conn).DescribeServer(ctx, new(adminv1.DescribeServerRequest))
+	d, err := DescribeServer(ctx, adminv1.NewOperatorClient(conn))
 	if err != nil {
 		return nil, err
 	}
-	if d.GetRelease() == "" && !d.GetScoped() {
-		return nil, errUnsupported
-	}
 	conn.described.Store(d)
 	return &Replica{d, conn}, nil
+}
+
+// DescribeServer returns a server's description, unless the server or this command is too old for the other.
+func DescribeServer(ctx context.Context, c adminv1.OperatorClient) (*adminv1.ServerDescription, error) {
+	d, err := c.DescribeServer(ctx, &adminv1.DescribeServerRequest{Protocol: syncwire.Protocol})
+	if err != nil {
+		return nil, err
+	}
+	server := syncwire.Peer{Protocol: d.GetProtocol(), Release: d.GetRelease()}
+	if d.GetScoped() { // such a caller is never told the release
+		server = syncwire.Numbered(d.GetProtocol())
+	}
+	if err := server.Check("server"); err != nil {
+		return nil, fmt.Errorf("%w, or use the chancery binary of its own release", err)
+	}
+	return d, nil
 }
 
 func (r *Replica) same(other *Replica) bool {

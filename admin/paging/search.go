@@ -40,12 +40,6 @@ func (s *Search) MatchesRefusal(r *adminv1.RecentRefusal) bool {
 	return s.Matches(r.GetReason(), r.GetDetail(), r.GetCaller(), r.GetRequested(), r.GetPod(), r.GetRemote())
 }
 
-// MatchesRegistration reports whether a registration contains the words.
-func (s *Search) MatchesRegistration(r *adminv1.RegistrationInfo) bool {
-	return s.Matches(r.GetId(), r.GetSpiffeId(), r.GetMachine(), r.GetGroup(), r.GetHint(),
-		strings.Join(r.GetSelectors(), " "), strings.Join(r.GetDnsNames(), " "))
-}
-
 // matches reports whether each word is in one of the fields, or in the hex form of a raw field. Unless the search is
 // empty, it leaves the searched text in s.text.
 func (s *Search) matches(fields []string, raw ...[]byte) bool {

@@ -106,7 +106,7 @@ func TestAssess(t *testing.T) {
 		}, 1, "critical agent.failing, warning pod.annotation", ""},
 		{"mixed releases", func(w *world) {
 			w.a.State.Release = "devel"
-			w.b.State.Release = "0.8.0"
+			w.b.State.Release = "0.9.0"
 			w.agent.Release = "devel"
 		}, 1, "", ""},
 		{"replica not asked", func(w *world) { w.b = nil }, 0, "", "replica b, which last reported 0 s ago"},

@@ -61,9 +61,7 @@ func (*GetBundleKeysRequest) Descriptor() ([]byte, []int) {
 }
 
 type RotateBundleKeyRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Has no effect, except that a 0.8.0 server then waits only for the replicas too.
-	Force         bool `protobuf:"varint,1,opt,name=force,proto3" json:"force,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -96,13 +94,6 @@ func (x *RotateBundleKeyRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RotateBundleKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateBundleKeyRequest) Descriptor() ([]byte, []int) {
 	return file_chancery_bundlekeys_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *RotateBundleKeyRequest) GetForce() bool {
-	if x != nil {
-		return x.Force
-	}
-	return false
 }
 
 type AbortBundleKeyRotationRequest struct {
@@ -286,9 +277,8 @@ var File_chancery_bundlekeys_proto protoreflect.FileDescriptor
 const file_chancery_bundlekeys_proto_rawDesc = "" +
 	"\n" +
 	"\x19chancery_bundlekeys.proto\x12\vchancery.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x16\n" +
-	"\x14GetBundleKeysRequest\".\n" +
-	"\x16RotateBundleKeyRequest\x12\x14\n" +
-	"\x05force\x18\x01 \x01(\bR\x05force\"\x1f\n" +
+	"\x14GetBundleKeysRequest\"\x1e\n" +
+	"\x16RotateBundleKeyRequestJ\x04\b\x01\x10\x02\"\x1f\n" +
 	"\x1dAbortBundleKeyRotationRequest\"5\n" +
 	"\x15SetRecoveryKeyRequest\x12\x1c\n" +
 	"\tstatement\x18\x01 \x01(\fR\tstatement\"\xff\x01\n" +

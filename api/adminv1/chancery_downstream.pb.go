@@ -104,8 +104,10 @@ type FollowResponse struct {
 	// As in SignedBundle, over "chancery parent v1\n", the SHA-256 of the public key, and the state.
 	Signature []byte `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"`
 	// The parent's public bundle key.
-	Key           []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	KeyHistory    []byte `protobuf:"bytes,4,opt,name=key_history,json=keyHistory,proto3" json:"key_history,omitempty"`
+	Key        []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	KeyHistory []byte `protobuf:"bytes,4,opt,name=key_history,json=keyHistory,proto3" json:"key_history,omitempty"`
+	// The number of the parent's protocol; see api/syncwire.
+	Protocol      uint32 `protobuf:"varint,5,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -166,6 +168,13 @@ func (x *FollowResponse) GetKeyHistory() []byte {
 		return x.KeyHistory
 	}
 	return nil
+}
+
+func (x *FollowResponse) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
 }
 
 // An absent field stays as it is.
@@ -449,7 +458,7 @@ type AddDownstreamResponse struct {
 	Root        []byte `protobuf:"bytes,3,opt,name=root,proto3" json:"root,omitempty"`
 	TrustDomain string `protobuf:"bytes,4,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
 	Pin         string `protobuf:"bytes,5,opt,name=pin,proto3" json:"pin,omitempty"`
-	// The parent never again accepts a key that this call has replaced. False only in a state below format 12.
+	// Always set, because `downstream add --stolen` of 0.9.0 fails without it.
 	RefusesReplaced bool                 `protobuf:"varint,6,opt,name=refuses_replaced,json=refusesReplaced,proto3" json:"refuses_replaced,omitempty"`
 	SharesJwtKeys   bool                 `protobuf:"varint,7,opt,name=shares_jwt_keys,json=sharesJwtKeys,proto3" json:"shares_jwt_keys,omitempty"`
 	IssuerLifetime  *durationpb.Duration `protobuf:"bytes,8,opt,name=issuer_lifetime,json=issuerLifetime,proto3" json:"issuer_lifetime,omitempty"`
@@ -1112,13 +1121,14 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\x06report\x18\x01 \x01(\fR\x06report\x12\x12\n" +
 	"\x04crls\x18\x02 \x03(\fR\x04crls\x12\x18\n" +
 	"\aissuers\x18\x03 \x03(\fR\aissuers\x12\x1c\n" +
-	"\tinventory\x18\x04 \x01(\fR\tinventory\"w\n" +
+	"\tinventory\x18\x04 \x01(\fR\tinventory\"\x93\x01\n" +
 	"\x0eFollowResponse\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\fR\x05state\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1f\n" +
 	"\vkey_history\x18\x04 \x01(\fR\n" +
-	"keyHistory\"\xac\x01\n" +
+	"keyHistory\x12\x1a\n" +
+	"\bprotocol\x18\x05 \x01(\rR\bprotocol\"\xac\x01\n" +
 	"\x14SetDownstreamRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12B\n" +
 	"\x0fissuer_lifetime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0eissuerLifetime\x12)\n" +

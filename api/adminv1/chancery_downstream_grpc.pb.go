@@ -31,7 +31,8 @@ const (
 // Parent is served beside Issuers, to the same callers.
 type ParentClient interface {
 	// Follow sends the parent's state at once and after each change. The leader of a downstream server sends its report
-	// at once, after each change, and at least once a minute.
+	// at once, after each change, and at least once a minute. The parent sends first, so the caller's protocol number
+	// is in the header chancery-protocol.
 	Follow(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[FollowRequest, FollowResponse], error)
 }
 
@@ -63,7 +64,8 @@ type Parent_FollowClient = grpc.BidiStreamingClient[FollowRequest, FollowRespons
 // Parent is served beside Issuers, to the same callers.
 type ParentServer interface {
 	// Follow sends the parent's state at once and after each change. The leader of a downstream server sends its report
-	// at once, after each change, and at least once a minute.
+	// at once, after each change, and at least once a minute. The parent sends first, so the caller's protocol number
+	// is in the header chancery-protocol.
 	Follow(grpc.BidiStreamingServer[FollowRequest, FollowResponse]) error
 	mustEmbedUnimplementedParentServer()
 }

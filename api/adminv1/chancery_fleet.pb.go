@@ -625,7 +625,7 @@ type SurveyedAgent struct {
 	Unknown string `protobuf:"bytes,9,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// The UID of a machine's enrollment, once the stream is older than one whose agent has left it can become.
 	LastingEnrollment string `protobuf:"bytes,10,opt,name=lasting_enrollment,json=lastingEnrollment,proto3" json:"lasting_enrollment,omitempty"`
-	// As the agent reports it. "older" stands for none, which only a 0.8.0 server accepts.
+	// As the agent reports it.
 	Release string        `protobuf:"bytes,11,opt,name=release,proto3" json:"release,omitempty"`
 	Claims  []*AgentClaim `protobuf:"bytes,12,rep,name=claims,proto3" json:"claims,omitempty"`
 	// Its pods that are refused an SVID because of their own annotation, each as "pod NAME: WHY". Without another

@@ -26,7 +26,9 @@ const (
 type WatchExportsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its name in mesh.global.clusters.
-	Cluster       string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Cluster string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// The number of the caller's protocol; see api/syncwire.
+	Protocol      uint32 `protobuf:"varint,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -68,13 +70,22 @@ func (x *WatchExportsRequest) GetCluster() string {
 	return ""
 }
 
+func (x *WatchExportsRequest) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
+}
+
 type WatchExportsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A JSON object with a global.Export for each NAMESPACE/NAME, or null for a removed one. Unknown members of an export
 	// are ignored.
 	Exports []byte `protobuf:"bytes,1,opt,name=exports,proto3" json:"exports,omitempty"`
 	// This response ends a change. The first change of a stream replaces all exports.
-	Complete      bool `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`
+	Complete bool `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`
+	// The number of the server's protocol.
+	Protocol      uint32 `protobuf:"varint,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -123,16 +134,25 @@ func (x *WatchExportsResponse) GetComplete() bool {
 	return false
 }
 
+func (x *WatchExportsResponse) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
+}
+
 var File_chancery_global_proto protoreflect.FileDescriptor
 
 const file_chancery_global_proto_rawDesc = "" +
 	"\n" +
-	"\x15chancery_global.proto\x12\vchancery.v1\"/\n" +
+	"\x15chancery_global.proto\x12\vchancery.v1\"K\n" +
 	"\x13WatchExportsRequest\x12\x18\n" +
-	"\acluster\x18\x01 \x01(\tR\acluster\"L\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1a\n" +
+	"\bprotocol\x18\x02 \x01(\rR\bprotocol\"h\n" +
 	"\x14WatchExportsResponse\x12\x18\n" +
 	"\aexports\x18\x01 \x01(\fR\aexports\x12\x1a\n" +
-	"\bcomplete\x18\x02 \x01(\bR\bcomplete2g\n" +
+	"\bcomplete\x18\x02 \x01(\bR\bcomplete\x12\x1a\n" +
+	"\bprotocol\x18\x03 \x01(\rR\bprotocol2g\n" +
 	"\x0eGlobalServices\x12U\n" +
 	"\fWatchExports\x12 .chancery.v1.WatchExportsRequest\x1a!.chancery.v1.WatchExportsResponse0\x01B2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 

@@ -851,19 +851,15 @@ type ListLaggingResponse struct {
 	Omitted  uint64     `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	// All replicas that are not declared dead. Any of them may know more about an agent that is not connected here.
 	LiveReplicas []string `protobuf:"bytes,4,rep,name=live_replicas,json=liveReplicas,proto3" json:"live_replicas,omitempty"`
-	// As in the request.
-	Verifiers bool `protobuf:"varint,5,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
 	// Set if the request asked for it.
 	Assurance *ListLaggingResponse_Assurance `protobuf:"bytes,6,opt,name=assurance,proto3" json:"assurance,omitempty"`
 	// What the request's foresee asks for, and whether that list is whole.
 	Later    []*Laggard `protobuf:"bytes,7,rep,name=later,proto3" json:"later,omitempty"`
 	Foreseen bool       `protobuf:"varint,8,opt,name=foreseen,proto3" json:"foreseen,omitempty"`
 	// With foresee: the consumers that would hold a migration until they are corrected.
-	OneDomain []*Laggard `protobuf:"bytes,9,rep,name=one_domain,json=oneDomain,proto3" json:"one_domain,omitempty"`
-	// Always set. Commands of 0.8.0 require it, and the echo in verifiers.
-	SkipsIdentities bool `protobuf:"varint,10,opt,name=skips_identities,json=skipsIdentities,proto3" json:"skips_identities,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	OneDomain     []*Laggard `protobuf:"bytes,9,rep,name=one_domain,json=oneDomain,proto3" json:"one_domain,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListLaggingResponse) Reset() {
@@ -924,13 +920,6 @@ func (x *ListLaggingResponse) GetLiveReplicas() []string {
 	return nil
 }
 
-func (x *ListLaggingResponse) GetVerifiers() bool {
-	if x != nil {
-		return x.Verifiers
-	}
-	return false
-}
-
 func (x *ListLaggingResponse) GetAssurance() *ListLaggingResponse_Assurance {
 	if x != nil {
 		return x.Assurance
@@ -957,13 +946,6 @@ func (x *ListLaggingResponse) GetOneDomain() []*Laggard {
 		return x.OneDomain
 	}
 	return nil
-}
-
-func (x *ListLaggingResponse) GetSkipsIdentities() bool {
-	if x != nil {
-		return x.SkipsIdentities
-	}
-	return false
 }
 
 // Laggard is a consumer that is behind. A node agent has one for each pod that it names, which is at most five at a
@@ -2744,20 +2726,17 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\tassurance\x18\x03 \x01(\bR\tassurance\x12\x18\n" +
 	"\aforesee\x18\x04 \x01(\bR\aforesee\x12\x19\n" +
 	"\bnew_root\x18\x05 \x01(\bR\anewRoot\x12\x14\n" +
-	"\x05files\x18\x06 \x01(\bR\x05files\"\xab\x05\n" +
+	"\x05files\x18\x06 \x01(\bR\x05files\"\xee\x04\n" +
 	"\x13ListLaggingResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x04R\aomitted\x12#\n" +
-	"\rlive_replicas\x18\x04 \x03(\tR\fliveReplicas\x12\x1c\n" +
-	"\tverifiers\x18\x05 \x01(\bR\tverifiers\x12H\n" +
+	"\rlive_replicas\x18\x04 \x03(\tR\fliveReplicas\x12H\n" +
 	"\tassurance\x18\x06 \x01(\v2*.chancery.v1.ListLaggingResponse.AssuranceR\tassurance\x12*\n" +
 	"\x05later\x18\a \x03(\v2\x14.chancery.v1.LaggardR\x05later\x12\x1a\n" +
 	"\bforeseen\x18\b \x01(\bR\bforeseen\x123\n" +
 	"\n" +
-	"one_domain\x18\t \x03(\v2\x14.chancery.v1.LaggardR\toneDomain\x12)\n" +
-	"\x10skips_identities\x18\n" +
-	" \x01(\bR\x0fskipsIdentities\x1a\x8c\x01\n" +
+	"one_domain\x18\t \x03(\v2\x14.chancery.v1.LaggardR\toneDomain\x1a\x8c\x01\n" +
 	"\tAssurance\x12\x16\n" +
 	"\x06proven\x18\x01 \x01(\x04R\x06proven\x12\"\n" +
 	"\facknowledged\x18\x02 \x01(\x04R\facknowledged\x12C\n" +
@@ -2767,7 +2746,8 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"unverified\x18\x01 \x01(\x04R\n" +
 	"unverified\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\x04R\x05stale\x12)\n" +
-	"\x10unknown_replicas\x18\x03 \x03(\tR\x0funknownReplicas\"\xc0\x03\n" +
+	"\x10unknown_replicas\x18\x03 \x03(\tR\x0funknownReplicasJ\x04\b\x05\x10\x06J\x04\b\n" +
+	"\x10\v\"\xc0\x03\n" +
 	"\aLaggard\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +

@@ -1201,7 +1201,6 @@ type EvictMachineRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// True blocks the machine's subject in every method. False spares the subject of a CI job, which other jobs share.
-	// Always set it: without it, a 0.8.0 server blocks a job's subject.
 	BlockSubject  *bool `protobuf:"varint,2,opt,name=block_subject,json=blockSubject,proto3,oneof" json:"block_subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

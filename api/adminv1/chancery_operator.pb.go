@@ -277,7 +277,9 @@ func (x *ListedSVID) GetFinished() bool {
 }
 
 type DescribeServerRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of the command's protocol; see api/syncwire. Every command calls DescribeServer first.
+	Protocol      uint32 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +314,13 @@ func (*DescribeServerRequest) Descriptor() ([]byte, []int) {
 	return file_chancery_operator_proto_rawDescGZIP(), []int{4}
 }
 
+func (x *DescribeServerRequest) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
+}
+
 type ServerDescription struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Replica     string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
@@ -329,8 +338,10 @@ type ServerDescription struct {
 	RootMaxAgeSeconds *int64 `protobuf:"varint,8,opt,name=root_max_age_seconds,json=rootMaxAgeSeconds,proto3,oneof" json:"root_max_age_seconds,omitempty"`
 	// The caller may read only its scopes. So it gets only the names and keys of replicas here, and no counts of agents.
 	Scoped bool `protobuf:"varint,9,opt,name=scoped,proto3" json:"scoped,omitempty"`
-	// Empty only for a scoped caller. Commands refuse a server that leaves it empty otherwise.
-	Release       string `protobuf:"bytes,10,opt,name=release,proto3" json:"release,omitempty"`
+	// Empty for a scoped caller.
+	Release string `protobuf:"bytes,10,opt,name=release,proto3" json:"release,omitempty"`
+	// The number of the server's protocol.
+	Protocol      uint32 `protobuf:"varint,11,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -433,6 +444,13 @@ func (x *ServerDescription) GetRelease() string {
 		return x.Release
 	}
 	return ""
+}
+
+func (x *ServerDescription) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
 }
 
 type ListedReplica struct {
@@ -1127,10 +1145,8 @@ func (x *AuditRecords) GetIncomplete() string {
 type ChangeFormatRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 means the newest that the server reads.
-	Format uint32 `protobuf:"varint,1,opt,name=format,proto3" json:"format,omitempty"`
-	// The server refuses this, because the format is never lowered. `state downgrade` of 0.8.0 sets it.
-	Downgrade     bool `protobuf:"varint,2,opt,name=downgrade,proto3" json:"downgrade,omitempty"`
-	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	Format        uint32 `protobuf:"varint,1,opt,name=format,proto3" json:"format,omitempty"`
+	DryRun        bool   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1170,13 +1186,6 @@ func (x *ChangeFormatRequest) GetFormat() uint32 {
 		return x.Format
 	}
 	return 0
-}
-
-func (x *ChangeFormatRequest) GetDowngrade() bool {
-	if x != nil {
-		return x.Downgrade
-	}
-	return false
 }
 
 func (x *ChangeFormatRequest) GetDryRun() bool {
@@ -1396,8 +1405,9 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\asubject\x18\t \x01(\tR\asubject\x12\x16\n" +
 	"\x06holder\x18\n" +
 	" \x01(\x06R\x06holder\x12\x1a\n" +
-	"\bfinished\x18\v \x01(\bR\bfinished\"\x17\n" +
-	"\x15DescribeServerRequest\"\x83\x03\n" +
+	"\bfinished\x18\v \x01(\bR\bfinished\"3\n" +
+	"\x15DescribeServerRequest\x12\x1a\n" +
+	"\bprotocol\x18\x01 \x01(\rR\bprotocol\"\x9f\x03\n" +
 	"\x11ServerDescription\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12!\n" +
 	"\ftrust_domain\x18\x02 \x01(\tR\vtrustDomain\x12\x1d\n" +
@@ -1410,7 +1420,8 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\x14root_max_age_seconds\x18\b \x01(\x03H\x00R\x11rootMaxAgeSeconds\x88\x01\x01\x12\x16\n" +
 	"\x06scoped\x18\t \x01(\bR\x06scoped\x12\x18\n" +
 	"\arelease\x18\n" +
-	" \x01(\tR\areleaseB\x17\n" +
+	" \x01(\tR\arelease\x12\x1a\n" +
+	"\bprotocol\x18\v \x01(\rR\bprotocolB\x17\n" +
 	"\x15_root_max_age_seconds\"P\n" +
 	"\rListedReplica\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
@@ -1453,11 +1464,10 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x03 \x01(\tR\n" +
-	"incomplete\"d\n" +
+	"incomplete\"L\n" +
 	"\x13ChangeFormatRequest\x12\x16\n" +
-	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1c\n" +
-	"\tdowngrade\x18\x02 \x01(\bR\tdowngrade\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"b\n" +
+	"\x06format\x18\x01 \x01(\rR\x06format\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRunJ\x04\b\x02\x10\x03\"b\n" +
 	"\fFormatChange\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x16\n" +

@@ -1164,7 +1164,7 @@ type SyncRequest struct {
 	DocumentMark *DocumentMark `protobuf:"bytes,5,opt,name=document_mark,json=documentMark,proto3" json:"document_mark,omitempty"`
 	// The report on the agent's consumers. Absent if the agent keeps no table of consumers.
 	Consumers *ConsumersState `protobuf:"bytes,6,opt,name=consumers,proto3" json:"consumers,omitempty"`
-	// A constant bit mask, defined in api/syncwire. Only servers of 0.8.0 read it.
+	// A bit mask of subscriptions: 256 subscribes to SyncUpdate.pod_names. The other bits are unused.
 	Reads uint32 `protobuf:"varint,7,opt,name=reads,proto3" json:"reads,omitempty"`
 	// The services for which the agent wants SyncUpdate.naming, as NAMESPACE/NAME. Sorted, and at most 2,000.
 	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
@@ -1186,7 +1186,9 @@ type SyncRequest struct {
 	JwtVersion uint64 `protobuf:"varint,15,opt,name=jwt_version,json=jwtVersion,proto3" json:"jwt_version,omitempty"`
 	// Answers to SyncUpdate.queries, at most 4. The agent sends each answer once, and does not repeat it.
 	Answers []*AgentAnswer `protobuf:"bytes,16,rep,name=answers,proto3" json:"answers,omitempty"`
-	// With mesh: also subscribes to the pods of the agent's cluster, and to the name of its node.
+	// Unused.
+	//
+	// Deprecated: Marked as deprecated in chancery.proto.
 	MeshPods bool `protobuf:"varint,17,opt,name=mesh_pods,json=meshPods,proto3" json:"mesh_pods,omitempty"`
 	// Limits SyncUpdate.mesh to the resources that the agent uses. The agent sends each interest once. If the first
 	// request that sets mesh has no interest, the agent gets all resources.
@@ -1195,10 +1197,13 @@ type SyncRequest struct {
 	NearLimits []*Capacity `protobuf:"bytes,30,rep,name=near_limits,json=nearLimits,proto3" json:"near_limits,omitempty"`
 	// The pin of the recovery key that the agent follows. Empty if it knows none.
 	RecoveryKey string `protobuf:"bytes,31,opt,name=recovery_key,json=recoveryKey,proto3" json:"recovery_key,omitempty"`
-	// The agent's release, for display. At most 64 bytes. A server refuses a stream whose requests leave it empty.
+	// The agent's release, for display. At most 64 bytes.
 	Release string `protobuf:"bytes,32,opt,name=release,proto3" json:"release,omitempty"`
 	// The problems that only the agent can see, at most one of each ID.
-	Findings      []*AgentFinding `protobuf:"bytes,33,rep,name=findings,proto3" json:"findings,omitempty"`
+	Findings []*AgentFinding `protobuf:"bytes,33,rep,name=findings,proto3" json:"findings,omitempty"`
+	// The number of the agent's protocol; see api/syncwire. A server refuses a stream whose number is too low. Without a
+	// number, release must name one after 0.8.0.
+	Protocol      uint32 `protobuf:"varint,34,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1345,6 +1350,7 @@ func (x *SyncRequest) GetAnswers() []*AgentAnswer {
 	return nil
 }
 
+// Deprecated: Marked as deprecated in chancery.proto.
 func (x *SyncRequest) GetMeshPods() bool {
 	if x != nil {
 		return x.MeshPods
@@ -1385,6 +1391,13 @@ func (x *SyncRequest) GetFindings() []*AgentFinding {
 		return x.Findings
 	}
 	return nil
+}
+
+func (x *SyncRequest) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
 }
 
 // AgentFinding is a problem that an agent has found in its own files. A server cannot verify it.
@@ -2392,13 +2405,17 @@ type SyncUpdate struct {
 	// The last ConsumersState.unrecorded of this stream that the server has journaled. The agent may then deliver the
 	// SVIDs of that report.
 	Journaled uint64 `protobuf:"varint,42,opt,name=journaled,proto3" json:"journaled,omitempty"`
-	// Always set in an update that has a version. Agents of 0.8.0 read it before they wait for journaled.
+	// Unused.
+	//
+	// Deprecated: Marked as deprecated in chancery.proto.
 	Journals bool `protobuf:"varint,43,opt,name=journals,proto3" json:"journals,omitempty"`
 	// Shorter versions of this CA's own CRLs in crls or file_crls, for pods' volumes: first those that list 10,000
 	// certificates in all, then those that list 1,000.
 	ShorterCrls []*ShorterCRLs `protobuf:"bytes,44,rep,name=shorter_crls,json=shorterCrls,proto3" json:"shorter_crls,omitempty"`
 	// The certificates whose open connections proxies must close. Absent if there are none.
-	Closures      *Closures `protobuf:"bytes,45,opt,name=closures,proto3" json:"closures,omitempty"`
+	Closures *Closures `protobuf:"bytes,45,opt,name=closures,proto3" json:"closures,omitempty"`
+	// The number of the server's protocol, in each update that has a version.
+	Protocol      uint32 `protobuf:"varint,46,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2580,6 +2597,7 @@ func (x *SyncUpdate) GetJournaled() uint64 {
 	return 0
 }
 
+// Deprecated: Marked as deprecated in chancery.proto.
 func (x *SyncUpdate) GetJournals() bool {
 	if x != nil {
 		return x.Journals
@@ -2599,6 +2617,13 @@ func (x *SyncUpdate) GetClosures() *Closures {
 		return x.Closures
 	}
 	return nil
+}
+
+func (x *SyncUpdate) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
 }
 
 // Closures describes certificates in the CA's trust domains, expired ones too.
@@ -11761,7 +11786,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05share\x18\x04 \x01(\rR\x05share\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x05 \x03(\tR\n" +
-	"namespaces\"\xfd\x06\n" +
+	"namespaces\"\x9d\a\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -11780,14 +11805,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\amachine\x18\x0e \x01(\bR\amachine\x12\x1f\n" +
 	"\vjwt_version\x18\x0f \x01(\x04R\n" +
 	"jwtVersion\x122\n" +
-	"\aanswers\x18\x10 \x03(\v2\x18.chancery.v1.AgentAnswerR\aanswers\x12\x1b\n" +
-	"\tmesh_pods\x18\x11 \x01(\bR\bmeshPods\x12>\n" +
+	"\aanswers\x18\x10 \x03(\v2\x18.chancery.v1.AgentAnswerR\aanswers\x12\x1f\n" +
+	"\tmesh_pods\x18\x11 \x01(\bB\x02\x18\x01R\bmeshPods\x12>\n" +
 	"\rmesh_interest\x18\x18 \x01(\v2\x19.chancery.v1.MeshInterestR\fmeshInterest\x126\n" +
 	"\vnear_limits\x18\x1e \x03(\v2\x15.chancery.v1.CapacityR\n" +
 	"nearLimits\x12!\n" +
 	"\frecovery_key\x18\x1f \x01(\tR\vrecoveryKey\x12\x18\n" +
 	"\arelease\x18  \x01(\tR\arelease\x125\n" +
-	"\bfindings\x18! \x03(\v2\x19.chancery.v1.AgentFindingR\bfindings\"\x9c\x01\n" +
+	"\bfindings\x18! \x03(\v2\x19.chancery.v1.AgentFindingR\bfindings\x12\x1a\n" +
+	"\bprotocol\x18\" \x01(\rR\bprotocol\"\x9c\x01\n" +
 	"\fAgentFinding\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x120\n" +
@@ -11869,7 +11895,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
 	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x16\n" +
 	"\x06issuer\x18\x05 \x01(\fR\x06issuer\x12\x19\n" +
-	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xb8\b\n" +
+	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xd8\b\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -11895,10 +11921,11 @@ const file_chancery_proto_rawDesc = "" +
 	"\tpod_names\x18\x1f \x01(\v2\x15.chancery.v1.PodNamesR\bpodNames\x12\x1b\n" +
 	"\troot_crls\x18( \x03(\fR\brootCrls\x12\x1b\n" +
 	"\tfile_crls\x18) \x03(\fR\bfileCrls\x12\x1c\n" +
-	"\tjournaled\x18* \x01(\x04R\tjournaled\x12\x1a\n" +
-	"\bjournals\x18+ \x01(\bR\bjournals\x12;\n" +
+	"\tjournaled\x18* \x01(\x04R\tjournaled\x12\x1e\n" +
+	"\bjournals\x18+ \x01(\bB\x02\x18\x01R\bjournals\x12;\n" +
 	"\fshorter_crls\x18, \x03(\v2\x18.chancery.v1.ShorterCRLsR\vshorterCrls\x121\n" +
-	"\bclosures\x18- \x01(\v2\x15.chancery.v1.ClosuresR\bclosures\"\xc5\x03\n" +
+	"\bclosures\x18- \x01(\v2\x15.chancery.v1.ClosuresR\bclosures\x12\x1a\n" +
+	"\bprotocol\x18. \x01(\rR\bprotocol\"\xc5\x03\n" +
 	"\bClosures\x12\x14\n" +
 	"\x05paths\x18\x01 \x03(\tR\x05paths\x12\x18\n" +
 	"\aserials\x18\x02 \x03(\fR\aserials\x126\n" +

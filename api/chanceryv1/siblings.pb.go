@@ -78,7 +78,9 @@ type GetCRLsResponse struct {
 	Issuers [][]byte `protobuf:"bytes,3,rep,name=issuers,proto3" json:"issuers,omitempty"`
 	// The CA's evidence for the rotations of its siblings, as JSON. It is sent even if the digest is unchanged. It has
 	// the evidence only if the caller presents a server's certificate under the CA's roots.
-	Report        []byte `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
+	Report []byte `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
+	// The number of the server's protocol; see api/syncwire. Siblings call each other, so the request needs none.
+	Protocol      uint32 `protobuf:"varint,5,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -141,18 +143,26 @@ func (x *GetCRLsResponse) GetReport() []byte {
 	return nil
 }
 
+func (x *GetCRLsResponse) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
+}
+
 var File_siblings_proto protoreflect.FileDescriptor
 
 const file_siblings_proto_rawDesc = "" +
 	"\n" +
 	"\x0esiblings.proto\x12\vchancery.v1\"3\n" +
 	"\x0eGetCRLsRequest\x12!\n" +
-	"\fknown_digest\x18\x01 \x01(\fR\vknownDigest\"o\n" +
+	"\fknown_digest\x18\x01 \x01(\fR\vknownDigest\"\x8b\x01\n" +
 	"\x0fGetCRLsResponse\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x12\n" +
 	"\x04crls\x18\x02 \x03(\fR\x04crls\x12\x18\n" +
 	"\aissuers\x18\x03 \x03(\fR\aissuers\x12\x16\n" +
-	"\x06report\x18\x04 \x01(\fR\x06report2P\n" +
+	"\x06report\x18\x04 \x01(\fR\x06report\x12\x1a\n" +
+	"\bprotocol\x18\x05 \x01(\rR\bprotocol2P\n" +
 	"\bSiblings\x12D\n" +
 	"\aGetCRLs\x12\x1b.chancery.v1.GetCRLsRequest\x1a\x1c.chancery.v1.GetCRLsResponseB5Z3github.com/chancery-project/chancery/api/chanceryv1b\x06proto3"
 

@@ -4,7 +4,6 @@
 package mesh
 
 import (
-	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -25,7 +24,7 @@ const (
 	NodeKey     = "node"
 )
 
-// Resource is a value of a Table. One field besides OnDemand is set, unless it comes from a newer server.
+// Resource is a value of a Table. One field is set, unless it comes from a newer server.
 type Resource struct {
 	Settings    *Settings    `json:"settings,omitempty"`
 	Destination *Destination `json:"destination,omitempty"`
@@ -34,17 +33,14 @@ type Resource struct {
 	Zone        string       `json:"zone,omitempty"`
 	// Reserved stands in for a Pod at the address of a Service, or of a pod without a proxy. No subnet opens it.
 	Reserved bool `json:"reserved,omitempty"`
-	// OnDemand is the open form of a large Service, from a server of 0.8.0, whose Destination is then closed. Agents
-	// therefore read a destination with Current.
-	OnDemand *Destination `json:"onDemand,omitempty"`
 }
 
-// Current returns the destination that proxies get, or nil. r may be nil.
-func (r *Resource) Current() *Destination {
+// AsDestination returns the resource's destination, or nil. r may be nil.
+func (r *Resource) AsDestination() *Destination {
 	if r == nil {
 		return nil
 	}
-	return cmp.Or(r.OnDemand, r.Destination)
+	return r.Destination
 }
 
 const zonePrefix = "zone:"

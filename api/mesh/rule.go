@@ -11,8 +11,6 @@ type Rule struct {
 	Labels     map[string]string `json:"labels,omitempty"`
 	TLS        TLS               `json:"tls,omitzero"`
 	Ports      map[uint16]TLS    `json:"ports,omitempty"`
-	// Skipped marks a rule that applies to no client. Only servers of 0.8.0 send one, for proxies that agents refuse.
-	Skipped bool `json:"wholeMesh,omitempty"`
 }
 
 func (r *Rule) applies(c Client) bool {
@@ -23,7 +21,7 @@ func (r *Rule) applies(c Client) bool {
 	}
 	inCluster := r.Cluster == "" || r.Cluster == c.Cluster
 	inNamespace := len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace)
-	return !r.Skipped && inCluster && inNamespace
+	return inCluster && inNamespace
 }
 
 // withRule applies the first rule for the client. The result has no rules, so it does not depend on other clients'.

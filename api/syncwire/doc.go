@@ -1,7 +1,6 @@
-// Package syncwire declares what agents and servers must agree on beyond their messages: announcements, texts and size
-// limits. Peers of other builds depend on these values, so none may change.
+// Package syncwire declares what Chancery's programs must agree on beyond their messages: the protocol's number, and the
+// headers, texts and size limits of Sync. Peers of other builds depend on these values.
 //
-// The protocol is that of release Baseline. It grows only by fields that a peer may ignore, and no code branches on a
-// peer's release. An agent's SyncRequest.release is only shown, except that a server refuses a stream without one:
-// every agent that speaks this protocol sends it, also a development build.
+// The protocol grows only by fields that a peer may ignore. Agents, commands and CAs send its number where they connect,
+// and each side refuses the other with [Peer.Check]. So a release needs no code for peers before the previous release.
 package syncwire

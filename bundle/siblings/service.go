@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -83,7 +84,9 @@ func (s *Service) getCRLs(_ any, stream grpc.ServerStream) error {
 	if all == nil {
 		return status.Error(codes.Unavailable, "the CRLs are not signed yet")
 	}
-	resp := &chanceryv1.GetCRLsResponse{Digest: all.GetDigest(), Report: s.report(s.fromServer(stream.Context()))}
+	resp := &chanceryv1.GetCRLsResponse{
+		Digest: all.GetDigest(), Report: s.report(s.fromServer(stream.Context())), Protocol: syncwire.Protocol,
+	}
 	if !bytes.Equal(req.GetKnownDigest(), all.GetDigest()) {
 		resp.Crls = all.GetCrls()
 		resp.Issuers = all.GetIssuers()

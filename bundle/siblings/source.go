@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/durable"
@@ -334,6 +335,9 @@ func (s *source) fetch(ctx context.Context, last *Lists) (_ *Lists, digest []byt
 	defer cancel()
 	resp, err := chanceryv1.NewSiblingsClient(s.conn).GetCRLs(ctx, &chanceryv1.GetCRLsRequest{KnownDigest: s.digest},
 		grpc.MaxCallRecvMsgSize(2*trust.MaxCRLBytes))
+	if err == nil {
+		err = syncwire.Numbered(resp.GetProtocol()).Check("sibling")
+	}
 	s.hear(resp.GetReport(), err)
 	if err != nil {
 		s.disconnect() // the next attempt resolves and dials again, without gRPC's long backoff

@@ -91,7 +91,7 @@ func table() []rule {
 		{of: ofDocument, fields: "Purge", reset: "the servers have not recorded contacts in between"},
 		{of: ofDocument, fields: "Registrations", lose: loseRegistrations, list: listRegistrations},
 		{of: ofDocument, fields: "RegistrationTerms RegistrationPrograms",
-			dropped: "they describe the registrations of the backup", stays: onlyRefuses},
+			dropped: "nothing reads them", stays: onlyRefuses},
 		{of: ofDocument, fields: "Logs", keep: keepReplicas, end: retireReplicas},
 
 		// Downstream CAs. The second and third rule add the records that the later ones change.

@@ -107,7 +107,7 @@ func (b *BundleKey) Pin() string {
 // NextBundleKey is the successor of the bundle key, which signs nothing until a rotation activates it.
 type NextBundleKey struct {
 	BundleKey
-	Forced bool `json:"forced,omitempty"` // only 0.8.0 reads it: its leader then waits only for replicas too
+	Forced bool `json:"forced,omitempty"` // only decoded, because stored documents may have it
 }
 
 // bundleKeys returns the bundle key, the credential and the next bundle key, without those that are nil.

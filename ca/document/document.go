@@ -39,8 +39,7 @@ type Document struct {
 	Machines      map[string]*Machine      `json:"machines,omitempty"`      // by name
 	JoinTokens    map[string]*JoinToken    `json:"joinTokens,omitempty"`    // by ID
 	Registrations map[string]*Registration `json:"registrations,omitempty"` // by ID
-	// RegistrationTerms is set once a registration has had names or lifetimes, and RegistrationPrograms once one has
-	// had probes, keys in memory or a key type. Only 0.8.0 reads them.
+	// RegistrationTerms and RegistrationPrograms are only decoded, because stored documents may have them.
 	RegistrationTerms    bool `json:"registrationTerms,omitempty"`
 	RegistrationPrograms bool `json:"registrationPrograms,omitempty"`
 	// DerivedNames makes derived common names the default. Only a new installation sets it, because it changes the user

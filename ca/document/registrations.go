@@ -14,13 +14,11 @@ type Registration struct {
 	Hint      string    `json:"hint,omitempty"`
 	Created   time.Time `json:"created"` // orders a process's identities; an update keeps it
 
-	// Storing a registration with one of these fields sets Document.RegistrationTerms.
 	DNSNames   []string `json:"dnsNames,omitempty"`
 	CommonName string   `json:"commonName,omitempty"`
 	TTL        int64    `json:"ttlSeconds,omitempty"`    // of X.509-SVIDs; 0 for the profile's default
 	JWTTTL     int64    `json:"jwtTTLSeconds,omitempty"` // of JWT-SVIDs; 0 for the server's default
 
-	// Storing a registration with one of these fields sets Document.RegistrationPrograms.
 	Probes       []string `json:"probes,omitempty"` // where the processes listen
 	KeysInMemory bool     `json:"keysInMemory,omitempty"`
 	KeyType      string   `json:"keyType,omitempty"` // of X.509-SVIDs; empty for the default

@@ -27,12 +27,11 @@ type Report struct {
 	// Failure is why the CA cannot follow its parent's roots, and Unenforced why its revocations may be incomplete.
 	Failure    string `json:"trouble,omitempty"`
 	Unenforced string `json:"unenforced,omitempty"`
-	// FollowsKeys is set if it follows a rotation of the parent's bundle key.
-	FollowsKeys bool `json:"followsKeys,omitempty"`
 	// NeedsCross is set while one of its programs may depend on the cross-certificate.
 	NeedsCross bool `json:"needsCross,omitempty"`
-	// Unfinished is only decoded: a 0.8.0 cluster sets it while its state's format is below 12.
-	Unfinished bool `json:"unfinished,omitempty"`
+	// FollowsKeys and Unfinished are only decoded, because stored reports may have them.
+	FollowsKeys bool `json:"followsKeys,omitempty"`
+	Unfinished  bool `json:"unfinished,omitempty"`
 	// JWTKeys are its own keys. The parent moves them to DownstreamServer.JWT, so they are never stored here.
 	JWTKeys []ReportedJWTKey `json:"jwtKeys,omitempty"`
 	// Findings holds the most severe health findings of the CA's leader, and AllFindings is their total number.

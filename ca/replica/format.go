@@ -84,7 +84,7 @@ func (c Config) refuseOld(ctx context.Context, d *document.Document) error {
 	for _, n := range others {
 		if left := n.RunsFor(time.Now()); left > 0 && n.Format < migrate.Target {
 			return fmt.Errorf("replica %s is running a release that reads only state format %d, and this one needs "+
-				"%d: %w. Upgrade it to 0.8.0 first, or stop it. If it has stopped, retry in %d s",
+				"%d: %w. Stop it first. If it has stopped, retry in %d s",
 				n.Replica, n.Format, migrate.Target, ErrOldReplica, int(left.Seconds())+1)
 		}
 	}

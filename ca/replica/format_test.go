@@ -201,7 +201,7 @@ func TestOnlyARunningOldReplicaPreventsTheStart(t *testing.T) {
 						return
 					}
 					if !errors.Is(err, ErrOldReplica) || !strings.HasPrefix(err.Error(), "replica b is running") ||
-						!strings.Contains(err.Error(), "Upgrade it to 0.8.0 first, or stop it") {
+						!strings.Contains(err.Error(), "Stop it first") {
 						t.Errorf("got %v", err)
 					}
 					if _, after := w.stored(); !bytes.Equal(before, after) || log() != "" {
@@ -219,24 +219,6 @@ func TestAMigratedStateOpensWithoutTheStatusRecords(t *testing.T) {
 	c := w.config("a")
 	c.Store = withoutRecords{c.Store}
 	w.open(c)
-}
-
-// A 0.8.0 replica stores a lower format for `state downgrade`, and a 0.8.0 command for an import.
-func TestARunningReplicaMigratesALoweredFormatAgain(t *testing.T) {
-	for name, next := range map[string]func(*Replica){
-		"following": func(h *Replica) { h.Refresh(t.Context()) },
-		"changing":  func(h *Replica) { must(0, h.Change(t.Context(), count)) },
-	} {
-		w := newWorld(t)
-		c, log := w.audited("a")
-		h := w.open(c)
-		w.lower(8)
-		next(h)
-		w.expectFormat(14)
-		if strings.Count(log(), `"state format 8 to 14 for the migration"`) != 1 {
-			t.Errorf("%s: the audit log has %s", name, log())
-		}
-	}
 }
 
 func TestAnOfflineChangeMigratesOnlyThroughTheGate(t *testing.T) {

@@ -106,11 +106,7 @@ func (h *Replica) Refresh(ctx context.Context) {
 		return
 	}
 	if err := h.putMark(); err == nil && h.Ours(h.snapshot.Load()) == nil {
-		if err := h.migrate(ctx); err != nil { // a 0.8.0 replica or command can store a lower format
-			h.config.Logger.Error("cannot store the state's migration; changes are blocked", "reason", err.Error())
-		}
-		err = h.register(ctx) // this replica may have been declared dead
-		if err != nil {
+		if err := h.register(ctx); err != nil { // this replica may have been declared dead
 			h.config.Logger.Error("this replica is not registered in the authority document", "reason", err.Error())
 		}
 	}

@@ -49,7 +49,7 @@ func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
 	o := new(overview)
 	leader := f.Replicas[0]
 	var rootMaxAge *int64 // nil if it is not known, which the timeline then shows
-	server, err := adminv1.NewOperatorClient(leader.conn).DescribeServer(ctx, new(adminv1.DescribeServerRequest))
+	server, err := client.DescribeServer(ctx, adminv1.NewOperatorClient(leader.conn))
 	if err == nil {
 		rootMaxAge = server.RootMaxAgeSeconds
 	}

@@ -3,7 +3,6 @@ package console
 import (
 	"context"
 	"net/url"
-	"slices"
 
 	"github.com/chancery-project/chancery/api/adminv1"
 )
@@ -22,11 +21,8 @@ func loadRegistrations(ctx context.Context, f *fleet, query url.Values) (any, er
 	if err != nil {
 		return nil, f.explain(err)
 	}
-	// A server may ignore the request's fields, so the search is applied here too.
-	matching := slices.DeleteFunc(resp.Registrations,
-		func(r *adminv1.RegistrationInfo) bool { return !f.search.MatchesRegistration(r) })
 	// paginateFirst needs all rows up to the page. Nil rows stand for those that the server skipped, and are not shown.
-	rows := append(make([]*adminv1.RegistrationInfo, resp.GetSkipped()), matching...)
+	rows := append(make([]*adminv1.RegistrationInfo, resp.GetSkipped()), resp.GetRegistrations()...)
 	total := len(rows) + int(resp.GetOmitted())
 	return &registrations{paginateFirst(rows, total, "registrations", query), query.Get("q")}, nil
 }

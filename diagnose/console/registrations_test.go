@@ -10,10 +10,9 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 )
 
-// fakeRegistrations has /db-000 to /db-119, and /web. Like a 0.8.0 server, it may ignore the request.
+// fakeRegistrations has /db-000 to /db-119, and /web.
 type fakeRegistrations struct {
 	adminv1.UnimplementedRegistrationsServer
-	selects bool
 }
 
 func (f fakeRegistrations) ListRegistrations(
@@ -23,9 +22,6 @@ func (f fakeRegistrations) ListRegistrations(
 	for i := range 120 {
 		all = append(all, &adminv1.RegistrationInfo{SpiffeId: fmt.Sprintf("spiffe://td/db-%03d", i)})
 	}
-	if !f.selects {
-		return &adminv1.ListRegistrationsResponse{Registrations: all}, nil
-	}
 	all = slices.DeleteFunc(all, func(r *adminv1.RegistrationInfo) bool { return !strings.Contains(r.SpiffeId, q.Search) })
 	total := uint32(len(all))
 	from := min(q.Skip, (total-1)/q.Limit*q.Limit)
@@ -33,12 +29,10 @@ func (f fakeRegistrations) ListRegistrations(
 	return &adminv1.ListRegistrationsResponse{Registrations: all[from:to], Skipped: from, Omitted: total - to}, nil
 }
 
-func TestRegistrationPagesAreRightWhetherOrNotTheServerSelects(t *testing.T) {
-	for _, selects := range []bool{true, false} {
-		get := browse(t, (&fakeReplica{name: "a", registrations: fakeRegistrations{selects: selects}}).serve(t))
-		get("registrations", "1–50 of 121", "/web", "/db-048")
-		get("registrations?q=db&page=2", "51–100 of 120", "/db-050", "/db-099")
-		get("registrations?q=db&page=9", "101–120 of 120", "/db-100", "/db-119")
-		get("registrations?q=web", "1–1 of 1")
-	}
+func TestRegistrationPages(t *testing.T) {
+	get := browse(t, (&fakeReplica{name: "a", registrations: fakeRegistrations{}}).serve(t))
+	get("registrations", "1–50 of 121", "/web", "/db-048")
+	get("registrations?q=db&page=2", "51–100 of 120", "/db-050", "/db-099")
+	get("registrations?q=db&page=9", "101–120 of 120", "/db-100", "/db-119")
+	get("registrations?q=web", "1–1 of 1")
 }

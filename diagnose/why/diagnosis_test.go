@@ -106,7 +106,7 @@ var cases = []struct {
 	{"refused agent", func(s *site) { s.Agents = nil; s.Refusals = refusal("agent", "", "AGENT_UNSUPPORTED", 1) },
 		Unhealthy, "has a problem: the server refuses its agent"},
 	{"agent on another replica", func(s *site) { s.replica() }, Healthy, "on replica a"},
-	{"agent's release", func(s *site) { s.agent.Release = "0.8.0" }, Healthy, "; release 0.8.0"},
+	{"agent's release", func(s *site) { s.agent.Release = "0.9.0" }, Healthy, "; release 0.9.0"},
 	{"agent's own finding", func(s *site) {
 		s.agent.Claims = []*adminv1.InspectedClaim{{Id: "token.ending", Text: "stale", Hurts: at(30)}}
 	}, Unhealthy, `token.ending "stale" is reported by the agent, whose requests fail from 2030-01-01T12:30:00Z`},

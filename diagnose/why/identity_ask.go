@@ -127,9 +127,6 @@ func (f *identityFacts) readState(ctx context.Context, conn *client.Conn) error 
 	}
 	groups := map[string]bool{}
 	for _, r := range registrations.GetRegistrations() {
-		if r.GetSpiffeId() != f.id { // a server may ignore the filter
-			continue
-		}
 		f.registrations = append(f.registrations, r)
 		f.revoked = f.revoked || r.GetRevoked()
 		if r.GetMachine() != "" {

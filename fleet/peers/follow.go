@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/internal/random"
@@ -135,7 +136,7 @@ func (x *Exchange) watch(ctx context.Context, s *global.Source, budget *rate.Lim
 	defer conn.Close()
 	ctx = metadata.AppendToOutgoingContext(ctx, servercert.EndorsementHeader, string(staple))
 	stream, err := adminv1.NewGlobalServicesClient(conn).WatchExports(ctx,
-		&adminv1.WatchExportsRequest{Cluster: s.Name}, grpc.MaxCallRecvMsgSize(maxResponse))
+		&adminv1.WatchExportsRequest{Cluster: s.Name, Protocol: syncwire.Protocol}, grpc.MaxCallRecvMsgSize(maxResponse))
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
@@ -178,6 +179,9 @@ type receiver struct {
 // take adds one response to the change, and applies the change if the response completes it. The first change of a
 // stream replaces all exports.
 func (r *receiver) take(resp *adminv1.WatchExportsResponse) error {
+	if err := syncwire.Numbered(resp.GetProtocol()).Check("cluster"); err != nil {
+		return err
+	}
 	var batch global.Exports
 	if err := json.Unmarshal(resp.GetExports(), &batch); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/mesh/global"
 	"github.com/chancery-project/chancery/rotate/servercert"
@@ -42,6 +43,9 @@ func (x *Exchange) serve(_ any, stream grpc.ServerStream) error {
 	var q adminv1.WatchExportsRequest
 	if err := stream.RecvMsg(&q); err != nil {
 		return err
+	}
+	if err := syncwire.Numbered(q.GetProtocol()).Check("calling cluster"); err != nil {
+		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	s := x.env.Group.Get(q.GetCluster())
 	if s == nil || !s.Own() {
@@ -124,7 +128,7 @@ func send(stream grpc.ServerStream, change global.Exports) error {
 		}
 		batch = global.Exports{}
 		cost = 0
-		return stream.SendMsg(&adminv1.WatchExportsResponse{Exports: data, Complete: complete})
+		return stream.SendMsg(&adminv1.WatchExportsResponse{Exports: data, Complete: complete, Protocol: syncwire.Protocol})
 	}
 	for service, export := range change {
 		batch[service] = export

@@ -24,7 +24,7 @@ func Version() string {
 	return ""
 }
 
-// Release returns the version that servers and agents report. It is never empty, because a server refuses that.
+// Release returns the version that servers and agents report. It is never empty, because 0.9.0 refuses that.
 func Release() string { return cmp.Or(Version(), DevelRelease) }
 
 func buildInfo() prometheus.Collector {

@@ -188,11 +188,6 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 		if c.before.Value != nil {
 			rows.RecordUpdate(tx, c.after.Name, time.Now())
 		}
-		// These flags mark a document whose registrations use newer fields. After a rollback to 0.8.0, they keep its
-		// `state downgrade` from choosing a format that lacks those fields.
-		d := tx.Document()
-		d.RegistrationPrograms = d.RegistrationPrograms || r.DescribesPrograms()
-		d.RegistrationTerms = d.RegistrationTerms || r.HasTerms()
 	}
 	return nil
 }

@@ -75,9 +75,7 @@ func (g *Registry) filter(v rows.View, q *adminv1.ListRegistrationsRequest) (row
 		if q.GetSpiffeId() != "" && q.GetSpiffeId() != spiffeID {
 			return false
 		}
-		return search.MatchesRegistration(&adminv1.RegistrationInfo{
-			Id: id, SpiffeId: spiffeID, Machine: r.Machine, Group: r.Group, Hint: r.Hint, Selectors: r.Selectors,
-			DnsNames: r.DNSNames,
-		})
+		return search.Matches(id, spiffeID, r.Machine, r.Group, r.Hint, strings.Join(r.Selectors, " "),
+			strings.Join(r.DNSNames, " "))
 	}), nil
 }

@@ -148,7 +148,7 @@ func (c *catalog) apply(u notify.Update[*mesh.Resource]) {
 		case r.Settings != nil:
 			put[name] = &entry{settings: r.Settings}
 		case r.Destination != nil:
-			c.set(name, c.delay(name, r.Current(), now), dirty)
+			c.set(name, c.delay(name, r.Destination, now), dirty)
 		case isPod && r.Reserved:
 			c.setPod(a, reservedAddress, now)
 		case isPod:

@@ -92,29 +92,6 @@ func TestCatalogDelaysTransportAndInfersCluster(t *testing.T) {
 	})
 }
 
-// A server of 0.8.0 closes a large Service twice, for the proxies that agents now refuse.
-func TestWhatTheReleasedServerClosesForRefusedProxiesIsOpen(t *testing.T) {
-	var r *mesh.Resource
-	err := json.Unmarshal([]byte(`{
-		"destination": {"name": "shop/web", "blocked": {"": ["10.96.0.1"]}},
-		"onDemand": {"name": "shop/web", "addresses": {"": ["10.96.0.1"]},
-			"ports": [{"number": 80, "endpoints": [{"address": "10.0.0.1", "port": 80}]}],
-			"rules": [{"tls": {"mode": "CLOSED"}, "wholeMesh": true}, {"tls": {"mode": "ISTIO_MUTUAL"}}]}}`), &r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := new(catalog)
-	c.cluster.Store("")
-	c.apply(notify.Update[*mesh.Resource]{Put: map[string]*mesh.Resource{"shop/web": r}})
-	m := c.find("shop", netip.MustParseAddrPort("10.96.0.1:80"))
-	if m.entry == nil {
-		t.Fatalf("the address leads to %+v", m)
-	}
-	if p := m.entry.destination.For(mesh.Client{}).Ports[0]; p.TLS.Mode != mesh.MeshMutual || len(p.Endpoints) != 1 {
-		t.Errorf("a client gets %+v", p)
-	}
-}
-
 func TestEndpointsOfOtherPodsRebuildNoListener(t *testing.T) {
 	self := netip.MustParseAddr("10.0.0.9")
 	for name, c := range map[string]struct {

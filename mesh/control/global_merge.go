@@ -32,7 +32,7 @@ func (c *Controller) exchange(next map[string]*mesh.Resource) {
 			continue
 		}
 		change[key] = nil
-		if p := (globalPart{c.globalService(nameOf(key)), r.Current()}); c.crossesClusters(p) {
+		if p := (globalPart{c.globalService(nameOf(key)), r.AsDestination()}); c.crossesClusters(p) {
 			c.dropInheritedIdentities(p)
 			parts = append(parts, p)
 			change[key] = c.exportOf(p)

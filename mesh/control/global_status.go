@@ -100,11 +100,11 @@ func (c *Controller) withRemoteEndpoints() (all []*chanceryv1.GlobalService) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(offered)) {
 		r, _ := c.table.Get(name)
-		if r.Current() == nil {
+		if r.AsDestination() == nil {
 			continue
 		}
 		service := &chanceryv1.GlobalService{Name: name, Cluster: c.global.own.Name, RemoteEndpoints: map[string]uint32{}}
-		for _, p := range r.Current().Ports {
+		for _, p := range r.AsDestination().Ports {
 			for _, e := range p.Endpoints {
 				if !e.NotReady {
 					service.LocalEndpoints++

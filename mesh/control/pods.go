@@ -85,10 +85,10 @@ func markRedeclared(before, after *mesh.Resource, dirty map[netip.Addr]bool) {
 	}
 	versions := map[declaration]int{} // bit 0 if before has it, and bit 1 if after has it
 	for i, r := range []*mesh.Resource{before, after} {
-		if r.Current() == nil {
+		if r.AsDestination() == nil {
 			continue
 		}
-		for _, p := range r.Current().Ports {
+		for _, p := range r.AsDestination().Ports {
 			for _, e := range p.Endpoints {
 				versions[declaration{e.Address, e.Port, p.Protocol}] |= 1 << i
 			}
@@ -192,10 +192,10 @@ func (p podPass) tcpPorts(o *registry.Object, at mesh.PodAddress) []uint16 {
 		if !changed {
 			r = p.published(service)
 		}
-		if r.Current() == nil {
+		if r.AsDestination() == nil {
 			continue
 		}
-		for _, port := range r.Current().Ports {
+		for _, port := range r.AsDestination().Ports {
 			if port.TLS.Mode == mesh.Closed {
 				break // then all ports are closed, and the Service is not within the namespace's budget
 			}

@@ -73,7 +73,7 @@ func (c *Controller) WaypointsOf(cluster string, service registry.Name) []string
 		return nil
 	}
 	r, _ := c.viewOf(cluster).table.Get(service.String())
-	return cmp.Or(r.Current(), new(mesh.Destination)).Waypoints
+	return cmp.Or(r.AsDestination(), new(mesh.Destination)).Waypoints
 }
 
 // BackendsOf returns the pods and ports behind a Service, or behind all of its namespace if the name is empty. It leaves

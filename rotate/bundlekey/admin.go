@@ -93,8 +93,7 @@ func (s service) RotateBundleKey(
 			made, err = s.generate(ctx)
 		}
 		if err == nil {
-			// Forced makes a 0.8.0 leader use the same gate, which waits only for the replicas.
-			state.NextBundleKey = &document.NextBundleKey{BundleKey: *made, Forced: true}
+			state.NextBundleKey = &document.NextBundleKey{BundleKey: *made}
 		}
 		return err
 	})

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -224,6 +225,9 @@ func retryable(err error) bool {
 		return r.Code == codes.Unavailable && r.Reason != reasonMove
 	}
 	if _, ok := errors.AsType[*trust.Older](err); ok { // the server missed a change of roots
+		return true
+	}
+	if _, ok := errors.AsType[syncwire.TooOld](err); ok { // another replica may be upgraded already
 		return true
 	}
 	code := status.Code(err)

@@ -31,7 +31,6 @@ func (r meshResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 			m.MeshInterest = r.table.FirstInterest()
 		}
 		m.Mesh = true
-		m.MeshPods = true // also subscribes to the pods of the agent's cluster; see syncwire.Reads
 		return nil
 	default:
 		return r.table.Wanted()

@@ -85,7 +85,7 @@ func TestD15AServerOfTheNextDomain(t *testing.T) {
 			a := before.startSync(config)
 			st := s.next(t)
 			st.request()
-			if r := st.push(&chanceryv1.SyncUpdate{Version: 1, SignedBundle: s.signed()}); r.GetAcknowledged() != 1 || r.GetReads()&1 == 0 {
+			if r := st.push(&chanceryv1.SyncUpdate{Version: 1, SignedBundle: s.signed()}); r.GetAcknowledged() != 1 {
 				t.Errorf("the agent says %v", r)
 			}
 			if b, _ := a.last(); b.Domain() != nextDomain || b.Of(td) == nil || b.Generation() != 3 {
@@ -159,7 +159,7 @@ func TestD6FederatedDomainsAndNamingOverSync(t *testing.T) {
 	c.Naming = client.OpenNaming(client.NamingConfig{})
 	a := w.startSync(c)
 	st := s.next(t)
-	if r := st.request(); len(r.GetServices()) != 0 || r.GetReads()&1 == 0 {
+	if r := st.request(); len(r.GetServices()) != 0 {
 		t.Errorf("the agent begins with %v", r)
 	}
 	federation := func(by ed25519.PrivateKey, version uint64) *chanceryv1.SignedFederation {

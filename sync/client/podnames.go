@@ -40,7 +40,7 @@ type renaming struct {
 
 // subscribe declares that this agent reads pod names.
 func (*podNamesResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
-	m.Reads |= syncwire.ReadsPodNames
+	m.Reads = syncwire.ReadsPodNames
 	return nil
 }
 

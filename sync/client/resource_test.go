@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/test/synchandler"
 )
 
@@ -25,24 +26,24 @@ func (idleMachine) Refused(*Refused)                                            
 func (idleMachine) Overruled()                                                         {}
 func (idleRenamer) Rename(*x509.Certificate)                                           {}
 
-// The numbers are literal, because servers of 0.8.0 read them.
+// The numbers are literal, because servers of other releases read them.
 func TestARequestAnnouncesWhatTheAgentUses(t *testing.T) {
 	for name, c := range map[string]struct {
 		handler       Handler
 		reads         uint32
 		node, machine bool
 	}{
-		"a sidecar":       {handler: synchandler.Idle{}, reads: 1567},
-		"a node agent":    {handler: idleNode{}, reads: 1567, node: true},
-		"a machine agent": {handler: idleMachine{}, reads: 1567, machine: true},
-		"pod names":       {handler: idleRenamer{}, reads: 1567 + 256},
+		"a sidecar":       {handler: synchandler.Idle{}},
+		"a node agent":    {handler: idleNode{}, node: true},
+		"a machine agent": {handler: idleMachine{}, machine: true},
+		"pod names":       {handler: idleRenamer{}, reads: 256},
 	} {
 		w := New(Config{}).newStream(t.Context(), c.handler)
 		w.stream = new(sendCounter)
 		_, err := w.sendRequest()
 		w.unwatch()
-		if w.sent.GetRelease() == "" {
-			t.Errorf("%s: it names no release, and would be refused", name)
+		if w.sent.GetRelease() == "" || w.sent.GetProtocol() != syncwire.Protocol {
+			t.Errorf("%s: it names no release or no protocol, and would be refused", name)
 		}
 		if r := w.sent; err != nil || r.GetReads() != c.reads || r.GetNode() != c.node || r.GetMachine() != c.machine {
 			t.Errorf("%s: sent %v, error %v; want reads %d, node %t, machine %t",

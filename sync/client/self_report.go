@@ -9,7 +9,7 @@ type selfReport struct {
 }
 
 // SetSelfReport sets the release and the findings that Sync reports. The caller must not change the findings later.
-// A server refuses an empty release, so the default is that of a development build.
+// The default release is that of a development build.
 func (m *Metrics) SetSelfReport(release string, findings []*chanceryv1.AgentFinding) {
 	m.selfReport.Store(&selfReport{release, findings})
 	m.reported.Notify()

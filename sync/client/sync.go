@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
@@ -168,7 +167,7 @@ func (c *Client) newStream(ctx context.Context, h Handler) *syncStream {
 	staleTimeout := cmp.Or(c.config.behind, behindTime)
 	return &syncStream{
 		Client: c, handler: h, types: resourceTypes(ctx, &c.config, h), known: c.seen(), opened: time.Now(),
-		state: new(chanceryv1.SyncRequest), unwatch: func() {},
+		state: &chanceryv1.SyncRequest{Protocol: syncwire.Protocol}, unwatch: func() {},
 		staleTimeout: staleTimeout + random.N(staleTimeout/2), // agents should not all leave at once
 	}
 }
@@ -182,7 +181,7 @@ func (w *syncStream) servesMany() bool {
 // run runs the stream until it closes. began reports whether an update arrived. The server's side is Service.sync, in
 // csr/native.go.
 func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) (began bool, err error) {
-	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, syncwire.FullCRLsHeader, "1"))
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(ctx,
 		grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
@@ -218,6 +217,9 @@ func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) 
 		}
 		select {
 		case u := <-updates:
+			if err := checkProtocol(u); err != nil {
+				return began, err
+			}
 			if !began {
 				began = true
 				silence.Stop()

@@ -37,7 +37,6 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	}
 	var served []*trust.Identity
 	served, next.served = w.handler.Served()
-	w.state.Reads = syncwire.Reads
 	w.state.Served = servedOf(served)
 	w.state.NotEnforcing = w.notices()
 	w.state.DocumentMark = w.highest()

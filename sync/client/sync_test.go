@@ -554,17 +554,14 @@ func TestD21CheckpointsOfIssue(t *testing.T) {
 	}
 }
 
-// A server of 0.8.0 takes an agent without these headers for one that it must serve less.
-func TestAStreamHasTheAnnouncedHeaders(t *testing.T) {
+func TestAStreamHasTheHeaderOfItsMark(t *testing.T) {
 	w := newWorld(t)
 	s, addr := w.newSyncing()
 	c := w.config()
 	c.Servers = []string{addr}
 	w.startSync(c)
 	md, _ := metadata.FromIncomingContext(s.next(t).Context())
-	for _, key := range []string{"chancery-full-crls", "chancery-document-mark-bin"} {
-		if len(md.Get(key)) != 1 {
-			t.Errorf("%s is %q", key, md.Get(key))
-		}
+	if got := md.Get("chancery-document-mark-bin"); len(got) != 1 {
+		t.Errorf("the header is %q", got)
 	}
 }

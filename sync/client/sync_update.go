@@ -5,12 +5,21 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // This file applies the updates of a Sync stream.
+
+// checkProtocol refuses a server that is too old. Only an update with a version has the protocol's number.
+func checkProtocol(u *chanceryv1.SyncUpdate) error {
+	if u.GetVersion() == 0 {
+		return nil
+	}
+	return syncwire.Numbered(u.GetProtocol()).Check("server")
+}
 
 // handleUpdate applies an update. One with version 0 has only subscribed resources.
 func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {

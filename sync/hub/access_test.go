@@ -78,7 +78,7 @@ func (a *scripted) SendMsg(m any) error {
 	}
 	u.Policies = nil
 	u.Version = 0
-	u.Journals = false
+	u.Protocol = 0
 	if len(u.GetNode().GetPods()) == 0 {
 		u.Node = nil
 	}

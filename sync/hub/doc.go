@@ -14,6 +14,6 @@
 // address that it calls from. Reports are unverified and authorize nothing. A revoked identity may keep its stream: the
 // data is public, and an agent that serves other workloads still needs the CRLs.
 //
-// A stream whose first request names no release is refused, and nothing in that request counts; see package syncwire
+// The stream of an agent that is too old is refused, and nothing in its first request counts; see package syncwire
 // and Hub.Unsupported. The first update does not wait for a request, so such an agent may still receive that one.
 package hub

@@ -69,7 +69,7 @@ func TestAnAgentGetsThePodsAndZoneOfItsOrigin(t *testing.T) {
 	}
 	s := (&meshType{all: &table}).open(&stream{origin: evidence.Origin{Cluster: "east", Node: "a"}}, func() {})
 	defer s.Close()
-	s.subscribe(&chanceryv1.SyncRequest{Mesh: true, MeshPods: true})
+	s.subscribe(&chanceryv1.SyncRequest{Mesh: true})
 	data := s.Parts().Materialize()
 	for key, sent := range want {
 		eq(t, key, bytes.Contains(data, []byte(key)), sent)

@@ -14,8 +14,8 @@ import (
 func TestReleasesAreValidated(t *testing.T) {
 	const pseudo = "v0.8.1-0.20270104185621-4805eb6b0123+dirty"
 	for reported, want := range map[string]string{
-		"0.8.0": "0.8.0", "devel": "devel", pseudo: pseudo,
-		"0.8.0\n": "other", "\x1b[2J": "other", "<b>": "other", "1 (9), 2": "other", strings.Repeat("1", 65): "other",
+		"0.9.0": "0.9.0", "devel": "devel", pseudo: pseudo,
+		"0.9.0\n": "other", "\x1b[2J": "other", "<b>": "other", "1 (9), 2": "other", strings.Repeat("1", 65): "other",
 	} {
 		if got := validRelease(reported); got != want {
 			t.Errorf("%q is shown as %q", reported, got)
@@ -33,11 +33,11 @@ func TestClaimsAreBoundedAndReplaced(t *testing.T) {
 		})
 	}
 	stream := dial("a")
-	send(t, stream, &chanceryv1.SyncRequest{Release: "0.8.0", Findings: findings})
+	send(t, stream, &chanceryv1.SyncRequest{Release: "0.9.0", Findings: findings})
 	until(t, "the report", func() bool { return len(h.Agents()) == 1 })
 	a := h.Agents()[0]
 	all := a.Claims(time.Hour)
-	if a.Release != "0.8.0" || len(all) != 1 || all[0].ID != syncwire.TokenExpiring || all[0].Hurts != nil {
+	if a.Release != "0.9.0" || len(all) != 1 || all[0].ID != syncwire.TokenExpiring || all[0].Hurts != nil {
 		t.Fatal(a.Release, all)
 	}
 	if got := all[0].Text; !strings.HasPrefix(got, "a   ''bx") || len(got) > syncwire.MaxFindingText {

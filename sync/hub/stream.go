@@ -125,7 +125,7 @@ func (h *Hub) encode(s *stream, n message) (*encoded, error) {
 	if n.update != nil {
 		own, err := proto.Marshal(&chanceryv1.SyncUpdate{
 			Version: n.update.version, Checkpoints: h.config.History.Checkpoints(),
-			DocumentMark: h.config.History.HighWaterMark(), Reissue: n.reissue, Journals: true, // see syncwire.Reads
+			DocumentMark: h.config.History.HighWaterMark(), Reissue: n.reissue, Protocol: syncwire.Protocol,
 		})
 		if err != nil {
 			return nil, fmt.Errorf("encoding an update: %w", err)

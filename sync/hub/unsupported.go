@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
-// ReasonUnsupported is the status reason of a stream whose agent does not speak the protocol of package syncwire.
+// ReasonUnsupported is the status reason of a stream whose agent is too old.
 const ReasonUnsupported = "AGENT_UNSUPPORTED"
 
 const (
@@ -49,14 +49,15 @@ type refusedAgent struct {
 	last  time.Time
 }
 
-// admit refuses a stream whose first request names no release, and records the refusal. It runs before anything in that
+// admit refuses the stream of an agent that is too old, and records the refusal. It runs before anything in the first
 // request takes effect.
 func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
 	key := agentKey{s.id, s.quotaKey}
 	if table := first.GetConsumers().GetAgent(); len(table) == evidence.AgentID {
 		key.instance = string(table)
 	}
-	if first.GetRelease() != "" {
+	tooOld := syncwire.Peer{Protocol: first.GetProtocol(), Release: first.GetRelease()}.Check("agent")
+	if tooOld == nil {
 		h.unsupported.remove(key)
 		return nil
 	}
@@ -66,13 +67,12 @@ func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
 		h.config.Logger.Error("refusing Sync to an unsupported agent; "+upgradeAgent, "agent", name)
 	}
 	// With a reason, the agent backs off as for any denial, instead of retrying as in an outage.
-	st := status.New(codes.FailedPrecondition, "Sync is refused: the agent reports no release, so it is not "+
-		"supported and gets no further roots, CRLs or policies; "+upgradeAgent)
+	st := status.New(codes.FailedPrecondition, "Sync is refused, with its roots, CRLs and policies: "+tooOld.Error())
 	st, _ = st.WithDetails(&errdetails.ErrorInfo{Reason: ReasonUnsupported, Domain: "chancery"}) // fails only for OK
 	return st.Err()
 }
 
-const upgradeAgent = "upgrade the agent to " + syncwire.Baseline + " or later"
+var upgradeAgent = syncwire.TooOld{Role: "agent"}.Remedy()
 
 // add records a refusal. It reports whether the agent was added to the named ones, so that the caller logs it once.
 func (u *unsupportedAgents) add(key agentKey, refused refusedAgent) (isNew bool) {

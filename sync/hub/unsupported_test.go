@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
@@ -24,18 +25,27 @@ func withTable(release string, n int) *chanceryv1.SyncRequest {
 
 func unsupportedText(h *Hub) string { return strings.Join(h.Unsupported(), "; ") }
 
-func TestAnAgentWithoutAReleaseIsRefused(t *testing.T) {
+func TestAnAgentThatIsTooOldIsRefused(t *testing.T) {
+	numbered := withTable("devel", 1)
+	numbered.Protocol = syncwire.OldestProtocol - 1
+	for name, request := range map[string]*chanceryv1.SyncRequest{
+		"no release": withTable("", 1), "0.8.0": withTable("0.8.0", 1), "a low number": numbered,
+	} {
+		t.Run(name, func(t *testing.T) { expectUnsupported(t, request) })
+	}
+}
+
+func expectUnsupported(t *testing.T, request *chanceryv1.SyncRequest) {
 	h, dial := start(t)
 	publish(t, h, crl("a"))
 	s := dial("spiffe://td/web")
-	request := withTable("", 1)
 	request.Acknowledged = recv(t, s).GetVersion()
 	if err := s.Send(request); err != nil {
 		t.Fatal(err)
 	}
 	_, err := s.Recv()
 	st := status.Convert(err)
-	if st.Code() != codes.FailedPrecondition || !strings.HasSuffix(st.Message(), "upgrade the agent to 0.8.0 or later") {
+	if st.Code() != codes.FailedPrecondition || !strings.Contains(st.Message(), "upgrade the agent to 0.9.0 or later") {
 		t.Fatal(err)
 	}
 	if d := st.Details(); len(d) != 1 || d[0].(*errdetails.ErrorInfo).GetReason() != "AGENT_UNSUPPORTED" {
@@ -50,13 +60,16 @@ func TestAnAgentWithoutAReleaseIsRefused(t *testing.T) {
 	}
 }
 
-func TestAnyReleaseIsAdmitted(t *testing.T) {
+func TestEveryOtherAgentIsAdmitted(t *testing.T) {
 	h, dial := start(t)
-	releases := []string{"0.8.0", "devel", "0.1.0", "\x1b"} // nothing compares them
-	for _, release := range releases {
-		send(t, dial("a"), &chanceryv1.SyncRequest{Release: release})
+	agents := []*chanceryv1.SyncRequest{
+		{Release: "0.9.0"}, {Release: "devel"}, {Release: "\x1b"},
+		{Protocol: syncwire.Protocol}, {Protocol: syncwire.Protocol + 1, Release: "0.8.0"},
 	}
-	until(t, "all are listed", func() bool { return len(h.Agents()) == len(releases) })
+	for _, request := range agents {
+		send(t, dial("a"), request)
+	}
+	until(t, "all are listed", func() bool { return len(h.Agents()) == len(agents) })
 	if got := unsupportedText(h); got != "" {
 		t.Error(got)
 	}

@@ -80,10 +80,9 @@ func rotateCommand(dev string) *cobra.Command {
 			"replica can sign with it. Existing pins keep working.\n" +
 			"The old key names its successor, so this does not end a theft; see `chancery state recover`.",
 	}
-	force := cmd.Flags().Bool("force", false, "has no effect: a rotation waits only for the replicas")
 	wait := cmd.Flags().Bool("wait", false, "return only when the new key is in use")
 	return subcommand(dev, cmd, func(o *adminflags.Options, _ []string) (*status, error) {
-		st, err := call(cmd.Context(), o, keysClient.RotateBundleKey, &adminv1.RotateBundleKeyRequest{Force: *force})
+		st, err := call(cmd.Context(), o, keysClient.RotateBundleKey, new(adminv1.RotateBundleKeyRequest))
 		if err != nil {
 			return nil, err
 		}

@@ -100,13 +100,6 @@ func (a *addFlags) add(ctx context.Context, c adminv1.DownstreamClient, args []s
 	if err != nil {
 		return err
 	}
-	if !resp.GetRefusesReplaced() && a.stolen { // a 0.8.0 server whose state is below format 12
-		return errors.New("the cluster and its copies are shut out, but the parent would accept their key again " +
-			"with a new join token; run `chancery state upgrade`, and install a new CA in the cluster")
-	} else if !resp.GetRefusesReplaced() && a.replace {
-		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: until the parent's state has format 12, this token also admits "+
-			"the replaced key, and with it every copy of the earlier CA.")
-	}
 	i := invitation{
 		Name: args[0], Server: a.server, TrustDomain: resp.GetTrustDomain(), BundleKey: resp.GetPin(),
 		Root:           string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: resp.GetRoot()})),

@@ -105,9 +105,8 @@ func printForgotten(out io.Writer, was *adminv1.DownstreamCluster) {
 	if was.GetFollows() && was.GetCountsUntil() == nil {
 		fmt.Fprintln(out, "This CA has no record of an issuer for it.")
 	} else {
-		const fromEarlierServer = "See docs/clusters/downstream.md#a-clusters-stolen-keys."
 		fmt.Fprintf(out, "Its issuer stays valid until it expires. If its keys may be compromised, do not allow it "+
-			"again, and do this:\n%s\n", cli.LinkDocs(process.Printable(cmp.Or(was.GetIfStolen(), fromEarlierServer))))
+			"again, and do this:\n%s\n", cli.LinkDocs(process.Printable(was.GetIfStolen())))
 	}
 	if strings.Contains(was.GetIdentity(), "/sa/") {
 		fmt.Fprintln(out, "Its cluster's tokens still get SVIDs from this CA, unless its entry in `clusters` has "+

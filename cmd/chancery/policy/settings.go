@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/yamldoc"
@@ -82,7 +83,7 @@ func (s *shared) serverConfig(ctx context.Context) (*serverConfig, error) {
 	case address != "":
 		err := server.Target{Address: address}.Operator(ctx,
 			func(ctx context.Context, c adminv1.OperatorClient) error {
-				d, err := c.DescribeServer(ctx, new(adminv1.DescribeServerRequest))
+				d, err := client.DescribeServer(ctx, c)
 				if err == nil {
 					s.config = &serverConfig{"of " + address, d.GetPolicySettings()}
 				}

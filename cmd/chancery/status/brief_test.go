@@ -38,7 +38,7 @@ func largeReport() *Report {
 			"nodes": {Answering: 3, Expected: 3}, "machines": {Answering: 1, Expected: 2}, "peers": {Answering: 1, Expected: 1},
 		},
 		Releases: status.Releases{
-			Servers: status.ReleaseCounts{"0.8.0": 2}, Agents: status.ReleaseCounts{"0.8.0": 2, "devel": 1},
+			Servers: status.ReleaseCounts{"0.9.0": 2}, Agents: status.ReleaseCounts{"0.9.0": 2, "devel": 1},
 		},
 		AbsentMachines: []status.AbsentMachine{{Name: "ci-7", LastSeen: now, Transient: true}},
 	}
@@ -50,12 +50,12 @@ func TestHealthyStatusFitsInTwelveLines(t *testing.T) {
 	largeReport().printBrief(&out)
 	const want = `No problems found.
 
-replicas         2 of 2 answered, 2 ready; release 0.8.0
+replicas         2 of 2 answered, 2 ready; release 0.9.0
 trust domain     cluster.local
 root             aaaaaaaaaaaa, expires 2027-11-30T12:00:00Z, 365 d left
 issuer           cccccccccccc, expires 2026-12-02T00:00:00Z, 1 d 12 h left
 rotation         none in progress
-agents           3 connected, 3 with the latest roots and CRLs; release 0.8.0 (2), devel (1)
+agents           3 connected, 3 with the latest roots and CRLs; release 0.9.0 (2), devel (1)
 nodes            3 of 3 connected
 machines         1 of 2 connected
 federated peers  1 of 1 answered

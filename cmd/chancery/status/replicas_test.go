@@ -82,7 +82,7 @@ func statusOf(t *testing.T, replicas ...*fakeReplica) (code int, output string) 
 func TestExitCodeFollowsEveryReplica(t *testing.T) {
 	healthy := &fakeReplica{name: "a", release: "devel"}
 	reporting := func(p *chanceryv1.GetStatusResponse_Problem) *fakeReplica {
-		return &fakeReplica{name: "b", release: "0.8.0", problems: []*chanceryv1.GetStatusResponse_Problem{p}}
+		return &fakeReplica{name: "b", release: "0.9.0", problems: []*chanceryv1.GetStatusResponse_Problem{p}}
 	}
 	refusing := reporting(&chanceryv1.GetStatusResponse_Problem{Id: "agent.unsupported", Critical: true, Subject: "vm1", Text: "is refused"})
 	for name, c := range map[string]struct {
@@ -90,7 +90,7 @@ func TestExitCodeFollowsEveryReplica(t *testing.T) {
 		code     int
 		want     string
 	}{
-		"healthy":                 {[]*fakeReplica{healthy, {name: "b", release: "0.8.0"}}, 0, `"severity": "ok"`},
+		"healthy":                 {[]*fakeReplica{healthy, {name: "b", release: "0.9.0"}}, 0, `"severity": "ok"`},
 		"the first refuses agent": {[]*fakeReplica{refusing, healthy}, 3, "Upgrade the named agents"},
 		"another refuses agent":   {[]*fakeReplica{healthy, refusing}, 3, "is refused (reported by b)"},
 		"unknown finding": {[]*fakeReplica{healthy, reporting(&chanceryv1.GetStatusResponse_Problem{Id: "other", Text: "waits"})}, 2,

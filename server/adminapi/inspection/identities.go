@@ -211,10 +211,7 @@ func (s *Service) ListLagging(
 	default:
 		all, omitted = ledger.Laggards(time.Now(), int(limit))
 	}
-	resp := &adminv1.ListLaggingResponse{
-		Replica: s.config.Replica, Omitted: uint64(omitted), Verifiers: q.GetVerifiers(), Assurance: assurance,
-		SkipsIdentities: true,
-	}
+	resp := &adminv1.ListLaggingResponse{Replica: s.config.Replica, Omitted: uint64(omitted), Assurance: assurance}
 	if len(all) == 0 && assurance == nil && !q.GetForesee() {
 		return resp, nil
 	}

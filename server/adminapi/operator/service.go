@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/server/adminapi/inspection"
@@ -89,10 +90,13 @@ func (s *Service) read(ctx context.Context, detail string, do func(*reader) erro
 
 // DescribeServer returns the settings that commands would otherwise read from the server's config.
 func (s *Service) DescribeServer(
-	ctx context.Context, _ *adminv1.DescribeServerRequest,
+	ctx context.Context, q *adminv1.DescribeServerRequest,
 ) (*adminv1.ServerDescription, error) {
 	if err := s.admit(ctx, "server settings read"); err != nil {
 		return nil, err
+	}
+	if err := syncwire.Numbered(q.GetProtocol()).Check("command"); err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	return s.config.Server.Describe()
 }

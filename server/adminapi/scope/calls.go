@@ -88,5 +88,6 @@ func (c call) describeServer(ctx context.Context, request any) (any, error) {
 	d := response.(*adminv1.ServerDescription)
 	return &adminv1.ServerDescription{
 		Replica: d.Replica, TrustDomain: d.TrustDomain, LogKey: d.LogKey, Replicas: d.Replicas, Scoped: true,
+		Protocol: d.Protocol,
 	}, nil
 }

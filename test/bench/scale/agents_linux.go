@@ -44,13 +44,12 @@ func simulateAgent(node int, started func()) {
 	table := sha256.Sum256(fmt.Append(nil, node))
 	until := timestamppb.New(time.Now().Add(time.Hour))
 	m := &chanceryv1.SyncRequest{
-		Release: "devel", Reads: 3, Node: true, Mesh: *withMesh && *byTopic,
+		Release: "devel", Node: true, Mesh: *withMesh && *byTopic,
 		Consumers: &chanceryv1.ConsumersState{Agent: table[:16], Until: until},
 	}
 	var topics *subscription
 	if m.Mesh {
 		topics = &subscription{node: node}
-		m.MeshPods = true
 		m.MeshInterest = topics.interest()
 	}
 	var sent *chanceryv1.SyncRequest

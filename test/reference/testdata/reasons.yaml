@@ -145,7 +145,7 @@ sections:
       This server has lost the API server, or cannot publish what another has. The agent tries another server first.
     remedy: Nothing, if other servers work. Otherwise see [what survives an outage](../operate/outages.md).
   - code: AGENT_UNSUPPORTED
-    cause: The agent is from before 0.8.0, so it gets no new roots, CRLs or policies.
+    cause: The agent is from before 0.9.0, so it gets no new roots, CRLs or policies.
     remedy: "[Upgrade](../install/upgrades.md) the agent."
   - code: MOVE
     cause: >-

@@ -66,8 +66,6 @@ clusterDomain: {{ .Values.clusterDomain | quote }}
 {{- if kindIs "bool" .Values.mesh.passthrough }}
 passthrough: {{ .Values.mesh.passthrough }}
 {{- end }}
-{{- /* Also for a server of the previous release that restarts during an upgrade, because its default is false. */}}
-enforceRegistryOnly: true
 {{- with (.Values.mesh.global).clusters }}
 global: {clusters: {{ toJson . }}}
 {{- end }}

@@ -9,12 +9,10 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// The values are literal, because servers of 0.8.0 read them.
-func TestAnnouncementsNeverChange(t *testing.T) {
+// The values are literal, because servers of other releases read them.
+func TestHeadersNeverChange(t *testing.T) {
 	for _, c := range []struct{ got, want any }{
-		{syncwire.Reads, 1 + 2 + 4 + 8 + 16 + 512 + 1024},
 		{syncwire.ReadsPodNames, 256},
-		{syncwire.FullCRLsHeader, "chancery-full-crls"},
 		{syncwire.MarkHeader, "chancery-document-mark-bin"},
 		{syncwire.PreferSyncedHeader, "chancery-prefer-synced"},
 		{chanceryv1.ALPNFollowsBundle, "chancery-bundle"},

@@ -156,7 +156,7 @@ func jsonValues(text string) (values []any, err error) {
 // passing matches the paths of the values that describe a moment, a process or a forecast, instead of stored data.
 var passing = regexp.MustCompile(`^\.(` + strings.Join([]string{
 	`time|version|generation|agents|acknowledged|notEnforcing|consumers|lagging|unknown|problems|earlierClients`,
-	`clusters\.(lastContact|state)`,
+	`clusters\.(lastContact|state|version)`,
 	`machines\.(lastSeen|release)`, // see fixture.contacts
 	`policies\.(agents|attached|warnings)`,
 	`replicas\.(acknowledged|documentFormat|drives|logEntries|release|seen)`,

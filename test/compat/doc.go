@@ -6,7 +6,7 @@
 //
 // # Fixtures
 //
-// testdata has what each release has stored, in a file for each case of TestStored. A case has two halves. A method of
+// testdata has what each release has stored, in files named after the cases of TestStored. A case has two halves. A method of
 // recorder has the release write files, and the method of fixture with the same name has this tree use them.
 //
 // A fixture has the directories of its programs, a dump of its PostgreSQL database or its Kubernetes objects, and the
@@ -25,6 +25,9 @@
 //
 //	bash test/tools/install.sh TOOL
 //	CHANCERY_FULL=1 go test ./test/compat -run TestRecord -record testdata/VERSION
+//
+// Keep the fixtures of the new cases, and of those whose files have other names or fields than in the release before.
+// List the latter in the variable changed. Releases up to 0.8.0 have a fixture of every case.
 //
 // Never record a release again. TestRecord also opens what it has recorded. Without -record, it keeps nothing.
 package compat

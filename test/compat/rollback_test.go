@@ -3,10 +3,8 @@ package compat
 import (
 	"encoding/json"
 	"fmt"
-	"sync"
 	"testing"
 
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -14,14 +12,6 @@ import (
 // release again on all that they stored, without a command, and has it finish another rotation.
 func TestRollback(t *testing.T) {
 	t.Parallel()
-	var wg sync.WaitGroup // the cases mostly wait, so they share one slot of -parallel
-	defer wg.Wait()
-	for _, format := range []int{8, 13, document.NewestFormat} {
-		wg.Go(func() { t.Run(fmt.Sprint("from format ", format), func(t *testing.T) { testRollback(t, format) }) })
-	}
-}
-
-func testRollback(t *testing.T, format int) {
 	old, now := newSite(t)
 	old.configureServer("server", sqlite, shortLived+", jwt: {}, "+old.configureNode("node"))
 	old.configureSidecar("agent", "")
@@ -29,10 +19,8 @@ func testRollback(t *testing.T, format int) {
 	server := old.startServer()
 	old.stop(old.startMachine(), server)
 	running := old.startAll()
-	old.run(fmt.Sprint("state downgrade --to ", format, c))
 	old.startPausedRotation()
 	old.stop(running...)
-	old.equal("the release's format", fmt.Sprint(old.storedFormat()), fmt.Sprint(format))
 
 	checkMigrated := now.expectMigration()
 	running = now.startAll()
@@ -81,34 +69,6 @@ func (s site) finishRotation() {
 	s.run("rotate status -w" + c)
 	s.equal("the rotation's outcome", s.field(s.run(showRotation+c), "outcome"), "done")
 	s.await(fetch, workloadID)
-}
-
-// TestAReplicaMigratesBesideTheRelease starts a current replica on a state that a running replica of the release keeps
-// in an earlier format. That one must follow, and go on alone afterwards.
-func TestAReplicaMigratesBesideTheRelease(t *testing.T) {
-	t.Parallel()
-	old, now := newSite(t)
-	const b = " -c b/server.yaml"
-	store := postgresStore(t)
-	now.listen = process.FreeAddr(t)
-	old.configureServer("server", "replica: a, "+store, shortLived)
-	now.configureServer("b/server", "replica: b, "+store, shortLived)
-	old.configureSidecar("agent", "")
-	old.run("authority init" + c)
-	a := old.startServer()
-	old.run("state downgrade --to 8" + c)
-	agent := old.start("agent", "agent", "/readyz")
-	workloads := []*workload{old.watch("agent.sock")}
-
-	current := now.start("server", "b/server", "/readyz")
-	now.contains("the audit log", now.read("b/audit.jsonl"), "state format 8 to 14")
-	old.await("state upgrade --dry-run"+c, "has format 14")
-	now.await("status" + b)
-	old.await("status" + c)
-	old.rotateRoot(c, workloads)
-	now.stop(current)
-	old.await("svid mint /alone --write minted" + c)
-	old.stop(agent, a)
 }
 
 // registerMany adds the registrations /many/N.

@@ -13,8 +13,11 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 	"github.com/google/uuid"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -81,6 +84,50 @@ func (r recorder) displaceAdminRecord() {
 	for range 8 {
 		r.run("admin-cert create /admin/alice --ttl 30m --write " + dir + c)
 	}
+}
+
+// nodeUIDs covers the hash of its Node's UID that a server records with a consumer. A server that crashes leaves it only
+// in its journal.
+func (r recorder) nodeUIDs(crash bool) {
+	api := apiserver.Start(r, "")
+	r.createNode(api)
+	r.configureServer("server", sqlite, r.configureNodeIn(api, "node"))
+	r.configureSidecar("agent", "")
+	r.run("authority init" + c)
+	server := r.startServer()
+	agent := r.start("agent", "agent", "/readyz")
+	r.runJob("agent.sock")
+	r.await("rotate plan --root"+c, "/sa/web")
+	r.stop(agent)
+	if crash {
+		server.Kill()
+		<-server.Done()
+		r.handOver("consumers.journal", "admin.sock")
+	} else {
+		r.stop(server)
+		check(r.T, os.Remove(r.path("consumers.journal")))
+		r.handOver("consumers.sealed")
+	}
+}
+
+func (f fixture) nodeUIDs() {
+	// The cluster is new. By the Node's name alone, the absent consumer could still run there, and would hold the
+	// rotation for an hour.
+	f.createNode(f.api)
+	server := f.resume()
+	f.await("rotate start --root" + c)
+	f.eventually("the rotation leaves its first phase", func() (string, error) {
+		out, err := f.try(showRotation + c)
+		return fmt.Sprint(strings.Contains(out, `"phase": "distribute"`), out), err
+	}, "false{")
+	f.stop(server)
+}
+
+// createNode creates the Node of the pod whose token configureNodeIn gives the site.
+func (s site) createNode(api *apiserver.Server) {
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node-2"}}
+	_, err := api.Client.CoreV1().Nodes().Create(s.Context(), node, metav1.CreateOptions{})
+	check(s.T, err)
 }
 
 // Each is the least that needs the form for large numbers.

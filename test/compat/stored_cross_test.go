@@ -133,7 +133,7 @@ func (f fixture) reads() {
 }
 
 // staleReader covers a program that keeps its old roots: in its agent's files, its server's status record, and that
-// cluster's report to the parent. It also covers the report of a cluster whose upgrade is unfinished.
+// cluster's report to the parent.
 func (r recorder) staleReader() {
 	east, parent, child := r.startFleet()
 	agent := east.start("agent", "agent", "/readyz")
@@ -145,14 +145,10 @@ func (r recorder) staleReader() {
 		use := statusrecord.RootUseOf([]document.LogState{{Replica: n.Replica}}, []statusrecord.Record{n}, time.Now())
 		return use.Unread().String(), err
 	}, "/sa/web")
-	west := r.another("west")
-	r.invite("west", west.site, shortLived)
-	unfinished := west.startServer()
-	west.await("state downgrade --to 11" + c)
-	reports := []string{`"subject":"some readers of files"`, `"unfinished":true`}
-	r.awaitDocument(reports...)
-	r.stop(parent, unfinished, child, agent, writer)
-	r.contains("the parent's document", r.document(), reports...)
+	const report = `"subject":"some readers of files"`
+	r.awaitDocument(report)
+	r.stop(parent, child, agent, writer)
+	r.contains("the parent's document", r.document(), report)
 	r.handOver()
 	east.handOver("tls/..reads", "agent.sock.consumers.writers", "tls/*", "tls/*/*")
 }
@@ -164,7 +160,9 @@ func (f fixture) staleReader() {
 			"judging by access times: programs in cluster east")
 	}
 	f.stop(parent)
-	f.stop(f.others["west"].resume())
+	if !f.since("0.9.0") { // earlier fixtures also have a cluster that reports an unfinished upgrade
+		f.stop(f.others["west"].resume())
+	}
 
 	east := f.others["east"]
 	child := east.resume()

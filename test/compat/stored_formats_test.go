@@ -66,7 +66,7 @@ func (r recorder) format8() {
 		document, _, readErr := readDocument(r.Context(), r.path("state.db"))
 		return string(document), errors.Join(fetchErr, readErr)
 	}, `"lastSeen"`)
-	r.export(1)
+	r.export(2)
 	r.stop(agent, server)
 	r.handOver(machineFiles("export")...)
 }

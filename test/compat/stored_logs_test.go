@@ -89,20 +89,11 @@ func (s site) issue(count int, lifetime time.Duration) string {
 // issueTo is issue for several tokens, which take turns.
 func (s site) issueTo(tokens []string, count int, lifetime time.Duration) string {
 	s.Helper()
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(s.read("roots.pem")))
-	conn, err := grpc.NewClient(s.listen,
-		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{RootCAs: roots})))
-	check(s.T, err)
+	conn := s.dialIssuance()
 	defer conn.Close()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	check(s.T, err)
-	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
-	check(s.T, err)
-	request := &securityv1alpha1.IstioCertificateRequest{
-		Csr:              string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
-		ValidityDuration: int64(lifetime.Seconds()),
-	}
+	request := s.istioRequest(key, lifetime)
 	var last *securityv1alpha1.IstioCertificateResponse
 	var group errgroup.Group
 	group.SetLimit(16)
@@ -119,5 +110,25 @@ func (s site) issueTo(tokens []string, count int, lifetime time.Duration) string
 	check(s.T, group.Wait())
 	chain, err := trust.ParseCertificates([]byte(last.GetCertChain()[0]))
 	check(s.T, err)
-	return fmt.Sprintf("%x", chain[0].SerialNumber.Bytes())
+	return serialOf(chain[0])
+}
+
+// dialIssuance connects to the site's server, with a client certificate if there is one.
+func (s site) dialIssuance(own ...tls.Certificate) *grpc.ClientConn {
+	s.Helper()
+	config := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: own}
+	config.RootCAs.AppendCertsFromPEM([]byte(s.read("roots.pem")))
+	conn, err := grpc.NewClient(s.listen, grpc.WithTransportCredentials(credentials.NewTLS(config)))
+	check(s.T, err)
+	return conn
+}
+
+func (s site) istioRequest(key any, lifetime time.Duration) *securityv1alpha1.IstioCertificateRequest {
+	s.Helper()
+	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
+	check(s.T, err)
+	return &securityv1alpha1.IstioCertificateRequest{
+		Csr:              string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
+		ValidityDuration: int64(lifetime.Seconds()),
+	}
 }

@@ -61,7 +61,7 @@ func (r recorder) machines() {
 	agent := r.start("agent", "machine", "/readyz")
 	r.await(fetchBilling, billingID)
 	r.write("jwt", r.await(fetchJWT))
-	r.export(1)
+	r.export(2)
 	r.stop(agent, server)
 	if _, err := r.try("join --token-file later.token --state-dir later --timeout 1s"); err == nil {
 		r.Fatal("a machine enrolled without a server")

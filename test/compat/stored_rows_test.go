@@ -104,13 +104,13 @@ func (r recorder) rowsInSQLite() {
 	r.handOver(append([]string{"export"}, enrolledFiles...)...)
 }
 
-// rowsInPostgres covers the rows in PostgreSQL, and an export of format 1 that was made from rows.
+// rowsInPostgres covers the rows in PostgreSQL, and an export of few rows. Up to 0.8.0, that has format 1.
 func (r recorder) rowsInPostgres() {
 	r.configureServer("server", "replica: server, "+postgresStore(r.T), r.configureMethod())
 	r.run("authority init" + c)
 	server := r.startServer()
 	r.writeRows()
-	r.export(1)
+	r.export(2)
 	r.stop(server)
 	r.handOver(append([]string{"export"}, enrolledFiles...)...)
 }

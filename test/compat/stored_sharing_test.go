@@ -55,7 +55,7 @@ func (r recorder) shareWithParent(east recorder) {
 	r.awaitFile("mesh-global.json", "10.2.0.1:8080")
 	east.run("bundle-key rotate --wait" + c)
 	east.awaitDocument(`"credential"`)
-	r.awaitDocument(east.jwtKey(), east.caPin(), `"fleet"`, `"machines":"`, `"followsKeys":true`)
+	r.awaitDocument(east.jwtKey(), east.caPin(), `"fleet"`, `"machines":"`)
 }
 
 func (f fixture) shareWithParent(east fixture) {

@@ -16,10 +16,10 @@ import (
 )
 
 // statusRecord covers the optional fields of a status record: the programs of a replica's consumers, the siblings whose
-// CRLs it has, and its orderly stop. It also has one that this tree does not know, the trust domain for ztunnels.
+// CRLs it has, and its orderly stop.
 func (r recorder) statusRecord(crash bool) {
 	r.write("mesh.yaml", "")
-	r.configureServer("server", sqlite, r.holdCeremony()+", mesh: {files: [mesh.yaml]"+ztunnelDomain+"}")
+	r.configureServer("server", sqlite, r.holdCeremony()+", mesh: {files: [mesh.yaml]}")
 	r.configureSidecar("agent", "")
 	r.run("authority init" + c)
 	server := r.startServer()
@@ -41,6 +41,7 @@ func (r recorder) statusRecord(crash bool) {
 	}
 }
 
+// Up to 0.8.0, the config has this key, and the record a field for it that this tree does not know.
 const ztunnelDomain = ", ztunnel: {trustDomain: " + parts.TrustDomain + "}"
 
 func (f fixture) statusRecord(crashed bool) {
@@ -60,7 +61,9 @@ func (f fixture) statusRecord(crashed bool) {
 		f.contains("the unverified consumers", e.Unverified, "/sa/web")
 	}
 	f.equal("whether the record shows an orderly stop", fmt.Sprint(n.Stopped()), fmt.Sprint(!crashed && f.since("0.6.0")))
-	f.replace("server.yaml", ztunnelDomain, "") // an upgrade step
+	if !f.since("0.9.0") {
+		f.replace("server.yaml", ztunnelDomain, "") // an upgrade step
+	}
 	f.stop(f.resume())
 }
 

@@ -17,10 +17,9 @@ func (r recorder) format9() {
 	r.stop(r.startServer())
 	r.replace("server.yaml", "720h", "48h")
 	server := r.startServer()
-	r.run("state downgrade --to 9" + c)
 	r.export(1)
 	r.stop(server)
-	r.contains("the document", r.document(), `"format":9,`, `"maxTTL":172800`, `"until"`)
+	r.contains("the document", r.document(), `"maxTTL":172800`, `"until"`)
 	r.handOver("export")
 }
 
@@ -54,13 +53,12 @@ func (r recorder) format10() {
 	r.configureSidecar("agent", "")
 	r.run("authority init" + c)
 	server := r.startServer()
-	r.run("state downgrade --to 10" + c)
 	r.run("admin-cert create /admin/alice --write alice" + c)
 	r.await("rotate start --root --namespace canary --share 25" + c)
 	r.await("rotate pause" + c)
 	r.export(1)
 	r.stop(server)
-	r.contains("the document", r.document(), `"format":10,`, `"svidKeyType"`, `"partial"`, `"adminCertificates"`)
+	r.contains("the document", r.document(), `"svidKeyType"`, `"partial"`, `"adminCertificates"`)
 	r.handOver("export", "alice/*")
 }
 

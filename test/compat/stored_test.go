@@ -101,12 +101,40 @@ var storedCases = []storedCase{
 	{"volume with stores", "0.8.0", func(r recorder) { r.volume("pkcs12", "none") }, fixture.volume},
 	{"adopted CRL", "0.8.0", recorder.adoptedCRL, fixture.adoptedCRL},
 	{"linkerd", "0.8.0", recorder.linkerd, fixture.linkerd},
+	{"ancestry", "0.9.0", recorder.ancestry, fixture.ancestry},
+	{"held revocation", "0.9.0", recorder.heldRevocation, fixture.heldRevocation},
+	{"closures", "0.9.0", recorder.closures, fixture.closures},
+	{"saved Node UIDs", "0.9.0", func(r recorder) { r.nodeUIDs(false) }, fixture.nodeUIDs},
+	{"journaled Node UIDs", "0.9.0", func(r recorder) { r.nodeUIDs(true) }, fixture.nodeUIDs},
 }
 
 // keptOnce are the cases of which only the first release has a fixture, because no part of them is small.
 var keptOnce = []string{"expiries", "sidecar full CRLs"}
 
-// TestStored opens everything that each release has stored.
+// changed names the earlier cases that a release stores differently from its predecessor. A release that is listed here
+// has fixtures only of these and of its new cases.
+var changed = map[string][]string{
+	// An export with machines now has format 2, and a status record lacks the trust domain for ztunnels.
+	"0.9.0": {"machines", "format 8", "rows in postgres", "status record", "running status record"},
+}
+
+// recordedBy reports whether a release has a fixture of the case.
+func (c storedCase) recordedBy(release string) bool {
+	if names, listed := changed[release]; listed || release == c.since {
+		return release == c.since || slices.Contains(names, c.name)
+	}
+	return atLeast(release, c.since) && !slices.Contains(keptOnce, c.name)
+}
+
+// isFirstOrLast reports whether a release's fixture of the case is the oldest or the newest one.
+func (c storedCase) isFirstOrLast(release string, all []string) bool {
+	return release == c.since || !slices.ContainsFunc(all, func(other string) bool {
+		return !atLeast(release, other) && c.recordedBy(other)
+	})
+}
+
+// TestStored opens what each release has stored. The short form opens the oldest and the newest fixture of each case,
+// which include some of every release. The long form also opens those between.
 func TestStored(t *testing.T) {
 	t.Parallel()
 	all := recordedReleases(t)
@@ -116,16 +144,22 @@ func TestStored(t *testing.T) {
 		}
 	}
 	for _, release := range all {
+		if !slices.ContainsFunc(storedCases, func(c storedCase) bool { return c.since == release }) {
+			t.Errorf("no case is new in release %s, so the short form may open none of its fixtures", release)
+		}
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
 			dir := filepath.Join("testdata", release)
 			unopened, err := filepath.Glob(filepath.Join(dir, "*"))
 			check(t, err)
 			for _, tc := range storedCases {
-				if release != tc.since && (!atLeast(release, tc.since) || slices.Contains(keptOnce, tc.name)) {
+				if !tc.recordedBy(release) {
 					continue
 				}
 				unopened = slices.DeleteFunc(unopened, func(file string) bool { return file == tc.fileIn(dir) })
+				if !process.Full() && !tc.isFirstOrLast(release, all) {
+					continue
+				}
 				t.Run(tc.name, func(t *testing.T) {
 					t.Parallel()
 					openFixture(t, tc.fileIn(dir), release, tc.open)

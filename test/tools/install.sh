@@ -86,7 +86,7 @@ recipe() {
 	softhsm2) echo "softhsm2 of the distribution, recipe 1" ;;
 	pgbouncer | prometheus | nginx | swtpm | etcd | runsc | haproxy | redis | mariadb | checkstyle) echo "$1 of the distribution, recipe 1" ;;
 	postgresql | nats-server | gnutls) echo "$1 of the distribution, recipe 1" ;;
-	released*) commit_of "$1" ;;
+	released*) commit_of "$1" && echo ldflags-1 ;;
 	kubernetes | kube-apiserver) echo "${KUBERNETES_PACKAGES[*]}" ;;
 	helm3) echo "$HELM3_PACKAGE" ;;
 	postgresql-oldest) echo "$POSTGRESQL_OLDEST_PACKAGE" ;;
@@ -390,7 +390,7 @@ install_released() {
 	local dir=$tools/$1 version
 	rm -rf "${dir:?}" && mkdir -p "$dir/src"
 	git -C "$here/../.." archive "$(commit_of "$1")" | tar -x -C "$dir/src" || return 1
-	version=$(awk '$1 == "version:" { print $2 }' "$dir/src/deploy/helm/chancery/Chart.yaml")
+	version=$(awk '$1 == "version:" { print $NF }' "$dir/src/deploy/helm/chancery/Chart.yaml")
 	(cd "$dir/src" && export CGO_ENABLED=0 \
 		GOFLAGS='-trimpath -buildvcs=false -tags=kustomize_disable_go_plugin_support -gcflags=all=-dwarf=false' &&
 		go build -ldflags "-s -w -X main.version=$version" -o ../chancery ./cmd/chancery) || return 1

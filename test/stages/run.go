@@ -38,28 +38,11 @@ type job struct {
 	result
 	latest  lastLine        // of its set-up or its log
 	summary strings.Builder // the first error of each failed test
-}
+	yields  bool            // its commands have a low priority now
 
-// run runs the stages one after another, and records their results. Nothing else uses the processors while a stage's
-// tests run, because the product's timeouts are real. A stage that fails is never retried.
-func (r *runner) run(ctx context.Context, stages []stage) (jobs []*job, err error) {
-	for _, s := range stages {
-		hash, err := r.hash(s)
-		if err != nil {
-			return nil, err
-		}
-		jobs = append(jobs, &job{stage: s, result: result{Stage: s.Name, Hash: hash}})
-	}
-	r.out = &lockedWriter{to: r.out}
-	for i, j := range jobs {
-		if err := r.execute(ctx, j); err != nil {
-			return nil, err
-		}
-		if r.failFast && j.Outcome == failed {
-			return jobs[:i+1], nil
-		}
-	}
-	return jobs, nil
+	prepared chan struct{} // closed after its set-up, which leaves the next two fields
+	output   bytes.Buffer
+	failure  error
 }
 
 func (r *runner) hash(s stage) (string, error) {
@@ -78,11 +61,18 @@ const installScript = "test/tools/install.sh"
 // inCI reports whether a missing tool or permission is an error.
 func inCI() bool { return os.Getenv("CI") == "true" }
 
+// prepare sets a stage up, and keeps the output and the error for the stage's turn.
+func (r *runner) prepare(ctx context.Context, j *job) {
+	started := time.Now()
+	j.failure = r.setUp(ctx, j)
+	j.SetUp = time.Since(started)
+}
+
 // setUp installs a stage's tools, and compiles and links all that it runs.
-func (r *runner) setUp(ctx context.Context, j *job, output io.Writer) error {
+func (r *runner) setUp(ctx context.Context, j *job) error {
 	do := func(dir string, env []string, args ...string) error {
-		cmd := r.command(ctx, dir, env, args...)
-		cmd.Stdout = io.MultiWriter(output, &j.latest)
+		cmd := r.command(ctx, j, dir, env, args...)
+		cmd.Stdout = io.MultiWriter(&j.output, &j.latest)
 		cmd.Stderr = cmd.Stdout
 		return cmd.Run()
 	}
@@ -124,7 +114,10 @@ func (r *runner) setUp(ctx context.Context, j *job, output io.Writer) error {
 	return nil
 }
 
-func (r *runner) command(ctx context.Context, dir string, env []string, args ...string) *exec.Cmd {
+func (r *runner) command(ctx context.Context, j *job, dir string, env []string, args ...string) *exec.Cmd {
+	if j.yields {
+		args = yielding(args)
+	}
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Dir = filepath.Join(r.root, dir)
 	cmd.Env = append(cmd.Environ(), "CHANCERY_BIN="+filepath.Join(r.root, "bin/chancery"))
@@ -132,7 +125,7 @@ func (r *runner) command(ctx context.Context, dir string, env []string, args ...
 		cmd.Env = append(cmd.Env, strings.ReplaceAll(setting, "$ROOT", r.root))
 	}
 	// An interruption must also reach what a script has started.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: !j.yields, Setsid: j.yields} // a session is a process group too
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 	cmd.WaitDelay = 10 * time.Second
 	return cmd
@@ -163,7 +156,7 @@ func (s stage) environment(of step) []string {
 	return append(env, of.Env...)
 }
 
-// execute sets a stage up, runs all its steps, and records the result. Its errors are not the stage's.
+// execute waits for a stage's set-up, runs all its steps, and records the result. Its errors are not the stage's.
 func (r *runner) execute(ctx context.Context, j *job) error {
 	fmt.Fprintf(r.out, "\n== %s: %s\n", j.Name, j.covers)
 	defer showProgress(r.out, j)()
@@ -173,17 +166,15 @@ func (r *runner) execute(ctx context.Context, j *job) error {
 	}
 	defer log.Close()
 
-	started := time.Now()
-	var output bytes.Buffer
-	failure := r.setUp(ctx, j, &output)
-	for line := range strings.Lines(output.String()) {
+	<-j.prepared
+	failure := j.failure
+	for line := range strings.Lines(j.output.String()) {
 		if !isProgress(line) {
 			fmt.Fprint(io.MultiWriter(r.out, log), line)
 		}
 	}
-	j.SetUp = time.Since(started)
 
-	started = time.Now()
+	started := time.Now()
 	if failure == nil {
 		for _, s := range j.Steps {
 			if !s.Early {
@@ -224,7 +215,7 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 	both := io.MultiWriter(r.out, log)
 	if s.Command != "" {
 		fmt.Fprintln(both, "$", s.Command)
-		cmd := r.command(ctx, ".", j.environment(s), "bash", "-c", s.Command)
+		cmd := r.command(ctx, j, ".", j.environment(s), "bash", "-c", s.Command)
 		cmd.Stdout = both
 		cmd.Stderr = both
 		err := cmd.Run()
@@ -271,7 +262,7 @@ func (r *runner) goTest(s step) []string {
 }
 
 func (r *runner) test(ctx context.Context, j *job, s step, log io.Writer, module string, args []string) error {
-	cmd := r.command(ctx, module, j.environment(s), slices.Concat(r.goTest(s), s.testFlags(r.tree), args)...)
+	cmd := r.command(ctx, j, module, j.environment(s), slices.Concat(r.goTest(s), s.testFlags(r.tree), args)...)
 	events, writer := io.Pipe()
 	cmd.Stdout = writer
 	cmd.Stderr = writer

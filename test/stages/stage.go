@@ -17,6 +17,9 @@ type stage struct {
 	Binary bool     // it needs bin/chancery
 	Steps  []step
 
+	// Background marks a stage of CI that has no real timeouts, and so runs beside the others; see schedule.go.
+	Background bool
+
 	// Reads are patterns of the files that it depends on, besides the product and its test packages.
 	Reads []string
 	// Settings are the environment variables that change what it does.
@@ -87,10 +90,12 @@ func matchTest(pattern, name string) (matches, whole bool) {
 
 func anchored(part string) string { return "^(?:" + part + ")$" }
 
-// flagValue turns patterns into the value of -run or -skip.
+// flagValue turns patterns into the value of -run or -skip. Those with fewer levels come first, because go test stops at
+// the first pattern that matches, and skips nothing if that one has more levels than the test's name.
 func flagValue(patterns []string) string {
 	var all []string
-	for _, pattern := range patterns {
+	byLevels := func(a, b string) int { return strings.Count(a, "/") - strings.Count(b, "/") }
+	for _, pattern := range slices.SortedStableFunc(slices.Values(patterns), byLevels) {
 		parts := strings.Split(pattern, "/")
 		for i := range parts {
 			parts[i] = anchored(parts[i])

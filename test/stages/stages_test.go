@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -87,7 +88,9 @@ func sample() fstest.MapFS {
 		"test/tool/tool.go":    "package tool\nvar short = testing.Short()",
 		"test/other/other.go":  "package other",
 		"test/e2e/testdata/a":  "data",
-		"test/e2e/e2e_test.go": `package e2e; import "` + module + `/test/tool"
+		"test/e2e/e2e_test.go": `package e2e; import (
+	"` + module + `/test/tool"
+)
 			const guide = "docs/install/helm.md"
 			func TestGuide(t *T) { read(guide); tool.Start() }`,
 	} {
@@ -302,6 +305,38 @@ func TestARunEndsAfterAllFailuresOfOneStage(t *testing.T) {
 	}
 }
 
+func TestLaterSetUpsAndBackgroundStagesRunBesideAStageAndYieldToIt(t *testing.T) {
+	const priority = `echo $(nice) >.$NAME`
+	waiting := shell("waiting", "ci", "until test -s .set-up -a -s .background; do sleep .01; done; NAME=waiting; "+priority)
+	later := shell("later", "ci", "NAME=later; "+priority)
+	later.Steps = append(later.Steps, step{Command: "NAME=set-up; " + priority, Early: true})
+	background := shell("background", "ci", "NAME=background; "+priority)
+	background.Background = true
+	w := newCheckout(t, waiting, later, background)
+	w.expect("run ci", true, "waiting", "later", "background")
+	nice := func(name string) int {
+		return must(strconv.Atoi(strings.TrimSpace(string(must(os.ReadFile(filepath.Join(w.root, "."+name)))))))
+	}
+	own := nice("waiting") // this test may have a low priority itself
+	low := min(own+15, 19)
+	if got := []int{nice("later"), nice("set-up"), nice("background")}; !slices.Equal(got, []int{own, low, low}) {
+		t.Errorf("beside a stage with the niceness %d, a later one, its set-up and a background stage have %d", own, got)
+	}
+	if w.expect("run background", true, "background"); nice("background") != own {
+		t.Error("a background stage yields although it runs alone")
+	}
+}
+
+func TestAFailureStopsTheStageBesideIt(t *testing.T) {
+	background := shell("background", "ci", "until test -e .started; do sleep .01; done; false")
+	background.Background = true
+	w := newCheckout(t, shell("endless", "ci", "touch .started; exec sleep infinity"), background, shell("later", "ci", "true"))
+	out := w.expect("run ci", false, "endless", "background")
+	if !regexp.MustCompile(`\nendless +not run.*\nbackground +FAILED.*\nlater +not run`).MatchString(out) {
+		t.Errorf("only the failed stage may have a result:\n%s", out)
+	}
+}
+
 func TestOnlyTestsThatStartNoProcessAreCached(t *testing.T) {
 	w := newCheckout(t, stage{Name: "a", Suite: "ci", Steps: []step{{Packages: []string{"..."}}}})
 	const test = `package p; import ("testing"; %q); func Test(t *testing.T) { _ = %s }`
@@ -381,7 +416,8 @@ func TestAnIncompleteRunIsNoPass(t *testing.T) {
 
 func TestAStageRunsTheTestsThatItSelects(t *testing.T) {
 	w := newCheckout(t, stage{Name: "a", Suite: "ci", Steps: []step{{
-		Packages: []string{"..."}, Only: []string{"TestA/one|two", "TestB"}, Except: []string{"TestA/two"}, Long: true,
+		Packages: []string{"..."}, Only: []string{"TestA/one|two", "TestB"}, Long: true,
+		Except: []string{"Test.*/.*/other", "TestA/two"},
 	}}})
 	w.write("p/p_test.go", `package p; import ("os"; "testing")
 		func TestA(t *testing.T) {

@@ -165,25 +165,11 @@ var quickTests = step{
 	}),
 }
 
-// stages run in this order. Those that a change is most likely to fail come first.
+// stages run in this order. In CI, those that mostly wait come first, so that the background's stages and the set-ups of
+// the others get the processors meanwhile.
 var stages = slices.Concat(ciStages, fullStages, benchStages)
 
 var ciStages = []stage{{
-	Name: "lint", Suite: "ci", Reads: []string{"...", everyPage},
-	Tools: []string{
-		"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc", "jdk", "checkstyle",
-		"java-spiffe",
-	},
-	covers: "gofmt, vet, staticcheck, apidiff, deadcode, other languages' linters, the manual's site, generated code",
-	Steps:  []step{{Command: "bash test/lint.sh", Env: largeHeap}},
-}, {
-	Name: "layout", Suite: "ci", Reads: []string{"...", everyPage},
-	covers: "the manual's links; the layout of the code and of these stages",
-	Steps: []step{
-		{Packages: []string{"test/docs"}, Short: true},
-		{Packages: []string{"test/house", "test/stages"}, Env: largeHeap},
-	},
-}, {
 	Name: "demo", Suite: "quick", Tools: []string{"envoy"}, Binary: true,
 	covers: "the binary with two Envoys: tokens, SDS, secure naming, a policy, a rotation, a migration, a revocation",
 	Steps:  []step{{Packages: demo, Flags: fewTests}},
@@ -191,6 +177,54 @@ var ciStages = []stage{{
 	Name: "core", Suite: "quick",
 	covers: "the core packages' quick tests",
 	Steps:  []step{quickTests},
+}, {
+	Name: "lifecycle", Suite: "ci", Tools: lifecycleTools, Root: true, Binary: true,
+	covers: "one installation on hosts through the guides and daily work, judged by five real programs",
+	Steps:  []step{{Packages: lifecycle}},
+}, {
+	Name: "layout", Suite: "ci", Background: true, Reads: []string{"...", everyPage},
+	covers: "the manual's links; the layout of the code and of these stages",
+	Steps: []step{
+		{Packages: []string{"test/docs"}, Short: true},
+		{Packages: []string{"test/house", "test/stages"}, Env: largeHeap},
+	},
+}, {
+	Name: "simulation", Suite: "ci", Background: true,
+	covers: "the whole system under a random operator, with fixed seeds, and the scripts of everyday faults",
+	Steps:  []step{{Packages: commands, Only: simulationTests, Except: disasterScripts}},
+}, {
+	Name: "lint", Suite: "ci", Background: true, Reads: []string{"...", everyPage},
+	Tools: []string{
+		"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc", "jdk", "checkstyle",
+		"java-spiffe",
+	},
+	covers: "gofmt, vet, staticcheck, apidiff, deadcode, other languages' linters, the manual's site, generated code",
+	Steps:  []step{{Command: "bash test/lint.sh", Env: largeHeap}},
+}, {
+	Name: "cluster", Suite: "ci", Tools: nodeTools, Root: true, Binary: true,
+	covers: "the image, the chart and injection on a real node",
+	Steps: []step{{Packages: cluster, Except: []string{
+		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
+		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
+		"TestLifecycle", "TestCost", "TestZtunnel", "TestDisasters",
+	}}},
+}, {
+	Name: "docs", Suite: "ci", Root: true, Binary: true, Reads: []string{"...", everyPage},
+	Tools:  with(packageTools, "grpcurl", "java-spiffe"),
+	covers: "the manual's commands and their output",
+	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
+}, {
+	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
+	covers: "rotations under traffic while servers and agents are killed",
+	Steps: []step{{Packages: e2e, Flags: fewTests, Only: []string{
+		"TestRing/root|compromise", "TestNACKBlocksRotation", "TestUrgentRotations",
+	}}},
+}, {
+	Name: "e2e", Suite: "ci", Root: true, Binary: true,
+	Tools:  with(e2eTools, "runsc", "haproxy", "redis", "nodejs", "jdk", "java-spiffe", newestRelease),
+	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
+	Steps: []step{{Packages: e2e, Flags: manyTests,
+		Except: slices.Concat(rings, slowEndToEnd, []string{"TestRingSoak"})}},
 }, {
 	Name: "packages", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
 	covers: "all other tests that core leaves, with real databases, API servers and proxies",
@@ -206,11 +240,6 @@ var ciStages = []stage{{
 	Steps: []step{{Packages: slices.Concat(server, commands), Flags: fewTests,
 		Except: with(simulationTests, slowInServers...)}},
 }, {
-	Name: "docs", Suite: "ci", Root: true, Binary: true, Reads: []string{"...", everyPage},
-	Tools:  with(packageTools, "grpcurl", "java-spiffe"),
-	covers: "the manual's commands and their output",
-	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
-}, {
 	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", newestRelease), Root: true, Binary: true,
 	covers: "every release's stored data; the interfaces and mixed installations, against the newest release",
 	Steps:  []step{{Packages: compat, Except: slowBesideRelease, Flags: manyTests}},
@@ -222,34 +251,6 @@ var ciStages = []stage{{
 			Race: true, Short: true, Tags: []string{"noclientset"}, Flags: []string{"-p=3"}},
 		{Packages: []string{"ca/keys/pkcs11"}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},
-}, {
-	Name: "simulation", Suite: "ci",
-	covers: "the whole system under a random operator, with fixed seeds, and the scripts of everyday faults",
-	Steps:  []step{{Packages: commands, Only: simulationTests, Except: disasterScripts}},
-}, {
-	Name: "e2e", Suite: "ci", Root: true, Binary: true,
-	Tools:  with(e2eTools, "runsc", "haproxy", "redis", "nodejs", "jdk", "java-spiffe", newestRelease),
-	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
-	Steps: []step{{Packages: e2e, Flags: manyTests,
-		Except: slices.Concat(rings, slowEndToEnd, []string{"TestRingSoak"})}},
-}, {
-	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
-	covers: "rotations under traffic while servers and agents are killed",
-	Steps: []step{{Packages: e2e, Flags: fewTests, Only: []string{
-		"TestRing/root|compromise", "TestNACKBlocksRotation", "TestUrgentRotations",
-	}}},
-}, {
-	Name: "cluster", Suite: "ci", Tools: nodeTools, Root: true, Binary: true,
-	covers: "the image, the chart and injection on a real node",
-	Steps: []step{{Packages: cluster, Except: []string{
-		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
-		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
-		"TestLifecycle", "TestCost", "TestZtunnel", "TestDisasters",
-	}}},
-}, {
-	Name: "lifecycle", Suite: "ci", Tools: lifecycleTools, Root: true, Binary: true,
-	covers: "one installation on hosts through the guides and daily work, judged by five real programs",
-	Steps:  []step{{Packages: lifecycle}},
 }}
 
 var fullStages = []stage{{

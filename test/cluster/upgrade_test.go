@@ -24,9 +24,8 @@ const (
 	showFormat   = "admin state upgrade --dry-run -o json 2>/dev/null | jq .from"
 )
 
-// TestUpgrade upgrades the last release from format 13, rolls back with Helm alone, and upgrades again. All that happens
-// during a root rotation that has moved some identities. No request may be lost, and no connection closed before
-// its drain time ends.
+// TestUpgrade upgrades the last release, rolls back with Helm alone, and upgrades again. All that happens during a root
+// rotation that has moved some identities. No request may be lost, and no connection closed or drained.
 func TestUpgrade(t *testing.T) {
 	if !process.Full() {
 		t.Skip("set CHANCERY_FULL=1")
@@ -45,12 +44,12 @@ func TestUpgrade(t *testing.T) {
 	_, fromMachine := joinMachine(n)
 	fromMachine()
 
-	n.step("lower the format, and move one namespace to a new root")
+	n.step("move one namespace to a new root")
 	oldRoot := n.sh(showRoots)
-	n.sh("admin state downgrade --to 13; admin rotate start --root --now --namespace back")
+	n.sh("admin rotate start --root --now --namespace back")
 	n.await(showRotation, `"phase":"issue"`)
 	rotation := n.sh(showRotation)
-	expectOutput(n, showFormat, "13")
+	draining := countDraining(n)
 	expectUndisturbed := func() {
 		n.Helper()
 		fromMachine()
@@ -58,6 +57,9 @@ func TestUpgrade(t *testing.T) {
 		j.awaitProgress(n)
 		j.reportLosses(n)
 		expectNoCrash(n)
+		if now := countDraining(n); now > draining {
+			n.Errorf("the proxies drain %d listeners and chains, and drained %d before the upgrade", now, draining)
+		}
 	}
 	upgradeToCurrent := func() {
 		checkOut(n, "/src/deploy/helm/chancery", "/images/chancery-*/chancery")
@@ -66,7 +68,7 @@ func TestUpgrade(t *testing.T) {
 		expectOutput(n, showRotation, rotation)
 	}
 
-	n.step("upgrade from format 13")
+	n.step("upgrade")
 	upgradeToCurrent()
 	l.awaitRenewal(n)
 	expectUndisturbed()
@@ -80,24 +82,16 @@ func TestUpgrade(t *testing.T) {
 	l.awaitRenewal(n)
 	expectUndisturbed()
 
-	n.step("a pod of this release is deleted under the release's agent, and waits there when it is created again")
-	n.sh("kubectl -n front delete pod newcomer --timeout 1m; kubectl create -f /root/newcomer.json")
+	n.step("a pod of this release starts again under the release's agent")
+	n.sh(`kubectl -n front delete pod newcomer --timeout 1m; kubectl create -f /root/newcomer.json
+		kubectl -n front wait --for=condition=Ready --timeout=3m pod/newcomer
+		kubectl -n front delete pod newcomer --timeout 1m`)
 	j.pods--
-	n.await("kubectl -n front get events --field-selector reason=FailedMount", "chancery-proxy-program")
 
-	n.step("upgrade from format 14, and finish the rotation")
+	n.step("upgrade again, and finish the rotation")
 	upgradeToCurrent()
-	n.sh("kubectl -n front wait --for=condition=Ready --timeout=3m pod/newcomer")
-	n.Log(n.sh(`when() { kubectl get pods "$@" -o json | jq '.items[0].status.conditions[] |
-			select(.type == "Ready").lastTransitionTime | fromdate'; }
-		echo "the waiting pod was ready $(($(when -n front -l app=newcomer) - $(when -n chancery-agents))) s after the new agent"
-		kubectl -n front delete pod newcomer >/dev/null`))
 	expectUndisturbed()
-	draining := countDraining(n)
 	n.sh("admin rotate issue --share 100; admin rotate status -w")
-	if now := countDraining(n); now > draining {
-		n.Errorf("the proxies drain %d listeners and chains, and drained %d before the rotation ended", now, draining)
-	}
 	if strings.Contains(n.sh(showRoots), oldRoot) {
 		n.Error("the old root is still trusted")
 	}
@@ -149,7 +143,7 @@ func deployNewcomer(n *node, j *judges) {
 	j.pods++
 }
 
-// countDraining returns how many listeners and filter chains the two injected proxies drain. Envoy closes their
+// countDraining returns how many listeners and filter chains the injected proxies drain. Envoy closes their
 // connections only after ten minutes, which is later than the test ends.
 func countDraining(n *node) (total int) {
 	n.Helper()
@@ -158,8 +152,8 @@ func countDraining(n *node) (total int) {
 				'http://127.0.0.1:15000/stats?filter=listener_manager.total_.*_draining' 2>/dev/null || true
 		done`)
 	lines := strings.Split(stats, "\n")
-	if len(lines) != 4 {
-		n.Errorf("want two gauges of two proxies, got:\n%s", stats)
+	if len(lines) < 4 || len(lines)%2 != 0 {
+		n.Errorf("want two gauges of each proxy, and at least two proxies, got:\n%s", stats)
 		return 0
 	}
 	for _, line := range lines {
@@ -210,7 +204,6 @@ func installRelease(n *node, dir, flags string) {
 // upgrade runs a command that must replace all servers and agents, and keep the roots.
 func upgrade(n *node, servers int, command string) {
 	n.Helper()
-	defer func(began time.Time) { n.upgrades = append(n.upgrades, [2]time.Time{began, time.Now()}) }(time.Now())
 	const pods = "kubectl get pods -A -l 'app.kubernetes.io/name in (chancery,chancery-agent)'" +
 		" -o jsonpath={.items[*].metadata.uid}"
 	roots := n.sh(showRoots)

@@ -9,22 +9,20 @@ import (
 	"github.com/chancery-project/chancery/test/internal/manual"
 )
 
-// upgrade takes the installation from the release in format 13 to the current package, back with the release's package
-// alone, and forward again. One root rotation lasts through all three. Each link keeps its held connection throughout.
+// upgrade takes the installation from the release to the current package, back with the release's package alone, and
+// forward again. One root rotation lasts through all three. Each link keeps its held connection throughout.
 func (s *site) upgrade() {
 	if os.Getenv("LIFECYCLE_UPGRADE") == "never" {
 		return
 	}
 	install := manual.Commands(s, productionGuide, "Upgrade the hosts")[0]
 	oldRoot := s.root()
-	s.enter(s.server(), "chancery state downgrade --to 13; chancery rotate start --root --now --share 50")
-	s.expectFormat(13)
+	s.enter(s.server(), "chancery rotate start --root --now --share 50")
 
 	s.installEverywhere(currentPackage, install)
-	s.server().Expect("cat /var/lib/chancery/audit.jsonl", "state format 13 to 14")
 	s.expectFormat(14)
 	s.server().Await("chancery rotate status", "new root: issued to 50 %")
-	s.reportLosses("the upgrade from format 13")
+	s.reportLosses("the upgrade")
 
 	s.installEverywhere(releasedPackage, s.replace(install, "apt install", "apt install -y --allow-downgrades"))
 	s.expectFormat(14)

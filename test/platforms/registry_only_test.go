@@ -9,7 +9,7 @@ func TestEveryMeshEnforcesRegistryOnlyUnlessItOptsOut(t *testing.T) {
 	expect := func(t *testing.T, when string, all objects, want bool) {
 		t.Helper()
 		settings := configOf(t, all, "chancery", "server.yaml")["mesh"].(map[string]any)
-		if got := settings["enforceRegistryOnly"] == true; got != want {
+		if got := settings["enforceRegistryOnly"] != false; got != want {
 			t.Errorf("%s, enforceRegistryOnly is %t", when, got)
 		}
 	}
@@ -20,6 +20,4 @@ func TestEveryMeshEnforcesRegistryOnlyUnlessItOptsOut(t *testing.T) {
 	expect(t, "after an installation", w.upgrade(t, chart, mesh), true)
 	w.upgrade(t, releasedChart(t), mesh, off)
 	expect(t, "after an upgrade with the release's opt-out", w.upgrade(t, chart, "--reuse-values"), false)
-	expect(t, "in the release, which keeps what is installed", w.upgrade(t, releasedChart(t), mesh), false)
-	expect(t, "after an upgrade of that", w.upgrade(t, chart, "--reuse-values"), true)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
@@ -112,6 +113,22 @@ func TestAdminSocketHasReflection(t *testing.T) {
 		if answer := must(stream.Recv()); answer.GetFileDescriptorResponse() == nil {
 			t.Errorf("%s: %v", service, answer)
 		}
+	}
+}
+
+func TestOnlyACommandThatIsTooOldIsRefused(t *testing.T) {
+	t.Parallel()
+	c := adminv1.NewOperatorClient(startRemote(t, "").socket())
+	for _, protocol := range []uint32{0, syncwire.Protocol, syncwire.Protocol + 1} {
+		d, err := c.DescribeServer(t.Context(), &adminv1.DescribeServerRequest{Protocol: protocol})
+		if d.GetProtocol() != syncwire.Protocol {
+			t.Errorf("protocol %d: got %v, %v", protocol, d, err)
+		}
+	}
+	_, err := c.DescribeServer(t.Context(), &adminv1.DescribeServerRequest{Protocol: syncwire.OldestProtocol - 1})
+	if st := status.Convert(err); st.Code() != codes.FailedPrecondition ||
+		!strings.Contains(st.Message(), "upgrade the command to 0.9.0") {
+		t.Errorf("an older command: %v", err)
 	}
 }
 

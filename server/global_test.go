@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/fleet"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/test/simulation/world"
@@ -359,6 +360,15 @@ func TestOnlyAPeersServerGetsTheExports(t *testing.T) {
 			if conn.Close(); status.Code(err) != x.want {
 				t.Errorf("%s: want %s, got %v", name, x.want, err)
 			}
+		}
+
+		conn := west.dialPeer(east, own)
+		defer conn.Close()
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "chancery-endorsement-bin", string(staple))
+		old := &adminv1.WatchExportsRequest{Cluster: "east", Protocol: syncwire.OldestProtocol - 1}
+		_, err := must(adminv1.NewGlobalServicesClient(conn).WatchExports(ctx, old)).Recv()
+		if !strings.Contains(fmt.Sprint(err), "upgrade the calling cluster") {
+			t.Errorf("a peer that is too old: %v", err)
 		}
 	})
 }

@@ -135,7 +135,7 @@ func TestAHeldRevocationIsNoFindingOnceItsCertificatesHaveExpired(t *testing.T) 
 	})
 }
 
-// storeUnmarked stores a revocation as release 0.8.0 does.
+// storeUnmarked stores a revocation without the mark, as releases before 0.9.0 did.
 func (m *testCA) storeUnmarked(p document.Predicate, until *time.Time) {
 	m.Check(m.servers[0].authority.Change(m.T.Context(), func(d *document.Document) error {
 		r := document.Revocation{Predicate: p, Time: time.Now(), Actor: "test", Until: until}

@@ -181,7 +181,7 @@ func (s *sharedRoot) otherServer(bundle *chanceryv1.SignedBundle, e endorsement.
 	return o
 }
 
-// unendorsedBundle returns the current roots as 0.8.0 signs them below format 9, some generations later.
+// unendorsedBundle returns the current roots as they were signed below format 9, some generations later.
 func (s *sharedRoot) unendorsedBundle(later uint64) *chanceryv1.SignedBundle {
 	var b chanceryv1.Bundle
 	if err := proto.Unmarshal(must(s.distributor.Bundles().Newest()).GetBundle(), &b); err != nil {
@@ -288,7 +288,7 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	}
 }
 
-// A 0.8.0 server below format 9 has a certificate from this CA's issuer, and no endorsement.
+// An agent may have stored a bundle from before format 9, whose servers had no endorsement.
 func TestOnlyANewerBundleEndsTheRequirementOfEndorsements(t *testing.T) {
 	s := newSharedRoot(t)
 	c := s.agent(false)

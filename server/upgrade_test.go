@@ -197,7 +197,7 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 	})
 }
 
-// Replicas of two releases compare these during an upgrade, so an equal config must give the digests of 0.8.0.
+// Replicas of two releases compare these during an upgrade, so an equal config must give the digests of 0.9.0.
 func TestDigestsMatchTheLastRelease(t *testing.T) {
 	const base = "trustDomain: td\nstate: {sqlite: s/db, sealingKey: k/key}\nauditLog: audit\n"
 	const nobody = "admins=e3b0c44298fc1c14 viewers=e3b0c44298fc1c14 scopes=e3b0c44298fc1c14 federation=e3b0c44298fc1c14"

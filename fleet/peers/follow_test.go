@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/mesh/global"
 )
 
@@ -50,6 +51,15 @@ func TestABadChangeLeavesTheLastGoodCopy(t *testing.T) {
 		if x := r.source.All()["shop/cart"]; x == nil || len(x.Endpoints) != 1 {
 			t.Errorf("%.80s: the copy is now %v", exports, x)
 		}
+	}
+}
+
+func TestAClusterThatIsTooOldIsRefused(t *testing.T) {
+	resp := response(`{"shop/cart": {}}`, true)
+	resp.Protocol = syncwire.OldestProtocol - 1
+	r := newReceiver()
+	if err := r.take(resp); err != (syncwire.TooOld{Role: "cluster"}) || len(r.source.All()) > 0 {
+		t.Errorf("got %v, and the copy is %v", err, r.source.All())
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 // A stored report of an unsupported agent acknowledges nothing, also after a further restart.
 func TestStoredReportsOfUnsupportedAgentsHoldTheGates(t *testing.T) {
 	const context = "consumers of a server, format 1"
-	const written = `"Kin":true,"Keys":true` // 0.8.0 holds rotations for an agent without either
+	const written = `"Kin":true,"Keys":true`
 	for stored, lagsFor := range map[string]time.Duration{
 		written:                               0,
 		`"Kin":false,"Keys":true`:             time.Hour,

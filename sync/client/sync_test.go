@@ -28,6 +28,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/synchandler"
@@ -564,4 +565,28 @@ func TestAStreamHasTheHeaderOfItsMark(t *testing.T) {
 	if got := md.Get("chancery-document-mark-bin"); len(got) != 1 {
 		t.Errorf("the header is %q", got)
 	}
+}
+
+func TestAServerThatIsTooOldIsLeftForAnother(t *testing.T) {
+	w := newWorld(t)
+	s, addr := w.newSyncing()
+	c := w.config()
+	c.Servers = []string{addr}
+	a := w.startSync(c)
+	u := w.update(1, 1)
+	u.Protocol = syncwire.OldestProtocol - 1
+	must(0, s.next(t).Send(u))
+	until(t, "the agent names the remedy", func() bool {
+		return strings.Contains(a.log.String(), "upgrade the server to 0.9.0")
+	})
+	if _, applied := a.last(); applied > 0 {
+		t.Error("the agent has applied that server's update")
+	}
+
+	u.Protocol = syncwire.Protocol + 1
+	must(0, s.next(t).Send(u))
+	until(t, "the agent applies a newer server's update", func() bool {
+		_, applied := a.last()
+		return applied > 0
+	})
 }

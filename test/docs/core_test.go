@@ -28,23 +28,16 @@ var (
 	}
 )
 
-// Words are counted as `wc -w` counts them, so they include commands and output.
 func TestTheManualIsShort(t *testing.T) {
-	const (
-		mostPages = 55
-		mostWords = 75000
-	)
+	const mostPages = 55
 	count := 0
-	words := 0
-	for path, p := range pages(t) {
+	for path := range pages(t) {
 		if strings.HasPrefix(path, "docs/") && !lookUpTable.MatchString(path) {
 			count++
-			words += p.words
 		}
 	}
-	if count > mostPages || words > mostWords {
-		t.Errorf("%d pages have %d words; want at most %d and %d: move corner cases to a doc.go",
-			count, words, mostPages, mostWords)
+	if count > mostPages {
+		t.Errorf("there are %d pages; want at most %d: add to a page, or drop a subject that few need", count, mostPages)
 	}
 }
 

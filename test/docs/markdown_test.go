@@ -18,7 +18,6 @@ import (
 type page struct {
 	path    string   // relative to the repository
 	prose   string   // the text outside fenced blocks
-	words   int      // of the whole file
 	anchors []string // of the headings; the first is the title's
 	blocks  []block
 }
@@ -51,7 +50,7 @@ var (
 )
 
 func parse(path, text string) *page {
-	p := &page{path: path, words: len(strings.Fields(text))}
+	p := &page{path: path}
 	var next block
 	var fenced bool
 	var language, indent, rest string

@@ -13,9 +13,6 @@
 // kubeconfig or inCluster. The pod's lifetime replaces the one that the agent requests. The server shortens it to
 // profile.maxTTL, and raises it to one minute, or to profile.defaultTTL if that is shorter.
 //
-// profile.keyTypes does not apply to the servers' own certificates. It does apply to admins, who must pass --key-type
-// to `chancery admin-cert create` if it lacks p256.
-//
 // # Node mode
 //
 // Only a node agent reads the annotations chancery.dev/probe and chancery.dev/keys-in-memory. It dials a probed

@@ -126,8 +126,8 @@ func NewSelfIssuer(c SelfConfig) (*Issuer, error) {
 	}, nil
 }
 
-// IssuerType returns the key type for an issuer under a root. It is the root's type, except P-256 under ML-DSA: with
-// classical SVIDs, an ML-DSA issuer would add over 5 kB to each chain. Issuers of ML-DSA SVIDs have their SVIDs' type.
+// IssuerType returns the default key type of an issuer of classical SVIDs. It is the root's type, except P-256 under
+// ML-DSA, because an ML-DSA issuer would add over 5 kB to each chain.
 func IssuerType(root KeyType) KeyType {
 	if root.PostQuantum() {
 		return P256

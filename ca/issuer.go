@@ -169,8 +169,8 @@ func (i *Issuer) Certificate() *x509.Certificate { return i.cert }
 // Bundle returns the roots that verify what the issuer signs.
 func (i *Issuer) Bundle() *trust.Bundle { return i.bundle }
 
-// SVIDKeyType returns the type of key that agents and servers generate for this issuer's certificates: P256, or an
-// ML-DSA type.
+// SVIDKeyType returns the ML-DSA type of this issuer's SVIDs, or P256 if they are classical. A profile chooses among
+// the classical types.
 func (i *Issuer) SVIDKeyType() KeyType { return cmp.Or(i.svids, P256) }
 
 // NotAfter returns the earliest expiry in the issuer's chain, root included.

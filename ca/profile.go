@@ -43,8 +43,8 @@ type ProfileConfig struct {
 	// of its lifetime. Default: `1m`.
 	Backdate string `json:"backdate,omitempty"`
 	// KeyTypes lists the accepted types of the subject's key: `p256`, `p384`, `ed25519` and `rsa` (2048 to 8192 bits).
-	// Default: all four. ML-DSA keys are accepted besides these under a root with `keys.svidType`. Unless a workload
-	// chooses a type, agents use the first accepted one of `p256`, `p384`, `rsa` and `ed25519`.
+	// Default: all four. ML-DSA keys are accepted besides these under a root with `keys.svidType`. Unless a workload or
+	// that key chooses a type, agents use the first accepted one of `p256`, `p384`, `rsa` and `ed25519`.
 	KeyTypes []string `json:"keyTypes,omitempty"`
 	// IDPaths lists patterns of the SPIFFE ID paths that may be issued. They are matched segment by segment, and a
 	// segment `*` matches any one segment. Default: `[/ns/*/sa/*]`, and any path for machines and registrations.
@@ -59,6 +59,7 @@ type Profile struct {
 	name                         string
 	defaultTTL, maxTTL, backdate time.Duration
 	keyTypes                     []KeyType
+	preferred                    KeyType // see Preferring; may be empty
 	paths                        [][]string
 	defaultPaths, anyPath        bool // IDPaths is not set; any unreserved path is issued
 	keyEncipherment              bool
@@ -119,7 +120,7 @@ func NewProfile(name string, c ProfileConfig) (*Profile, error) {
 func ServerProfile() *Profile {
 	return &Profile{
 		name: "server", defaultTTL: DefaultMaxTTL, maxTTL: DefaultMaxTTL, backdate: DefaultBackdate,
-		keyTypes: []KeyType{P256}, paths: [][]string{{"chancery", "server"}}, names: true,
+		keyTypes: []KeyType{P256, P384}, paths: [][]string{{"chancery", "server"}}, names: true,
 	}
 }
 
@@ -243,6 +244,35 @@ func (p *Profile) keyTypesWith(svids KeyType) []KeyType {
 
 // Accepts reports whether the profile lists a key type.
 func (p *Profile) Accepts(t KeyType) bool { return slices.Contains(p.keyTypes, t) }
+
+// Preferring returns a copy of p in which t is the first choice for subjects that have made none.
+func (p *Profile) Preferring(t KeyType) (*Profile, error) {
+	next := *p
+	next.preferred = t
+	return &next, p.CheckChoice(t)
+}
+
+// FirstKeyType returns the best classical type that the profile accepts and a subject can generate, or "".
+func (p *Profile) FirstKeyType(generates func(KeyType) bool) KeyType {
+	for _, t := range [...]KeyType{p.preferred, P256, P384, RSA, Ed25519} { // Envoy rejects the last
+		if p.Accepts(t) && generates(t) {
+			return t
+		}
+	}
+	return ""
+}
+
+// DefaultKeyType returns the classical type of the SVIDs whose subjects have made no choice.
+func (p *Profile) DefaultKeyType() KeyType { return p.FirstKeyType(func(KeyType) bool { return true }) }
+
+// ServerKeyType returns the classical key type of the servers' and istiod's certificates beside SVIDs of this profile.
+// It is always ECDSA, because some of their clients reject RSA or Ed25519.
+func (p *Profile) ServerKeyType() KeyType {
+	if p.DefaultKeyType() == P384 {
+		return P384
+	}
+	return P256
+}
 
 // CheckChoice returns an error unless a registration or a pod may choose a key type.
 func (p *Profile) CheckChoice(t KeyType) error {

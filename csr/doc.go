@@ -15,8 +15,8 @@
 // A replica that has lost the API server answers from the pods that it last saw. It cannot know whether the other
 // replicas are cut off too, so a client first asks each replica to serve it only if synced (outage.go).
 //
-// Clients use P-256 keys unless the issuer that would sign asks for its root's ML-DSA type (keytype.go). So only a root
-// rotation, behind its gates, changes the type.
+// Clients begin with a P-256 key, and the server asks for another type if it wants one (keytype.go). The config chooses
+// among the classical types. ML-DSA belongs to a root, so only a root rotation, behind its gates, leads to it.
 //
 // # Tokens and renewal
 //

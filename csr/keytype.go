@@ -33,12 +33,7 @@ func (o *order) bestKeyType(offered []string) ca.KeyType {
 	if t := o.by.Issuer().SVIDKeyType(); t.PostQuantum() && offers(t) {
 		return t
 	}
-	for _, t := range [...]ca.KeyType{ca.P256, ca.P384, ca.RSA, ca.Ed25519} { // Envoy rejects the last
-		if offers(t) && o.profile.Accepts(t) {
-			return t
-		}
-	}
-	return ""
+	return o.profile.FirstKeyType(offers)
 }
 
 // awaitsKey reports whether the client will repeat the request with another key. That is a step of an issuance, so it

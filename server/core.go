@@ -77,7 +77,9 @@ func (s *core) watchStore(ctx context.Context) error {
 
 func (s *core) newCertificate() *servercert.Manager {
 	c := s.settings
-	return servercert.New(servercert.Config{Authority: s.authority, DNS: c.dns, IPs: c.ips, Logger: s.logger})
+	return servercert.New(servercert.Config{
+		Authority: s.authority, DNS: c.dns, IPs: c.ips, KeyType: c.profile.ServerKeyType(), Logger: s.logger,
+	})
 }
 
 // own returns the server's certificate, or nil before the first one is issued.
@@ -136,7 +138,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	s.authority, err = authority.Open(ctx, authority.Config{
 		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
 		Replica: c.stateStore.Replica(), MarkFile: c.stateStore.MarkFile(), Plugged: c.plugged(), Keys: s.keys.Store(),
-		KeyType: c.keys.Type(), SVIDKeyType: c.keys.SVIDKeyType(),
+		KeyType: c.keys.Type(), IssuerKeyType: c.keys.IssuerType(), SVIDKeyType: c.keys.SVIDKeyType(),
 		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
 		Parented: c.parent != nil, Idle: true, SavedKeys: c.SavedKeys(), CrossSign: c.Rotation.CrossSign,
 	})

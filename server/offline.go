@@ -93,7 +93,7 @@ func (s *Settings) withAuthority(
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.stateStore.Replica(),
 		MarkFile: s.stateStore.MarkFile(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
 		Profiles: s.Profiles(), Keys: keyStore, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
-		IssuerTTL: s.lifetimes.Issuer,
+		IssuerTTL: s.lifetimes.Issuer, IssuerKeyType: s.keys.IssuerType(),
 	}
 	return access.Perform(ctx, action, "", "", func(ctx context.Context) error { return f(ctx, c) })
 }

@@ -16,7 +16,7 @@ func (s *core) openPublishing(d *distribute.Distributor, all []*clusters.Cluster
 	p, err := s.settings.publishing.Open(publish.Env{
 		Authority: s.authority, Distributor: d, Logger: s.logger, Metrics: s.registry,
 		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace, PodWatch: clusters.PodWatches(all),
-		MaxTTL: s.settings.profile.MaxTTL(),
+		MaxTTL: s.settings.profile.MaxTTL(), KeyType: s.settings.profile.ServerKeyType(),
 	})
 	d.Agents().SetIstioCRLs(p.IstioCRLs)
 	return p, err

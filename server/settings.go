@@ -185,6 +185,10 @@ func (s *Settings) parse() (err error) {
 	if err != nil {
 		return err
 	}
+	s.profile, err = s.keys.ApplyTo(s.profile)
+	if err != nil {
+		return err
+	}
 	s.lifetimes, err = ParseLifetimes(s.Lifetimes, s.profile.DefaultTTL())
 	if err != nil {
 		return err

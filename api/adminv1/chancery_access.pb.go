@@ -227,7 +227,8 @@ type WhoAmIResponse struct {
 	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`                                  // admin, viewer or scoped
 	TrustDomain   string                 `protobuf:"bytes,3,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"` // of the server
 	Replica       string                 `protobuf:"bytes,4,opt,name=replica,proto3" json:"replica,omitempty"`
-	Scopes        []string               `protobuf:"bytes,5,rep,name=scopes,proto3" json:"scopes,omitempty"` // the names of those that the caller manages
+	Scopes        []string               `protobuf:"bytes,5,rep,name=scopes,proto3" json:"scopes,omitempty"`                  // the names of those that the caller manages
+	KeyType       string                 `protobuf:"bytes,6,opt,name=key_type,json=keyType,proto3" json:"key_type,omitempty"` // the one to generate for an admin's or a minted certificate, such as p256
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -295,6 +296,13 @@ func (x *WhoAmIResponse) GetScopes() []string {
 		return x.Scopes
 	}
 	return nil
+}
+
+func (x *WhoAmIResponse) GetKeyType() string {
+	if x != nil {
+		return x.KeyType
+	}
+	return ""
 }
 
 type IssueAdminCertificateRequest struct {
@@ -489,13 +497,14 @@ const file_chancery_access_proto_rawDesc = "" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x14\n" +
 	"\x05chain\x18\x04 \x03(\fR\x05chain\x12\x14\n" +
 	"\x05roots\x18\x05 \x03(\fR\x05roots\"\x0f\n" +
-	"\rWhoAmIRequest\"\x8d\x01\n" +
+	"\rWhoAmIRequest\"\xa8\x01\n" +
 	"\x0eWhoAmIResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12!\n" +
 	"\ftrust_domain\x18\x03 \x01(\tR\vtrustDomain\x12\x18\n" +
 	"\areplica\x18\x04 \x01(\tR\areplica\x12\x16\n" +
-	"\x06scopes\x18\x05 \x03(\tR\x06scopes\"y\n" +
+	"\x06scopes\x18\x05 \x03(\tR\x06scopes\x12\x19\n" +
+	"\bkey_type\x18\x06 \x01(\tR\akeyType\"y\n" +
 	"\x1cIssueAdminCertificateRequest\x12\x1a\n" +
 	"\bidentity\x18\x01 \x01(\tR\bidentity\x12\x10\n" +
 	"\x03csr\x18\x02 \x01(\fR\x03csr\x12+\n" +

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/trust"
@@ -34,7 +35,8 @@ const (
 type Istio struct {
 	Namespace        string // of istiod
 	ZtunnelNamespace string
-	DNSNames         []string // of istiod's certificate
+	DNSNames         []string   // of istiod's certificate
+	KeyType          ca.KeyType // of that certificate
 	// Lifetime is that of a certificate from Issue.
 	Lifetime time.Duration
 	// Propagation is how long a changed object may take to reach the pods that mount it.

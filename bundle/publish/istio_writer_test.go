@@ -26,7 +26,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -74,7 +76,7 @@ func newIstioWorld(t *testing.T, root *signingRoot, before func(*istioWorld)) *i
 		c.Required = func(name string, _ labels.Set) bool { return name == x.system }
 		c.Istio = &Istio{
 			Namespace: x.system, ZtunnelNamespace: x.system, DNSNames: []string{"istiod.test"}, Lifetime: time.Hour,
-			Propagation: time.Second, Report: x.progress.Store,
+			Propagation: time.Second, Report: x.progress.Store, KeyType: ca.P384,
 			Issuer: func() (*x509.Certificate, time.Time, error) {
 				return x.issuer.Load().Certificate, root.NotAfter, nil
 			},
@@ -168,6 +170,9 @@ func TestIstiodCertificate(t *testing.T) {
 		return nil
 	})
 	leaf := x.certificate(nil)
+	if kt := must(ca.TypeOf(leaf.PublicKey)); kt != ca.P384 {
+		t.Errorf("the certificate has a %s key", kt)
+	}
 	secrets := x.Client.CoreV1().Secrets(x.system)
 	must(secrets.Patch(t.Context(), istiodSecret, types.MergePatchType, []byte(`{"stringData":{"tls.key":"x"}}`),
 		metav1.PatchOptions{}))
@@ -176,8 +181,22 @@ func TestIstiodCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	leaf = x.certificate(leaf)
-	if n := x.issued.Load(); n != 4 {
-		t.Errorf("%d certificates were issued, want 4", n)
+
+	// A certificate from before a change of the key type is otherwise current.
+	key := must(ca.GenerateKey(ca.P256))
+	template := &x509.Certificate{DNSNames: leaf.DNSNames, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter}
+	patch := fmt.Appendf(nil, `{"stringData":{"tls.key":%q,"tls.crt":%q}}`,
+		must(trust.EncodeKey(key)), trust.EncodeCertificates(first.sign(template, key.Public())))
+	must(secrets.Patch(t.Context(), istiodSecret, types.MergePatchType, patch, metav1.PatchOptions{}))
+	x.await("a certificate with another key type is replaced", func() error {
+		leaf = x.certificate(leaf)
+		if kt := must(ca.TypeOf(leaf.PublicKey)); kt != ca.P384 {
+			return fmt.Errorf("it has a %s key", kt)
+		}
+		return nil
+	})
+	if n := x.issued.Load(); n != 5 {
+		t.Errorf("%d certificates were issued, want 5", n)
 	}
 
 	x.set(2, first.Certificate, second.Certificate)

@@ -45,7 +45,7 @@ func (p *Settings) openIstio(e Env, crls *CRLSource) *Istio {
 	return &Istio{
 		Namespace: p.istio.Namespace, ZtunnelNamespace: p.istio.ZtunnelNamespace, DNSNames: p.istio.DNSNames,
 		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.Current,
-		Report: d.report,
+		Report: d.report, KeyType: e.KeyType,
 	}
 }
 

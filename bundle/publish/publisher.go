@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/health"
@@ -29,6 +30,7 @@ type Env struct {
 
 	LinkerdNamespace string        // used only with Config.Linkerd
 	MaxTTL           time.Duration // of workload certificates; used only with Config.Istio
+	KeyType          ca.KeyType    // of istiod's certificate
 }
 
 // Publisher publishes roots. A nil Publisher does nothing.

@@ -2,9 +2,6 @@ package publish
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
@@ -20,6 +17,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube"
@@ -222,6 +220,9 @@ func (s *secret) current(data map[string][]byte, roots string, issuer *x509.Cert
 		return false
 	}
 	leaf := pair.Leaf
+	if have, _ := ca.TypeOf(leaf.PublicKey); have != s.p.config.Istio.KeyType {
+		return false
+	}
 	// Backdating does not count, or a short certificate would be due at once.
 	lifetime := min(pki.Lifetime(leaf), s.p.config.Istio.Lifetime)
 	due := time.Until(leaf.NotAfter) < lifetime*2/3 && expiry.After(leaf.NotAfter)
@@ -265,7 +266,7 @@ func (s *secret) trusted(data map[string][]byte) error {
 }
 
 func (s *secret) issue(ctx context.Context, roots string) (map[string][]byte, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := ca.GenerateKey(s.p.config.Istio.KeyType)
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ func (c Config) generateFirst(ctx context.Context, doc *document.Document, actor
 	if err != nil {
 		return err
 	}
-	issuer, err := GenerateAuthorities(ctx, c.Keys, issuerType(c.KeyType, c.SVIDKeyType))
+	issuer, err := GenerateAuthorities(ctx, c.Keys, issuerType(c.KeyType, c.IssuerKeyType, c.SVIDKeyType))
 	if err != nil {
 		return err
 	}

@@ -79,8 +79,8 @@ func (h *Issuers) Root(ctx context.Context, d *document.Document, id string) (*c
 	return signer, key, err
 }
 
-// NewIssuer creates an issuer under the given root, or under the active one if root is empty. The key type follows the
-// root's. It does not change the document; see Document.ReplaceIssuer.
+// NewIssuer creates an issuer under the given root, or under the active one if root is empty. It does not change the
+// document; see Document.ReplaceIssuer.
 func (h *Issuers) NewIssuer(
 	ctx context.Context, d *document.Document, root string, ttl time.Duration,
 ) (*x509.Certificate, document.Key, error) {
@@ -93,7 +93,7 @@ func (h *Issuers) NewIssuer(
 		return nil, document.Key{}, err
 	}
 	svids := h.svidKeyType(d, d.Of(h.config.Domain).Get(document.KindRoot, signer.SKI()))
-	key, err := GenerateAuthorities(ctx, h.config.Keys, issuerType(kt, svids))
+	key, err := GenerateAuthorities(ctx, h.config.Keys, issuerType(kt, h.config.KeyType, svids))
 	if err != nil {
 		return nil, document.Key{}, err
 	}
@@ -121,7 +121,7 @@ func (a *Manager) generateSuccessors(
 		return nil, &document.Made{Key: key, Certificate: cert}, []document.Key{key}, err
 	}
 	// the root's key, then the issuer's
-	for _, kt := range []ca.KeyType{c.KeyType, issuerType(c.KeyType, c.SVIDKeyType)} {
+	for _, kt := range []ca.KeyType{c.KeyType, issuerType(c.KeyType, c.IssuerKeyType, c.SVIDKeyType)} {
 		key, err := GenerateAuthorities(ctx, c.Keys, kt)
 		made = append(made, key)
 		if err != nil {

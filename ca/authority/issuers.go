@@ -25,6 +25,7 @@ type IssuersConfig struct {
 	Domain   trust.Domain
 	Sealer   *keys.Sealer
 	Keys     keys.Store // nil if keys are sealed into the document
+	KeyType  ca.KeyType // see Config.IssuerKeyType
 	Log      *audit.Log
 	Profiles []*ca.Profile // each issuer is checked against them before use
 }

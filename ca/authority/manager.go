@@ -48,7 +48,9 @@ type Config struct {
 	// server.
 	IssuanceLog document.LogState
 	Keys        keys.Store // where new keys are made; nil = in memory, to be sealed into the document
-	KeyType     ca.KeyType // of new keys; default p256. See ca.IssuerType for issuers
+	KeyType     ca.KeyType // of new roots; default p256
+	// IssuerKeyType is the type of new issuers of classical SVIDs. The default is ca.IssuerType of their root.
+	IssuerKeyType ca.KeyType
 	// SVIDKeyType is the type of the issuers and SVIDs under a new ML-DSA root. The default is P-256.
 	SVIDKeyType ca.KeyType
 	// DerivedNames is what Init stores as the document's field of that name.
@@ -257,7 +259,9 @@ func load(ctx context.Context, c Config) (*Manager, error) {
 func (a *Manager) newIssuers() *Issuers {
 	c := a.config
 	return &Issuers{
-		config:  IssuersConfig{Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Profiles: c.Profiles},
+		config: IssuersConfig{
+			Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, KeyType: c.IssuerKeyType, Log: c.Log, Profiles: c.Profiles,
+		},
 		manager: a,
 	}
 }

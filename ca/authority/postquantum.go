@@ -2,15 +2,13 @@ package authority
 
 import (
 	"crypto/x509"
-	"slices"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// The key type of SVIDs belongs to a root, and is fixed when that root is added. A change of the config therefore takes
-// effect only through a root rotation and its gates, and a rollback restores the old type.
+// The ML-DSA type of SVIDs belongs to a root, and is fixed when that root is added. A change of the config therefore
+// takes effect only through a root rotation and its gates, and a rollback restores the old type.
 
 // StaysClassical tells an admin what ML-DSA SVIDs do not protect.
 const StaysClassical = "JWT keys, the bundle key, tokens, and the keys of admins and other projects' clients stay " +
@@ -32,15 +30,6 @@ func setSVIDKeyType(root *document.Authority, configured ca.KeyType) {
 	}
 }
 
-// issuerType returns the key type for an issuer: that of its SVIDs if they have ML-DSA keys, and otherwise the one that
-// suits the root's key type.
-func issuerType(root, svids ca.KeyType) ca.KeyType {
-	if svids.PostQuantum() {
-		return svids
-	}
-	return ca.IssuerType(root)
-}
-
 // SetSVIDKeyType records Config.SVIDKeyType in the new root of the rotation in progress. Only the change that adds that
 // root may call it.
 func (a *Manager) SetSVIDKeyType(next *document.Document) {
@@ -50,20 +39,11 @@ func (a *Manager) SetSVIDKeyType(next *document.Document) {
 	}
 }
 
-// requestType returns the key type for an issuer request. The request serves the root whose issuer is needed sooner.
-func (a *Manager) requestType() ca.KeyType {
-	svids := ""
-	if roots := a.ExternalRoots(); len(roots) > 0 {
-		state := a.stateOf(a.Document())
-		svids = state.SVIDKeyType(state.Get(document.KindRoot, pki.ID(slices.MinFunc(roots, byRenewal).Certificate)))
-	}
-	return issuerType(a.config.KeyType, ca.KeyType(svids))
-}
-
-// NextSVIDKeyType returns the key type of SVIDs under a new root, or under a generated one if root is nil.
+// NextSVIDKeyType returns the ML-DSA type of SVIDs under a new root, or under a generated one if root is nil. It
+// returns "" if they will be classical.
 func (a *Manager) NextSVIDKeyType(root *x509.Certificate) ca.KeyType {
 	if kt := a.config.SVIDKeyType; kt.PostQuantum() && (root == nil || svidKeyTypeUnder(root, kt) != "") {
 		return kt
 	}
-	return ca.P256
+	return ""
 }

@@ -143,6 +143,7 @@ data:
             "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
             max_session_keys: 0
             common_tls_context:
+              tls_params: {tls_maximum_protocol_version: TLSv1_3} # Envoy's default rejects a server's P-384 key
               tls_certificate_sds_secret_configs:
               - name: default
                 sds_config: &agent

@@ -48,15 +48,15 @@ func (pl *Planner) activeNeeds(doc *document.Document) verifiers.Features {
 // those of the predecessor that they replace.
 func (pl *Planner) plannedNeeds(doc *document.Document, q Request) (from, to verifiers.Features) {
 	from = pl.activeNeeds(doc)
-	if !q.replacesRoot() { // the key of a generated issuer follows from its root's
-		return from, from
+	if !q.replacesRoot() {
+		return from, pl.withNextIssuer(doc, from)
 	}
 	root, err := pl.knownRoot(q)
 	kt := cmp.Or(pl.config.KeyType, ca.P256)
-	issuers := verifiers.Keys(verifiers.Issuer, string(ca.IssuerType(kt)))
-	if svids := pl.config.Authority.NextSVIDKeyType(root); svids.PostQuantum() {
+	svids := pl.config.Authority.NextSVIDKeyType(root)
+	issuers := verifiers.Keys(verifiers.Issuer, string(pl.config.Authority.NextIssuerType(kt, svids)))
+	if svids.PostQuantum() {
 		to = verifiers.Keys(verifiers.Leaf, string(svids))
-		issuers = verifiers.Keys(verifiers.Issuer, string(svids))
 	}
 	switch {
 	case err != nil:
@@ -66,6 +66,22 @@ func (pl *Planner) plannedNeeds(doc *document.Document, q Request) (from, to ver
 		return phases.ChainNeeds(active, nil), to | verifiers.OfChain(root)
 	}
 	return from, to | verifiers.Keys(verifiers.Root, string(kt)) | issuers
+}
+
+// withNextIssuer returns the features of the active root with the issuer that this CA would generate under it. If the
+// issuer comes from elsewhere, it returns the present ones.
+func (pl *Planner) withNextIssuer(doc *document.Document, present verifiers.Features) verifiers.Features {
+	root, err := doc.Active(pl.config.Domain, document.KindRoot)
+	if err != nil || !root.HasKey() {
+		return present
+	}
+	cert, err := root.X509()
+	if err != nil {
+		return present
+	}
+	kt, _ := ca.TypeOf(cert.PublicKey)
+	next := pl.config.Authority.NextIssuerType(kt, ca.KeyType(root.SVIDKeyType))
+	return phases.ChainNeeds(root, nil) | verifiers.Keys(verifiers.Issuer, string(next))
 }
 
 // planAlgorithms says how a rotation changes the algorithms, and who is not known to follow.
@@ -153,9 +169,13 @@ func (pl *Planner) keyTypeNotes(doc *document.Document, q Request) (notes []stri
 		return nil
 	}
 	root, _ := pl.knownRoot(q) // nil for a root that is still to be generated or offered
-	from := cmp.Or(ca.KeyType(active.SVIDKeyType), ca.P256)
-	to := pl.config.Authority.NextSVIDKeyType(root)
-	if configured := pl.config.Authority.NextSVIDKeyType(nil); to != configured {
+	classical := ca.P256
+	if p := pl.config.Profile; p != nil {
+		classical = p.DefaultKeyType()
+	}
+	from := cmp.Or(ca.KeyType(active.SVIDKeyType), classical)
+	to := cmp.Or(pl.config.Authority.NextSVIDKeyType(root), classical)
+	if configured := pl.config.Authority.NextSVIDKeyType(nil); configured != "" && to != configured {
 		notes = append(notes, fmt.Sprintf(
 			"keys.svidType is %s, but the new root has a classical key, so its SVIDs get %s keys", configured, to))
 	}

@@ -93,7 +93,7 @@ func (o *OnDemand) issueOutgoing() (*trust.Identity, error) {
 
 // issueIdentity issues a further certificate for the server, with a key of its own.
 func (o *OnDemand) issueIdentity(ctx context.Context, issuer *ca.Issuer) (*trust.Identity, error) {
-	key, err := ca.GenerateKey(issuer.SVIDKeyType())
+	key, err := ca.GenerateKey(o.own.keyType(issuer))
 	if err != nil {
 		return nil, err
 	}

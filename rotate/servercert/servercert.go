@@ -3,6 +3,7 @@
 package servercert
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
@@ -21,6 +22,7 @@ type Config struct {
 	Authority *authority.Manager
 	DNS       []string
 	IPs       []netip.Addr
+	KeyType   ca.KeyType // unless the issuer's SVIDs have ML-DSA keys; default p256
 	Logger    *slog.Logger
 }
 
@@ -35,6 +37,7 @@ func New(c Config) *Manager {
 	k := &Manager{config: c}
 	k.rotator = rotate.NewRotator(rotate.RotatorConfig{
 		ID: trust.SystemID(c.Authority.CurrentDomain(), "server"), Issue: k.Issue, Logger: c.Logger,
+		KeyType: c.KeyType,
 	})
 	return k
 }
@@ -51,10 +54,18 @@ func (k *Manager) Issue(ctx context.Context, key crypto.Signer) (rotate.Issued, 
 	if err != nil {
 		return rotate.Issued{}, err
 	}
-	if have, _ := ca.TypeOf(key.Public()); have != issuer.SVIDKeyType() {
-		return rotate.Issued{}, wrongKeyType(issuer.SVIDKeyType())
+	if have, _ := ca.TypeOf(key.Public()); have != k.keyType(issuer) {
+		return rotate.Issued{}, wrongKeyType(k.keyType(issuer))
 	}
 	return k.issueBy(ctx, issuer, key)
+}
+
+// keyType returns the key type of the server's certificates under an issuer.
+func (k *Manager) keyType(issuer *ca.Issuer) ca.KeyType {
+	if t := issuer.SVIDKeyType(); t.PostQuantum() {
+		return t
+	}
+	return cmp.Or(k.config.KeyType, ca.P256)
 }
 
 // wrongKeyType makes the rotator of the server's certificate generate a key of this type.

@@ -32,11 +32,15 @@ type KeysConfig struct {
 	// KMS is `awskms:region=REGION`, `gcpkms:ring=projects/P/locations/L/keyRings/R` or `azurekms:vault=NAME`. Needs
 	// the build tag of the same name.
 	KMS string `json:"kms,omitempty"`
-	// Type is p256 (default), p384 or rsa; except with `pkcs11` and `kms`, also ed25519, mldsa65 or mldsa87. Issuers
-	// get their root's type, but under ML-DSA they get `svidType`.
+	// Type is the key type of the next root: p256 (default), p384 or rsa; except with `pkcs11` and `kms`, also ed25519,
+	// mldsa65 or mldsa87. It stands for the type of an external root (docs/security/keys.md#key-types).
 	Type string `json:"type,omitempty"`
-	// SVIDType is the key type of the SVIDs under the next root: p256 (default), mldsa65 or mldsa87
-	// (docs/security/post-quantum.md). An ML-DSA type is also the default of `type`.
+	// IssuerType is the key type of the next issuers: p256, p384 or rsa. By default issuers get their root's type, but
+	// under ML-DSA they get `svidType`.
+	IssuerType string `json:"issuerType,omitempty"`
+	// SVIDType is the key type of SVIDs and of the servers' certificates: p256 (default), p384, mldsa65 or mldsa87. It
+	// is also the default of `type`. p384 applies from each certificate's next renewal, and ML-DSA under the next root
+	// (docs/security/post-quantum.md).
 	SVIDType string `json:"svidType,omitempty"`
 }
 
@@ -69,7 +73,8 @@ func (c *KeysConfig) backends() int {
 // KeySettings is a validated KeysConfig.
 type KeySettings struct {
 	config KeysConfig
-	kind   ca.KeyType  // the type of new CA keys; empty for the default
+	kind   ca.KeyType  // the type of new roots; empty for the default
+	issuer ca.KeyType  // the type of new issuers; empty for the default
 	svids  ca.KeyType  // the type of the SVIDs' keys; empty for the default
 	token  *pkcs11.URI // set for keys.pkcs11
 	cloud  *kms.URI    // set for keys.kms
@@ -92,6 +97,9 @@ func ParseKeys(c KeysConfig) (*KeySettings, error) {
 		}
 	}
 	if err := p.parseSVIDType(); err != nil {
+		return nil, err
+	}
+	if err := p.parseIssuerType(); err != nil {
 		return nil, err
 	}
 	switch {
@@ -125,8 +133,11 @@ func (p *KeySettings) parseSVIDType() error {
 	switch {
 	case p.svids == "" || p.svids == ca.P256:
 		return nil
+	case p.svids == ca.P384:
+		p.kind = cmp.Or(p.kind, p.svids)
+		return nil
 	case !p.svids.PostQuantum():
-		return fmt.Errorf("keys.svidType: %.40q is unknown; use p256, mldsa65 or mldsa87", p.svids)
+		return fmt.Errorf("keys.svidType: %.40q is unknown; use p256, p384, mldsa65 or mldsa87", p.svids)
 	case p.config.PKCS11 != "" || p.config.KMS != "":
 		return fmt.Errorf("keys.svidType: %s needs ML-DSA issuers, which pkcs11 and kms do not support", p.svids)
 	}
@@ -136,6 +147,34 @@ func (p *KeySettings) parseSVIDType() error {
 			p.svids, p.kind)
 	}
 	return nil
+}
+
+// parseIssuerType validates keys.issuerType. It allows only the types that every verifier accepts, because an issuer is
+// renewed without a gate.
+func (p *KeySettings) parseIssuerType() error {
+	p.issuer = ca.KeyType(p.config.IssuerType)
+	switch {
+	case p.issuer == "" && p.kind.PostQuantum() && p.svids == ca.P384:
+		p.issuer = ca.P384
+	case p.issuer == "":
+	case p.issuer != ca.P256 && p.issuer != ca.P384 && p.issuer != ca.RSA:
+		return fmt.Errorf("keys.issuerType: %.40q cannot be chosen; use p256, p384 or rsa", p.issuer)
+	case p.svids.PostQuantum():
+		return fmt.Errorf("keys.issuerType: issuers of %s SVIDs have that type too; remove keys.issuerType", p.svids)
+	}
+	return nil
+}
+
+// ApplyTo returns the profile of workloads with the classical type of keys.svidType as its first choice.
+func (p *KeySettings) ApplyTo(workloads *ca.Profile) (*ca.Profile, error) {
+	if p.svids != ca.P384 { // a profile puts p256 first by itself
+		return workloads, nil
+	}
+	preferring, err := workloads.Preferring(p.svids)
+	if err != nil {
+		return nil, fmt.Errorf("keys.svidType: %w", err)
+	}
+	return preferring, nil
 }
 
 // ParsePreviousKeys is ParseKeys for a former store. It returns nil if c names none, since sealed keys need no setting.
@@ -156,10 +195,13 @@ func (c *SecretsConfig) check() error {
 	return nil
 }
 
-// Type returns the type of new keys; empty means the default.
+// Type returns the key type of new roots; empty means the default.
 func (p *KeySettings) Type() ca.KeyType { return p.kind }
 
-// SVIDKeyType returns the key type of the SVIDs under the next root; empty means the default.
+// IssuerType returns the key type of new issuers; empty means the default.
+func (p *KeySettings) IssuerType() ca.KeyType { return p.issuer }
+
+// SVIDKeyType returns the configured key type of SVIDs; empty means the default.
 func (p *KeySettings) SVIDKeyType() ca.KeyType { return p.svids }
 
 // InSecrets reports whether keys are in Kubernetes Secrets. p may be nil.

@@ -247,8 +247,10 @@ func (c *Checker) SVIDTypeProblems() []health.Finding {
 	have := issuer.SVIDKeyType()
 	want := cmp.Or(c.SVIDKeyType, ca.P256)
 	text := ""
-	if have != want {
+	if have.PostQuantum() && have != want {
 		text = fmt.Sprintf("is %s, but SVIDs have %s keys until the root is rotated", want, have)
+	} else if want.PostQuantum() && have != want {
+		text = fmt.Sprintf("is %s, but SVIDs have classical keys until the root is rotated", want)
 	} else if i := slices.IndexFunc(issuer.Chain(), isClassical); i >= 0 && have.PostQuantum() {
 		text = fmt.Sprintf("is %s, but the SVIDs are not post-quantum, because CA %.200q has a classical key",
 			want, issuer.Chain()[i].Subject.String())

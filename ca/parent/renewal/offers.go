@@ -76,9 +76,10 @@ func (r *Renewer) Probe(ctx context.Context, td trust.Domain) Offer {
 	return r.Offer()
 }
 
-// probe requests an issuer for a throwaway key, and records the response.
+// probe requests an issuer for a throwaway key, and records the response. The key has the configured type, because a
+// parent may sign no other.
 func (r *Renewer) probe(ctx context.Context, td trust.Domain, intermediate bool) error {
-	key, err := ca.GenerateKey(ca.P256)
+	key, err := ca.GenerateKey(r.config.Authority.NextIssuerType("", ""))
 	if err != nil {
 		return err
 	}

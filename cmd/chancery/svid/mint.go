@@ -63,7 +63,7 @@ func mintCommand() *cobra.Command {
 	flags.StringVar(&f.dir, "write", "", "directory for an X.509-SVID")
 	flags.StringSliceVar(&f.request.DnsNames, "dns-name", nil, "DNS name to add to the certificate (repeatable)")
 	flags.StringVar(&f.request.CommonName, "common-name", "", "common name of the certificate")
-	flags.StringVar(&f.keyType, "key-type", string(ca.P256), "type of the key, such as p384 or rsa")
+	flags.StringVar(&f.keyType, "key-type", "", "type of the key, such as p384 or rsa (default: that of SVIDs)")
 	flags.BoolVar(&f.jwt, "jwt", false, "print a JWT-SVID")
 	flags.StringArrayVar(&f.request.Audiences, "audience", nil, "audience of the JWT-SVID (repeatable)")
 	cmd.MarkFlagsRequiredTogether("jwt", "audience")
@@ -98,12 +98,13 @@ func (f *mintFlags) certificate(cmd *cobra.Command) error {
 	if err := f.prepareDirectory(); err != nil {
 		return err
 	}
-	key, err := ca.GenerateKey(ca.KeyType(f.keyType))
-	if err == nil {
-		f.request.Csr, err = x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest), key)
-	}
+	key, err := cli.GenerateKey(cmd.Context(), f.keyType, f.server.Path)
 	if err != nil {
-		return fmt.Errorf("--key-type: %w", err)
+		return err
+	}
+	f.request.Csr, err = x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest), key)
+	if err != nil {
+		return err
 	}
 	minted, err := f.call(cmd.Context())
 	if err != nil && strings.Contains(err.Error(), `"localhost" is reserved`) {

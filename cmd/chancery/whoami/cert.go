@@ -1,7 +1,7 @@
 package whoami
 
 import (
-	"cmp"
+	"context"
 	"crypto"
 	"crypto/rand"
 	"crypto/x509"
@@ -49,7 +49,7 @@ func CertCommand() *cobra.Command {
 	})
 	create.Flags().StringVar(&o.dir, "write", "", "directory for the credentials (required)")
 	create.Flags().StringVar(&o.csr, "csr", "", "certificate request (PEM) of a person who keeps their own key")
-	create.Flags().StringVar(&o.keyType, "key-type", "", "type of a new key, such as p384 or rsa (default: p256)")
+	create.Flags().StringVar(&o.keyType, "key-type", "", "type of a new key, such as p384 or rsa (default: that of SVIDs)")
 	cli.AddDuration(create, &o.ttl, "ttl", 0, "lifetime, at most profile.maxTTL (default: profile.defaultTTL)")
 	create.MarkFlagsMutuallyExclusive("csr", "key-type")
 	_ = create.MarkFlagDirname("write")
@@ -71,7 +71,7 @@ func (o *createOptions) create(cmd *cobra.Command, identity string) error {
 	if _, err := o.Server.Path(cmd.Context()); err != nil { // before anything is written
 		return err
 	}
-	request, err := o.request(id)
+	request, err := o.request(cmd.Context(), id)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (o *createOptions) create(cmd *cobra.Command, identity string) error {
 }
 
 // request prepares the directory, so that no certificate is issued that cannot be stored, and returns the CSR.
-func (o *createOptions) request(id trust.ID) (request *x509.CertificateRequest, err error) {
+func (o *createOptions) request(ctx context.Context, id trust.ID) (request *x509.CertificateRequest, err error) {
 	if o.csr != "" {
 		if request, err = client.ReadFile(o.csr, parseCSR); err != nil {
 			return nil, fmt.Errorf("--csr: %w", err)
@@ -110,8 +110,8 @@ func (o *createOptions) request(id trust.ID) (request *x509.CertificateRequest, 
 	case request != nil:
 		return request, nil
 	case key == nil:
-		if key, err = ca.GenerateKey(cmp.Or(ca.KeyType(o.keyType), ca.P256)); err != nil {
-			return nil, fmt.Errorf("--key-type: %w", err)
+		if key, err = cli.GenerateKey(ctx, o.keyType, o.Server.Path); err != nil {
+			return nil, err
 		}
 		if err := dir.WriteKey(key); err != nil {
 			return nil, err

@@ -47,7 +47,7 @@ const (
 type ServiceConfig struct {
 	SVIDs     *SVIDs
 	Profile   ca.ProfileConfig   // of workloads, whose lifetimes and key types also apply to admins
-	Workloads *ca.Profile        // the same, with the current default lifetime
+	Workloads *ca.Profile        // the same, with the current default lifetime and key type
 	Authority *authority.Manager // issues and records the certificates
 	Ledger    *evidence.Ledger
 	Replica   string
@@ -89,7 +89,7 @@ func (s *Service) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*adminv
 	}
 	return &adminv1.WhoAmIResponse{
 		Name: caller.Name, Role: caller.Role.String(), TrustDomain: s.present().String(), Replica: s.config.Replica,
-		Scopes: caller.Scopes,
+		Scopes: caller.Scopes, KeyType: string(s.config.Workloads.DefaultKeyType()),
 	}, nil
 }
 

@@ -16,8 +16,6 @@ import (
 
 // This file raises the stored format at an admin's request, or to the one in the config. That locks out the releases
 // that cannot read it. Package replica checks the replicas and writes the audit record.
-//
-// There is nothing to raise while the newest format is the one to which a starting server migrates.
 
 // formatCheckInterval is how often the leader compares the stored format with the configured one.
 const formatCheckInterval = 2 * time.Second

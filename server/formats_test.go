@@ -31,14 +31,14 @@ func TestNoRequestChangesTheNewestFormat(t *testing.T) {
 		{}:                            "",
 		{DryRun: true}:                "",
 		{Format: 8}:                   "",
-		{Format: 15}:                  "format 15 is unknown",
+		{Format: 16}:                  "format 16 is unknown",
 		{Format: 13, Downgrade: true}: "cannot lower the state's format",
 	} {
 		got, err := c.Change(t.Context(), q)
 		if refusal != "" && (err == nil || !strings.Contains(err.Error(), refusal)) {
 			t.Errorf("%v: got %v, want %q", q, err, refusal)
 		}
-		if refusal == "" && (err != nil || got.GetFrom() != 14 || got.GetTo() != 14 || got.GetNewest() != 14) {
+		if refusal == "" && (err != nil || got.GetFrom() != 15 || got.GetTo() != 15 || got.GetNewest() != 15) {
 			t.Errorf("%v: %v, %v", q, got, err)
 		}
 	}

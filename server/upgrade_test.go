@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/migrate"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/sync/client"
@@ -55,7 +56,7 @@ func testMigrationAtTheStart(w *world.World, format int) {
 	if got := m.document().MigratedFrom; got != 0 {
 		t.Errorf("the store still has format %d", got)
 	}
-	record := fmt.Sprintf("state format %d to %d", format, document.NewestFormat)
+	record := fmt.Sprintf("state format %d to %d", format, migrate.Target)
 	for i, want := range []int{1, 0} {
 		if got := strings.Count(string(must(os.ReadFile(m.Replicas[i].Path("audit.jsonl")))), record); got != want {
 			t.Errorf("the audit log of replica %d has %q %d times; want %d", i, record, got, want)
@@ -103,7 +104,7 @@ func TestALowerConfiguredFormatDoesNotHoldTheMigration(t *testing.T) {
 		}
 		m.Check(m.hasNoFindings())
 		change := must(m.servers[0].formats.Change(t.Context(), new(adminv1.ChangeFormatRequest)))
-		if newest := uint32(document.NewestFormat); change.GetFrom() != newest || change.GetTo() != newest {
+		if change.GetFrom() != migrate.Target || change.GetTo() != document.NewestFormat {
 			t.Errorf("`state upgrade` reports %v", change)
 		}
 	})

@@ -1,6 +1,7 @@
 package document
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
@@ -233,7 +234,7 @@ type envelope struct {
 
 // Encode returns the document's bytes for a store.
 func (d *Document) Encode(s *keys.Sealer) ([]byte, error) {
-	if err := d.checkLineages(); err != nil {
+	if err := cmp.Or(d.checkLineages(), d.checkFormat()); err != nil {
 		return nil, fmt.Errorf("encoding authority document: %w", err)
 	}
 	raw, err := json.Marshal(d)

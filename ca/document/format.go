@@ -2,9 +2,12 @@ package document
 
 import (
 	"cmp"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
+	"slices"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document/migrate"
 	"github.com/chancery-project/chancery/internal/strictjson"
 )
@@ -12,11 +15,35 @@ import (
 // A document's Format limits everything that the servers store, and a binary refuses a document whose Format it does
 // not know. A change keeps it, unless an admin or the config raises it; see package replica.
 //
-// The previous release decodes strictly, so a new stored field needs the next format. Raise NewestFormat, and let a
-// change that sets the field fail while Format is lower, with an error that names `chancery state upgrade`.
+// The previous release decodes strictly, so a new stored field needs the next format. So does a value that it would
+// misread. Raise NewestFormat unless no release has it yet, and add a case to checkFormat.
 
 // NewestFormat is the newest document format that this binary reads. A new installation starts with it.
-const NewestFormat = 14
+const NewestFormat = 15
+
+// FormatES384 is the first format whose JWT keys may be P-384. Earlier releases take every ECDSA key for an ES256 key,
+// so they would publish it with the wrong algorithm, and fail to sign.
+const FormatES384 = 15
+
+// checkFormat returns an error if the document has something that its Format does not allow.
+func (d *Document) checkFormat() error {
+	if d.Format >= FormatES384 {
+		return nil
+	}
+	for _, s := range d.Domains {
+		if slices.ContainsFunc(s.PublishedJWTKeys(), isP384) {
+			return fmt.Errorf("an ES384 key needs state format %d, and the state has format %d; run `chancery state upgrade`",
+				FormatES384, d.Format)
+		}
+	}
+	return nil
+}
+
+func isP384(k JWTKey) bool {
+	public, _ := x509.ParsePKIXPublicKey(k.Public)
+	kt, _ := ca.TypeOf(public)
+	return kt == ca.P384
+}
 
 // decodeAnyFormat decodes the JSON of a document.
 func decodeAnyFormat(raw []byte) (*Document, error) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document/migrate"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -97,13 +98,14 @@ func TestAMigrationKeepsTheContentAndTheDefaults(t *testing.T) {
 		d.State(td).CRLNumber = 1<<62 + 1 // a float would round it
 		for format := 3; format <= NewestFormat; format++ {
 			got := must(decodeAs(t, d, format))
-			if got.StoredFormat() != format || must(got.Next(nil)).StoredFormat() != NewestFormat {
+			if got.StoredFormat() != format || must(got.Next(nil)).StoredFormat() != max(format, migrate.Target) {
 				t.Errorf("format %d is reported as %d", format, got.StoredFormat())
 			}
 			if got.Logs[0].Until.IsZero() != (format >= 9) {
 				t.Errorf("format %d gets the bound %v", format, got.Logs[0].Until)
 			}
 			got.Logs[0].Until = time.Time{}
+			got.Format = d.Format
 			if have, want := must(json.Marshal(got)), must(json.Marshal(d)); !bytes.Equal(have, want) {
 				t.Errorf("format %d reads as %s, want %s", format, have, want)
 			}
@@ -145,4 +147,23 @@ func TestAnUnknownFormatIsRefusedWithTheRemedy(t *testing.T) {
 			t.Errorf("format %d: %v", format, err)
 		}
 	}
+}
+
+func TestAnES384KeyIsStoredOnlyInItsFormat(t *testing.T) {
+	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
+	d := New()
+	add := func(kt ca.KeyType) string {
+		k := must(NewJWTKey(must(ca.GenerateKey(kt)), td, sealer, time.Now()))
+		d.State(td).AddJWTKey(k)
+		return k.ID
+	}
+	add(ca.P256)
+	id := add(ca.P384)
+	must(d.Encode(sealer))
+	d.Format = FormatES384 - 1
+	if _, err := d.Encode(sealer); err == nil || !strings.Contains(err.Error(), "`chancery state upgrade`") {
+		t.Errorf("in format %d: %v", d.Format, err)
+	}
+	d.State(td).TaintJWTKey(id, time.Now()) // the restore of an older backup keeps such a taint
+	must(d.Encode(sealer))
 }

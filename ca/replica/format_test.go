@@ -262,6 +262,7 @@ func TestAnOfflineChangeMigratesOnlyThroughTheGate(t *testing.T) {
 
 func TestAnUpgradeWaitsForEveryReplicaAndIsAudited(t *testing.T) {
 	w := newWorld(t)
+	w.lower(14)
 	c, log := w.audited("a")
 	a := w.open(c)
 	w.open(w.config("b"))

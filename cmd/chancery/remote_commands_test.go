@@ -132,7 +132,7 @@ var remoteChanges = []remoteCase{
 	{"state export -o backup", 0, `^Exported version \d+ of the authority document of cluster.local\.$`},
 	{"backup -o backup2", 0, `^Exported version \d+ of the authority document of cluster.local\.$`},
 	{"state reseal", 0, `^The state is sealed with the first key`},
-	{"state upgrade", 0, `^The state has format 14, and was not changed`},
+	{"state upgrade", 0, `^The state has format 15, and was not changed`},
 	{"bundle-key abort", 1, "no rotation of the bundle key"},
 	{"recovery-key create recovery.key", 0, "recovery key"},
 	{"bundle-key rotate", 0, "next key"},

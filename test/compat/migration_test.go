@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/migrate"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/server"
@@ -66,7 +67,7 @@ var (
 )
 
 // expectMigration checks that this tree decodes the stored document without a loss. It returns a check for after the
-// first start: the store has the newest format and its former defaults, and the audit log has one record of that.
+// first start: the store has the migrated format and its former defaults, and the audit log has one record of that.
 func (s site) expectMigration() (verify func()) {
 	s.Helper()
 	data, version := s.load()
@@ -85,7 +86,7 @@ func (s site) expectMigration() (verify func()) {
 		s.Helper()
 		data, _ := s.load()
 		after := s.valuesOf(data)
-		s.equal("the stored format", fmt.Sprint(after["format"]), fmt.Sprint(document.NewestFormat))
+		s.equal("the stored format", fmt.Sprint(after["format"]), fmt.Sprint(max(from, migrate.Target)))
 		for _, key := range []string{"derivedNames", "crossSigns"} {
 			s.equal("the default "+key, fmt.Sprint(after[key]), fmt.Sprint(before[key]))
 		}
@@ -94,8 +95,8 @@ func (s site) expectMigration() (verify func()) {
 			s.Errorf("the replicas of format %d have no last expiry: %s", from, logs)
 		}
 		var want []string
-		if from < document.NewestFormat {
-			want = []string{fmt.Sprintf("state format %d to %d", from, document.NewestFormat)}
+		if from < migrate.Target {
+			want = []string{fmt.Sprintf("state format %d to %d", from, migrate.Target)}
 		}
 		added, continued := strings.CutPrefix(s.read("audit.jsonl"), string(audited))
 		if !continued {

@@ -5,13 +5,14 @@ import (
 	"strconv"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/migrate"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 )
 
 // startFromOldFormat stops a site's servers, and stores the state under the number of an old format. The servers must
-// migrate it when they start, and leave nothing for `state upgrade` to do.
+// migrate it when they start, and leave the formats above the migration's to `state upgrade`.
 func (s *sim) startFromOldFormat(c *site, args []string) bool {
 	format, err := strconv.Atoi(args[0])
 	s.Check(err)
@@ -23,7 +24,7 @@ func (s *sim) startFromOldFormat(c *site, args []string) bool {
 	s.roll(c)
 	var change struct{ From, To int }
 	if r := s.run(c, "state", "upgrade", "-o", "json"); r.code == exitOK {
-		if r.decode(&change); change.From != document.NewestFormat || change.To != change.From {
+		if r.decode(&change); change.From != migrate.Target || change.To != document.NewestFormat {
 			s.fail("effect: no migration", "after a start from format %d, `state upgrade` at %s reports %+v",
 				format, c.Name, change)
 		}

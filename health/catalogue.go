@@ -192,6 +192,10 @@ var Catalogue = slices.Concat([]Entry{
 	{"jwt.failing", both,
 		"JWT-SVIDs are enabled, but this server has no key that may sign.",
 		"Fix the stated cause, and enable `jwt` on every server (docs/identities/jwt.md)."},
+	{"jwt.key-type", warns,
+		"`jwt.keyType` is ES384, which the state's format does not allow yet. Tokens keep their algorithm.",
+		"Run `chancery state upgrade`, or set the Helm value `stateFormat`. That ends the rollback to 0.9.0 " +
+			"(docs/security/keys.md#key-types)."},
 	{"jwt.refused", warns,
 		"The parent does not distribute a JWT key of a cluster, so the rest of the fleet would reject its tokens.",
 		"At the limit, wait until the cluster's retiring keys are removed. Otherwise run `chancery jwt taint KEY` in " +

@@ -28,7 +28,8 @@ type Config struct {
 	Audiences []AudienceConfig `json:"audiences,omitzero"`
 	// KeyLifetime is how long a key signs before its rotation starts. At least the longest token lifetime. Default 24h.
 	KeyLifetime string `json:"keyLifetime,omitempty"`
-	// KeyType is ES256 (default) or RS256, which is much slower. Changing it starts a rotation.
+	// KeyType is ES256 (default), ES384 or RS256 (docs/security/keys.md#key-types). Changing it starts a rotation.
+	// ES384 waits for state format 15.
 	KeyType string `json:"keyType,omitempty"`
 	// Issuer is the claim iss of every token: an HTTPS URL, which may have a path. It enables OIDC discovery on
 	// `bundleEndpoint` and on `discovery.listen`. By default tokens have no issuer.
@@ -73,8 +74,8 @@ func Parse(c *Config) (*Settings, error) {
 	s := &Settings{
 		algorithm: cmp.Or(jose.SignatureAlgorithm(c.KeyType), jose.ES256), issuer: c.Issuer, listen: c.Discovery.Listen,
 	}
-	if s.algorithm != jose.ES256 && s.algorithm != jose.RS256 {
-		return nil, fmt.Errorf("jwt.keyType: %.40q is unknown; use ES256 or RS256", c.KeyType)
+	if keyTypes[s.algorithm] == "" {
+		return nil, fmt.Errorf("jwt.keyType: %.40q is unknown; use ES256, ES384 or RS256", c.KeyType)
 	}
 	var err error
 	s.ttl, err = seconds("jwt.ttl", cmp.Or(c.TTL, "5m"), minTTL, day)

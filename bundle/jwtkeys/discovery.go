@@ -5,11 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
-	"github.com/go-jose/go-jose/v4"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -74,8 +75,8 @@ func (s *Settings) configuration() []byte {
 		"jwks_uri":                 strings.TrimSuffix(s.issuer, "/") + keysPath,
 		"response_types_supported": []string{"id_token"},
 		"subject_types_supported":  []string{"public"},
-		// Both, because verifiers read this once and the key type can change.
-		"id_token_signing_alg_values_supported": []jose.SignatureAlgorithm{jose.ES256, jose.RS256},
+		// All, because verifiers read this once and the key type can change.
+		"id_token_signing_alg_values_supported": slices.Sorted(maps.Keys(keyTypes)),
 		"claims_supported":                      []string{"iss", "sub", "aud", "exp", "iat", "jti"},
 	})
 	return data

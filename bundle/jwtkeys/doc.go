@@ -24,6 +24,9 @@
 // only roots. OIDC discovery gives each key its alg, and the use sig. During a migration, both trust domains have the
 // same keys, and a token's subject is in the domain of the workload's certificates.
 //
+// An ES384 key needs document.FormatES384. Until the document has that format, keys rotate with the algorithm that they
+// have, and the status says so. A parent stores its clusters' keys as opaque JWKs, so those need no format.
+//
 // A replica that cannot reach the store does not learn of a taint. It signs with the key until an agent that has been
 // in contact with another replica shows it that its state is outdated.
 //

@@ -2,11 +2,6 @@ package jwtkeys
 
 import (
 	"context"
-	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/rsa"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -14,20 +9,15 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
-// generate returns a new prepared key of the configured type.
+// generate returns a new prepared key.
 func (c *Controller) generate() (document.JWTKey, error) {
-	var key crypto.Signer
-	var err error
-	if c.settings.algorithm == jose.RS256 {
-		key, err = rsa.GenerateKey(rand.Reader, 2048)
-	} else {
-		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	}
+	key, err := ca.GenerateKey(keyTypes[c.nextAlgorithm(c.env.Authority.Document())])
 	if err != nil {
 		return document.JWTKey{}, fmt.Errorf("generating a JWT key: %w", err)
 	}
@@ -42,11 +32,7 @@ func publicJWK(k *document.JWTKey) (jose.JSONWebKey, error) {
 	if err != nil {
 		return jose.JSONWebKey{}, fmt.Errorf("JWT key %s: %w", k.ID, err)
 	}
-	algorithm := jose.ES256
-	if _, ok := public.(*rsa.PublicKey); ok {
-		algorithm = jose.RS256
-	}
-	return jose.JSONWebKey{Key: public, KeyID: k.ID, Algorithm: string(algorithm)}, nil
+	return jose.JSONWebKey{Key: public, KeyID: k.ID, Algorithm: string(algorithmFor(public))}, nil
 }
 
 // algorithmOf returns a key's algorithm, or an empty string if the key is invalid.

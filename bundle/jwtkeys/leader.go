@@ -72,7 +72,7 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 			return step{remove, k.ID}
 		}
 	}
-	if prepared == nil && c.needsNewKey(active, len(published), now) {
+	if prepared == nil && c.needsNewKey(doc, active, len(published), now) {
 		return step{action: create}
 	}
 	return step{}
@@ -94,7 +94,7 @@ func (c *Controller) mayActivate(doc *document.Document, k *document.JWTKey, now
 }
 
 // needsNewKey reports whether the config calls for a first key, or for a successor of the active one, which may be nil.
-func (c *Controller) needsNewKey(active *document.JWTKey, published int, now time.Time) bool {
+func (c *Controller) needsNewKey(doc *document.Document, active *document.JWTKey, published int, now time.Time) bool {
 	switch {
 	case c.settings == nil:
 		return false
@@ -103,7 +103,7 @@ func (c *Controller) needsNewKey(active *document.JWTKey, published int, now tim
 	case published >= maxKeys:
 		return false
 	}
-	return now.Sub(active.Since) >= c.settings.keyLifetime || algorithmOf(active) != c.settings.algorithm
+	return now.Sub(active.Since) >= c.settings.keyLifetime || algorithmOf(active) != c.nextAlgorithm(doc)
 }
 
 // apply makes the change. fresh is the key to create.

@@ -3,9 +3,6 @@ package jwtkeys
 import (
 	"bytes"
 	"cmp"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rsa"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -124,15 +121,8 @@ func admit(s *document.DomainState, j *document.ClusterJWT, r document.ReportedJ
 // followed SPIRE's.
 func encodeReported(r document.ReportedJWTKey) (json.RawMessage, error) {
 	jwk, err := publicJWK(&document.JWTKey{ID: r.ID, Public: r.Public})
-	usable := false
-	switch key := jwk.Key.(type) {
-	case *ecdsa.PublicKey:
-		usable = key.Curve == elliptic.P256()
-	case *rsa.PublicKey:
-		usable = key.N.BitLen() >= 2048 && key.N.BitLen() <= 4096
-	}
-	if err != nil || !usable {
-		return nil, errors.New("it is neither a P-256 key nor an RSA key of 2048 to 4096 bits")
+	if err != nil || jwk.Algorithm == "" {
+		return nil, errors.New("it is not a P-256 or P-384 key, or an RSA key of 2048 to 4096 bits")
 	} else if r.ID != document.JWTKeyID(r.Public) {
 		return nil, errors.New("the ID is not that of the key")
 	}

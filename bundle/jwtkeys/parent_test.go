@@ -48,6 +48,7 @@ func TestTheParentRefusesKeys(t *testing.T) {
 	others := newKeys(1)
 	fresh := newKeys(maxClusterKeys + 1)
 	p384 := reportOf(must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader)).Public())
+	p521 := reportOf(must(ecdsa.GenerateKey(elliptic.P521(), rand.Reader)).Public())
 	for _, c := range []struct {
 		reported []document.ReportedJWTKey
 		refusal  string
@@ -57,8 +58,9 @@ func TestTheParentRefusesKeys(t *testing.T) {
 		{[]document.ReportedJWTKey{others[0], fresh[0]}, "cluster c1 uses this key ID", 1},
 		{[]document.ReportedJWTKey{own}, "the parent uses this key ID", 0},
 		{[]document.ReportedJWTKey{{ID: others[0].ID, Public: fresh[0].Public}}, "not that of the key", 0},
-		{[]document.ReportedJWTKey{p384}, "neither a P-256 key", 0},
-		{[]document.ReportedJWTKey{{ID: strings.Repeat("\n", 9000), Public: []byte{1}}}, "neither a P-256 key", 0},
+		{[]document.ReportedJWTKey{p384}, "", 1},
+		{[]document.ReportedJWTKey{p521}, "not a P-256 or P-384 key", 0},
+		{[]document.ReportedJWTKey{{ID: strings.Repeat("\n", 9000), Public: []byte{1}}}, "not a P-256 or P-384 key", 0},
 		{[]document.ReportedJWTKey{{ID: others[0].ID}, fresh[0], fresh[0]}, "", 1},
 	} {
 		s := addClusters(&document.DomainState{JWTKeys: []document.JWTKey{{ID: own.ID}}}, 2)

@@ -156,7 +156,8 @@ func (c *Controller) issuer(s *document.DomainState) string {
 }
 
 // Problems returns the findings about the keys of a fleet.
-func (c *Controller) Problems() (out []health.Finding) {
+func (c *Controller) Problems() []health.Finding {
+	out := c.algorithmProblems()
 	s := c.state()
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.JWT.Refused != "" {

@@ -88,7 +88,8 @@ func (s *sim) newCA(name, domain string, replicas int) *world.CA {
 	c := s.NewCA(name, domain, replicas)
 	c.Config["issuanceLog"] = "log"
 	c.Config["profile"] = fmt.Sprintf("{defaultTTL: %s, maxTTL: %[1]s}", s.layout.TTL)
-	c.Config["jwt"] = fmt.Sprintf("{ttl: %s}", s.layout.TTL)
+	c.Config["jwt"] = fmt.Sprintf("{ttl: %s, keyType: %q}", s.layout.TTL, keyChoices[s.layout.Keys].jwt)
+	c.KeyTypes = keyChoices[s.layout.Keys].keys
 	c.Config["machines"] = fmt.Sprintf("{servers: [%q]}", c.Server())
 	c.Config["admins"] = fmt.Sprintf("['spiffe://%s%s']", domain, adminPath)
 	c.Source = s.NewSource("sealed", s.newName("sealed"))

@@ -16,7 +16,7 @@ import (
 func (s *sim) startFromOldFormat(c *site, args []string) bool {
 	format, err := strconv.Atoi(args[0])
 	s.Check(err)
-	if s.disturbed(c) { // the servers might not start again
+	if s.disturbed(c) || keyChoices[s.layout.Keys].jwt != "" { // the servers might not start again, or have ES384 keys
 		return false
 	}
 	s.stopServers(c)

@@ -49,6 +49,7 @@ func rotationOperations() []operation {
 		{"serves", "<machine>", "", (*sim).serves},
 		{"pollers-worked", "", "", (*sim).pollersWorked},
 		{"has-svid", "<agent>", "", (*sim).hasSVID},
+		{"has-keys", "<agent> <leaf> <issuer> <root>", "", (*sim).hasKeys},
 		{"inherits", "<cluster>", "", at((*sim).inherits)},
 		{"follows-peers", "<ca>", "", at((*sim).followsPeers)},
 		{"has-record", "<cluster>", "", at((*sim).hasRecord)},

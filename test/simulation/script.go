@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -28,6 +29,7 @@ func (s Step) String() string { return strings.Join(s, " ") }
 type Layout struct {
 	Replicas       int           // of main, on a shared store; 0 for one server on SQLite
 	Source         string        // of main's first root
+	Keys           string        // a key of keyChoices, for all CAs; empty for the default types
 	TTL            time.Duration // of all SVIDs
 	Clusters       int           // that follow main: east, and then west with two replicas
 	IssuerLifetime time.Duration // of the clusters' issuers
@@ -44,6 +46,7 @@ func (l *Layout) flags() *flag.FlagSet {
 	f.SetOutput(io.Discard)
 	f.IntVar(&l.Replicas, "replicas", 0, "")
 	f.StringVar(&l.Source, "source", "sealed", "")
+	f.StringVar(&l.Keys, "keys", "", "")
 	f.DurationVar(&l.TTL, "ttl", 4*time.Minute, "")
 	f.IntVar(&l.Clusters, "clusters", 0, "")
 	f.DurationVar(&l.IssuerLifetime, "issuer-lifetime", 24*time.Hour, "")
@@ -74,6 +77,8 @@ func (l Layout) check() error {
 	switch {
 	case !slices.Contains(world.SourceKinds, l.Source):
 		return fmt.Errorf("--source must be one of %q", world.SourceKinds)
+	case l.Keys != "" && keyChoices[l.Keys] == keyChoice{}:
+		return fmt.Errorf("--keys must be one of %q", slices.Sorted(maps.Keys(keyChoices)))
 	case l.Clusters > len(clusterNames):
 		return fmt.Errorf("--clusters must be at most %d", len(clusterNames))
 	case l.Sibling && l.Source != "files":

@@ -107,6 +107,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 		if job.Ordinary {
 			script.Layout = ordinaryLayout(rand.New(rand.NewPCG(job.Seed, 0)))
 		}
+		script.Layout.Keys = chooseKeys(job.Seed)
 		script.Layout.Programs = more.programs
 		script.Layout.Undeclared = revocations.undeclared
 	}

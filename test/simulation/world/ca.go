@@ -1,6 +1,7 @@
 package world
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -32,6 +33,7 @@ type CA struct {
 	Source   *Source           // nil for keys that are sealed in the state
 	Previous *Source           // nil unless the config has both
 	OldKeys  *Source           // a key store under previous.keys, unless it is Source; may be nil
+	KeyTypes string            // entries of the group `keys` beside those of Source, such as "type: p384"
 	Config   map[string]string // further keys of the config, with their values in YAML's flow style
 
 	world    *World
@@ -150,6 +152,9 @@ func (r *Replica) WriteConfig() string {
 		"state": fmt.Sprintf("{%s, sealingKey: %q, dir: .}", state, c.SealingKey()),
 	}
 	c.addSources(config)
+	if c.KeyTypes != "" {
+		config["keys"] = "{" + c.KeyTypes + ", " + cmp.Or(config["keys"], "{}")[1:]
+	}
 	maps.Copy(config, c.Config)
 	var text strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(config)) {

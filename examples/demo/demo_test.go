@@ -19,9 +19,9 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-func runWith(t *testing.T, manifests string) (output string, err error) {
+func runWith(t *testing.T, manifests, keys string) (output string, err error) {
 	t.Parallel()
-	o := options{envoy: process.Tool(t, "envoy"), chancery: testenv.Binary(t), manifests: manifests}
+	o := options{envoy: process.Tool(t, "envoy"), chancery: testenv.Binary(t), manifests: manifests, keys: keys}
 	var out strings.Builder
 	err = run(t.Context(), o, &out)
 	t.Log(out.String())
@@ -30,7 +30,7 @@ func runWith(t *testing.T, manifests string) (output string, err error) {
 
 // TestDemo is what `make test` shows of the binary. Its output must have the lines of the README's excerpt.
 func TestDemo(t *testing.T) {
-	output, err := runWith(t, shopManifests)
+	output, err := runWith(t, shopManifests, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,8 +47,27 @@ func TestDemo(t *testing.T) {
 	}
 }
 
+func TestDemoWithP384(t *testing.T) {
+	if !process.Full() {
+		t.Skip("runs the whole demo twice more; set CHANCERY_FULL=1")
+	}
+	t.Parallel()
+	for svids, keys := range map[string]string{"p384": "{svidType: p384}", "p256": "{type: p384, issuerType: p256}"} {
+		t.Run(svids+" SVIDs", func(t *testing.T) {
+			output, err := runWith(t, shopManifests, keys)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := find(output, `(?s)has a new `+svids+` key\n.*\n0 of [1-9]\d+ honest requests failed`); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 func TestDemoFailsIfTheImpostorIsAccepted(t *testing.T) {
-	_, err := runWith(t, strings.Replace(shopManifests, "serviceaccounts: payments", `serviceaccounts: "payments,api"`, 1))
+	manifests := strings.Replace(shopManifests, "serviceaccounts: payments", `serviceaccounts: "payments,api"`, 1)
+	_, err := runWith(t, manifests, "")
 	if err == nil {
 		t.Fatal("the demo passed")
 	}

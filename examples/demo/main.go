@@ -6,6 +6,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"errors"
@@ -27,6 +28,7 @@ var (
 type options struct {
 	chancery, envoy string // the programs
 	manifests       string
+	keys            string // the group `keys` of the server's config; may be empty
 	keep            bool
 }
 
@@ -34,6 +36,7 @@ func main() {
 	o := options{manifests: shopManifests}
 	flag.StringVar(&o.chancery, "chancery", "chancery", "Chancery's binary")
 	flag.StringVar(&o.envoy, "envoy", "envoy", "Envoy's binary")
+	flag.StringVar(&o.keys, "keys", "", "the group keys of the server's config, such as '{svidType: p384}'")
 	flag.BoolVar(&o.keep, "keep", false, "keep everything running after the last step, with the web console")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -50,7 +53,7 @@ func run(ctx context.Context, o options, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	d := &demo{shell: sh, manifests: o.manifests, domain: "cluster.local"}
+	d := &demo{shell: sh, manifests: o.manifests, keys: cmp.Or(o.keys, "{}"), domain: "cluster.local"}
 	err = d.showSteps()
 	if err == nil && o.keep {
 		err = d.show("Everything keeps running until you press Ctrl-C", d.keepRunning)

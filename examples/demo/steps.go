@@ -13,6 +13,7 @@ import (
 type demo struct {
 	*shell
 	manifests string
+	keys      string
 	domain    string // the present trust domain
 	tokens    *tokenIssuer
 	traffic   traffic
@@ -43,7 +44,7 @@ func (d *demo) showSteps() error {
 func (d *demo) acceptToken() {
 	d.tokens = newTokenIssuer()
 	d.write("jwks.json", d.tokens.keySet())
-	d.write("server.yaml", serverConfig)
+	d.write("server.yaml", serverConfig+"keys: "+d.keys+"\n")
 	d.write("shop.yaml", d.manifests)
 	d.run("chancery authority init -c server.yaml")
 	d.start("server", "chancery server -c server.yaml")
@@ -120,6 +121,7 @@ func (d *demo) renew() {
 	first := d.await(certs, svidSerial)
 	d.saw("web's Envoy has the SVID with serial %s", first)
 	d.saw("web's Envoy has the SVID with serial %s, without a restart", d.awaitChange(certs, svidSerial, first))
+	d.saw("each SVID has a new %s key", d.await(d.file("web.log"), `key_type=(\w+)`))
 	d.awaitTraffic()
 }
 

@@ -1,5 +1,5 @@
-// Command keytypes measures what a certificate and a handshake cost with ML-DSA-65 and ML-DSA-87 beside P-256. Root,
-// issuer and leaves all have the measured type.
+// Command keytypes measures what a signature, a certificate, a handshake and a JWT-SVID cost with each choice of key
+// types, beside P-256.
 //
 // Times are processor time, the median of rounds in which the key types take turns. A certificate costs the agent a
 // key, a CSR and the verification of the chain. It costs the server the verification of the CSR, the lints, both logs
@@ -13,6 +13,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -21,20 +22,39 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/go-jose/go-jose/v4"
+
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
-var keyTypes = []ca.KeyType{ca.P256, ca.MLDSA65, ca.MLDSA87}
+// A choice has the key types of a chain.
+type choice struct{ root, issuer, leaf ca.KeyType }
 
-// A measure returns the cost of one of n operations.
-type measure struct {
-	name, unit string
-	run        func(w *world, n int) float64
+var choices = []choice{
+	{ca.P256, ca.P256, ca.P256}, {ca.P384, ca.P256, ca.P256}, {ca.P384, ca.P384, ca.P256}, {ca.P384, ca.P384, ca.P384},
+	{ca.RSA, ca.RSA, ca.P256}, {ca.MLDSA65, ca.MLDSA65, ca.MLDSA65}, {ca.MLDSA87, ca.MLDSA87, ca.MLDSA87},
 }
 
-var measures = []measure{
+func (c choice) String() string { return fmt.Sprintf("%s/%s/%s", c.root, c.issuer, c.leaf) }
+
+// postQuantum returns the type of the leaves if it is an ML-DSA type, and otherwise "".
+func (c choice) postQuantum() ca.KeyType {
+	if c.leaf.PostQuantum() {
+		return c.leaf
+	}
+	return ""
+}
+
+// A measure returns the cost of one of n operations.
+type measure[T fmt.Stringer] struct {
+	name, unit string
+	run        func(subject T, n int) float64
+}
+
+var measures = []measure[*world]{
+	{"signature", "us", (*world).signatureTime},
 	{"certificate, server", "us", (*world).serverTime},
 	{"certificate, agent", "us", (*world).agentTime},
 	{"leaf", "bytes", func(w *world, _ int) float64 { return float64(len(w.own.Leaf().Raw)) }},
@@ -58,33 +78,42 @@ func main() {
 	defer os.RemoveAll(dir)
 	envoy := filepath.Join(cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools"))), "envoy")
 	var worlds []*world
-	for _, kt := range keyTypes {
-		w := newWorld(ctx, filepath.Join(dir, string(kt)), kt)
+	for i, c := range choices {
+		w := newWorld(ctx, filepath.Join(dir, fmt.Sprint(i)), c)
 		defer w.close()
 		defer w.startEnvoy(envoy).Stop()
 		worlds = append(worlds, w)
 	}
+	tokenKeys := []*tokenKey{
+		newTokenKey(jose.ES256, ca.P256), newTokenKey(jose.ES384, ca.P384), newTokenKey(jose.RS256, ca.RSA),
+	}
 	out := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	defer out.Flush()
-	fmt.Fprintf(out, "MEASURE\t%s\t%s\t%s\n", keyTypes[0], keyTypes[1], keyTypes[2])
+	fmt.Fprintln(out, "MEASURE\tROOT/ISSUER/LEAF\tCOST\tRATIO")
 	for _, m := range measures {
-		samples := make([][]float64, len(worlds))
-		for range *rounds {
-			for i, w := range worlds {
-				parts.Check(ctx.Err())
-				samples[i] = append(samples[i], m.run(w, *n))
-			}
+		m.compare(ctx, out, worlds, *rounds, *n)
+	}
+	for _, m := range tokenMeasures {
+		m.compare(ctx, out, tokenKeys, *rounds, *n)
+	}
+}
+
+// compare prints the cost of each subject, and its ratio to that of the first.
+func (m measure[T]) compare(ctx context.Context, out io.Writer, subjects []T, rounds, n int) {
+	samples := make([][]float64, len(subjects))
+	for range rounds {
+		for i, subject := range subjects {
+			parts.Check(ctx.Err())
+			samples[i] = append(samples[i], m.run(subject, n))
 		}
-		fmt.Fprintf(out, "%s\t%.0f %s", m.name, statistics.Median(samples[0]), m.unit)
-		for _, s := range samples[1:] {
-			ratios := make([]float64, len(s))
-			for round := range s {
-				ratios[round] = s[round] / samples[0][round]
-			}
-			fmt.Fprintf(out, "\t%.0f %s, %.1f x (%.1f to %.1f)",
-				statistics.Median(s), m.unit, statistics.Median(ratios), slices.Min(ratios), slices.Max(ratios))
+	}
+	for i, s := range samples {
+		ratios := make([]float64, len(s))
+		for round := range s {
+			ratios[round] = s[round] / samples[0][round]
 		}
-		fmt.Fprintln(out)
+		fmt.Fprintf(out, "%s\t%s\t%.0f %s\t%.1f x (%.1f to %.1f)\n", m.name, subjects[i],
+			statistics.Median(s), m.unit, statistics.Median(ratios), slices.Min(ratios), slices.Max(ratios))
 	}
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
@@ -24,36 +25,38 @@ var id = parts.Must(trust.ParseID("spiffe://cluster.local/ns/shop/sa/web"))
 // batchSize is how many certificates share a sync of the logs, as they do on a busy server.
 const batchSize = 16
 
-// world is a CA and a workload of one key type.
+// world is a CA and a workload with one choice of key types.
 type world struct {
-	ctx      context.Context
-	dir      string
-	keyType  ca.KeyType
+	ctx context.Context
+	dir string
+	choice
+	key      crypto.Signer // of the issuer
 	log      *audit.Log
 	issuance *issuelog.Log
-	issuer   *ca.Issuer
+	signer   *ca.Issuer
 	profile  *ca.Profile
 	own      *trust.Identity
 	envoy    *parts.Process
 	url      string // of envoy
 }
 
-func newWorld(ctx context.Context, dir string, kt ca.KeyType) *world {
+func newWorld(ctx context.Context, dir string, c choice) *world {
 	parts.Check(os.Mkdir(dir, 0o700))
 	w := &world{
-		ctx: ctx, dir: dir, keyType: kt, log: parts.Must(audit.Open(filepath.Join(dir, "audit.jsonl"))),
-		profile: parts.Must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		ctx: ctx, dir: dir, choice: c, log: parts.Must(audit.Open(filepath.Join(dir, "audit.jsonl"))),
+		profile: parts.Must(ca.NewProfile("workload", ca.ProfileConfig{})), key: parts.Must(ca.GenerateKey(c.issuer)),
 	}
 	logDir := filepath.Join(dir, "log")
 	parts.Must(issuelog.Create(logDir, "bench"))
 	w.issuance = parts.Must(issuelog.Open(issuelog.Config{Dir: logDir, Logger: slog.Default()}))
 	w.log.Mirror(w.issuance.Write)
 	made := parts.Must(ca.Create(ctx, ca.CreateConfig{
-		Domain: id.Domain(), KeyType: kt, IssuerKey: w.newKey(), LogID: ca.MinLogID, Log: w.log,
+		Domain: id.Domain(), KeyType: c.root, IssuerKey: w.key, LogID: ca.MinLogID, Log: w.log,
 	}))
-	w.issuer = parts.Must(ca.NewIssuer(ca.IssuerConfig{
+	w.signer = parts.Must(ca.NewIssuer(ca.IssuerConfig{
 		Domain: id.Domain(), Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID,
-		Bundle: parts.Must(trust.NewBundle(id.Domain(), 1, []*x509.Certificate{made.Root})), Log: w.log, SVIDKeyType: kt,
+		Bundle: parts.Must(trust.NewBundle(id.Domain(), 1, []*x509.Certificate{made.Root})), Log: w.log,
+		SVIDKeyType: c.postQuantum(),
 	}))
 	key := w.newKey()
 	w.own = w.verify(w.issue(parts.Must(pkcs10.Create(key, id.String()))), key)
@@ -65,7 +68,7 @@ func (w *world) close() {
 	parts.Check(w.issuance.Close())
 }
 
-func (w *world) newKey() crypto.Signer { return parts.Must(ca.GenerateKey(w.keyType)) }
+func (w *world) newKey() crypto.Signer { return parts.Must(ca.GenerateKey(w.leaf)) }
 
 // issue signs a batch of certificates for a CSR, and returns the last.
 func (w *world) issue(csr []byte) (der []byte) {
@@ -73,19 +76,28 @@ func (w *world) issue(csr []byte) (der []byte) {
 	for range batchSize {
 		r := parts.Must(pkcs10.Parse(csr))
 		parts.Check(r.CheckSignature())
-		parts.Check(batch.Add(w.issuer, w.profile, ca.Request{ID: id, PublicKey: r.PublicKey}))
+		parts.Check(batch.Add(w.signer, w.profile, ca.Request{ID: id, PublicKey: r.PublicKey}))
 	}
 	for _, token := range parts.Must(batch.Prepare()) {
-		der = parts.Must(w.issuer.Issue(w.ctx, token)).DER
+		der = parts.Must(w.signer.Issue(w.ctx, token)).DER
 	}
 	return der
 }
 
 func (w *world) verify(leaf []byte, key crypto.Signer) *trust.Identity {
 	chain := []*x509.Certificate{
-		parts.Must(x509.ParseCertificate(leaf)), parts.Must(x509.ParseCertificate(w.issuer.Certificate().Raw)),
+		parts.Must(x509.ParseCertificate(leaf)), parts.Must(x509.ParseCertificate(w.signer.Certificate().Raw)),
 	}
-	return parts.Must(trust.NewIdentity(id, chain, key, w.issuer.Bundle(), time.Now()))
+	return parts.Must(trust.NewIdentity(id, chain, key, w.signer.Bundle(), time.Now()))
+}
+
+// signatureTime measures the issuer's key alone, on a message of a certificate's size.
+func (w *world) signatureTime(n int) float64 {
+	leaf := w.own.Leaf()
+	hash := map[x509.SignatureAlgorithm]crypto.Hash{
+		x509.ECDSAWithSHA256: crypto.SHA256, x509.ECDSAWithSHA384: crypto.SHA384, x509.SHA256WithRSA: crypto.SHA256,
+	}[leaf.SignatureAlgorithm]
+	return each(cpuTime, n, func() { parts.Must(crypto.SignMessage(w.key, rand.Reader, leaf.RawTBSCertificate, hash)) })
 }
 
 func (w *world) serverTime(n int) float64 {

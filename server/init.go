@@ -102,8 +102,8 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler),
 		Replica: s.stateStore.Replica(), MarkFile: s.stateStore.MarkFile(),
 		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: keyStore, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
-		IssuerTTL: s.lifetimes.Issuer, Roots: roots, IssuerKeyType: s.keys.IssuerType(), SVIDKeyType: s.keys.SVIDKeyType(),
-		Profiles: s.Profiles(), DerivedNames: true, CrossSign: new(true),
+		IssuerTTL: s.lifetimes.Issuer, Roots: roots, IssuerKeyType: s.keys.IssuerType(),
+		SVIDKeyType: s.keys.SVIDKeyType(), Profiles: s.Profiles(), DerivedNames: true, CrossSign: new(true),
 	}
 	var doc *document.Document
 	err = access.Perform(ctx, "InitAuthority", s.domain.String(), "", func(ctx context.Context) (err error) {

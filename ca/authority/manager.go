@@ -260,7 +260,8 @@ func (a *Manager) newIssuers() *Issuers {
 	c := a.config
 	return &Issuers{
 		config: IssuersConfig{
-			Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, KeyType: c.IssuerKeyType, Log: c.Log, Profiles: c.Profiles,
+			Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, KeyType: c.IssuerKeyType, Log: c.Log,
+			Profiles: c.Profiles,
 		},
 		manager: a,
 	}

@@ -32,7 +32,8 @@ func (d *Document) checkFormat() error {
 	}
 	for _, s := range d.Domains {
 		if slices.ContainsFunc(s.PublishedJWTKeys(), isP384) {
-			return fmt.Errorf("an ES384 key needs state format %d, and the state has format %d; run `chancery state upgrade`",
+			return fmt.Errorf(
+				"an ES384 key needs state format %d, and the state has format %d; run `chancery state upgrade`",
 				FormatES384, d.Format)
 		}
 	}

@@ -58,7 +58,8 @@ func TestDemoWithP384(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := find(output, `(?s)has a new `+svids+` key\n.*\n0 of [1-9]\d+ honest requests failed`); err != nil {
+			want := `(?s)has a new ` + svids + ` key\n.*\n0 of [1-9]\d+ honest requests failed`
+			if _, err := find(output, want); err != nil {
 				t.Error(err)
 			}
 		})

@@ -51,7 +51,9 @@ func whoAmI(ctx context.Context, address func(context.Context) (string, error)) 
 
 // GenerateKey generates a key of the type in the flag --key-type. If that is empty, it asks the server at address for
 // the type of its SVIDs.
-func GenerateKey(ctx context.Context, flag string, address func(context.Context) (string, error)) (crypto.Signer, error) {
+func GenerateKey(
+	ctx context.Context, flag string, address func(context.Context) (string, error),
+) (crypto.Signer, error) {
 	if flag != "" {
 		key, err := ca.GenerateKey(ca.KeyType(flag))
 		return key, Prefix("--key-type", err)

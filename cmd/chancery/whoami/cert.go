@@ -49,7 +49,8 @@ func CertCommand() *cobra.Command {
 	})
 	create.Flags().StringVar(&o.dir, "write", "", "directory for the credentials (required)")
 	create.Flags().StringVar(&o.csr, "csr", "", "certificate request (PEM) of a person who keeps their own key")
-	create.Flags().StringVar(&o.keyType, "key-type", "", "type of a new key, such as p384 or rsa (default: that of SVIDs)")
+	create.Flags().StringVar(&o.keyType, "key-type", "",
+		"type of a new key, such as p384 or rsa (default: that of SVIDs)")
 	cli.AddDuration(create, &o.ttl, "ttl", 0, "lifetime, at most profile.maxTTL (default: profile.defaultTTL)")
 	create.MarkFlagsMutuallyExclusive("csr", "key-type")
 	_ = create.MarkFlagDirname("write")

@@ -114,8 +114,11 @@ var keptOnce = []string{"expiries", "sidecar full CRLs"}
 // changed names the earlier cases that a release stores differently from its predecessor. A release that is listed here
 // has fixtures only of these and of its new cases.
 var changed = map[string][]string{
-	// An export with machines now has format 2, and a status record lacks the trust domain for ztunnels.
-	"0.9.0": {"machines", "format 8", "rows in postgres", "status record", "running status record"},
+	"0.9.0": {
+		"machines", "format 8", "rows in postgres", // an export with machines has format 2
+		"status record", "running status record", // it lacks the trust domain for ztunnels
+		"recovery", // a next bundle key is always forced
+	},
 }
 
 // recordedBy reports whether a release has a fixture of the case.

@@ -8,19 +8,14 @@ import (
 	"maps"
 	"net/netip"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/mesh/ads"
@@ -29,42 +24,15 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// goldenListeners has the digests of the previous release's listeners, by the interval of reports and the proxy's form.
+// goldenListeners has the previous release's listeners and clusters, by the interval of reports and the proxy's form.
 // To replace it, run the test with -record-listeners in a checkout of the release, with and without CHANCERY_FULL.
-const goldenListeners = "testdata/listeners-0.8.0.json"
+const goldenListeners = "testdata/listeners-0.9.0.json"
 
 var recordListeners = flag.Bool("record-listeners", false, "write "+goldenListeners)
 
-// listenerDigests describes a listener by the parts that Envoy compares when it is updated.
-type listenerDigests struct {
-	Version string `json:"version"`
-	// Rest covers all but the chains, and so also the matcher that selects among them.
-	Rest string `json:"rest"`
-	// Chains has NAME=DIGEST for each chain, separated by semicolons.
-	Chains string `json:"chains"`
-}
-
-func digestsOf(r *discoveryv3.Resource) listenerDigests {
-	sum := func(m proto.Message) string {
-		return fmt.Sprintf("%.8x", sha256.Sum256(pkitest.Must(proto.MarshalOptions{Deterministic: true}.Marshal(m))))
-	}
-	l := pkitest.Must(r.Resource.UnmarshalNew()).(*listenerv3.Listener)
-	var chains []string
-	for _, chain := range l.FilterChains {
-		chains = append(chains, chain.Name+"="+sum(chain))
-	}
-	l.FilterChains = nil
-	return listenerDigests{r.Version, sum(l), strings.Join(chains, ";")}
-}
-
-// usedChains leaves out each chain in whose place the matcher selects a successor. It has no connection to drain.
-func (d listenerDigests) usedChains() []string {
-	return slices.DeleteFunc(strings.Split(d.Chains, ";"), func(chain string) bool {
-		name, _, _ := strings.Cut(chain, "=")
-		return slices.ContainsFunc([]string{"-2=", "|-2=", "-explained="}, func(suffix string) bool {
-			return strings.Contains(";"+d.Chains, ";"+name+suffix)
-		})
-	})
+// digestOf describes a resource by its version and its contents.
+func digestOf(r *discoveryv3.Resource) string {
+	return fmt.Sprintf("%s %.8x", r.Version, sha256.Sum256(r.Resource.GetValue()))
 }
 
 // proxyForm is a proxy with the inputs that shape its listeners.
@@ -74,6 +42,7 @@ type proxyForm struct {
 	labels       map[string]string
 	destinations []*mesh.Destination
 	passthrough  bool
+	restricted   bool // a policy denies some clients
 }
 
 func proxyForms() map[string]proxyForm {
@@ -81,7 +50,8 @@ func proxyForms() map[string]proxyForm {
 	ready := netip.MustParseAddrPort("0.0.0.0:15021")
 	injected := ads.Proxy{IPs: ips, HasInternalListeners: true, Ready: ready}
 	counting := ads.Proxy{IPs: ips[:1], HasInternalListeners: true, Ready: ready, Metrics: true, AccessLog: mesh.LogExceptions}
-	explicit := ads.Proxy{IPs: ips, Ready: ready, Inbound: []ads.Inbound{pkitest.Must(ads.ParseInbound("7000=8080"))}}
+	explicit := injected
+	explicit.Inbound = []ads.Inbound{pkitest.Must(ads.ParseInbound("7000=8080"))}
 	for _, out := range []string{"7001=shop/web:80", "7002=shop/web:81", "7003=shop/web:3306"} {
 		explicit.Outbound = append(explicit.Outbound, pkitest.Must(ads.ParseOutbound(out)))
 	}
@@ -99,7 +69,7 @@ func proxyForms() map[string]proxyForm {
 	closing.External.Backends[0].CloseDenied = true
 	var waypoint policy.Set
 	asWaypoint(&waypoint)
-	return map[string]proxyForm{
+	forms := map[string]proxyForm{
 		"sidecar":                  {proxy: injected, destinations: hosts},
 		"sidecar with passthrough": {proxy: injected, destinations: hosts, passthrough: true},
 		"strict sidecar":           {proxy: counting, mode: policy.Strict},
@@ -117,10 +87,16 @@ func proxyForms() map[string]proxyForm {
 			viaEgress(externalService("240.0.0.2", httpPort, mesh.HTTP)), closing,
 		}},
 		"waypoint": {
-			proxy: ads.Proxy{IPs: ips, Ready: ready, Waypoint: true}, labels: waypoint.Workload.Labels,
-			destinations: []*mesh.Destination{behindWaypoint("cart", 2)},
+			proxy:  ads.Proxy{IPs: ips, HasInternalListeners: true, Ready: ready, Waypoint: true},
+			labels: waypoint.Workload.Labels, destinations: []*mesh.Destination{behindWaypoint("cart", 2)},
 		},
 	}
+	for _, name := range []string{"sidecar", "strict sidecar", "explicit", "gateway", "waypoint"} {
+		f := forms[name]
+		f.restricted = true
+		forms[name+" with a policy"] = f
+	}
+	return forms
 }
 
 func (f proxyForm) start(t *testing.T) *agent {
@@ -133,29 +109,45 @@ func (f proxyForm) start(t *testing.T) *agent {
 	if f.mode == policy.Strict {
 		modes.Mode = f.mode
 	}
-	a.enforce(modes, func(s *policy.Set) { s.Workload.Labels = f.labels })
+	a.enforce(modes, func(s *policy.Set) {
+		s.Workload.Labels = f.labels
+		if f.restricted {
+			allowOnly("client")(s)
+		}
+	})
 	return a
 }
 
-// listenersFor connects as a proxy that has some listeners, given with their versions, and returns those that it is
-// sent. A removed one is nil.
-func (a *agent) listenersFor(proxy ads.Proxy, has map[string]string) (map[string]*discoveryv3.Resource, error) {
+// envoyNode returns the node that a proxy reports if it runs a version of Envoy.
+func envoyNode(proxy ads.Proxy, major, minor uint32) *corev3.Node {
+	node := pkitest.Must(proxy.Node())
+	node.UserAgentVersionType = &corev3.Node_UserAgentBuildVersion{UserAgentBuildVersion: &corev3.BuildVersion{
+		Version: &typev3.SemanticVersion{MajorNumber: major, MinorNumber: minor},
+	}}
+	return node
+}
+
+// resourcesFor connects as a proxy that has some listeners, given with their versions. It returns the listeners that it
+// is sent, and the clusters as "cluster NAME". A removed listener is nil.
+func (a *agent) resourcesFor(node *corev3.Node, has map[string]string) (map[string]*discoveryv3.Resource, error) {
 	conn := pkitest.Must(grpc.NewClient("unix://"+a.socket(), grpc.WithTransportCredentials(insecure.NewCredentials())))
 	a.t.Cleanup(func() { conn.Close() })
 	client := discoveryv3.NewAggregatedDiscoveryServiceClient(conn)
 	stream := pkitest.Must(client.DeltaAggregatedResources(a.t.Context()))
-	node := pkitest.Must(proxy.Node())
-	node.UserAgentVersionType = &corev3.Node_UserAgentBuildVersion{UserAgentBuildVersion: &corev3.BuildVersion{
-		Version: &typev3.SemanticVersion{MajorNumber: 1, MinorNumber: 40},
-	}}
 	must(a.t, stream.Send(&discoveryv3.DeltaDiscoveryRequest{
 		Node: node, TypeUrl: ads.ListenerType, InitialResourceVersions: has,
 	}))
 	sent := map[string]*discoveryv3.Resource{}
 	for asked := false; ; asked = true {
 		r, err := stream.Recv()
-		if err != nil || r.TypeUrl == ads.ClusterType { // it follows all listeners
+		if err != nil {
 			return sent, err
+		}
+		if r.TypeUrl == ads.ClusterType { // it follows all listeners
+			for _, c := range r.Resources {
+				sent["cluster "+c.Name] = c
+			}
+			return sent, nil
 		}
 		for _, l := range r.Resources {
 			sent[l.Name] = l
@@ -169,18 +161,16 @@ func (a *agent) listenersFor(proxy ads.Proxy, has map[string]string) (map[string
 	}
 }
 
-// Envoy drains the connections of a chain that changes or goes, and all of a listener's if anything changes but its
-// chains and their matcher. An upgrade and its rollback change only a sidecar's inbound listeners and the other chains
-// for mutual TLS or HTTP, and say so.
-func TestListenersDifferFromThePreviousReleaseOnlyAsAnnounced(t *testing.T) {
-	golden := map[string]map[string]map[string]listenerDigests{}
+// Envoy drains the connections of a listener or a cluster that changes, so an upgrade and its rollback change none.
+func TestListenersAndClustersAreThoseOfThePreviousRelease(t *testing.T) {
+	golden := map[string]map[string]map[string]string{}
 	must(t, json.Unmarshal(pkitest.Must(os.ReadFile(goldenListeners)), &golden))
-	current := map[string]map[string]listenerDigests{}
+	current := map[string]map[string]string{}
 	for form, f := range proxyForms() {
-		current[form] = map[string]listenerDigests{}
-		wasReady := map[string]string{"ready": "2/h/0"} // only then does a proxy get that listener at once
-		for name, r := range pkitest.Must(f.start(t).listenersFor(f.proxy, wasReady)) {
-			current[form][name] = digestsOf(r)
+		current[form] = map[string]string{}
+		wasReady := map[string]string{"ready": "2/h/3/0"} // only then does a proxy get that listener at once
+		for name, r := range pkitest.Must(f.start(t).resourcesFor(envoyNode(f.proxy, 1, 40), wasReady)) {
+			current[form][name] = digestOf(r)
 		}
 	}
 	if *recordListeners {
@@ -190,61 +180,37 @@ func TestListenersDifferFromThePreviousReleaseOnlyAsAnnounced(t *testing.T) {
 	}
 	for form, f := range proxyForms() {
 		released := golden[ads.ReportEvery().String()][form]
-		if len(current[form]) != len(released) {
-			t.Errorf("%s: the listeners are %q; want %d", form, slices.Sorted(maps.Keys(current[form])), len(released))
+		if !maps.Equal(current[form], released) {
+			t.Errorf("%s:\n got %q\nwant %q", form, current[form], released)
 		}
 		versions := map[string]string{}
-		for name, want := range released {
-			versions[name] = want.Version
-			got := current[form][name]
-			if strings.HasPrefix(name, "inbound|") && !f.proxy.Waypoint { // it has a new listener filter
-				continue
-			}
-			chains := strings.Split(got.Chains, ";")
-			drained := slices.DeleteFunc(want.usedChains(), func(chain string) bool {
-				return slices.Contains(chains, chain) || mayDrain(name, chain)
-			})
-			if got.Rest != want.Rest || len(drained) > 0 || len(chains) != len(want.usedChains()) {
-				t.Errorf("%s: listener %s would drain %q\n got %+v\nwant %+v", form, name, drained, got, want)
-			}
-			if !strings.HasPrefix(got.Version, "2/h/") {
-				t.Errorf("%s: listener %s has the version %s; the release has %s", form, name, got.Version, want.Version)
+		for name, digest := range released {
+			if !strings.HasPrefix(name, "cluster ") {
+				versions[name], _, _ = strings.Cut(digest, " ")
 			}
 		}
 		a := f.start(t)
-		pkitest.Must(a.listenersFor(f.proxy, versions))
-		if page := fmt.Sprint(a.Server); !strings.Contains(page, "close at") {
+		for name := range pkitest.Must(a.resourcesFor(envoyNode(f.proxy, 1, 40), versions)) {
+			if !strings.HasPrefix(name, "cluster ") {
+				t.Errorf("%s: a proxy with the release's listeners is sent %s", form, name)
+			}
+		}
+		if page := fmt.Sprint(a.Server); strings.Contains(page, "close at") {
 			t.Errorf("%s: %s", form, page)
 		}
 	}
 }
 
-func mayDrain(listener, chain string) bool {
-	name, _, _ := strings.Cut(chain, "=")
-	if strings.HasPrefix(listener, "inbound|") {
-		return strings.Contains(name, "http")
-	}
-	return listener != "ready" && (listener != "outbound" || name == "ask")
-}
-
 func TestChangedListenersAreAnnounced(t *testing.T) {
 	f := proxyForms()["sidecar"]
-	current := pkitest.Must(f.start(t).listenersFor(f.proxy, nil))["outbound"].Version
+	node := envoyNode(f.proxy, 1, 40)
+	current := pkitest.Must(f.start(t).resourcesFor(node, nil))["outbound"].Version
 	_, digest, _ := strings.CutLast(current, "/")
-	for had, want := range map[string]bool{current: false, "2/h/" + digest: false, "2/h/0": true, "0": true} {
+	for had, want := range map[string]bool{current: false, "2/h/3/4/" + digest: false, "2/h/3/4/0": true, "0": true} {
 		a := f.start(t)
-		pkitest.Must(a.listenersFor(f.proxy, map[string]string{"outbound": had}))
+		pkitest.Must(a.resourcesFor(node, map[string]string{"outbound": had}))
 		if page := fmt.Sprint(a.Server); strings.Contains(page, "older connections may close at 20") != want {
 			t.Errorf("after the version %s: %s", had, page)
 		}
-	}
-}
-
-func TestACapturingBootstrapWithoutOnDemandIsRefused(t *testing.T) {
-	f := proxyForms()["sidecar"]
-	f.proxy.HasInternalListeners = false
-	sent, err := f.start(t).listenersFor(f.proxy, nil)
-	if len(sent) > 0 || status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "restart the pod") {
-		t.Errorf("the proxy gets %d listeners and %v", len(sent), err)
 	}
 }

@@ -39,8 +39,8 @@
 //
 // # Logs and signals
 //
-// These rules apply to `server`, `agent`, `csi`, `dev`, `ui`, `proxy certificates`, `proxy drain`, `proxy probes`,
-// `proxy run`, `svid watch --write`, and `spire follow` or `spire share` with `--watch`.
+// These rules apply to `server`, `agent`, `csi`, `dev`, `ui`, `proxy certificates`, `proxy drain`, `proxy run`,
+// `svid watch --write`, and `spire follow` or `spire share` with `--watch`.
 //
 //   - A log reader that stalls or exits stops nothing. Up to 1 MiB waits for it, and further lines are dropped. A line
 //     with `"event":"gap"` then gives their number, as does the metric `chancery_output_lines_dropped_total`.

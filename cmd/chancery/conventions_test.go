@@ -51,7 +51,6 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"proxy capture":      "run by an injected init container; prints nothing",
 		"proxy certificates": "logs until it is stopped; has --log-format json",
 		"proxy drain":        "logs until it is stopped; has --log-format json",
-		"proxy probes":       "logs until it is stopped; has --log-format json",
 		"proxy run":          "logs until it is stopped; has --log-format json",
 		"bootstrap prepare":  "run by the Helm chart; its output is a container log",
 		"ui":                 "serves a web console until it is stopped",

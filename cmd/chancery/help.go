@@ -36,7 +36,7 @@ var groups = []struct {
 
 // hidden are the commands that only the chart and its injected containers run. The help does not list them, but
 // shell completion still offers them.
-var hidden = []string{"bootstrap", "csi", "proxy drain", "proxy probes", "proxy run"}
+var hidden = []string{"bootstrap", "csi", "proxy drain", "proxy run"}
 
 // addGroups sorts a command's subcommands into groups. Cobra's own commands join the root's last one.
 func addGroups(parent *cobra.Command) {

@@ -86,7 +86,7 @@ func TestHelpListsEverydayCommandsFirst(t *testing.T) {
 
 func TestCommandsOfTheChartAreHiddenButDocumented(t *testing.T) {
 	reference := cliReference()
-	for _, name := range []string{"bootstrap", "csi", "proxy drain", "proxy probes", "proxy run"} {
+	for _, name := range []string{"bootstrap", "csi", "proxy drain", "proxy run"} {
 		words := strings.Fields(name)
 		last := len(words) - 1
 		if list := stdoutOf(t, append(words[:last:last], "--help")...); strings.Contains(list, "\n  "+words[last]+" ") {

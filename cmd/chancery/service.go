@@ -22,7 +22,7 @@ import (
 // dropped, and it must end when its reader does.
 var services = map[string]string{
 	"server": "", "agent": "", "csi": "", "dev": "", "ui": "", "proxy certificates": "", "proxy drain": "",
-	"proxy probes": "", "proxy run": "", "svid watch": "write", "spire follow": "watch", "spire share": "watch",
+	"proxy run": "", "svid watch": "write", "spire follow": "watch", "spire share": "watch",
 }
 
 // startService keeps SIGHUP and the readers of its output from stopping a service. It leaves other commands alone.

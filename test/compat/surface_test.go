@@ -15,7 +15,7 @@ import (
 
 // removed matches the released names that are gone on purpose. The changelog has an upgrade step for each.
 var removed = regexp.MustCompile(
-	`^(state downgrade|proxy probes)\b|mesh\.ztunnel\.trustDomain|repeated string earlier_clients = 7`)
+	`^(proxy probes|proxy drain --(https-cert-dir|socket)|proxy capture --shared-volume|bundle-key rotate --force)\b`)
 
 // checkKept fails for each other released name that the current tree lacks.
 func checkKept(t *testing.T, released, current []string) {

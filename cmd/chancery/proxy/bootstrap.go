@@ -26,7 +26,6 @@ type bootstrapFlags struct {
 	socket, out, admin, ready string
 	ips, inbound, outbound    []string // --pod-ip, --inbound and --outbound
 	certificates              []string // --https-cert-dir
-	sharedVolume              bool
 	proxy                     ads.Proxy
 }
 

@@ -45,8 +45,6 @@ func captureCommand(defaultSocket string) *cobra.Command {
 	f.add(cmd.Flags())
 	cmd.Flags().StringVar(&f.nodeIPs, "node-ip", "",
 		"the node's IP addresses, by which its network namespace is recognized")
-	cmd.Flags().BoolVar(&f.bootstrap.sharedVolume, "shared-volume", false,
-		"let every container that mounts the volume of --bootstrap replace the HTTPS certificates")
 	return cmd
 }
 

@@ -40,9 +40,6 @@ func (b *bootstrapFlags) writeCertificateSources(stderr io.Writer) (paths []stri
 		if err == nil {
 			err = writeCertificateSource(path, dir, stderr)
 		}
-		if err == nil && b.sharedVolume {
-			err = os.Chmod(filepath.Dir(path), 0o777)
-		}
 		if err != nil {
 			return nil, err
 		}
@@ -79,12 +76,6 @@ func writeCertificateSource(path, dir string, stderr io.Writer) error {
 type certificateCheck struct {
 	socket, bootstrap string
 	dirs              []string
-}
-
-func (c *certificateCheck) addFlags(f *pflag.FlagSet, defaultSocket string) {
-	f.StringVar(&c.socket, "socket", defaultSocket, "the agent's socket, for reporting on the certificates")
-	f.StringVar(&c.bootstrap, "bootstrap", "", "the proxy's bootstrap file")
-	addCertificateFlag(f, &c.dirs)
 }
 
 // run watches the certificates until ctx is canceled, and returns at once if there are none. mode is that of the files
@@ -130,7 +121,10 @@ func certificatesCommand(defaultSocket string) *cobra.Command {
 			return nil
 		},
 	}
-	c.addFlags(cmd.Flags(), defaultSocket)
+	f := cmd.Flags()
+	f.StringVar(&c.socket, "socket", defaultSocket, "the agent's socket, for reporting on the certificates")
+	f.StringVar(&c.bootstrap, "bootstrap", "", "the proxy's bootstrap file")
+	addCertificateFlag(f, &c.dirs)
 	logs.Add(cmd)
 	return cmd
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/mesh/inject/drain"
 	"github.com/chancery-project/chancery/mesh/inject/gate"
-	"github.com/chancery-project/chancery/mesh/inject/probe"
 )
 
 // hookTimeout is short, because the kubelet cannot delete a pod while its postStart hook runs.
@@ -33,16 +32,14 @@ func newSidecar() *sidecar {
 	}}
 }
 
-func drainCommand(defaultSocket string) *cobra.Command {
+func drainCommand() *cobra.Command {
 	var start, wait bool
 	var logs cli.LogFlags
 	s := newSidecar()
 	cmd := &cobra.Command{
 		Use: "drain", Short: "Keep a pod's proxy running until its data is delivered", Args: cli.NoArgs,
 		Long: "Keep a pod's proxy running until its data is delivered. This runs beside a waypoint's Envoy.\n" +
-			"It waits for SIGTERM, and exits once the peers have received all that the application sent.\n" +
-			"At a gateway, it also does the work of `proxy certificates`. With $" + probe.AddressEnv + ", it also does\n" +
-			"that of `proxy probes`.",
+			"It waits for SIGTERM, and exits once the peers have received all that the application sent.",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			s.Logger, err = logs.Logger(cmd.ErrOrStderr())
 			switch {
@@ -55,18 +52,16 @@ func drainCommand(defaultSocket string) *cobra.Command {
 			case start:
 				return s.Start(cmd.Context())
 			}
-			running, fail := context.WithCancelCause(context.WithoutCancel(cmd.Context()))
-			defer fail(nil)
-			if err := cmp.Or(s.Reset(), s.startHelpers(running, fail)); err != nil {
+			if err := s.Reset(); err != nil {
 				return err
 			}
-			return s.drain(cmd.Context(), running)
+			return s.drain(cmd.Context(), context.WithoutCancel(cmd.Context()))
 		},
 	}
 	cmd.Flags().BoolVar(&start, "start", false, "only start to drain inbound HTTP connections, as a preStop hook")
 	cmd.Flags().BoolVar(&wait, "wait", false, "only wait until the pod's containers may start, as a postStart hook")
 	cmd.Flags().StringVar(&s.Dir, "dir", "/etc/chancery-proxy", "the directory that is shared with the proxy")
-	s.certificates.addFlags(cmd.Flags(), defaultSocket)
+	cmd.Flags().String("bootstrap", "", "has no effect")
 	logs.Add(cmd)
 	return cmd
 }
@@ -83,20 +78,6 @@ func awaitGate(ctx context.Context, dir string) error {
 	defer cancel()
 	gate.Await(ctx, dir)
 	return nil
-}
-
-// startHelpers runs the pod's probes and checks its certificates until ctx ends.
-func (s *sidecar) startHelpers(ctx context.Context, fail func(error)) error {
-	go s.certificates.run(ctx, 0o644, s.Logger) // the volume is private
-	podIP := os.Getenv(probe.AddressEnv)
-	if podIP == "" {
-		return nil
-	}
-	serve, err := listenForProbes(podIP, s.Logger)
-	if err == nil {
-		go func() { fail(serve(ctx)) }()
-	}
-	return err
 }
 
 // drain watches the pod until serving is canceled, as by SIGTERM, and then waits until the proxy has delivered its

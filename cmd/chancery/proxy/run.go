@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/mesh/inject/gate"
+	"github.com/chancery-project/chancery/mesh/inject/probe"
 )
 
 func runCommand(defaultSocket string) *cobra.Command {
@@ -95,6 +96,20 @@ func (s *sidecar) run(ctx context.Context, f *captureFlags, command []string, st
 
 	// 5. After the application has exited, deliver its data.
 	return s.drain(serving, running)
+}
+
+// startHelpers runs the pod's probes and checks its certificates until ctx ends.
+func (s *sidecar) startHelpers(ctx context.Context, fail func(error)) error {
+	go s.certificates.run(ctx, 0o644, s.Logger) // the volume is private
+	podIP := os.Getenv(probe.AddressEnv)
+	if podIP == "" {
+		return nil
+	}
+	serve, err := listenForProbes(podIP, s.Logger)
+	if err == nil {
+		go func() { fail(serve(ctx)) }()
+	}
+	return err
 }
 
 // startEnvoy starts a command, and calls exited when it exits. stop sends it SIGTERM, and returns once it has exited.

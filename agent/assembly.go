@@ -112,8 +112,8 @@ func (a *assembly) notEnforcing() []string {
 		return nil
 	}
 	streams := a.server.Streams()
-	return slices.Concat(a.proxies.Complaints(), unreadableFiles(streams), shortCRLs(streams), NotEnforcing(streams),
-		a.proxies.NotClosing())
+	return slices.Concat(a.proxies.Refusals(), a.proxies.Complaints(), unreadableFiles(streams), shortCRLs(streams),
+		NotEnforcing(streams))
 }
 
 func (s *Settings) newMode(c IdentityConfig, reg prometheus.Registerer) (mode, error) {

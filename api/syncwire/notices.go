@@ -15,4 +15,8 @@ const (
 	NoticeShortCRLs = "crl.pem of "
 	// NoticeUnsupported follows NoticeFallback for a proxy that cannot apply part of its configuration.
 	NoticeUnsupported = "Envoy of "
+	// NoticeOutdatedProxy precedes the workload of a proxy that the agent should configure, and that is too old.
+	NoticeOutdatedProxy = "the proxy of "
+	// ProxyIsRefused follows that workload if the agent refuses the proxy, and precedes the reason.
+	ProxyIsRefused = " is refused: "
 )

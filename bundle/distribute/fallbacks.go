@@ -11,9 +11,11 @@ import (
 // fallbackProblems returns the findings about agents that check less than they should.
 func (d *Distributor) fallbackProblems() []health.Finding {
 	withheld, all := d.hub.Fallbacks()
-	var certificates, unsupported, shortened, others []string
+	var outdated, certificates, unsupported, shortened, others []string
 	for _, f := range all {
 		switch {
+		case strings.HasPrefix(f.Notice, syncwire.NoticeOutdatedProxy):
+			outdated = append(outdated, f.Notice)
 		case strings.HasPrefix(f.Notice, syncwire.NoticeCertificate):
 			certificates = append(certificates, f.Notice)
 		case strings.HasPrefix(f.Notice, syncwire.NoticeUnsupported):
@@ -28,6 +30,7 @@ func (d *Distributor) fallbackProblems() []health.Finding {
 		others = append([]string{"the server cannot send its agents the current federated bundles: " + why}, others...)
 	}
 	return slices.Concat(
+		health.List("proxy.outdated", health.Critical, "some proxies", "are too old", outdated...),
 		health.Warn("gateway.certificate", "some HTTPS certificates", "need attention", certificates...),
 		health.Warn("proxy.unsupported", "some proxies", "cannot apply all of their configuration", unsupported...),
 		health.Warn("crl.withheld", "some workloads", "get no CRLs", withheld...),

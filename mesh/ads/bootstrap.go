@@ -22,7 +22,9 @@ import (
 
 // Node returns the node that identifies the proxy to the agent.
 func (p *Proxy) Node() (*corev3.Node, error) {
-	text, err := json.Marshal(p)
+	reported := *p
+	reported.HasInternalListeners = true
+	text, err := json.Marshal(reported)
 	return &corev3.Node{Id: xds.MeshProxy, Cluster: xds.MeshProxy, Metadata: textStruct(metadataKey, string(text))}, err
 }
 
@@ -32,9 +34,7 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 	if err := p.check(admin); err != nil {
 		return nil, err
 	}
-	reported := *p
-	reported.HasInternalListeners = true
-	node, err := reported.Node()
+	node, err := p.Node()
 	if err != nil {
 		return nil, err
 	}
@@ -82,8 +82,7 @@ var runtimeFlags = &bootstrapv3.LayeredRuntime{Layers: []*bootstrapv3.RuntimeLay
 		Fields: map[string]*structpb.Value{
 			// Envoy would close a connection after 250 calls with short deadlines; see guardClients.
 			"overload.premature_reset_total_stream_count": structpb.NewNumberValue(1e15),
-			// Envoy 1.40 resets a connection that an internal listener closes, and so loses the last response. Envoy
-			// 1.36 logs that it does not know the flag.
+			// Envoy 1.40 resets a connection that an internal listener closes, and so loses the last response.
 			"envoy.reloadable_features.enable_send_rst_on_user_space_socket": structpb.NewBoolValue(false),
 		},
 	}},

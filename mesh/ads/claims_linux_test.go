@@ -8,7 +8,7 @@ import (
 )
 
 func TestClosedAndContestedAddresses(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		plain := web(barePort, false)
 		ruled := func(name string, n int, e mesh.Endpoint, tls mesh.TLS) *mesh.Destination {
 			d := service(name, n, port(80, mesh.HTTP, e))
@@ -36,7 +36,7 @@ func TestClosedAndContestedAddresses(t *testing.T) {
 			headless("acme/cluster-ip", mesh.Endpoint{Address: "10.96.0.1", Port: 80}, mesh.TLS{}),
 			headless("acme/local", local, mesh.ClosedTLS()))
 		setPassthrough(w.table, true)
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		const direct = "http://" + webIP + ":9080/"
 		for url, want := range map[string]string{

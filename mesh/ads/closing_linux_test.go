@@ -27,7 +27,7 @@ const proxiedHTTP, proxiedTCP, proxiedDownload, downloadPort = 7090, 7306, 7100,
 
 // startOwn starts an Envoy that is configured to close connections as docs/integrations/envoy.md describes. It has the
 // same ports as that of startGenerated, and also accepts TLS clients without a certificate.
-func (p *pod) startOwn(tool string) {
+func (p *pod) startOwn() {
 	const extensions = `"@type": type.googleapis.com/envoy.extensions.`
 	const agent = `{api_config_source: {api_type: GRPC, transport_api_version: V3,
 		grpc_services: [{envoy_grpc: {cluster_name: chancery_agent}}]}, resource_api_version: V3}`
@@ -74,7 +74,7 @@ func (p *pod) startOwn(tool string) {
 		strings.Join(clusters, ", "), strings.Join(listeners, ", "), ads.AdminPort)
 	file := filepath.Join(p.dir, "envoy.yaml")
 	must(p.t, os.WriteFile(file, []byte(strings.Join(strings.Fields(bootstrap), " ")), 0o644))
-	p.runEnvoy(tool, file)
+	p.runEnvoy(file)
 	p.expect("readiness", "LIVE\n", func() string { return p.admin("/ready") })
 }
 
@@ -82,7 +82,7 @@ func (p *pod) admin(path string) string {
 	return p.get(uncaptured, fmt.Sprint("http://127.0.0.1:", ads.AdminPort, path))
 }
 
-func (p *pod) startGenerated(tool string) {
+func (p *pod) startGenerated() {
 	proxy := ads.Proxy{NoAccessLog: true}
 	for _, in := range []string{
 		fmt.Sprint(proxiedHTTP, "=", streamPort, "/http"), fmt.Sprint(proxiedTCP, "=", greeterPort, "/tcp"),
@@ -90,23 +90,31 @@ func (p *pod) startGenerated(tool string) {
 	} {
 		proxy.Inbound = append(proxy.Inbound, pkitest.Must(ads.ParseInbound(in)))
 	}
-	p.startEnvoy(tool, proxy)
+	p.startEnvoy(proxy)
 	p.awaitReady()
 }
 
-// eachConfiguration runs a test on each Envoy, with the agent's configuration and with the documented one.
+// eachConfiguration runs a test with the agent's configuration, and with the documented one on each Envoy.
 func eachConfiguration(t *testing.T, test func(t *testing.T, w *world, own bool)) {
 	t.Parallel()
-	for name, start := range map[string]func(*pod, string){"generated": (*pod).startGenerated, "own": (*pod).startOwn} {
-		t.Run(name, func(t *testing.T) {
-			eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-				setPassthrough(w.table, false)
-				w.serveStreams()
-				start(w.web, tool)
-				test(t, w, name == "own")
-			})
+	run := func(t *testing.T, version string, own bool) {
+		inWorld(t, func(t *testing.T, w *world) {
+			setPassthrough(w.table, false)
+			w.serveStreams()
+			w.web.tool = version
+			if own {
+				w.web.startOwn()
+			} else {
+				w.web.startGenerated()
+			}
+			test(t, w, own)
 		})
 	}
+	t.Run("generated", func(t *testing.T) { run(t, "envoy", false) })
+	t.Run("own", func(t *testing.T) {
+		t.Parallel()
+		process.EachEnvoy(t, func(t *testing.T, version string) { run(t, version, true) })
+	})
 }
 
 // upgrade opens a WebSocket with a request that Go's client would not send. It returns nil if that is refused.
@@ -281,10 +289,10 @@ func TestASlowReaderLosesItsDownload(t *testing.T) {
 
 // A connection keeps the CRLs and filters that it was accepted with, so a client must not save one for later.
 func TestHandshakesCannotBePutOff(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		setPassthrough(w.table, false)
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict})
-		w.web.startGenerated(tool)
+		w.web.startGenerated()
 		late := w.connect(issue(w.ca, "alice"), proxiedTCP)
 		saved := w.connect(nil, proxiedTCP)
 		time.Sleep(2 * time.Second) // past the detection of protocols, and at the short interval past several reports

@@ -73,7 +73,7 @@ type complaints struct {
 func (x *complaints) add(w *Workload, c *complaint) (remove func()) {
 	client, _ := w.Client()
 	c.namespace = client.Namespace
-	c.workload = client.Namespace + "/" + cmp.Or(w.Name, client.ServiceAccount)
+	c.workload = w.fullName()
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.all = append(x.all, c)

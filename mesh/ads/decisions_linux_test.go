@@ -184,7 +184,7 @@ func (p *pod) expectLine(fieldsAndTexts ...string) {
 }
 
 func TestForbiddenConnectionsClose(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		put(w.table, streamService())
 		w.serveStreams()
 		blue := policy.Rule{When: policy.Clause{{
@@ -194,7 +194,7 @@ func TestForbiddenConnectionsClose(t *testing.T) {
 			Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: greeterPort}},
 		}}}}
 		w.web.enforce(policy.PeerModes{Mode: policy.Permissive}, authorize("blue", policy.Allow, blue, greeter))
-		w.startCaptured(tool)
+		w.startCaptured()
 		w.web.awaitTaken()
 		proxied := pkitest.Must(w.client.dial(captured, "10.96.0.1:3306"))
 		defer proxied.Close()
@@ -272,10 +272,10 @@ func TestOpenPlaintextStreamsAreLogged(t *testing.T) {
 	}
 	for name, upgrade := range map[string]bool{"stream": false, "upgrade": true} {
 		t.Run(name, func(t *testing.T) {
-			eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+			inWorld(t, func(t *testing.T, w *world) {
 				put(w.table, streamService())
 				w.serveStreams()
-				w.startCaptured(tool)
+				w.startCaptured()
 				e := w.openHTTP(nil, "/?token=secret", upgrade)
 				w.web.expect("the plaintext clients", fmt.Sprint(clientIP, " ", streamPort), func() string {
 					var logs ads.PlaintextScanner
@@ -299,9 +299,9 @@ func TestOpenPlaintextStreamsAreLogged(t *testing.T) {
 
 // Policies name the application's port, on which the proxy does not listen.
 func TestForbiddenConnectionsCloseWithoutCapture(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		setPassthrough(w.table, false)
-		w.web.startEnvoy(tool, ads.Proxy{
+		w.web.startEnvoy(ads.Proxy{
 			Inbound: []ads.Inbound{pkitest.Must(ads.ParseInbound("7306=3306/tcp"))}, NoAccessLog: true,
 		})
 		w.web.awaitReady()
@@ -332,7 +332,7 @@ func TestForbiddenConnectionsCloseWithoutCapture(t *testing.T) {
 }
 
 func TestDecisionsAreLogged(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		impostor := service("impostor", 2, port(80, mesh.HTTP, web(httpPort, true)))
 		impostor.Identities = []string{id("other")}
 		put(w.table, webService(true), impostor, service("empty", 3, port(80, mesh.HTTP)),
@@ -341,7 +341,7 @@ func TestDecisionsAreLogged(t *testing.T) {
 			authorize("watch", policy.Audit, fromAccount("client")),
 			authorize("would-allow", policy.Allow, fromAccount("other")),
 			authorize("would-deny", policy.Deny, fromAccount("other"), fromAccount("client")))
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		c.expectGet(captured, "http://10.96.0.1/", "mtls client")
 		c.expectGet(captured, "https://10.96.0.1/", `tls "" 0`)

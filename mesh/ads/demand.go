@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
@@ -99,13 +97,11 @@ func (d *demand) count(t *dialTarget, n int) {
 }
 
 // startOnDemand prepares the stream for a proxy that gets its destinations on demand.
-func (s *stream) startOnDemand(node *corev3.Node, streams *atomic.Int32) {
+func (s *stream) startOnDemand(streams *atomic.Int32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.demand = &demand{targets: map[key]*dialTarget{}, streams: streams}
 	s.clusters.held = map[string]string{}
-	version := node.GetUserAgentBuildVersion().GetVersion()
-	s.own.requestsOnce = version.GetMajorNumber() > 1 || version.GetMinorNumber() > 36
 	// The interval is shorter than lookupTimeout. So if the CDS request and the first report of a connection are lost,
 	// its cluster still arrives in time.
 	s.own.usageInterval = min(reportEvery, s.server.cfg.KeepUnused/4)

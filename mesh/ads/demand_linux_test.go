@@ -63,13 +63,13 @@ func serviceAt(name, ip string, ports ...mesh.Port) *mesh.Destination {
 }
 
 func TestDestinationsLoadOnDemand(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		w.web.serveMirror()
 		w.web.ip("route add local 10.96.0.0/16 dev lo", "route add local "+publicIP+" dev lo")
 		put(w.table, webService(true),
 			service("mirror", 2, port(80, mesh.HTTP, web(mirrorPort, true)), port(81, mesh.Unknown, web(mirrorPort, true))))
 		setPassthrough(w.table, true)
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		if n := c.loaded("10.96."); n != 0 {
 			t.Errorf("%d clusters before the first connection", n)
@@ -94,7 +94,6 @@ func TestDestinationsLoadOnDemand(t *testing.T) {
 			}
 			answer.Body.Close()
 		}
-		c.first("http://10.96.0.2/", "[]") // Envoy 1.36 logs no cluster for a request whose body has waited for one
 		c.envoy.WaitLog(t, process.Timeout, `"destination":"shop/mirror:80"`)
 		// Rotation waits for the ACKs of these subscriptions, so they must be those of the new clusters too.
 		if n := secrets(); n != subscribed || n == 0 {
@@ -143,7 +142,7 @@ func TestDestinationsLoadOnDemand(t *testing.T) {
 }
 
 func TestUnknownDestinationsWaitAndUnusedOnesAreDropped(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		w.web.ip("route add local 10.96.0.0/16 dev lo") // plaintext would get an answer
 		meshed := func(name string, n int) *mesh.Destination {
@@ -151,7 +150,7 @@ func TestUnknownDestinationsWaitAndUnusedOnesAreDropped(t *testing.T) {
 		}
 		put(w.table, webService(true), meshed("known", 2), meshed("rare", 3), meshed("never", 5))
 		setPassthrough(w.table, true)
-		w.startCaptured(tool)
+		w.startCaptured()
 		c.first("http://10.96.0.2:9080/", "mtls client")
 
 		c.stop()

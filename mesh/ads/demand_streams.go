@@ -54,7 +54,7 @@ func proxyIDOf(ctx context.Context, p *Proxy) proxyID {
 }
 
 // attach makes st the ADS stream that gets its proxy's requests and reports, until detach is called.
-func (s *Server) attach(st *stream, node *corev3.Node) (detach func()) {
+func (s *Server) attach(st *stream) (detach func()) {
 	id := proxyIDOf(st.ctx, st.own.proxy)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,7 +64,7 @@ func (s *Server) attach(st *stream, node *corev3.Node) (detach func()) {
 	streams := s.callers[id.caller]
 	streams.Add(1)
 	if st.own.proxy.captured() {
-		st.startOnDemand(node, streams)
+		st.startOnDemand(streams)
 	}
 	s.byProxy[id] = st
 	s.attached.Notify()
@@ -84,7 +84,7 @@ func (s *Server) attach(st *stream, node *corev3.Node) (detach func()) {
 func identify(ctx context.Context, node *corev3.Node) (proxyID, error) {
 	p, err := proxyOf(node)
 	if err != nil {
-		return proxyID{}, status.Error(codes.InvalidArgument, err.Error())
+		return proxyID{}, refusedError(err)
 	}
 	return proxyIDOf(ctx, p), nil
 }

@@ -15,7 +15,7 @@ import (
 )
 
 func TestASidecarDeniesEverySpellingOfADeniedPath(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		const address = webIP + ":7000"
 		w.web.serve(":7000", nil, func(out http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(path.Clean(r.URL.Path), "/admin") {
@@ -25,7 +25,7 @@ func TestASidecarDeniesEverySpellingOfADeniedPath(t *testing.T) {
 			}
 		})
 		setPassthrough(w.table, false)
-		w.startCaptured(tool)
+		w.startCaptured()
 		get := func(target string) string { return w.client.exchange(uncaptured, address, request(target, "web")) }
 		expect := func(target, want string) {
 			t.Helper()

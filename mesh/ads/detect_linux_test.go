@@ -95,7 +95,7 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 		"RTSP":         {"OPTIONS * RTSP/1.0\r\n" + headers},
 		"control":      {"\x00" + request},
 	}
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		w.web.serveLenient(lenientPort)
 		w.web.serveLenient(declaredPort)
 		w.web.serveLenient(namedPort)
@@ -114,7 +114,7 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 			port(80, mesh.Unknown, web(lenientPort, true)), port(81, mesh.Unknown, web(lenientPort, true)),
 			port(82, mesh.TCP, web(declaredPort, true)), port(3307, mesh.Unknown, web(greeterPort, true)),
 			port(83, mesh.Unknown, web(unaskedPort, true))))
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		own := tls.Certificate{Certificate: [][]byte{c.identity.Chain[0].Raw}, PrivateKey: c.identity.Key}
 		direct := func(port int) net.Conn { return pkitest.Must(c.dial(uncaptured, fmt.Sprint(webIP, ":", port))) }

@@ -132,19 +132,15 @@ func ifAddress(address proto.Message, ranges []netip.Prefix, then, otherwise *on
 }
 
 // onDemandChain returns the filter chain for addresses that may be in the mesh. It reports its connections, so that the
-// agent knows which addresses are in use. After version 1.36, an Envoy process requests each cluster name only once. So
-// the report of a new connection also makes the agent send a cluster again that it has dropped.
+// agent knows which addresses are in use. An Envoy process requests each cluster name only once. So the report of a
+// new connection also makes the agent send a cluster again that it has dropped.
 func (o *own) onDemandChain() *listenerv3.FilterChain {
 	p := tcpProxy("outbound", blockedCluster, onlyIf(o.proxy.logLevel().outbound(), endedConnections()))
-	oncePerConnection := datav3.AccessLogType_TcpConnectionEnd
 	p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
-		AccessLogFlushInterval: durationpb.New(o.usageInterval),
+		AccessLogFlushInterval: durationpb.New(o.usageInterval), FlushAccessLogOnStart: true,
 	}
-	if o.requestsOnce {
-		p.AccessLogOptions.FlushAccessLogOnStart = true
-		oncePerConnection = datav3.AccessLogType_TcpConnectionStart
-	}
-	p.AccessLog = append(p.AccessLog, newLog("agent", onlyTypes(oncePerConnection, tcpPeriodic), usageLog))
+	reported := onlyTypes(datav3.AccessLogType_TcpConnectionStart, tcpPeriodic)
+	p.AccessLog = append(p.AccessLog, newLog("agent", reported, usageLog))
 	return &listenerv3.FilterChain{Name: onDemandChain, Filters: hopFilters(dialedAddress, waitForCluster(p))}
 }
 

@@ -19,6 +19,19 @@
 // Envoy selects a filter chain before it can see late or encrypted bytes. So the TCP chains of ports with protocol
 // detection check the client's first line again, and close HTTP (policy/wasm/httpguard).
 //
+// # Outdated proxies
+//
+// The agent refuses an Envoy before 1.40, and a bootstrap without internal listeners (outdated.go). It ends each ADS
+// stream of such a proxy with the reason, logs that once, and tells the servers, whose finding is proxy.outdated. An
+// Envoy that reports no version is not refused.
+//
+// A refused proxy that starts gets no listener, and never becomes ready. One that was running, as when its agent is
+// upgraded, keeps its listeners, clusters and endpoints:
+//
+//   - SDS and ECDS still serve it. So its certificates are renewed, and it enforces new CRLs, policies and STRICT.
+//   - It learns of no new endpoint, and closes a connection to an address that it has not looked up before.
+//   - It can still reach the hosts outside the mesh that were open to it.
+//
 // # Listeners
 //
 // Envoy receives captured outbound traffic on port 15001 of the loopback interface, and inbound traffic on port 15006.
@@ -67,10 +80,8 @@
 // listener checks it at the handshake, and only then connects to the application (precheck.go). That needs no agent. A
 // denied client reads the end of the stream. The proxy logs the denial when that client sends or closes.
 //
-//   - The precheck needs Envoy 1.40. With an older one, a denied client can read until it sends something, or until the
-//     agent closes the connection after about 10 s. The agent reports that for ports that are declared as TCP.
-//   - It asks no CUSTOM provider, because Envoy would not tell the provider who the client is. It also cannot test a
-//     server name or metadata. Those checks wait for the client's first bytes.
+//   - The precheck asks no CUSTOM provider, because Envoy would not tell the provider who the client is. It also cannot
+//     test a server name or metadata. Those checks wait for the client's first bytes.
 //   - It knows only the first URI of a certificate. An SVID has no other.
 //   - If the application resets a connection, the client reads the end of the stream. If it does not listen, the proxy
 //     logs the event `connect_failed`. A waypoint's line for a connection that passed the precheck lacks the backend.
@@ -93,9 +104,9 @@
 // These cases need the port's protocol to be declared:
 //
 //   - An HTTP client has been silent for 1 s before the port's first answer. Its request fails, because Envoy cannot
-//     move a connection to another filter chain. Late requests also fail through a waypoint, and in plaintext with
-//     Envoy 1.36. They succeed if the client has a proxy and the Service port is 80, 443, 3000, 5000, 8000, 8008, 8080,
-//     8081, 8443, 8888, 9080 or 9090. On those ports, the client's proxy waits for the first bytes.
+//     move a connection to another filter chain. Late requests also fail through a waypoint. They succeed if the
+//     client has a proxy and the Service port is 80, 443, 3000, 5000, 8000, 8008, 8080, 8081, 8443, 8888, 9080 or 9090.
+//     On those ports, the client's proxy waits for the first bytes.
 //   - The server speaks first on one of those ports. Clients with a proxy hang. Declare the port as TCP.
 //   - A port has answered HTTP, and the first client of another protocol is silent for 1 s. That client fails. Declare
 //     the port as TCP.
@@ -128,9 +139,6 @@
 //     server. After 30 s, the proxy closes the connection and logs the flag `NC`. It never passes the connection
 //     through instead.
 //   - At the first lookup, Envoy warns once that the `initial fetch timed out` for clusters. The warning is harmless.
-//
-// Envoy 1.36.4 can crash when the HTTP Service of an `--outbound` listener appears after that listener's first
-// connection. Create the Service first, or use Envoy 1.40.
 //
 // If Envoy rejects an update, for example because a file is missing, it keeps the previous listener, or the previous
 // cluster with its endpoints.
@@ -210,7 +218,7 @@
 // # Envoy's default limits
 //
 // docs/reference/limits.md has the limits that remain. For clients with a certificate and for the pod's application,
-// these defaults of Envoy 1.36 and 1.40 are lifted (limits.go, http.go, filters.go):
+// these defaults of Envoy 1.40 are lifted (limits.go, http.go, filters.go):
 //
 //   - Timeouts: 15 s for a response, 5 minutes for an idle or unflushed stream, 1 hour for an idle HTTP or TCP
 //     connection, 1 s for a delayed close, and 5 s for connecting to the application.
@@ -220,9 +228,7 @@
 //   - HTTP/2 guards: 250 calls that end early without a response; 1,000 canceled streams; the limits on unsent, empty,
 //     priority and window frames; and closing a connection for one malformed message.
 //
-// The guard on calls that end early is lifted in the bootstrap, so a running proxy keeps it until it restarts. Envoy
-// 1.36 logs that it does not know the fields for canceled streams and for one header. Its default codec has neither
-// limit. It also logs that the choice of a codec, for clients without a certificate, is a work in progress.
+// The guard on calls that end early is lifted in the bootstrap, so a running proxy keeps it until it restarts.
 //
 // These defaults stay, because no correct call notices them:
 //
@@ -291,9 +297,8 @@
 //
 // # Metrics
 //
-// The counters need Envoy 1.40 or later; an older one answers 501. A proxy whose metrics are off answers 404. The pod
-// annotation `chancery.dev/metrics: "false"` overrides the server's setting. Port 15021 exposes no other part of
-// Envoy's admin interface, and accepts no query parameters.
+// A proxy whose metrics are off answers 404. The pod annotation `chancery.dev/metrics: "false"` overrides the server's
+// setting. Port 15021 exposes no other part of Envoy's admin interface, and accepts no query parameters.
 //
 // Each name starts with `envoy_chancery_`. The label `peer` is the client's SPIFFE ID for inbound traffic, and the
 // server's for outbound traffic. It is empty for plaintext. It is also empty after a failed handshake, so that an

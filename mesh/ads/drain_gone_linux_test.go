@@ -26,7 +26,7 @@ func TestShutdownDoesNotWaitForADeadPeer(t *testing.T) {
 		"TCP, closed window":   {protocol: mesh.TCP},
 		"beside a slow HTTP/2": {protocol: mesh.HTTP, reads: true, slowClient: true},
 	} {
-		t.Run(name, func(t *testing.T) { eachEnvoy(t, c.test) })
+		t.Run(name, func(t *testing.T) { inWorld(t, c.test) })
 	}
 }
 
@@ -38,7 +38,7 @@ type deadPeer struct {
 	slowClient bool
 }
 
-func (d deadPeer) test(t *testing.T, w *world, tool string) {
+func (d deadPeer) test(t *testing.T, w *world) {
 	const size, filePort, deadIP = 700_000, 7020, "192.0.2.3"
 	c := w.client
 	address := fmt.Sprint(webIP, ":", filePort)
@@ -64,7 +64,7 @@ func (d deadPeer) test(t *testing.T, w *world, tool string) {
 	go app.Serve(w.web.listen(filePort))
 	put(w.table, service("web", 1, port(80, d.protocol, web(filePort, true))))
 	c.ip("addr add " + deadIP + "/24 dev eth0")
-	w.startCaptured(tool)
+	w.startCaptured()
 
 	var slow *http.Response
 	if d.slowClient {

@@ -45,10 +45,7 @@ func getOn(t *testing.T, c net.Conn, path string, headers ...string) *http.Respo
 func TestShutdownLosesNothing(t *testing.T) {
 	// More than a client's socket takes, and less than Envoy buffers, so that the application can finish and exit.
 	const size, filePort, tcpPort = 700_000, 7020, 7021
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-		if tool == process.OldestEnvoy && !process.Full() {
-			t.Skip("set CHANCERY_FULL=1")
-		}
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		var written sync.WaitGroup
 		app := &http.Server{Protocols: new(http.Protocols)}
@@ -73,7 +70,7 @@ func TestShutdownLosesNothing(t *testing.T) {
 				return os.WriteFile("/proc/sys/net/ipv4/tcp_wmem", []byte("4096 16384 65536"), 0)
 			}))
 		}
-		w.startCaptured(tool)
+		w.startCaptured()
 		address := fmt.Sprint(webIP, ":", filePort)
 		open := func(p *pod, uid int, address string) net.Conn {
 			conn := pkitest.Must(p.dial(uid, address))
@@ -126,8 +123,8 @@ func TestShutdownLosesNothing(t *testing.T) {
 			t.Errorf("a client with a proxy got %d of %d bytes: %v", n, size, err)
 		}
 
-		// Only the last download has to keep the proxy running on its own, so the order differs between the two Envoys.
-		if tool == process.OldestEnvoy {
+		// Only the last download has to keep the proxy running on its own, so the long form has the other order.
+		if process.Full() {
 			slices.Reverse(downloads)
 		}
 		stall := 400 * time.Millisecond

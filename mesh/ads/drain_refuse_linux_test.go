@@ -14,7 +14,7 @@ import (
 
 // The pod client is the one that terminates, because no other application listens in it.
 func TestTCPClientsLeaveATerminatingPodThatNoLongerListens(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		terminating := w.client
 		caller := w.web
 		at := func(ip string) mesh.Endpoint { return mesh.Endpoint{Address: ip, Port: greeterPort, MTLS: true} }
@@ -23,7 +23,7 @@ func TestTCPClientsLeaveATerminatingPodThatNoLongerListens(t *testing.T) {
 		put(w.table, both)
 		caller.ip("route add default via " + clientIP)
 		l := terminating.listen(greeterPort)
-		w.startCaptured(tool)
+		w.startCaptured()
 		proxy := terminating.drainer()
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup

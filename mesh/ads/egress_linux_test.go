@@ -18,7 +18,7 @@ import (
 
 // A client that ignores its own permissions keeps one connection to Kuma's egress.
 func TestTheEgressAppliesAPermissionToAPooledConnection(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		permit := func(ip, account string) {
 			d := viaEgress(externalService(ip, httpPort, mesh.HTTP))
 			d.External.Backends[0].Access[0].Peers = []string{id(account)}
@@ -26,7 +26,7 @@ func TestTheEgressAppliesAPermissionToAPooledConnection(t *testing.T) {
 		}
 		permit("240.0.0.1", "client")
 		permit("240.0.0.2", "other")
-		w.web.startEnvoy(tool, ads.Proxy{
+		w.web.startEnvoy(ads.Proxy{
 			IPs:     []netip.Addr{netip.MustParseAddr(webIP)},
 			Inbound: []ads.Inbound{pkitest.Must(ads.ParseInbound("7090=8090/http"))},
 		})

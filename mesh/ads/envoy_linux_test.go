@@ -43,12 +43,10 @@ func (p *pod) expectGreeting(uid int, address, want string) {
 	p.expect(address, want, func() string { return p.greeting(uid, address) })
 }
 
-func eachEnvoy(t *testing.T, test func(t *testing.T, w *world, tool string)) {
+// inWorld runs a test in two new pods, beside other tests.
+func inWorld(t *testing.T, test func(t *testing.T, w *world)) {
 	t.Parallel()
-	process.EachEnvoy(t, func(t *testing.T, tool string) {
-		t.Parallel()
-		test(t, newWorld(t), tool)
-	})
+	test(t, newWorld(t))
 }
 
 // load repeats a call until the returned function is called, which fails the test if any result was not a good one.
@@ -75,9 +73,9 @@ func load(t *testing.T, call func() string, good ...string) (stop func()) {
 }
 
 func TestModesSwitchWithoutLoss(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		put(w.table, webService(true))
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		const declared, detected, direct = "http://10.96.0.1/", "http://10.96.0.1:81/", "http://" + webIP + ":8080/"
 		c.expectGet(captured, declared, "mtls client")
@@ -151,7 +149,7 @@ func TestModesSwitchWithoutLoss(t *testing.T) {
 }
 
 func TestOutbound(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		write := func(name, content string) string {
 			must(t, os.WriteFile(filepath.Join(c.dir, name), []byte(content), 0o644))
@@ -200,7 +198,7 @@ func TestOutbound(t *testing.T) {
 		put(w.table, headless, &twin, webService(true), service("empty", 3, port(80, mesh.HTTP), port(90, mesh.TCP)),
 			service("dns", 4, port(80, mesh.HTTP, mesh.Endpoint{Address: "localhost", Port: httpPort})))
 		w.web.ip("route add default via " + clientIP)
-		w.startCaptured(tool)
+		w.startCaptured()
 		for i, x := range cases { // the first request must succeed
 			if got := c.get(captured, fmt.Sprint("http://10.96.0.", 10+i)); got != x.want {
 				t.Errorf("%s: got %q, want %q", x.name, got, x.want)
@@ -229,9 +227,9 @@ func TestOutbound(t *testing.T) {
 }
 
 // startExplicit starts both proxies without capture. The client's port 7000 leads to shop/web:80.
-func (w *world) startExplicit(tool string) {
-	w.web.startEnvoy(tool, ads.Proxy{Inbound: []ads.Inbound{pkitest.Must(ads.ParseInbound("7080=8080"))}})
-	w.client.startEnvoy(tool, ads.Proxy{
+func (w *world) startExplicit() {
+	w.web.startEnvoy(ads.Proxy{Inbound: []ads.Inbound{pkitest.Must(ads.ParseInbound("7080=8080"))}})
+	w.client.startEnvoy(ads.Proxy{
 		Inbound:  []ads.Inbound{pkitest.Must(ads.ParseInbound("7080=8080"))},
 		Outbound: []ads.Outbound{pkitest.Must(ads.ParseOutbound("7000=shop/web:80"))},
 	})
@@ -242,7 +240,7 @@ func (w *world) startExplicit(tool string) {
 const explicit = "http://127.0.0.1:7000/"
 
 func TestNewIdentityLosesNoRequest(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		// The service moves between the two pods, each time with its only identity. The client's has no application.
 		at := func(ip, account string) *mesh.Destination {
 			d := service("web", 1, port(80, mesh.HTTP, mesh.Endpoint{Address: ip, Port: 7080, MTLS: true}))
@@ -250,7 +248,7 @@ func TestNewIdentityLosesNoRequest(t *testing.T) {
 			return d
 		}
 		put(w.table, at(clientIP, "client"))
-		w.startExplicit(tool)
+		w.startExplicit()
 		c := w.client
 		c.enforce(policy.PeerModes{Mode: policy.Strict}, allowOnly("nobody"))
 		c.expectGet(captured, explicit, "403") // "closed" until the proxy has the policy
@@ -283,10 +281,10 @@ func allowOnly(account string) func(*policy.Set) {
 }
 
 func TestLastGoodConfigurationStays(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		good := service("web", 1, port(80, mesh.HTTP, web(7080, true)))
 		put(w.table, good)
-		w.startExplicit(tool)
+		w.startExplicit()
 		c := w.client
 		stop := load(t, func() string { return c.get(captured, explicit) }, "mtls client")
 		says := func(text string) {
@@ -319,9 +317,9 @@ func TestLastGoodConfigurationStays(t *testing.T) {
 }
 
 func TestPoliciesAndAccessLogs(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		put(w.table, webService(true))
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		permissive := policy.PeerModes{Mode: policy.Permissive}
 		c.expectGet(captured, "http://10.96.0.1/?token=secret", "mtls client")

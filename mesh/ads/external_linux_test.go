@@ -11,7 +11,7 @@ import (
 
 // Captured connections reach an external service by its name, whatever address the application resolved.
 func TestExternalServicesByName(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		external := func(name, account string) *mesh.Destination {
 			access := []mesh.AccessRule{{Clients: []mesh.Selector{{ServiceAccount: account}}}}
 			return &mesh.Destination{
@@ -27,7 +27,7 @@ func TestExternalServicesByName(t *testing.T) {
 		virtual.Addresses = map[string][]netip.Addr{"": {netip.MustParseAddr("240.1.2.3")}}
 		put(w.table, external("open.example", "client"), external("shut.example", "other"), virtual)
 		setPassthrough(w.table, false)
-		w.startCaptured(tool)
+		w.startCaptured()
 		expect := func(ip, url, want string) {
 			t.Helper()
 			w.client.expect(url, want, func() string {

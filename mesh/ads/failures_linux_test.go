@@ -81,7 +81,7 @@ func (p *pod) ejected(address string) (n int) {
 }
 
 func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		requests := new(atomic.Int32)
 		alive, _ := w.web.serveReplica("192.0.2.11", requests)
@@ -106,7 +106,7 @@ func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
 			service("silent", 2, each(vanished, alive)...), service("crashed", 3, port(80, mesh.HTTP, crashed, alive)),
 			service("fine", 5, port(80, mesh.HTTP, alive, second)),
 			service("upgraded", 6, port(80, mesh.HTTP, refusing(1), alive)))
-		w.startCaptured(tool)
+		w.startCaptured()
 		var addresses []string
 		for _, address := range strings.Fields("1:80 1:81 1:82 2:80 2:81 2:82 3:80 4:80 4:81") {
 			addresses = append(addresses, "10.96.0."+address)
@@ -178,11 +178,11 @@ func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
 }
 
 func TestAServiceRecoversAtOnceAfterAllEndpointsFailed(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		at := func(ip string) mesh.Endpoint { return mesh.Endpoint{Address: ip, Port: scriptedPort} }
 		put(w.table, service("web", 1, port(80, mesh.TCP, at("127.0.0.2"), at("127.0.0.3"))))
-		w.startCaptured(tool)
+		w.startCaptured()
 		c.expect("both endpoints are ejected", "closed 2", func() string {
 			return fmt.Sprint(c.get(captured, "http://10.96.0.1/"), " ", c.ejected("10.96.0.1:80"))
 		})
@@ -194,7 +194,7 @@ func TestAServiceRecoversAtOnceAfterAllEndpointsFailed(t *testing.T) {
 }
 
 func TestTheKubernetesAPIIsReachableInOutages(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		const viaService, direct = "https://10.96.0.1/", "https://" + webIP + ":9443/"
 		api := service("", 1, port(443, mesh.TCP, web(bareTLSPort, false)))
@@ -206,7 +206,7 @@ func TestTheKubernetesAPIIsReachableInOutages(t *testing.T) {
 			c.start(w.table)
 		}
 		restart()
-		w.startCaptured(tool)
+		w.startCaptured()
 		c.first("http://10.96.0.2/", "mtls client")
 		c.expect("an unused service is dropped", "0", func() string { return fmt.Sprint(c.loaded("10.96.0.2:")) })
 		c.expect("the API's endpoint", "1", func() string { return fmt.Sprint(c.loaded(webIP + ":9443")) })
@@ -235,7 +235,7 @@ type link struct {
 
 // openLinks starts the proxies, and opens a connection of each kind that leaves or enters a pod. The applications use
 // no keepalive of their own.
-func (w *world) openLinks(t *testing.T, tool string) func() []link {
+func (w *world) openLinks(t *testing.T) func() []link {
 	const tcpPort, upgradePort, plainPort = 7030, 7031, barePort + 1
 	w.web.ip("route add local " + publicIP + " dev lo")
 	put(w.table, service("web", 1, port(80, mesh.TCP, web(tcpPort, true)), port(81, mesh.HTTP, web(upgradePort, true)),
@@ -247,7 +247,7 @@ func (w *world) openLinks(t *testing.T, tool string) func() []link {
 		listeners[port] = w.web.listen(port)
 	}
 	w.web.ip("addr add 192.0.2.11/32 dev eth0")
-	w.startCaptured(tool)
+	w.startCaptured()
 	return func() (all []link) {
 		for _, kind := range []struct {
 			name, address string
@@ -282,8 +282,8 @@ func (w *world) openLinks(t *testing.T, tool string) func() []link {
 }
 
 func TestEverySocketBetweenPodsIsProbed(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-		links := w.openLinks(t, tool)()
+	inWorld(t, func(t *testing.T, w *world) {
+		links := w.openLinks(t)()
 		for _, p := range []*pod{w.client, w.web} {
 			p.expect("the proxy's sockets with a keepalive timer", fmt.Sprint(len(links)), func() string {
 				probed := 0
@@ -308,8 +308,8 @@ func TestDeadPeersEndConnections(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes a minute; set CHANCERY_FULL=1")
 	}
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-		open := w.openLinks(t, tool)
+	inWorld(t, func(t *testing.T, w *world) {
+		open := w.openLinks(t)
 		// How long after the cut the applications write. The second is just before the last keepalive probe.
 		writes := map[time.Duration][]link{}
 		if capture.HasMaxRTO() { // otherwise it is up to the installer of the capture rules
@@ -348,9 +348,9 @@ func TestSilentPeersKeepConnections(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes over a minute; set CHANCERY_FULL=1")
 	}
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		const silence = 75 * time.Second // longer than any of the timeouts, and than their sum
-		open := w.openLinks(t, tool)
+		open := w.openLinks(t)
 		idle := open()
 		uploads := open()
 		downloads := open()

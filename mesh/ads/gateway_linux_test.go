@@ -42,7 +42,7 @@ type edge struct {
 	set *policy.Set
 }
 
-func newEdge(t *testing.T, tool string) *edge {
+func newEdge(t *testing.T) *edge {
 	e := &edge{world: newWorld(t)}
 	must(t, e.web.inside(func() error {
 		return capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, capture.Exclusions{})
@@ -57,7 +57,7 @@ func newEdge(t *testing.T, tool string) *edge {
 		proxy.Certificates = append(proxy.Certificates, dir+".json")
 	}
 	e.label(policy.Permissive, gateway.HTTPSLabel, "8080")
-	e.web.startEnvoy(tool, proxy)
+	e.web.startEnvoy(proxy)
 	e.web.awaitReady()
 	return e
 }
@@ -140,18 +140,14 @@ func (e *edge) expect(url, want string, header http.Header) {
 
 func TestGateway(t *testing.T) {
 	t.Parallel()
-	for _, tool := range []string{"envoy", process.OldestEnvoy} {
-		t.Run(tool, func(t *testing.T) {
-			e := newEdge(t, tool)
-			e.checkProtocols()
-			if said := e.web.Complaints(); said != nil {
-				t.Errorf("a keeper has no time to start: %q", said)
-			}
-			e.checkRenewal()
-			e.checkKeepers()
-			e.checkAddresses()
-		})
+	e := newEdge(t)
+	e.checkProtocols()
+	if said := e.web.Complaints(); said != nil {
+		t.Errorf("a keeper has no time to start: %q", said)
 	}
+	e.checkRenewal()
+	e.checkKeepers()
+	e.checkAddresses()
 }
 
 func (e *edge) checkProtocols() {

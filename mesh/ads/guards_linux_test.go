@@ -91,33 +91,31 @@ func TestClientsWithoutACertificateKeepEnvoysLimits(t *testing.T) {
 		"a malformed request": func(c *rawClient) { c.open("content-length", "none") },
 	}
 	t.Parallel()
-	process.EachEnvoy(t, func(t *testing.T, tool string) {
-		e := newEdge(t, tool)
-		dial := func(port int) net.Conn { return pkitest.Must(e.client.dial(uncaptured, fmt.Sprint(webIP, ":", port))) }
-		own := issue(e.ca, "client")
-		for name, client := range map[string]struct {
-			dial            func() net.Conn
-			streams, floods string
-		}{
-			"plaintext": {func() net.Conn { return dial(otherHTTPPort) }, "1024", "ended"},
-			"HTTPS": {func() net.Conn {
-				return tls.Client(dial(httpPort), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
-			}, "128", "ended"},
-			"mutual TLS": {func() net.Conn {
-				return tls.Client(dial(otherHTTPPort), &tls.Config{
-					InsecureSkipVerify: true, NextProtos: []string{"istio-h2", "h2"},
-					Certificates: []tls.Certificate{{Certificate: [][]byte{own.Chain[0].Raw}, PrivateKey: own.Key}},
-				})
-			}, "2147483647", "open"},
-		} {
-			if got := afterFrames(client.dial(), cancels(100)); got != client.streams+" streams, open" {
-				t.Errorf("%s, a few canceled streams: %s", name, got)
-			}
-			for flood, send := range floods {
-				if got, want := afterFrames(client.dial(), send), client.streams+" streams, "+client.floods; got != want {
-					t.Errorf("%s, %s: got %s, want %s", name, flood, got, want)
-				}
+	e := newEdge(t)
+	dial := func(port int) net.Conn { return pkitest.Must(e.client.dial(uncaptured, fmt.Sprint(webIP, ":", port))) }
+	own := issue(e.ca, "client")
+	for name, client := range map[string]struct {
+		dial            func() net.Conn
+		streams, floods string
+	}{
+		"plaintext": {func() net.Conn { return dial(otherHTTPPort) }, "1024", "ended"},
+		"HTTPS": {func() net.Conn {
+			return tls.Client(dial(httpPort), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+		}, "128", "ended"},
+		"mutual TLS": {func() net.Conn {
+			return tls.Client(dial(otherHTTPPort), &tls.Config{
+				InsecureSkipVerify: true, NextProtos: []string{"istio-h2", "h2"},
+				Certificates: []tls.Certificate{{Certificate: [][]byte{own.Chain[0].Raw}, PrivateKey: own.Key}},
+			})
+		}, "2147483647", "open"},
+	} {
+		if got := afterFrames(client.dial(), cancels(100)); got != client.streams+" streams, open" {
+			t.Errorf("%s, a few canceled streams: %s", name, got)
+		}
+		for flood, send := range floods {
+			if got, want := afterFrames(client.dial(), send), client.streams+" streams, "+client.floods; got != want {
+				t.Errorf("%s, %s: got %s, want %s", name, flood, got, want)
 			}
 		}
-	})
+	}
 }

@@ -60,7 +60,7 @@ func (a *agent) failures() string {
 }
 
 func TestOutboundHandshakesAreReported(t *testing.T) {
-	test := func(t *testing.T, w *world, tool string, proxy ads.Proxy, urls ...string) {
+	test := func(t *testing.T, w *world, proxy ads.Proxy, urls ...string) {
 		c := w.client
 		other := pkitest.New(t, "other", nil)
 		var config atomic.Pointer[tls.Config]
@@ -69,7 +69,7 @@ func TestOutboundHandshakesAreReported(t *testing.T) {
 			w.web.serveMutualTLS(port, &config).SetKeepAlivesEnabled(false)
 		}
 		put(w.table, service("web", 1, port(80, mesh.HTTP, web(7001, true)), port(90, mesh.TCP, web(7002, true))))
-		c.startEnvoy(tool, proxy)
+		c.startEnvoy(proxy)
 		c.awaitReady()
 		expect := func(when, format string) {
 			t.Helper()
@@ -107,28 +107,28 @@ func TestOutboundHandshakesAreReported(t *testing.T) {
 	}
 	t.Parallel()
 	t.Run("explicit", func(t *testing.T) {
-		eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-			test(t, w, tool, ads.Proxy{Outbound: []ads.Outbound{
+		inWorld(t, func(t *testing.T, w *world) {
+			test(t, w, ads.Proxy{Outbound: []ads.Outbound{
 				pkitest.Must(ads.ParseOutbound("7080=shop/web:80")), pkitest.Must(ads.ParseOutbound("7090=shop/web:90")),
 			}}, "http://127.0.0.1:7080/", "http://127.0.0.1:7090/")
 		})
 	})
 	t.Run("captured", func(t *testing.T) {
-		eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+		inWorld(t, func(t *testing.T, w *world) {
 			must(t, w.client.inside(func() error {
 				return capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, capture.Exclusions{})
 			}))
-			test(t, w, tool, ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(clientIP)}},
+			test(t, w, ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(clientIP)}},
 				"http://10.96.0.1/", "http://10.96.0.1:90/")
 		})
 	})
 }
 
 func TestInboundHandshakesAreReported(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict})
 		put(w.table, webService(true))
-		w.startExplicit(tool)
+		w.startExplicit()
 		other := pkitest.New(t, "other", nil)
 		call := func(config *tls.Config) string {
 			transport := w.client.transport(captured)

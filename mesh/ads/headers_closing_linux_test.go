@@ -20,10 +20,10 @@ func (p *pod) awaitTaken() {
 
 // Reports have no headers, so the agent closes the requests that are older than a DENY on one.
 func TestADenialByHeaderClosesOlderStreams(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		put(w.table, streamService())
 		w.serveStreams()
-		w.startCaptured(tool)
+		w.startCaptured()
 		alice := issue(w.ca, "alice")
 		modes := policy.PeerModes{Mode: policy.Permissive}
 		older := []*echo{w.openHTTP(alice, "/", false), w.openHTTP(alice, "/", true)}

@@ -92,9 +92,9 @@ func viaEgress(d *mesh.Destination) *mesh.Destination {
 }
 
 // startOutside starts the client's proxy, for which all hosts are at webIP.
-func (w *world) startOutside(tool string, hosts ...string) {
+func (w *world) startOutside(hosts ...string) {
 	w.serveSecureStreams()
-	dns := w.startEgress(tool, clientIP, "fd00::1")
+	dns := w.startEgress(clientIP, "fd00::1")
 	for _, host := range hosts {
 		dns.Set(host, webIP)
 	}
@@ -102,7 +102,7 @@ func (w *world) startOutside(tool string, hosts ...string) {
 
 // openEveryKind returns connections within the mesh and to the outside, and the destinations that allow the latter.
 // The proxy of web has explicit listeners, and is Kuma's egress.
-func (w *world) openEveryKind(tool string) (inside, outside connections, by []*mesh.Destination) {
+func (w *world) openEveryKind() (inside, outside connections, by []*mesh.Destination) {
 	c := w.client
 	t := c.t
 	origin := func(d *mesh.Destination) *mesh.Destination {
@@ -130,12 +130,12 @@ func (w *world) openEveryKind(tool string) (inside, outside connections, by []*m
 	put(w.table, by...)
 	put(w.table, service("web", 1, port(streamPort, mesh.HTTP, web(proxiedHTTP, true)),
 		port(greeterPort, mesh.TCP, web(proxiedTCP, true)), port(securePort, mesh.Unknown, web(7091, true))))
-	w.startOutside(tool, "api.test", "a.cloud.test", "kuma.test", "tls.kuma.test")
+	w.startOutside("api.test", "a.cloud.test", "kuma.test", "tls.kuma.test")
 	proxy := ads.Proxy{Outbound: []ads.Outbound{pkitest.Must(ads.ParseOutbound("7000=" + direct.Name + ":3306"))}}
 	for _, in := range []string{"7090=8090/http", "7306=3306/tcp", "7091=8091"} {
 		proxy.Inbound = append(proxy.Inbound, pkitest.Must(ads.ParseInbound(in)))
 	}
-	w.web.startEnvoy(tool, proxy)
+	w.web.startEnvoy(proxy)
 	w.web.awaitReady()
 
 	stream := func(ip, host string) *echo { return w.streamOn(c.openAt(at(ip, streamPort)), "http://"+host, false) }
@@ -172,11 +172,8 @@ func (w *world) openEveryKind(tool string) (inside, outside connections, by []*m
 		"Kuma TCP host": c.holdTLS(webIP, ""), "Kuma TCP host with a name": c.holdTLS(webIP, "any"),
 		"Kuma TCP": greeted(t, c.openAt("240.0.0.1:80")), "Kuma HTTP": webSocket(t, c.openAt("240.0.0.2:80"), "a"),
 		"egress TCP": greeted(t, c.openAt("240.0.0.3:80")), "egress HTTP": webSocket(t, c.openAt("240.0.0.4:80"), "a"),
-		"egress alone": greeted(t, tls.Client(w.connect(nil, egressPort), asProxy)),
-	}
-	if tool != process.OldestEnvoy {
-		outside["wildcard HTTP"] = c.holdHTTP(webIP, "a.cloud.test")
-		outside["wildcard TLS"] = c.holdTLS(webIP, "a.cloud.test")
+		"egress alone":  greeted(t, tls.Client(w.connect(nil, egressPort), asProxy)),
+		"wildcard HTTP": c.holdHTTP(webIP, "a.cloud.test"), "wildcard TLS": c.holdTLS(webIP, "a.cloud.test"),
 	}
 	return inside, outside, by
 }
@@ -233,9 +230,9 @@ func (w *world) restart(pods []*pod, withdrawn ...*mesh.Destination) {
 }
 
 func TestEveryAllowedConnectionStaysOpen(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		w.drainQuickly()
-		open, outside, _ := w.openEveryKind(tool)
+		open, outside, _ := w.openEveryKind()
 		maps.Copy(open, outside)
 		w.survive("three reviews", open)
 
@@ -254,8 +251,8 @@ func TestEveryAllowedConnectionStaysOpen(t *testing.T) {
 }
 
 func TestAWithdrawalDuringARestartCloses(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-		inside, outside, by := w.openEveryKind(tool)
+	inWorld(t, func(t *testing.T, w *world) {
+		inside, outside, by := w.openEveryKind()
 		w.survive("three reviews", outside)
 		w.restart([]*pod{w.client, w.web}, by...)
 		expectClosed(t, "withdrawn", outside)
@@ -271,7 +268,7 @@ func TestAWithdrawalDuringARestartCloses(t *testing.T) {
 }
 
 func TestOtherHostsOutlastTheLastNameOfTheirPort(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		w.drainQuickly()
 		names := []*mesh.Destination{
@@ -279,7 +276,7 @@ func TestOtherHostsOutlastTheLastNameOfTheirPort(t *testing.T) {
 			leading(opened("a.test", securePort, mesh.TCP), webIP, securePort),
 		}
 		put(w.table, names[0], names[1], opened(publicIP+"/20", securePort, mesh.TCP))
-		w.startOutside(tool)
+		w.startOutside()
 		open := connections{"subnet": c.holdTLS(publicIP, "other.test")}
 		w.table.Apply(nil, []string{names[1].Name})
 		w.survive("the last name", open)
@@ -301,7 +298,7 @@ func TestOtherHostsOutlastTheLastNameOfTheirPort(t *testing.T) {
 }
 
 func TestAConnectionStaysIfAnotherEntryOpensIt(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		before := []*mesh.Destination{
 			opened(publicIP+"/20", streamPort, mesh.HTTP), opened(publicIP+"/20", securePort, mesh.TCP),
@@ -311,7 +308,7 @@ func TestAConnectionStaysIfAnotherEntryOpensIt(t *testing.T) {
 		put(w.table, before...)
 		put(w.table, externalService("240.0.0.1", greeterPort, mesh.TCP),
 			externalService("240.0.0.2", greeterPort, mesh.TCP))
-		w.startOutside(tool, "api.test")
+		w.startOutside("api.test")
 		open := connections{
 			"subnet to Host": c.holdHTTP(publicIP, "New.test.:8090"), "subnet to SNI": c.holdTLS(publicIP, "new.test"),
 			"name to subnet": c.holdHTTP(webIP, "api.test"), "name to address": c.holdTLS(webIP, "api.test"),
@@ -341,11 +338,11 @@ func TestAConnectionStaysIfAnotherEntryOpensIt(t *testing.T) {
 }
 
 func TestAConnectionToThePortsDefaultHostStays(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		entry := opened("api.test", greeterPort, mesh.Unknown)
 		entry.Outside.TakesPort = true
 		put(w.table, entry)
-		w.startOutside(tool, "api.test")
+		w.startOutside("api.test")
 		open := connections{"another address": w.client.holdTCP("192.0.2.77")}
 		w.survive("the reviews", open)
 		w.table.Apply(nil, []string{entry.Name})
@@ -354,11 +351,11 @@ func TestAConnectionToThePortsDefaultHostStays(t *testing.T) {
 }
 
 func TestAConnectionStaysUntilAServerHasAnswered(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		entry := opened("api.test", securePort, mesh.TCP)
 		put(w.table, entry)
-		w.startOutside(tool, "api.test")
+		w.startOutside("api.test")
 		open := connections{"HTTPS": c.holdTLS(publicIP, "api.test")}
 		c.stop()
 		w.table.Apply(map[string]*mesh.Resource{
@@ -380,7 +377,7 @@ func TestAnHTTPSDownloadOfTwoMinutesCompletes(t *testing.T) {
 	if !process.Full() {
 		t.Skip("set CHANCERY_FULL=1")
 	}
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		const seconds, perSecond = 120, 64 << 10
 		w.web.serve(":443", w.serverTLS(), func(out http.ResponseWriter, _ *http.Request) {
 			for range seconds {
@@ -389,7 +386,7 @@ func TestAnHTTPSDownloadOfTwoMinutesCompletes(t *testing.T) {
 			}
 		})
 		put(w.table, opened("api.test", 443, mesh.TCP))
-		w.startOutside(tool, "api.test")
+		w.startOutside("api.test")
 		transport := w.client.transport(captured)
 		defer transport.CloseIdleConnections()
 		transport.TLSClientConfig.ServerName = "api.test"

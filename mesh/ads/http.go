@@ -32,7 +32,7 @@ import (
 
 const (
 	// applicationIdle is less than the keep-alive timeout of common servers, so that the proxy closes an idle
-	// connection first. Envoy 1.36 also applies it while connecting, so it must allow for one lost SYN.
+	// connection first.
 	applicationIdle = 1800 * time.Millisecond
 
 	// Envoy refuses upgrades that it has no name for. So each one is renamed to anyUpgrade before Envoy decides, and

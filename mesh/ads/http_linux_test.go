@@ -198,7 +198,7 @@ func TestHTTPPassesAsSent(t *testing.T) {
 		"after CONNECT": {steps: []string{connect("web:80"), "200 ", secret, anything}, want: closed},
 		"with CONNECT":  {steps: []string{connect("web:80") + secret, anything}, want: closed},
 	}
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		const bareScripted, bareExited = bareTLSPort + 1, bareTLSPort + 2
 		app := new(scripted)
 		c := w.client
@@ -210,7 +210,7 @@ func TestHTTPPassesAsSent(t *testing.T) {
 			port(80, mesh.HTTP, web(scriptedPort, true)), port(81, mesh.HTTP, web(exitedPort, true)),
 			port(82, mesh.HTTP, bare(bareScripted)), port(83, mesh.HTTP, bare(bareExited))))
 		w.web.enforce(policy.PeerModes{Mode: policy.Permissive}, denySecrets)
-		w.startCaptured(tool)
+		w.startCaptured()
 		c.expectGet(uncaptured, fmt.Sprint("http://", webIP, ":", httpPort), "plain")
 
 		for _, path := range []struct {

@@ -113,7 +113,7 @@ var meshHTTP, meshTCP = []string{alpnHTTP, alpnHTTP2, "istio-http/1.0"}, []strin
 func (o *own) selectChain(port, dialed uint16, mode policy.Mode, protocol mesh.Protocol) *matcher {
 	mtlsChain := o.httpChain(mtlsHTTPChain)
 	plainChain := o.httpChain(plainHTTPChain)
-	precheck := o.precheckSuffix(port, protocol)
+	precheck := o.precheckSuffix(port)
 	mtlsTCP := mtlsTCPChain + precheck
 	// opaque passes bytes on without decrypting or parsing them.
 	opaque := useChain(plainTCPChain + precheck + guarded)
@@ -137,8 +137,8 @@ func (o *own) selectChain(port, dialed uint16, mode policy.Mode, protocol mesh.P
 		strict = useChain(mtlsTCP + guarded)
 		if o.answered.onlyHTTP(dialed) {
 			http = append(http, alpnLate)
-			plain = o.ifLate(plainChain, plain)
-			strict = o.ifLate(mtlsChain, strict)
+			plain = ifLate(plainChain, plain)
+			strict = ifLate(mtlsChain, strict)
 		} else {
 			mtlsChain += undeclared
 			plainChain += undeclared
@@ -222,9 +222,7 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 		TrafficDirection: corev3.TrafficDirection_INBOUND, AccessLog: o.refusalLogs(),
 	}
 	detect(l, tlsInspector(), httpInspector())
-	if o.proxy.recent {
-		l.ListenerFilters = append(l.ListenerFilters, markPrompt())
-	}
+	l.ListenerFilters = append(l.ListenerFilters, markPrompt())
 	application := dialedAddress
 	if scope != "" {
 		application = loopback.String() + ":" + scope[1:]

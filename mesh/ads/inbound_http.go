@@ -32,7 +32,7 @@ func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 		guardOnlyUpgrades(m)
 		trustClients(m, remoteWindow)
 	} else {
-		o.guardClients(m)
+		guardClients(m)
 	}
 	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{
 		AccessLogFlushInterval: durationpb.New(reportEvery),

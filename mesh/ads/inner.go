@@ -53,7 +53,7 @@ func (o *own) innerListeners() (all []*listenerv3.Listener) {
 	add := func(prefix string, p mesh.Port) {
 		l := outboundListener(netip.AddrPort{}, blockedCluster, &p, o.proxy.logLevel())
 		for _, chain := range l.FilterChains {
-			chain.Filters = o.byAddress(chain.Filters)
+			chain.Filters = byAddress(chain.Filters)
 		}
 		if prefix == outsidePrefix {
 			editProxies(l, awaitDNS, func(*hcmv3.HttpConnectionManager) {})
@@ -86,7 +86,7 @@ func makeInternal(l *listenerv3.Listener, name string) *listenerv3.Listener {
 }
 
 // byAddress makes the proxy among the filters use the inner cluster of the address that was dialed, and wait for it.
-func (o *own) byAddress(filters []*listenerv3.Filter) (out []*listenerv3.Filter) {
+func byAddress(filters []*listenerv3.Filter) (out []*listenerv3.Filter) {
 	for _, f := range filters {
 		tcp := new(tcpproxyv3.TcpProxy)
 		http := new(hcmv3.HttpConnectionManager)
@@ -98,10 +98,6 @@ func (o *own) byAddress(filters []*listenerv3.Filter) (out []*listenerv3.Filter)
 			http.HttpFilters = slices.Insert(http.HttpFilters, 0, httpFilter("wait", &ondemandv3.OnDemand{
 				Odcds: &ondemandv3.OnDemandCds{Source: lookups, Timeout: durationpb.New(lookupTimeout)},
 			}))
-			if !o.requestsOnce { // Envoy 1.36 starts a request again after it has waited
-				http.AccessLog = onlyIf(http.AccessLog,
-					satisfies(`!has(response.code_details) || response.code_details != "internal_redirect"`))
-			}
 			out = append(out, networkFilter(f.Name, http))
 		default:
 			out = append(out, f)

@@ -77,11 +77,8 @@ var markPrompt = sync.OnceValue(func() *listenerv3.ListenerFilter {
 	return listenerFilter("prompt", &earlystatev3.Config{OnAccept: []*statev3.FilterStateValue{textState(promptKey, "1")}})
 })
 
-// ifLate selects a chain for a connection that was late at this proxy. Envoy 1.36 cannot tell.
-func (o *own) ifLate(chain string, otherwise *onMatch) *onMatch {
-	if !o.proxy.recent {
-		return otherwise
-	}
+// ifLate selects a chain for a connection that was late at this proxy.
+func ifLate(chain string, otherwise *onMatch) *onMatch {
 	prompt := input("prompt", &inputsv3.FilterStateInput{Key: promptKey})
 	return nested(byValue(prompt, map[string]*onMatch{"1": otherwise}, useChain(chain)))
 }

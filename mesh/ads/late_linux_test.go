@@ -108,13 +108,13 @@ func onlyPath(path string) policy.Rule {
 }
 
 func TestALateFirstRequestIsAnswered(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		w.web.serveLate()
 		w.web.serveLenient(lenientPort)
 		put(w.table, service("web", 1, port(81, mesh.Unknown, web(httpPort, true)),
 			port(82, mesh.Unknown, web(lateGRPCPort, true)), port(83, mesh.Unknown, web(lenientPort, true)),
 			port(84, mesh.Unknown, web(greeterPort, true)), port(85, mesh.Unknown, web(tlsPort, true))))
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		direct := func(port int) net.Conn { return pkitest.Must(c.dial(uncaptured, fmt.Sprint(webIP, ":", port))) }
 		proxied := func(port int) net.Conn { return pkitest.Must(c.dial(captured, fmt.Sprint("10.96.0.1:", port))) }
@@ -133,9 +133,7 @@ func TestALateFirstRequestIsAnswered(t *testing.T) {
 		expect := func(path, mesh, plain string) {
 			for _, h2 := range []bool{false, true} {
 				l.expect(fmt.Sprint("mesh ", path, h2), proxied(81), mesh, posting(path, h2))
-				if tool != "envoy-oldest" {
-					l.expect(fmt.Sprint("plaintext ", path, h2), direct(httpPort), plain, posting(path, h2))
-				}
+				l.expect(fmt.Sprint("plaintext ", path, h2), direct(httpPort), plain, posting(path, h2))
 			}
 		}
 		expect("/", "mtls client", "plain")
@@ -188,7 +186,7 @@ func (w *world) enforceAlone(edit func(*policy.Set), chains ...string) {
 
 // A database may serve its metrics on the port of its own protocol, whose clients keep idle connections in a pool.
 func TestAPortWithTwoProtocolsKeepsItsLateClients(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		l := w.web.listenOn(lenientPort)
 		go func() {
 			for c, err := l.Accept(); err == nil; c, err = l.Accept() {
@@ -202,7 +200,7 @@ func TestAPortWithTwoProtocolsKeepsItsLateClients(t *testing.T) {
 			}
 		}()
 		put(w.table, service("web", 1, port(83, mesh.Unknown, web(lenientPort, true))))
-		w.startCaptured(tool)
+		w.startCaptured()
 		dial := func() net.Conn { return pkitest.Must(w.client.dial(captured, "10.96.0.1:83")) }
 		lateIsHTTP := func() string {
 			return fmt.Sprint(strings.Contains(w.web.admin("/config_dump?resource=dynamic_listeners"), "'chancery-late'"))

@@ -17,7 +17,7 @@ import (
 const (
 	// The limits on the headers of a request or response. Envoy's are 60 KiB and 100.
 	maxHeadersKiB, maxHeaders = 1024, 10_000
-	// maxFieldKiB is the most that Envoy 1.40 allows for one compressed HTTP/2 header.
+	// maxFieldKiB is the most that Envoy allows for one compressed HTTP/2 header.
 	maxFieldKiB = 256
 
 	// A stream's window is also how much Envoy buffers for it, so a paused stream takes the windows of both its sides.
@@ -94,12 +94,9 @@ func trustClients(m *hcmv3.HttpConnectionManager, window uint32) {
 // guardClients keeps Envoy's limits for the clients of a connection manager, which have no certificate.
 //
 // Envoy's own guard against floods of canceled streams covers a whole process, so the bootstrap turns it off. The codec
-// nghttp2 has such a guard for each connection. It is the default of Envoy 1.40, which warns if a codec is chosen.
-func (o *own) guardClients(m *hcmv3.HttpConnectionManager) {
+// nghttp2 has such a guard for each connection. It is Envoy's default, and Envoy warns if a codec is chosen.
+func guardClients(m *hcmv3.HttpConnectionManager) {
 	m.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{InitialStreamWindowSize: wrapperspb.UInt32(remoteWindow)}
-	if !o.proxy.recent {
-		m.Http2ProtocolOptions.UseOghttp2Codec = wrapperspb.Bool(false)
-	}
 }
 
 // limitHTTPS tightens the limits of a connection manager for the clients of a gateway's HTTPS port.

@@ -15,7 +15,7 @@ import (
 )
 
 func TestTheSmallerLogHasOnlyExceptions(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		put(w.table, webService(true), service("empty", 3, port(80, mesh.HTTP)), service("bare", 4, port(80, mesh.HTTP,
 			web(httpPort, false))))
 		w.web.enforce(policy.PeerModes{Mode: policy.Permissive},
@@ -28,8 +28,8 @@ func TestTheSmallerLogHasOnlyExceptions(t *testing.T) {
 			must(t, p.inside(func() error {
 				return capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, capture.Exclusions{})
 			}))
-			p.startEnvoy(tool, ads.Proxy{
-				IPs: []netip.Addr{netip.MustParseAddr(ip)}, AccessLog: mesh.LogExceptions, Metrics: tool == "envoy",
+			p.startEnvoy(ads.Proxy{
+				IPs: []netip.Addr{netip.MustParseAddr(ip)}, AccessLog: mesh.LogExceptions, Metrics: true,
 			})
 		}
 		c := w.client
@@ -37,9 +37,7 @@ func TestTheSmallerLogHasOnlyExceptions(t *testing.T) {
 		w.web.awaitReady()
 		c.expectGet(captured, "http://10.96.0.1/ordinary", "mtls client")
 		c.expectGet(captured, "https://10.96.0.1/", `tls "" 0`)
-		if tool == "envoy" {
-			c.expectSeries("outbound_", "connections{peer=web} 1", "requests{peer=web,code=200} 1")
-		}
+		c.expectSeries("outbound_", "connections{peer=web} 1", "requests{peer=web,code=200} 1")
 
 		send := func(account string, port int, alpn, header string) {
 			conn := w.connect(issue(w.ca, account), port, alpn)

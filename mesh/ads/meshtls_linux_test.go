@@ -15,7 +15,7 @@ import (
 )
 
 func TestMeshTLSSettingsReachBothSides(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		suites := []uint16{
 			tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
 		}
@@ -38,7 +38,7 @@ func TestMeshTLSSettingsReachBothSides(t *testing.T) {
 		old.Identities = []string{id("web")}
 		put(w.table, webService(true), old)
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict})
-		w.startCaptured(tool)
+		w.startCaptured()
 		for _, c := range []struct {
 			mesh.Settings
 			want string

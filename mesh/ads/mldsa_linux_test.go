@@ -64,16 +64,14 @@ func TestGeneratedProxiesUseMLDSALeaves(t *testing.T) {
 	}
 }
 
-func TestOnlyEnvoysThatAcceptAndAskForMLDSAGetIt(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+func TestAProxyGetsTheAlgorithmsForMLDSA(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
 		put(w.table, webService(true))
-		w.startCaptured(tool)
+		w.startCaptured()
 		w.client.expectGet(captured, "http://10.96.0.1/", "mtls client")
 		config := w.client.get(uncaptured, "http://127.0.0.1:15000/config_dump")
-		got := strings.Contains(config, `"mldsa87"`)
-		want := tool != process.OldestEnvoy
-		if got != want || w.client.metric("nacks_total") > 0 {
-			t.Errorf("the proxy has the ML-DSA signature algorithms: %v; want %v. %s", got, want, w.client.Server)
+		if !strings.Contains(config, `"mldsa87"`) || w.client.metric("nacks_total") > 0 {
+			t.Errorf("the proxy lacks the ML-DSA signature algorithms, or rejects them. %s", w.client.Server)
 		}
 	})
 }

@@ -68,8 +68,6 @@ func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *core
 		return hostPath{cluster: blockedCluster}, nil
 	case !forwarded(p):
 		return to, nil
-	case to.guarded && !o.proxy.recent: // this Envoy cannot filter the addresses that it resolves
-		return hostPath{cluster: blockedCluster, guarded: true}, nil
 	}
 	e := p.Endpoints[0]
 	if e.Address == d.DialedName() {
@@ -98,16 +96,12 @@ func (to hostPath) state(name string) []*statev3.FilterStateValue {
 	return all
 }
 
-// addForwarding adds the clusters of the forwarded names, and notes if the proxy cannot serve some.
+// addForwarding adds the clusters of the forwarded names.
 func (o *own) addForwarding(r *resources) {
-	o.unsupported = ""
 	added := map[string]bool{}
 	for _, p := range o.ports {
 		for _, d := range p.names {
-			switch to, socket := o.pathOf(d, p.number); {
-			case to.guarded && to.cluster == blockedCluster:
-				o.unsupported = "wildcard hosts stay closed, because Envoy before 1.40 cannot keep them out of the cluster"
-			case socket != nil && !added[to.cluster]:
+			if to, socket := o.pathOf(d, p.number); socket != nil && !added[to.cluster] {
 				added[to.cluster] = true
 				r.clusters = append(r.clusters, newResource(to.cluster, o.forwardCluster(to, socket)))
 			}

@@ -16,7 +16,7 @@ import (
 
 // Envoy would reject a listener with a name twice, and a proxy must ignore the entries of other namespaces.
 func TestOneDestinationGetsEachOutsideName(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		entry := func(namespace, host string, reachable bool) *mesh.Destination {
 			d := &mesh.Destination{
 				Name: namespace + "/istio.entry/" + host, Outside: &mesh.Outside{Namespace: namespace, Host: host},
@@ -35,7 +35,7 @@ func TestOneDestinationGetsEachOutsideName(t *testing.T) {
 			entry("", "shared.example", true), entry("shop", "shared.example", false),
 			entry("bank", "foreign.example", true), entry("", "kuma.example", true), denied)
 		setPassthrough(w.table, false)
-		w.startCaptured(tool)
+		w.startCaptured()
 		for _, c := range [][2]string{{"own", "plain"}, {"shared", "plain"}, {"foreign", "503"}, {"kuma", "503"}} {
 			url := "http://" + c[0] + ".example:9080"
 			w.client.expect(url, c[1], func() string {
@@ -51,7 +51,7 @@ func TestOneDestinationGetsEachOutsideName(t *testing.T) {
 }
 
 func TestPlaintextIsRefusedWhereARuleRequiresTLS(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		refusal := func(namespace, host string, port uint16) *mesh.Destination {
 			return &mesh.Destination{
 				Name: fmt.Sprint("istio.entry/tls-only:", host, "/", port), Outside: &mesh.Outside{TLSOnly: host},
@@ -62,7 +62,7 @@ func TestPlaintextIsRefusedWhereARuleRequiresTLS(t *testing.T) {
 		put(w.table, refusal("shop", "bank.example", barePort), refusal("shop", "*.pay.example", barePort),
 			refusal("other", "other.example", barePort), refusal("shop", mesh.AnyHost, bareTLSPort))
 		setPassthrough(w.table, true)
-		w.startCaptured(tool)
+		w.startCaptured()
 		for host, want := range map[string]string{
 			"bank.example": "503", "BANK.example.": "503", "bank.example.:9080": "503", "a.b.pay.example:9080": "503",
 			"a.pay.example.": "503", "bank.example:443": "503", "other.example": "plain", "pay.example": "plain",

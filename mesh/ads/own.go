@@ -48,7 +48,7 @@ type own struct {
 	ports       map[uint16]*outsidePort
 	// listening has outsidePort.waits for each port on which the proxy has a listener for names.
 	listening map[uint16]bool
-	// unsupported says which part of the configuration the proxy cannot apply, or is empty.
+	// unsupported says what a waypoint cannot serve, or is empty.
 	unsupported string
 	precheck    precheckState
 	answered    answers
@@ -58,7 +58,6 @@ type own struct {
 	// The rest are for an on-demand proxy; see ranges.go and onDemandChain.
 	publicRanges  []netip.Prefix // the public ranges for which it requests clusters
 	usageInterval time.Duration  // how often it reports each open outbound connection
-	requestsOnce  bool           // its Envoy is newer than 1.36, and requests each cluster name only once
 }
 
 // relates reports whether the proxy's own resources depend on a destination.

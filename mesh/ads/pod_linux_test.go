@@ -46,6 +46,8 @@ type pod struct {
 	envoy *process.Process
 	// resolver is the file with its resolv.conf, or empty.
 	resolver string
+	// tool is its Envoy.
+	tool string
 	// flags are further arguments of Envoy.
 	flags []string
 }
@@ -74,7 +76,7 @@ func newWorld(t *testing.T) *world {
 }
 
 func (w *world) newPod(t *testing.T, account string) *pod {
-	p := &pod{agent: newAgent(t, w.ca, account, w.table)}
+	p := &pod{agent: newAgent(t, w.ca, account, w.table), tool: "envoy"}
 	must(t, onThread(func() (err error) {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
 			p.netns, err = os.Open("/proc/thread-self/ns/net")
@@ -123,32 +125,32 @@ func (p *pod) ip(commands ...string) {
 }
 
 // startCaptured starts both proxies, with traffic capture.
-func (w *world) startCaptured(tool string) {
+func (w *world) startCaptured() {
 	for p, ips := range map[*pod][2]string{w.client: {clientIP, "fd00::1"}, w.web: {webIP, "fd00::2"}} {
 		must(p.t, p.inside(func() error {
 			node := []netip.Addr{netip.MustParseAddr("192.0.2.99")}
 			return capture.Apply(node, capture.Exclusions{InboundPorts: []uint16{barePort, bareTLSPort}})
 		}))
-		p.startEnvoy(tool, ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(ips[0]), netip.MustParseAddr(ips[1])}})
+		p.startEnvoy(ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(ips[0]), netip.MustParseAddr(ips[1])}})
 	}
 	w.client.awaitReady()
 	w.web.awaitReady()
 }
 
-func (p *pod) startEnvoy(tool string, proxy ads.Proxy) {
+func (p *pod) startEnvoy(proxy ads.Proxy) {
 	proxy.Ready = netip.AddrPortFrom(netip.IPv4Unspecified(), ads.ReadyPort)
 	file := filepath.Join(p.dir, "envoy.json")
 	admin := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), ads.AdminPort)
 	bootstrap := pkitest.Must(proxy.Bootstrap(p.socket(), admin))
 	must(p.t, os.WriteFile(file, bootstrap, 0o644))
-	p.runEnvoy(tool, file)
+	p.runEnvoy(file)
 }
 
-func (p *pod) runEnvoy(tool, file string) {
+func (p *pod) runEnvoy(file string) {
 	uid := strconv.Itoa(capture.ProxyUID)
 	// Envoy's user may have no access to the directory of the tools.
 	p.envoy = process.Start(p.t, process.Config{Name: p.account, Path: "sh", Dir: p.dir, Args: slices.Concat([]string{
-		"-c", `exec 9<"$0" && exec "$@"`, process.Tool(p.t, tool),
+		"-c", `exec 9<"$0" && exec "$@"`, process.Tool(p.t, p.tool),
 	}, process.WithResolver(p.resolver), []string{
 		"nsenter", fmt.Sprintf("--net=/proc/%d/fd/%d", os.Getpid(), p.netns.Fd()),
 		"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",

@@ -25,12 +25,12 @@ func putPod(table *mesh.Table, pod *mesh.Pod) {
 }
 
 func TestPodIPsGetMTLSWithThePodsIdentity(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		as := func(account string) *mesh.Pod {
 			return &mesh.Pod{Identities: []string{id(account)}, Except: []uint16{barePort}, TCP: []uint16{greeterPort}}
 		}
 		setPassthrough(w.table, true)
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		const direct, listed = "http://" + webIP + ":8080/", "http://" + webIP + ":8081/"
 		c.expectGet(captured, direct, "plain")
@@ -74,7 +74,7 @@ func TestPodIPsGetMTLSWithThePodsIdentity(t *testing.T) {
 }
 
 func TestServicesBehaveAsWithKubeProxy(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		// The pod web stands for several endpoints, and answers with the address that it was reached at.
 		const a, b, v6 = "192.0.2.11", "192.0.2.12", "fd00::2"
 		var many []mesh.Endpoint
@@ -98,7 +98,7 @@ func TestServicesBehaveAsWithKubeProxy(t *testing.T) {
 			return err
 		}))
 		w.table.Apply(map[string]*mesh.Resource{mesh.NodeKey: {Node: "here"}}, nil)
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 
 		const url = "http://10.96.0.1/"

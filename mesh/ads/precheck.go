@@ -13,7 +13,6 @@ import (
 	headerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/proxy_protocol/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/wasm/precheck"
@@ -39,11 +38,7 @@ type precheckState struct {
 	// used stays set after the last policy has gone, because removing chains would drain their connections.
 	used   bool
 	chains []*listenerv3.FilterChain // one for each cluster of the application
-	// missing is the text for Status.Unsupported if a port needs a precheck that the proxy cannot have.
-	missing string
 }
-
-func (p *Proxy) canPrecheck() bool { return p.recent && p.HasInternalListeners }
 
 // restricts reports whether a policy may deny a TCP connection to a port. Port 0 stands for the ports that no policy
 // names.
@@ -61,22 +56,13 @@ func (o *own) restricts(port uint16) bool {
 func (o *own) preparePrecheck() {
 	restricted := o.restricts(0) ||
 		slices.ContainsFunc(o.policies.Set().Ports, func(p policy.PortPolicy) bool { return o.restricts(p.Port) })
-	o.precheck = precheckState{used: o.proxy.canPrecheck() && (o.precheck.used || restricted)}
+	o.precheck = precheckState{used: o.precheck.used || restricted}
 }
 
-// precheckSuffix returns the suffix of the TCP chains that a port uses. If a TCP port needs the precheck and the proxy
-// cannot have it, it records the reason.
-func (o *own) precheckSuffix(port uint16, protocol mesh.Protocol) string {
-	const leak = "a denied client can read from a TCP port until it sends something; "
-	switch {
-	case !o.restricts(port): // no policy denies anything here
-	case o.precheck.used:
+// precheckSuffix returns the suffix of the TCP chains that a port uses.
+func (o *own) precheckSuffix(port uint16) string {
+	if o.restricts(port) {
 		return prechecked
-	case protocol != mesh.TCP: // nothing shows that the port carries TCP
-	case o.proxy.recent:
-		o.precheck.missing = leak + "restart it, on a host after `chancery proxy bootstrap`"
-	default:
-		o.precheck.missing = leak + "use Envoy 1.40"
 	}
 	return ""
 }

@@ -112,27 +112,26 @@ func TestADeniedCallerGetsNoByte(t *testing.T) {
 
 // The precheck must pass all bytes in both directions, and the end of each stream.
 func TestAnAllowedCallerPassesThePrecheck(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		p := w.web
 		setPassthrough(w.table, false)
 		p.serveFeed(feedPort)
-		unsupported := func() string { return p.Proxies()[0].Unsupported }
 		p.enforce(policy.PeerModes{Mode: policy.Permissive}, authorize("would-ban", policy.Deny, policy.Rule{}))
-		p.startEnvoy(tool, ads.Proxy{Inbound: []ads.Inbound{
+		p.startEnvoy(ads.Proxy{Inbound: []ads.Inbound{
 			pkitest.Must(ads.ParseInbound(fmt.Sprint("7090=", feedPort, "/tcp"))), pkitest.Must(ads.ParseInbound("7091=1/tcp")),
 		}})
 		p.awaitReady()
 		dial := func(port string) net.Conn { return pkitest.Must(w.client.dial(uncaptured, webIP+":"+port)) }
 		before := dial("7090")
 		defer before.Close()
-		if got := readLine(before) + unsupported(); got != "event" {
+		if got := readLine(before); got != "event" {
 			t.Errorf("without a restriction: %s", got)
 		}
 
 		onPort := policy.Clause{{Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: feedPort}}}}
 		onPort[0].Values = append(onPort[0].Values, policy.Value{Type: policy.Port, Number: 1})
 		w.enforceAlone(authorize("readers", policy.Allow, policy.Rule{From: fromClientPod.From, To: []policy.Clause{onPort}}),
-			map[string]string{"envoy": "-prechecked"}[tool])
+			"-prechecked")
 		conn := dial("7090")
 		defer conn.Close()
 		conn.SetDeadline(time.Now().Add(process.Timeout))
@@ -147,7 +146,7 @@ func TestAnAllowedCallerPassesThePrecheck(t *testing.T) {
 		if got := readLine(dial("7091")); got != "closed" {
 			t.Errorf("without an application: %s", got)
 		}
-		p.expectLine("chain", map[bool]string{true: "precheck", false: "plain-tcp"}[tool == "envoy"])
+		p.expectLine("chain", "precheck")
 		fmt.Fprintln(before, "still open")
 		if got := readLine(before); got != "still open" {
 			t.Errorf("the connection from before the policy: %s", got)
@@ -155,7 +154,7 @@ func TestAnAllowedCallerPassesThePrecheck(t *testing.T) {
 
 		p.start(w.table)
 		p.expect("the proxy", "true", func() string { return fmt.Sprint(len(p.Proxies()) == 1 && p.Proxies()[0].Synced) })
-		if got := unsupported(); strings.Contains(got, "use Envoy 1.40") != (tool == "envoy-oldest") {
+		if got := p.Proxies()[0].Unsupported; got != "" {
 			t.Errorf("the proxy's status: %q", got)
 		}
 	})

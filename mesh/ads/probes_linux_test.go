@@ -15,14 +15,14 @@ import (
 
 // The pod client stands for the node agent. The program's certificate is for own.example, the proxy's for web.example.
 func TestAProbeReachesTheProgramBehindItsProxy(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		ip := netip.MustParseAddr(webIP)
 		own := w.web.identity
 		must(t, w.web.inside(func() error {
 			return capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, capture.Exclusions{})
 		}))
 		put(w.table, webService(true))
-		w.web.startEnvoy(tool, ads.Proxy{IPs: []netip.Addr{ip}})
+		w.web.startEnvoy(ads.Proxy{IPs: []netip.Addr{ip}})
 		w.web.awaitReady()
 		expect := func(port uint16, proxied bool, client *trust.Identity, want string) {
 			t.Helper()

@@ -34,9 +34,6 @@ const (
 	maxMetadata = 256 << 10
 )
 
-var errNoInternalListeners = errors.New("cannot configure this proxy: its bootstrap is outdated, and lacks " +
-	"onDemand; restart the pod, or on a host run `chancery proxy bootstrap` again and restart Envoy")
-
 // Proxy is what an Envoy reports about itself. It decides where the proxy listens, never what it may reach.
 type Proxy struct {
 	// IPs are the pod's addresses, by which its Service ports are found.
@@ -52,8 +49,7 @@ type Proxy struct {
 	NoAccessLog bool `json:"noAccessLog,omitempty"`
 	// AccessLog may be mesh.LogExceptions.
 	AccessLog string `json:"accessLog,omitempty"`
-	// HasInternalListeners is set by Bootstrap, which enables them in Envoy. The precheck needs them. So does capture,
-	// because the proxy gets a destination when it dials it.
+	// HasInternalListeners is set by Node, because Bootstrap enables them in Envoy. The precheck and capture need them.
 	HasInternalListeners bool `json:"onDemand,omitempty"`
 	// Metrics serves /metrics on the Ready address.
 	Metrics bool `json:"metrics,omitempty"`
@@ -61,8 +57,6 @@ type Proxy struct {
 	Certificates []string `json:"certificates,omitempty"`
 	// Waypoint replaces capture with the listener of a waypoint behind ztunnel.
 	Waypoint bool `json:"waypoint,omitempty"`
-
-	recent bool // its Envoy is 1.40 or later; see isRecent
 }
 
 // Inbound is a listener in front of an application's port on 127.0.0.1.
@@ -199,7 +193,7 @@ func proxyOf(node *corev3.Node) (*Proxy, error) {
 	if text == "" {
 		return nil, fmt.Errorf("node metadata has no %q; start Envoy from `chancery proxy bootstrap`", metadataKey)
 	}
-	p := &Proxy{recent: isRecent(node)}
+	p := new(Proxy)
 	err := json.Unmarshal([]byte(text), p)
 	if err == nil {
 		err = p.check(netip.AddrPort{})
@@ -207,8 +201,5 @@ func proxyOf(node *corev3.Node) (*Proxy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node metadata %q: %w", metadataKey, err)
 	}
-	if p.captured() && !p.HasInternalListeners {
-		return nil, errNoInternalListeners
-	}
-	return p, nil
+	return p, p.checkCurrent(node)
 }

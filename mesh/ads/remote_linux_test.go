@@ -10,7 +10,7 @@ import (
 )
 
 func TestOtherClustersAreTheLastResort(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		local, _ := w.web.serveReplica("192.0.2.11", new(atomic.Int32))
 		remote := web(httpPort, false) // no server can make a proxy use plaintext for it
@@ -35,7 +35,7 @@ func TestOtherClustersAreTheLastResort(t *testing.T) {
 			})
 		}
 		set(mesh.TLS{}, "", local)
-		w.startCaptured(tool)
+		w.startCaptured()
 		expect("the local endpoint", local.Address)
 		set(mesh.TLS{}, "")
 		expect("no local endpoint", "mtls client")

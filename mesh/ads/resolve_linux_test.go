@@ -44,7 +44,7 @@ func setEgress(table *mesh.Table, passthrough bool) {
 }
 
 // startEgress starts only the client's proxy, with a DNS server and without passthrough.
-func (w *world) startEgress(tool string, ips ...string) *process.Nameserver {
+func (w *world) startEgress(ips ...string) *process.Nameserver {
 	for _, ip := range []string{secondIP, thirdIP, podIP, linkIP, publicIP} {
 		w.web.ip("addr add " + ip + "/32 dev eth0")
 	}
@@ -69,7 +69,7 @@ func (w *world) startEgress(tool string, ips ...string) *process.Nameserver {
 	for _, ip := range ips {
 		proxy.IPs = append(proxy.IPs, netip.MustParseAddr(ip))
 	}
-	c.startEnvoy(tool, proxy)
+	c.startEnvoy(proxy)
 	c.awaitReady()
 	return dns
 }
@@ -119,7 +119,7 @@ func (p *pod) writePEM(name, kind string, der []byte) string {
 }
 
 func TestHostsResolveOnDemand(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		verified := mesh.TLS{Mode: mesh.Simple, CAFile: c.writePEM("ca.pem", "CERTIFICATE", w.ca.Cert.Raw)}
 		put(w.table, opened("api.test", httpPort, mesh.HTTP), opened("api.test", tlsPort, mesh.TCP),
@@ -128,7 +128,7 @@ func TestHostsResolveOnDemand(t *testing.T) {
 			originating(opened("own.example", 81, mesh.HTTP), verified),
 			originating(opened("other.example", 81, mesh.HTTP), verified))
 		c.serve("127.0.0.1:8080", nil, func(http.ResponseWriter, *http.Request) { t.Error("a wildcard has opened loopback") })
-		dns := w.startEgress(tool, clientIP)
+		dns := w.startEgress(clientIP)
 		if n := dns.Queries.Load(); n > 0 {
 			t.Errorf("an idle proxy has sent %d queries", n)
 		}
@@ -139,18 +139,12 @@ func TestHostsResolveOnDemand(t *testing.T) {
 		dns.Set("link.cloud.test", linkIP)
 		dns.Set("local.cloud.test", "127.0.0.1")
 		dns.Set("zero.cloud.test", "0.0.0.0")
-		wildcard := func(open, closed string) string {
-			if tool == process.OldestEnvoy {
-				return closed
-			}
-			return open
-		}
 		for _, x := range [][2]string{
 			{"https://api.test:8443", `tls "api.test" 0`}, {"http://API.test.:8080", "plain"}, {"http://api.test:8081", "closed"},
 			{"http://own.example:81", `tls "own.example" 0`}, {"http://other.example:81", "503"},
-			{"http://a.b.cloud.test:8080", wildcard("plain", "503")},
-			{"https://a.b.cloud.test:8443", wildcard(`tls "a.b.cloud.test" 0`, "closed")},
-			{"http://own.example", wildcard(`tls "own.example" 0`, "503")}, {"http://other.example", "503"},
+			{"http://a.b.cloud.test:8080", "plain"},
+			{"https://a.b.cloud.test:8443", `tls "a.b.cloud.test" 0`},
+			{"http://own.example", `tls "own.example" 0`}, {"http://other.example", "503"},
 			{"http://cloud.test:8080", "503"}, {"https://evilcloud.test:8443", "closed"},
 			{"http://pod.cloud.test:8080", "503"}, {"https://pod.cloud.test:8443", "closed"},
 			{"http://link.cloud.test:8080", "503"}, {"https://link.cloud.test:8443", "closed"},
@@ -163,7 +157,7 @@ func TestHostsResolveOnDemand(t *testing.T) {
 			}
 		}
 		for host, want := range map[string]string{
-			"api.test": "plain", "api.test:8081": "plain", "a.b.cloud.test:8081": wildcard("plain", "503"),
+			"api.test": "plain", "api.test:8081": "plain", "a.b.cloud.test:8081": "plain",
 			"api.test:x":                     "503",
 			"evilcloud.test:8080.cloud.test": "503", webIP + ":1.cloud.test": "503",
 		} {
@@ -183,12 +177,12 @@ func TestHostsResolveOnDemand(t *testing.T) {
 }
 
 func TestHostsUseThePodsAddressFamily(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		put(w.table, opened("api.test", 9000, mesh.HTTP), opened("db.test", greeterPort, mesh.Unknown))
 		w.web.serve(":9000", nil, func(out http.ResponseWriter, r *http.Request) {
 			fmt.Fprint(out, r.Context().Value(http.LocalAddrContextKey))
 		})
-		dns := w.startEgress(tool, "fd00::1")
+		dns := w.startEgress("fd00::1")
 		dns.Set("api.test", webIP, "fd00::2")
 		dns.Set("db.test", webIP, "fd00::2")
 		if got := w.client.getAt("fd00::2", "http://api.test:9000"); got != "[fd00::2]:9000" {
@@ -209,7 +203,7 @@ func externalHost(host string, number uint16, protocol mesh.Protocol, account st
 }
 
 func TestTCPNamesAndSubnetsOpenOnlyTheirAddresses(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		put(w.table, opened("db.test", greeterPort, mesh.Unknown), opened("cache.test", greeterPort, mesh.Unknown),
 			opened("gone.test", greeterPort, mesh.Unknown),
@@ -217,7 +211,7 @@ func TestTCPNamesAndSubnetsOpenOnlyTheirAddresses(t *testing.T) {
 			originating(opened("own.example", httpPort, mesh.HTTP), mesh.TLS{Mode: mesh.Simple, SkipVerify: true}),
 			originating(opened("db.test", 6379, mesh.Unknown), mesh.TLS{Mode: mesh.Simple, SkipVerify: true}),
 			externalHost("db.test", streamPort, mesh.TCP, "client"), externalHost("cache.test", streamPort, mesh.TCP, "other"))
-		dns := w.startEgress(tool, clientIP)
+		dns := w.startEgress(clientIP)
 		if n := dns.Queries.Load(); n > 0 {
 			t.Errorf("an idle proxy has sent %d queries", n)
 		}
@@ -266,7 +260,7 @@ func webSocket(t *testing.T, conn net.Conn, host string) *echo {
 }
 
 func TestARemovalClosesOnlyItsConnections(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		address := opened("address.test", greeterPort, mesh.TCP)
 		address.Outside = new(mesh.Outside)
@@ -284,7 +278,7 @@ func TestARemovalClosesOnlyItsConnections(t *testing.T) {
 		put(w.table, entries...)
 		put(w.table, opened("kept.test", streamPort, mesh.HTTP), opened("kept.test", greeterPort, mesh.Unknown),
 			externalHost("kuma.test", streamPort, mesh.HTTP, "client"), virtual("client"))
-		dns := w.startEgress(tool, clientIP)
+		dns := w.startEgress(clientIP)
 		for _, host := range []string{"api.test", "kuma.test", "db.test"} {
 			dns.Set(host, webIP)
 		}
@@ -321,13 +315,13 @@ func TestARemovalClosesOnlyItsConnections(t *testing.T) {
 }
 
 func TestAnEntryChangesNothingForOtherHosts(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		entry := func(host string) *mesh.Destination {
 			return originating(opened(host, barePort, mesh.HTTP), mesh.TLS{Mode: mesh.Simple, SkipVerify: true})
 		}
 		put(w.table, entry("a.test"), opened("a.test", greeterPort, mesh.HTTP), opened("db.test", greeterPort, mesh.Unknown))
-		dns := w.startEgress(tool, clientIP)
+		dns := w.startEgress(clientIP)
 		dns.Set("a.test", webIP)
 		dns.Set("b.test", webIP)
 		setEgress(w.table, true)
@@ -363,7 +357,7 @@ func TestAnEntryChangesNothingForOtherHosts(t *testing.T) {
 }
 
 func TestClientCertificatesReload(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		settings := mesh.TLS{Mode: mesh.Mutual, SANs: []string{"own.example"}, CAFile: c.writePEM("ca.crt", "CERTIFICATE", w.ca.Cert.Raw)}
 		renew := func(account string) {
@@ -383,7 +377,7 @@ func TestClientCertificatesReload(t *testing.T) {
 		external := externalHost("kuma.test", 9000, mesh.HTTP, "client")
 		external.External.Backends[0].TLS = settings
 		put(w.table, entry, missing, external)
-		dns := w.startEgress(tool, clientIP) // a missing Secret does not keep it from starting
+		dns := w.startEgress(clientIP) // a missing Secret does not keep it from starting
 		await := func(host, want string) {
 			t.Helper()
 			dns.Set(host, webIP)
@@ -409,7 +403,7 @@ func TestRoutesEndWithTheADSStream(t *testing.T) {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), ioTimeout)
 	defer cancel()
-	node := pkitest.Must((&ads.Proxy{HasInternalListeners: true}).Node())
+	node := pkitest.Must(new(ads.Proxy).Node())
 	main := pkitest.Must(discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(ctx))
 	must(t, main.Send(&discoveryv3.DeltaDiscoveryRequest{Node: node, TypeUrl: ads.ClusterType}))
 	routes := pkitest.Must(rdsv3.NewRouteDiscoveryServiceClient(conn).StreamRoutes(ctx))
@@ -424,7 +418,7 @@ func TestRoutesEndWithTheADSStream(t *testing.T) {
 }
 
 func TestBlockedCallsExplainThemselves(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		expectReason := func(address, host, want string) {
 			conn := c.openAt(address)
@@ -436,11 +430,9 @@ func TestBlockedCallsExplainThemselves(t *testing.T) {
 			}
 		}
 		put(w.table, opened("*.cloud.test", 81, mesh.HTTP))
-		dns := w.startEgress(tool, clientIP)
+		dns := w.startEgress(clientIP)
 		dns.Set("pod.cloud.test", podIP)
-		if tool != process.OldestEnvoy {
-			expectReason(thirdIP+":81", "pod.cloud.test", "see mesh.clusterNetworks")
-		}
+		expectReason(thirdIP+":81", "pod.cloud.test", "see mesh.clusterNetworks")
 		for i, ip := range []string{thirdIP, publicIP, thirdIP, publicIP} {
 			if i == 2 {
 				put(w.table, opened("api.test", 80, mesh.HTTP), opened("192.0.2.0/31", 443, mesh.TCP))
@@ -457,7 +449,7 @@ func TestBlockedCallsExplainThemselves(t *testing.T) {
 }
 
 func TestAHostThatTakesItsPortGetsTheRefusedConnections(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		taker := func(port uint16) *mesh.Destination {
 			d := opened("pool.test", port, mesh.Unknown)
@@ -470,7 +462,7 @@ func TestAHostThatTakesItsPortGetsTheRefusedConnections(t *testing.T) {
 				fmt.Fprint(out, r.Context().Value(http.LocalAddrContextKey))
 			})
 		}
-		dns := w.startEgress(tool, clientIP)
+		dns := w.startEgress(clientIP)
 		dns.Set("pool.test", webIP)
 		dns.Set("db.test", secondIP)
 		for _, x := range [][3]string{

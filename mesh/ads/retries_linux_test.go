@@ -47,7 +47,7 @@ func (p *pod) serveFragile(port int, hits *atomic.Int32) {
 
 func TestADeliveredRequestGoesToNoFurtherPod(t *testing.T) {
 	const replicas = 5
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		type variant struct {
 			proxied, http2 bool
 			hits           [replicas]atomic.Int32
@@ -70,7 +70,7 @@ func TestADeliveredRequestGoesToNoFurtherPod(t *testing.T) {
 			ports = append(ports, p)
 		}
 		put(w.table, service("web", 1, ports...))
-		w.startCaptured(tool)
+		w.startCaptured()
 		for n, v := range variants {
 			get := func(path string) string {
 				transport := w.client.transport(captured)
@@ -111,11 +111,11 @@ func TestADeliveredRequestGoesToNoFurtherPod(t *testing.T) {
 
 // Until its readiness probe fails, a pod whose application has exited is still preferred, and its proxy still answers.
 func TestARequestThatNoLocalApplicationTakesFailsOver(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		p := port(80, mesh.HTTP, web(exitedPort, true))
 		p.Remote = []mesh.Endpoint{{Address: webIP, Port: httpPort, MTLS: true, Cluster: "west"}}
 		put(w.table, service("web", 1, p))
-		w.startCaptured(tool)
+		w.startCaptured()
 		w.client.expectGet(uncaptured, fmt.Sprint("http://", webIP, ":", httpPort), "plain")
 		for i := range 10 {
 			if got := w.client.post("http://10.96.0.1/", "!"); got != "mtls client" {

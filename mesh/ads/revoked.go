@@ -31,11 +31,11 @@ func (o *own) addPeerReports(r *resources) {
 		for _, chain := range l.FilterChains {
 			switch {
 			case requiresCertificate(chain):
-				o.reportPeers(chain, "%DOWNSTREAM_PEER_CERT%", o.proxy.Federated)
+				reportPeers(chain, "%DOWNSTREAM_PEER_CERT%", o.proxy.Federated)
 				checkClients(chain, o.proxy.Federated)
 			case l.TrafficDirection != corev3.TrafficDirection_OUTBOUND: // no peer has a certificate here
 			case !slices.Contains([]string{blockedCluster, passthroughCluster, byNameChain}, chain.Name):
-				o.reportPeers(chain, "%UPSTREAM_PEER_CERT%", true, satisfies(toMeshPeer)) // secure naming binds it
+				reportPeers(chain, "%UPSTREAM_PEER_CERT%", true, satisfies(toMeshPeer)) // secure naming binds it
 			}
 		}
 	})
@@ -48,10 +48,7 @@ func requiresCertificate(chain *listenerv3.FilterChain) bool {
 
 // reportPeers makes a chain report its peers' certificates, given as a format string. bound is passed on to
 // closures.List.Judge by the log's name. The filters in only further limit what is reported.
-func (o *own) reportPeers(chain *listenerv3.FilterChain, certificate string, bound bool, only ...*logFilter) {
-	if !o.proxy.recent { // an older Envoy has no tags with a format string
-		return
-	}
+func reportPeers(chain *listenerv3.FilterChain, certificate string, bound bool, only ...*logFilter) {
 	config := reportConfig("")
 	config.LogName = closer.PeersLog
 	if bound {
@@ -91,15 +88,4 @@ func checkClients(chain *listenerv3.FilterChain, bound bool) {
 	chain.Filters = slices.Insert(withCloser(chain.Filters), 1, networkFilter("began", &tcpstatev3.Config{
 		OnNewConnection: []*statev3.FilterStateValue{textState(closer.BeganKey, began)},
 	}))
-}
-
-// NotClosing returns a line for SyncRequest.not_enforcing if a proxy cannot report its peers' certificates.
-func (s *Server) NotClosing() []string {
-	for _, p := range s.Proxies() {
-		if p.Outdated { // only one such proxy is reported
-			return []string{"the proxy of " + p.Workload + " keeps revoked peers' TCP connections and long requests " +
-				"open: it needs Envoy 1.40"}
-		}
-	}
-	return nil
 }

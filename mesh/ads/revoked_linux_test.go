@@ -30,10 +30,10 @@ func (w *world) keptConnection(as *trust.Identity) func() string {
 
 // The proxy has no CRLs here, as under an external root without siblings. test/e2e has the table of all revocations.
 func TestARevokedClientGetsNoRequestThroughWithoutCRLs(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		setPassthrough(w.table, false)
 		w.serveStreams()
-		w.web.startGenerated(tool)
+		w.web.startGenerated()
 		thief, honest := issue(w.ca, "thief"), issue(w.ca, "honest")
 		stolen, unused := w.keptConnection(thief), w.keptConnection(issue(w.ca, "idle"))
 		for _, request := range []func() string{stolen, unused} {
@@ -47,9 +47,6 @@ func TestARevokedClientGetsNoRequestThroughWithoutCRLs(t *testing.T) {
 			t.Errorf("the open connection gets %s", got)
 		}
 		w.web.expect("the open connection", "closed", stolen)
-		if lines := w.web.NotClosing(); (len(lines) > 0) != (tool == "envoy-oldest") {
-			t.Errorf("the agent reports %q", lines)
-		}
 
 		w.web.agent.stop()
 		if got := unused(); got != "200" {

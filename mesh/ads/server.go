@@ -3,6 +3,7 @@ package ads
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -45,6 +46,12 @@ type Workload struct {
 	Close func(_ context.Context, handle [12]byte, reason string) error
 }
 
+// fullName returns NAMESPACE/NAME. A workload without a name goes by its service account.
+func (w *Workload) fullName() string {
+	client, _ := w.Client()
+	return client.Namespace + "/" + cmp.Or(w.Name, client.ServiceAccount)
+}
+
 // Config configures a Server.
 type Config struct {
 	// Attest returns the workload of a stream's caller. An error refuses it; its text is logged but not sent.
@@ -82,6 +89,7 @@ type Server struct {
 
 	pushes, nacks *prometheus.CounterVec
 	complaints    complaints
+	refusals      refusals
 
 	mu       sync.Mutex // guards the rest
 	streams  map[*stream]bool
@@ -205,12 +213,15 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 	}
 	proxy, err := proxyOf(first.GetNode())
 	if err != nil {
-		st.logger.Warn("proxy refused", "workload", w.Name, "error", err.Error())
-		return status.Error(codes.InvalidArgument, err.Error())
+		// An outdated proxy keeps trying, and is logged only once.
+		if reason, outdated := errors.AsType[outdatedError](err); !outdated || s.refusals.add(w.fullName(), reason) {
+			st.logger.Warn("proxy refused", "workload", w.fullName(), "error", err.Error())
+		}
+		return refusedError(err)
 	}
 	st.own.proxy = proxy
 	st.own.mldsa = xds.AcceptsMLDSA(first.GetNode())
-	defer s.attach(st, first.GetNode())()
+	defer s.attach(st)()
 	if len(proxy.Certificates) > 0 {
 		defer s.complaints.add(w, &complaint{problem: unchecked, ofProxy: true})()
 	}
@@ -219,6 +230,11 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 	}
 	defer st.releaseTopics()
 	return st.serve(conn, first, started)
+}
+
+// refusedError tells a proxy why proxyOf has rejected it.
+func refusedError(err error) error {
+	return status.Error(codes.InvalidArgument, "Chancery cannot configure this proxy: "+err.Error())
 }
 
 // A proxy's first exchange takes megabytes, so only a few run at once. The time limits keep a slow or stuck proxy from

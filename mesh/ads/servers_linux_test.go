@@ -86,14 +86,11 @@ func openings() []string {
 func TestNoFirstLineCarriesHTTPToRealServers(t *testing.T) {
 	const last = "Host: web\r\nConnection: close\r\nX-Forwarded-Client-Cert: forged\r\n\r\n"
 	const second = "Host: web\r\nConnection: keep-alive\r\n\r\nGET /admin HTTP/1.1\r\n" + last
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-		if tool == process.OldestEnvoy && !process.Full() {
-			t.Skip("set CHANCERY_FULL=1")
-		}
+	inWorld(t, func(t *testing.T, w *world) {
 		w.web.startRealServers()
 		setPassthrough(w.table, true)
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict})
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		send := func(port int, alpn, stream string) string {
 			return exchange(tls.Client(pkitest.Must(c.dial(uncaptured, fmt.Sprint(webIP, ":", port))), &tls.Config{

@@ -119,96 +119,90 @@ func (e *edge) startServers() {
 
 func TestWhatReachesAdminWasAllowedForAdmin(t *testing.T) {
 	t.Parallel()
-	process.EachEnvoy(t, func(t *testing.T, tool string) {
-		e := newEdge(t, tool)
-		e.startServers()
-		e.label(policy.Disable, gateway.ProxiesLabel, "0")
-		policies := pkitest.Must(policy.NewEffective(e.set))
-		for _, port := range []string{":8000", ":8001"} {
-			e.expect("http://"+webIP+port, "public", nil)
-			meant := 0
-			for _, s := range spellings() {
-				got := e.client.exchange(uncaptured, webIP+port, request(s[0], s[1]))
-				if got == "restricted" {
-					t.Errorf("%s: %q passes the rule", port, s)
-				}
-				if e.web.exchange(uncaptured, "127.0.0.1"+port, request(s[0], s[1])) == "restricted" {
-					meant++
-				}
-				d := policies.Decide(policy.Query{
-					Peer:    policy.Peer{Source: netip.MustParseAddr(clientIP)},
-					Request: &policy.Request{Method: "GET", Path: s[0], Host: s[1]},
-				})
-				// The oldest Envoy does not take "..;x" for a dot segment, and so refuses the path for its semicolon.
-				stricter := tool == process.OldestEnvoy && got == "403" && strings.Contains(s[0], ".;")
-				decided := s[0][0] == '/' && (got == "public" || got == "403") && !stricter
-				if decided && (d.Outcome == policy.Allowed) != (got == "public") {
-					t.Errorf("%s: %q gets %s, but Decide says: %s", port, s, got, d.Why)
-				}
+	e := newEdge(t)
+	e.startServers()
+	e.label(policy.Disable, gateway.ProxiesLabel, "0")
+	policies := pkitest.Must(policy.NewEffective(e.set))
+	for _, port := range []string{":8000", ":8001"} {
+		e.expect("http://"+webIP+port, "public", nil)
+		meant := 0
+		for _, s := range spellings() {
+			got := e.client.exchange(uncaptured, webIP+port, request(s[0], s[1]))
+			if got == "restricted" {
+				t.Errorf("%s: %q passes the rule", port, s)
 			}
-			if meant < 200 {
-				t.Errorf("%s: without the proxy, only %d spellings are restricted", port, meant)
+			if e.web.exchange(uncaptured, "127.0.0.1"+port, request(s[0], s[1])) == "restricted" {
+				meant++
 			}
-		}
-		arrives := func(sent, want string) {
-			t.Helper()
-			e.web.expect(sent, want, func() string {
-				return e.client.exchange(uncaptured, webIP+":8002", request(sent, "a.example"))
+			d := policies.Decide(policy.Query{
+				Peer:    policy.Peer{Source: netip.MustParseAddr(clientIP)},
+				Request: &policy.Request{Method: "GET", Path: s[0], Host: s[1]},
 			})
+			decided := s[0][0] == '/' && (got == "public" || got == "403")
+			if decided && (d.Outcome == policy.Allowed) != (got == "public") {
+				t.Errorf("%s: %q gets %s, but Decide says: %s", port, s, got, d.Why)
+			}
 		}
-		for _, honest := range []string{"/projects/group%2Fproject", "/api/queues/%2F/orders", "/@scope%2fname", "/a%5Cb"} {
-			arrives(honest, honest)
+		if meant < 200 {
+			t.Errorf("%s: without the proxy, only %d spellings are restricted", port, meant)
 		}
-		arrives("/a//b", "/a/b")
-		arrives("/a%2F..%2Fb", "403")
-		e.expect("http://"+webIP+":8001/a;x/b", "403", nil)
-		e.label(policy.Disable, gateway.ProxiesLabel, "0", gateway.DecodePathsLabel, "true")
-		arrives("/api/queues/%2F/orders", "/api/queues/orders")
-		e.label(policy.Disable, gateway.HTTPSLabel, "8000", gateway.KeepPathsLabel, "true")
-		e.expect("http://"+webIP+":8001/a;x/b", "public", nil)
-		e.expect("https://"+webIP+":8000/client", "[192.0.2.1][192.0.2.1, 127.0.0.6][https][192.0.2.2:8000]", http.Header{
-			"X-Real-Ip": {office}, "X-Forwarded-For": {office}, "X-Forwarded-Host": {"forged"}, "X-Forwarded-Proto": {"ftp"},
+	}
+	arrives := func(sent, want string) {
+		t.Helper()
+		e.web.expect(sent, want, func() string {
+			return e.client.exchange(uncaptured, webIP+":8002", request(sent, "a.example"))
 		})
+	}
+	for _, honest := range []string{"/projects/group%2Fproject", "/api/queues/%2F/orders", "/@scope%2fname", "/a%5Cb"} {
+		arrives(honest, honest)
+	}
+	arrives("/a//b", "/a/b")
+	arrives("/a%2F..%2Fb", "403")
+	e.expect("http://"+webIP+":8001/a;x/b", "403", nil)
+	e.label(policy.Disable, gateway.ProxiesLabel, "0", gateway.DecodePathsLabel, "true")
+	arrives("/api/queues/%2F/orders", "/api/queues/orders")
+	e.label(policy.Disable, gateway.HTTPSLabel, "8000", gateway.KeepPathsLabel, "true")
+	e.expect("http://"+webIP+":8001/a;x/b", "public", nil)
+	e.expect("https://"+webIP+":8000/client", "[192.0.2.1][192.0.2.1, 127.0.0.6][https][192.0.2.2:8000]", http.Header{
+		"X-Real-Ip": {office}, "X-Forwarded-For": {office}, "X-Forwarded-Host": {"forged"}, "X-Forwarded-Proto": {"ftp"},
 	})
 }
 
 func TestAGatewayPassesOnOnlyWhatItsProxiesSay(t *testing.T) {
 	t.Parallel()
-	process.EachEnvoy(t, func(t *testing.T, tool string) {
-		e := newEdge(t, tool)
-		e.web.serve(":7000", nil, func(out http.ResponseWriter, r *http.Request) {
-			r.Header.Del("X-Envoy-External-Address")
-			fmt.Fprint(out, r.Header)
-		})
-		expect := func(port, text, want string) {
-			t.Helper()
-			e.web.expect(text, want, func() string { return e.client.exchange(uncaptured, webIP+port, text) })
-		}
-		forged := request("/", "a.example", "X-Forwarded-For: 10.6.6.6, [2001:db8::7]:443", "X-Forwarded-Proto: https",
-			"X-Real-Ip: a", "X_Real_Ip: a", "Forwarded: a", "True-Client-Ip: a", "X-Original-Url: /admin",
-			"X_Forwarded_For: a", "X-Forwarded-Prefix: /a")
-		e.label(policy.Disable, gateway.ProxiesLabel, "0")
-		expect(":7000", forged, "map[X-Forwarded-For:[192.0.2.1] X-Forwarded-Proto:[http] X-Real-Ip:[192.0.2.1]]")
-		e.label(policy.Disable, gateway.ProxiesLabel, "1")
-		expect(":7000", forged, "map[X-Forwarded-For:[2001:db8::7,192.0.2.1] X-Forwarded-Prefix:[/a] "+
-			"X-Forwarded-Proto:[https] X-Real-Ip:[2001:db8::7]]")
-		expect(":8081", request("/", "a.example"), "plain")
-		for _, unreadable := range []string{"unknown", office + ",", "999.1.1.1", office + ":x"} {
-			expect(":8081", request("/", "a.example", "X-Forwarded-For: "+unreadable), "403")
-		}
-		e.label(policy.Disable, gateway.ProxiesLabel, "16")
-		expect(":8081", request("/admin", "a", "X-Forwarded-For: "+office+":1"+strings.Repeat(", 10.0.0.1", 15)), "plain")
-		expect(":8081", request("/", "a", "X-Forwarded-For: "+office), "403")
-
-		e.label(policy.Disable, gateway.ProxyProtocolLabel, "8081")
-		admin := request("/admin", "a.example")
-		// The headers name other destinations, to which the proxy must not connect.
-		expect(":8081", "PROXY TCP4 "+office+" "+webIP+" 5000 7000\r\n"+admin, "plain")
-		expect(":8081", "PROXY TCP4 10.6.6.6 203.0.113.1 5000 443\r\n"+admin, "403")
-		expect(":8081", "PROXY TCP6 2001:db8::7 fd00::2 5000 7000\r\n"+request("/", "a"), "closed")
-		expect(":8081", request("/", "a.example"), "closed")
-		expect(":8080", request("/", "a.example"), "plain")
-		const version2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c" + "\xc6\x33\x64\x07" + "\x7f\x00\x00\x01" + "\x13\x88\x3a\x98"
-		expect(":8081", version2+admin, "plain")
+	e := newEdge(t)
+	e.web.serve(":7000", nil, func(out http.ResponseWriter, r *http.Request) {
+		r.Header.Del("X-Envoy-External-Address")
+		fmt.Fprint(out, r.Header)
 	})
+	expect := func(port, text, want string) {
+		t.Helper()
+		e.web.expect(text, want, func() string { return e.client.exchange(uncaptured, webIP+port, text) })
+	}
+	forged := request("/", "a.example", "X-Forwarded-For: 10.6.6.6, [2001:db8::7]:443", "X-Forwarded-Proto: https",
+		"X-Real-Ip: a", "X_Real_Ip: a", "Forwarded: a", "True-Client-Ip: a", "X-Original-Url: /admin",
+		"X_Forwarded_For: a", "X-Forwarded-Prefix: /a")
+	e.label(policy.Disable, gateway.ProxiesLabel, "0")
+	expect(":7000", forged, "map[X-Forwarded-For:[192.0.2.1] X-Forwarded-Proto:[http] X-Real-Ip:[192.0.2.1]]")
+	e.label(policy.Disable, gateway.ProxiesLabel, "1")
+	expect(":7000", forged, "map[X-Forwarded-For:[2001:db8::7,192.0.2.1] X-Forwarded-Prefix:[/a] "+
+		"X-Forwarded-Proto:[https] X-Real-Ip:[2001:db8::7]]")
+	expect(":8081", request("/", "a.example"), "plain")
+	for _, unreadable := range []string{"unknown", office + ",", "999.1.1.1", office + ":x"} {
+		expect(":8081", request("/", "a.example", "X-Forwarded-For: "+unreadable), "403")
+	}
+	e.label(policy.Disable, gateway.ProxiesLabel, "16")
+	expect(":8081", request("/admin", "a", "X-Forwarded-For: "+office+":1"+strings.Repeat(", 10.0.0.1", 15)), "plain")
+	expect(":8081", request("/", "a", "X-Forwarded-For: "+office), "403")
+
+	e.label(policy.Disable, gateway.ProxyProtocolLabel, "8081")
+	admin := request("/admin", "a.example")
+	// The headers name other destinations, to which the proxy must not connect.
+	expect(":8081", "PROXY TCP4 "+office+" "+webIP+" 5000 7000\r\n"+admin, "plain")
+	expect(":8081", "PROXY TCP4 10.6.6.6 203.0.113.1 5000 443\r\n"+admin, "403")
+	expect(":8081", "PROXY TCP6 2001:db8::7 fd00::2 5000 7000\r\n"+request("/", "a"), "closed")
+	expect(":8081", request("/", "a.example"), "closed")
+	expect(":8080", request("/", "a.example"), "plain")
+	const version2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c" + "\xc6\x33\x64\x07" + "\x7f\x00\x00\x01" + "\x13\x88\x3a\x98"
+	expect(":8081", version2+admin, "plain")
 }

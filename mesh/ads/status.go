@@ -23,8 +23,6 @@ type Status struct {
 	Rejections []string
 	// Unsupported says which part of the mesh's configuration the proxy cannot apply, or is empty.
 	Unsupported string
-	// Outdated is set if the proxy's Envoy is older than 1.40.
-	Outdated bool
 	// ClosesAt is when the proxy closes the connections of listeners that changed when it connected, or zero.
 	ClosesAt time.Time
 }
@@ -41,7 +39,7 @@ func (s *Server) Proxies() (all []Status) {
 
 // String returns the /proxies page.
 func (s *Server) String() string {
-	var lines []string
+	lines := s.refusals.lines()
 	for _, p := range s.Proxies() {
 		state := "updating"
 		switch {
@@ -67,9 +65,7 @@ func (s *stream) status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
-	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded, s.own.precheck.missing)
-	// The style is set once the proxy has been configured. Before that, own.proxy may be nil.
-	st.Outdated = s.style != nil && !s.own.proxy.recent
+	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded)
 	if time.Now().Before(s.closesAt) {
 		st.ClosesAt = s.closesAt
 	}

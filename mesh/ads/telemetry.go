@@ -36,13 +36,6 @@ const (
 	adminQuery = "/stats/prometheus?filter=^(chancery[.]|server[.]stats_overflow[.]counter$)"
 )
 
-// isRecent reports whether an Envoy is version 1.40 or later. Among other things, only those can limit the series of
-// its counters, and filter the addresses that it resolves.
-func isRecent(node *corev3.Node) bool {
-	v := node.GetUserAgentBuildVersion().GetVersion()
-	return v.GetMajorNumber() > 1 || v.GetMinorNumber() >= 40
-}
-
 // bootstrapMetrics adds what the metrics need in a bootstrap.
 func bootstrapMetrics(b *bootstrapv3.Bootstrap, admin netip.AddrPort) {
 	c := staticCluster(adminCluster, addressOf(admin))
@@ -68,17 +61,12 @@ func (p *Proxy) metricsRoutes() []*routev3.Route {
 	r.Action = &routev3.Route_Route{Route: &routev3.RouteAction{
 		ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: adminCluster}, PrefixRewrite: adminQuery,
 	}}
-	if !p.recent {
-		r.Action = &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{
-			Status: http.StatusNotImplemented, Body: inlineText("metrics need Envoy 1.40 or later\n"),
-		}}
-	}
 	return []*routev3.Route{r}
 }
 
 // addCounters adds the counters to every listener that carries the application's traffic.
 func (o *own) addCounters(r *resources) {
-	if !o.proxy.Metrics || !o.proxy.recent {
+	if !o.proxy.Metrics {
 		return
 	}
 	r.editListeners(func(l *listenerv3.Listener) {

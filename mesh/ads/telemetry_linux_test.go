@@ -28,12 +28,12 @@ import (
 const metricsURL = "http://" + webIP + ":15021/metrics"
 
 // startWithMetrics is startCaptured for proxies that serve metrics.
-func (w *world) startWithMetrics(tool string) {
+func (w *world) startWithMetrics() {
 	for p, ip := range map[*pod]string{w.client: clientIP, w.web: webIP} {
 		must(p.t, p.inside(func() error {
 			return capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, capture.Exclusions{})
 		}))
-		p.startEnvoy(tool, ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(ip)}, Metrics: true})
+		p.startEnvoy(ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(ip)}, Metrics: true})
 	}
 	w.client.awaitReady()
 	w.web.awaitReady()
@@ -73,12 +73,12 @@ func newIssuer() (func(*policy.Set), func(subject string) string) {
 }
 
 func TestTokenPrincipalIsLogged(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		verify, sign := newIssuer()
 		_, forge := newIssuer()
 		put(w.table, webService(true))
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict}, verify)
-		w.startCaptured(tool)
+		w.startCaptured()
 		token := sign("alice")
 		w.client.expectGet(captured, "http://10.96.0.1/valid?access_token="+token, "mtls client")
 		w.client.expectGet(captured, "http://10.96.0.1/forged?access_token="+forge("alice"), "401")
@@ -228,10 +228,10 @@ func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 }
 
 func TestMetricsHideTheAdminInterface(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		put(w.table, webService(true))
-		w.startWithMetrics(tool)
+		w.startWithMetrics()
 		c.expectGet(captured, "http://10.96.0.1/", "mtls client")
 		for _, path := range []string{
 			"/stats", "/stats/prometheus", "/config_dump", "/metrics?filter=.", "/metrics/../server_info", "/metrics/",
@@ -245,10 +245,6 @@ func TestMetricsHideTheAdminInterface(t *testing.T) {
 			t.Errorf("POST: %s", r.Status)
 		}
 		c.expectGet(uncaptured, "http://"+webIP+":15000/stats", "closed")
-		if tool == process.OldestEnvoy {
-			c.expectGet(uncaptured, metricsURL, "501")
-			return
-		}
 		w.web.expectSeries("inbound_requests", "{peer=client,code=200} 1")
 		for line := range strings.Lines(c.get(uncaptured, metricsURL)) {
 			if !strings.Contains(line, "envoy_chancery_") && !strings.Contains(line, "envoy_server_stats_overflow") {

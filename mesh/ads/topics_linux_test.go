@@ -35,7 +35,7 @@ func (m *manualTopics) answer(ip string, all ...*mesh.Destination) {
 }
 
 func TestAddressesWaitForAServersAnswer(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		w.web.ip("route add local 10.96.0.0/15 dev lo") // plaintext would get an answer
 		meshed := func(name string, n int) *mesh.Destination {
@@ -60,7 +60,7 @@ func TestAddressesWaitForAServersAnswer(t *testing.T) {
 		}
 		put(w.table, webService(true), meshed("known", 2))
 		setPassthrough(w.table, true)
-		w.startCaptured(tool)
+		w.startCaptured()
 		c.first("http://10.96.0.2:9080/", "mtls client")
 
 		// Until the address is answered, the proxy keeps the cluster that it has.

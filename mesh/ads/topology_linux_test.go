@@ -11,7 +11,7 @@ import (
 )
 
 func TestTopologyHintsAreFollowed(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		c := w.client
 		requests := new(atomic.Int32)
 		onNode, _ := w.web.serveReplica("192.0.2.11", requests)
@@ -47,7 +47,7 @@ func TestTopologyHintsAreFollowed(t *testing.T) {
 		}
 		setZone("east")
 		set("/east", "/north,east", "/west")
-		w.startCaptured(tool)
+		w.startCaptured()
 		expect("the same zone", onNode, inZone)
 		setZone("west")
 		expect("the node's new zone", far)
@@ -70,7 +70,7 @@ func TestTopologyHintsAreFollowed(t *testing.T) {
 }
 
 func TestALargeServiceLoadsOnlyTheDialedEndpoint(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		endpoints := []mesh.Endpoint{web(httpPort, true)}
 		for i := range 6000 {
 			ip := fmt.Sprint("10.2.", i/250, ".", i%250)
@@ -81,7 +81,7 @@ func TestALargeServiceLoadsOnlyTheDialedEndpoint(t *testing.T) {
 		open.Addresses = nil
 		put(w.table, open)
 		setPassthrough(w.table, true)
-		w.startCaptured(tool)
+		w.startCaptured()
 		c := w.client
 		c.first("http://"+webIP+":8080/", "mtls client")
 		if n := c.loaded("10.2."); n > 1 {

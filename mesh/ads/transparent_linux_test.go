@@ -243,7 +243,7 @@ var silentWorkloads = []workload{
 }
 
 // startForWorkloads starts both proxies, and returns the host that leads through them to the servers' ports.
-func (w *world) startForWorkloads(tool string, capture bool) (host string) {
+func (w *world) startForWorkloads(capture bool) (host string) {
 	const shift = 100 // from an application's port to its explicit listener
 	d := service("web", 1)
 	var client, server ads.Proxy
@@ -264,11 +264,11 @@ func (w *world) startForWorkloads(tool string, capture bool) (host string) {
 	}
 	put(w.table, d)
 	if capture {
-		w.startCaptured(tool)
+		w.startCaptured()
 		return "10.96.0.1"
 	}
-	w.web.startEnvoy(tool, server)
-	w.client.startEnvoy(tool, client)
+	w.web.startEnvoy(server)
+	w.client.startEnvoy(client)
 	w.web.awaitReady()
 	w.client.awaitReady()
 	return "127.0.0.1"
@@ -276,20 +276,17 @@ func (w *world) startForWorkloads(tool string, capture bool) (host string) {
 
 func TestWorkloadsBehaveAsWithoutProxies(t *testing.T) {
 	t.Parallel()
-	process.EachEnvoy(t, func(t *testing.T, tool string) {
-		t.Parallel()
-		for _, form := range sized([]string{"captured"}, []string{"captured", "explicit"}) {
-			t.Run(form, func(t *testing.T) {
-				t.Parallel()
-				compareWorkloads(t, newWorld(t), tool, form == "captured")
-			})
-		}
-	})
+	for _, form := range sized([]string{"captured"}, []string{"captured", "explicit"}) {
+		t.Run(form, func(t *testing.T) {
+			t.Parallel()
+			compareWorkloads(t, newWorld(t), form == "captured")
+		})
+	}
 }
 
-func compareWorkloads(t *testing.T, w *world, tool string, capture bool) {
+func compareWorkloads(t *testing.T, w *world, capture bool) {
 	servers := serveWorkloads(w.web)
-	host := w.startForWorkloads(tool, capture)
+	host := w.startForWorkloads(capture)
 	run := func(x workload, limit time.Duration, from *pod, host string) string {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()

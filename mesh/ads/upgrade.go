@@ -13,7 +13,7 @@ import (
 // from one release to the next, which a test checks against a golden file.
 
 // listenerMark starts the version of each listener. A release that does drain connections appends a segment to it, so
-// that announceDrain notices. The start must stay, because an agent of 0.8.0 changes the listeners that lack it.
+// that announceDrain notices. It must stay otherwise, or each running proxy would be sent its listeners again.
 const listenerMark = "2/h/3/"
 
 // drainTime is Envoy's default for how long the connections of a changed listener may stay open.

@@ -48,8 +48,8 @@ type proxyForm struct {
 func proxyForms() map[string]proxyForm {
 	ips := []netip.Addr{netip.MustParseAddr(webIP), netip.MustParseAddr("fd00::2")}
 	ready := netip.MustParseAddrPort("0.0.0.0:15021")
-	injected := ads.Proxy{IPs: ips, HasInternalListeners: true, Ready: ready}
-	counting := ads.Proxy{IPs: ips[:1], HasInternalListeners: true, Ready: ready, Metrics: true, AccessLog: mesh.LogExceptions}
+	injected := ads.Proxy{IPs: ips, Ready: ready}
+	counting := ads.Proxy{IPs: ips[:1], Ready: ready, Metrics: true, AccessLog: mesh.LogExceptions}
 	explicit := injected
 	explicit.Inbound = []ads.Inbound{pkitest.Must(ads.ParseInbound("7000=8080"))}
 	for _, out := range []string{"7001=shop/web:80", "7002=shop/web:81", "7003=shop/web:3306"} {
@@ -87,7 +87,7 @@ func proxyForms() map[string]proxyForm {
 			viaEgress(externalService("240.0.0.2", httpPort, mesh.HTTP)), closing,
 		}},
 		"waypoint": {
-			proxy:  ads.Proxy{IPs: ips, HasInternalListeners: true, Ready: ready, Waypoint: true},
+			proxy:  ads.Proxy{IPs: ips, Ready: ready, Waypoint: true},
 			labels: waypoint.Workload.Labels, destinations: []*mesh.Destination{behindWaypoint("cart", 2)},
 		},
 	}

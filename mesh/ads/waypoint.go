@@ -108,6 +108,8 @@ func (o *own) waypointListener() *listenerv3.Listener {
 		o.unsupported = fmt.Sprintf("a waypoint serves %d Services, so %s and those after it stay closed",
 			maxWaypointServices, served[maxWaypointServices])
 		served = served[:maxWaypointServices]
+	default:
+		o.unsupported = ""
 	}
 	byAddress := map[string]*onMatch{"": useChain(noChain)} // a map needs an entry
 	if pods != nil {
@@ -170,7 +172,7 @@ func (o *own) addWaypointChains(
 		if o.precheck.used {
 			add("tcp|"+cluster+prechecked, ifIdentified(precheckName, o.precheckedTCP(chain, cluster, scope, "%UPSTREAM_HOST%")))
 		}
-		return useChain("tcp|" + cluster + o.precheckSuffix(0, protocol))
+		return useChain("tcp|" + cluster + o.precheckSuffix(0))
 	}
 	if protocol == mesh.TCP {
 		return addTCP(slices.Clone)

@@ -82,7 +82,7 @@ func behindWaypoint(name string, n int) *mesh.Destination {
 }
 
 func TestWaypointEnforcesPolicies(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		p := w.client
 		w.serveStreams()
 		guarded := behindWaypoint("web", 1)
@@ -113,7 +113,7 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 		p.enforce(strict, verify, authorize("known", policy.Allow, fromAccount("client"), fromAccount("admin"), token),
 			authorize("secret", policy.Deny, secret), authorize("ask", policy.Custom, onPath("/ask")),
 			authorize("watch", policy.Audit, secret), asWaypoint)
-		p.startEnvoy(tool, ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+		p.startEnvoy(ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
 		p.awaitReady()
 		const at = "10.96.0.1:80"
 		for _, x := range []struct{ caller, dialed, path, header, want string }{
@@ -141,7 +141,7 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 		if got := readLine(p.viaZtunnel("", "10.96.0.2:3306")); got != "closed" {
 			t.Errorf("a caller without an identity reads %q", got)
 		}
-		if got := readLine(p.viaZtunnel(id("other"), "10.96.0.1:3306")); got != "closed" && tool != "envoy-oldest" {
+		if got := readLine(p.viaZtunnel(id("other"), "10.96.0.1:3306")); got != "closed" {
 			t.Errorf("a denied caller reads %q", got)
 		}
 		if got := p.get(uncaptured, "http://127.0.0.1:15088"); got != "closed" {
@@ -226,7 +226,7 @@ func TestAWaypointServesWithAFindingUntilItIsGuarded(t *testing.T) {
 }
 
 func TestWaypointServesThePodsThatUseIt(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		p := w.client
 		w.serveStreams()
 		pods := &mesh.Destination{Name: "shop/pods:wp", Waypoints: []string{"wp"}}
@@ -244,7 +244,7 @@ func TestWaypointServesThePodsThatUseIt(t *testing.T) {
 		secret.To[0][1].Values = []policy.Value{{Type: policy.Port, Number: httpPort}} // the pod's port
 		p.enforce(strict, known, authorize("secret", policy.Deny, secret),
 			authorize("service", policy.Allow, fromAccount("other")), asWaypoint, onGateway)
-		p.startEnvoy(tool, ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+		p.startEnvoy(ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
 		p.awaitReady()
 		if got := fmt.Sprint(p.Complaints()); got != "[]" {
 			t.Errorf("a waypoint whose pods are scaled to zero reports %s", got)

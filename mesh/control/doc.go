@@ -147,8 +147,7 @@
 //   - A host, on an HTTP or TLS port: the proxy recognizes it by the `Host` of a request, whatever port that has, or by
 //     the TLS server name. It resolves the name itself, so a client gains nothing by sending that name to another
 //     address.
-//   - A wildcard, on such a port: the proxy does the same for every name below it. This needs Envoy 1.40. An older one
-//     keeps the names closed, and raises `proxy.unsupported`.
+//   - A wildcard, on such a port: the proxy does the same for every name below it.
 //   - A host, on a TCP port: the proxy connects to the address that the client dialed, if the host resolves to it.
 //   - An address or a subnet: the proxy connects to the address that the client dialed, unless `resolution` says
 //     otherwise.

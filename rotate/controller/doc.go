@@ -53,7 +53,6 @@
 //   - Under TLS 1.3, Envoy does not report that a peer has rejected its certificate. The agent counts closed
 //     connections instead, from the moment that the caller's SVID changes its root. A TCP health check that only
 //     connects hides these failures.
-//   - Envoy 1.36 does not say why it rejects a peer, so a reused pod address can pause a rotation.
 //   - When one cluster of a fleet pauses, the other clusters enter no further phase. But if their new issuers already
 //     sign, they keep moving their identities.
 //   - A pause cannot hold identities if the new root keeps the issuer's key.

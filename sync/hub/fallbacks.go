@@ -19,7 +19,8 @@ type Fallback struct{ Agent, Notice string }
 func (f Fallback) String() string { return f.Agent + ": " + f.Notice }
 
 // Fallbacks returns two sorted lists of the connected agents' notices. withheld has one line for each agent that
-// withholds CRLs from a workload. others has the notices of any other reduced checking, including outdated JWT keys.
+// withholds CRLs from a workload. others has the notices of any other reduced checking, including outdated JWT keys
+// and proxies.
 func (h *Hub) Fallbacks() (withheld []string, others []Fallback) {
 	h.mu.Lock()
 	for s := range h.streams {
@@ -27,7 +28,8 @@ func (h *Hub) Fallbacks() (withheld []string, others []Fallback) {
 			withheld = append(withheld, s.name()+": "+s.notEnforcing[i])
 		}
 		for _, line := range s.notEnforcing {
-			if what, is := strings.CutPrefix(line, syncwire.NoticeFallback); is {
+			what, is := strings.CutPrefix(line, syncwire.NoticeFallback)
+			if is || strings.HasPrefix(line, syncwire.NoticeOutdatedProxy) {
 				others = append(others, Fallback{s.name(), what})
 			}
 		}

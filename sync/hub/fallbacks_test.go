@@ -20,11 +20,12 @@ func TestFallbacksThatAgentsReport(t *testing.T) {
 			return len(a) == withheld && len(b) == others
 		})
 	}
-	// The texts are literal, because agents of 0.8.0 send them.
+	// The texts are literal, because agents of the previous release send them.
 	report(1, 0, "CRLs are withheld from its proxies, which would otherwise reject peers that are not revoked: no CRL")
 	report(0, 0, "1 Workload API stream: the client may ignore the CRLs that it receives, as go-spiffe does")
 	report(1, 0, "CRLs are not served to pod foo/a: no CRL", "CRLs are not served to pod foo/b: no CRL")
 	report(0, 1, syncwire.NoticeFallback+"it keeps the previous federated bundles")
+	report(0, 2, "the proxy of foo/a is refused: Envoy 1.36 is too old", "the proxy of foo/b keeps revoked peers")
 }
 
 func TestUnacknowledgedJWTKeysAreAFallback(t *testing.T) {

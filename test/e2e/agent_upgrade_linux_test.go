@@ -57,7 +57,7 @@ func (p *netPod) awaitDrained() {
 }
 
 // switchAgent replaces the pod's agent by one of a binary, which is empty for the program under test. It returns when
-// the proxy has closed the connections that the change affects, if its drain time is a second.
+// the proxy would have closed the connections of changed listeners, if its drain time is a second.
 func (p *netPod) switchAgent(binary string) {
 	p.t.Helper()
 	p.agent.Kill()
@@ -84,10 +84,8 @@ func (p *netPod) issuerInUse() []byte {
 // agentChange is a restart of an agent with some binary.
 type agentChange struct{ name, binary string }
 
-// drains reports whether the change gives the proxy other filter chains for mutual TLS and for private addresses.
-func (c agentChange) drains() bool { return c.name != "a restart" }
-
 // drainAtOnce makes Envoy ask HTTP clients to leave a changed chain at once, and close what remains after a second.
+// So a change that should drain nothing, but does, closes connections before a test looks at them.
 var drainAtOnce = []string{"--drain-time-s", "1", "--drain-strategy", "immediate"}
 
 // upgradeAndRollback are the changes of an agent that begins with the last release.
@@ -133,8 +131,8 @@ func (n *netHost) keepCalling(want string, urls ...string) (stop func()) {
 	return func() { cancel(); wg.Wait() }
 }
 
-// The server and the agents go from the last release in format 13 to this one, back without a command, and forward
-// again. Meanwhile a root rotation has moved the called pod, and not its caller.
+// The server and the agents go from the last release to this one, back without a command, and forward again. Meanwhile
+// a root rotation has moved the called pod, and not its caller. No request is lost, and no connection is closed.
 func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
@@ -176,7 +174,6 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 	}
 	defer caller.keepCalling("hello", urls...)()
 
-	admin("state", "downgrade", "--to", "13")
 	admin("rotate", "start", "--root", "--now", "--namespace", back)
 	Eventually(t, waitTimeout, "only the called pod has moved", func() error {
 		if bytes.Equal(ledger.issuerInUse(), caller.issuerInUse()) {
@@ -184,7 +181,17 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 		}
 		return nil
 	})
-	check(t, contains(admin("state", "upgrade", "--dry-run"), "has format 13"))
+	var held []func(string)
+	for _, url := range urls {
+		address := strings.Trim(strings.TrimPrefix(url, "http:"), "/")
+		held = append(held, holdHTTP(t, caller.netns, address, address))
+	}
+	expectOpen := func(after string) {
+		t.Helper()
+		for _, request := range held {
+			request(after)
+		}
+	}
 
 	for _, change := range []agentChange{{"the upgrade", ""}, {"the rollback", released}, {"the second upgrade", ""}} {
 		check(t, s.Stop(t, waitTimeout))
@@ -193,25 +200,20 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 		s.WaitReady(t)
 		ledger.switchAgent(change.binary)
 		caller.switchAgent(change.binary)
+		expectOpen(change.name)
+		for _, p := range []*netPod{caller, ledger} {
+			if log := p.agent.Log(); strings.Contains(log, "a running proxy gets changed listeners") {
+				t.Errorf("%s changes the listeners of %s:\n%s", change.name, p.Name, log)
+			}
+		}
 		check(t, contains(admin("state", "upgrade", "--dry-run"), "has format 14"))
 		s.awaitPhase(t, "issue")
 		// The next release to run finds this revocation, and its agents the closures in their cache.
 		admin("revoke", "--node", "gone", "--reason", "keyCompromise")
 	}
-	check(t, contains(caller.agent.Log(), "a running proxy gets changed listeners"))
-	var held []func(string)
-	for _, url := range urls {
-		address := strings.Trim(strings.TrimPrefix(url, "http:"), "/")
-		held = append(held, holdHTTP(t, caller.netns, address, address))
-	}
 	admin("rotate", "issue", "--share", "100")
 	s.awaitPhase(t, "done")
-	for _, request := range held {
-		request("the rotation")
-	}
-	if n := strings.Count(readFile(t, filepath.Join(s.Dir, s.yaml.AuditLog)), "state format 13 to 14"); n != 1 {
-		t.Errorf("the audit log has %d records of the migration; want 1", n)
-	}
+	expectOpen("the rotation")
 }
 
 func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
@@ -243,11 +245,9 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 		links[ip] = [2]net.Conn{client, server}
 	}
 	connect(publicIP)
+	connect(podGateway)
 	for _, change := range upgradeAndRollback(t) {
 		p.switchAgent(change.binary)
-		if change.drains() {
-			connect(podGateway)
-		}
 		if got := p.listeningSockets(); !slices.Equal(got, sockets) {
 			t.Errorf("%s replaced the listening sockets %v by %v", change.name, sockets, got)
 		}
@@ -261,7 +261,7 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 	}
 }
 
-// Services and the hosts of ServiceEntries work after an upgrade and a rollback. A restart closes no connection to them.
+// Services and the hosts of ServiceEntries work after an upgrade and a rollback, which close no connection to them.
 func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
@@ -309,16 +309,12 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 		p.awaitDrained()
 	}
 	expectEntries()
-	var toService net.Conn
-	var toHost, toWildcard func(string)
+	toService := awaitEcho(t, p.netns, "10.96.7.7:5432")
+	toHost := holdHTTP(t, p.netns, paymentsIP+":80", "payments.example.com")
+	toWildcard := holdHTTP(t, p.netns, paymentsIP+":80", "eu.storage.example.com")
 	for _, change := range upgradeAndRollback(t) {
 		p.switchAgent(change.binary)
 		expectEntries()
-		if change.drains() {
-			toService = awaitEcho(t, p.netns, "10.96.7.7:5432")
-			toHost = holdHTTP(t, p.netns, paymentsIP+":80", "payments.example.com")
-			toWildcard = holdHTTP(t, p.netns, paymentsIP+":80", "eu.storage.example.com")
-		}
 		if err := carriesData(toService); err != nil {
 			t.Errorf("%s closed the connection to a Service: %v", change.name, err)
 		}

@@ -49,15 +49,12 @@ func TestProgramsThatEnvoyCalls(t *testing.T) {
 		conn.SetDeadline(time.Now().Add(loadTimeout))
 		return pingRedis(conn)
 	}}
-	process.EachEnvoy(t, func(t *testing.T, tool string) {
-		t.Parallel()
-		t.Run("http at once", func(t *testing.T) { web.pauses(t, tool, true) })
-		t.Run("tcp at renewal", func(t *testing.T) { database.pauses(t, tool, false) })
-		if process.Full() {
-			t.Run("http at renewal", func(t *testing.T) { web.pauses(t, tool, false) })
-			t.Run("tcp at once", func(t *testing.T) { database.pauses(t, tool, true) })
-		}
-	})
+	t.Run("http at once", func(t *testing.T) { web.pauses(t, true) })
+	t.Run("tcp at renewal", func(t *testing.T) { database.pauses(t, false) })
+	if process.Full() {
+		t.Run("http at renewal", func(t *testing.T) { web.pauses(t, false) })
+		t.Run("tcp at once", func(t *testing.T) { database.pauses(t, true) })
+	}
 }
 
 type envoyCase struct {
@@ -68,12 +65,9 @@ type envoyCase struct {
 
 // pauses runs a rotation until it pauses, and rolls it back. Without --now, only the caller moves: the machine's
 // identities stand for all that have not renewed when the pause begins.
-func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
-	if tool == process.OldestEnvoy && !process.Full() {
-		t.Skip("runs only with CHANCERY_FULL=1")
-	}
+func (c envoyCase) pauses(t *testing.T, now bool) {
 	t.Parallel()
-	envoy := Tool(t, tool)
+	envoy := Tool(t, "envoy")
 	dir := t.TempDir()
 	jwks := filepath.Join(dir, "jwks.json")
 	services := filepath.Join(dir, "services.yaml")
@@ -88,12 +82,6 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 	p := s.startProgram(c.setup, true, false)
 	old := rootsOf(t, s.server)[0]
 	writeFile(t, services, fmt.Sprintf(programServiceYAML, p.spiffeID(), p.port, c.protocol), 0o600)
-
-	// Envoy 1.36.4 crashes if the Service appears after the proxy's first connection; see docs/traffic/proxy.md.
-	Eventually(t, waitTimeout, "the server has the Service", func() error {
-		out, _, _ := Run(t, "", "mesh", "status", "-o", "json", "-c", s.server.Config)
-		return contains(out, `"endpoints": 1`)
-	})
 
 	pod := Pod{Namespace: "shop", Name: "front-1", ServiceAccount: "front", Node: "node-a"}
 	front := pkitest.Must(tokens.Pod(pod.Namespace, pod.ServiceAccount, pod.Name, pod.Node))

@@ -12,7 +12,8 @@ import (
 	"github.com/chancery-project/chancery/internal/testenv"
 )
 
-// OldestEnvoy is the tool name of the oldest supported Envoy. The newest is "envoy".
+// OldestEnvoy is the tool name of the oldest Envoy that SDS and the policy filters support. Agents refuse it as
+// Chancery's own proxy. The newest is "envoy".
 const OldestEnvoy = "envoy-oldest"
 
 // EachEnvoy runs a subtest for the newest and the oldest supported Envoy, with its tool name.

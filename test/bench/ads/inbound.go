@@ -75,7 +75,7 @@ func freeAddress() netip.AddrPort {
 }
 
 // measureInbound compares STRICT proxies that a real agent configures with minimalEnvoy.
-func measureInbound(ctx context.Context, parent, tool string) {
+func measureInbound(ctx context.Context, parent string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	service := fmt.Sprintf(serviceYAML, namespace, "other", ip(240, 1), serverIP, account)
@@ -92,7 +92,7 @@ func measureInbound(ctx context.Context, parent, tool string) {
 		own := parts.Must(os.MkdirTemp(dir, ""))
 		file := filepath.Join(own, "envoy.yaml")
 		parts.Check(os.WriteFile(file, config, 0o600))
-		in := &inbound{name, address, parts.Must(parts.Start(ctx, own, filepath.Join(tools, tool),
+		in := &inbound{name, address, parts.Must(parts.Start(ctx, own, filepath.Join(tools, "envoy"),
 			"-c", file, "--concurrency", "1", "--disable-hot-restart", "--log-level", "warn")), client}
 		parts.Check(in.envoy.WaitFor(ctx, "a handshake", func() bool {
 			c, err := in.dial()
@@ -110,16 +110,14 @@ func measureInbound(ctx context.Context, parent, tool string) {
 		start("minimal Envoy", address, fmt.Appendf(nil, minimalEnvoy, address.Port(), app, dir)),
 		generated("with the default log (target 1.3 x)", false, mesh.LogAll),
 		generated("with the log of exceptions (target 1.15 x)", false, mesh.LogExceptions),
+		generated("with the log and metrics", true, mesh.LogAll),
 	}
-	if tool == "envoy" { // the oldest has no metrics
-		all = append(all, generated("with the log and metrics", true, mesh.LogAll))
-	}
-	compare(tool+": inbound CPU for a request", all, (*inbound).requestCost)
-	compare(tool+": inbound CPU for a new connection with one request", all, (*inbound).connectionCost)
-	measureDenial(ctx, dir, tool, all)
+	compare("inbound CPU for a request", all, (*inbound).requestCost)
+	compare("inbound CPU for a new connection with one request", all, (*inbound).connectionCost)
+	measureDenial(ctx, dir, all)
 	parts.Check(exec.CommandContext(ctx, parts.Must(parts.Binary(ctx, dir)), "revoke", "0badc0de",
 		"-c", filepath.Join(dir, "server.yaml")).Run())
-	compare(tool+": inbound CPU for a request while a certificate is revoked", all, (*inbound).requestCost)
+	compare("inbound CPU for a request while a certificate is revoked", all, (*inbound).requestCost)
 	for _, in := range all {
 		in.envoy.Stop()
 	}
@@ -131,7 +129,7 @@ const denyYAML = `
   spec: {action: DENY, rules: [{to: [{operation: {paths: ["/admin*"]}}]}]}}`
 
 // measureDenial compares the proxies while a DENY of a path makes all but the first run the decoder.
-func measureDenial(ctx context.Context, dir, tool string, all []*inbound) {
+func measureDenial(ctx context.Context, dir string, all []*inbound) {
 	file := filepath.Join(dir, "mode.yaml")
 	before := string(parts.Must(os.ReadFile(file)))
 	enforce := func(policies string, status int) {
@@ -146,7 +144,7 @@ func measureDenial(ctx context.Context, dir, tool string, all []*inbound) {
 	}
 	enforce(before+denyYAML, http.StatusForbidden)
 	for _, path := range []string{"/projects/shop", "/projects/group%2Fshop"} {
-		compare(tool+": inbound CPU for a request of "+path+" under a DENY of a path", all,
+		compare("inbound CPU for a request of "+path+" under a DENY of a path", all,
 			func(in *inbound) float64 { return in.pathCost(path) })
 	}
 	enforce(before, http.StatusOK)

@@ -82,12 +82,10 @@ func main() {
 		}
 	}
 	if *rounds > 0 {
-		measureInbound(ctx, dir, "envoy")
-		measureInbound(ctx, dir, "envoy-oldest")
+		measureInbound(ctx, dir)
 	}
 	if *transfers > 0 {
-		measureStreams(ctx, dir, "envoy")
-		measureStreams(ctx, dir, "envoy-oldest")
+		measureStreams(ctx, dir)
 	}
 }
 

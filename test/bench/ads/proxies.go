@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
-var node = parts.Must((&ads.Proxy{HasInternalListeners: true}).Node())
+var node = parts.Must(new(ads.Proxy).Node())
 
 type request = discoveryv3.DeltaDiscoveryRequest
 

@@ -57,11 +57,9 @@ func measureSidecars(ctx context.Context, dir string) {
 	_, socket, stop := startMeshOf(ctx, chancery, dir, objects.String())
 	defer stop()
 	tools := cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools")))
-	for _, tool := range []string{"envoy", "envoy-oldest"} {
-		fmt.Printf("%s among %d services; load average %s\n", tool, *among,
-			strings.Fields(string(parts.Must(os.ReadFile("/proc/loadavg"))))[0])
-		measureSidecar(ctx, chancery, filepath.Join(tools, tool), socket)
-	}
+	fmt.Printf("Envoy among %d services; load average %s\n", *among,
+		strings.Fields(string(parts.Must(os.ReadFile("/proc/loadavg"))))[0])
+	measureSidecar(ctx, chancery, filepath.Join(tools, "envoy"), socket)
 }
 
 // pair is the two pods, the client's first, with their proxies.

@@ -28,7 +28,7 @@ var serviceURL = "http://" + ip(240, 1)
 type build struct{ name, binary, socket string }
 
 // measureStreams compares two sidecars of this build with two of the previous release.
-func measureStreams(ctx context.Context, dir, tool string) {
+func measureStreams(ctx context.Context, dir string) {
 	if os.Geteuid() != 0 {
 		fmt.Println("streams: skipped, because network namespaces need root")
 		return
@@ -46,10 +46,10 @@ func measureStreams(ctx context.Context, dir, tool string) {
 		defer stop()
 		builds[i].socket = socket
 	}
-	start := func(b build) *pair { return startPair(ctx, b.binary, filepath.Join(tools, tool), b.socket) }
+	start := func(b build) *pair { return startPair(ctx, b.binary, filepath.Join(tools, "envoy"), b.socket) }
 
-	fmt.Printf("%s: private memory of the client's and the server's proxy with %d paused streams (target 256 MiB)\n",
-		tool, pausedStreams)
+	fmt.Printf("private memory of the client's and the server's proxy with %d paused streams (target 256 MiB)\n",
+		pausedStreams)
 	for _, t := range []transfer{{http2: true}, {http2: true, upload: true}, {}} {
 		for _, b := range builds {
 			p := start(b)
@@ -59,7 +59,7 @@ func measureStreams(ctx context.Context, dir, tool string) {
 		}
 	}
 
-	fmt.Printf("%s: one transfer in MiB/s, by this build and the previous release (target: a ratio of 1)\n", tool)
+	fmt.Println("one transfer in MiB/s, by this build and the previous release (target: a ratio of 1)")
 	for _, roundTrip := range []time.Duration{0, 2 * time.Millisecond, 20 * time.Millisecond} {
 		var pairs [2]*pair
 		removes := [2]func(){func() {}, func() {}}
@@ -139,12 +139,7 @@ func (t transfer) compare(ctx context.Context, pairs [2]*pair, roundTrip time.Du
 			i := (round + turn) % len(pairs)
 			before := pairs[i].cpuTime()
 			speed, err := t.speed(ctx, pairs[i])
-			if i == 0 {
-				parts.Check(err)
-			} else if err != nil {
-				fmt.Printf("  %s: the previous release loses the connection: %v\n", t, err)
-				return
-			}
+			parts.Check(err)
 			speeds[i] = append(speeds[i], speed)
 			cpu[i] += pairs[i].cpuTime() - before
 		}

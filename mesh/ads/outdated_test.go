@@ -1,0 +1,29 @@
+package ads
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestARefusalLastsWhileTheProxyKeepsTrying(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(Config{})
+		for attempt := range 30 {
+			for i := range 2 * maxRefusalNotices {
+				if first := s.refusals.add(fmt.Sprint("shop/web-", i), errOldBootstrap); first != (attempt == 0) {
+					t.Fatalf("attempt %d counts as the first: %v", attempt, first)
+				}
+			}
+			time.Sleep(2 * time.Second)
+			if lines := s.Refusals(); len(lines) != maxRefusalNotices {
+				t.Fatalf("the agent reports %q", lines)
+			}
+		}
+		time.Sleep(refusalLasts)
+		if lines := s.Refusals(); len(lines) > 0 {
+			t.Errorf("after the proxies have gone, the agent reports %q", lines)
+		}
+	})
+}

@@ -1,17 +1,22 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/portforward"
 	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/store/kubestore"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/dependents"
 	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/trust"
@@ -35,7 +40,11 @@ func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Pla
 	if err != nil {
 		return err
 	}
-	impact, err := dependents.Assess(ctx, k.core, plan)
+	var upgrade *dependents.Upgrade
+	if command == "upgrade" {
+		upgrade = askingServers(portforward.Address{Namespace: plan.Namespace, Kubeconfig: kubeconfig}, out)
+	}
+	impact, err := dependents.Assess(ctx, k.core, plan, upgrade)
 	if err != nil {
 		return fmt.Errorf("finding the pods that the %s affects: %w", command, err)
 	}
@@ -61,8 +70,19 @@ func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Pla
 		fmt.Fprintf(out, "None of this works any more, because %v.\n", expired)
 		return nil
 	}
-	fmt.Fprintln(out, remedy(command, plan, impact.Token))
+	fmt.Fprintln(out, remedy(command, plan, impact))
 	return fmt.Errorf("the %s is refused, because it removes features in use", command)
+}
+
+// askingServers returns an upgrade that asks the running servers as a viewer, and says what it could not check.
+func askingServers(servers portforward.Address, out io.Writer) *dependents.Upgrade {
+	return &dependents.Upgrade{AskServers: func(ctx context.Context) map[string]bool {
+		proxies, err := client.OutdatedProxies(ctx, servers.String())
+		if err != nil {
+			fmt.Fprintf(out, "Not all proxies' versions were checked: %v\n", err)
+		}
+		return proxies
+	}}
 }
 
 // expiredPublishedRoots returns an error only if the roots can be read, and all of them have expired.
@@ -83,11 +103,16 @@ func forgetRollback(plan *dependents.Plan) string {
 // the latest record, although none of its objects were applied. A rollback and an uninstall take no values.
 //
 // Helm 4 prints the log as one quoted line, so backticks mark the text to copy.
-func remedy(command string, plan *dependents.Plan, token string) string {
+func remedy(command string, plan *dependents.Plan, impact *dependents.Impact) string {
 	switch command {
 	case "upgrade":
-		return "Keep the installed values with `--reset-then-reuse-values`, or move the workloads away first.\n" +
-			"To proceed anyway, add `--set force=" + token + "`."
+		const keep = "keep the installed values with `--reset-then-reuse-values`, or move the workloads away first"
+		var steps []string
+		for _, r := range impact.Removals {
+			steps = collect.AppendNew(steps, cmp.Or(r.Remedy(), keep))
+		}
+		return "To avoid this, " + strings.Join(steps, "; also ") + ".\n" +
+			"To proceed anyway, add `--set force=" + impact.Token + "`."
 	case "rollback":
 		return forgetRollback(plan) +
 			"\nThen choose another revision, or move the workloads away first. To proceed anyway, add `--no-hooks`."

@@ -1,22 +1,30 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"strings"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/dependents"
 )
 
 // dependents predicts whether the chart's hook would refuse the values, because they remove a feature in use.
 func (c *check) dependents(ctx context.Context) error {
-	impact, err := dependents.Assess(ctx, c.client, c.plan())
+	// The servers are not asked, because a session with them would leave a request in the cluster.
+	impact, err := dependents.Assess(ctx, c.client, c.plan(), new(dependents.Upgrade))
 	if err != nil {
 		return err
 	}
-	fix := "keep the installed values with Helm's --reset-then-reuse-values, and check them with `helm get values " +
-		c.Release + " -n " + c.Namespace + " -o yaml | chancery preflight -f -`; or accept with --set force=" +
-		impact.Token
+	keep := "keep the installed values with Helm's --reset-then-reuse-values, and check them with `helm get values " +
+		c.Release + " -n " + c.Namespace + " -o yaml | chancery preflight -f -`"
+	var steps []string
+	for _, r := range impact.Removals {
+		steps = collect.AppendNew(steps, cmp.Or(r.Remedy(), keep))
+	}
+	fix := strings.Join(steps, "; also ") + "; or accept with --set force=" + impact.Token
 	if c.Values.Force == impact.Token {
 		fix = "none is needed, because the value force accepts this"
 	}

@@ -34,7 +34,7 @@ type Removal struct {
 // String names the feature, its values and its users.
 func (r Removal) String() string {
 	users := "available to " + r.pods.String()
-	if r.feature.usedBy == nil {
+	if r.feature.usedBy == nil && r.pods.Workloads == 0 {
 		users = "whose users cannot be seen from this cluster"
 	} else if r.feature.evident {
 		users = "used by " + r.pods.String()
@@ -50,8 +50,9 @@ type Impact struct {
 	Token string
 }
 
-// Assess compares a plan with the installed release. It lists pods only if the plan removes something.
-func Assess(ctx context.Context, client rest.Interface, plan *Plan) (*Impact, error) {
+// Assess compares a plan with the installed release. It lists pods only if the plan may remove something. upgrade is
+// nil for a rollback or an uninstall.
+func Assess(ctx context.Context, client rest.Interface, plan *Plan, upgrade *Upgrade) (*Impact, error) {
 	c := cluster{client, plan.Namespace}
 	installed, tokenInput, err := c.installed(ctx, plan.AgentNamespace)
 	if err != nil {
@@ -82,14 +83,19 @@ func Assess(ctx context.Context, client rest.Interface, plan *Plan) (*Impact, er
 	for _, r := range removed {
 		tokenInput += "\n" + r.feature.title(r.instance)
 	}
+	removed = append(removed, upgrade.outdated(ctx, &installed, &plan.Target)...)
 	if slices.ContainsFunc(removed, func(r Removal) bool { return r.feature.usedBy != nil }) {
 		uninstall := plan.Target.Server == nil && plan.Target.Agent == nil
 		if err := c.pods(ctx, "", func(p *pod) { countUser(removed, p, uninstall) }); err != nil {
 			return nil, err
 		}
 	}
+	removed = inUse(removed)
+	if slices.ContainsFunc(removed, Removal.isOfOutdatedProxies) {
+		tokenInput += "\n" + outdatedProxies.name
+	}
 	sum := sha256.Sum256([]byte(tokenInput))
-	return &Impact{inUse(removed), fmt.Sprintf("remove-%x", sum[:4])}, nil
+	return &Impact{removed, fmt.Sprintf("remove-%x", sum[:4])}, nil
 }
 
 // countUser adds a pod to the removals that affect it. With onlyFirst, it adds the pod only to the first of them.

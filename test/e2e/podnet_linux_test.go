@@ -77,6 +77,7 @@ func (n *netHost) startPod(k *Kube, s *Server, namespace, name, node, ip string,
 }
 
 type podOptions struct {
+	envoy      string // the tool; empty for the newest
 	envoyFlags []string
 	resolver   string // its resolv.conf
 	labels     map[string]string
@@ -122,7 +123,7 @@ func (n *netHost) startPodWith(k *Kube, s *Server, namespace, name, node, ip str
 		bootstrap = string(pkitest.Must(os.ReadFile(out)))
 	}
 	p.envoy = p.start(name+"-envoy", slices.Concat(process.WithResolver(o.resolver), []string{
-		"sh", "-c", `exec 9<"$0" 8<"$1" && shift && exec "$@"`, Tool(t, "envoy"), a.dir,
+		"sh", "-c", `exec 9<"$0" 8<"$1" && shift && exec "$@"`, Tool(t, cmp.Or(o.envoy, "envoy")), a.dir,
 		"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",
 		"--config-yaml", bootstrap, "--concurrency", "1", "--disable-hot-restart", "-l", "warn",
 	}, o.envoyFlags)...)

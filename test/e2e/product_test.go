@@ -66,6 +66,8 @@ type serverYAML struct {
 	Admins      []string `json:"admins,omitempty"`
 	Viewers     []string `json:"viewers,omitempty"`
 
+	KubernetesAdmins any `json:"kubernetesAdmins,omitempty"` // a map
+
 	Federation     []map[string]any  `json:"federation,omitempty"`
 	BundleEndpoint map[string]string `json:"bundleEndpoint,omitempty"`
 	Naming         any               `json:"naming,omitempty"` // a map

@@ -16,8 +16,8 @@ stateNamespace: chancery-state
 # Finishes an upgrade: the servers raise the state to this format, and releases that cannot read it no longer start
 # (docs/install/upgrades.md#upgrade). 0 keeps the stored format. A new installation starts with the newest.
 stateFormat: 0
-# Accepts an upgrade that removes a feature in use. The refusal prints the value, which fits only that one change
-# (docs/install/helm.md#features-in-use).
+# Accepts an upgrade that removes a feature in use, or that meets outdated proxies. The refusal prints the value, which
+# fits only that one change (docs/install/helm.md#features-in-use).
 force: ""
 # Render for OpenShift (docs/install/platforms.md): true, false, or auto for true if the cluster has its API.
 openshift: auto

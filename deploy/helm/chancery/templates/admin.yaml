@@ -1,8 +1,20 @@
-{{- if include "chancery.admin" . }}
+{{- /* Takes (list . VERB). What a client needs for a session with the servers, in the role that the verb stands for. */}}
+{{- define "chancery.sessionRules" -}}
 {{- $pods := list }}
-{{- range until (int .Values.server.replicas) }}
+{{- range until (int (first .).Values.server.replicas) }}
 {{- $pods = append $pods (printf "chancery-%d" .) }}
 {{- end }}
+{{- $roots := (include "chancery.serverConfig" (first .) | fromYaml).publishing.configMaps.name -}}
+- {apiGroups: [admin.chancery.dev], resources: [servers], verbs: [{{ last . }}]}
+- {apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create]}
+- {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles], resourceNames: [chancery-viewer], verbs: [get]}
+- {apiGroups: [apps], resources: [statefulsets], resourceNames: [chancery], verbs: [get]}
+- {apiGroups: [""], resources: [configmaps], resourceNames: [{{ quote $roots }}], verbs: [get]}
+- {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get]}
+- {apiGroups: [""], resources: [pods/portforward], resourceNames: {{ toJson $pods }}, verbs: [get, create]}
+{{- end }}
+
+{{- if include "chancery.admin" . }}
 {{- $roots := (include "chancery.serverConfig" . | fromYaml).publishing.configMaps.name }}
 {{- $admin := .Values.admin | default dict }}
 apiVersion: rbac.authorization.k8s.io/v1
@@ -47,13 +59,7 @@ metadata:
     {{- end }}
   {{- end }}
 rules:
-- {apiGroups: [admin.chancery.dev], resources: [servers], verbs: [{{ $verb }}]}
-- {apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create]}
-- {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles], resourceNames: [chancery-viewer], verbs: [get]}
-- {apiGroups: [apps], resources: [statefulsets], resourceNames: [chancery], verbs: [get]}
-- {apiGroups: [""], resources: [configmaps], resourceNames: [{{ quote $roots }}], verbs: [get]}
-- {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get]}
-- {apiGroups: [""], resources: [pods/portforward], resourceNames: {{ toJson $pods }}, verbs: [get, create]}
+{{ include "chancery.sessionRules" (list $ $verb) }}
 {{- if ne $role "scoped" }}{{/* for `doctor` */}}
 - {apiGroups: [batch], resources: [cronjobs], resourceNames: [chancery-backup], verbs: [get]}
 - apiGroups: [admissionregistration.k8s.io]

@@ -103,6 +103,10 @@ metadata:
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-backup-latest], verbs: [get]}
 {{ include "chancery.guardRules" . }}
+{{- if and (or $rendered .Release.IsUpgrade) (include "chancery.admin" .) (include "chancery.serverConfig" . | fromYaml | keys | has "mesh") }}
+# As a viewer, the Job asks the running servers for outdated proxies.
+{{ include "chancery.sessionRules" (list . "view") }}
+{{- end }}
 {{- if $rendered }}
 - {apiGroups: [""], resources: [namespaces], resourceNames: [{{ quote .Values.stateNamespace }}], verbs: [get]}
 {{- else if not $scoped }}

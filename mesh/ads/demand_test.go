@@ -34,7 +34,7 @@ func onDemandStream(t *testing.T) (s *stream, update func(answer bool)) {
 		Trust:    func() (*Trust, <-chan struct{}) { return &Trust{Local: []string{"td"}}, nil },
 	})
 	s.own.proxy = &Proxy{HasInternalListeners: true}
-	t.Cleanup(server.attach(s, nil))
+	t.Cleanup(server.attach(s))
 	handle := func(nonce string) {
 		if err := s.handle(&discoveryv3.DeltaDiscoveryRequest{TypeUrl: ClusterType, ResponseNonce: nonce}); err != nil {
 			t.Fatal(err)

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -48,7 +47,7 @@ func TestGeneratedProxiesUseMLDSALeaves(t *testing.T) {
 			w := newWorld(t)
 			w.useMLDSA(t, tc.set, tc.chain)
 			put(w.table, webService(true))
-			w.startCaptured("envoy")
+			w.startCaptured()
 			w.client.expectGet(captured, "http://10.96.0.1/", "mtls client")
 			w.client.expectGreeting(captured, "10.96.0.1:3306", "hello")
 			for i := range 10 {

@@ -50,7 +50,7 @@ func TestADeniedCallerGetsNoByte(t *testing.T) {
 	undeclared := w.web.serveFeed(undeclaredFeedPort)
 	put(w.table, service("web", 1, port(90, mesh.TCP, web(feedPort, true)),
 		port(91, mesh.Unknown, web(undeclaredFeedPort, true)), port(80, mesh.HTTP, web(httpPort, true))))
-	w.startCaptured("envoy")
+	w.startCaptured()
 	c := w.client
 	other := issue(w.ca, "other")
 	direct := func(port int) net.Conn { return pkitest.Must(c.dial(uncaptured, fmt.Sprint(webIP, ":", port))) }

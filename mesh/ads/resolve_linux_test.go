@@ -170,7 +170,7 @@ func TestHostsResolveOnDemand(t *testing.T) {
 				t.Errorf("the server name %s is open", name)
 			}
 		}
-		if got := fmt.Sprint(c.Complaints()); !strings.Contains(got, wildcard("[]", "wildcard hosts stay closed")) {
+		if got := c.Complaints(); len(got) > 0 {
 			t.Errorf("the agent reports %s", got)
 		}
 	})

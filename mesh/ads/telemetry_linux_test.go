@@ -110,7 +110,7 @@ func TestMetricsCountByPeer(t *testing.T) {
 	verify, _ := newIssuer()
 	put(w.table, webService(true))
 	w.web.enforce(strict, verify, authorize("no-alice", policy.Deny, fromAccount("alice")))
-	w.startWithMetrics("envoy")
+	w.startWithMetrics()
 	for target, want := range map[string]string{
 		"http://10.96.0.1/": "mtls client", "http://10.96.0.1:81/": "mtls client", "https://10.96.0.1/": `tls "" 0`,
 		"http://10.96.0.1/?access_token=a.b.c": "401",
@@ -167,7 +167,7 @@ func TestMetricsNameNoUnverifiedServer(t *testing.T) {
 	d.Identities = []string{id("other")}
 	put(w.table, d)
 	w.web.enforce(policy.PeerModes{Mode: policy.Strict})
-	w.startWithMetrics("envoy")
+	w.startWithMetrics()
 	if got := w.client.get(captured, "http://10.96.0.1/"); got != "503" {
 		t.Fatalf("a server with another identity: %s", got)
 	}
@@ -183,7 +183,7 @@ func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 	put(w.table, webService(true))
 	setPassthrough(w.table, true)
 	w.web.enforce(policy.PeerModes{Mode: policy.Strict}, allowOnly("other"))
-	w.startWithMetrics("envoy")
+	w.startWithMetrics()
 	c.expectGet(captured, "http://10.96.0.1/", "403")
 	w.web.expectSeries("inbound_denials", "{peer=client,reason=policy} 1")
 
@@ -263,7 +263,7 @@ func TestMetricsAreBounded(t *testing.T) {
 	w := newWorld(t)
 	put(w.table, webService(true))
 	w.web.enforce(policy.PeerModes{Mode: policy.Strict}, authorize("no-alice", policy.Deny, fromAccount("alice")))
-	w.startWithMetrics("envoy")
+	w.startWithMetrics()
 	call := func(account, want string) {
 		conn := w.connect(issue(w.ca, account), httpPort, "istio-http/1.1")
 		defer conn.Close()

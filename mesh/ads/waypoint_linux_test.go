@@ -177,7 +177,7 @@ func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
 		all = append(all, behindWaypoint(fmt.Sprint("s", n), n))
 	}
 	p.enforce(policy.PeerModes{Mode: policy.Permissive}, asWaypoint)
-	p.startEnvoy("envoy", ads.Proxy{Waypoint: true})
+	p.startEnvoy(ads.Proxy{Waypoint: true})
 	p.awaitReady()
 	if report := fmt.Sprint(p.Complaints()); !strings.Contains(report, "no Service uses") {
 		t.Errorf("without Services, the agent reports %s", report)
@@ -212,7 +212,7 @@ func TestAWaypointServesWithAFindingUntilItIsGuarded(t *testing.T) {
 	p.start(w.table)
 	put(w.table, behindWaypoint("open", 2))
 	p.enforce(policy.PeerModes{Mode: policy.Strict}, asWaypoint)
-	p.startEnvoy("envoy", ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+	p.startEnvoy(ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
 	p.awaitReady()
 	if got := p.askWaypoint(id("other"), "10.96.0.2:80", "/"); got != "mtls other" {
 		t.Errorf("the waypoint answers %q", got)
@@ -297,7 +297,7 @@ func TestWaypointClosesConnectionsToAGlobalServiceWithoutBackends(t *testing.T) 
 	}
 	put(w.table, global(true))
 	p.enforce(policy.PeerModes{Mode: policy.Strict}, asWaypoint)
-	p.startEnvoy("envoy", ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+	p.startEnvoy(ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
 	p.awaitReady()
 	open := p.viaZtunnel(id("a"), "10.96.0.2:80")
 	if got := askAgain(open); got != "200 false" {

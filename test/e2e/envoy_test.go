@@ -347,7 +347,7 @@ const bootstrapParts = `
             typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}
 {{end}}`
 
-func bootstrap(name, text string) *template.Template {
+func bootstrapTemplate(name, text string) *template.Template {
 	return template.Must(template.Must(template.New(name).Funcs(bootstrapFuncs).Parse(bootstrapParts)).Parse(text))
 }
 
@@ -364,7 +364,7 @@ var bootstrapFuncs = template.FuncMap{
 	"port":     func(addr string) (string, error) { _, port, err := net.SplitHostPort(addr); return port, err },
 }
 
-var serverBootstrap = bootstrap("server", `{{template "admin"}}{{template "node" .}}
+var serverBootstrap = bootstrapTemplate("server", `{{template "admin"}}{{template "node" .}}
 static_resources:
   listeners:
   - name: inbound
@@ -399,7 +399,7 @@ static_resources:
     load_assignment: {{template "upstream" .}}
 {{template "agent" .}}`)
 
-var clientBootstrap = bootstrap("client", `{{define "cluster"}}
+var clientBootstrap = bootstrapTemplate("client", `{{define "cluster"}}
     type: STATIC
     connect_timeout: {{with .MaxRequests}}25{{else}}5{{end}}s
     load_assignment: {{template "upstream" .}}

@@ -527,7 +527,7 @@ func startRingEnvoy(t testing.TB, name, inbound string, in, out EnvoyConfig) *En
 	return runEnvoy(t, name, dir, writeTemplate(t, dir, ringBootstrap, map[string]any{"Inbound": inbound, "In": in, "Out": out}))
 }
 
-var ringBootstrap = bootstrap("ring", `{{define "cluster"}}
+var ringBootstrap = bootstrapTemplate("ring", `{{define "cluster"}}
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions

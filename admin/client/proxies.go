@@ -34,10 +34,16 @@ func OutdatedProxies(ctx context.Context, address string) (refused map[string]bo
 	refused = map[string]bool{}
 	for _, a := range answers {
 		for _, line := range a.Value.GetNotEnforcing() { // "AGENT: NOTICE"
-			if _, rest, found := strings.Cut(line, ": "+syncwire.NoticeOutdatedProxy); found {
-				workload, _, _ := strings.Cut(rest, " ")
-				refused[workload] = strings.HasPrefix(rest, workload+syncwire.ProxyIsRefused)
+			agent, rest, found := strings.Cut(line, ": "+syncwire.NoticeOutdatedProxy)
+			if !found {
+				continue
 			}
+			workload, _, _ := strings.Cut(rest, " ")
+			isRefused := strings.HasPrefix(rest, workload+syncwire.ProxyIsRefused)
+			if strings.HasSuffix(workload, "/") { // the notice may have no name, as on a machine
+				workload = agent
+			}
+			refused[workload] = isRefused
 		}
 	}
 	return refused, err

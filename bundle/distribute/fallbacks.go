@@ -15,7 +15,7 @@ func (d *Distributor) fallbackProblems() []health.Finding {
 	for _, f := range all {
 		switch {
 		case strings.HasPrefix(f.Notice, syncwire.NoticeOutdatedProxy):
-			outdated = append(outdated, f.Notice)
+			outdated = append(outdated, f.String())
 		case strings.HasPrefix(f.Notice, syncwire.NoticeCertificate):
 			certificates = append(certificates, f.Notice)
 		case strings.HasPrefix(f.Notice, syncwire.NoticeUnsupported):

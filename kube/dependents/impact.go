@@ -34,7 +34,9 @@ type Removal struct {
 // String names the feature, its values and its users.
 func (r Removal) String() string {
 	users := "available to " + r.pods.String()
-	if r.feature.usedBy == nil && r.pods.Workloads == 0 {
+	if r.isOfOutdatedProxies() { // some may be on machines
+		users = "used by " + text.Sample(r.pods.Examples, r.pods.Workloads)
+	} else if r.feature.usedBy == nil {
 		users = "whose users cannot be seen from this cluster"
 	} else if r.feature.evident {
 		users = "used by " + r.pods.String()

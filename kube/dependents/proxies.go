@@ -16,16 +16,16 @@ import (
 
 // Upgrade marks a plan as an upgrade, which outdated proxies hold back.
 type Upgrade struct {
-	// AskServers returns the connected proxies that are too old, by NAMESPACE/NAME. A value is true if the proxy is
-	// refused already. If the servers do not answer, it returns none, because the upgrade may be their repair. If it is
-	// nil, the tags of the pods' images decide.
+	// AskServers returns the connected proxies that are too old, by NAMESPACE/NAME or by their agent's SPIFFE ID. A
+	// value is true if the proxy is refused already. If the servers do not answer, it returns none, because the upgrade
+	// may be their repair. If it is nil, the tags of the pods' images decide.
 	AskServers func(context.Context) map[string]bool
 }
 
 // outdatedProxies is a feature that no target has.
 var outdatedProxies = feature{
 	name:   "support for outdated proxies, such as Envoy before 1.40",
-	values: "mesh.injection.proxyImage", evident: true,
+	values: "mesh.injection.proxyImage",
 }
 
 // oldEnvoyImage matches the tags that the Envoy project has given to those releases, in any registry.

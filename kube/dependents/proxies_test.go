@@ -22,16 +22,16 @@ func TestWhichProxiesHoldAnUpgradeBack(t *testing.T) {
 		answer            map[string]bool
 		want              string
 	}{
-		"an old proxy":                {mesh, mesh, served, "used by 1 pod: shop/web"},
-		"an old proxy, a new image":   {mesh, withImage("b"), served, "used by 1 pod: shop/web"},
-		"a refused proxy":             {mesh, mesh, refused, "used by 1 pod: shop/web"},
+		"an old proxy":                {mesh, mesh, served, "used by shop/web"},
+		"an old proxy, a new image":   {mesh, withImage("b"), served, "used by shop/web"},
+		"a refused proxy":             {mesh, mesh, refused, "used by shop/web"},
 		"a refused proxy's repair":    {mesh, withImage("b"), refused, ""},
 		"none, or no server answers":  {mesh, mesh, nil, ""},
 		"a first install":             {"{}", mesh, served, ""},
 		"the mesh is turned on":       {noMesh, mesh, served, ""},
 		"the mesh is turned off":      {mesh, noMesh, served, ""},
-		"the servers cannot be asked": {noAdmin, mesh, nil, "used by 1 pod: shop/tagged"},
-		"a cluster without servers":   {onlyAgents, onlyAgents, nil, "used by 1 pod: shop/tagged"},
+		"the servers cannot be asked": {noAdmin, mesh, nil, "used by shop/tagged"},
+		"a cluster without servers":   {onlyAgents, onlyAgents, nil, "used by shop/tagged"},
 	} {
 		u := &Upgrade{AskServers: func(context.Context) map[string]bool { return c.answer }}
 		removed := u.outdated(t.Context(), parse[Release](t, c.installed), parse[Release](t, c.target))

@@ -130,12 +130,12 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 	plaintext := "http://" + old.addr + ":8080/"
 	outside.expect(old.envoy, plaintext, "hello")
 
-	refusal := hook.expect(false, "Envoy before 1.40.*used by 1 pod: shop/old\n.*restart those proxies")
+	refusal := hook.expect(false, "Envoy before 1.40.*used by agent \\S+/ns/shop/sa/old at \\S+\n.*restart those proxies")
 	listed := mustRunBinary(t, released, "revoke", "list", "-c", s.Config) // as the upgrade steps say
-	t.Log(refusal, listed)
+	t.Logf("the hook prints:\n%s\nthe release lists:\n%s", refusal, listed)
 	if lines := regexp.MustCompile(".*needs Envoy 1.40").FindAllString(listed, -1); len(lines) != 1 ||
-		!strings.Contains(lines[0], "shop/old") {
-		t.Errorf("the release lists:\n%s", listed)
+		!strings.Contains(lines[0], "/ns/shop/sa/old") {
+		t.Errorf("the release lists %q", lines)
 	}
 	hook.plan.Force = regexp.MustCompile(`force=([\w-]+)`).FindStringSubmatch(refusal)[1]
 	hook.expect(true, "The value force accepts this")
@@ -157,6 +157,10 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 	old.envoy.WaitLog(t, waitTimeout, "Chancery cannot configure this proxy: "+reason)
 	current.awaitDrained()
 
+	outside.serve(9090, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "passed through") })
+	unknown := make(chan string, 1)
+	go func() { unknown <- old.get("http://" + podGateway + ":9090/") }()
+
 	issuer := old.issuerInUse()
 	MustRun(t, "rotate", "start", "--now", "-c", s.Config)
 	Eventually(t, waitTimeout, "the refused proxy has a new certificate", func() error {
@@ -173,13 +177,13 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 		check(t, json.Unmarshal([]byte(out), &status))
 		for _, f := range status.Findings {
 			if f.ID == "proxy.outdated" && f.Severity == "critical" && strings.Contains(f.Remedy, "proxyImage") &&
-				f.Problem == "are too old: the proxy of shop/old is refused: "+reason {
+				strings.Count(f.Problem, "the proxy of") == 1 && strings.HasSuffix(f.Problem, "shop/old is refused: "+reason) {
 				return nil
 			}
 		}
 		return errors.New(out)
 	})
-	hook.expect(false, "used by 1 pod: shop/old\n")
+	hook.expect(false, "used by shop/old\n")
 	held("the refusal")
 	stop()
 	if n := strings.Count(old.agent.Log(), reason); n != 1 {
@@ -196,8 +200,7 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 	outside.expect(old.envoy, plaintext, "403")
 	current.expect(old.envoy, strings.TrimSuffix(urls[old], "/")+"/admin", "403")
 	current.expect(old.envoy, urls[old], "hello")
-
-	// It cannot look up a new address, and does not pass such a connection through.
-	outside.serve(9090, func(http.ResponseWriter, *http.Request) { t.Error("a connection has passed without a lookup") })
-	t.Log(time.Now(), old.get("http://"+podGateway+":9090/"), time.Now())
+	if got := <-unknown; got != "closed" && got != "timeout" {
+		t.Errorf("a call to an address that the proxy cannot look up gets %q", got)
+	}
 }

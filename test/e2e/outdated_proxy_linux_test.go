@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -130,7 +131,8 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 	plaintext := "http://" + old.addr + ":8080/"
 	outside.expect(old.envoy, plaintext, "hello")
 
-	refusal := hook.expect(false, "Envoy before 1.40.*used by agent \\S+/ns/shop/sa/old at \\S+\n.*restart those proxies")
+	workload := "shop/" + pkitest.Must(os.Hostname()) // which is the pod's name to a sidecar agent
+	refusal := hook.expect(false, "Envoy before 1.40.*used by "+workload+"\n.*restart those proxies")
 	listed := mustRunBinary(t, released, "revoke", "list", "-c", s.Config) // as the upgrade steps say
 	t.Logf("the hook prints:\n%s\nthe release lists:\n%s", refusal, listed)
 	if lines := regexp.MustCompile(".*needs Envoy 1.40").FindAllString(listed, -1); len(lines) != 1 ||
@@ -162,13 +164,14 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 	go func() { unknown <- old.get("http://" + podGateway + ":9090/") }()
 
 	issuer := old.issuerInUse()
-	MustRun(t, "rotate", "start", "--now", "-c", s.Config)
+	MustRun(t, "rotate", "start", "--issuer", "--now", "-c", s.Config)
 	Eventually(t, waitTimeout, "the refused proxy has a new certificate", func() error {
 		if bytes.Equal(old.issuerInUse(), issuer) {
 			return errors.New(MustRun(t, "rotate", "status", "-c", s.Config))
 		}
 		return nil
 	})
+	names := regexp.MustCompile(`^are too old: agent \S+/sa/old at \S+ the proxy of ` + workload + " is refused: " + reason)
 	Eventually(t, waitTimeout, "status is critical", func() error {
 		out, _, _ := Run(t, "", "status", "-o", "json", "-c", s.Config)
 		var status struct {
@@ -177,13 +180,13 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 		check(t, json.Unmarshal([]byte(out), &status))
 		for _, f := range status.Findings {
 			if f.ID == "proxy.outdated" && f.Severity == "critical" && strings.Contains(f.Remedy, "proxyImage") &&
-				strings.Count(f.Problem, "the proxy of") == 1 && strings.HasSuffix(f.Problem, "shop/old is refused: "+reason) {
+				names.MatchString(f.Problem) {
 				return nil
 			}
 		}
 		return errors.New(out)
 	})
-	hook.expect(false, "used by shop/old\n")
+	hook.expect(false, "used by "+workload+"\n")
 	held("the refusal")
 	stop()
 	if n := strings.Count(old.agent.Log(), reason); n != 1 {

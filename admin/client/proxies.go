@@ -40,7 +40,7 @@ func OutdatedProxies(ctx context.Context, address string) (refused map[string]bo
 			}
 			workload, _, _ := strings.Cut(rest, " ")
 			isRefused := strings.HasPrefix(rest, workload+syncwire.ProxyIsRefused)
-			if strings.HasSuffix(workload, "/") { // the notice may have no name, as on a machine
+			if strings.HasSuffix(workload, "/") { // a workload need not have a name
 				workload = agent
 			}
 			refused[workload] = isRefused

@@ -33,7 +33,8 @@ func TestOnlyOutdatedProxiesAreRefused(t *testing.T) {
 	oldBootstrap := func(p ads.Proxy) *corev3.Node {
 		node := envoyNode(p, 1, 40)
 		fields := node.Metadata.Fields
-		fields["chancery"] = structpb.NewStringValue(strings.Replace(fields["chancery"].GetStringValue(), "onDemand", "x", 1))
+		without := strings.Replace(fields["chancery"].GetStringValue(), "onDemand", "x", 1)
+		fields["chancery"] = structpb.NewStringValue(without)
 		return node
 	}
 	const remedy = " is too old; restart the proxy with Envoy 1.40 or later"

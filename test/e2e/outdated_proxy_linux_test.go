@@ -65,7 +65,8 @@ func newUpgradeHook(t *testing.T, k *Kube, s *Server) *upgradeHook {
 	serverpod.Create(t, k.Server, "chancery-0", readFile(t, s.Roots), s.yaml.AdminListen)
 	env := job.Spec.Template.Spec.Containers[0].Env
 	return &upgradeHook{
-		t, k.KubeconfigFor(t, "default", "prepare", role.Rules...), pkitest.Must(dependents.ParsePlan(env[len(env)-1].Value)),
+		t, k.KubeconfigFor(t, "default", "prepare", role.Rules...),
+		pkitest.Must(dependents.ParsePlan(env[len(env)-1].Value)),
 	}
 }
 

@@ -82,7 +82,7 @@ func behindWaypoint(name string, n int) *mesh.Destination {
 }
 
 func TestWaypointEnforcesPolicies(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		p := w.client
 		w.serveStreams()
 		guarded := behindWaypoint("web", 1)
@@ -113,7 +113,7 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 		p.enforce(strict, verify, authorize("known", policy.Allow, fromAccount("client"), fromAccount("admin"), token),
 			authorize("secret", policy.Deny, secret), authorize("ask", policy.Custom, onPath("/ask")),
 			authorize("watch", policy.Audit, secret), asWaypoint)
-		p.startEnvoy(tool, ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+		p.startEnvoy(ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
 		p.awaitReady()
 		const at = "10.96.0.1:80"
 		for _, x := range []struct{ caller, dialed, path, header, want string }{
@@ -141,7 +141,7 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 		if got := readLine(p.viaZtunnel("", "10.96.0.2:3306")); got != "closed" {
 			t.Errorf("a caller without an identity reads %q", got)
 		}
-		if got := readLine(p.viaZtunnel(id("other"), "10.96.0.1:3306")); got != "closed" && tool != "envoy-oldest" {
+		if got := readLine(p.viaZtunnel(id("other"), "10.96.0.1:3306")); got != "closed" {
 			t.Errorf("a denied caller reads %q", got)
 		}
 		if got := p.get(uncaptured, "http://127.0.0.1:15088"); got != "closed" {
@@ -177,7 +177,7 @@ func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
 		all = append(all, behindWaypoint(fmt.Sprint("s", n), n))
 	}
 	p.enforce(policy.PeerModes{Mode: policy.Permissive}, asWaypoint)
-	p.startEnvoy("envoy", ads.Proxy{Waypoint: true})
+	p.startEnvoy(ads.Proxy{Waypoint: true})
 	p.awaitReady()
 	if report := fmt.Sprint(p.Complaints()); !strings.Contains(report, "no Service uses") {
 		t.Errorf("without Services, the agent reports %s", report)
@@ -212,7 +212,7 @@ func TestAWaypointServesWithAFindingUntilItIsGuarded(t *testing.T) {
 	p.start(w.table)
 	put(w.table, behindWaypoint("open", 2))
 	p.enforce(policy.PeerModes{Mode: policy.Strict}, asWaypoint)
-	p.startEnvoy("envoy", ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+	p.startEnvoy(ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
 	p.awaitReady()
 	if got := p.askWaypoint(id("other"), "10.96.0.2:80", "/"); got != "mtls other" {
 		t.Errorf("the waypoint answers %q", got)
@@ -226,7 +226,7 @@ func TestAWaypointServesWithAFindingUntilItIsGuarded(t *testing.T) {
 }
 
 func TestWaypointServesThePodsThatUseIt(t *testing.T) {
-	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+	inWorld(t, func(t *testing.T, w *world) {
 		p := w.client
 		w.serveStreams()
 		pods := &mesh.Destination{Name: "shop/pods:wp", Waypoints: []string{"wp"}}
@@ -244,7 +244,7 @@ func TestWaypointServesThePodsThatUseIt(t *testing.T) {
 		secret.To[0][1].Values = []policy.Value{{Type: policy.Port, Number: httpPort}} // the pod's port
 		p.enforce(strict, known, authorize("secret", policy.Deny, secret),
 			authorize("service", policy.Allow, fromAccount("other")), asWaypoint, onGateway)
-		p.startEnvoy(tool, ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+		p.startEnvoy(ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
 		p.awaitReady()
 		if got := fmt.Sprint(p.Complaints()); got != "[]" {
 			t.Errorf("a waypoint whose pods are scaled to zero reports %s", got)
@@ -297,7 +297,7 @@ func TestWaypointClosesConnectionsToAGlobalServiceWithoutBackends(t *testing.T) 
 	}
 	put(w.table, global(true))
 	p.enforce(policy.PeerModes{Mode: policy.Strict}, asWaypoint)
-	p.startEnvoy("envoy", ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+	p.startEnvoy(ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
 	p.awaitReady()
 	open := p.viaZtunnel(id("a"), "10.96.0.2:80")
 	if got := askAgain(open); got != "200 false" {

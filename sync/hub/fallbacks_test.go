@@ -25,6 +25,7 @@ func TestFallbacksThatAgentsReport(t *testing.T) {
 	report(0, 0, "1 Workload API stream: the client may ignore the CRLs that it receives, as go-spiffe does")
 	report(1, 0, "CRLs are not served to pod foo/a: no CRL", "CRLs are not served to pod foo/b: no CRL")
 	report(0, 1, syncwire.NoticeFallback+"it keeps the previous federated bundles")
+	report(0, 2, "the proxy of foo/a is refused: Envoy 1.36 is too old", "the proxy of foo/b keeps revoked peers")
 }
 
 func TestUnacknowledgedJWTKeysAreAFallback(t *testing.T) {

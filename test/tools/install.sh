@@ -113,7 +113,8 @@ recipe() {
 
 # go_build MODULE PACKAGE OUTPUT [LDFLAGS]. The output is renamed into place: a running older one is not disturbed.
 go_build() {
-	(cd "$here/$1" && CGO_ENABLED=${cgo:-0} go build -trimpath -ldflags "-s -w ${4:-}" -o "$tools/.new-$3" "$2") || return 1
+	(cd "$here/$1" && CGO_ENABLED=${cgo:-0} \
+		go build -trimpath -gcflags=all=-dwarf=false -ldflags "-s -w ${4:-}" -o "$tools/.new-$3" "$2") || return 1
 	mv -f "$tools/.new-$3" "$tools/$3"
 }
 

@@ -59,7 +59,7 @@ func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
 	}
 	if len(sidecars) > 0 {
 		lines = append(lines, "any gateway or waypoint among these: "+some(sidecars, "runs", "run")+
-			" Istio's proxy, and only sidecars get the published CRLs")
+			" Istio's proxy, and before Istio 1.31.5 only sidecars get the published CRLs")
 	}
 	return lines
 }

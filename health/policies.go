@@ -41,7 +41,7 @@ func (s *State) judgePolicies() (all []Finding) {
 	}
 	if p.Rejected > 0 {
 		all = append(all, Found("policy.rejected", Critical, subject,
-			"%s proxies that enforce earlier policies: %s",
+			"%s proxies that do not enforce the current policies: %s",
 			text.Phrase(p.Rejected, "workload has", "workloads have"), strings.Join(p.Rejections, "; ")))
 	}
 	if p.Older > 0 {

@@ -8,6 +8,7 @@ const (
 	whyPath        = "the path cannot be normalised: proxies answer 400"
 	whyGateway     = "the gateway refuses this spelling of the host, the path or X-Forwarded-For"
 	whyToken       = "the request has a token that was not taken"
+	whyNoToken     = "the request lacks a required token"
 	whyDeny        = "a rule of a DENY policy matches"
 	whyCustom      = "a rule of a CUSTOM policy matches, and its provider denies it"
 	whyAsk         = "a rule of a CUSTOM policy matches, so its provider is to be asked"
@@ -50,8 +51,8 @@ func (e *Effective) Decide(q Query) Decision {
 		return Decision{Outcome: Denied, Policy: &v.policies[custom.Policy].Ref, Rule: custom.Index,
 			Provider: v.policies[custom.Policy].Provider, Why: whyCustom}
 	}
-	if q.Capability == HTTP && q.Request != nil && q.Request.BadToken != "" && len(e.set.Requests) > 0 {
-		return Decision{Outcome: Denied, Policy: &e.set.Requests[0].Ref, Rule: -1, Why: whyToken}
+	if d, denied := e.tokens(&q); denied {
+		return d
 	}
 	if r := v.deny.First(&f); r != nil {
 		d := Decision{Outcome: Denied, Policy: &v.policies[r.Policy].Ref, Rule: r.Index, Why: whyDeny}

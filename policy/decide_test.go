@@ -192,11 +192,10 @@ func TestD27_Capabilities(t *testing.T) {
 		{"CUSTOM in ztunnel", policy.Ztunnel, "", custom("p", "a", from(on(policy.FieldNamespace, "shop"))), policy.Denied, "that match the policy are denied there"},
 		{"CUSTOM in ztunnel, no match", policy.Ztunnel, "", custom("p", "a", from(on(policy.FieldNamespace, "other"))), policy.Allowed, "that match the policy are denied there"},
 		{"CUSTOM of HTTP on TCP", policy.TCP, "", custom("p", "a", to(method)), policy.NeedsExternal, "the field is ignored"},
-		{"compat: DENY without a visible field", policy.Ztunnel, "istio", authz(policy.Deny, "p", to(method)), policy.Allowed, "matches nothing there (compat istio)"},
-		{"compat: when beside", policy.Ztunnel, "istio", authz(policy.Deny, "p", policy.Rule{When: policy.Clause{on(policy.FieldNamespace, "shop"), sni}}), policy.Allowed, "compat istio"},
-		{"compat: field beside", policy.Ztunnel, "istio", authz(policy.Deny, "p", from(on(policy.FieldNamespace, "shop"), on(policy.FieldRequestPrincipal, "x"))), policy.Denied, "compat istio"},
-		{"compat: everything is everything", policy.Ztunnel, "istio", authz(policy.Deny, "p", everything), policy.Denied, ""},
-		{"compat is for ztunnel", policy.TCP, "istio", authz(policy.Deny, "p", to(method)), policy.Denied, "the field is ignored"},
+		{"compat: DENY without a visible field", policy.Ztunnel, "istio", authz(policy.Deny, "p", to(method)), policy.Denied, "the field is ignored"},
+		{"compat: when beside", policy.Ztunnel, "istio", authz(policy.Deny, "p", policy.Rule{When: policy.Clause{on(policy.FieldNamespace, "shop"), sni}}), policy.Denied, "the field is ignored"},
+		{"compat: field beside", policy.Ztunnel, "istio", authz(policy.Deny, "p", from(on(policy.FieldNamespace, "other"), on(policy.FieldRequestPrincipal, "x"))), policy.Allowed, "the field is ignored"},
+		{"compat on TCP", policy.TCP, "istio", authz(policy.Deny, "p", to(method)), policy.Denied, "the field is ignored"},
 	} {
 		s := set(c.policy)
 		q := request(t)

@@ -19,3 +19,6 @@ type Decision struct {
 	Why      string  `json:"why"`
 	Scope    Scope   `json:"scope,omitzero"`
 }
+
+// LacksToken reports whether the request is denied because it lacks a required token. Proxies answer 401.
+func (d Decision) LacksToken() bool { return d.Why == whyNoToken }

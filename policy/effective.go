@@ -23,6 +23,7 @@ type Effective struct {
 	views    [len(capabilities)]lazyView
 	ports    []portView // of set.Ports
 	services serviceViews
+	required []PlacedRule // the JWT rules that require their token
 }
 
 // capabilities, in the order of Effective.views.
@@ -48,6 +49,7 @@ func NewEffective(s *Set) (*Effective, error) {
 	}
 	e := &Effective{set: s, aliases: aliases, expanded: make([]*Authorization, len(s.Authorizations))}
 	e.edge = s.Workload.Edge()
+	e.required = RequiredRules(s.Requests)
 	e.services.limited = s.Services()
 	e.ports = make([]portView, len(s.Ports))
 	for i := range s.Ports {

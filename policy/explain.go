@@ -1,8 +1,10 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -167,6 +169,10 @@ func (e *Effective) reason(d Decision, q *Query, v *ready) string {
 			policy, q.Destination.Port())
 	case d.Why == whyToken:
 		return fmt.Sprintf("denied: %s rejects the request's token: %s", policy, q.Request.BadToken)
+	case d.Why == whyNoToken:
+		rule := e.missingToken(q.Request)
+		return fmt.Sprintf("denied: rule %d of %s requires a token from %s, and the request has none in %s",
+			d.Rule, policy, cmp.Or(rule.Issuer, "any issuer"), strings.Join(rule.Locations(), " or "))
 	case d.Why == whyNoneMatches:
 		return fmt.Sprintf("denied: %s to this workload, and none matches",
 			text.Phrase(v.allows, "ALLOW policy applies", "ALLOW policies apply"))

@@ -20,3 +20,11 @@ func (s *Set) Denying(denial *Authorization) *Set {
 		Ports: []PortPolicy{{Ref: Default("deny"), Routes: []*Route{defaultRoute}, Broken: denial.Broken}},
 	}
 }
+
+// whyReplaced returns the reason if a denial of this kind has replaced a set's policies, and otherwise "".
+func whyReplaced(set *Set, kind string) string {
+	if set == nil || len(set.Authorizations) != 1 || set.Authorizations[0].Ref.Kind != kind {
+		return ""
+	}
+	return set.Authorizations[0].Broken
+}

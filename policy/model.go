@@ -107,8 +107,8 @@ type PeerAuthentication struct {
 	Broken  string          `json:"broken,omitempty"`
 }
 
-// RequestAuthentication lists the tokens that its target's workloads verify. A request without a token is accepted; one
-// with an invalid token is rejected.
+// RequestAuthentication lists the tokens that its target's workloads verify. A request with an invalid token is
+// rejected. One without a token is accepted, unless a rule is Required.
 type RequestAuthentication struct {
 	Ref     Ref       `json:"ref"`
 	Created time.Time `json:"created,omitzero"`
@@ -134,6 +134,8 @@ type JWTRule struct {
 	Timeout               time.Duration   `json:"timeout,omitempty"` // in nanoseconds, for fetching keys
 	SpaceDelimitedClaims  []string        `json:"spaceDelimitedClaims,omitempty"`
 	At                    string          `json:"at,omitempty"`
+	// Required rejects an HTTP request that lacks this rule's token, whatever other tokens it has.
+	Required bool `json:"required,omitempty"`
 }
 
 // Accepts reports whether the rule is for an issuer's tokens. A rule without an issuer accepts any, as in Envoy.
@@ -168,8 +170,7 @@ type Mesh struct {
 	// what they match.
 	SeveralProviders bool              `json:"severalProviders,omitempty"`
 	Paths            PathNormalization `json:"paths"`
-	// Compat "istio" adopts Istio's behavior where it fails open: ztunnel ignores a DENY rule if it can see none of its
-	// fields, and a sidecar's DENY does not match decoded paths.
+	// Compat "istio" adopts Istio's behavior where it fails open: a sidecar's DENY does not match decoded paths.
 	Compat string `json:"compat,omitempty"`
 	// TLS and RegistryOnly, which is Istio's outboundTrafficPolicy, reach agents with the destinations. Encode omits them.
 	TLS          MeshTLS `json:"tls,omitzero"`

@@ -14,9 +14,4 @@ func NotInMesh(namespace, account, why string) *Set {
 }
 
 // WhyNotInMesh returns the reason of a result of NotInMesh, and "" for any other set or nil.
-func WhyNotInMesh(set *Set) string {
-	if set == nil || len(set.Authorizations) != 1 || set.Authorizations[0].Ref.Kind != kindNotInMesh {
-		return ""
-	}
-	return set.Authorizations[0].Broken
-}
+func WhyNotInMesh(set *Set) string { return whyReplaced(set, kindNotInMesh) }

@@ -1,13 +1,12 @@
 package policy
 
 import (
-	"bytes"
 	"encoding/json"
 	"slices"
 )
 
 // linkerdOnly is a made-up query condition that encodes RouteRule.LinkerdOnly in JSON. A new field would not do,
-// because agents of 0.8.0 reject unknown fields. Envoy cannot evaluate a query pattern, so those agents deny what the
+// because agents of 0.9.0 reject unknown fields. Envoy cannot evaluate a query pattern, so those agents deny what the
 // rule matches, as intended. A route that really has this condition is denied in the same way.
 var linkerdOnly = NamedValue{Name: "(needs Linkerd's proxy)", Value: Value{Type: Regex, Text: ".*"}}
 
@@ -28,12 +27,10 @@ func (r RouteRule) MarshalJSON() ([]byte, error) {
 	return json.Marshal(w)
 }
 
-// UnmarshalJSON reverses MarshalJSON. It rejects unknown fields, as DecodeSet does.
+// UnmarshalJSON reverses MarshalJSON.
 func (r *RouteRule) UnmarshalJSON(data []byte) error {
 	var w wireRule
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&w); err != nil {
+	if err := json.Unmarshal(data, &w); err != nil {
 		return err
 	}
 	*r = RouteRule{Matches: w.Matches}

@@ -164,6 +164,9 @@ type Request struct {
 	// Claims are those of the verified token, or nil. BadToken is why the request's token was rejected.
 	Claims   map[string]any
 	BadToken string
+	// MissingToken is a rule whose required token the request lacks. Claims cannot show that, because they are those of
+	// only one token.
+	MissingToken *PlacedRule
 }
 
 // External is the answer of a provider.

@@ -38,13 +38,13 @@ func (e *Effective) For(c Capability) ([]*Enforced, []Problem) {
 
 // Inexpressible reports the parts of a policy that an enforcer with the capability cannot express, and the effect.
 // Field names are those of the original object.
-func Inexpressible(a *Authorization, c Capability, compat string) []Problem {
-	_, problems := enforced(a, c, compat)
+func Inexpressible(a *Authorization, c Capability) []Problem {
+	_, problems := enforced(a, c)
 	return problems
 }
 
 // enforced returns the policy as an enforcer sees it, without checking CUSTOM providers.
-func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Problem) {
+func enforced(a *Authorization, c Capability) (*Enforced, []Problem) {
 	e := &Enforced{Authorization: a, Action: a.Action}
 	if a.Broken != "" {
 		denies := *a
@@ -58,7 +58,7 @@ func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Probl
 	if a.Ref.Kind == kindUnknownService {
 		e.Instead = whyUnknownService
 	}
-	d := dropper{capability: c, action: a.Action, noop: c == Ztunnel && compat == CompatIstio && a.Action == Deny}
+	d := dropper{capability: c, action: a.Action}
 	for i, r := range a.Rules {
 		if left, ok := d.rule(r, i); ok {
 			e.Rules = append(e.Rules, EnforcedRule{i, left})
@@ -87,9 +87,7 @@ const CompatIstio = "istio"
 type dropper struct {
 	capability Capability
 	action     Action
-	// noop makes a clause with no visible field match nothing, as in Istio's ztunnel, instead of everything.
-	noop     bool
-	problems []Problem
+	problems   []Problem
 }
 
 // rule returns what is left of a rule, or false if it can never match. An ALLOW rule with an invisible field never
@@ -106,34 +104,7 @@ func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 	if d.action == Allow {
 		return Rule{}, false
 	}
-	out := Rule{}
-	var ok bool
-	out.From, ok = d.clauses(r.From)
-	if !ok {
-		return Rule{}, false
-	}
-	out.To, ok = d.clauses(r.To)
-	if !ok {
-		return Rule{}, false
-	}
-	out.When = d.clause(r.When)
-	if d.noop && len(out.When) < len(r.When) {
-		return Rule{}, false
-	}
-	return out, true
-}
-
-// clauses removes the invisible fields from alternative clauses. It returns false if no clause is left to match.
-func (d *dropper) clauses(cs []Clause) ([]Clause, bool) {
-	var out []Clause
-	for _, c := range cs {
-		left := d.clause(c)
-		if d.noop && len(left) == 0 && len(c) > 0 {
-			continue // matches nothing, but other clauses may
-		}
-		out = append(out, left)
-	}
-	return out, len(out) > 0 || len(cs) == 0
+	return Rule{From: collect.Map(r.From, d.clause), To: collect.Map(r.To, d.clause), When: d.clause(r.When)}, true
 }
 
 func (d *dropper) clause(c Clause) Clause {
@@ -154,11 +125,8 @@ func enforcerName(c Capability) string {
 func (d *dropper) problem(m Match, rule string) {
 	field := cmp.Or(m.At, rule)
 	does := "the field is ignored, so the " + string(d.action) + " policy matches more"
-	switch {
-	case d.action == Allow:
+	if d.action == Allow {
 		does = "the ALLOW rule never matches there"
-	case d.noop:
-		does = "it is ignored, and a clause with no other field matches nothing there (compat istio)"
 	}
 	d.problems = append(d.problems, Problem{Field: field,
 		Message: fmt.Sprintf("%s cannot see %s: %s", enforcerName(d.capability), m.Field, does)})
@@ -228,7 +196,7 @@ func newView(e *Effective, c Capability) *view {
 		v.problems = e.portProblems()
 	}
 	for _, a := range policies {
-		p, problems := enforced(a, c, e.set.Mesh.Compat)
+		p, problems := enforced(a, c)
 		if why := bad[a.Provider]; a.Action == Custom && p.Action == Custom && why != "" {
 			p.Action = Deny
 			p.Instead = why + ": what " + a.Ref.String() + " matches is denied"

@@ -66,7 +66,7 @@ func TestDecodeSetIsStrict(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ old, new, want string }{
-		{`{"generation":1`, `{"generation":1,"more":2`, "more"},
+		{`{"generation":1`, `{"generation":1,"requires":"x"`, "requires"},
 		{`"action":"ALLOW"`, `"action":"PERMIT"`, "action is \"PERMIT\""},
 		{`"field":"principal"`, `"field":"color"`, "does not support"},
 		{`"type":"exact"`, `"type":"regex"`, "type \"regex\""},

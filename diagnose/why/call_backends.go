@@ -234,6 +234,11 @@ func (d *callDiagnosis) query(b *callpath.Backends, mtls bool) policy.Query {
 		q.Capability = policy.HTTP
 		q.Request = &request
 	}
+	// Claims without an issuer stand for any valid token. With one, they may not be those of the required token.
+	requests := b.Policies.ForService(b.Service).Requests
+	if q.Request != nil && request.Claims["iss"] != nil && len(policy.RequiredRules(requests)) > 0 {
+		witness.Authenticate(q.Request, requests, request.Claims, nil)
+	}
 	return q
 }
 
@@ -260,6 +265,9 @@ func (d *callDiagnosis) checkPolicies(b *callpath.Backends, e *policy.Effective,
 		path, _, _ := strings.Cut(r.Path, "?") // a query can hold secrets
 		what = r.Method + " " + path
 		effect = "the server's proxy answers 403"
+		if t.Decision.LacksToken() {
+			effect = "the server's proxy answers 401"
+		}
 	}
 	switch t.Decision.Outcome {
 	case policy.Denied:

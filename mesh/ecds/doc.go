@@ -61,7 +61,7 @@
 //   - Nothing is closed while the agent is down. The agent catches up within 30 s after it is back. If it has lost its
 //     cached policies, it closes only the connections that a report shows to be denied.
 //   - The agent does not ask CUSTOM providers about open connections. It does not close a connection because its token
-//     has expired, or because a RequestAuthentication has changed.
+//     has expired, or because a RequestAuthentication has changed, unless that now requires a token.
 //   - On a port whose Linkerd routes match headers, a request stays open while any route of the port admits its client.
 //   - A denied HTTP/2 stream closes its whole connection, with that client's other streams.
 //

@@ -16,7 +16,7 @@ import (
 // A report lacks headers, among other things, so the agent cannot decide every open request again. But the proxy has
 // checked each request against the policies of the time when it began. A request can only have become forbidden by a
 // DENY rule that was added since, or by the loss of an ALLOW rule. If such a rule may match, the request is closed, and
-// the proxy decides its successor.
+// the proxy decides its successor. A token that has become required counts as a DENY rule for requests without it.
 
 // maxRemovedBytes bounds the removed ALLOW rules that a workload remembers. Beyond it, the oldest are replaced by one
 // that matches everything.
@@ -41,6 +41,8 @@ type change struct {
 	key    [sha256.Size]byte // the same for rules that differ only in their policy's name or their position
 	size   int
 	update *update // nil if the rule was in the first set
+	// onlyHTTP is set for a required token, which does not apply to TCP connections.
+	onlyHTTP bool
 }
 
 // update is the arrival of a policy set.
@@ -101,7 +103,27 @@ func historyOf(set *policy.Set) history {
 			}
 		}
 	}
+	for _, r := range set.Requests {
+		for i, rule := range r.Rules {
+			if rule.Required {
+				h.added = append(h.added, requirementOf(r, i))
+			}
+		}
+	}
 	return h
+}
+
+// requirementOf returns the change for a JWT rule that requires its token.
+func requirementOf(r *policy.RequestAuthentication, index int) change {
+	issuer := policy.Value{Type: policy.Exact, Text: r.Rules[index].Issuer}
+	if issuer.Text == "" {
+		issuer.Type = policy.Present
+	}
+	lacks := policy.Match{Field: policy.FieldClaim, Key: []string{"iss"}, Not: []policy.Value{issuer}}
+	c := changeOf(&policy.Authorization{Ref: r.Ref, Target: r.Target}, index, policy.Rule{When: policy.Clause{lacks}})
+	c.onlyHTTP = true
+	c.key = sha256.Sum256(c.key[:]) // a DENY rule with the same match denies more, so it is another change
+	return c
 }
 
 func byKey(all []change) map[[sha256.Size]byte]*change {
@@ -226,7 +248,11 @@ func (v view) ofChanges(source *policy.Set, changes []change, action policy.Acti
 			}
 			set.Authorizations = append(set.Authorizations, last)
 		}
-		last.Rules = append(last.Rules, v.rule(c.Rule, true))
+		rule := v.rule(c.Rule, true)
+		if c.onlyHTTP && !v.http {
+			rule = policy.Rule{When: policy.Clause{never}}
+		}
+		last.Rules = append(last.Rules, rule)
 	}
 	return set
 }

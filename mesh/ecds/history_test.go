@@ -191,3 +191,33 @@ func TestNoChangeLeavesADeniedRequestOpen(t *testing.T) {
 		t.Error("no change denied anything")
 	}
 }
+
+func TestANewlyRequiredTokenClosesOlderRequestsWithoutIt(t *testing.T) {
+	before := parseSet()
+	before.Requests = []*policy.RequestAuthentication{{Rules: []policy.JWTRule{{Issuer: "a"}, {Issuer: "b"}}}}
+	after := parseSet()
+	after.Requests = []*policy.RequestAuthentication{{Rules: []policy.JWTRule{{Issuer: "a", Required: true}, {Issuer: "b"}}}}
+	now := time.Now()
+	p := &policies{effective: pkitest.Must(policy.NewEffective(after))}
+	p.history = historyOf(after).after(historyOf(before), &update{number: 2, arrived: now})
+	request := func(claims map[string]any) *policy.Request {
+		return &policy.Request{Method: "GET", Path: "/", Claims: claims}
+	}
+	for name, c := range map[string]struct {
+		request *policy.Request
+		age     time.Duration
+		closed  bool
+	}{
+		"no token":         {request(nil), time.Second, true},
+		"the optional one": {request(map[string]any{"iss": "b"}), time.Second, true},
+		"the required one": {request(map[string]any{"iss": "a"}), time.Second, false},
+		"a newer request":  {request(map[string]any{"iss": "b"}), -time.Second, false},
+		"a TCP connection": {nil, time.Second, false},
+	} {
+		o := &open{Query: policy.Query{Request: c.request}, began: now.Add(-c.age)}
+		o.unknown.token = c.request == nil || c.request.Claims == nil
+		if reason := p.forbids(o); (reason != "") != c.closed {
+			t.Errorf("%s: the reason to close is %q", name, reason)
+		}
+	}
+}

@@ -21,10 +21,11 @@ import (
 // deny, or deny what both allow.
 //
 //	first   Tighten. The deny filter denies what either set denies, requests that either set's CUSTOM policies
-//	        match are denied, and CUSTOM or JWT filters that were no-ops are enabled.
+//	        match are denied, CUSTOM or JWT filters that were no-ops are enabled, and tokens become required.
 //	middle  Changes with no stricter intermediate form: ALLOW, the CUSTOM provider, and changed JWT rules. The rules
 //	        of one set may then see claims from the other set's tokens.
-//	last    Loosen. The deny and CUSTOM filters take their new form, and unused CUSTOM or JWT filters become no-ops.
+//	last    Loosen. The deny and CUSTOM filters take their new form, unused CUSTOM or JWT filters become no-ops,
+//	        and tokens become optional.
 //
 // If the proxy rejects a filter, its chain goes no further: the old rules stay in effect, with the added denials.
 //
@@ -371,6 +372,12 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 			p.steps[jwt] = middle
 			p.steps[deny] = last
 			merge[deny] = envoy.DenyAll
+		} else if required := envoy.RequiresToken(to[jwt].Packed); required != envoy.RequiresToken(from[jwt].Packed) {
+			// The requirement may move between this filter and an ALLOW policy, so one of the two must always have it.
+			p.steps[jwt] = last
+			if required {
+				p.steps[jwt] = first
+			}
 		}
 	}
 	if decode := envoy.HTTPDecode; !c.tcp && changed(decode) {

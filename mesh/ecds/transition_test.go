@@ -516,3 +516,28 @@ func rulesOf(t *testing.T, a *anypb.Any) map[string]bool {
 type rbacFilter interface{ GetRules() *rbacv3.RBAC }
 
 func status3(words string) *rpcstatus.Status { return &rpcstatus.Status{Code: 3, Message: words} }
+
+// An admin replaces an ALLOW policy that requires a token by presence: REQUIRED, or the reverse.
+func TestATokenStaysRequiredWhileItsRequirementMoves(t *testing.T) {
+	withRule := func(s *policy.Set, required bool) *policy.Set {
+		s.Requests = []*policy.RequestAuthentication{{Rules: []policy.JWTRule{{Issuer: "a", Required: required}}}}
+		return s
+	}
+	byAllow := withRule(parseSet("ALLOW requestPrincipal=*"), false)
+	byPresence := withRule(parseSet(), true)
+	noToken := policytest.Query{Query: policy.Query{Capability: policy.HTTP, Request: &policy.Request{Method: "GET", Path: "/"}}}
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)
+		m.enforce(byAllow, func() {})
+		for range 10 { // the proxy takes the filters of a step in random order
+			for _, next := range []*policy.Set{byPresence, byAllow} {
+				m.trail = nil
+				m.enforce(next, func() {
+					if m.admits(noToken, time.Now()) {
+						t.Fatalf("a request without a token passes after %v", m.trail)
+					}
+				})
+			}
+		}
+	})
+}

@@ -56,8 +56,12 @@ func (s *Server) deny(v verdict, isHTTP bool) *authv3.CheckResponse {
 		Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "content-type", Value: "text/plain"}}},
 	}
 	if v.status == http.StatusUnauthorized {
+		challenge := `Bearer error="invalid_token"`
+		if v.noToken {
+			challenge = "Bearer" // RFC 6750 gives no error code to a request without a token
+		}
 		denied.Headers = append(denied.Headers, &corev3.HeaderValueOption{
-			Header: &corev3.HeaderValue{Key: "www-authenticate", Value: `Bearer error="invalid_token"`},
+			Header: &corev3.HeaderValue{Key: "www-authenticate", Value: challenge},
 		})
 	}
 	answer.HttpResponse = &authv3.CheckResponse_DeniedResponse{DeniedResponse: denied}

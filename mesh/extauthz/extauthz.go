@@ -84,6 +84,8 @@ type verdict struct {
 	why    string // for the log, and for the body if Config.Explain is set
 	policy *policy.Ref
 	tokens jwt.Outcome
+	// noToken is set if the request lacks a required token.
+	noToken bool
 }
 
 func refused(result, why string) verdict {
@@ -169,6 +171,10 @@ func (s *Server) judge(ctx context.Context, q checkQuery) verdict {
 	switch {
 	case decision.Outcome == policy.Allowed:
 		return verdict{result: resultAllow, tokens: tokens, why: decision.Why, policy: decision.Policy}
+	case tokens.Status != 0 && q.Request.MissingToken != nil:
+		v.result = resultToken
+		v.status = tokens.Status
+		v.noToken = true
 	case tokens.Status != 0:
 		v.result = resultToken
 		v.status = tokens.Status

@@ -127,6 +127,12 @@ func sets(keys string) map[string]*policy.Set {
 		return s
 	}
 	tokens := func(s *policy.Set) { s.Requests = requests }
+	required := func(s *policy.Set) {
+		r := *requests[0]
+		r.Rules = slices.Clone(r.Rules)
+		r.Rules[0].Required = true
+		s.Requests = []*policy.RequestAuthentication{&r}
+	}
 	several := func(s *policy.Set) { s.Mesh.SeveralProviders = true }
 	return map[string]*policy.Set{
 		"none":   set(nil),
@@ -144,6 +150,7 @@ func sets(keys string) map[string]*policy.Set {
 		"hosts":       set(nil, authorization("a", policy.Allow, rule(is(policy.FieldHost, exact("app.example"))), rule(is(policy.FieldHeader, exact("yes"), "x-pass")))),
 		"tokens": set(tokens, authorization("a", policy.Allow, rule(is(policy.FieldRequestPrincipal, []policy.Value{{Type: policy.Present}})), rule(is(policy.FieldPath, exact("/open")))),
 			authorization("b", policy.Deny, rule(is(policy.FieldHeader, exact("mallory"), "x-out-sub")))),
+		"required":  set(required),
 		"claims":    set(tokens, authorization("a", policy.Allow, rule(is(policy.FieldClaim, exact("admins"), "groups")), rule(is(policy.FieldMethod, exact("POST"))))),
 		"addresses": set(nil, authorization("a", policy.Allow, rule(is(policy.FieldSourceIP, networks("127.0.0.2/32", "127.0.0.4/30"))))),
 		"remote":    set(nil, authorization("a", policy.Deny, rule(is(policy.FieldRemoteIP, networks("10.9.0.0/16")), is(policy.FieldMethod, exact("GET"))))),

@@ -49,8 +49,7 @@ type Config struct {
 	PathNormalization string `json:"pathNormalization,omitempty"`
 	// MeshMTLS restricts the mutual TLS between Envoy proxies. Default: from `meshConfig`.
 	MeshMTLS policy.MeshTLS `json:"meshMTLS,omitzero"`
-	// Compat is `istio` to fail open where Istio does. By default, decoded paths and attributes that the enforcer
-	// cannot see widen a denial.
+	// Compat is `istio` to fail open where Istio does: a sidecar's DENY does not match the decoded path.
 	Compat string `json:"compat,omitempty"`
 	// Waypoints lists up to 1,000 waypoints that may serve Services of other namespaces. Any other workload whose
 	// `gateway.services` names one denies all requests.

@@ -314,7 +314,7 @@ func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
 // tableVerdict returns what the table of enforcement says about an object on the cohort's proxies.
 func (c cohort) tableVerdict(u use, set *policy.Set, inCluster bool) enforcement.Verdict {
 	setup := c.setup.With(enforcement.InCluster, inCluster).
-		With(enforcement.FailsClosed, set.Mesh.Compat != policy.CompatIstio)
+		With(enforcement.FailsClosed, true)
 	v := u.row.Judge(c.enforcer, setup, c.seen)
 	v.Expected = v.Expected || u.harmless
 	if v.Outcome == enforcement.Enforced && c.enforcer == dataplane.Injected && c.Annotations[excludedPorts] != "" {
@@ -404,7 +404,7 @@ func useOf(a *policy.Authorization, ztunnel bool) use {
 	case a.Action == policy.Custom:
 		u.row = enforcement.Custom
 	case ztunnel:
-		if unseen := policy.Inexpressible(a, policy.Ztunnel, ""); len(unseen) > 0 {
+		if unseen := policy.Inexpressible(a, policy.Ztunnel); len(unseen) > 0 {
 			u.row = enforcement.HTTPDeny
 			u.field = unseen[0].Field
 			if a.Action == policy.Allow {

@@ -54,6 +54,14 @@ func rejections(r *hub.PolicyReport) []*chanceryv1.PolicyRejection {
 	return r.Rejections
 }
 
+// describeRejection returns the reason for a rejection, after the filter's name if it is a proxy's.
+func describeRejection(r *chanceryv1.PolicyRejection) string {
+	if r.GetResource() == "" {
+		return r.GetWhy()
+	}
+	return r.GetResource() + ": " + r.GetWhy()
+}
+
 // refsOf returns the objects that a set is made of.
 func refsOf(s *policy.Set, required map[policy.Ref][]policy.Ref) map[policy.Ref]bool {
 	refs := collect.Set(s.Authorizations, func(a *policy.Authorization) policy.Ref { return a.Ref })
@@ -91,7 +99,7 @@ func Rejected(reports []hub.PolicyReport) (n uint32, some []string) {
 		if len(all) == 0 {
 			return ""
 		}
-		return all[0].GetResource() + ": " + all[0].GetWhy()
+		return describeRejection(all[0])
 	})
 }
 

@@ -120,7 +120,7 @@ func (r *reader) outcomes() (all []watch.Outcome) {
 			o.Acknowledged = int(r.Acknowledged)
 			o.Agents = int(r.Agents)
 			for _, j := range r.Rejections {
-				o.Rejections = append(o.Rejections, text.Shorten(j.GetResource()+": "+j.GetWhy(), maxMessage))
+				o.Rejections = append(o.Rejections, text.Shorten(describeRejection(j), maxMessage))
 			}
 		}
 		all = append(all, o)

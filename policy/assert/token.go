@@ -26,7 +26,7 @@ func Present(set *policy.Set, q policy.Query, claims map[string]any, token strin
 	r := *q.Request
 	q.Request = &r
 	if claims != nil {
-		r.Claims, r.BadToken = witness.Authenticate(set.Requests, claims)
+		witness.Authenticate(&r, set.Requests, claims, nil)
 		return q, nil
 	}
 	if token != "" {
@@ -79,9 +79,11 @@ func place(r *policy.Request, set *policy.Set, token string) error {
 	return nil
 }
 
-// ruleFor returns the first rule that names an issuer, or else the first that accepts any, or else the zero rule.
+// ruleFor returns the first rule that names an issuer, or else the first that accepts any, or else the zero rule. A
+// required rule comes before any other.
 func ruleFor(set *policy.Set, issuer string) policy.JWTRule {
-	rules := set.JWTRules()
+	required := func(r policy.JWTRule) bool { return r.Required }
+	rules := append(collect.Filter(set.JWTRules(), required), set.JWTRules()...)
 	if named := collect.FindPointer(rules, func(r *policy.JWTRule) bool { return r.Issuer == issuer }); named != nil {
 		return *named
 	}

@@ -155,7 +155,7 @@ func (a *Attacher) warnings(e *entry, attached int, all *workloadIndex) (out []p
 		a.shadowed(p, all, attached, warn)
 	}
 	if x := e.now.auth; x != nil && x.Action != policy.Allow {
-		out = append(out, policy.Inexpressible(forAnyPort(x), policy.TCP, a.mesh.Compat)...)
+		out = append(out, policy.Inexpressible(forAnyPort(x), policy.TCP)...)
 	}
 	return out
 }

@@ -127,7 +127,7 @@ func requestWeight(q *policy.RequestAuthentication) int {
 	n := headWeight(q.Ref, &q.Target)
 	for i := 0; i < len(q.Rules) && n < heavy; i++ {
 		r := &q.Rules[i]
-		n += 240 + texts(r.Issuer, r.JWKSURI, r.JWKS, r.OutputPayloadToHeader, r.At) + texts(r.Audiences...) +
+		n += 256 + texts(r.Issuer, r.JWKSURI, r.JWKS, r.OutputPayloadToHeader, r.At) + texts(r.Audiences...) +
 			texts(r.FromParams...) + texts(r.FromCookies...) + texts(r.SpaceDelimitedClaims...)
 		for _, h := range r.FromHeaders {
 			n += 20 + texts(h.Name, h.Prefix)

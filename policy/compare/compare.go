@@ -170,9 +170,10 @@ func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int
 		}
 		return o.Capability
 	}
+	required := append(policy.RequiredRules(c.Old.Set().Requests), policy.RequiredRules(c.New.Set().Requests)...)
 	for len(ports) > 0 {
 		s := &search{tally: t, capability: capability(ports[0]), linkerd: o.Capability == policy.Linkerd,
-			seen: map[string]bool{}}
+			seen: map[string]bool{}, required: required}
 		alike := func(port uint16) bool { return capability(port) == s.capability }
 		s.ports = collect.Filter(ports, alike)
 		ports = slices.DeleteFunc(ports, alike)

@@ -160,3 +160,26 @@ func TestBounds(t *testing.T) {
 		t.Error("it does not end")
 	}
 }
+
+func TestRequiredTokensHideNoChange(t *testing.T) {
+	tokens := func(rules string) string {
+		return "---\n{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: r, namespace: shop}, spec: {jwtRules: [" + rules + "]}}\n"
+	}
+	const a, b = "{issuer: a, presence: REQUIRED}", "{issuer: b, presence: REQUIRED, fromHeaders: [{name: b}]}"
+	path := func(p string) string { return allow(`{to: [{operation: {paths: [` + p + `]}}]}`) }
+	for name, c := range map[string]struct{ before, after, want string }{
+		"newly required":    {tokens("{issuer: a}"), tokens(a), "GET /: deny"},
+		"a second one":      {tokens(a), tokens(a + "," + b), "GET / claim iss=a claim sub=someone: deny"},
+		"behind one token":  {tokens(a) + path("/a"), tokens(a) + path("/a, /b"), "GET /b token from=a: allow"},
+		"behind two tokens": {tokens(a+","+b) + path("/a"), tokens(a+","+b) + path("/a, /b"), "GET /b token from=a token from=b: allow"},
+		"moved from ALLOW":  {tokens("{issuer: a}") + allow(`{from: [{source: {requestPrincipals: ["*"]}}]}`), tokens(a), ""},
+	} {
+		var got []string
+		for _, x := range diff(t, cart(), c.before, c.after, Options{Capability: policy.HTTP}).Changes {
+			got = collect.AppendNew(got, x.Probe.String()+": "+string(x.New.Outcome))
+		}
+		if strings.Join(got, "; ") != c.want {
+			t.Errorf("%s: the changes are %q, want %q", name, got, c.want)
+		}
+	}
+}

@@ -25,6 +25,8 @@ type search struct {
 	// wide is set if decisions can differ where no changed rule matches.
 	wide bool
 	seen map[string]bool // the probes that have been tried
+	// required are the JWT rules that require their token, in either set.
+	required []policy.PlacedRule
 	// literal is set while respell tries another spelling of this probe. If the decision changes for both spellings,
 	// only the literal one is reported.
 	literal *witness.Probe
@@ -265,9 +267,19 @@ func (s *search) matching(p *witness.Probe) []*shape {
 	return collect.Map(found, func(n int) *shape { return s.list[n] })
 }
 
-// try compares a probe on every port and from every peer for which a changed rule matches it. It reports whether the
-// probe is new.
+// try compares a probe as it is, and with the required tokens, without which no other rule is reached. It reports
+// whether the probe is new.
 func (s *search) try(p witness.Probe) bool {
+	isNew := s.compare(p)
+	if isNew && len(s.required) > 0 && s.capability == policy.HTTP {
+		s.compare(p.WithRequired(s.required))
+	}
+	return isNew
+}
+
+// compare compares a probe on every port and from every peer for which a changed rule matches it. It reports whether
+// the probe is new.
+func (s *search) compare(p witness.Probe) bool {
 	key := p.String()
 	if s.seen[key] || !s.budget.spend(4) {
 		return false
@@ -346,8 +358,13 @@ func (s *search) decide(c Change, cuts []int) {
 		if c.Old.Outcome == c.New.Outcome {
 			continue
 		}
-		if s.literal == nil || decide(0, s.literal).Outcome == decide(1, s.literal).Outcome {
-			s.record(c, s.peers.list, span{cuts[i-1], cuts[i]})
+		if s.literal != nil {
+			literal := *s.literal
+			literal.Others = c.Probe.Others
+			if decide(0, &literal).Outcome != decide(1, &literal).Outcome {
+				continue
+			}
 		}
+		s.record(c, s.peers.list, span{cuts[i-1], cuts[i]})
 	}
 }

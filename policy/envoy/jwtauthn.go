@@ -1,7 +1,6 @@
 package envoy
 
 import (
-	"cmp"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 	"github.com/go-jose/go-jose/v4"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/chancery-project/chancery/internal/collect"
@@ -23,50 +23,64 @@ import (
 const payload = "payload"
 
 // JWTFilter returns the jwt_authn filter for a workload's rules, ordered by issuer. Without rules it has no effect. It
-// accepts requests without a token. A rule without an issuer accepts any token that its keys verify, and a rule without
-// keys rejects all tokens from its issuer.
+// accepts requests without a token, unless a rule is required. A rule without an issuer accepts any token that its keys
+// verify, and a rule without keys rejects all tokens from its issuer.
 func JWTFilter(requests []*policy.RequestAuthentication) *jwtv3.JwtAuthentication {
-	var rules []policy.JWTRule
-	for _, r := range requests {
-		rules = append(rules, r.Rules...)
-	}
+	rules := policy.RulesInOrder(requests)
 	f := &jwtv3.JwtAuthentication{}
 	if len(rules) == 0 {
 		return f
 	}
-	slices.SortStableFunc(rules, func(a, b policy.JWTRule) int { return cmp.Compare(a.Issuer, b.Issuer) })
 	f.BypassCorsPreflight = true
 	f.Providers = make(map[string]*jwtv3.JwtProvider, len(rules))
-	names := make([]string, len(rules))
 	for i, rule := range rules {
-		names[i] = fmt.Sprintf("origins-%d", i)
-		f.Providers[names[i]] = provider(rule)
+		f.Providers[providerName(i)] = provider(*rule.JWTRule)
 	}
 	f.Rules = []*jwtv3.RequirementRule{{
 		Match:           &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}},
-		RequirementType: &jwtv3.RequirementRule_Requires{Requires: requirement(names)},
+		RequirementType: &jwtv3.RequirementRule_Requires{Requires: requirement(rules)},
 	}}
 	return f
 }
 
-// requirement passes if some token verifies, or if the request has no token for any provider. Envoy uses the first
-// token that verifies, so an invalid token is rejected unless another issuer's token verifies.
-func requirement(names []string) *jwtv3.JwtRequirement {
-	orMissing := func(name string) *jwtv3.JwtRequirement {
-		return anyOf(byName(name), &jwtv3.JwtRequirement{
-			RequiresType: &jwtv3.JwtRequirement_AllowMissing{AllowMissing: &emptypb.Empty{}}})
+func providerName(rule int) string { return fmt.Sprintf("origins-%d", rule) }
+
+// requirement passes if each provider has only valid tokens, and each required provider has one. If none is required,
+// it also passes if some token verifies. Envoy then uses the first such token, so an invalid token is rejected unless
+// another issuer's token verifies.
+func requirement(rules []policy.PlacedRule) *jwtv3.JwtRequirement {
+	missing := &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_AllowMissing{AllowMissing: &emptypb.Empty{}}}
+	var optional, each []*jwtv3.JwtRequirement
+	for i, rule := range rules {
+		valid := byName(providerName(i))
+		if rule.Required {
+			each = append(each, valid)
+			continue
+		}
+		optional = append(optional, valid)
+		each = append(each, anyOf(valid, missing))
 	}
-	if len(names) == 1 {
-		return orMissing(names[0])
+	if len(each) == 1 {
+		return each[0]
 	}
-	var one, all []*jwtv3.JwtRequirement
-	for _, name := range names {
-		one = append(one, byName(name))
-		all = append(all, orMissing(name))
+	all := &jwtv3.JwtRequirement{
+		RequiresType: &jwtv3.JwtRequirement_RequiresAll{RequiresAll: &jwtv3.JwtRequirementAndList{Requirements: each}},
 	}
-	return anyOf(append(one, &jwtv3.JwtRequirement{
-		RequiresType: &jwtv3.JwtRequirement_RequiresAll{RequiresAll: &jwtv3.JwtRequirementAndList{Requirements: all}},
-	})...)
+	if len(optional) < len(rules) { // an optional token must not stand in for a required one
+		return all
+	}
+	return anyOf(append(optional, all)...)
+}
+
+// RequiresToken reports whether an encoded result of JWTFilter rejects requests without a token.
+func RequiresToken(filter *anypb.Any) bool {
+	var f jwtv3.JwtAuthentication
+	if filter.UnmarshalTo(&f) != nil || len(f.GetRules()) == 0 {
+		return false
+	}
+	isProvider := func(r *jwtv3.JwtRequirement) bool { return r.GetProviderName() != "" }
+	top := f.GetRules()[0].GetRequires()
+	return isProvider(top) || slices.ContainsFunc(top.GetRequiresAll().GetRequirements(), isProvider)
 }
 
 func byName(name string) *jwtv3.JwtRequirement {

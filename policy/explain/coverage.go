@@ -40,7 +40,8 @@ func MutualTLSCoverage(set *policy.Set) Coverage {
 // AuthorizationCoverage returns CoversAll if the workload denies what no policy allows, and CoversPart if its policies
 // only deny some requests or restrict some ports.
 func AuthorizationCoverage(set *policy.Set) Coverage {
-	var allows, allowsAll, denies bool
+	var allows, allowsAll bool
+	denies := len(policy.RequiredRules(set.Requests)) > 0
 	for _, a := range set.Authorizations {
 		switch {
 		case a.Broken != "": // denies everything

@@ -13,18 +13,16 @@
 //
 // # Differences from Istio
 //
-// In some cases Istio allows a request that its policies appear to deny. By default, Chancery denies such a request. It
-// fails open as Istio does only if you set `policy.compat: istio`.
+// In some cases Istio 1.32 allows a request that its policies appear to deny. Chancery denies such a request. The
+// setting `policy.compat: istio` adopts Istio's result only for decoded paths.
 //
 // These differences apply on ztunnel:
 //
-//   - A DENY rule with only fields that ztunnel cannot see. Istio: no effect. Chancery: denies, except with `compat:
-//     istio`.
-//   - `trustDomains`, `source.trustDomain`. Istio: ignored, failing open. Chancery: enforced; `*x` matches the local,
-//     alias and federated domains.
-//   - `source.serviceAccount` in `when`. Istio: ignored. Chancery: enforced.
+//   - `trustDomains` or `source.trustDomain` with a leading `*`, and most `trustDomains` beside wildcard `principals`.
+//     Istio: an ALLOW rule never matches, and a DENY rule matches more. Chancery: enforced as written; `*x` matches the
+//     local, alias and federated domains.
+//   - `source.serviceAccount` in `when`. Istio: treated like an HTTP field. Chancery: enforced.
 //   - CUSTOM. Istio: ignored. Chancery: denies what it matches.
-//   - Trust domain aliases. Istio: not expanded. Chancery: expanded.
 //   - Port DISABLE under inherited STRICT. Istio: stays STRICT. Chancery: accepts plaintext, like Envoy.
 //
 // On Envoy, a DENY also matches the decoded path, except with `compat: istio`. Package gateway has the details.
@@ -50,13 +48,17 @@
 //   - IPv4-mapped addresses (`::ffff:1.2.3.4`) and addresses with a zone
 //   - Path templates that Envoy would reject
 //   - Invalid names in `request.headers[...]`, and `request.auth.claims[a][]`
-//   - `jwtRules[].presence: REQUIRED`, which Istio does not enforce
+//   - An HTTPRoute in `targetRefs`, which Istio accepts only with an experimental feature flag
 //
 // These behaviors are the same as in Istio, but easy to miss:
 //
 //   - If a request repeats a header, a rule matches when any one of its values does (Envoy 1.40). A single value that
 //     contains commas must match as a whole.
 //   - `namespaces: ["sa"]` also matches the namespace `ns`, because `/ns/ns/sa/x` contains `/ns/sa/`.
-//   - CORS preflight requests skip token verification.
+//   - CORS preflight requests skip token verification, also with `presence: REQUIRED`.
+//   - `presence: REQUIRED` has no effect on a TCP port or on ztunnel.
+//   - If any rule is required, every rule checks the tokens in its locations, in the order of the issuers' names.
+//     Policies see the claims of the last token.
+//   - On ztunnel, a DENY rule with only HTTP fields denies every connection.
 //   - Envoy treats `..;x` in a path as `..`.
 package istio

@@ -69,7 +69,6 @@ var targetSamples = []string{
 var unsupported = map[string]string{
 	"targetRef.namespace":  "{targetRef: {kind: Service, name: web, namespace: shop}}",
 	"targetRefs.namespace": "{targetRefs: [{kind: Service, name: web, namespace: shop}]}",
-	"jwtRules.presence":    "{jwtRules: [{issuer: 'https://iss', presence: REQUIRED}]}",
 }
 
 func manifest(t *testing.T, kind, metadata, spec string) []byte {
@@ -133,10 +132,10 @@ func TestEveryFieldIsClassified(t *testing.T) {
 		authorization["rules."+path] = fields.Enforced
 		samples = append(samples, denyBy(path, value))
 	}
-	request := targets(fields.Table{"jwtRules.presence": fields.Unsupported})
+	request := targets(fields.Table{})
 	for name := range strings.FieldsSeq(`issuer audiences jwksUri jwks fromHeaders.name fromHeaders.prefix fromParams
 		fromCookies outputPayloadToHeader forwardOriginalToken outputClaimToHeaders.header outputClaimToHeaders.claim
-		timeout spaceDelimitedClaims`) {
+		timeout spaceDelimitedClaims presence`) {
 		request["jwtRules."+name] = fields.Enforced
 	}
 	for _, k := range []struct {
@@ -150,7 +149,7 @@ func TestEveryFieldIsClassified(t *testing.T) {
 		{&security.RequestAuthentication{}, request, slices.Concat(targetSamples, []string{
 			`{jwtRules: [{issuer: a, audiences: [a], jwksUri: 'https://a/a', fromHeaders: [{name: a, prefix: a}],
 			 fromParams: [a], fromCookies: [a], outputPayloadToHeader: a, forwardOriginalToken: true, timeout: 1s,
-			 outputClaimToHeaders: [{header: a, claim: a}], spaceDelimitedClaims: [a]}]}`,
+			 outputClaimToHeaders: [{header: a, claim: a}], spaceDelimitedClaims: [a], presence: REQUIRED}]}`,
 			`{jwtRules: [{issuer: a, jwks: '{"keys":[{"kty":"OKP","crv":"Ed25519",
 			 "x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}'}]}`,
 		})},

@@ -382,7 +382,7 @@ func requests() []wrong {
 		{"spaces, too many", rule("spaceDelimitedClaims: [" + strings.Repeat("a, ", 65) + "]"), at + ".spaceDelimitedClaims"},
 		{"presence", rule("presence: OPTIONAL"), ""},
 		{"presence, unknown", rule("presence: MANDATORY"), at + ".presence"},
-		{"presence, not supported", rule("presence: REQUIRED"), at + ".presence"},
+		{"presence, required", rule("presence: REQUIRED"), ""},
 		{"target and selector", "{targetRef: {kind: Service, name: s}, selector: {matchLabels: {a: b}}}", "spec"},
 		{"target, namespace", "{targetRef: {kind: Service, name: s, namespace: n}}", "spec.targetRef.namespace"},
 		{"target, group", "{targetRef: {kind: Service, group: __, name: s}}", "spec.targetRef.group"},

@@ -12,10 +12,9 @@ import (
 )
 
 const (
-	maxURI          = 2048
-	maxSpaceClaims  = 64
-	maxJWKS         = 1 << 20
-	defaultPresence = "OPTIONAL"
+	maxURI         = 2048
+	maxSpaceClaims = 64
+	maxJWKS        = 1 << 20
 )
 
 // request parses the spec of a RequestAuthentication.
@@ -65,11 +64,7 @@ func jwtRule(n node) policy.JWTRule {
 		}
 		out.OutputClaimToHeaders = append(out.OutputClaimToHeaders, to)
 	}
-	if n.choice("presence", defaultPresence, "REQUIRED") != defaultPresence {
-		n.r.fail(n.place("presence"),
-			"REQUIRED is not supported; remove it, and require a token with an %s that has requestPrincipals: "+
-				"[\"*\"]", KindAuthorization)
-	}
+	out.Required = n.choice("presence", "OPTIONAL", "REQUIRED") == "REQUIRED"
 	out.Timeout = timeout(n)
 	return out
 }

@@ -27,7 +27,7 @@ var stricter = regexp.MustCompile(`^(metadata\.[^:]*: |` + strings.Join([]string
 	`spec\.rules\[\d+\]\.(from|to): is empty; `, // Istio also rejects this when it detects it
 	`[^:]*\.serviceAccounts: cannot be combined with `,
 	`spec\.jwtRules\[\d+\]: only one of jwks and jwksUri `,
-	`spec\.jwtRules\[\d+\]\.(jwksUri|jwks_uri|issuer|presence|timeout|outputPayloadToHeader|spaceDelimitedClaims\[\d+\]|fromHeaders\[\d+\]\.name|jwks): `,
+	`spec\.jwtRules\[\d+\]\.(jwksUri|jwks_uri|issuer|timeout|outputPayloadToHeader|spaceDelimitedClaims\[\d+\]|fromHeaders\[\d+\]\.name|jwks): `,
 	`spec\.rules\[\d+\]\.when\[\d+\]\.key: `,
 	`[^:]*\.(namespaces|notNamespaces|values|notValues)\[\d+\]: .* (has a \* that is not a single|contains a /, |matches a list entry)`,
 	`[^:]*: .* (is an IPv4-mapped IPv6 address|is not an IP address or CIDR range)`, // IPv6 zones

@@ -172,19 +172,33 @@ func newWorld(t testing.TB) *world {
 	w.tokens[""] = maps.Clone(w.tokens[one]) // for the rules without an issuer
 	delete(w.tokens[""], "payload null")     // Envoy takes it for a token without claims; the verifier is stricter
 	plain := func(issuer, keys string) policy.JWTRule { return policy.JWTRule{Issuer: issuer, JWKS: keys} }
+	required := func(r policy.JWTRule) policy.JWTRule {
+		r.Required = true
+		return r
+	}
+	apart := policy.JWTRule{Issuer: two, JWKS: k2, FromHeaders: []policy.JWTHeader{{Name: "x-token"}}}
+	forwarded := policy.JWTRule{Issuer: one, JWKS: k1, ForwardOriginalToken: true}
 	w.rules = map[string][]policy.JWTRule{
-		"one":           {plain(one, k1)},
-		"two":           {{Issuer: two, JWKS: k2, Audiences: []string{"app"}}},
-		"three":         {{Issuer: three, JWKS: k3, Audiences: []string{"https://app"}, ForwardOriginalToken: true, SpaceDelimitedClaims: []string{"roles"}}},
-		"one and two":   {plain(two, k2), {Issuer: one, JWKS: k1, Audiences: []string{"x", "app"}}},
-		"all":           {plain(three, k3), plain(two, k2), plain(one, k1)},
-		"same issuer":   {plain(one, k2), plain(one, k1)},
-		"headers":       {{Issuer: one, JWKS: k1, FromHeaders: []policy.JWTHeader{{Name: "X-Token"}, {Name: "x-other", Prefix: "Tok "}, {Name: "authorization", Prefix: "Bearer "}}}},
-		"params":        {{Issuer: one, JWKS: k1, FromParams: []string{"tok", "access_token"}}},
-		"cookies":       {{Issuer: one, JWKS: k1, FromCookies: []string{"tok", "other"}, ForwardOriginalToken: true}},
-		"mixed":         {{Issuer: one, JWKS: k1, FromHeaders: []policy.JWTHeader{{Name: "x-token"}}}, {Issuer: two, JWKS: k2, FromParams: []string{"tok"}, FromCookies: []string{"tok"}}},
-		"outputs":       {{Issuer: one, JWKS: k1, OutputPayloadToHeader: "X-Out-Payload", OutputClaimToHeaders: []policy.ClaimToHeader{{Header: "x-out-sub", Claim: "sub"}, {Header: "x-out-nested", Claim: "nested.k"}, {Header: "x-out-level", Claim: "level"}, {Header: "x-out-admin", Claim: "admin"}}}},
-		"outputs lists": {{Issuer: one, JWKS: k1, ForwardOriginalToken: true, OutputClaimToHeaders: []policy.ClaimToHeader{{Header: "x-out-groups", Claim: "groups"}, {Header: "x-out-none", Claim: "nothing"}}}},
+		"required":               {required(plain(one, k1))},
+		"required first":         {required(plain(one, k1)), plain(two, k2)},
+		"required last":          {plain(one, k1), required(plain(two, k2))},
+		"required and apart":     {required(plain(one, k1)), apart},
+		"apart and required":     {plain(one, k1), required(apart)},
+		"required both":          {required(plain(one, k1)), required(apart)},
+		"required twice":         {required(plain(one, k1)), required(plain(one, k1))},
+		"required and forwarded": {required(forwarded), required(plain(one, k1))},
+		"one":                    {plain(one, k1)},
+		"two":                    {{Issuer: two, JWKS: k2, Audiences: []string{"app"}}},
+		"three":                  {{Issuer: three, JWKS: k3, Audiences: []string{"https://app"}, ForwardOriginalToken: true, SpaceDelimitedClaims: []string{"roles"}}},
+		"one and two":            {plain(two, k2), {Issuer: one, JWKS: k1, Audiences: []string{"x", "app"}}},
+		"all":                    {plain(three, k3), plain(two, k2), plain(one, k1)},
+		"same issuer":            {plain(one, k2), plain(one, k1)},
+		"headers":                {{Issuer: one, JWKS: k1, FromHeaders: []policy.JWTHeader{{Name: "X-Token"}, {Name: "x-other", Prefix: "Tok "}, {Name: "authorization", Prefix: "Bearer "}}}},
+		"params":                 {{Issuer: one, JWKS: k1, FromParams: []string{"tok", "access_token"}}},
+		"cookies":                {{Issuer: one, JWKS: k1, FromCookies: []string{"tok", "other"}, ForwardOriginalToken: true}},
+		"mixed":                  {{Issuer: one, JWKS: k1, FromHeaders: []policy.JWTHeader{{Name: "x-token"}}}, {Issuer: two, JWKS: k2, FromParams: []string{"tok"}, FromCookies: []string{"tok"}}},
+		"outputs":                {{Issuer: one, JWKS: k1, OutputPayloadToHeader: "X-Out-Payload", OutputClaimToHeaders: []policy.ClaimToHeader{{Header: "x-out-sub", Claim: "sub"}, {Header: "x-out-nested", Claim: "nested.k"}, {Header: "x-out-level", Claim: "level"}, {Header: "x-out-admin", Claim: "admin"}}}},
+		"outputs lists":          {{Issuer: one, JWKS: k1, ForwardOriginalToken: true, OutputClaimToHeaders: []policy.ClaimToHeader{{Header: "x-out-groups", Claim: "groups"}, {Header: "x-out-none", Claim: "nothing"}}}},
 		"outputs two": {
 			{Issuer: one, JWKS: k1, OutputClaimToHeaders: []policy.ClaimToHeader{{Header: "x-out-one", Claim: "sub"}}},
 			{Issuer: two, JWKS: k2, OutputClaimToHeaders: []policy.ClaimToHeader{{Header: "x-out-two", Claim: "sub"}}, FromHeaders: []policy.JWTHeader{{Name: "x-token"}}},
@@ -304,6 +318,23 @@ func TestAgreesWithEnvoy(t *testing.T) {
 				r.Path += "?tok=" + url.QueryEscape(token)
 			}
 			count(compare(t, p, name, verifiers[name], r, name+": "+what))
+		}
+	}
+	for name := range w.rules { // few random requests have two valid tokens
+		if !strings.Contains(name, "required") {
+			continue
+		}
+		for _, first := range []string{"", w.tokens[one]["good ES256 e"], w.tokens[one]["expired"], w.tokens[two]["good EdDSA d"]} {
+			for _, second := range []string{"", w.tokens[two]["good EdDSA d"], w.tokens[two]["expired"]} {
+				r := &policy.Request{Method: "GET", Host: "app", Path: "/x", Headers: map[string][]string{}}
+				if first != "" {
+					r.Headers["authorization"] = []string{"Bearer " + first}
+				}
+				if second != "" {
+					r.Headers["x-token"] = []string{second}
+				}
+				count(compare(t, p, name, verifiers[name], r, name))
+			}
 		}
 	}
 	seed := policytest.Seed(t)

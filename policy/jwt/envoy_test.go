@@ -70,11 +70,17 @@ func filter(rules []policy.JWTRule) object {
 	for i, r := range rules {
 		name := object{"provider_name": fmt.Sprintf("origins-%d", i)}
 		providers[fmt.Sprintf("origins-%d", i)] = provider(r)
+		if r.Required {
+			each = append(each, name)
+			continue
+		}
 		either = append(either, name)
 		each = append(each, object{"requires_any": object{"requirements": []object{name, {"allow_missing": object{}}}}})
 	}
 	requires := each[0]
-	if len(rules) > 1 {
+	if len(rules) > 1 && len(either) < len(rules) {
+		requires = object{"requires_all": object{"requirements": each}}
+	} else if len(rules) > 1 {
 		requires = object{"requires_any": object{"requirements": append(either, object{"requires_all": object{"requirements": each}})}}
 	}
 	return object{
@@ -211,12 +217,14 @@ func compare(t *testing.T, p *proxies, name string, v *jwt.Verifier, r *policy.R
 		t.Fatalf("%s: the caller's headers were changed", what)
 	}
 	if status == http.StatusOK {
-		if outcome.Status != 0 || mine.BadToken != "" {
+		if outcome.Status != 0 || mine.BadToken != "" || mine.MissingToken != nil {
 			t.Errorf("%s: Envoy took it, we did not: %d %s\n%v %v", what, outcome.Status, mine.BadToken, r.Path, r.Headers)
 			return true
 		}
 	} else {
-		if outcome.Status != status || mine.BadToken == "" || mine.Claims != nil {
+		missing := mine.MissingToken != nil
+		if outcome.Status != status || missing == (mine.BadToken != "") || mine.Claims != nil ||
+			missing != (body == "Jwt is missing") {
 			t.Errorf("%s: Envoy refused with %d %s, we said %d %q\n%v %v", what, status, body, outcome.Status, mine.BadToken, r.Path, r.Headers)
 		}
 		return false

@@ -17,18 +17,17 @@ import (
 
 // Verifier verifies tokens against one workload's rules. It is safe for concurrent use.
 type Verifier struct {
-	rules []*rule // sorted by issuer; rules with the same issuer keep their order
+	rules    []*rule // in the order of policy.RulesInOrder
+	requires bool    // some rule requires its token
 }
 
 // New compiles the rules. A rule with missing or unparsable keys rejects all its tokens.
 func New(requests []*policy.RequestAuthentication) *Verifier {
 	v := &Verifier{}
-	for _, r := range requests {
-		for i := range r.Rules {
-			v.rules = append(v.rules, newRule(&r.Rules[i]))
-		}
+	for _, r := range policy.RulesInOrder(requests) {
+		v.rules = append(v.rules, newRule(r))
+		v.requires = v.requires || r.Required
 	}
-	slices.SortStableFunc(v.rules, func(a, b *rule) int { return strings.Compare(a.Issuer, b.Issuer) })
 	return v
 }
 
@@ -59,24 +58,30 @@ type bad struct {
 
 func unauthorized(why string) *bad { return &bad{http.StatusUnauthorized, why} }
 
-// Verify reads the tokens of r, sets its Claims or BadToken, and changes its Headers as the proxy does before
-// authorization: headers derived from a verified token are added, and the token is removed unless its rule forwards it.
-// The header map is replaced rather than modified; the original is in Before.
+// Verify reads the tokens of r, sets its Claims, BadToken or MissingToken, and changes its Headers as the proxy does
+// before authorization: headers derived from a verified token are added, and the token is removed unless its rule
+// forwards it. The header map is replaced rather than modified; the original is in Before.
 //
 // As in Envoy's filter, rules are tried in issuer order, and the first one that has tokens, all valid, ends the search.
 // If there is none, every rule must have no tokens or only valid ones. A token that one rule accepted is removed before
 // the next is tried, so tokens from two issuers are accepted together even though each rule alone would reject the
 // other's.
+//
+// If any rule is required, no rule ends the search, and the claims are those of the last token.
 func (v *Verifier) Verify(r *policy.Request, now time.Time) Outcome {
 	r.Claims = nil
 	r.BadToken = ""
+	r.MissingToken = nil
 	r.Before = nil
 	p := &pass{request: r, now: now}
 	for _, rule := range v.rules {
 		p.sanitize(rule)
 	}
-	if preflight(r) {
+	if r.Preflight() {
 		return p.done(nil)
+	}
+	if v.requires {
+		return p.every(v.rules, nil)
 	}
 	// First pass: one rule whose tokens are all valid is enough.
 	var worst *bad
@@ -91,9 +96,20 @@ func (v *Verifier) Verify(r *policy.Request, now time.Time) Outcome {
 	if len(v.rules) == 1 || worst == nil {
 		return p.done(worst)
 	}
-	for _, rule := range v.rules {
-		if _, b := p.rule(rule); b != nil {
+	return p.every(v.rules, worst)
+}
+
+// every accepts a request if each rule has only valid tokens, and each required rule has one. worst is the rejection of
+// an earlier pass, or nil.
+func (p *pass) every(rules []*rule, worst *bad) Outcome {
+	for _, rule := range rules {
+		tokens, b := p.rule(rule)
+		if b != nil {
 			return p.done(worse(worst, b))
+		}
+		if !tokens && rule.Required {
+			p.request.MissingToken = &rule.PlacedRule
+			return Outcome{Status: http.StatusUnauthorized}
 		}
 	}
 	return p.done(nil)
@@ -105,18 +121,6 @@ func worse(a, b *bad) *bad {
 		return b
 	}
 	return a
-}
-
-// preflight reports a CORS preflight request, which browsers send without tokens.
-func preflight(r *policy.Request) bool {
-	return r.Method == http.MethodOptions && first(r, "origin") != "" && first(r, "access-control-request-method") != ""
-}
-
-func first(r *policy.Request, name string) string {
-	if v := r.Headers[name]; len(v) > 0 {
-		return v[0]
-	}
-	return ""
 }
 
 // pass is one request on its way through the rules.

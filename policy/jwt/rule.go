@@ -20,7 +20,7 @@ const noKeys = "its issuer's keys are not available"
 
 // rule is one issuer's compiled rule.
 type rule struct {
-	*policy.JWTRule
+	policy.PlacedRule
 	headers   []policy.JWTHeader // in lower case, in the order in which they are looked at
 	params    []string
 	cookies   []string
@@ -31,8 +31,8 @@ type rule struct {
 	why       string // why keys is nil
 }
 
-func newRule(j *policy.JWTRule) *rule {
-	r := &rule{JWTRule: j, audiences: map[string]bool{}, spaced: append([]string{"permission", "scope"}, j.SpaceDelimitedClaims...)}
+func newRule(j policy.PlacedRule) *rule {
+	r := &rule{PlacedRule: j, audiences: map[string]bool{}, spaced: append([]string{"permission", "scope"}, j.SpaceDelimitedClaims...)}
 	for _, h := range j.FromHeaders {
 		r.headers = append(r.headers, policy.JWTHeader{Name: strings.ToLower(h.Name), Prefix: h.Prefix})
 	}

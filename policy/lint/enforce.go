@@ -19,7 +19,7 @@ func (l *linter) capabilities(a *policy.Authorization) {
 	for i, r := range a.Rules {
 		one := *a
 		one.Rules = a.Rules[i : i+1]
-		problems := policy.Inexpressible(&one, policy.TCP, l.Mesh.Compat)
+		problems := policy.Inexpressible(&one, policy.TCP)
 		if len(problems) == 0 {
 			continue
 		}
@@ -30,7 +30,7 @@ func (l *linter) capabilities(a *policy.Authorization) {
 		}
 	}
 	if l.Ztunnel && len(a.Target.Refs) == 0 { // the others are for waypoints and gateways
-		for _, p := range policy.Inexpressible(a, policy.Ztunnel, l.Mesh.Compat) {
+		for _, p := range policy.Inexpressible(a, policy.Ztunnel) {
 			l.add(id, a.Ref, p.Field, "where ztunnel enforces it: "+p.Message)
 		}
 	}
@@ -225,7 +225,7 @@ func issues(requests []*policy.RequestAuthentication, issuer string, begins bool
 	return false
 }
 
-// requests finds tokens that no policy requires, and locations that two issuers share.
+// requests finds tokens that no policy requires, and locations that two rules share.
 func (l *linter) requests() {
 	requires := map[*policy.Authorization]bool{}
 	aboutTokens := func(a *policy.Authorization) bool {
@@ -237,8 +237,9 @@ func (l *linter) requests() {
 	reported := map[policy.Ref]bool{}
 	for _, i := range slices.Sorted(maps.Keys(l.alike)) {
 		set := l.Effectives[i].Set()
-		required := len(set.Requests) == 0 || slices.ContainsFunc(set.Authorizations, aboutTokens)
-		places := map[string]string{}
+		required := len(set.Requests) == 0 || slices.ContainsFunc(set.Authorizations, aboutTokens) ||
+			len(policy.RequiredRules(set.Requests)) > 0
+		places := map[string]*policy.JWTRule{}
 		for _, r := range set.Requests {
 			if r.Broken != "" {
 				continue
@@ -246,38 +247,34 @@ func (l *linter) requests() {
 			if !required && !reported[r.Ref] {
 				reported[r.Ref] = true
 				l.add(TokenNotRequired, r.Ref, "spec.jwtRules", fmt.Sprintf(
-					"%s accepts requests without a token: no AuthorizationPolicy requires one", l.Workloads[i]))
+					"%s accepts requests without a token: no rule has presence REQUIRED, and no AuthorizationPolicy "+
+						"requires one", l.Workloads[i]))
 			}
-			for _, rule := range r.Rules {
-				for _, p := range locations(rule) {
-					if before, twice := places[p]; twice && before != rule.Issuer {
-						l.add(TokenLocation, r.Ref, rule.At, fmt.Sprintf(
-							"tokens from %s and %s are both read from %s; give each issuer its own location",
-							before, rule.Issuer, p))
+			for j := range r.Rules {
+				rule := &r.Rules[j]
+				for _, p := range rule.Locations() {
+					if message := sharedLocation(places[p], rule, p); message != "" {
+						l.add(TokenLocation, r.Ref, rule.At, message)
 					}
-					places[p] = rule.Issuer
+					places[p] = rule
 				}
 			}
 		}
 	}
 }
 
-// locations names where a rule looks for tokens.
-func locations(r policy.JWTRule) []string {
-	var out []string
-	for _, h := range r.FromHeaders {
-		out = append(out, fmt.Sprintf("header %s %q", strings.ToLower(h.Name), h.Prefix))
+// sharedLocation describes what is wrong with two rules that read one location, or returns "". before may be nil.
+func sharedLocation(before, rule *policy.JWTRule, location string) string {
+	switch {
+	case before == nil || before == rule:
+	case before.Issuer != rule.Issuer:
+		return fmt.Sprintf("tokens from %s and %s are both read from %s; give each issuer its own location",
+			before.Issuer, rule.Issuer, location)
+	case rule.Required && before.Removes(location):
+		return fmt.Sprintf("an earlier rule for %s removes the token from %s, so this rule rejects every request; "+
+			"keep only one of the two", rule.Issuer, location)
 	}
-	for _, p := range r.FromParams {
-		out = append(out, "parameter "+p)
-	}
-	for _, c := range r.FromCookies {
-		out = append(out, "cookie "+c)
-	}
-	if out == nil {
-		out = []string{`header authorization "Bearer "`}
-	}
-	return out
+	return ""
 }
 
 // ports looks for ports of a policy on which none of its workloads listens, where that is known.

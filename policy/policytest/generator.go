@@ -309,6 +309,11 @@ func (g *Generator) request(q *Query, set *policy.Set) {
 			q.Request.Claims = t.claims
 			q.Request.BadToken = t.bad
 		}
+		// Both issuers share a header, so the required rule rejects the other one's token.
+		if len(policy.RequiredRules(set.Requests)) > 0 && t.claims["iss"] == issuerTwo {
+			q.Request.Claims = nil
+			q.Request.BadToken = "not of the required issuer"
+		}
 	}
 }
 
@@ -329,6 +334,9 @@ func (g *Generator) Composite(n int) (Case, error) {
 	}
 	if g.chance(70) {
 		set.Requests = g.tokens.requests
+		if g.cases%4 == 0 {
+			set.Requests = g.tokens.required
+		}
 	}
 	for i := range 1 + r.IntN(4) {
 		set.Authorizations = append(set.Authorizations, g.policy(i, address))

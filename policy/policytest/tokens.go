@@ -22,6 +22,7 @@ const (
 // Tokens holds the JWTs that generated requests carry, and the RequestAuthentications that verify them.
 type Tokens struct {
 	requests []*policy.RequestAuthentication
+	required []*policy.RequestAuthentication // the same, but the token of issuerOne is required
 	good     []token
 	bad      []token
 }
@@ -71,6 +72,10 @@ func NewTokens(now time.Time) (*Tokens, error) {
 	if err != nil {
 		return nil, err
 	}
+	first := *t.requests[0]
+	first.Rules = []policy.JWTRule{first.Rules[0]}
+	first.Rules[0].Required = true
+	t.required = []*policy.RequestAuthentication{&first, t.requests[1]}
 	type claims = map[string]any
 	day := now.Add(24 * time.Hour).Unix()
 	for _, c := range []claims{

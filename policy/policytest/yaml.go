@@ -27,6 +27,9 @@ func YAML(s *policy.Set) (string, error) {
 			if len(rule.Audiences) > 0 {
 				o["audiences"] = rule.Audiences
 			}
+			if rule.Required {
+				o["presence"] = "REQUIRED"
+			}
 			rules = append(rules, o)
 		}
 		objects = append(objects, header(r.Ref, object{"jwtRules": rules}))

@@ -51,7 +51,7 @@ type Record struct {
 	Claims      map[string]any
 	ClaimsKnown bool
 	Then        Then
-	// BadToken is set if the request was refused because of its token.
+	// BadToken is set if the request was refused because of an invalid token.
 	BadToken bool
 	// By is Envoy's name for the policy and rule that denied the request, if the line has it.
 	By string
@@ -221,7 +221,7 @@ func (r *Record) then(code int, details, termination, flags string) {
 		for _, prefix := range []string{"rbac_access_denied", "jwt_authn_access_denied", "ext_authz_denied", "ext_authz_error"} {
 			if strings.HasPrefix(d, prefix) {
 				r.Then = Refused
-				r.BadToken = prefix == "jwt_authn_access_denied"
+				r.BadToken = prefix == "jwt_authn_access_denied" && !strings.Contains(d, "{Jwt_is_missing")
 				if _, by, ok := strings.Cut(d, "matched_policy["); ok {
 					r.By = strings.TrimSuffix(by, "]")
 				}

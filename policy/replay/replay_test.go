@@ -100,7 +100,14 @@ func TestJudge(t *testing.T) {
 		plain = `{"method":"GET","path":"/a","authority":"h","response_code":200,"response_code_details":"via_upstream","upstream_host":"10.0.0.2:80"}`
 	)
 	const tokens = "\n---\n{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: r, namespace: shop}, spec: {jwtRules: [{issuer: i}]}}"
+	required := strings.Replace(tokens, "{issuer: i}", "{issuer: i, presence: REQUIRED}, {issuer: j, fromParams: [j]}", 1)
+	with := func(claims string) string { return strings.TrimSuffix(full, "}") + `,"claims":` + claims + "}" }
 	for _, c := range []struct{ policies, line, want, lacks string }{
+		{required, with("null"), "deny", ""},
+		{required, with(`{"iss":"i"}`), "allow", ""},
+		{required, with(`{"iss":"j"}`), "", "the required token from i"},
+		{required, full, "", "the token's claims (claims)"},
+		{tokens, `{"method":"GET","path":"/","response_code":401,"response_code_details":"jwt_authn_access_denied{Jwt_is_missing}","upstream_host":"1.1.1.1:80","claims":null}`, "allow", ""},
 		{authz("ALLOW", `{to: [{operation: {methods: [GET]}}]}`), plain, "allow", ""},
 		{authz("ALLOW", `{to: [{operation: {methods: [PUT]}}]}`), plain, "deny", ""},
 		{authz("ALLOW", `{from: [{source: {principals: ["td/ns/default/sa/curl"]}}]}`), full, "allow", ""},

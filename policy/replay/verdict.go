@@ -28,6 +28,7 @@ type Judge struct {
 	peers          func() []trust.ID   // computed on first use, because most lines name their caller
 	identity       bool                // a decision may depend on the caller's identity
 	tokens         bool                // a decision may depend on a token
+	required       []policy.PlacedRule // the JWT rules that require their token
 	source, remote []netip.Addr
 	destination    []netip.Addr
 	names          []string                       // TLS server names
@@ -40,6 +41,7 @@ func NewJudge(e *policy.Effective, own trust.Domain, peers []trust.ID) *Judge {
 	set := e.Set()
 	j := &Judge{effective: e, headers: map[string][]string{}, claims: []map[string]any{nil}}
 	j.tokens = len(set.Requests) > 0
+	j.required = policy.RequiredRules(set.Requests)
 	j.peers = sync.OnceValue(func() []trust.ID { return witness.Peers(own, peers, set) })
 	probes, more := witness.Probes(set)
 	j.partial = more
@@ -206,6 +208,16 @@ func (j *Judge) varyRequest(r *Record, by func(string, int, func(*policy.Query, 
 				return
 			}
 			q.Request.Claims = j.claims[i]
+		})
+	}
+	// A line has the claims of one token, so it cannot show whether the request had another issuer's too.
+	issuer, _ := r.Claims["iss"].(string)
+	other := collect.FindPointer(j.required, func(rule *policy.PlacedRule) bool { return !rule.Accepts(issuer) })
+	if other != nil && r.Claims != nil {
+		by("the required token from "+other.Issuer, 2, func(q *policy.Query, i int) {
+			if i == 1 {
+				q.Request.MissingToken = other
+			}
 		})
 	}
 }

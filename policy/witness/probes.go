@@ -29,6 +29,8 @@ type Probe struct {
 	Headers    map[string][]string
 	// Claims are those of a valid token, or nil if there is no token.
 	Claims map[string]any
+	// Others are the rules for which the request has further valid tokens; see WithRequired.
+	Others []policy.PlacedRule
 }
 
 // Query returns the probe as a query, with the claims as the workload's RequestAuthentications take them.
@@ -39,7 +41,7 @@ func (p *Probe) Query(
 		Peer: policy.Peer{ID: peer, Source: p.Source, Remote: p.Remote, ServerName: p.ServerName, Metadata: p.Metadata}}
 	if capability == policy.HTTP {
 		q.Request = &policy.Request{Method: p.Method, Path: p.target(), Host: p.Host, Headers: p.Headers}
-		q.Request.Claims, q.Request.BadToken = Authenticate(requests, p.Claims)
+		Authenticate(q.Request, requests, p.Claims, p.Others)
 	}
 	return q
 }
@@ -64,6 +66,9 @@ func (p *Probe) String() string {
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Claims)) {
 		s += attribute("claim "+name, fmt.Sprint(p.Claims[name]))
+	}
+	for _, rule := range p.Others {
+		s += attribute("token from", cmp.Or(rule.Issuer, "any issuer"))
 	}
 	return s + p.Connection()
 }
@@ -115,7 +120,7 @@ func plain() Probe {
 
 // Probes returns requests that distinguish a set's rules: a default one first, then for each rule one that matches
 // all its fields, one for each further value of each field, and one for each excluded value. more reports that the
-// limit was reached.
+// limit was reached. All but the default one have the tokens that the set requires.
 func Probes(set *policy.Set) (all []Probe, more bool) {
 	seen := map[string]bool{}
 	add := func(p Probe) {
@@ -131,13 +136,15 @@ func Probes(set *policy.Set) (all []Probe, more bool) {
 		all = append(all, p)
 	}
 	add(plain())
+	required := policy.RequiredRules(set.Requests)
 	for _, rule := range set.JWTRules() {
-		add(withToken(rule))
+		p := withToken(rule)
+		add(p.WithRequired(required))
 	}
 	for _, a := range set.Authorizations {
 		for _, rule := range a.Rules {
 			for _, p := range probesOf(rule, set) {
-				add(p)
+				add(p.WithRequired(required))
 			}
 		}
 	}

@@ -23,7 +23,7 @@ import (
 )
 
 // goldenSet returns the effective policies of the workload that an input file targets.
-func goldenSet(t *testing.T, file, compat string) *policy.Effective {
+func goldenSet(t *testing.T, file string) *policy.Effective {
 	t.Helper()
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -39,7 +39,7 @@ func goldenSet(t *testing.T, file, compat string) *policy.Effective {
 			t.Fatalf("%s: %v", file, o.Errors)
 		}
 	}
-	sets := collect.Map([]policy.Workload{w}, attach.NewFixed(nil, policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}, Compat: compat}, objects).Set)
+	sets := collect.Map([]policy.Workload{w}, attach.NewFixed(nil, policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}}, objects).Set)
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)
@@ -70,14 +70,16 @@ func golden(t *testing.T, file string) []*istiosecurity.Authorization {
 		if a.Namespace == "" { // the same default as for the input
 			a.Namespace = "default"
 		}
+		// Since 1.31.6, ztunnel takes an empty match to hold for every connection. Earlier ones skip it, and so does
+		// ztunneltest, because Chancery's output must be right for both.
+		for _, g := range a.Groups {
+			g.Rules = slices.DeleteFunc(g.Rules, func(r *istiosecurity.Rules) bool {
+				return slices.ContainsFunc(r.Matches, func(m *istiosecurity.Match) bool { return proto.Size(m) == 0 })
+			})
+		}
 		out = append(out, a)
 	}
 	return out
-}
-
-// deviations maps the cases whose expected output fails open to an explanation. They match only with CompatIstio.
-var deviations = map[string]string{
-	"deny-groups": "a DENY rule of which ztunnel sees no field is nothing to it upstream; here it denies",
 }
 
 func TestConformanceAmbient(t *testing.T) {
@@ -91,15 +93,7 @@ func TestConformanceAmbient(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(in), "-in.yaml")
 		ok := t.Run(name, func(t *testing.T) {
 			want := golden(t, filepath.Join(dir, name+".yaml"))
-			if why, deviates := deviations[name]; deviates {
-				same(t, want, compiled(goldenSet(t, in, policy.CompatIstio)))
-				if differences(want, compiled(goldenSet(t, in, ""))) == 0 {
-					t.Errorf("not under compat istio it is the same, too, but should not be: %s", why)
-				}
-				return
-			}
-			same(t, want, compiled(goldenSet(t, in, "")))
-			same(t, want, compiled(goldenSet(t, in, policy.CompatIstio)))
+			same(t, want, compiled(goldenSet(t, in)))
 		})
 		if ok {
 			passed++

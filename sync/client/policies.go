@@ -62,7 +62,8 @@ type PolicyConfig struct {
 }
 
 // PolicyTable is the table for the policies of one workload. It rejects a set that is invalid, is for another workload,
-// cannot be enforced or is older than another server's, and reports that to the server. It is safe for concurrent use.
+// cannot be enforced or is older than another server's, and reports that to the server. For a set that requires an
+// unknown feature, it enforces a denial and reports that. It is safe for concurrent use.
 type PolicyTable struct {
 	config PolicyConfig
 	file   tableFile
@@ -222,6 +223,11 @@ func (t *PolicyTable) Subscriptions() ([]*chanceryv1.PolicyWorkload, <-chan stru
 			Generation: r.Generation, Consumer: "the agent", Why: text.Clip(r.Why, maxWhy),
 		})
 	}
+	if why := policy.WhyUnsupported(t.set); why != "" {
+		w.Rejections = append(w.Rejections, &chanceryv1.PolicyRejection{
+			Generation: generation, Consumer: "the agent", Why: text.Clip(why, maxWhy),
+		})
+	}
 	for _, r := range state.Rejections[:min(len(state.Rejections), maxRejections-len(w.Rejections))] {
 		w.Rejections = append(w.Rejections, &chanceryv1.PolicyRejection{
 			Generation: generation, Resource: text.Clip(r.GetResource(), maxResource),
@@ -288,6 +294,9 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 			"accepting older policies: servers with a working watch have had no newer ones for the grace period, "+
 				"as happens after an API server is restored from a backup",
 			"for", olderGrace.String(), "reason", acceptedOlder.Error())
+	}
+	if why := policy.WhyUnsupported(set); why != "" && differs {
+		t.config.Logger.Error("denying all traffic to a workload", "workload", set.Workload.String(), "reason", why)
 	}
 	known := t.known.with(sent, acceptedOlder != nil)
 	if differs || !maps.Equal(known, t.known) {

@@ -359,3 +359,32 @@ func FuzzPoliciesParse(f *testing.F) {
 		}
 	})
 }
+
+// A rejection would leave the previous set in effect, which allows what the new one denies.
+func TestASetWithAnUnknownFeatureIsEnforcedAsADenial(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "bundle.policies")
+	var log strings.Builder
+	p := newProxies()
+	n := p.open(file, web, &log)
+	n.say(t, setFor(web, 5, "a"))
+	data, err := setFor(web, 6, "a").Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	later := strings.Replace(string(data), "{", `{"requires":["later"],`, 1)
+	for range 2 {
+		n.Take([]*chanceryv1.PolicySet{{Key: n.asked().GetKey(), Generation: 6, Set: []byte(later)}})
+	}
+	eq(t, "in effect", p.enforced(), "[upgrade-the-agent]")
+	eq(t, "times that it is logged", strings.Count(log.String(), "lacks the policy feature later"), 1)
+	if r := n.asked().GetRejections(); len(r) != 1 || r[0].GetGeneration() != 6 || !strings.Contains(r[0].GetWhy(), "upgrade the agent") {
+		t.Errorf("the server is told %v", r)
+	}
+	n.save()
+	p = newProxies()
+	n = p.open(file, web, nil)
+	eq(t, "after a restart", p.enforced(), "[upgrade-the-agent]")
+	n.say(t, setFor(web, 7, "a"))
+	eq(t, "without the feature", p.enforced(), "[a]")
+	eq(t, "rejections without the feature", len(n.asked().GetRejections()), 0)
+}

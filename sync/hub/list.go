@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
@@ -72,7 +73,7 @@ func (a Agent) Policies(namespace, pod string) (generation uint64, problem strin
 			continue
 		}
 		if set := it.current(); set != nil {
-			return set.Generation, it.failure().failure
+			return set.Generation, cmp.Or(it.failure().failure, policy.WhyUnsupported(s.enforceable(set)))
 		}
 	}
 	return 0, ""

@@ -103,6 +103,8 @@ type PolicyStream struct {
 	items  []*policyItem // the registry's lock guards this and the fields below
 	closed bool
 	pods   []*chanceryv1.NodePod // of a node agent's node, sorted by UID
+
+	unnumbered bool // the agent sends no protocol number; see enforceable
 }
 
 // policyItem is one workload of one stream. The registry's lock guards it, except for changed.
@@ -187,7 +189,10 @@ func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 	return s.policies
 }
 
-func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) { s.Subscribe(m.GetWorkloads()) }
+func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) {
+	s.noteProtocol(m)
+	s.Subscribe(m.GetWorkloads())
+}
 
 // Close releases the stream's subscriptions.
 func (s *PolicyStream) Close() {
@@ -348,7 +353,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			continue
 		}
 		p := it.failure()
-		set, err := d.encode(sets[i])
+		set, err := d.encode(s.enforceable(sets[i]))
 		if err != nil { // the agent keeps its current set; a partial one could drop a DENY
 			it.resend = false
 			p.failure = err.Error()
@@ -422,7 +427,7 @@ func (d *PolicyRegistry) problemReports() (out []PolicyReport) {
 
 // setProblem records an item's problem, or that it has none. The caller holds mu.
 func (d *PolicyRegistry) setProblem(it *policyItem, p policyProblem) {
-	if p.failure != "" || len(p.rejections)+len(p.newer) > 0 {
+	if p.failure != "" || len(it.withDenial(p.rejections))+len(p.newer) > 0 {
 		it.problem = new(p)
 		d.problems[it] = struct{}{}
 	} else if it.problem != nil {
@@ -437,6 +442,6 @@ func (it *policyItem) describe() PolicyReport {
 	return PolicyReport{
 		Agent: it.stream.agent, Remote: it.stream.remote, Workload: it.workload(), Set: it.sent,
 		Failure: p.failure, Acknowledged: it.acknowledged, Consumers: int(it.consumers),
-		Rejections: p.rejections, Newer: p.newer, Read: it.read,
+		Rejections: it.withDenial(p.rejections), Newer: p.newer, Read: it.read,
 	}
 }

@@ -430,6 +430,12 @@ func mutantsOfFilters() []mutant {
 			return append(of[:max(0, len(of)-2)], of[len(of)-1:]...) // the router stays
 		})),
 		output("bad tokens are taken", on(func(m *jwtv3.JwtAuthentication) { m.Rules = nil })),
+		output("an optional token stands in for a required one", on(func(m *jwtv3.RequirementRule) {
+			if all := m.GetRequires().GetRequiresAll(); all != nil {
+				m.GetRequires().RequiresType = &jwtv3.JwtRequirement_RequiresAny{
+					RequiresAny: &jwtv3.JwtRequirementOrList{Requirements: all.Requirements}}
+			}
+		})),
 		output("a token must be there", on(func(m *jwtv3.JwtRequirementOrList) {
 			m.Requirements = slices.DeleteFunc(m.Requirements, func(r *jwtv3.JwtRequirement) bool { return r.GetAllowMissing() != nil })
 		})),
@@ -489,9 +495,11 @@ func mutantsOfTCP() []mutant {
 func mutantsOfZtunnel() []mutant {
 	input := func(name string, f func(*policy.Set)) mutant { return mutant{name: name, on: policy.Ztunnel, input: f} }
 	return []mutant{
-		input("ztunnel: trust domains are ignored, as upstream does", matches(func(_ policy.Action, m *policy.Match) bool { return m.Field != policy.FieldTrustDomain })),
-		input("ztunnel: aliases are ignored, as upstream does", oneDomain),
-		input("ztunnel: a DENY rule of which nothing is seen does nothing, as upstream", func(s *policy.Set) { s.Mesh.Compat = "istio" }),
+		input("ztunnel: trust domains are ignored", matches(func(_ policy.Action, m *policy.Match) bool { return m.Field != policy.FieldTrustDomain })),
+		input("ztunnel: aliases are ignored", oneDomain),
+		input("ztunnel: a DENY with a field that it cannot see is left out", without(func(a *policy.Authorization) bool {
+			return a.Action == policy.Deny && len(policy.Inexpressible(a, policy.Ztunnel)) > 0
+		})),
 		input("ztunnel: STRICT is PERMISSIVE", permissive),
 		input("ztunnel: CUSTOM is left out, as upstream does", without(func(a *policy.Authorization) bool { return a.Action == policy.Custom })),
 		{name: "ztunnel: principals that may not be are forgotten", on: policy.Ztunnel, ztunnel: func(c *ztunnel.Config) {

@@ -15,7 +15,8 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
-// jwt evaluates jwt_authn. Without Wire it trusts the query, and rejects its BadToken if there is any provider.
+// jwt evaluates jwt_authn. Without Wire it trusts the query, and rejects its BadToken or MissingToken if there is any
+// provider.
 func (t *traffic) jwt(m *jwtv3.JwtAuthentication) error {
 	if m.GetFilterStateRules() != nil || len(m.GetRequirementMap()) > 0 {
 		return errors.New("requirements by name or filter state are not supported")
@@ -24,7 +25,8 @@ func (t *traffic) jwt(m *jwtv3.JwtAuthentication) error {
 		return nil
 	}
 	if !t.o.Wire {
-		if t.Request.BadToken != "" && len(m.GetProviders()) > 0 {
+		rejected := t.Request.BadToken != "" || t.Request.MissingToken != nil
+		if rejected && len(m.GetProviders()) > 0 {
 			t.result.deny(jwtFilter, statusNoToken)
 		}
 		return nil

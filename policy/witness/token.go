@@ -12,7 +12,7 @@ import (
 
 // Authenticate sets the Claims, BadToken or MissingToken of r as a workload does for signed, unexpired tokens. claims
 // are those of one token, which is where its issuer's rule expects it, or nil. The request also has a valid token for
-// each rule in others. Tokens that no rule reads have no effect.
+// each rule in others. Among several tokens, one that no rule accepts is taken to be where no rule reads it.
 func Authenticate(
 	r *policy.Request, requests []*policy.RequestAuthentication, claims map[string]any, others []policy.PlacedRule,
 ) {
@@ -28,17 +28,16 @@ func Authenticate(
 	for _, rule := range others {
 		tokens[rule.Locations()[0]] = withToken(*rule.JWTRule).Claims
 	}
-	if claims != nil {
-		rule, accepted := acceptingRule(rules, claims)
-		if !accepted {
-			r.BadToken = rejection(rules, claims)
-			return
-		}
-		if !requires {
-			r.Claims = listed(claims, rule.SpaceDelimitedClaims)
-			return
-		}
+	switch rule, accepted := acceptingRule(rules, claims); {
+	case claims == nil:
+	case accepted && !requires:
+		r.Claims = listed(claims, rule.SpaceDelimitedClaims)
+		return
+	case accepted:
 		tokens[rule.Locations()[0]] = claims
+	case len(others) == 0:
+		r.BadToken = rejection(rules, claims)
+		return
 	}
 	if requires {
 		checkEvery(r, rules, tokens)

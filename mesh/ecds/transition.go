@@ -372,7 +372,7 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 			p.steps[jwt] = middle
 			p.steps[deny] = last
 			merge[deny] = envoy.DenyAll
-		} else if required := envoy.RequiresToken(to[jwt].Packed); required != envoy.RequiresToken(from[jwt].Packed) {
+		} else if required := requiresToken(to[jwt]); required != requiresToken(from[jwt]) {
 			// The requirement may move between this filter and an ALLOW policy, so one of the two must always have it.
 			p.steps[jwt] = last
 			if required {
@@ -404,6 +404,12 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 func readsTokens(all map[string]*resource) bool {
 	return envoy.ReadsTokens(all[envoy.HTTPDeny].Packed.GetValue()) ||
 		envoy.ReadsTokens(all[envoy.HTTPAllow].Packed.GetValue())
+}
+
+// requiresToken reports whether a JWT filter rejects requests without a token.
+func requiresToken(filter *resource) bool {
+	var config corev3.TypedExtensionConfig
+	return proto.Unmarshal(filter.Packed.GetValue(), &config) == nil && envoy.RequiresToken(config.GetTypedConfig())
 }
 
 // appears returns the step in which a filter is replaced: first if it was a no-op, last if it becomes one, otherwise

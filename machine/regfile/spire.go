@@ -125,6 +125,7 @@ var otherFields = map[string]struct {
 	"entryExpiry":    {true, "registrations do not expire"},
 	"store_svid":     {true, "there are no SVID stores"},
 	"ttl":            {false, "current versions of SPIRE ignore it too; write x509_svid_ttl"},
+	"wit_svid_ttl":   {false, "Chancery issues no WIT-SVIDs"},
 
 	"additional_attributes.disable_x509_svid_prefetch": {
 		false, "it tunes the cache of SPIRE's agent, and does not limit who gets the identity",

@@ -31,7 +31,9 @@ func TestFieldsOfBothOfSPIREsFormats(t *testing.T) {
 
 			attributes + `{"disable_x509_svid_prefetch": true}`: {note: "prefetch is not carried over"},
 			attributes + `{"jwt_svid_include_jti": true}`:       {note: "may get the same one"},
-			`"ttl": 200`: {note: "write x509_svid_ttl"},
+			`"ttl": 200`:         {note: "write x509_svid_ttl"},
+			`"wit_svid_ttl": 60`: {note: "issues no WIT-SVIDs"},
+			`"wit_svid_ttl": 0`:  {},
 
 			attributes + `{"only_on_sundays": true}`: {refusal: `"additional_attributes.only_on_sundays" is unknown`},
 			attributes + `{"admin": true}`:           {refusal: "is unknown"},

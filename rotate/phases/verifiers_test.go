@@ -113,7 +113,7 @@ func TestVerifiersGateNamesWhoMayNotFollow(t *testing.T) {
 		"distribute: federated trust domain other.test": func(c *algorithmChange) {
 			c.d.Federated = map[string]*document.FederatedDomain{"other.test": {}}
 		},
-		"distribute: the followed SPIRE deployment rejects": func(c *algorithmChange) {
+		"distribute: the followed SPIRE deployment is not known": func(c *algorithmChange) {
 			domain(c.d).Followed = new(document.Followed)
 		},
 	} {

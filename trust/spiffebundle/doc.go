@@ -12,6 +12,6 @@
 // Chancery rejects a bundle with duplicate names or key IDs, with a key that does not match its certificate, or with a
 // private key. It accepts or rejects a bundle map as a whole.
 //
-// go-spiffe 2.9.0 and SPIRE reject a whole bundle if it has an entry that the standard says to ignore, such as an
+// go-spiffe 2.9.0 and SPIRE 1.13 reject a whole bundle if it has an entry that the standard says to ignore, such as an
 // ML-DSA root. go-spiffe writes the keys of an empty bundle as null.
 package spiffebundle

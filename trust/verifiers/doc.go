@@ -19,7 +19,7 @@
 //
 // # How the table is tested
 //
-// A tested cell comes from a TLS handshake with the real program. For SPIRE 1.13, the test only loads a bundle, and for
+// A tested cell comes from a TLS handshake with the real program. For SPIRE 1.17, the test only loads a bundle, and for
 // go-spiffe it only loads an SVID. "Go" is crypto/tls. Whether a program with go-spiffe accepts ML-DSA roots and
 // issuers depends on its version of Go.
 //

@@ -36,7 +36,7 @@ plugins {
 	defer p.Kill()
 	p.WaitFor(t, process.Timeout, "is healthy", func() error { return run(t, "", spire, "healthcheck", "-socketPath", socket) })
 	td := pkitest.Must(trust.ParseDomain("mesh.test"))
-	verifiers.ConfirmRoots(t, verifiers.Parse(verifiers.SPIRE), func(root *x509.Certificate) error {
+	verifiers.ConfirmRoots(t, verifiers.Parse("spire/1.17"), func(root *x509.Certificate) error {
 		bundle := spiffebundle.FromTrust(pkitest.Must(trust.NewBundle(td, 1, []*x509.Certificate{root})), time.Hour)
 		return run(t, string(pkitest.Must(bundle.Marshal())), spire,
 			"bundle", "set", "-format", "spiffe", "-id", td.URI(), "-socketPath", socket)

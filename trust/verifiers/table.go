@@ -79,7 +79,8 @@ var table = []row{
 		tested: listed},
 	// SPIRE reads roots from a SPIFFE bundle. What its workloads accept below the root depends on their programs, so
 	// those cells are what every version of Go accepts.
-	{Verifier: Parse(SPIRE), accepts: anyGo, rejects: Keys(Root, "mldsa44", "mldsa65", "mldsa87"),
+	{Verifier: Parse("spire/1.13"), accepts: anyGo, rejects: Keys(Root, "mldsa44", "mldsa65", "mldsa87")},
+	{Verifier: Parse("spire/1.17"), accepts: anyGo | Keys(Root, "mldsa44", "mldsa65", "mldsa87"),
 		tested: Keys(Root, "p256", "p384", "p521", "ed25519", "rsa", "rsa1024", "mldsa44", "mldsa65", "mldsa87")},
 }
 

@@ -72,7 +72,7 @@ func TestTableIsConsistent(t *testing.T) {
 func TestObjections(t *testing.T) {
 	got := Objections(Keys(Root, "mldsa65", "p256") | URIConstraints | RSAPSS)
 	want := []string{
-		"Envoy 1.36, ztunnel, Linkerd's proxy, Go 1.23 to 1.26, OpenSSL 3.0 and SPIRE reject ML-DSA-65 roots",
+		"Envoy 1.36, ztunnel, Linkerd's proxy, Go 1.23 to 1.26, OpenSSL 3.0 and SPIRE 1.13 reject ML-DSA-65 roots",
 		"Linkerd's proxy rejects RSA-PSS signatures", "ztunnel and Linkerd's proxy reject URI name constraints",
 	}
 	if !slices.Equal(got, want) {

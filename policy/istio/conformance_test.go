@@ -162,7 +162,7 @@ func specOf(t *testing.T, d yamldoc.Document) string {
 		t.Fatal(err)
 	}
 	fields.Metadata.Namespace = cmp.Or(fields.Metadata.Namespace, "foo")
-	return canonical(t, fields)
+	return strings.ReplaceAll(canonical(t, fields), `{"mode":"UNSET"}`, "{}") // the default, written out
 }
 
 func canonical(t *testing.T, value any) string {

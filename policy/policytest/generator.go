@@ -309,11 +309,6 @@ func (g *Generator) request(q *Query, set *policy.Set) {
 			q.Request.Claims = t.claims
 			q.Request.BadToken = t.bad
 		}
-		// Both issuers share a header, so the required rule rejects the other one's token.
-		if len(policy.RequiredRules(set.Requests)) > 0 && t.claims["iss"] == issuerTwo {
-			q.Request.Claims = nil
-			q.Request.BadToken = "not of the required issuer"
-		}
 	}
 }
 
@@ -334,9 +329,6 @@ func (g *Generator) Composite(n int) (Case, error) {
 	}
 	if g.chance(70) {
 		set.Requests = g.tokens.requests
-		if g.cases%4 == 0 {
-			set.Requests = g.tokens.required
-		}
 	}
 	for i := range 1 + r.IntN(4) {
 		set.Authorizations = append(set.Authorizations, g.policy(i, address))
@@ -351,7 +343,23 @@ func (g *Generator) Composite(n int) (Case, error) {
 		}
 	}
 	c := Case{Name: "composite " + address.String(), Set: set}
-	return c, g.ask(&c, n, address)
+	err := g.ask(&c, n, address)
+	if len(set.Requests) > 0 && g.cases%4 == 0 {
+		g.requireToken(&c)
+	}
+	return c, err
+}
+
+// requireToken makes the token of issuerOne required. Both issuers share a header, so that rule then rejects the other
+// one's tokens.
+func (g *Generator) requireToken(c *Case) {
+	c.Set.Requests = g.tokens.required
+	for _, q := range c.Queries {
+		if q.Request != nil && q.Request.Claims["iss"] == issuerTwo {
+			q.Request.Claims = nil
+			q.Request.BadToken = "not of the required issuer"
+		}
+	}
 }
 
 // policy draws the i-th policy of a set. A few are dry runs, are broken, or have no rules.

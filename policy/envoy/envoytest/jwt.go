@@ -65,6 +65,13 @@ type verification struct {
 	t         *traffic
 	providers map[string]*jwtv3.JwtProvider
 	metadata  map[string]any
+	removed   []string // accepted tokens that are not forwarded, which later providers do not see
+}
+
+// tokens returns the tokens that are still in a provider's locations.
+func (v *verification) tokens(p *jwtv3.JwtProvider) ([]string, error) {
+	all, err := v.t.tokens(p)
+	return slices.DeleteFunc(all, func(token string) bool { return slices.Contains(v.removed, token) }), err
 }
 
 const missed = "Jwt is missing"
@@ -122,7 +129,7 @@ func (v *verification) provider(name string) (string, error) {
 	if p == nil {
 		return "", fmt.Errorf("provider %s is not defined", name)
 	}
-	tokens, err := v.t.tokens(p)
+	tokens, err := v.tokens(p)
 	if err != nil || len(tokens) == 0 {
 		return missed, err
 	}
@@ -144,7 +151,7 @@ func (v *verification) missing(of []string) (string, error) {
 	var all []found
 	for _, name := range of {
 		p := v.providers[name]
-		tokens, err := v.t.tokens(p)
+		tokens, err := v.tokens(p)
 		if err != nil {
 			return "", err
 		}
@@ -265,6 +272,9 @@ func (v *verification) token(token string, p *jwtv3.JwtProvider) (string, error)
 			}
 			claims[name] = list
 		}
+	}
+	if !p.GetForward() && len(p.GetFromCookies()) == 0 { // Envoy removes no cookie
+		v.removed = append(v.removed, token)
 	}
 	if p.GetPayloadInMetadata() != "" {
 		v.metadata[p.GetPayloadInMetadata()] = claims

@@ -343,7 +343,23 @@ func (g *Generator) Composite(n int) (Case, error) {
 		}
 	}
 	c := Case{Name: "composite " + address.String(), Set: set}
-	return c, g.ask(&c, n, address)
+	err := g.ask(&c, n, address)
+	if len(set.Requests) > 0 && g.cases%4 == 0 {
+		g.requireToken(&c)
+	}
+	return c, err
+}
+
+// requireToken makes the token of issuerOne required. Both issuers share a header, so that rule then rejects the other
+// one's tokens.
+func (g *Generator) requireToken(c *Case) {
+	c.Set.Requests = g.tokens.required
+	for _, q := range c.Queries {
+		if q.Request != nil && q.Request.Claims["iss"] == issuerTwo {
+			q.Request.Claims = nil
+			q.Request.BadToken = "not of the required issuer"
+		}
+	}
 }
 
 // policy draws the i-th policy of a set. A few are dry runs, are broken, or have no rules.

@@ -270,9 +270,10 @@ var Catalogue = slices.Concat([]Entry{
 		"Check the policy's `jwksUri`, that the servers can reach it, and `policy.jwks` in their config."},
 	{"policy.rejected", criticals,
 		"A proxy rejected its compiled policies. It is sent stricter authorization filters instead, which may deny " +
-			"everything, and keeps the previous version of other filters.",
+			"everything, and keeps the previous version of other filters. Or an agent lacks a feature of a workload's " +
+			"policies, and denies all of that workload's traffic.",
 		"`chancery policy status` shows the proxy's error. Usually the proxy is too old for a filter; " +
-			"simplify the policy."},
+			"simplify the policy. If an agent lacks a feature, upgrade it."},
 	{"policy.older", warns,
 		"This server's view of a cluster is staler than another's. Agents that have seen the newer one keep " +
 			"it, and ignore this server's policies.",
@@ -317,11 +318,17 @@ var Catalogue = slices.Concat([]Entry{
 		"Injected pods run, but the server does not configure proxies. They keep stale endpoints, and stay unready " +
 			"after a restart.",
 		"Restore the groups `mesh` and `policy`, or restart the pods without a proxy (docs/traffic/injection.md)."},
+	{"proxy.outdated", criticals,
+		"Agents configure no proxy whose Envoy is older than 1.40, or whose bootstrap is outdated. A running one " +
+			"still gets certificates and policies, but no new endpoints. A new one never becomes ready.",
+		"Restart the proxy with Envoy 1.40 or later: for injected pods, set `mesh.injection.proxyImage` first. For a " +
+			"waypoint, apply the output of `chancery proxy waypoint` again. On a host, first run `chancery proxy " +
+			"bootstrap` again (docs/traffic/proxy.md#outdated-proxies)."},
 	{"proxy.unsupported", warns,
-		"A proxy is too old for a TCP port's policy or an outside destination, or lacks its Secret, or a waypoint " +
-			"cannot serve a Service or admits others than ztunnel.",
-		"Restart the pod with a current Envoy and the annotation `chancery.dev/egress-secrets`, or correct the " +
-			"waypoint (docs/move-in/ztunnel.md#add-a-waypoint)."},
+		"A proxy lacks the Secret for an outside destination, or a waypoint cannot serve a Service or admits others " +
+			"than ztunnel.",
+		"Restart the pod with the annotation `chancery.dev/egress-secrets`, or correct the waypoint " +
+			"(docs/move-in/ztunnel.md#add-a-waypoint)."},
 	{"policy.unwritten", warns,
 		"Policy statuses are not written, or the validating webhook is not configured. New routes do not attach " +
 			"without a status; other policies are enforced.",

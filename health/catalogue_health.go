@@ -17,12 +17,6 @@ var presenceEntries = []Entry{
 			"lifetime; critical after expiry, and under a removed root or a tainted key.",
 		"Fix the cause that this or another finding states, or restart what it names. `chancery why NAMESPACE/POD` " +
 			"or `chancery why MACHINE` has the details."},
-	{"proxy.outdated", criticals,
-		"Agents configure no proxy whose Envoy is older than 1.40, or whose bootstrap is outdated. A running one " +
-			"still gets certificates and policies, but no new endpoints. A new one never becomes ready.",
-		"Restart the proxy with Envoy 1.40 or later: for injected pods, set `mesh.injection.proxyImage` first. For a " +
-			"waypoint, apply the output of `chancery proxy waypoint` again. On a host, first run `chancery proxy " +
-			"bootstrap` again (docs/traffic/proxy.md#outdated-proxies)."},
 	{"pod.waiting", warns,
 		"Scheduled pods have not got their volumes or a ready proxy from Chancery, whatever the cause.",
 		"`kubectl describe pod` shows the kubelet's errors, and `chancery why NAMESPACE/POD` " +

@@ -151,9 +151,10 @@ func runsCA(p *corev1.Pod) bool {
 	return enabled
 }
 
-// hasSidecar reports whether an Envoy in the pod loads the CRLs. Gateways are injected too, but do not mount them.
+// hasSidecar reports whether an Envoy in the pod loads the CRLs. Gateways and waypoints mount them since Istio 1.31.5.
 func hasSidecar(p *corev1.Pod) bool {
-	return p.Annotations[sidecarAnnotation] != "" && slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+	envoy := p.Annotations[sidecarAnnotation] != "" || p.Labels["gateway.istio.io/managed"] != ""
+	return envoy && slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
 		return v.ConfigMap != nil && v.ConfigMap.Name == istioCRLs
 	})
 }

@@ -244,17 +244,22 @@ func TestIstioConfigMapsWaitForIstiod(t *testing.T) {
 	x.has(x.system, istioCRLs, istioCRLsKey, "crls")
 	x.reports("rotations go on", func(p *IstioProgress) bool { return p.Generation == 1 })
 
-	removeSidecar := x.pod(&corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "dashboard", Annotations: map[string]string{sidecarAnnotation: "{}"}},
-		Spec: corev1.PodSpec{Volumes: []corev1.Volume{{Name: "crl", VolumeSource: corev1.VolumeSource{
-			ConfigMap: &corev1.ConfigMapVolumeSource{
-				LocalObjectReference: corev1.LocalObjectReference{Name: istioCRLs}},
-		}}}},
-	})
-	x.has(x.system, istioCRLs, istioCRLsKey, "")
-	x.failing("ztunnel gets no CRLs", "dashboard")
-	removeSidecar()
-	x.has(x.system, istioCRLs, istioCRLsKey, "crls")
+	for _, meta := range []metav1.ObjectMeta{
+		{Name: "dashboard", Annotations: map[string]string{sidecarAnnotation: "{}"}},
+		{Name: "egress", Labels: map[string]string{"gateway.istio.io/managed": "istio.io-gateway-controller"}},
+	} {
+		remove := x.pod(&corev1.Pod{
+			ObjectMeta: meta,
+			Spec: corev1.PodSpec{Volumes: []corev1.Volume{{Name: "crl", VolumeSource: corev1.VolumeSource{
+				ConfigMap: &corev1.ConfigMapVolumeSource{
+					LocalObjectReference: corev1.LocalObjectReference{Name: istioCRLs}},
+			}}}},
+		})
+		x.has(x.system, istioCRLs, istioCRLsKey, "")
+		x.failing("ztunnel gets no CRLs", meta.Name)
+		remove()
+		x.has(x.system, istioCRLs, istioCRLsKey, "crls")
+	}
 }
 
 func TestIstioUnderAnotherCAIsLeftAlone(t *testing.T) {

@@ -292,7 +292,7 @@ func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
 				continue // it was not written for this pod
 			}
 			inCluster := builtIn || source == sourceOf(c.cluster)
-			u.Verdict = c.tableVerdict(u, set, inCluster)
+			u.Verdict = c.tableVerdict(u, inCluster)
 			u.Verdict = edge.judge(u)
 			if c.enforcer == dataplane.Waypoint && !s.judgeAtWaypoint(c, &u, set) {
 				continue
@@ -312,9 +312,8 @@ func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
 }
 
 // tableVerdict returns what the table of enforcement says about an object on the cohort's proxies.
-func (c cohort) tableVerdict(u use, set *policy.Set, inCluster bool) enforcement.Verdict {
-	setup := c.setup.With(enforcement.InCluster, inCluster).
-		With(enforcement.FailsClosed, true)
+func (c cohort) tableVerdict(u use, inCluster bool) enforcement.Verdict {
+	setup := c.setup.With(enforcement.InCluster, inCluster)
 	v := u.row.Judge(c.enforcer, setup, c.seen)
 	v.Expected = v.Expected || u.harmless
 	if v.Outcome == enforcement.Enforced && c.enforcer == dataplane.Injected && c.Annotations[excludedPorts] != "" {

@@ -51,7 +51,6 @@ const (
 	ServesLinkerd
 	// InCluster means that the object is in the pod's cluster, where another control plane can read it.
 	InCluster
-	FailsClosed
 	ZtunnelCRLs
 	SidecarCRLs
 )

@@ -42,9 +42,6 @@ var (
 // istioPolicy returns a row for Istio's objects, which differ only in what ztunnel does when Chancery serves it.
 func istioPolicy(name string, ztunnel Cell) *Restriction {
 	onZtunnel := when(ServesZtunnel, ztunnel, byIstiod)
-	if ztunnel.condition != 0 { // its own condition is the narrower one
-		onZtunnel = when(ServesZtunnel|ztunnel.condition, ztunnel, when(ServesZtunnel, *ztunnel.otherwise, byIstiod))
-	}
 	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
 		dataplane.Injected: captured, dataplane.OwnEnvoy: withFilters, dataplane.Machine: listeners,
 		dataplane.Istio: byIstiod, dataplane.Ztunnel: onZtunnel, dataplane.Linkerd: istioOnly, dataplane.None: noProxy,
@@ -83,11 +80,11 @@ var (
 	Authorization = istioPolicy("ALLOW and DENY by identity, address or port", enforced(""))
 	HTTPAllow     = onHTTP(istioPolicy("ALLOW with HTTP fields",
 		closes("ztunnel sees only identities, addresses and ports, so a rule with another field admits nothing")))
-	HTTPDeny = onHTTP(istioPolicy("DENY with HTTP fields", when(FailsClosed,
-		closes("ztunnel sees only identities, addresses and ports, so it ignores other fields and denies more"),
-		notEnforced("as in Istio, a rule that has only HTTP fields matches nothing on ztunnel"))))
+	HTTPDeny = onHTTP(istioPolicy("DENY with HTTP fields",
+		closes("ztunnel sees only identities, addresses and ports, so it ignores other fields and denies more")))
 	Custom = istioPolicy("CUSTOM", closes("ztunnel cannot call a provider, so it denies what the policy matches"))
-	Tokens = istioPolicy("RequestAuthentication", notEnforced("ztunnel sees no tokens, so it passes invalid ones"))
+	Tokens = istioPolicy("RequestAuthentication",
+		notEnforced("ztunnel sees no tokens, so it passes invalid ones, and requests that lack a required one"))
 
 	LinkerdPorts  = linkerdPolicy("Linkerd's Servers and default policies", enforced(""))
 	LinkerdRoutes = onHTTP(linkerdPolicy("Linkerd's routes",
@@ -221,8 +218,8 @@ var (
 			dataplane.Injected: enforced(""), dataplane.Machine: enforced(""),
 			dataplane.OwnEnvoy: byHand("a proxy that uses the SDS context `ALL` " +
 				"[gets no CRLs](../operate/revocation.md#who-does-not-enforce-it)"),
-			dataplane.Istio: when(SidecarCRLs, enforced("gateways and waypoints check no CRLs. Neither does a sidecar that "+
-				"started before its namespace had the ConfigMap `istio-ca-crl`"), noCRLs),
+			dataplane.Istio: when(SidecarCRLs, enforced("before Istio 1.31.5, gateways and waypoints check no CRLs. "+
+				"Neither does a proxy that started before its namespace had the ConfigMap `istio-ca-crl`"), noCRLs),
 			dataplane.Ztunnel: when(ZtunnelCRLs, enforced("ztunnel's chart must have `peerCaCrl.enabled`"), noCRLs),
 			dataplane.Linkerd: notEnforced("Linkerd's proxy does not check CRLs. It only loses a revoked identity from " +
 				"[the policies that name it](../move-in/linkerd.md#revocation)"),
@@ -241,7 +238,7 @@ var (
 		},
 	}
 	closesRevoked = enforced("the proxy closes a revoked peer's connections " +
-		"[within 30 s](../operate/revocation.md#open-connections), at either end. That needs Envoy 1.40")
+		"[within 30 s](../operate/revocation.md#open-connections), at either end")
 	closesIdentity = byHand("with [the filter for open connections](../integrations/envoy.md#open-connections), the " +
 		"proxy closes those of a revoked identity's clients within 30 s. Other connections stay open")
 	staysOpen = notEnforced("connections continue until their next handshake")

@@ -15,7 +15,10 @@ import (
 
 // removed matches the released names that are gone on purpose. The changelog has an upgrade step for each.
 var removed = regexp.MustCompile(
-	`^(proxy probes|proxy drain --(https-cert-dir|socket)|proxy capture --shared-volume|bundle-key rotate --force)\b`)
+	`^(proxy probes|proxy drain --(https-cert-dir|socket)|proxy capture --shared-volume|bundle-key rotate --force)\b` +
+		// Only 0.8.0 read or set these fields of the private API.
+		`|RotateBundleKeyRequest\]bool force|ChangeFormatRequest\]bool downgrade` +
+		`|ListLaggingResponse\]bool (verifiers|skips_identities)`)
 
 // checkKept fails for each other released name that the current tree lacks.
 func checkKept(t *testing.T, released, current []string) {

@@ -190,7 +190,7 @@ func TestZtunnelClosesOpenConnections(t *testing.T) {
 // awaitCell waits until a command reports the table's outcome for ztunnel, which must agree with what happened.
 func (g *guardedPod) awaitCell(t *testing.T, row *enforcement.Restriction, command string, refused bool) {
 	t.Helper()
-	v := row.Judge(dataplane.Ztunnel, enforcement.ServesZtunnel|enforcement.FailsClosed, true)
+	v := row.Judge(dataplane.Ztunnel, enforcement.ServesZtunnel, true)
 	if v.Holds() != refused {
 		t.Errorf("%s: ztunnel refuses the connection: %t; the table says %s", row.Name, refused, v.Outcome)
 	}

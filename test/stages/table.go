@@ -79,7 +79,7 @@ var (
 
 	ringClusters = []string{"TestRingClusters"} // three API servers, and six servers for each history
 
-	fipsOnly = []string{"GODEBUG=fips140=only"}
+	fipsOn, fipsOnly = []string{"GODEBUG=fips140=on"}, []string{"GODEBUG=fips140=only"}
 
 	programTests = []string{"TestPrograms.*"}
 
@@ -93,7 +93,7 @@ var (
 var (
 	slowEndToEnd = []string{
 		"TestTopologies", "TestThreeServers/postgres",
-		"TestProgramsThatEnvoyCalls/envoy/tcp_at_renewal",
+		"TestProgramsThatEnvoyCalls/tcp_at_renewal",
 	}
 	onOldestEnvoy = []string{"Test.*/envoy-oldest", "Test.*/.*/envoy-oldest"}
 	slowInCore    = with(onOldestEnvoy, "TestMutants", "TestRandomIsAccepted", "TestAPIServerKilledUnderLoad")
@@ -228,12 +228,7 @@ var ciStages = []stage{{
 }, {
 	Name: "packages", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
 	covers: "all other tests that core leaves, with real databases, API servers and proxies",
-	Steps: append(packageSteps(slowInCore, slowInOthers), step{
-		Packages: []string{"mesh/ads"}, Flags: fewTests, Only: []string{
-			"Test(Outbound|PoliciesAndAccessLogs|WaypointEnforcesPolicies|HostsResolveOnDemand|AGatewayPasses.*)/envoy-oldest",
-			"TestClientsWithoutACertificateKeepEnvoysLimits/envoy-oldest",
-		},
-	}),
+	Steps:  packageSteps(slowInCore, slowInOthers),
 }, {
 	Name: "server", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
 	covers: "whole servers, and the commands against them",
@@ -375,10 +370,11 @@ var fullStages = []stage{{
 	}}},
 }, {
 	Name: "fips", Suite: "full", Tools: []string{"envoy"}, Binary: true,
-	covers: "the simulation's scripts, and the binary with Envoy, in Go's FIPS 140-only mode",
+	covers: "the simulation's scripts, and the binary with Envoy, in Go's FIPS 140-only mode; the demo with P-384",
 	Steps: []step{
 		{Packages: commands, Only: []string{"TestSimulation(Scripts|RunsEveryCommand)"}, Env: fipsOnly},
 		{Packages: demo, Only: []string{"TestDemo"}, Env: fipsOnly},
+		{Packages: demo, Only: []string{"TestDemo", "TestDemoWithP384"}, Long: true, Env: fipsOn},
 	},
 }, {
 	Name: "programs", Suite: "full", Binary: true,
@@ -546,7 +542,7 @@ var benchStages = []stage{
 	bench("bench-volumes", "the CSI driver's memory after large revocations, beside the newest release",
 		with(apiServerTools, newestRelease), "volumes -baseline "+newestRelease, "volumes -volumes 28"),
 	bench("bench-history", "a revocation and a restart after millions of expired certificates", nil, "history"),
-	bench("bench-keytypes", "certificates and handshakes with ML-DSA beside P-256", []string{"envoy"}, "keytypes"),
+	bench("bench-keytypes", "signatures, certificates, handshakes and tokens with each key type beside P-256", []string{"envoy"}, "keytypes"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),
 	bench("bench-rotation", "pushes over SDS, and re-issue after a compromise beside the newest release",
@@ -568,7 +564,7 @@ var benchStages = []stage{
 		// With less churn, the peak depends on whether the heap happens to reach its goal before the end.
 		"scale -pods 150000 -limit 0 -topics=false -failover=false -churn 5000 -template"),
 	bench("bench-mesh", "proxies, policies, secure naming, commands and the console",
-		[]string{"envoy", "envoy-oldest", newestRelease},
+		[]string{"envoy", newestRelease},
 		"scale -proxies 110 -dials 10 -services 1000 -endpoints 14 -pods 1500 -agents 0 -churn 0",
 		"scale -proxies 110 -dials 10 -services 10000 -endpoints 14 -pods 15000 -agents 0 -churn 0",
 		"naming", "policy", "policy/clients", "ads", "commands"),

@@ -161,6 +161,20 @@ func (s *Settings) AdminSocket() string { return s.stateStore.AdminSocket() }
 // Store returns the settings of the state store.
 func (s *Settings) Store() *backends.Settings { return s.stateStore }
 
+// parseProfileAndKeys validates the two groups that decide the key type of SVIDs.
+func (s *Settings) parseProfileAndKeys() error {
+	profile, err := ca.NewProfile("workload", s.Profile)
+	if err != nil {
+		return err // it names the profile
+	}
+	s.keys, err = sources.ParseKeys(s.Keys)
+	if err != nil {
+		return err
+	}
+	s.profile, err = s.keys.ApplyTo(profile)
+	return err
+}
+
 // parse validates most groups. The order matters, because later ones use the results of earlier ones.
 func (s *Settings) parse() (err error) {
 	s.domain, err = trust.ParseDomain(s.TrustDomain)
@@ -171,22 +185,13 @@ func (s *Settings) parse() (err error) {
 	if err != nil {
 		return err
 	}
-	s.profile, err = ca.NewProfile("workload", s.Profile)
-	if err != nil {
-		return err // it names the profile
+	if err := s.parseProfileAndKeys(); err != nil {
+		return err
 	}
 	if err := checkDefaultCommonName(s.DefaultCommonName); err != nil {
 		return err
 	}
 	if _, err := s.Logs.Parse(); err != nil {
-		return err
-	}
-	s.keys, err = sources.ParseKeys(s.Keys)
-	if err != nil {
-		return err
-	}
-	s.profile, err = s.keys.ApplyTo(s.profile)
-	if err != nil {
 		return err
 	}
 	s.lifetimes, err = ParseLifetimes(s.Lifetimes, s.profile.DefaultTTL())

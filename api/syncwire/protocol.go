@@ -52,6 +52,7 @@ func (p Peer) Check(role string) error {
 // TooOld is the refusal of a peer that would ignore or misread parts of this release's messages.
 type TooOld struct{ Role string }
 
+// Error names the peer and the remedy.
 func (e TooOld) Error() string {
 	return fmt.Sprintf("the %s is too old to work with a newer Chancery; %s", e.Role, e.Remedy())
 }

@@ -1,7 +1,6 @@
 package ads
 
 import (
-	"encoding/json"
 	"net/netip"
 	"slices"
 	"strings"

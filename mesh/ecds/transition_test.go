@@ -178,6 +178,9 @@ func TestTransition(t *testing.T) {
 				for i := range cases {
 					cases[i], err = g.Composite(12)
 					must(t, err)
+					if moved%4 == i {
+						g.RequireToken(cases[i])
+					}
 				}
 				var queries []policytest.Query
 				for _, c := range cases {

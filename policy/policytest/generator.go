@@ -343,16 +343,15 @@ func (g *Generator) Composite(n int) (Case, error) {
 		}
 	}
 	c := Case{Name: "composite " + address.String(), Set: set}
-	err := g.ask(&c, n, address)
-	if len(set.Requests) > 0 && g.cases%4 == 0 {
-		g.requireToken(&c)
-	}
-	return c, err
+	return c, g.ask(&c, n, address)
 }
 
-// requireToken makes the token of issuerOne required. Both issuers share a header, so that rule then rejects the other
-// one's tokens.
-func (g *Generator) requireToken(c *Case) {
+// RequireToken makes the first issuer's token required, if a case verifies tokens. Both issuers share a header, so that
+// rule then rejects the other one's tokens.
+func (g *Generator) RequireToken(c Case) {
+	if len(c.Set.Requests) == 0 {
+		return
+	}
 	c.Set.Requests = g.tokens.required
 	for _, q := range c.Queries {
 		if q.Request != nil && q.Request.Claims["iss"] == issuerTwo {

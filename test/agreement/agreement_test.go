@@ -30,6 +30,8 @@ const (
 	composites   = 110
 	perComposite = 50
 	enough       = 20 // minimum of allowed, and of denied, requests per cell
+
+	withRequiredToken = 15 // further composites for HTTP
 )
 
 var (
@@ -83,6 +85,14 @@ func cases(t testing.TB, c policy.Capability) []policytest.Case {
 		if err != nil {
 			t.Fatal(err)
 		}
+		all = append(all, c)
+	}
+	for i := 0; i < withRequiredToken && c == policy.HTTP; i++ {
+		c, err := g.Composite(perComposite)
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.RequireToken(c)
 		all = append(all, c)
 	}
 	made[c] = all

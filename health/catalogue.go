@@ -321,9 +321,9 @@ var Catalogue = slices.Concat([]Entry{
 	{"proxy.outdated", criticals,
 		"Agents configure no proxy whose Envoy is older than 1.40, or whose bootstrap is outdated. A running one " +
 			"still gets certificates and policies, but no new endpoints. A new one never becomes ready.",
-		"Restart the proxy with Envoy 1.40 or later: for injected pods, set `mesh.injection.proxyImage` first. For a " +
-			"waypoint, apply the output of `chancery proxy waypoint` again. On a host, first run `chancery proxy " +
-			"bootstrap` again (docs/traffic/proxy.md#outdated-proxies)."},
+		"Restart the proxy with Envoy 1.40 or later. For injected pods, first set `mesh.injection.proxyImage` in the " +
+			"chart. For a waypoint, apply the output of `chancery proxy waypoint NAMESPACE/NAME` again. On a host, " +
+			"first run `chancery proxy bootstrap` again (docs/traffic/proxy.md#outdated-proxies)."},
 	{"proxy.unsupported", warns,
 		"A proxy lacks the Secret for an outside destination, or a waypoint cannot serve a Service or admits others " +
 			"than ztunnel.",

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
 	"errors"
@@ -12,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -21,10 +22,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document/migrate"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/simulation/world"
-	"github.com/chancery-project/chancery/test/synchandler"
 )
 
 func TestAnOldFormatIsMigratedOnceAtTheStart(t *testing.T) {
@@ -138,6 +137,27 @@ func (m *testCA) unsupportedAgents() (all []health.Finding) {
 	return slices.DeleteFunc(all, func(f health.Finding) bool { return f.ID != "agent.unsupported" })
 }
 
+// syncAsOldAgent opens a stream as an agent of 0.8.0 does, and again after that agent's longest backoff.
+func (m *testCA) syncAsOldAgent(ctx context.Context) error {
+	for {
+		conn := m.dialPeer(m, tls.Certificate{})
+		token := "Bearer " + m.Token("foo/outdated", "outdated-0")
+		stream, err := chanceryv1.NewIssuanceClient(conn).Sync(metadata.AppendToOutgoingContext(ctx, "authorization", token))
+		if err == nil {
+			err = stream.Send(&chanceryv1.SyncRequest{Release: "0.8.0"})
+		}
+		for err == nil {
+			_, err = stream.Recv()
+		}
+		conn.Close()
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(90 * time.Second):
+		}
+	}
+}
+
 func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
@@ -165,13 +185,8 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 		m.roll()
 		m.Throughout(time.Now().Add(35*time.Minute), namesNone) // longer than a stream lasts
 
-		t.Log("an agent without a release keeps trying")
-		config := m.callAs(world.Cluster, "foo", "outdated")
-		config.Metrics = client.NewMetrics(prometheus.NewRegistry())
-		config.Metrics.SetSelfReport("", nil)
-		stop := m.Background(func(ctx context.Context) error {
-			return client.New(config).Sync(ctx, synchandler.Idle{})
-		})
+		t.Log("an agent of 0.8.0 keeps trying")
+		stop := m.Background(m.syncAsOldAgent)
 		m.Within(10*time.Second, namesIt)
 		m.Throughout(time.Now().Add(30*time.Minute), namesIt)
 		m.roll()

@@ -78,5 +78,5 @@ func (r Removal) Remedy() string {
 		return ""
 	}
 	return "restart those proxies with Envoy 1.40 or later first, for injected pods after setting " +
-		"`mesh.injection.proxyImage` with the installed chart"
+		"`mesh.injection.proxyImage` in the chart that is installed"
 }

@@ -32,7 +32,7 @@ type outdatedError string
 func (e outdatedError) Error() string { return string(e) }
 
 const errOldBootstrap = outdatedError("its bootstrap is too old; write it again with `chancery proxy bootstrap`, " +
-	"or a waypoint's manifests with `chancery proxy waypoint`")
+	"or a waypoint's manifests with `chancery proxy waypoint NAMESPACE/NAME`")
 
 // checkCurrent returns an outdatedError if the proxy's Envoy or its bootstrap is too old.
 //
@@ -65,7 +65,7 @@ type refusal struct {
 	at     time.Time
 }
 
-// add records a refusal. It reports whether the workload had none that lasts.
+// add records a refusal. It reports whether that is new: the workload had none that lasts, or one for another reason.
 func (x *refusals) add(workload string, reason outdatedError) (first bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -73,9 +73,9 @@ func (x *refusals) add(workload string, reason outdatedError) (first bool) {
 	if x.byWorkload == nil {
 		x.byWorkload = map[string]refusal{}
 	}
-	_, had := x.byWorkload[workload]
+	last := x.byWorkload[workload]
 	x.byWorkload[workload] = refusal{reason, time.Now()}
-	return !had
+	return last.reason != reason
 }
 
 // prune forgets the proxies that have stopped trying. The caller holds mu.

@@ -7,6 +7,13 @@ import (
 	"time"
 )
 
+func TestARefusalForAnotherReasonIsLoggedToo(t *testing.T) {
+	var x refusals
+	if !x.add("shop/web", "its Envoy is too old") || !x.add("shop/web", errOldBootstrap) {
+		t.Error("the second reason does not count as new")
+	}
+}
+
 func TestARefusalLastsWhileTheProxyKeepsTrying(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{})

@@ -34,8 +34,8 @@ type Config struct {
 	// `auditLog`.
 	Dir string `json:"dir,omitempty"`
 	// Format finishes an upgrade without a command: the leader raises the state to this format once every replica reads
-	// it. A release that does not read it can then no longer start. It never lowers the format, and has no effect
-	// while 14 is the newest, because a server migrates an earlier format when it starts. Default: no change.
+	// it. A release that does not read it can then no longer start. It never lowers the format. Only 15 has an
+	// effect, because a server migrates an earlier format to 14 when it starts. Default: no change.
 	Format int `json:"format,omitempty"`
 }
 

@@ -46,6 +46,8 @@ func printExplanation(out io.Writer, x *explain.Explanation) {
 		switch {
 		case r.BadToken != "":
 			p.Line("  token rejected: %s", r.BadToken)
+		case r.Claims != nil && r.Claims["sub"] == nil:
+			p.Line("  token from %v, without a subject", r.Claims["iss"])
 		case r.Claims != nil:
 			p.Line("  token from %v, subject %v", r.Claims["iss"], r.Claims["sub"])
 		}

@@ -148,7 +148,7 @@ func printStatus(out io.Writer, all *listJSON) {
 			}
 		}
 		for _, r := range p.Rejections {
-			line("  rejected by %s: %s: %s", r.Consumer, r.Resource, r.Why)
+			line("  rejected by %s: %s", r.Consumer, strings.TrimPrefix(r.Resource+": "+r.Why, ": "))
 		}
 	}
 	if all.Omitted > 0 {

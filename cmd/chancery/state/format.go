@@ -19,8 +19,8 @@ func upgradeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "upgrade -c FILE|--admin ADDRESS", Short: "Finish an upgrade by raising the state's format",
 		Long: "Raises the state to a format that the previous release cannot read. Run it once every server is " +
-			"upgraded\nand you no longer need to roll back. This release has no such format, so the command changes " +
-			"nothing.\nSee docs/install/upgrades.md#the-states-format.",
+			"upgraded\nand you no longer need to roll back: afterwards, only a backup leads back. --dry-run shows " +
+			"the change.\nSee docs/install/upgrades.md#the-states-format.",
 		Args: cli.NoArgs,
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

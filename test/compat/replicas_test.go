@@ -29,9 +29,10 @@ func TestReplicasOfBothVersionsCompareTheirRecords(t *testing.T) {
 	awaitDifference := func(want bool) {
 		for config, s := range sides {
 			s.eventually("the replicas compare their configs", func() (string, error) {
-				out, err := s.report("status -o json" + config)
-				return fmt.Sprint(strings.Contains(out, "config.differs")), err
-			}, fmt.Sprint(want))
+				out, err := s.report("status" + config) // during a rollout, a difference has no finding's ID yet
+				names := func(replica string) bool { return strings.Contains(out, "scopes at replica "+replica) }
+				return fmt.Sprint(names("a"), names("b")), err
+			}, fmt.Sprint(want, want))
 		}
 	}
 	awaitDifference(true)

@@ -206,7 +206,7 @@ var ciStages = []stage{{
 	Steps: []step{{Packages: cluster, Except: []string{
 		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
 		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
-		"TestLifecycle", "TestCost", "TestZtunnel", "TestDisasters",
+		"TestLifecycle", "TestCost", "TestZtunnel", "TestDisasters", "TestAnUpgradeWaitsForOutdatedProxies",
 	}}},
 }, {
 	Name: "docs", Suite: "ci", Root: true, Binary: true, Reads: []string{"...", everyPage},
@@ -321,9 +321,11 @@ var fullStages = []stage{{
 	}}},
 }, {
 	Name: "upgrades", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "helm3", newestRelease),
-	covers: "an upgrade from the newest release, its rollback, and GitOps on one node",
-	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestUpgrade", "TestGitOps"}}},
+	Tools:  with(nodeTools, "helm3", "envoy-oldest", newestRelease),
+	covers: "an upgrade from the newest release, its rollback, its refusal for old proxies, and GitOps on one node",
+	Steps: []step{{Packages: cluster, Long: true, Only: []string{
+		"TestUpgrade", "TestAnUpgradeWaitsForOutdatedProxies", "TestGitOps",
+	}}},
 }, {
 	Name: "two-clusters", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
 	covers: "the Helm steps that join a cluster to a parent or to one CA, and a rotation and calls across clusters",

@@ -8,9 +8,18 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// This file decides what runs at the same time. The product's timeouts are real, so only one stage at a time has the
-// processors. Much of that stage's time is spent waiting, however. The stages of CI therefore leave that time to two
-// kinds of work at a low priority: the set-ups of later stages, and the stages that have no real timeouts.
+// This file decides what runs at the same time. The product's timeouts are real, so only one stage at a time may keep
+// the processors busy. Much of that stage's time is spent waiting, however. In CI, that time goes to the set-ups of later
+// stages, at a low priority, and to the stages of two further lanes.
+
+// lane is a sequence of stages that run one after another, beside those of the other lanes.
+type lane int
+
+const (
+	foreground lane = iota
+	light           // its stages need a small part of one processor
+	background      // its stages have no real timeouts, and get a low priority
+)
 
 // errStageFailed ends a run at its first failure.
 var errStageFailed = errors.New("another stage has failed")
@@ -41,21 +50,24 @@ func (r *runner) run(ctx context.Context, stages []stage) (jobs []*job, err erro
 	return slices.DeleteFunc(slices.Concat(overlapping, alone), func(j *job) bool { return j.Outcome == "" }), nil
 }
 
-// overlap runs three sequences side by side: the jobs' set-ups, the jobs in the foreground, and those in the background.
+// overlap runs the jobs' set-ups in order, and beside them each lane.
 func (r *runner) overlap(ctx context.Context, jobs []*job) error {
-	foreground := slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.Background })
-	background := slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return !j.Background })
+	lanes := map[lane][]*job{}
+	for _, j := range jobs {
+		lanes[j.Lane] = append(lanes[j.Lane], j)
+	}
+	hasTimeouts := len(lanes[background]) < len(jobs)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {
 		for i, j := range jobs {
-			j.yields = i > 0 && len(foreground) > 0
+			j.yields = i > 0 && hasTimeouts
 			r.prepare(ctx, j)
-			j.yields = j.Background && len(foreground) > 0
+			j.yields = j.Lane == background && hasTimeouts
 			close(j.prepared)
 		}
 		return nil
 	})
-	for _, sequence := range [][]*job{foreground, background} {
+	for _, sequence := range lanes {
 		group.Go(func() error {
 			for _, j := range sequence {
 				if err := r.execute(ctx, j); err != nil {

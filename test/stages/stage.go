@@ -17,8 +17,8 @@ type stage struct {
 	Binary bool     // it needs bin/chancery
 	Steps  []step
 
-	// Background marks a stage of CI that has no real timeouts, and so runs beside the others; see schedule.go.
-	Background bool
+	// Lane says what a stage of CI may run beside; see schedule.go.
+	Lane lane
 
 	// Reads are patterns of the files that it depends on, besides the product and its test packages.
 	Reads []string

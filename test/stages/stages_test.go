@@ -310,9 +310,9 @@ func TestLaterSetUpsAndBackgroundStagesRunBesideAStageAndYieldToIt(t *testing.T)
 	waiting := shell("waiting", "ci", "until test -s .set-up -a -s .background; do sleep .01; done; NAME=waiting; "+priority)
 	later := shell("later", "ci", "NAME=later; "+priority)
 	later.Steps = append(later.Steps, step{Command: "NAME=set-up; " + priority, Early: true})
-	background := shell("background", "ci", "NAME=background; "+priority)
-	background.Background = true
-	w := newCheckout(t, waiting, later, background)
+	idle := shell("background", "ci", "NAME=background; "+priority)
+	idle.Lane = background
+	w := newCheckout(t, waiting, later, idle)
 	w.expect("run ci", true, "waiting", "later", "background")
 	nice := func(name string) int {
 		return must(strconv.Atoi(strings.TrimSpace(string(must(os.ReadFile(filepath.Join(w.root, "."+name)))))))
@@ -328,9 +328,9 @@ func TestLaterSetUpsAndBackgroundStagesRunBesideAStageAndYieldToIt(t *testing.T)
 }
 
 func TestAFailureStopsTheStageBesideIt(t *testing.T) {
-	background := shell("background", "ci", "until test -e .started; do sleep .01; done; false")
-	background.Background = true
-	w := newCheckout(t, shell("endless", "ci", "touch .started; exec sleep infinity"), background, shell("later", "ci", "true"))
+	idle := shell("background", "ci", "until test -e .started; do sleep .01; done; false")
+	idle.Lane = background
+	w := newCheckout(t, shell("endless", "ci", "touch .started; exec sleep infinity"), idle, shell("later", "ci", "true"))
 	out := w.expect("run ci", false, "endless", "background")
 	if !regexp.MustCompile(`\nendless +not run.*\nbackground +FAILED.*\nlater +not run`).MatchString(out) {
 		t.Errorf("only the failed stage may have a result:\n%s", out)

@@ -170,7 +170,7 @@ var quickTests = step{
 var stages = slices.Concat(ciStages, fullStages, benchStages)
 
 var ciStages = []stage{{
-	Name: "demo", Suite: "quick", Tools: []string{"envoy"}, Binary: true,
+	Name: "demo", Suite: "quick", Lane: light, Tools: []string{"envoy"}, Binary: true,
 	covers: "the binary with two Envoys: tokens, SDS, secure naming, a policy, a rotation, a migration, a revocation",
 	Steps:  []step{{Packages: demo, Flags: fewTests}},
 }, {
@@ -182,18 +182,23 @@ var ciStages = []stage{{
 	covers: "one installation on hosts through the guides and daily work, judged by five real programs",
 	Steps:  []step{{Packages: lifecycle}},
 }, {
-	Name: "layout", Suite: "ci", Background: true, Reads: []string{"...", everyPage},
+	Name: "docs", Suite: "ci", Lane: light, Root: true, Binary: true, Reads: []string{"...", everyPage},
+	Tools:  with(packageTools, "grpcurl", "java-spiffe"),
+	covers: "the manual's commands and their output",
+	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
+}, {
+	Name: "layout", Suite: "ci", Lane: background, Reads: []string{"...", everyPage},
 	covers: "the manual's links; the layout of the code and of these stages",
 	Steps: []step{
 		{Packages: []string{"test/docs"}, Short: true},
 		{Packages: []string{"test/house", "test/stages"}, Env: largeHeap},
 	},
 }, {
-	Name: "simulation", Suite: "ci", Background: true,
+	Name: "simulation", Suite: "ci", Lane: background,
 	covers: "the whole system under a random operator, with fixed seeds, and the scripts of everyday faults",
 	Steps:  []step{{Packages: commands, Only: simulationTests, Except: disasterScripts}},
 }, {
-	Name: "lint", Suite: "ci", Background: true, Reads: []string{"...", everyPage},
+	Name: "lint", Suite: "ci", Lane: background, Reads: []string{"...", everyPage},
 	Tools: []string{
 		"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc", "jdk", "checkstyle",
 		"java-spiffe",
@@ -208,11 +213,6 @@ var ciStages = []stage{{
 		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
 		"TestLifecycle", "TestCost", "TestZtunnel", "TestDisasters", "TestAnUpgradeWaitsForOutdatedProxies",
 	}}},
-}, {
-	Name: "docs", Suite: "ci", Root: true, Binary: true, Reads: []string{"...", everyPage},
-	Tools:  with(packageTools, "grpcurl", "java-spiffe"),
-	covers: "the manual's commands and their output",
-	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
 }, {
 	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
 	covers: "rotations under traffic while servers and agents are killed",

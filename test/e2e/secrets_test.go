@@ -313,7 +313,7 @@ func TestRecoveryWithKeysInSecrets(t *testing.T) {
 	server.WaitReady(t)
 	MustRun(t, "rotate", "start", "-c", server.Config, "--root", "--reason", "compromised", "--deadline", "1s")
 	MustRun(t, "rotate", "status", "-c", server.Config, "-w")
-	MustRun(t, "bundle-key", "rotate", "-c", server.Config, "--force", "--wait")
+	MustRun(t, "bundle-key", "rotate", "-c", server.Config, "--wait")
 	MustRun(t, "state", "reseal", "-c", server.Config) // fails if a key needs another sealing key
 	for _, s := range stolen.Items {
 		if _, err := k.Client.CoreV1().Secrets(ns).Get(t.Context(), s.Name, metav1.GetOptions{}); err == nil {

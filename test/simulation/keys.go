@@ -84,7 +84,8 @@ func (x keySteps) next(s *sim) []Step {
 	at := pick(x.Rand, append(s.family(), s.site("main"))...).Name
 	victim := pick(x.Rand, s.workloads...)
 	theft := "steal-server " + at + " " + victim.Agent.Name
-	line := pick(x.Rand, "rotate-bundle-key "+at, "rotate-bundle-key "+at+" --force", "rotate-bundle-key "+at+" abort",
-		"recovery-key "+at, "recovery-key "+at, theft, theft, theft+" evict")
+	rotation := "rotate-bundle-key " + at
+	line := pick(x.Rand, rotation, rotation, rotation+" abort", "recovery-key "+at, "recovery-key "+at,
+		theft, theft, theft+" evict")
 	return []Step{strings.Fields(line)}
 }

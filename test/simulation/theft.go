@@ -129,7 +129,7 @@ func (s *sim) startRival(t *theft) bool {
 	if c.parent == nil {
 		s.local(r, "rotate", "start", "--root", "--reason", "compromised", "--deadline", "1s")
 	}
-	ok = s.local(r, "bundle-key", "rotate", "--force", "--wait").stored()
+	ok = s.local(r, "bundle-key", "rotate", "--wait").stored()
 	s.sleep(time.Minute)
 	pod := rival.NewPod(s.newName("thief"), "shop/web")
 	t.pod = pod.Workloads[0]

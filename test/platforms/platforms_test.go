@@ -15,6 +15,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -83,8 +84,14 @@ func enforceAKS(t *testing.T, w *world) (edited []string) {
 
 func testAKS(t *testing.T, w *world) objects {
 	w.upgrade(t, releasedChart(t), webhooks, redirect)
-	if edited := enforceAKS(t, w); !slices.Contains(edited, "linkerd-via-chancery") {
-		t.Errorf("of the previous release, the enforcer edited only %q", edited)
+	// As a control, one webhook loses its exemption. The upgrade must then cope with the enforcer's edit.
+	const exposed = "linkerd-via-chancery"
+	_, err := w.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Patch(t.Context(), exposed,
+		types.MergePatchType, []byte(`{"metadata": {"annotations": {"admissions.enforcer/disabled": null}}}`),
+		metav1.PatchOptions{})
+	check(t, err)
+	if edited := enforceAKS(t, w); !slices.Equal(edited, []string{exposed}) {
+		t.Errorf("of the previous release, the enforcer edited %q", edited)
 	}
 	for _, values := range [][]string{{webhooks, redirect}, {redirect, "--set=agent.enabled=false"}} {
 		w.upgrade(t, chart, values...)

@@ -206,7 +206,7 @@ func TestThePageNamesTheVersionsOfTheChartAndTheTools(t *testing.T) {
 		{"Helm", tools, `HELM3_PACKAGE=kubernetes-helm=([\d.]+)`},
 		{"Envoy", tools, `ENVOY_VERSION=([\d.]+)`},
 		{"Envoy", tools, `ENVOY_OLDEST_VERSION=([\d.]+)`},
-		{"Istio", "../tools/istio/go.mod", `istio.io/istio v\S+-(\w{12})`},
+		{"Istio", "../tools/istio/go.mod", `istio.io/istio v([\d.]+)`},
 		{"SPIRE", "../tools/spire/go.mod", `spiffe/spire v([\d.]+)`},
 		{"PostgreSQL", tools, `OLDEST_PACKAGE=postgresql=([\d.]+)`},
 	} {

@@ -95,7 +95,7 @@ func TestExitCodeFollowsEveryReplica(t *testing.T) {
 		"another refuses agent":   {[]*fakeReplica{healthy, refusing}, 3, "is refused (reported by b)"},
 		"unknown finding": {[]*fakeReplica{healthy, reporting(&chanceryv1.GetStatusResponse_Problem{Id: "other", Text: "waits"})}, 2,
 			"findings.md of the server's version"},
-		"no release": {[]*fakeReplica{{name: "a"}}, 1, "it reports no release"},
+		"no release": {[]*fakeReplica{{name: "a"}}, 1, "upgrade the server to 0.9.0"},
 	} {
 		if code, output := statusOf(t, c.replicas...); code != c.code || !strings.Contains(output, c.want) {
 			t.Errorf("%s: got exit code %d; want %d and %q:\n%s", name, code, c.code, c.want, output)

@@ -57,13 +57,15 @@ func TestASidecarsDenyMatchesTheDecodedPath(t *testing.T) {
 	}
 }
 
-// Go's own libraries stand for the application. Only a DENY differs from Istio, and only for what they read as denied.
-func TestASidecarRefusesExactlyWhatADenyMatches(t *testing.T) {
+// Go's own libraries stand for the application. Only a restriction differs from Istio, and only for what they read as
+// denied.
+func TestASidecarRefusesExactlyWhatARestrictionMatches(t *testing.T) {
 	r := rand.New(rand.NewPCG(uint64(policytest.Seed(t)), 0))
 	parts := []string{"/", "/", "%2F", "%2f", "/..", "%2F..", "%2F%2e", "a", "%61", "b", "%20", "%25"}
 	for _, action := range []policy.Action{policy.Deny, policy.Allow, policy.Custom} {
 		for _, pattern := range []string{"/a", "/a/b", "!/b", "*/a", "/{*}/a"} {
 			e := gatewayWith(nil, action, pattern, 0)
+			restricts := action != policy.Allow || pattern[0] == '!'
 			istio := changed(e, func(s *policy.Set) { s.Mesh.Compat = policy.CompatIstio })
 			for range 3000 {
 				target := "/"
@@ -77,11 +79,11 @@ func TestASidecarRefusesExactlyWhatADenyMatches(t *testing.T) {
 					read += "/"
 				}
 				want := decidePath(istio, target)
-				if action == policy.Deny && want == policy.Allowed {
+				if restricts && want == policy.Allowed {
 					want = decidePath(istio, (&url.URL{Path: read}).EscapedPath())
 				}
 				// Other applications leave dot segments as they are.
-				mayDeny := action == policy.Deny && strings.Contains(decoded, "/.")
+				mayDeny := restricts && strings.Contains(decoded, "/.")
 				if got := decidePath(e, target); got != want && !(mayDeny && got == policy.Denied) {
 					t.Fatalf("%s %s: %s, which is read as %s, is %s", action, pattern, target, read, got)
 				}

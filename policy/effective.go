@@ -142,17 +142,14 @@ func parseDomains(field string, names []string) ([]trust.Domain, error) {
 	return out, nil
 }
 
-// expand returns the policy with trust domain aliases and a gateway's hosts expanded, or the policy itself if nothing
-// changes. left is how many more values the set may have; expand subtracts the policy's.
+// expand returns the policy with trust domain aliases expanded, or the policy itself if nothing changes. left is how
+// many more values the set may have; expand subtracts the policy's.
 func (e *Effective) expand(a *Authorization, left *int) (*Authorization, error) {
 	var changed bool
 	clause := func(c Clause) Clause {
 		out := c
 		for i, m := range c {
 			x, differs := expandMatch(m, e.aliases, left)
-			if m.Field == FieldHost && e.edge.Gateway {
-				x, differs = withAnyPort(m, a.Action)
-			}
 			if differs {
 				if &out[0] == &c[0] { // copy the clause before its first change
 					out = slices.Clone(c)

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // RuleLayer holds all rules of one action, in policy order. When there are many, each rule is indexed by the values
@@ -215,7 +214,7 @@ func keyOf(m *Match, v Value, tail bool) key {
 		k.text = part.Text
 	}
 	switch {
-	case v.Type == gateway.Contains:
+	case v.AnyCase, v.AnyPort && strings.Contains(v.Text, ":"): // no lookup would find these
 		k.kind = Present
 	case v.Type == Template && tail:
 		k.kind = Suffix
@@ -352,7 +351,7 @@ func (s *search) run(x *index, f *Facts) {
 		}
 	}
 	if f.host != "" {
-		s.text(&x.hosts, f.host, f)
+		s.host(&x.hosts, f)
 	}
 	s.text(&x.names, f.serverName, f)
 	if r := f.query.Request; r != nil {
@@ -392,6 +391,19 @@ func (s *search) among(rules []int32, f *Facts) {
 			break
 		}
 		s.try(int(i), f)
+	}
+}
+
+// host looks up the request's host, and each name that a value with AnyPort may find in it.
+func (s *search) host(t *texts, f *Facts) {
+	s.text(t, f.host, f)
+	for part := range strings.SplitSeq(f.host, ":") {
+		if part != f.host {
+			s.text(t, part, f)
+		}
+		if name, dotted := strings.CutSuffix(part, "."); dotted {
+			s.text(t, name, f)
+		}
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/trust/idpath"
 )
 
@@ -143,14 +142,15 @@ func compileValues(f Field, values []Value) valueSet {
 	if f == FieldServiceAccount || f == FieldRequestPrincipal {
 		return s
 	}
-	n := collect.Count(values, func(v Value) bool { return v.Type == Exact })
+	literal := func(v Value) bool { return v.Type == Exact && !v.AnyCase && !v.AnyPort }
+	n := collect.Count(values, literal)
 	if n < manyValues {
 		return s
 	}
 	var rest []Value
 	s.exact = make(map[string]struct{}, n)
 	for _, v := range s.list {
-		if v.Type == Exact {
+		if literal(v) {
 			s.exact[v.Text] = struct{}{}
 		} else {
 			rest = append(rest, v)
@@ -296,6 +296,9 @@ func (s *valueSet) butSuffix(t string) bool {
 }
 
 func (v *Value) fits(t string) bool {
+	if v.AnyCase || v.AnyPort {
+		return v.fitsSpelled(t)
+	}
 	switch v.Type {
 	case Exact:
 		return t == v.Text
@@ -303,8 +306,6 @@ func (v *Value) fits(t string) bool {
 		return strings.HasPrefix(t, v.Text)
 	case Suffix:
 		return strings.HasSuffix(t, v.Text)
-	case gateway.Contains:
-		return strings.Contains(t, v.Text)
 	case Present:
 		return t != ""
 	case Template:

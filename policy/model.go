@@ -170,7 +170,7 @@ type Mesh struct {
 	// what they match.
 	SeveralProviders bool              `json:"severalProviders,omitempty"`
 	Paths            PathNormalization `json:"paths"`
-	// Compat "istio" adopts Istio's behavior where it fails open: a sidecar's DENY does not match decoded paths.
+	// Compat "istio" adopts Istio's behavior where it fails open: see Mesh.Spellings.
 	Compat string `json:"compat,omitempty"`
 	// TLS and RegistryOnly, which is Istio's outboundTrafficPolicy, reach agents with the destinations. Encode omits them.
 	TLS          MeshTLS `json:"tls,omitzero"`

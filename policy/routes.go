@@ -88,7 +88,7 @@ type Selector struct {
 	Unsupported string
 
 	// rank orders selectors, highest first. Its parts are the host, the length of the path or gRPC service, the length
-	// of the gRPC method, the number of headers, the number of query parameters, and 1 if there is an HTTP method.
+	// of the gRPC method, 1 if there is an HTTP method, the number of headers, and the number of query parameters.
 	rank        [6]int
 	linkerdOnly bool
 }
@@ -96,11 +96,15 @@ type Selector struct {
 // WhyLinkerdOnly is the Selector.Unsupported of a rule with LinkerdOnly.
 const WhyLinkerdOnly = "only Linkerd's proxy can apply the rule's filters"
 
-// wholePath is the rank of a match of the whole path, which outranks any proper prefix.
-const wholePath = math.MaxInt
+// Ranks of paths. A proper prefix has its length as its rank.
+const (
+	exactPath = math.MaxInt
+	wholePath = exactPath - 1 // of a regular expression, and of a prefix that is the whole path
+)
 
 // selectors returns the ways to match the routes, most specific first, so that the first match wins. The order is
-// Linkerd's: by host, length of the matched path, number of headers and of query parameters, and method.
+// that of Linkerd's proxy since edge-26.9.1: by host, exact path, length of the matched path, method, and number of
+// headers and of query parameters.
 func selectors(routes []*Route) []Selector {
 	var all []Selector
 	for i, r := range routes {
@@ -130,18 +134,20 @@ func (r RouteRule) selectors() (all []Selector) {
 		add := func(path, rpcMethod int, method string, paths ...Value) {
 			all = append(all, Selector{
 				Paths: paths, Method: method, Headers: m.Headers, Query: m.Query, linkerdOnly: r.LinkerdOnly,
-				rank: [6]int{0, path, rpcMethod, len(m.Headers), len(m.Query), min(len(m.Method), 1)},
+				rank: [6]int{0, path, rpcMethod, min(len(m.Method), 1), len(m.Headers), len(m.Query)},
 			})
 		}
 		switch prefix := strings.TrimRight(m.Path.Text, "/"); {
 		case m.RPC != nil:
 			add(len(m.RPC.Service), len(m.RPC.Method), "POST", m.RPC.paths()...)
-		case m.Path.Type == Exact || m.Path.Type == Regex:
+		case m.Path.Type == Exact:
+			add(exactPath, 0, m.Method, m.Path)
+		case m.Path.Type == Regex:
 			add(wholePath, 0, m.Method, m.Path)
 		case prefix == "":
 			add(wholePath, 0, m.Method, Value{Type: Exact, Text: "/"})
 			add(0, 0, m.Method)
-		default: // a prefix that is the whole path ties with an exact match
+		default: // a prefix that is the whole path ties with a regular expression
 			add(wholePath, 0, m.Method, Value{Type: Exact, Text: prefix})
 			add(len(prefix), 0, m.Method, Value{Type: Prefix, Text: prefix + "/"})
 		}
@@ -240,7 +246,7 @@ func (s *Selector) matches(f *Facts, p patterns) bool {
 	if s.Method != "" && s.Method != r.Method {
 		return false
 	}
-	if s.Host != "" && !hostMatches(s.Host, f.host) {
+	if s.Host != "" && !new(s.HostValue()).fits(f.host) {
 		return false
 	}
 	if len(s.Paths) > 0 && !slices.ContainsFunc(s.Paths, func(v Value) bool { return p.fits(v, f.path) }) {
@@ -277,19 +283,11 @@ func decodeQuery(s string) string {
 	return cmp.Or(decoded, s)
 }
 
-// hostMatches reports whether a request's authority matches a name or *.SUFFIX, ignoring a port and a trailing dot. A
-// wildcard is tried before every colon, as the rule that policy/envoy compiles for it is.
-func hostMatches(pattern, authority string) bool {
-	suffix, wild := strings.CutPrefix(pattern, "*")
-	for part := range strings.SplitSeq(authority, ":") {
-		if part = strings.TrimSuffix(part, "."); !wild {
-			return part == pattern
-		}
-		if strings.HasSuffix(part, suffix) {
-			return true
-		}
-	}
-	return false
+// HostValue returns the value that matches the selector's Host in a request's host, which is in lower case.
+func (s *Selector) HostValue() Value {
+	v := StringValue(s.Host)
+	v.AnyPort = true
+	return v
 }
 
 func (r *Route) check() error {

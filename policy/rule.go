@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -104,6 +103,10 @@ type Value struct {
 	Text   string       `json:"text,omitempty"` // without the wildcard
 	Net    netip.Prefix `json:"net,omitzero"`
 	Number uint16       `json:"number,omitempty"`
+	// AnyCase ignores the case of ASCII letters. AnyPort lets a final dot and a port follow the Exact or Suffix of a
+	// host. Policies have neither; see Spellings.
+	AnyCase bool `json:"-"`
+	AnyPort bool `json:"-"`
 }
 
 // Capability is what an enforcer can see of the traffic.
@@ -212,8 +215,6 @@ func (v Value) Pattern() string {
 		return "*" + v.Text
 	case Prefix:
 		return v.Text + "*"
-	case gateway.Contains:
-		return "*" + v.Text + "*"
 	case Network:
 		return v.Net.String()
 	case Port:

@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// Enforced is a policy as one kind of enforcer sees it: with trust domain aliases expanded, and without what the
-// enforcer cannot express.
+// Enforced is a policy as one kind of enforcer sees it: with trust domain aliases expanded, with restrictions that
+// match other spellings, and without what the enforcer cannot express.
 type Enforced struct {
 	*Authorization // the original, from the set
 	// Action is the effective action: Deny for an invalid policy, or one whose provider is unusable.
@@ -203,9 +203,9 @@ func newView(e *Effective, c Capability) *view {
 			problems = append(problems, Problem{Field: "spec.provider.name", Message: why +
 				": requests that match the policy are denied"})
 		}
-		if c == HTTP && e.set.Mesh.Decodes(a.Action, e.edge) {
+		if c == HTTP {
 			for i, r := range p.Rules {
-				p.Rules[i].To = withDecodedPaths(r.To, p.Action)
+				p.Rules[i].Rule = e.set.Mesh.Spellings(e.edge).rule(r.Rule, p.Action)
 			}
 		}
 		for _, x := range problems {

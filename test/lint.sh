@@ -105,11 +105,13 @@ lint_java() {
 }
 
 lint_python() {
+	flask=test/agreement/testdata/app.py
 	set -- test/{e2e,lifecycle}/testdata/*.py mesh/kuma/testdata/*.py examples/python/*.py \
 		test/cluster/testdata/lifecycle/*.py
-	"$CHANCERY_TOOLS/py-lint" -m ruff check --no-cache --line-length 120 "$@" test/site/*.py
-	"$CHANCERY_TOOLS/py-lint" -m ruff format --no-cache --line-length 120 --diff "$@" test/site/*.py
+	"$CHANCERY_TOOLS/py-lint" -m ruff check --no-cache --line-length 120 "$@" test/site/*.py "$flask"
+	"$CHANCERY_TOOLS/py-lint" -m ruff format --no-cache --line-length 120 --diff "$@" test/site/*.py "$flask"
 	"$CHANCERY_TOOLS/py-lint" -m mypy --strict --cache-dir /dev/null --python-executable "$CHANCERY_TOOLS/py-spiffe" "$@"
+	"$CHANCERY_TOOLS/py-lint" -m mypy --strict --cache-dir /dev/null --python-executable "$CHANCERY_TOOLS/py-flask" "$flask"
 }
 
 lint_site() {

@@ -49,7 +49,8 @@ type Config struct {
 	PathNormalization string `json:"pathNormalization,omitempty"`
 	// MeshMTLS restricts the mutual TLS between Envoy proxies. Default: from `meshConfig`.
 	MeshMTLS policy.MeshTLS `json:"meshMTLS,omitzero"`
-	// Compat is `istio` to fail open where Istio does: a sidecar's DENY does not match the decoded path.
+	// Compat is `istio` to match spellings as Istio 1.32 does. A sidecar's restrictions then miss a decoded path, and
+	// a host with another port. An ALLOW ignores the method's case.
 	Compat string `json:"compat,omitempty"`
 	// Waypoints lists up to 1,000 waypoints that may serve Services of other namespaces. Any other workload whose
 	// `gateway.services` names one denies all requests.

@@ -106,7 +106,9 @@ func TestAnotherSpellingIsReportedOnlyIfNothingElseShowsTheChange(t *testing.T) 
 	deny := func(rule string) string { return strings.Replace(allow(rule), "rules:", "action: DENY, rules:", 1) }
 	for _, c := range [][3]string{
 		{"", deny(rule("paths", "/admin")), "[/admin]"},
-		{deny(rule("paths", "/admin")), allow(rule("notPaths", "/admin")), "[/%2Fadmin]"},
+		{deny(rule("paths", "/admin")), allow(rule("notPaths", "/admin")), "[]"},
+		{allow(rule("hosts", "a.example:80")), allow(rule("hosts", "a.example:80")) +
+			strings.Replace(deny(rule("hosts", "a.example")), "name: a,", "name: b,", 1), "[/]"},
 		{allow(rule("paths", "/public/*")), deny(rule("notPaths", "/public/*")),
 			"[/public/x%2F..%2F..%2Fx /public/x%2F..%2F..%2Fchancery-probe]"},
 	} {

@@ -108,13 +108,28 @@ func stemsOf(clause policy.Clause) map[axis][]stem {
 			axes = append(axes, axis{field: m.Field, segment: i})
 		}
 		for _, a := range axes {
-			stems := collect.Map(m.Values, func(v policy.Value) stem { return stemOf(a, v) })
+			stems := collect.Map(m.Values, func(v policy.Value) stem { return stemOf(a, inOneSpelling(&m, v)) })
 			if len(stems) > 0 && !slices.Contains(stems, stem{}) {
 				out[a] = stems
 			}
 		}
 	}
 	return out
+}
+
+// inOneSpelling returns a method or a host in lower case, and the host as only its name. A restriction matches all its
+// spellings, so values that differ only in those may overlap.
+func inOneSpelling(m *policy.Match, v policy.Value) policy.Value {
+	switch m.Attribute() {
+	case policy.FieldHost:
+		v.Text, _, _ = policy.SplitHost(strings.ToLower(v.Text))
+		if v.Type == policy.Suffix && strings.Trim(v.Text, "0123456789") == "" { // it may be the end of a port
+			v.Text = ""
+		}
+	case policy.FieldMethod:
+		v.Text = strings.ToLower(v.Text)
+	}
+	return v
 }
 
 // stemOf returns the zero stem if the value does not constrain the axis.
@@ -140,9 +155,6 @@ func stemOf(a axis, v policy.Value) stem {
 		s.text = v.Text[strings.LastIndexByte(v.Text, '}')+1:]
 	case v.Type == policy.Template:
 		s.text, _, _ = strings.Cut(v.Text, "{")
-	}
-	if a.field == policy.FieldHost {
-		s.text = strings.ToLower(s.text)
 	}
 	if backward {
 		s.text = reverse(s.text)

@@ -186,6 +186,7 @@ func appendClause(b []byte, clause policy.Clause) []byte {
 			for _, v := range values {
 				text(v.Type)
 				text(v.Pattern())
+				b = strconv.AppendBool(strconv.AppendBool(b, v.AnyCase), v.AnyPort)
 			}
 			b = append(b, ']')
 		}

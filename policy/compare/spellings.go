@@ -19,7 +19,7 @@ func (h *shape) decodedMatch() *policy.Match {
 }
 
 // respell tries the requests of the changed twins in a spelling that only a twin matches, such as /%2Fadmin. Only such
-// a request tells an ALLOW of everything but /admin* from a DENY of /admin*.
+// a request tells an ALLOW of /public/* from a DENY of everything else.
 func (s *search) respell(twins []*shape) {
 	for _, h := range twins {
 		m := h.decodedMatch()

@@ -47,7 +47,7 @@ type Config struct {
 // changes nothing for a proxy.
 func Compile(e *policy.Effective, o Options) (*Config, error) {
 	o.AgentCluster = cmp.Or(o.AgentCluster, DefaultAgentCluster)
-	sharesDecoder := o.Service == "" && e.Set().Workload.IsWaypoint() && e.Set().DeniesDecodedPaths()
+	sharesDecoder := o.Service == "" && e.Set().Workload.IsWaypoint() && e.Set().RestrictsDecodedPaths()
 	e = e.ForService(o.Service)
 	c := &Config{}
 	var err error

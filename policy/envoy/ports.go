@@ -171,7 +171,7 @@ func sourceIn(n netip.Prefix) *rbacv3.Principal {
 func selectorRule(s *policy.Selector) *rbacv3.Permission {
 	and := []*rbacv3.Permission{anyPermission(true)}
 	if s.Host != "" {
-		and = append(and, hostRule(s.Host))
+		and = append(and, hostRule(s.HostValue()))
 	}
 	if s.Method != "" {
 		and = append(and, headerRule(":method", exact(s.Method)))
@@ -190,28 +190,22 @@ func selectorRule(s *policy.Selector) *rbacv3.Permission {
 }
 
 // hostRule matches a host with or without a trailing dot and a port.
-func hostRule(host string) *rbacv3.Permission {
-	whole := exact
-	beforePort := prefix
-	host, wild := strings.CutPrefix(host, "*")
-	if wild {
-		whole = suffix
-		beforePort = contains
-	}
-	var or []*rbacv3.Permission
-	for _, m := range []*matcherv3.StringMatcher{
-		whole(host), whole(host + "."), beforePort(host + ":"), beforePort(host + ".:"),
-	} {
+func hostRule(host policy.Value) *rbacv3.Permission {
+	return anyRule(collect.Map(spelledOut(host), func(v policy.Value) *rbacv3.Permission {
+		m := routeValue(v)
 		m.IgnoreCase = true
-		or = append(or, headerRule(":authority", m))
-	}
-	return anyRule(or)
+		return headerRule(":authority", m)
+	}))
 }
 
 func routeValue(v policy.Value) *matcherv3.StringMatcher {
 	switch v.Type {
 	case policy.Prefix:
 		return prefix(v.Text)
+	case policy.Suffix:
+		return suffix(v.Text)
+	case substring:
+		return contains(v.Text)
 	case policy.Regex:
 		return regex("(?:" + v.Text + ")") // Envoy rejects an empty expression
 	}

@@ -105,7 +105,7 @@ func ordered(c policy.Clause) policy.Clause {
 func (w writer) permissions(c policy.Clause) (*rbacv3.Permission, error) {
 	var and []*rbacv3.Permission
 	for _, m := range c {
-		if !isPermission(m.Field) {
+		if !isPermission(m.Attribute()) { // To may have the headers that stand for the host and the path
 			return nil, fmt.Errorf("%s: field %s describes the peer and cannot be in To", m.At, m.Field)
 		}
 		var err error

@@ -16,7 +16,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // TokenMetadata is the metadata namespace of claims. jwt_authn uses it whatever the filter is named.
@@ -55,7 +54,9 @@ func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permi
 		//lint:ignore SA1019 as in claimOf
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: rbacMetadata(m.Key[0], v, m.Key[1])}}, nil
 	}
-	or, err := collect.TryMap(values, func(v policy.Value) (*rbacv3.Permission, error) { return w.permissionValue(m, v) })
+	or, err := collect.TryMap(spelledOut(values...), func(v policy.Value) (*rbacv3.Permission, error) {
+		return w.permissionValue(m, v)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -80,10 +81,14 @@ func (w writer) permissionValue(m policy.Match, v policy.Value) (*rbacv3.Permiss
 		s, err := text(v, "", anything)
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_RequestedServerName{RequestedServerName: s}}, err
 	case policy.FieldHost:
-		h, err := header(":authority", v, true)
+		v.AnyCase = true
+		h, err := header(":authority", v)
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: h}}, err
 	case policy.FieldMethod:
-		h, err := header(":method", v, false)
+		h, err := header(":method", v)
+		return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: h}}, err
+	case policy.FieldHeader: // see writer.permissions
+		h, err := header(m.Key[0], v)
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: h}}, err
 	case policy.FieldPath:
 		return path(v)
@@ -113,7 +118,9 @@ func (w writer) principal(m policy.Match, values []policy.Value) (*rbacv3.Princi
 	case policy.FieldClaim:
 		return claim(values, m.Key...)
 	}
-	or, err := collect.TryMap(values, func(v policy.Value) (*rbacv3.Principal, error) { return w.principalValue(m, v) })
+	or, err := collect.TryMap(spelledOut(values...), func(v policy.Value) (*rbacv3.Principal, error) {
+		return w.principalValue(m, v)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +150,7 @@ func (w writer) principalValue(m policy.Match, v policy.Value) (*rbacv3.Principa
 		if len(m.Key) != 1 || m.Key[0] == "" {
 			return nil, fmt.Errorf("key has %d parts; it should be a header name", len(m.Key))
 		}
-		h, err := header(m.Key[0], v, false)
+		h, err := header(m.Key[0], v)
 		return &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: h}}, err
 	}
 	return nil, fmt.Errorf("no Envoy principal exists for field %s", m.Field)
@@ -231,7 +238,30 @@ func rbacMetadata(filter string, v *matcherv3.ValueMatcher, path ...string) *mat
 	return m
 }
 
-func header(name string, v policy.Value, ignoreCase bool) (*routev3.HeaderMatcher, error) {
+// substring is the type of a value that matches anywhere in a text. Only spelledOut returns it.
+const substring = "substring"
+
+// spelledOut replaces each value that has AnyPort with four that need no regular expression: the name, the name with a
+// final dot, and each of these before a colon.
+func spelledOut(values ...policy.Value) (out []policy.Value) {
+	for _, v := range values {
+		if !v.AnyPort {
+			out = append(out, v)
+			continue
+		}
+		beforePort := policy.Prefix
+		if v.Type == policy.Suffix {
+			beforePort = substring
+		}
+		with := func(kind, end string) policy.Value {
+			return policy.Value{Type: kind, Text: v.Text + end, AnyCase: v.AnyCase}
+		}
+		out = append(out, with(v.Type, ""), with(v.Type, "."), with(beforePort, ":"), with(beforePort, ".:"))
+	}
+	return out
+}
+
+func header(name string, v policy.Value) (*routev3.HeaderMatcher, error) {
 	h := &routev3.HeaderMatcher{Name: name}
 	if v.Type == policy.Present {
 		h.HeaderMatchSpecifier = &routev3.HeaderMatcher_PresentMatch{PresentMatch: true}
@@ -241,7 +271,7 @@ func header(name string, v policy.Value, ignoreCase bool) (*routev3.HeaderMatche
 	if err != nil {
 		return nil, err
 	}
-	s.IgnoreCase = ignoreCase
+	s.IgnoreCase = v.AnyCase
 	h.HeaderMatchSpecifier = &routev3.HeaderMatcher_StringMatch{StringMatch: s}
 	return h, nil
 }
@@ -262,7 +292,7 @@ func text(v policy.Value, begin, present string) (*matcherv3.StringMatcher, erro
 			return regex(begin + ".*" + regexp.QuoteMeta(v.Text)), nil
 		}
 		return suffix(v.Text), nil
-	case gateway.Contains:
+	case substring:
 		return contains(v.Text), nil
 	case policy.Present:
 		return regex(present), nil

@@ -25,10 +25,6 @@ var (
 	withPort      = regexp.MustCompile("^(?:" + AddressWithPort + ")$")
 )
 
-// Contains is the type of a policy's value that matches any part of a host. Policies cannot have such values. It stands
-// for a suffix with any port, because a valid host has nothing but its port after a colon.
-const Contains = "contains"
-
 // AddressWithPort matches an entry of X-Forwarded-For as some load balancers write it: 10.1.2.3:4711, [::1] or
 // [::1]:4711. The first or the second group has the address.
 const AddressWithPort = `([0-9.]+):\d+|\[([0-9a-fA-F:.]+)\](?::\d+)?`
@@ -87,7 +83,7 @@ func (e Edge) Describe() string {
 		said = fmt.Sprintf("its proxy refuses an X-Forwarded-For without an address in place %d from the end", e.Proxies)
 	}
 	if e.StrictPaths {
-		said += ", merges slashes, and refuses a ; before a path's last segment. Denials also match the decoded path"
+		said += ", merges slashes, and refuses a ; before a path's last segment"
 	}
 	if e.DecodesSlashes {
 		said += ". Policies and the application get %2F as /"

@@ -36,9 +36,8 @@
 // arrive unchanged. Only the escapes of letters, digits and `-._~` are decoded, as RFC 3986 allows. An ALLOW rule's
 // `paths` match the forwarded path exactly, so `%2F` there does not match `%2f`.
 //
-// An application may decode a path, so the rules that restrict also match other forms of it. At a gateway, those are
-// the rules of DENY, CUSTOM and AUDIT, and the `notPaths` of an ALLOW. At any other Envoy, they are only those of DENY,
-// and none with `policy.compat: istio`. `policy explain` shows the forms, such as `path[merged]`:
+// An application may decode a path, so the rules that restrict also match these forms of it, at every workload; see
+// docs/traffic/policy.md. `policy explain` shows the forms, such as `path[merged]`:
 //
 //   - `decoded` has every escape decoded but those of slashes and percent signs.
 //   - `resolved` also has `%2F` decoded, slashes merged and dot segments resolved, as most servers read a path.
@@ -55,7 +54,6 @@
 //   - An escape that hides a dot segment, as in `/x%2F..%2Fadmin`: 403.
 //   - A `;` before the last segment: 403.
 //   - The host `a.example.`: policies and the application get `a.example`.
-//   - The host `a.example:8443`: a rule that denies `a.example` or `*.example` matches it.
 //   - A host that is no name or address: 403.
 //
 // The proxy decodes paths with a Lua script, and has that only while a rule needs it. The script returns at once for a
@@ -70,7 +68,7 @@
 //
 // List the allowed paths instead of denying some if the application ignores the case of paths, or decodes them twice.
 // Deny `/admin*` rather than `/admin`, which `/admin/` and `/admin;x` pass. A suffix such as `*.env` has the same
-// weakness. A sidecar that is no gateway matches hosts as Istio's does, and the lint `host-evades` warns of that.
+// weakness.
 //
 // # Client addresses
 //

@@ -39,8 +39,8 @@ type Edge struct {
 	Declared bool
 	// HTTPS and ProxyProtocol have the ports of their labels.
 	HTTPS, ProxyProtocol []uint16
-	// StrictPaths is set if slashes are merged, an AmbiguousPath or a HiddenDotSegment is refused, and all restrictions
-	// match the decoded path. DecodesSlashes is set if, in addition, the application gets escaped slashes as slashes.
+	// StrictPaths is set if slashes are merged, and an AmbiguousPath or a HiddenDotSegment is refused. DecodesSlashes is
+	// set if, in addition, the application gets escaped slashes as slashes.
 	StrictPaths, DecodesSlashes bool
 	// Err describes an invalid label. The workload is then a gateway, and the label counts as empty.
 	Err error

@@ -14,7 +14,7 @@
 // # Differences from Istio
 //
 // In some cases Istio 1.32 allows a request that its policies appear to deny. Chancery denies such a request. The
-// setting `policy.compat: istio` adopts Istio's result only for decoded paths.
+// setting `policy.compat: istio` adopts Istio's result only for the spellings of a request.
 //
 // These differences apply on ztunnel:
 //
@@ -25,7 +25,8 @@
 //   - CUSTOM. Istio: ignored. Chancery: denies what it matches.
 //   - Port DISABLE under inherited STRICT. Istio: stays STRICT. Chancery: accepts plaintext, like Envoy.
 //
-// On Envoy, a DENY also matches the decoded path, except with `compat: istio`. Package gateway has the details.
+// On Envoy, whatever restricts also matches a request's other spellings, and an ALLOW matches a method only in the case
+// that it names. See [policy.Spellings].
 //
 // These apply on every proxy:
 //

@@ -102,14 +102,18 @@ var scenarios = []row{
 	{name: "the most specific route wins", run: func(w *world) {
 		w.apply(srv, route("root", ""), route("api", "{path: {value: /api/}}"),
 			route("item", "{path: {type: RegularExpression, value: '/api/[0-9]+'}}"),
+			route("same", "{path: {type: Exact, value: /api/8}}"),
+			route("part", "{path: {value: /api/v2}}"), route("whole", "{path: {type: Exact, value: /api/v2}}"),
 			route("put", "{path: {value: /api}, method: PUT}"),
 			route("beta", "{path: {value: /api}, headers: [{name: X-Beta, value: 'on'}]}"),
 			route("debug", "{path: {value: /api}, queryParams: [{name: debug, value: '1'}]}"),
 			object("HTTPRoute", "host", "parentRefs: ["+toSrv+"], hostnames: ['*.example.com']"))
 		for request, name := range map[string]string{
 			"GET /apis": "root", "GET /api": "api", "GET /api/x": "api", "GET /api/7": "item", "PUT /api/7": "item",
-			"PUT /api/x": "put", "PUT /api/x x-beta:on": "beta", "GET /api/x?a=b&debug=1": "debug",
-			"GET /api/x?a=?debug=1": "api", "GET /api/7 host:A.example.com:80": "host", "GET / host:example.com": "root",
+			"PUT /api/x": "put", "PUT /api/x x-beta:on": "put", "GET /api/x?debug=1 x-beta:on": "beta",
+			"GET /api/8": "same", "PUT /api/8 x-beta:on": "same", "GET /api/v2": "whole", "GET /api/v2/x": "part",
+			"GET /api/x?a=b&debug=1": "debug",
+			"GET /api/x?a=?debug=1":  "api", "GET /api/7 host:A.example.com:80": "host", "GET / host:example.com": "root",
 		} {
 			w.routed(request, name)
 			w.apply(authorize("only", ref("HTTPRoute", map[bool]string{true: "api", false: "root"}[name == "root"])))

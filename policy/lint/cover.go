@@ -182,6 +182,17 @@ func fieldWithin(f policy.Field, v, w policy.Value) bool {
 
 // within reports whether everything that fits v also fits w.
 func within(v, w policy.Value) bool {
+	if w.Type != policy.Present && ((v.AnyCase && !w.AnyCase) || (v.AnyPort && !w.AnyPort && w.Type != policy.Prefix)) {
+		return false
+	}
+	if w.AnyPort && !v.AnyPort {
+		v = v.WithAnyPort()
+	}
+	if w.AnyCase {
+		v.AnyCase = true
+		v.Text = strings.ToLower(v.Text)
+		w.Text = strings.ToLower(w.Text)
+	}
 	if v == w {
 		return true
 	}

@@ -14,9 +14,10 @@
 //   - `ignored` also finds a PeerAuthentication that loses to an older one.
 //   - `no-provider` warns because the requests that the policy matches are denied.
 //   - `same-token-location` is corrected with `fromHeaders`, `fromParams` or `fromCookies`.
-//   - `path-evades` also finds a path with a character such as `@`, which `%40` bypasses. It applies to a DENY only with
-//     `policy.compat: istio`, and never at a gateway without `keep-paths`.
-//   - `host-evades` does not apply at a gateway. For a wildcard such as `*.example`, each host must be listed.
+//   - `path-evades` applies only with `policy.compat: istio`, and never at a gateway without `keep-paths`. It also finds
+//     a path with a character such as `@`, which `%40` bypasses.
+//   - `host-evades` finds a host that is only a port, such as `*:8080`. With `policy.compat: istio` it finds a host
+//     without its port, except at a gateway. For a wildcard such as `*.example`, each host must then be listed.
 //   - `not-compared` marks a rule with over 256 combinations of `from` and `to`, which `shadowed-rule` and
 //     `allow-denied` skip.
 package lint

@@ -58,7 +58,7 @@ var Catalogue = []Lint{
 	{TokenNotRequired, "tokens are verified, but no policy requires one"},
 	{TokenLocation, "two issuers whose tokens are read from the same location"},
 	{PathEvades, "a restriction by path that another spelling of the path may bypass"},
-	{HostEvades, "a denial by host without its port"},
+	{HostEvades, "a restriction by host that another port in the Host header may bypass"},
 	{PortOfNobody, "a port on which none of its workloads listens, such as a Service's"},
 	{NotCompared, "a rule that is too large to compare with other rules"},
 	{Unresolved, "a reference to an object that is missing or invalid"},

@@ -3,7 +3,6 @@ package lint
 import (
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 
@@ -121,7 +120,7 @@ var cases = []struct {
 	// On TCP, an ALLOW rule with an HTTP field in any alternative is dropped, so the second rule still has an effect.
 	{Shadowed, authz("a", "web", `rules: [{to: [{operation: {paths: ["/a"]}}, {operation: {ports: ["80"]}}]}, {to: [{operation: {ports: ["80"]}}]}]`), ""},
 	{Shadowed, authz("a", "web", `rules: [{to: [{operation: {paths: ["/a"]}}, {operation: {ports: ["80"]}}]}, {to: [{operation: {ports: ["80"], methods: [GET]}}]}]`), "a spec.rules[1] it has no effect: rule 0"},
-	{NeverMatches, authz("a", "web", `rules: [{to: [{operation: {methods: ["get"]}}]}]`), "methods are case-sensitive"},
+	{NeverMatches, authz("a", "web", `rules: [{to: [{operation: {methods: ["get"]}}]}]`), "methods are upper case"},
 	{NeverMatches, authz("a", "web", `rules: [{to: [{operation: {paths: ["orders"]}}]}]`), "a request path starts with /"},
 	{NeverMatches, authz("a", "web", `rules: [{to: [{operation: {paths: ["/a?b=c"]}}]}]`), "the query string is not part"},
 	{NeverMatches, authz("a", "web", `rules: [{to: [{operation: {paths: ["/a/{*}/b", "*/c", "/d*"], methods: [GET]}}]}]`), ""},
@@ -153,15 +152,26 @@ var cases = []struct {
 	{TokenLocation, doc("RequestAuthentication", "r", "web", "jwtRules: [{issuer: y1}, {issuer: y1, presence: REQUIRED}]"), "this rule rejects every request"},
 	{TokenLocation, doc("RequestAuthentication", "r", "web", "jwtRules: [{issuer: y1, presence: REQUIRED}, {issuer: y1}]"), ""},
 	{TokenLocation, doc("RequestAuthentication", "r", "web", "jwtRules: [{issuer: y1, forwardOriginalToken: true}, {issuer: y1, presence: REQUIRED}]"), ""},
+	{PathEvades, authz("as-istio", "web", `action: DENY, rules: [{to: [{operation: {paths: ["/admin"]}}]}]`), "or use MERGE_SLASHES"},
+	{PathEvades, authz("as-istio", "web", `action: CUSTOM, provider: {name: good}, rules: [{to: [{operation: {paths: ["/a"]}}]}]`), "//a differs"},
 	{PathEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {paths: ["/admin"]}}]}]`), ""},
-	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["/admin*"]}}]}]`), "//admin* differs from"},
-	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {paths: ["/admin"]}}]}]`), ""},
-	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["/a/{*}"]}}]}]`), "//a/{*} differs"},
-	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["*/a/b"]}}]}]`), "*/a//b differs"},
-	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["*/a@b"]}}]}]`), "does not decode"},
-	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["*/a", "/{**}/a", "*"]}}]}]`), ""},
-	{HostEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["a.example"]}}]}]`), `a request for a.example:PORT does not match "a.example"; add "a.example:*"`},
-	{HostEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["a.example", "a.example:*"]}}]}]`), ""},
+	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["/a@b*"]}}]}]`), ""},
+	{HostEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["a.example", "*.example"]}}]}]`), ""},
+	{HostEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["*:8080"]}}]}]`), "use ports"},
+	{DenyWidened, authz("a", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["a.example:8080"]}}]}]`), "any other port"},
+	{DenyWidened, authz("a", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["a.example", "a.example:8080", "b:*"]}}]}]`), ""},
+	{DenyWidened, authz("a", "web", `rules: [{to: [{operation: {hosts: ["a.example:8080"]}}]}]`), ""},
+	{NeverMatches, authz("a", "web", `action: DENY, rules: [{to: [{operation: {methods: ["delete"]}}]}]`), ""},
+	{NeverMatches, authz("as-istio", "web", `rules: [{to: [{operation: {methods: ["get"]}}]}]`), ""},
+	{AllowDenied, authz("a", "", `action: DENY, rules: [{to: [{operation: {methods: [PUT], hosts: ["*.example"]}}]}]`) + authz("b", "web", `rules: [{to: [{operation: {methods: [PUT], hosts: [a.example]}}]}]`), "b spec.rules[0]"},
+	{PathEvades, authz("as-istio", "web", `rules: [{to: [{operation: {notPaths: ["/admin*"]}}]}]`), "//admin* differs from"},
+	{PathEvades, authz("as-istio", "web", `rules: [{to: [{operation: {paths: ["/admin"]}}]}]`), ""},
+	{PathEvades, authz("as-istio", "web", `rules: [{to: [{operation: {notPaths: ["/a/{*}"]}}]}]`), "//a/{*} differs"},
+	{PathEvades, authz("as-istio", "web", `rules: [{to: [{operation: {notPaths: ["*/a/b"]}}]}]`), "*/a//b differs"},
+	{PathEvades, authz("as-istio", "web", `rules: [{to: [{operation: {notPaths: ["*/a@b"]}}]}]`), "does not decode"},
+	{PathEvades, authz("as-istio", "web", `rules: [{to: [{operation: {notPaths: ["*/a", "/{**}/a", "*"]}}]}]`), ""},
+	{HostEvades, authz("as-istio", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["a.example"]}}]}]`), `a request for a.example:PORT does not match "a.example"; add "a.example:*"`},
+	{HostEvades, authz("as-istio", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["a.example", "a.example:*"]}}]}]`), ""},
 	{PortOfNobody, authz("a", "web", `rules: [{to: [{operation: {ports: ["8080"]}}]}]`), "none of its workloads listens on port 8080; use the workload's port"},
 	{PortOfNobody, doc("PeerAuthentication", "p", "web", "portLevelMtls: {8080: {mode: DISABLE}}"), "p spec.portLevelMtls[8080] none of its workloads"},
 	{PortOfNobody, authz("a", "web", `rules: [{to: [{operation: {ports: ["80"]}}]}]`) + doc("PeerAuthentication", "p", "web", "portLevelMtls: {80: {mode: DISABLE}}"), ""},
@@ -195,6 +205,10 @@ func TestLints(t *testing.T) {
 	quiet := map[string]int{}
 	for i, c := range cases {
 		var all []string
+		mesh.Compat = ""
+		if strings.Contains(c.text, "as-istio") {
+			mesh.Compat = policy.CompatIstio
+		}
 		for _, f := range run(t, c.text, mesh, workloadsHere(), false) {
 			if f.ID == c.id {
 				all = append(all, strings.Join(strings.Fields(f.Ref.Name+" "+f.Field+" "+f.Message), " "))
@@ -214,16 +228,6 @@ func TestLints(t *testing.T) {
 		if found[l.ID] == 0 || quiet[l.ID] == 0 {
 			t.Errorf("%s has no case in which it is found, or none in which it is not", l.ID)
 		}
-	}
-}
-
-func TestADeniedPathEvadesOnlyAsInIstio(t *testing.T) {
-	text := authz("a", "web", `action: DENY, rules: [{to: [{operation: {paths: ["/admin"]}}]}]`)
-	found := run(t, text, policy.Mesh{Compat: policy.CompatIstio}, workloadsHere(), false)
-	if !slices.ContainsFunc(found, func(f Finding) bool {
-		return f.ID == PathEvades && strings.HasSuffix(f.Message, "or use MERGE_SLASHES")
-	}) {
-		t.Errorf("found %+v", found)
 	}
 }
 

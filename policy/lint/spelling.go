@@ -26,7 +26,7 @@ var alphabets = map[policy.Field]alphabet{
 	policy.FieldTrustDomain: {lowerCase + "._-", "a trust domain has only lower-case letters, digits and . _ -"},
 	policy.FieldServiceAccount: {lowerCase + ".-/",
 		"a service account is NAMESPACE/NAME, with only lower-case letters, digits and . -"},
-	policy.FieldMethod: {upperCase + "_-", "methods are case-sensitive and upper case"},
+	policy.FieldMethod: {upperCase + "_-", "methods are upper case, and a grant matches only that spelling"},
 	policy.FieldHost:   {lowerCase + upperCase + "._-:[]", "a host is a name or address with an optional port"},
 	policy.FieldSNI:    {lowerCase + "._-", "a TLS server name is a lower-case DNS name without a port"},
 }

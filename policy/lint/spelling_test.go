@@ -93,7 +93,7 @@ func TestImpossibleValues(t *testing.T) {
 		{"methods", "PUT,POST", "comma"},
 		{"methods", "PUT|POST", "regular expressions"},
 		{"methods", "ANY", "every method"},
-		{"request.headers[:method]", "get", "upper case"},
+		{"request.headers[:method]", "GET,PUT", "comma"},
 		{"request.headers[Host]", "http://a", "URL scheme"},
 		{"paths", "/a,/b", "comma"},
 		{"paths", "/a b*", "%20"},

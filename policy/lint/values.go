@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -18,15 +19,19 @@ func (l *linter) values(a *policy.Authorization) {
 				l.add(NeverMatches, a.Ref, m.At, fmt.Sprintf("nothing has the name %q: %s", name, why))
 			}
 		}
-		report := func(values []policy.Value, effect string) {
+		report := func(values []policy.Value, restrict bool, effect string) {
 			for _, v := range values {
-				if why := l.never(a.Ref, m, v); why != "" {
+				compared := v
+				if m.Attribute() == policy.FieldMethod && (restrict || l.Mesh.Spellings(gateway.Edge{}).GrantsIgnoreCase) {
+					compared.Text = strings.ToUpper(v.Text)
+				}
+				if why := l.never(a.Ref, m, compared); why != "" {
 					l.add(NeverMatches, a.Ref, m.At, fmt.Sprintf("%s %q: %s", effect, v.Pattern(), why))
 				}
 			}
 		}
-		report(m.Values, "nothing matches")
-		report(m.Not, "nothing is excluded by")
+		report(m.Values, a.Action != policy.Allow, "nothing matches")
+		report(m.Not, a.Action == policy.Allow, "nothing is excluded by")
 	})
 }
 
@@ -70,16 +75,12 @@ func neverInToken(v policy.Value) string {
 	return mistyped(v)
 }
 
-// pseudoHeaders are the headers that have the values of another field.
-var pseudoHeaders = map[string]policy.Field{":method": policy.FieldMethod, ":authority": policy.FieldHost,
-	"host": policy.FieldHost}
-
 // never returns why a value cannot match, or "" if it can.
 func (l *linter) never(ref policy.Ref, m *policy.Match, v policy.Value) string {
 	field := m.Field
 	name := strings.Join(m.Key, "/")
-	if other, ok := pseudoHeaders[name]; ok && field == policy.FieldHeader {
-		field = other
+	if m.Attribute() != policy.FieldPath { // the header :path also has the query
+		field = m.Attribute()
 	}
 	if why := mistyped(v); why != "" {
 		return why

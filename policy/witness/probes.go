@@ -11,7 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -199,7 +198,7 @@ func (p *Probe) clone() Probe {
 // put sets the field that m tests, so that it matches v.
 func (p *Probe) put(m *policy.Match, v policy.Value, set *policy.Set) {
 	text := Text(v)
-	switch fieldOf(m) {
+	switch m.Attribute() {
 	case policy.FieldSourceIP:
 		p.Source = v.Net.Addr()
 	case policy.FieldRemoteIP:
@@ -246,21 +245,6 @@ func (p *Probe) put(m *policy.Match, v policy.Value, set *policy.Set) {
 	p.audience(set)
 }
 
-// fieldOf returns the field of a probe that a match tests. Pseudo-headers stand for other fields.
-func fieldOf(m *policy.Match) policy.Field {
-	if m.Field == policy.FieldHeader && len(m.Key) == 1 {
-		switch strings.ToLower(m.Key[0]) {
-		case ":authority", "host":
-			return policy.FieldHost
-		case ":method":
-			return policy.FieldMethod
-		case ":path":
-			return policy.FieldPath
-		}
-	}
-	return m.Field
-}
-
 // audience gives a token without an audience one that its issuer's rule accepts.
 func (p *Probe) audience(set *policy.Set) {
 	if p.Claims == nil || p.Claims["aud"] != nil {
@@ -280,7 +264,7 @@ func (p *Probe) audience(set *policy.Set) {
 // unset removes the field of a match, or gives it a value that policies rarely name.
 func (p *Probe) unset(m *policy.Match) {
 	d := plain()
-	switch fieldOf(m) {
+	switch m.Attribute() {
 	case policy.FieldSourceIP:
 		p.Source = d.Source
 	case policy.FieldRemoteIP:
@@ -371,8 +355,6 @@ func Text(v policy.Value) string {
 		return v.Text + "x"
 	case policy.Suffix:
 		return "x" + v.Text
-	case gateway.Contains:
-		return "x" + v.Text + "8443"
 	case policy.Present:
 		return "x"
 	case policy.Template:

@@ -107,7 +107,7 @@ func (p *Probe) Near(m *policy.Match, set *policy.Set) []Probe {
 	// Text fills wildcards with x.
 	near := []string{text + "-" + filler, filler + text, strings.TrimSuffix(text, "x") + filler,
 		filler + strings.TrimPrefix(text, "x"), strings.TrimSuffix(text, "x")}
-	if fieldOf(m) == policy.FieldPath {
+	if m.Attribute() == policy.FieldPath {
 		near = append([]string{text + "/" + filler, "/" + filler + text}, near...)
 	}
 	for _, s := range near {
@@ -143,7 +143,7 @@ func (p *Probe) text(m *policy.Match) string {
 		s, _ := policy.ClaimAt(p.Claims, path).(string)
 		return s
 	}
-	switch f := fieldOf(m); {
+	switch f := m.Attribute(); {
 	case f == policy.FieldSNI:
 		return p.ServerName
 	case f == policy.FieldMethod:

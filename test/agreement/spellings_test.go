@@ -35,7 +35,7 @@ func agreesOnSpellings(t *testing.T, atGateway bool) {
 		var all []policytest.Case
 		for _, c := range casesFor(t, tool, policy.HTTP) {
 			rules := pkitest.Must(policytest.YAML(c.Set))
-			if strings.Contains(rules, "aths:") || (atGateway && strings.Contains(rules, "osts:")) {
+			if strings.Contains(rules, "aths:") || strings.Contains(rules, "osts:") {
 				if atGateway {
 					c.Set = labeled(c.Set)
 				}
@@ -113,7 +113,7 @@ func respell(c policytest.Case, r *rand.Rand) policytest.Case {
 		// Only the newest Envoy takes a segment such as ".;a" for a dot segment.
 		request.Path = strings.TrimSuffix(strings.ReplaceAll(respelled, ".;", ".%3B")+"?"+query, "?")
 		if !strings.Contains(request.Host, ":") && r.IntN(2) == 0 {
-			request.Host += ":8443"
+			request.Host += []string{":8443", ".", ".:1"}[i%3]
 		}
 		c.Queries[i].Request = &request
 	}
@@ -137,7 +137,7 @@ func TestOnlyAWorkloadThatRestrictsPathsDecodesThem(t *testing.T) {
 		"decodes at a sidecar":    set(policy.Deny, policy.FieldPath),
 		"an allow list":           labeled(set(policy.Allow, policy.FieldPath)),
 		"another denial":          labeled(set(policy.Deny, policy.FieldMethod)),
-		"an audit at a sidecar":   set(policy.Audit, policy.FieldPath),
+		"decodes for an audit":    set(policy.Audit, policy.FieldPath),
 		"a sidecar as Istio's":    asIstio(set(policy.Deny, policy.FieldPath)),
 	} {
 		c := pkitest.Must(envoy.Compile(effectiveOf(t, s), envoy.Options{}))

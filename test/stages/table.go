@@ -128,7 +128,7 @@ var (
 	nodeTools      = []string{"kubernetes", "etcd", "envoy", "node"}
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
 	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35", "nodejs",
-		"traefik")
+		"traefik", "py-flask")
 	e2eTools  = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml")
 	raceTools = with(apiServerTools, "postgresql", "pgbouncer")
 
@@ -201,7 +201,7 @@ var ciStages = []stage{{
 	Name: "lint", Suite: "ci", Lane: background, Reads: []string{"...", everyPage},
 	Tools: []string{
 		"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc", "jdk", "checkstyle",
-		"java-spiffe",
+		"java-spiffe", "py-flask",
 	},
 	covers: "gofmt, vet, staticcheck, apidiff, deadcode, other languages' linters, the manual's site, generated code",
 	Steps:  []step{{Command: "bash test/lint.sh", Env: largeHeap}},

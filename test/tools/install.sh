@@ -6,7 +6,8 @@
 #   install.sh --recipe NAME...   prints what decides the versions of these tools
 #
 # Source          Tools
-# PyPI            envoy, envoy-oldest, bao (OpenBao), py-spiffe, py-lint (ruff and mypy), py-mkdocs, protoc
+# PyPI            envoy, envoy-oldest, bao (OpenBao), py-spiffe, py-flask, py-lint (ruff and mypy), py-mkdocs,
+#                 protoc
 # conda-forge     kubernetes (with Helm), kube-apiserver (that package's), helm3, packaging (GoReleaser, Syft, Cosign),
 #                 registry (crane, skopeo), actionlint, openssl35, jdk, vault, traefik, grpcurl, postgresql-oldest
 # Debian          etcd, postgresql, pgbouncer, softhsm2, prometheus, nginx, swtpm, chromium, shellcheck, runsc (gVisor),
@@ -33,6 +34,7 @@ readonly GRPCIO_TOOLS_VERSION=1.85.1 # its protoc says "libprotoc 35.1"
 readonly OPENBAO_VERSION=2.7.2
 readonly OPENBAO_SHA256=9c5f36287c673f386e1533e9c044169a248e4ee50dd54810fa766e95bd41b788
 readonly PY_SPIFFE_VERSION=0.4.0
+readonly FLASK_VERSION=3.1.3
 readonly PYTHON_LINTERS=(ruff==0.17.8 mypy==2.5.0)
 readonly MKDOCS_PACKAGES=(mkdocs==1.6.1 mkdocs-material==9.8.3 markdown==3.11.5 pymdown-extensions==14.0.1)
 readonly JS_LINTERS=(eslint@10.17.0 @eslint/js@10.0.1 typescript@7.1.2 @types/node@20.19.0)
@@ -55,7 +57,7 @@ readonly NODE_PACKAGES=containerd,runc,containernetworking-plugins,iptables,ipro
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 readonly DEFAULT_TOOLS=(envoy envoy-oldest kubernetes kube-apiserver etcd helm3 softhsm2 postgresql pgbouncer prometheus nginx
-	swtpm bao py-spiffe certificaterequests.yaml chromium node nodejs runsc openssl35 haproxy redis mariadb jdk vault
+	swtpm bao py-spiffe py-flask certificaterequests.yaml chromium node nodejs runsc openssl35 haproxy redis mariadb jdk vault
 	nats-server gnutls traefik grpcurl java-spiffe host)
 tools=${CHANCERY_TOOLS:-$(cd "$here/../.." && pwd)/.tools}
 export GOTOOLCHAIN=${GOTOOLCHAIN:-go1.27.5} GOWORK=off GOFLAGS=
@@ -103,6 +105,7 @@ recipe() {
 	debian) echo "bookworm $DEBIAN_PACKAGES" ;;
 	host) echo "bookworm $HOST_PACKAGES spiffe==$PY_SPIFFE_VERSION" ;;
 	py-spiffe) echo "spiffe==$PY_SPIFFE_VERSION" ;;
+	py-flask) echo "flask==$FLASK_VERSION" ;;
 	py-lint) echo "${PYTHON_LINTERS[*]}" ;;
 	py-mkdocs) echo "${MKDOCS_PACKAGES[*]}" ;;
 	js-lint) echo "${JS_LINTERS[*]}" ;;
@@ -498,6 +501,8 @@ python_with() {
 
 install_py_spiffe() { python_with py-spiffe "spiffe==$PY_SPIFFE_VERSION"; }
 
+install_py_flask() { python_with py-flask "flask==$FLASK_VERSION"; }
+
 install_chromium() {
 	{ command -v chromium >/dev/null || apt_install chromium; } && ln -sfn "$(command -v chromium)" "$tools/chromium"
 }
@@ -532,6 +537,7 @@ version_of() {
 	openssl35) "$tools/openssl35/bin/openssl" version ;;
 	bao) "$tools/bao" version ;;
 	py-spiffe) "$tools/$1" -c 'import spiffe' && echo "spiffe $PY_SPIFFE_VERSION" ;;
+	py-flask) "$tools/$1" -c 'import flask' && echo "Flask $FLASK_VERSION" ;;
 	js-lint) "$tools/$1/node_modules/.bin/eslint" --version ;;
 	py-lint) "$tools/$1" -m ruff --version ;;
 	py-mkdocs) "$tools/$1" -c 'import material, mkdocs; print("mkdocs", mkdocs.__version__)' ;;

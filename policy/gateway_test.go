@@ -71,8 +71,7 @@ func TestAGatewaysRestrictionsMatchEverySpelling(t *testing.T) {
 		{decodes, policy.Deny, "/users:delete", "/users%3Adelete", "/users"},
 		{plain, policy.Allow, "!/users%3Adelete", "/users:delete /users%3adelete", "/users"},
 		{keeps, policy.Deny, "/admin/*", "/admin/x //admin/x /admin%2Fx", "/x%2F..%2Fa /a;x/b"},
-		{keeps, policy.Allow, "!/admin*", "/admin", "//admin"},
-		{nil, policy.Deny, "*.staff.example", "a.staff.example", "a.staff.example:1"},
+		{keeps, policy.Allow, "!/admin*", "/admin //admin", "/a//admin"},
 	} {
 		for _, padding := range []int{0, 20} {
 			e := gatewayWith(c.labels, c.action, c.pattern, padding)

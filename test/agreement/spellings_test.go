@@ -39,6 +39,9 @@ func agreesOnSpellings(t *testing.T, atGateway bool) {
 				if atGateway {
 					c.Set = labeled(c.Set)
 				}
+				if tool == process.OldestEnvoy && !process.Full() { // it has half the cases, and few that decoding decides
+					c.Queries = slices.Repeat(c.Queries, 4)
+				}
 				c = respell(c, r)
 				all = append(all, c)
 				config.StaticResources.Listeners = append(config.StaticResources.Listeners, w.listeners(t, c, envoy.ProtocolHTTP)...)

@@ -27,3 +27,29 @@ func BenchmarkDecide(b *testing.B) {
 		}
 	}
 }
+
+// BenchmarkSpellings decides an allowed request under 1,000 DENY rules for other hosts and paths. Its baseline matches
+// spellings as Istio does.
+func BenchmarkSpellings(b *testing.B) {
+	var rules []policy.Rule
+	for i := range 1000 {
+		rules = append(rules, policy.Rule{To: []policy.Clause{{
+			on(policy.FieldMethod, "DELETE"), on(policy.FieldHost, fmt.Sprintf("*.t%d.example", i)),
+			on(policy.FieldPath, fmt.Sprintf("/admin%d/*", i%10)),
+		}}})
+	}
+	q := policy.Query{Request: &policy.Request{Method: "GET", Host: "a.t500.example:8080", Path: "/v1/orders"}}
+	for name, compat := range map[string]string{"all": "", "istio": policy.CompatIstio} {
+		b.Run(name, func(b *testing.B) {
+			s := set(authz(policy.Deny, "p", rules...))
+			s.Mesh.Compat = compat
+			e := effective(b, s)
+			b.ReportAllocs()
+			for b.Loop() {
+				if e.Decide(q).Outcome != policy.Allowed {
+					b.Fatal("denied")
+				}
+			}
+		})
+	}
+}

@@ -195,6 +195,9 @@ func (v *Value) fitsSpelled(t string) bool {
 	if !v.AnyPort {
 		return want.fits(t)
 	}
+	if !strings.Contains(t, want.Text) {
+		return false
+	}
 	for end := range len(t) + 1 { // Envoy cannot tell which colon precedes the port
 		if end < len(t) && t[end] != ':' {
 			continue

@@ -108,3 +108,24 @@ func TestSpellingsRestrictNothingElseAndGrantNothingMore(t *testing.T) {
 		}
 	}
 }
+
+// A waypoint's Services share one decoder, which must run if any of their policies needs it.
+func TestWhichPoliciesNeedDecodedPaths(t *testing.T) {
+	for _, c := range []struct {
+		action policy.Action
+		match  policy.Match
+		want   bool
+	}{
+		{policy.Custom, matchOf("path", "/a"), true}, {policy.Audit, matchOf("header :path", "/a"), true},
+		{policy.Deny, matchOf("path", "!/a"), true}, {policy.Allow, matchOf("path", "!/a"), true},
+		{policy.Allow, matchOf("path", "/a"), false}, {policy.Deny, matchOf("host", "a"), false},
+	} {
+		s := set(authz(c.action, "p", policy.Rule{When: policy.Clause{c.match}}))
+		if s.RestrictsDecodedPaths() != c.want {
+			t.Errorf("%s %v: want %t", c.action, c.match, c.want)
+		}
+		if s.Mesh.Compat = policy.CompatIstio; s.RestrictsDecodedPaths() {
+			t.Errorf("%s %v needs them as in Istio", c.action, c.match)
+		}
+	}
+}

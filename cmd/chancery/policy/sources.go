@@ -96,7 +96,7 @@ func (f *SourceFlags) Add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.RootNamespace, "root-namespace", "",
 		"namespace whose policies apply mesh-wide (default: from the mesh config or the server, else "+
 			"istio-system)")
-	cmd.Flags().StringVar(&f.Compat, "compat", "", "\"istio\" to match Istio's behavior where it fails open")
+	cmd.Flags().StringVar(&f.Compat, "compat", "", "\"istio\" to match the spellings of a request as Istio 1.32 does")
 }
 
 // hasServer reports whether a running server is a source.

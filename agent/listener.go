@@ -9,6 +9,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -70,6 +71,8 @@ type listener struct {
 	listenerKey
 	trials trialIssuer
 	stop   context.CancelFunc
+
+	hasFiles atomic.Bool // its workload's SVID is written to files, so the program may check crl.pem
 
 	// Only the goroutine of run uses these.
 	trial    trial

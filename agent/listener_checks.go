@@ -113,6 +113,9 @@ func (r *round) checkCurrent() {
 		err = errors.New("it closes the connection after the handshake; its backend may be down, " +
 			"or it may not admit its own identity")
 	}
+	if how != "" {
+		how += r.missingCRL(r.id.Chain)
+	}
 	r.current.set(how)
 	// A listener that asks for no client certificate is untestable, and must not be reported as down.
 	if errors.Is(err, tlsprobe.ErrNotAsked) {
@@ -270,12 +273,19 @@ func (r *round) presentTrial(ctx context.Context, newRoot bool) error {
 	}
 	// In a migration, a refusal unlike that of the control is attributed to the new SPIFFE ID, not to a missing root.
 	forItsName := migrating(r.id) && without != r.control.refusal
-	r.lacksNewRoot = newRoot && without != "" && !forItsName
+	// A listener that works although crl.pem lacks a CA of the current chain does not check that file.
+	cause := ""
+	if how != "" && r.missingCRL(r.id.Chain) == "" {
+		cause = r.missingCRL(t.chain)
+	}
+	r.lacksNewRoot = newRoot && without != "" && !forItsName && cause == ""
 	switch {
+	case t.signs && withCross == "":
+		r.moved.set("")
 	case t.signs:
-		r.moved.set(withCross)
+		r.moved.set(withCross + cause)
 	case how != "":
-		r.newChain.set(syncwire.RefusesNewChain + how)
+		r.newChain.set(syncwire.RefusesNewChain + how + cause)
 	default:
 		r.newChain.set("")
 	}

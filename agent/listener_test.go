@@ -369,6 +369,24 @@ func TestListenerThatKeepsARemovedRootIsNamed(t *testing.T) {
 	})
 }
 
+func TestListenerWhoseCRLFileLacksTheNewRootIsNotStale(t *testing.T) {
+	p := newProbedProgram(t)
+	p.expect("proven", "")
+	p.publish(p.new, p.old, p.new)
+	list := &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: time.Now(), NextUpdate: time.Now().Add(time.Hour)}
+	var ders [][]byte
+	for _, ca := range []*pkitest.CA{p.issuer, p.old} {
+		ders = append(ders, must(x509.CreateRevocationList(rand.Reader, list, ca.Cert, ca.Key)))
+	}
+	crls := must(trust.NewCRLs(p.id.Bundle, ders, []*x509.Certificate{p.issuer.Cert, p.old.Cert}, time.Now()))
+	p.id.Bundle = p.id.Bundle.WithFileCRLs(crls)
+	p.expect("stale holds finding", syncwire.RefusesNewChain) // without files, the CRLs cannot be the cause
+	p.l.hasFiles.Store(true)
+	p.expect("holds finding", `its crl.pem lacks the CRL of "CN=issuer`)
+	p.id.Bundle = p.id.Bundle.WithFileCRLs(nil) // it accepts the current SVID without CRLs, so it checks none
+	p.expect("stale holds finding", syncwire.RefusesNewChain)
+}
+
 func TestListenerIsNotProvenForAMigration(t *testing.T) {
 	p := newProbedProgram(t)
 	other := must(trust.NewBundle(domainOf("other"), 1, []*x509.Certificate{p.new.Cert}))

@@ -123,7 +123,7 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	all, probed := p.ofListeners(workloads, declared, generation)
-	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofProxies(workloads))
+	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofProxies(workloads), p.ofCRLReaders())
 	for _, x := range p.delivery {
 		all = append(all, proto.CloneOf(x))
 	}
@@ -161,6 +161,7 @@ func (p *programs) ofListeners(
 	workloads []workload, declared []consumers.Listeners, generation uint64,
 ) (all []*chanceryv1.ReportedProgram, probed map[consumers.Listeners]string) {
 	wanted := map[listenerKey]bool{}
+	inFiles := p.table.InFiles()
 	probed = map[consumers.Listeners]string{}
 	// follow keeps the listeners of one declaration running, and returns why they are not proven, or "". The reason
 	// KeepsOldRoots takes precedence.
@@ -175,7 +176,7 @@ func (p *programs) ofListeners(
 				manager: w.IdentityManager, protocol: t.Protocol, address: address, otherPaths: w.otherPaths,
 				onHost: w.podUID == "", proxied: w.proxied != nil && w.proxied(t.Port),
 			}
-			l := p.listenerFor(key)
+			l := p.listenerFor(key, inFiles[w.listeners(id)])
 			if x := l.report(id, max(generation, id.Bundle.Generation())); x != nil && !wanted[key] {
 				x.Name = fmt.Sprintf("listener %s of %s", address, id.ID)
 				x.Pod = w.pod
@@ -202,7 +203,7 @@ func (p *programs) ofListeners(
 		if id == nil || (w.probes == "" && len(declared) == 0) {
 			continue
 		}
-		own := consumers.Listeners{PodUID: w.podUID, Path: strings.TrimPrefix(id.ID.Path(), "/")}
+		own := w.listeners(id)
 		if w.probes != "" {
 			probed[own] = follow(w, id, w.probes)
 		}
@@ -221,6 +222,11 @@ func (p *programs) ofListeners(
 	return all, probed
 }
 
+// listeners returns the workload's key in the consumer table, without probes.
+func (w workload) listeners(id *trust.Identity) consumers.Listeners {
+	return consumers.Listeners{PodUID: w.podUID, Path: strings.TrimPrefix(id.ID.Path(), "/")}
+}
+
 func (w workload) addressOf(t tlsprobe.Target) (netip.AddrPort, error) {
 	if w.podUID != "" {
 		return t.InPod(w.podIP)
@@ -229,12 +235,14 @@ func (w workload) addressOf(t tlsprobe.Target) (netip.AddrPort, error) {
 }
 
 // listenerFor returns a running listener. Before run, and after it, the result is one that stays untested.
-func (p *programs) listenerFor(key listenerKey) *listener {
+func (p *programs) listenerFor(key listenerKey, hasFiles bool) *listener {
 	l := p.listeners[key]
 	if l != nil {
+		l.hasFiles.Store(hasFiles)
 		return l
 	}
 	l = &listener{listenerKey: key, trials: key.manager.requester}
+	l.hasFiles.Store(hasFiles)
 	if p.ctx != nil {
 		ctx, stop := context.WithCancel(p.ctx)
 		l.stop = stop

@@ -2,6 +2,7 @@ package health
 
 import (
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -85,6 +86,7 @@ const (
 	lateFactor           = 2                // a phase may take this multiple of its estimate
 	minPhaseTimeout      = 10 * time.Minute // but is never late before this
 	defaultPhaseTimeout  = 24 * time.Hour   // for a phase without an estimate
+	chainTimeout         = time.Minute      // for the gate chain, which only an admin can make pass
 	longPause            = 24 * time.Hour
 	longPauseCompromised = time.Hour // for a rotation after a compromise
 )
@@ -108,7 +110,7 @@ func (s *State) judgeRotation() (all []Finding) {
 	case r.Paused != nil && s.Time.Sub(*r.Paused) > maxPause:
 		all = append(all, Found("rotation.paused", Warning, subject, "has been paused for %s, by %s, in phase %s",
 			Span(s.Time.Sub(*r.Paused)), r.PausedBy, r.Phase))
-	case r.Paused == nil && since > r.phaseTimeout():
+	case r.Paused == nil && (since > r.phaseTimeout() || (since > chainTimeout && r.awaitsChain())):
 		all = append(all, Found("rotation.waiting", Warning, subject, "has been in phase %s for %s%s", r.Phase,
 			Span(since), r.waitsFor()))
 	}
@@ -160,6 +162,11 @@ func (r *Rotation) phaseTimeout() time.Duration {
 		return defaultPhaseTimeout
 	}
 	return max(minPhaseTimeout, time.Duration(lateFactor**r.PhaseEstimate*float64(time.Second)))
+}
+
+// awaitsChain reports whether the rotation waits because its new chain would break something.
+func (r *Rotation) awaitsChain() bool {
+	return slices.ContainsFunc(r.Gates, func(g Gate) bool { return g.Name == "chain" && !g.Passed })
 }
 
 // Awaited says what a gate waits for, to follow the words "waiting for". Most gates are named after what they wait for.

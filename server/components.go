@@ -107,7 +107,7 @@ func (s *Server) openRotation(
 			Follows: c.parent.Followed().Pin != "", FollowRoots: c.Parent != nil && c.Parent.FollowRoots,
 			Parent: s.parent.ForRotations(), Siblings: d.Siblings().Set(), Publisher: publisher, Distributor: d,
 			Consumers: d.Consumers(), Linkerd: c.linkerd.WatchRoots(byName), Server: s, Names: names,
-			DerivesNames: s.derivesNames,
+			DerivesNames: s.derivesNames, FileCRLs: d.FileCRLs(), HasClusters: len(byName) > 0,
 		},
 		Replacement: c.replacement, Log: s.log, Logger: s.logger, Metrics: s.registry,
 	})

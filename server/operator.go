@@ -28,6 +28,8 @@ type Examination struct {
 	Routine  bool      // the checks are repeated for the metrics, so they skip the many files of the issuance log
 	// CrossHarm is not empty while SVIDs carry a cross-certificate; see controller.Manager.CrossHarm.
 	CrossHarm string
+	// CRLGap names the CAs that crl.pem lacks, while files are in use.
+	CRLGap string
 }
 
 // Doctor runs the checks of `chancery doctor` inside a server.
@@ -93,6 +95,7 @@ func (s *Server) examination() (e Examination, err error) {
 	if err != nil {
 		return e, err
 	}
+	e.CRLGap = s.rotation.CRLGap()
 	harm, isFinding := s.rotation.CrossHarm()
 	e.CrossHarm = harm
 	if isFinding {

@@ -974,6 +974,7 @@ type Laggard struct {
 	Workload      string                   `protobuf:"bytes,13,opt,name=workload,proto3" json:"workload,omitempty"`
 	Skip          string                   `protobuf:"bytes,14,opt,name=skip,proto3" json:"skip,omitempty"`
 	Remedy        string                   `protobuf:"bytes,15,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	Absent        bool                     `protobuf:"varint,16,opt,name=absent,proto3" json:"absent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1111,6 +1112,13 @@ func (x *Laggard) GetRemedy() string {
 		return x.Remedy
 	}
 	return ""
+}
+
+func (x *Laggard) GetAbsent() bool {
+	if x != nil {
+		return x.Absent
+	}
+	return false
 }
 
 type InspectWorkloadRequest struct {
@@ -2747,7 +2755,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"unverified\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\x04R\x05stale\x12)\n" +
 	"\x10unknown_replicas\x18\x03 \x03(\tR\x0funknownReplicasJ\x04\b\x05\x10\x06J\x04\b\n" +
-	"\x10\v\"\xc0\x03\n" +
+	"\x10\v\"\xd8\x03\n" +
 	"\aLaggard\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
@@ -2764,7 +2772,8 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\binterval\x18\f \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x1a\n" +
 	"\bworkload\x18\r \x01(\tR\bworkload\x12\x12\n" +
 	"\x04skip\x18\x0e \x01(\tR\x04skip\x12\x16\n" +
-	"\x06remedy\x18\x0f \x01(\tR\x06remedy\"\x96\x01\n" +
+	"\x06remedy\x18\x0f \x01(\tR\x06remedy\x12\x16\n" +
+	"\x06absent\x18\x10 \x01(\bR\x06absent\"\x96\x01\n" +
 	"\x16InspectWorkloadRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +

@@ -36,6 +36,7 @@ const (
 	FailedReload    = "reload"    // a writer cannot write its files, or reload its program
 	FailedUpdate    = "rejection" // a proxy rejects its SVID or its roots
 	FailedRenewal   = "renewal"   // the server refuses an identity's names or key, or its SVID has expired
+	FailedCRL       = "crl"       // a program reads a crl.pem that lacks the CRL of a CA
 	Expiring        = "expiring"  // a listener serves a replaced SVID that expires soon
 	Expired         = "expired"
 )
@@ -44,7 +45,9 @@ const (
 const RefusesNewChain = "refuses the new chain: "
 
 // Failures lists the values of ReportedProgram.failure that concern a program.
-var Failures = []string{FailedProbe, FailedHandshake, FailedReload, FailedUpdate, FailedRenewal, Expiring, Expired}
+var Failures = []string{
+	FailedProbe, FailedHandshake, FailedReload, FailedUpdate, FailedRenewal, FailedCRL, Expiring, Expired,
+}
 
 // The values of ReportedProgram.failure that concern the agent itself.
 const (

@@ -29,6 +29,7 @@ func (d *Distributor) consumers() evidence.Config {
 		Logger: d.config.Logger, Own: d.config.Own,
 		Served: !d.config.Authority.First(), Lineage: d.config.Authority.Domain(), File: d.config.ConsumersFile,
 		Sealer: d.config.Sealer, AwaitDelivered: d.config.AwaitDelivered, Clock: d.config.Authority.Clock(),
+		HasClusters: len(d.config.Clusters) > 0,
 	}
 	if r := d.config.Authority.Document().Of(c.Lineage).Recovered; r != nil {
 		c.Recovered = r.Time

@@ -306,7 +306,7 @@ func (d *Distributor) send(signed *chanceryv1.SignedBundle) {
 		m.Issuers = inOrder(files.Issuers)
 	}
 	if len(m.Crls)+len(m.FileCrls) > 0 {
-		m.RootCrls = l.RootCRLs
+		m.RootCrls = crls.RootCRLs
 		m.ShorterCrls = shorterCRLs(l)
 	}
 	m.Federation = d.sent.federated

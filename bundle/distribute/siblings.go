@@ -1,6 +1,7 @@
 package distribute
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -61,7 +62,8 @@ func (d *Distributor) reselect() bool {
 	if s.Undeclared && len(s.CRLs) > 0 && !hadCRLs {
 		d.config.Logger.Warn(undeclared)
 	}
-	return before == nil || !s.Equal(&before.Lists) || !s.Files.Equal(&before.Files)
+	return before == nil || !s.Equal(&before.Lists) || !s.Files.Equal(&before.Files) ||
+		!slices.EqualFunc(s.RootCRLs, before.RootCRLs, bytes.Equal)
 }
 
 // undeclared is the warning for proxies that have CRLs although unknown CAs may share the root.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/rotate/phases"
@@ -28,6 +29,7 @@ type acknowledgedPhase struct {
 	phase    document.Phase
 	since    time.Time
 	added    verifiers.Features // the certificate features that the rotation introduces
+	absent   bool               // the rotation has skipped wait.AbsentConsumers
 }
 
 // auditSkipped names the consumers that a rotation has just proceeded without, by an override or its deadline. Each
@@ -40,6 +42,7 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 	defer previous.mu.Unlock()
 	added := previous.added
 	previous.added = phases.Added(state)
+	d.auditAbsent(previous, current)
 	if current != nil && current.ID == previous.rotation && current.Since.Equal(previous.since) {
 		return
 	}
@@ -53,27 +56,41 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 		all = append(all, unfit...)
 		omitted += more
 	}
-	if len(all) > 0 {
-		lines := collect.Map(all, evidence.Laggard.String)
-		slices.Sort(lines)
-		if omitted > 0 {
-			lines = append(lines, fmt.Sprintf("and %d more", omitted))
-		}
-		for chunk := range slices.Chunk(lines, skippedPerRecord) {
-			detail := fmt.Sprintf("rotation %s left phase %s without: %s",
-				previous.rotation, previous.phase, strings.Join(chunk, "; "))
-			d.config.Logger.Warn("the rotation proceeded without these consumers",
-				"rotation", previous.rotation, "phase", string(previous.phase), "consumers", chunk)
-			d.config.Log.AppendAsync(audit.Record{
-				Event: audit.Admin, Actor: audit.ServerActor(d.config.Authority.ReplicaName()), Detail: detail,
-			})
-		}
-	}
+	d.auditConsumers(previous, "left phase "+string(previous.phase), all, omitted)
 	previous.rotation = ""
 	if current != nil {
 		previous.rotation = current.ID
 		previous.phase = current.Phase
 		previous.since = current.Since
+	}
+}
+
+// auditAbsent names the absent consumers when a rotation begins to skip them.
+func (d *Distributor) auditAbsent(previous *acknowledgedPhase, current *document.Rotation) {
+	before := previous.absent
+	previous.absent = slices.Contains(current.Skips(), wait.AbsentConsumers)
+	if before || !previous.absent || current.ID != previous.rotation {
+		return
+	}
+	all, _ := d.ledger.Laggards(time.Now(), maxSkipped)
+	absent := collect.Filter(all, func(l evidence.Laggard) bool { return l.Course().Absent })
+	d.auditConsumers(previous, "goes on in phase "+string(previous.phase), absent, 0)
+}
+
+// auditConsumers records that a rotation has done something without some consumers.
+func (d *Distributor) auditConsumers(p *acknowledgedPhase, done string, all []evidence.Laggard, omitted int) {
+	lines := collect.Map(all, evidence.Laggard.String)
+	slices.Sort(lines)
+	if omitted > 0 {
+		lines = append(lines, fmt.Sprintf("and %d more", omitted))
+	}
+	for chunk := range slices.Chunk(lines, skippedPerRecord) {
+		detail := fmt.Sprintf("rotation %s %s without: %s", p.rotation, done, strings.Join(chunk, "; "))
+		d.config.Logger.Warn("the rotation proceeded without these consumers",
+			"rotation", p.rotation, "phase", string(p.phase), "consumers", chunk)
+		d.config.Log.AppendAsync(audit.Record{
+			Event: audit.Admin, Actor: audit.ServerActor(d.config.Authority.ReplicaName()), Detail: detail,
+		})
 	}
 }
 

@@ -60,8 +60,11 @@ type Evidence struct {
 	// consumer can be stale, and Unverified if the replica does not know. A change of only the count in Unverified
 	// waits for the next heartbeat.
 	Stale, Unverified string
-	// Files describes the files whose use nothing confirms; see HasFiles.
+	// Files describes the files that consumers write for programs; see HasFiles.
 	Files string
+	// Clients is NoClients if all the replica's workloads get their certificates through agents, as far as it knows.
+	// Otherwise it is empty.
+	Clients string
 
 	unread    string  // like Stale, for RootUse.Unread
 	stopped   string  // not empty in the last record of a process; the Store sets it in what it writes
@@ -70,6 +73,9 @@ type Evidence struct {
 	facts     string  // see Store.SetFacts
 	unknown   []field // that this binary does not know
 }
+
+// NoClients is a value of Evidence.Clients. It is stored, so it must not be reworded.
+const NoClients = "none"
 
 // Behind is a consumer that has not reached the goal.
 type Behind struct {
@@ -131,7 +137,7 @@ func (e *Evidence) equal(o *Evidence) bool {
 func (e *Evidence) sameLaggards(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
 		slices.Equal(e.Sample, o.Sample) && e.SameVerifiers(o) && e.SiblingCRLs == o.SiblingCRLs &&
-		e.Failure == o.Failure && e.NextBundleKey == o.NextBundleKey && e.Files == o.Files &&
+		e.Failure == o.Failure && e.NextBundleKey == o.NextBundleKey && e.Files == o.Files && e.Clients == o.Clients &&
 		e.Stale == o.Stale && e.unread == o.unread && (e.Unverified == "") == (o.Unverified == "") &&
 		slices.EqualFunc(e.Behind, o.Behind,
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })

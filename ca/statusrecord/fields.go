@@ -33,6 +33,7 @@ type textField struct {
 func (e *Evidence) textFields() []textField {
 	return []textField{
 		{"files", &e.Files},
+		{"clients", &e.Clients},
 		{"facts", &e.facts},
 		{"unread", &e.unread},
 		{"config", &e.config},

@@ -39,6 +39,7 @@ type Manager struct {
 	successorRetry retry
 	startRetry     retry
 	configRetry    retry
+	leadingSince   time.Time       // zero while this replica is not the leader
 	redated        time.Time       // when redateRotation last succeeded
 	audited        map[string]bool // audited events of a step that is not stored yet
 
@@ -94,10 +95,12 @@ func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 	m.logChanges(a.Document(), now)
 	m.followConfig(ctx, now)
 	if !a.IsLeader() {
+		m.leadingSince = time.Time{}
 		_, err := m.startFromFiles(ctx, now)
 		m.stepFailure.Record(ctx, cmp.Or(err, task.ErrIdle))
 		return
 	}
+	m.leadingSince = cmp.Or(m.leadingSince, now)
 	err := m.lead(ctx, now)
 	if errors.Is(err, replica.ErrNotLeader) || ctx.Err() != nil {
 		return
@@ -126,7 +129,9 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 		if err := m.followFiles(ctx, now); err != nil {
 			return err
 		}
-		moved, err := m.advance(ctx, m.CurrentEvidence(doc.Rotating(m.config.Domain), now), now)
+		e := m.CurrentEvidence(doc.Rotating(m.config.Domain), now)
+		e.NewLeader = now.Sub(m.leadingSince) < phases.ReturnTime
+		moved, err := m.advance(ctx, e, now)
 		if err != nil || !moved {
 			return err
 		}

@@ -62,8 +62,9 @@ func TestStartRefusesWhatThePlanSaysWillBreak(t *testing.T) {
 			}
 			q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}
 			q.NewRoot.Certificate = pkitest.New(t, "corp", nil, change).Cert
+			a.m.config.FileCRLs = new(fileCRLs)
 			p := must(a.m.Plan(q))
-			if !slices.ContainsFunc(p.Notes, func(n string) bool { return strings.Contains(n, "crl.pem will lack it") }) {
+			if !slices.ContainsFunc(p.Notes, func(n string) bool { return strings.Contains(n, "crl.pem would lack") }) {
 				t.Errorf("the notes omit the lost CRL: %q", p.Notes)
 			}
 			err := a.m.Start(t.Context(), "admin", q)

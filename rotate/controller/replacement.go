@@ -3,6 +3,7 @@ package controller
 import (
 	"context"
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ type Replacement struct {
 	Migrate  *phases.Target    // nil unless it is a migration
 	Partial  *document.Portion // nil unless it is a root rotation with a share
 	Deadline time.Duration     // 0 for none
+	Force    bool              // see planner.Request
 	Paused   bool              // the rotation should be paused
 	Rollback bool              // the rotation should be rolled back, or never start
 }
@@ -121,7 +123,7 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 	}
 	root, err := m.FindRoot(ctx, planner.Request{Kind: document.KindRoot, Migrate: p.Migrate, NewRoot: with})
 	if err == nil {
-		err = m.CheckMigrationBreaks(p.Migrate)
+		err = m.checkReplacementBreaks(p, root)
 	}
 	if err != nil {
 		return err
@@ -139,8 +141,20 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 	}
 	return m.start(ctx, change, phases.Request{
 		ID: p.id(), Kind: document.KindRoot, Reason: p.Reason, Actor: document.ActorConfig, Migrate: p.Migrate,
-		Deadline: p.Deadline, Root: root, Partial: p.Partial,
+		Deadline: p.Deadline, Root: root, Partial: p.Partial, Force: p.Force,
 	}, nil)
+}
+
+// checkReplacementBreaks refuses a planned replacement that is certain to break something, unless the config insists.
+// A server that cannot sign needs the rotation, so for it only the gate chain checks the CRLs.
+func (m *Manager) checkReplacementBreaks(p *Replacement, root *x509.Certificate) error {
+	if p.Force || p.Reason == document.ReasonCompromised {
+		return nil
+	}
+	if gaps := m.GapBreaks(root); len(gaps) > 0 && m.config.Authority.InUse() != nil {
+		return fmt.Errorf("%s. Correct that, or set rotation.replace.force", gaps[0])
+	}
+	return m.CheckMigrationBreaks(p.Migrate)
 }
 
 // steerReplacement makes the one change, if any, that brings the replacement's rotation closer to the config.
@@ -171,6 +185,10 @@ func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
 	case p.Deadline > 0 && r.Deadline.IsZero():
 		c.What = "deadline"
 		c.Deadline = p.Deadline
+	case p.Force && m.awaitsChain(r):
+		c.What = "override"
+		c.Gate = phases.GateChain
+		c.Because = "rotation.replace.force is set"
 	case p.widens(r):
 		has, _ := r.Portion()
 		c.What = "issue"
@@ -180,6 +198,13 @@ func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
 		return nil
 	}
 	return m.Change(ctx, document.ActorConfig, c)
+}
+
+// awaitsChain reports whether the gate chain holds a rotation.
+func (m *Manager) awaitsChain(r *document.Rotation) bool {
+	now := time.Now()
+	gates := phases.Gates(m.config.Authority.Document(), m.config.Domain, m.CurrentEvidence(r, now), now)
+	return slices.ContainsFunc(gates, func(g phases.Gate) bool { return g.Name == phases.GateChain && !g.Passed })
 }
 
 // undone reports whether the last root rotation was an undo. If an admin has aborted it, the config starts no other.

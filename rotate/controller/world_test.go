@@ -375,6 +375,7 @@ func (c components) CheckMigration(to trust.Domain) error {
 	return nil
 }
 
+func (c components) HasFiles(time.Time) bool               { return c.unconfirmedFiles }
 func (c components) HasUnconfirmedFiles(time.Time) bool    { return c.unconfirmedFiles }
 func (c components) IgnoringCRLs() []string                { return c.ignoringCRLs }
 func (c components) MigrationBreaks(trust.Domain) []string { return c.breaks }

@@ -110,6 +110,8 @@ type report struct {
 	omittedProven, omittedAcknowledged, omittedDelivered uint16
 	omittedFiles                                         bool // one may write files whose use is unconfirmed
 
+	writesFiles bool // a consumer does, whether or not it is kept by name, and whatever confirms their use
+
 	// How the programs behind the consumers take up new roots and SVIDs.
 	groups  []group             // the agent and all its consumers, by program
 	watched []program           // the programs that are untested, stuck or failing
@@ -279,6 +281,7 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 		}
 	}
 	x.omittedFiles = mayOmitFiles(m, len(x.details))
+	x.writesFiles = slices.ContainsFunc(m.GetDetails(), (*chanceryv1.ReportedConsumer).GetWritesFiles)
 	x.remainder = s.remainderOf(m, len(x.details))
 	x.groups = groupsOf(m)
 	x.watched = programsOf(m, now)

@@ -40,7 +40,7 @@ func (v *verdict) isExcluded() bool { return v.reason == wait.Excluded || v.reas
 // gates see it, without the consumers that an admin has skipped. The caller holds mu and the shard.
 func (l *Ledger) classify(consumer uint64, e *entry, a target) (*entry, verdict) {
 	if a.skips {
-		e = l.withoutSkipped(consumer, e)
+		e = l.withoutSkipped(consumer, e, a.now)
 	}
 	v := l.compare(e, a)
 	reachedBeforeRestart := !a.forecast && e.reached != 0 && e.reached == l.since
@@ -49,6 +49,8 @@ func (l *Ledger) classify(consumer uint64, e *entry, a target) (*entry, verdict)
 		v.reason = wait.Expired
 	case exempt != 0:
 		v.reason = exempt
+	case a.skips && l.leavesAbsent() && l.isAbsent(e, a.now):
+		v.reason = wait.Absent
 	case !v.behind || (reachedBeforeRestart && !v.here):
 		v.reason = wait.Current
 	default:

@@ -97,6 +97,8 @@ func (e *entry) withCourse(row Laggard, a *target) Laggard {
 		c.Renewals = []time.Time{time.UnixMilli(last.at).Add(c.Interval)}
 	case e.connected(), slices.ContainsFunc(e.reports, justLeft):
 		c.Ends = wait.ByAgent
+	default:
+		c.Absent = e.agent || isCommand(e.holder)
 	}
 	for _, x := range e.reports {
 		for _, r := range x.renewals(a.lifetime) {
@@ -129,7 +131,7 @@ func (x *report) rowOf(d detail, agentRow Laggard) Laggard {
 		row.Pod = d.Pod
 		row.PodKey = 0
 	}
-	fails := func(p program) bool { return p.name == d.Name && p.failure != "" }
+	fails := func(p program) bool { return p.name == d.Name && p.failure != "" && p.failure != syncwire.FailedCRL }
 	switch {
 	case x.stream == nil:
 		row.Why = "its agent has been disconnected since " + formatMillis(max(x.at, x.closed))
@@ -142,6 +144,7 @@ func (x *report) rowOf(d detail, agentRow Laggard) Laggard {
 		row.course.Ends = wait.AtOnce
 	case d.Disconnected:
 		row.course.Ends = wait.ByExpiry
+		row.course.Absent = true
 		row.Until = cmp.Or(d.until, row.Until)
 	}
 	isWatched := slices.ContainsFunc(x.watched, func(p program) bool { return p.name == d.Name })

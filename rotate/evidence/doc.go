@@ -69,6 +69,12 @@
 // The servers must be allowed to list and watch `nodes`. A replica that never saw the Node waits until its pods are
 // gone, and keeps waiting if one of them has called it. In that case, run `chancery revoke --node NAME`.
 //
+// A rotation for a compromised key that has no deadline also stops waiting for absent consumers, ten minutes after its
+// start. Those are the agents that have had no stream to this process for a minute, an agent's disconnected consumers,
+// the clients whose pods no longer run, and the certificates of `svid mint` and `admin-cert`. Consumers of which the
+// replica has lost track count as absent too, if its last record shows that it served only agents. Without a record,
+// they do if the server has no Kubernetes cluster.
+//
 // A Workload API client that keeps its key only in memory is released as early as Envoy is, if you declare that. Use
 // `--keys-in-memory` on its registration, the pod's annotation, or the gRPC metadata `chancery-keys-in-memory: true`. A
 // declaration does not apply to a writer of files.

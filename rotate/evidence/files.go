@@ -1,7 +1,6 @@
 package evidence
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -43,13 +42,14 @@ func (x *report) files(a *target) (u fileUse) {
 	}
 	u.old = u.old || (oldSVID && a.oldExpiry(x.held) > 0)
 	u.pending = u.pending || u.old
+	u.confirmed = x.writesFiles && !u.present
 	return u
 }
 
 // fileUse is the state of the unconfirmed files, for statusrecord.Evidence.Files. present means that there are any.
 // pending means that some have not reached the goal. old means that some are known to have earlier roots or an SVID
-// from an old issuer.
-type fileUse struct{ present, pending, old bool }
+// from an old issuer. confirmed means that some agent has files, but no unconfirmed ones.
+type fileUse struct{ present, pending, old, confirmed bool }
 
 // countFiles adds an entry's files. The caller holds mu and the shard.
 func (l *Ledger) countFiles(u *fileUse, e *entry, v verdict, a *target) {
@@ -61,8 +61,10 @@ func (l *Ledger) countFiles(u *fileUse, e *entry, v verdict, a *target) {
 		u.present = true
 		u.pending = u.pending || waits
 	}
+	u.confirmed = u.confirmed || (e.silentSinceRestart() && l.previous.hadConfirmedFiles)
 	for i := range e.reports {
 		reported := e.reports[i].files(a)
+		u.confirmed = u.confirmed || reported.confirmed
 		u.present = u.present || reported.present
 		u.pending = u.pending || (reported.pending && waits)
 		u.old = u.old || (reported.old && e.reports[i].stream != nil)
@@ -88,15 +90,29 @@ func (u fileUse) record() string {
 	if u.present {
 		words = append(words, wait.FilesPresent)
 	}
-	return cmp.Or(strings.Join(words, " "), wait.FilesNone)
+	if len(words) == 0 {
+		words = append(words, wait.FilesNone)
+	}
+	if u.confirmed {
+		words = append(words, wait.FilesConfirmed)
+	}
+	return strings.Join(words, " ")
 }
 
-// HasUnconfirmedFiles reports whether this replica knows of unconfirmed files now. Its status record may be older.
-func (l *Ledger) HasUnconfirmedFiles(now time.Time) bool {
-	var u fileUse
+// filesNow returns the state of the files that this replica knows of now. Its status record may be older.
+func (l *Ledger) filesNow(now time.Time) (u fileUse) {
 	l.eachVerifier(now, func(_ uint64, e *entry, v verdict) { l.countFiles(&u, e, v, &target{}) })
-	return u.present
+	return u
 }
+
+// HasFiles reports whether any consumer of this replica writes files.
+func (l *Ledger) HasFiles(now time.Time) bool {
+	u := l.filesNow(now)
+	return u.present || u.confirmed
+}
+
+// HasUnconfirmedFiles reports whether any consumer of this replica writes unconfirmed files.
+func (l *Ledger) HasUnconfirmedFiles(now time.Time) bool { return l.filesNow(now).present }
 
 // UnconfirmedFiles returns up to limit writers of unconfirmed files, and counts the others that agents have named.
 func (l *Ledger) UnconfirmedFiles(now time.Time, limit int) (all []Laggard, omitted int) {

@@ -63,6 +63,8 @@ type Config struct {
 	// AwaitDelivered makes a planned root rotation wait for the consumers that were sent the new root, but have not
 	// shown that they use it.
 	AwaitDelivered bool
+	// HasClusters is set if pods can call the server, so that a consumer of which it has no record may be a proxy.
+	HasClusters bool
 	// File keeps the consumers across a clean restart, sealed by Sealer. Optional.
 	File string
 	// Journal keeps them across a crash or a power cut, authenticated by Sealer. Optional.
@@ -141,6 +143,8 @@ type previousProcess struct {
 	unlisted          time.Time // when the last certificate expires whose holder has no entry
 	listed            bool      // every consumer of that process has an entry, so behind adds none
 	hadFiles          bool      // see wait.FilesPresent
+	hadConfirmedFiles bool      // see wait.FilesConfirmed
+	onlyAgents        bool      // see statusrecord.NoClients
 }
 
 // shard holds the entries whose consumer IDs have the same remainder modulo shards.

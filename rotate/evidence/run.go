@@ -257,6 +257,7 @@ func (l *Ledger) inheritOnce() bool {
 // how long its unknown consumers count. The caller holds mu.
 func (l *Ledger) inherit(n *statusrecord.Record) {
 	if n == nil {
+		l.previous.onlyAgents = !l.config.HasClusters
 		// Without a record, the certificates of an earlier process count until they must have expired. After a
 		// recovery, which discards all records, the agents get only the time to return.
 		if l.config.Served {
@@ -270,8 +271,8 @@ func (l *Ledger) inherit(n *statusrecord.Record) {
 	e := &n.Evidence
 	l.previous = previousProcess{
 		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, maxNotAfter: e.MaxNotAfter,
-		unlisted: e.MaxNotAfter,
-		hadFiles: e.HasFiles(wait.FilesPresent),
+		unlisted: e.MaxNotAfter, onlyAgents: e.Clients == statusrecord.NoClients,
+		hadFiles: e.HasFiles(wait.FilesPresent), hadConfirmedFiles: e.HasFiles(wait.FilesConfirmed),
 	}
 	switch {
 	case slices.Contains(l.restored.Instances, n.Instance): // no other process has run since

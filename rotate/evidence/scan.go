@@ -184,6 +184,7 @@ type findings struct {
 	programs census
 	failed   newest
 	use      rootUse
+	clients  bool // a workload gets its certificates without an agent
 }
 
 // scan evaluates all consumers, and drops those that have expired or terminated. The caller holds mu.
@@ -207,7 +208,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 		l.scanShard(&out, &f, &l.shards[i], &a, now, earliest)
 	}
 	f.sample = append(f.sample, f.pins.report(&out, l.peerLagging, f.judged)...)
-	if inherits { // after the shards and the pins, which both update judged
+	if inherits && !l.leavesUnknown(now) { // after the shards and the pins, which both update judged
 		l.addInherited(&out, &f.sample, f.judged, now)
 	}
 	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
@@ -216,6 +217,10 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	out.Verifiers = f.programs.counts()
 	out.Failure = f.failed.record()
 	f.use.record(&out.Evidence)
+	unknownClients := (!out.Lost.IsZero() || inherits) && !l.previous.onlyAgents
+	if !f.clients && !unknownClients {
+		out.Clients = statusrecord.NoClients
+	}
 	return out
 }
 
@@ -229,7 +234,8 @@ func (l *Ledger) scanShard(out *scanResult, f *findings, s *shard, a *target, no
 		if failures := e.failures(); l.since != 0 && len(failures) > 0 && !l.isExcluded(e) {
 			f.failed.add(failures)
 		}
-		lagsButExcluded := v.behind && v.isExcluded()
+		// An absent agent may be about to report to another replica, so this one must not settle it.
+		lagsButExcluded := v.behind && (v.isExcluded() || v.reason == wait.Absent)
 		switch {
 		case v.reason == wait.Expired:
 			certain := int64(v.lastExpiry) <= earliest // otherwise it counts again once the clock is corrected
@@ -248,8 +254,11 @@ func (l *Ledger) scanShard(out *scanResult, f *findings, s *shard, a *target, no
 			l.settleStandIns(out, e)
 		}
 		f.pins.add(e, v.lastExpiry)
+		f.clients = f.clients || (!e.agent && !isCommand(e.holder))
 		if l.verifiesHere(consumer, e, v) {
-			f.programs.add(consumer, e)
+			if v.reason != wait.Absent {
+				f.programs.add(consumer, e)
+			}
 			l.countRootUse(&f.use, e, v, a, now)
 		}
 		// Unless the consumer was decided here or has confirmed its state, the previous process's verdict applies.
@@ -430,10 +439,12 @@ func (l *Ledger) fitToRecord(e *statusrecord.Evidence, sample []statusrecord.Lag
 	e.Behind = slices.CompactFunc(e.Behind, func(a, b statusrecord.Behind) bool { return a.Consumer == b.Consumer })
 	e.Settled = collect.Distinct(e.Settled)
 	lost := time.Unix(l.overflowExpiry.Load(), 0)
-	if !l.inherits() && l.previous.unlisted.After(lost) {
-		lost = l.previous.unlisted
+	if !l.leavesUnknown(now) {
+		lost = clock.Later(lost, l.previous.lost)
+		if !l.inherits() {
+			lost = clock.Later(lost, l.previous.unlisted)
+		}
 	}
-	lost = clock.Later(lost, l.previous.lost)
 	if len(e.Behind) > maxBehind {
 		for _, b := range e.Behind[maxBehind:] {
 			lost = clock.Later(lost, b.Until)

@@ -100,7 +100,7 @@ func (l *Ledger) skipsAny(all ...wait.Skip) bool {
 }
 
 // withoutSkipped returns an entry as the gates see it, which may be a copy. The caller holds mu and the shard.
-func (l *Ledger) withoutSkipped(consumer uint64, e *entry) *entry {
+func (l *Ledger) withoutSkipped(consumer uint64, e *entry, now int64) *entry {
 	if len(l.skips) == 0 {
 		return e
 	}
@@ -116,15 +116,22 @@ func (l *Ledger) withoutSkipped(consumer uint64, e *entry) *entry {
 		if rest.skipped {
 			x.watched = nil // their failures pause nothing
 		} else if x.remainder != nil {
-			l.dropSkipped(x)
+			l.dropSkipped(x, now)
 		}
 	}
 	return &rest
 }
 
 // dropSkipped computes a copy of a report again, without the skipped consumers.
-func (l *Ledger) dropSkipped(x *report) {
+func (l *Ledger) dropSkipped(x *report, now int64) {
+	leavesAbsent := l.leavesAbsent()
+	if leavesAbsent {
+		x.groups = x.groupsWithoutAbsent(now)
+	}
 	skipped := func(d detail) bool {
+		if leavesAbsent && x.hasLeft(d, now) {
+			return true
+		}
 		// A skip that was given while the consumer ran still applies after it has exited.
 		whileRunning := detail{id: d.id, Name: d.Name, Pod: d.Pod}
 		return l.skipsAny(x.skipOf(d), x.skipOf(whileRunning), d.identitySkip())

@@ -194,7 +194,7 @@ func (f *forecast) withRows(all []Wait) []Wait {
 // currentWait returns the wait for a consumer that lags now. If the consumer is already later than expected, the wait
 // has no predictable end, and names a remedy.
 func (f *forecast) currentWait(l *adminv1.Laggard) Wait {
-	w := rowWait(l)
+	w := f.rowWait(l)
 	allowed := maxDelay
 	switch l.GetEnds() {
 	case wait.AtOnce:
@@ -239,7 +239,7 @@ func (f *forecast) addLaterPhase(phase string) {
 	}
 	var last Wait
 	for _, l := range f.consumers.Later {
-		w := rowWait(l)
+		w := f.rowWait(l)
 		switch ends := l.GetEnds(); {
 		case ends == wait.ByCalls:
 			w.Expected = lastRenewal(l, f.start).Add(l.GetInterval().AsDuration())
@@ -280,13 +280,20 @@ func lastRenewal(l *adminv1.Laggard, after time.Time) (last time.Time) {
 	return last
 }
 
-// rowWait returns the wait for a consumer, with its end if that is an expiry.
-func rowWait(l *adminv1.Laggard) Wait {
+// rowWait returns the wait for a consumer, with its end if that is an expiry, or the end of the wait for absent ones.
+func (f *forecast) rowWait(l *adminv1.Laggard) Wait {
 	w := wait.Wait{Gate: phases.GateConsumers, Who: Who(l), Why: l.GetWhy(), Consumer: l.GetConsumer()}
 	w.Remedy = remedyOf(l)
 	w.Offer(wait.Skip(l.GetSkip()))
 	if l.GetEnds() == wait.ByExpiry {
 		w.Expected = rpc.Time(l.GetUntil())
+		if until := f.prospect.GetAbsentUntil(); until != nil && l.GetAbsent() {
+			end := clock.Later(until.AsTime(), f.now).Add(f.prospect.GetStep().AsDuration())
+			if end.Before(w.Expected) {
+				w.Expected = end
+				w.Remedy = leaveBehind(l)
+			}
+		}
 		w.Until = w.Expected
 	}
 	return Wait{Wait: w, Row: l}

@@ -65,6 +65,15 @@ func remedyOf(l *adminv1.Laggard) string {
 	return "start its agent, or let its SVID expire"
 }
 
+// leaveBehind returns the safe remedy for an absent consumer that the rotation is about to skip.
+func leaveBehind(l *adminv1.Laggard) string {
+	const remedy = "let the rotation go on without it"
+	if l.GetConnected() || l.GetMachine()+l.GetNode() == "" {
+		return remedy
+	}
+	return "start its agent, or " + remedy
+}
+
 // plainName matches the names that are safe to paste into a shell.
 var plainName = regexp.MustCompile(`^[a-z0-9][a-z0-9./-]*$`)
 

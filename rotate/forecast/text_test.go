@@ -12,7 +12,7 @@ import (
 
 func TestOnlyEqualRowsAreMerged(t *testing.T) {
 	of := func(process, workload, ends string, minutes int) Wait {
-		return rowWait(&adminv1.Laggard{
+		return new(forecast).rowWait(&adminv1.Laggard{
 			Consumer: 1, Process: process, Workload: workload, Ends: ends, Until: in(minutes), Why: process,
 		})
 	}
@@ -29,7 +29,7 @@ func TestOnlyEqualRowsAreMerged(t *testing.T) {
 
 func TestARemedyHasOnlyPlainNames(t *testing.T) {
 	for machine, want := range map[string]bool{"vm1": true, "a;b": false} {
-		advice := rowWait(&adminv1.Laggard{Machine: machine}).Advice(now)
+		advice := new(forecast).rowWait(&adminv1.Laggard{Machine: machine}).Advice(now)
 		if len(advice) != 1 || strings.Contains(advice[0], "`chancery why "+machine+"`") != want {
 			t.Errorf("%s: %q", machine, advice)
 		}

@@ -33,7 +33,13 @@ func (v *view) consumers() Gate {
 		}
 	}
 	behind := v.lagging()
-	for _, b := range behind {
+	why := v.laggingReasons()
+	limit := v.absenceLimit()
+	for i := range behind {
+		b := &behind[i]
+		if !b.Here || why[b.Consumer].Cause() == wait.OnlyExited {
+			b.Until = limit(b.Until)
+		}
 		g.Until = clock.Later(g.Until, b.Until.Add(clockSkew))
 		if unreported {
 			g.Until = time.Time{}
@@ -42,7 +48,6 @@ func (v *view) consumers() Gate {
 	n := uint64(len(behind))
 	g.Want = max(g.Want, n)
 	g.Have = g.Want - n
-	why := v.laggingReasons()
 	waits, lines := v.describeLagging(behind, why)
 	g.waits = append(g.waits, waits...)
 	g.Waiting = append(g.Waiting, lines...)
@@ -55,9 +60,10 @@ func (v *view) consumers() Gate {
 	for _, n := range v.phaseRecords() { // consumers that a replica cannot name count too (decision D2)
 		if until := n.Evidence.Lost.Add(clockSkew); !n.Evidence.Lost.IsZero() && v.now.Before(until) {
 			g.Passed = false
+			until = limit(until)
 			g.add(wait.Wait{Who: "unknown consumers", Expected: until, Until: until, Why: fmt.Sprintf(
 				"replica %s has lost track of some consumers, after a restart or because there are too many; they "+
-					"count until %s", n.Replica, text.Time(n.Evidence.Lost))})
+					"count until %s", n.Replica, text.Time(limit(n.Evidence.Lost)))})
 			if !unreported && !unbounded {
 				g.Until = clock.Later(g.Until, until)
 			}
@@ -138,12 +144,14 @@ func (v *view) isLive(replica string) bool {
 	return slices.ContainsFunc(v.d.Live(), func(l document.LogState) bool { return l.Replica == replica })
 }
 
-// phaseRecords returns the records that cover the phase, one for each live or dead replica in the document.
+// phaseRecords returns the records that cover the phase, one for each live or dead replica in the document. It
+// omits a dead replica whose consumers the rotation has left behind.
 func (v *view) phaseRecords() []*statusrecord.Record {
 	var all []*statusrecord.Record
 	names := map[string]bool{}
 	for _, l := range v.d.Logs {
-		if n := v.record(l.Replica); !names[l.Replica] && v.coversPhase(n) {
+		left := v.leavesConsumersOf(&l) && !v.isLive(l.Replica)
+		if n := v.record(l.Replica); !names[l.Replica] && !left && v.coversPhase(n) {
 			all = append(all, n)
 		}
 		names[l.Replica] = true

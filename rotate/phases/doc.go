@@ -96,8 +96,9 @@
 // The remaining gates protect neither invariant. In issue, share waits for the admin, and consumers for the clients
 // that request the old trust domain by name. After distribute, restarts keeps checking the roots of Linkerd proxies.
 // The gates of retire confirm that no consumer still trusts the old root. In distribute, chain holds a successor under
-// which the names in use cannot be issued, or whose root is about to expire, and consumers also waits for the probes.
-// In reissue, tokens keeps a migration's old trust domain until its JWT-SVIDs have expired.
+// which the names in use cannot be issued, whose root is about to expire, or that would open a gap in crl.pem. The gate
+// consumers also waits for the probes there. In reissue, tokens keeps a migration's old trust domain until its
+// JWT-SVIDs have expired.
 //
 // # Downstream servers
 //
@@ -112,10 +113,10 @@
 // fetch the roots and their files within those two times. It does not cover consumers that an admin has evicted or
 // revoked. An urgent rotation omits Evidence.Polling, and one for a compromised key waits for no files at all.
 //
-// Five things pass a gate without evidence, and so give up the first two invariants for lagging consumers. Each is
+// Six things pass a gate without evidence, and so give up the first two invariants for lagging consumers. Each is
 // recorded as an override in the document: [Override], whose cost [Risk] describes; a skip, for the consumers that it
-// names; the deadline of a rotation for a compromised key; [Retire]; and a rotation whose predecessor is about to expire
-// or has lost its key.
+// names; the deadline of a rotation for a compromised key; without a deadline, the end of [AbsentWait], for absent
+// consumers; [Retire]; and a rotation whose predecessor is about to expire or has lost its key.
 //
 // TestD2D4Exploration checks the invariants, and that rotations finish, in every reachable state of a small model with
 // crashes, pauses and admin commands. It has external roots, shared issuer keys, cross-certificates, compromises that

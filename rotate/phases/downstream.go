@@ -70,8 +70,9 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 }
 
 // issuers waits for the downstream servers. One that follows this CA reports its own gates, and counts until its last
-// issuer expires or an admin forgets it. One that does not follow sends no evidence: its workloads trust only the
-// pinned old root, so the gate waits until its issuers under that root have expired.
+// issuer expires, an admin forgets it, or the rotation leaves it behind as absent. One that does not follow sends no
+// evidence: its workloads trust only the pinned old root, so the gate waits until its issuers under that root have
+// expired.
 func (v *view) issuers() Gate {
 	g := Gate{Name: GateIssuers, Waiting: v.unfitIntermediate()}
 	unbounded := len(g.Waiting) > 0
@@ -89,7 +90,7 @@ func (v *view) issuers() Gate {
 	revoking := len(v.s.Downstream) > 0 && v.s.Revoking(v.now)
 	for i := range v.s.Downstream {
 		x := &v.s.Downstream[i]
-		if !x.Counts(v.now.Add(-clockSkew)) {
+		if !x.Counts(v.now.Add(-clockSkew)) || v.leavesCluster(x) {
 			continue
 		}
 		// A new issuer under the same root needs only its CRL distributed.
@@ -140,8 +141,9 @@ func (v *view) downstreamLacks(x *document.DownstreamServer, needed uint64) (lin
 		if !x.Contact.IsZero() {
 			last = "last reported at " + text.Time(x.Contact)
 		}
+		until := ClusterAwaitedUntil(x, AbsentUntil(v.s, v.now))
 		return []string{fmt.Sprintf("its server: %s, and counts until %s; if it is gone for good, "+
-			"run `chancery downstream forget %s`", last, text.Time(x.Until), v.s.DownstreamName(x)),
+			"run `chancery downstream forget %s`", last, text.Time(until), v.s.DownstreamName(x)),
 		}, v.now.Before(v.r.Since.Add(reportTime))
 	}
 	if v.r.Kind == document.KindRoot {

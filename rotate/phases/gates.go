@@ -217,7 +217,7 @@ func (v *view) stragglers() Gate {
 	names := collect.Set(v.d.Live(), func(l document.LogState) string { return l.Replica })
 	for i := range v.d.Logs {
 		l := &v.d.Logs[i]
-		if l.DeclaredDead == nil || v.retired(l) {
+		if l.DeclaredDead == nil || v.retired(l) || v.leavesConsumersOf(l) {
 			continue
 		}
 		until, why := v.stragglersUntil(l, names[l.Replica])
@@ -225,7 +225,7 @@ func (v *view) stragglers() Gate {
 			continue
 		}
 		g.Passed = false
-		g.Until = clock.Later(g.Until, until)
+		g.Until = clock.Later(g.Until, v.absenceLimit()(until))
 		who := "replica " + l.Replica
 		if names[l.Replica] {
 			who = "an earlier instance of " + who
@@ -355,6 +355,8 @@ func Risk(p document.Phase, gate string) string {
 		"longer reported"
 	unfit := "consumers that cannot verify the new chain reject every peer that presents it"
 	early := "other clusters may reject this cluster's certificates under the new root"
+	chain := "the named workloads cannot renew, all SVIDs expire with the new root, or programs that check crl.pem " +
+		"reject their peers"
 	restart := "Linkerd proxies without the new root cannot renew, and reject peers under it"
 	return map[document.Phase]map[string]string{
 		document.PhaseDistribute: {
@@ -367,7 +369,7 @@ func Risk(p document.Phase, gate string) string {
 			GateParent:     early,
 			GateSiblings:   "workloads of siblings reject certificates of the new root or issuer",
 			GateSPIRE:      "SPIRE's workloads reject certificates under the new root",
-			GateChain:      "the workloads that the gate names cannot renew, or all SVIDs expire with the new root",
+			GateChain:      chain,
 			GateRestarts:   restart,
 			GateVerifiers:  unfit,
 		},

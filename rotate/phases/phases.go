@@ -43,6 +43,13 @@ type Evidence struct {
 	ParentError string
 	// Breaks returns what is certain to fail under a path to a new root. It may be nil.
 	Breaks func(path []*x509.Certificate) []string
+	// CRLGap says what crl.pem would lack under the successor of the rotation in progress, if it lacks nothing now. It
+	// may be nil.
+	CRLGap func(*document.DomainState) string
+	// HasClusters is set if pods can call the servers, so that a consumer of which there is no record may be a proxy.
+	HasClusters bool
+	// NewLeader is set while the leader has led for less than ReturnTime. Clusters may have had no replica to report to.
+	NewLeader bool
 	// TokenTTL is the longest lifetime of a JWT-SVID.
 	TokenTTL time.Duration
 	// UndoFor is how long a planned root rotation keeps the root that it removes; 0 for not at all.
@@ -122,6 +129,10 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 	}
 	if v.overdue(gates) {
 		events = append(events, v.skipGates(s, gates)...)
+	}
+	if skipped := v.skipAbsent(s, gates); skipped != nil {
+		events = append(events, skipped...)
+		changed = true
 	}
 	if allPassed(gates) {
 		events = append(events, v.nextPhase(next, s))

@@ -187,10 +187,15 @@ func (v *view) hasUnconfirmedFiles() bool {
 
 // ReportsFiles reports whether the record of a live replica has files whose use nothing confirms.
 func ReportsFiles(d *document.Document, records []statusrecord.Record) bool {
+	return reportsFiles(d, records, wait.FilesPresent)
+}
+
+// reportsFiles reports whether the record of a live replica has a word in Evidence.Files.
+func reportsFiles(d *document.Document, records []statusrecord.Record, word string) bool {
 	v := &view{e: Evidence{StatusRecords: records}}
 	return slices.ContainsFunc(d.Live(), func(l document.LogState) bool {
 		n := v.record(l.Replica)
-		return n != nil && n.Evidence.HasFiles(wait.FilesPresent)
+		return n != nil && n.Evidence.HasFiles(word)
 	})
 }
 

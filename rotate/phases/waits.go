@@ -30,7 +30,7 @@ var remedies = map[string]string{
 	GateTokens:     "let them expire",
 	GateConsumers:  "let the SVIDs expire",
 	GateVerifiers:  "upgrade the named programs",
-	GateChain:      "supply a chain without that fault, or run `chancery rotate rollback`",
+	GateChain:      "correct that fault, or run `chancery rotate rollback`",
 	GateFiles:      "check the files with `chancery doctor`",
 	GateIssuers:    "find the cluster with `chancery downstream list`, and run `chancery rotate status` there",
 	GateParent:     "run `chancery rotate status` at the parent CA",

@@ -163,10 +163,11 @@ func (pl *Planner) chainNotes(doc *document.Document, root *x509.Certificate, no
 		add("the chain has %d CA certificates now, and the new one is not known yet; %s a longer one. Gate %s checks "+
 			"its name constraints when its issuer arrives", currentLength, depth, phases.GateChain)
 	}
-	if active, err := doc.Active(pl.config.Domain, document.KindRoot); err == nil && active.HasKey() {
-		add("the server cannot sign the new root's CRL, so crl.pem will lack it. Programs that check the whole " +
-			"chain, such as nginx with ssl_crl and libpq with sslcrl, then reject every peer: append that CA's own " +
-			"CRL to a copy first, or remove the setting")
+	// While files are in use, this is one of Plan.Breaks.
+	if root != nil && len(pl.GapBreaks(root)) == 0 {
+		if gap := pl.gapUnderRoot(doc, root); gap != "" {
+			add("no files are in use now; with any, %s", gap)
+		}
 	}
 	return notes
 }

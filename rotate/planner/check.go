@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -66,7 +67,7 @@ func (pl *Planner) checkBreaks(q Request, root *x509.Certificate) error {
 	if root != nil && pki.CheckCA(root, time.Now()) != nil {
 		return nil // phases.Start refuses an invalid root
 	}
-	if all := append(pl.breaks(pl.knownPath(root)), pl.crossBreaks(q)...); len(all) > 0 {
+	if all := slices.Concat(pl.breaks(pl.knownPath(root)), pl.GapBreaks(root), pl.crossBreaks(q)); len(all) > 0 {
 		return fmt.Errorf("the new chain would break workloads: %s. Correct that, or start with --force",
 			strings.Join(all, "; "))
 	}

@@ -101,12 +101,3 @@ func (pl *Planner) servingNotes(doc *document.Document, now time.Time) []string 
 func (pl *Planner) willServeCross(doc *document.Document, q Request) bool {
 	return q.replacesRoot() && pl.config.Authority.ServesNewCross() && pl.checkCrossSign(doc, q) == nil
 }
-
-// StartNotes repeats the plan's warnings if a rotation will serve its cross-certificate. Call it before Start.
-func (pl *Planner) StartNotes(q Request) []string {
-	doc := pl.config.Authority.Document()
-	if !pl.willServeCross(doc, q) {
-		return nil
-	}
-	return pl.servingNotes(doc, time.Now())
-}

@@ -29,6 +29,7 @@ func (pl *Planner) evidence() phases.Evidence {
 		StatusRecords: c.StatusRecords.All(), Floor: pl.floor(document.ReasonRequested).length, LeafTTL: c.LeafTTL,
 		Webhooks: c.Webhooks, CannotSign: c.Authority.InUse() == nil,
 		Breaks: pl.breaks, UndoFor: c.UndoFor, TokenTTL: c.TokenTTL, Polling: pl.pollingTime(),
+		CRLGap: pl.successorGap, HasClusters: c.HasClusters,
 	}
 	if c.Parent != nil && c.Parent.Err() != nil {
 		e.ParentError = fmt.Sprint(c.Parent.Err())

@@ -31,8 +31,8 @@ func (pl *Planner) ReportForParent() document.Report {
 	return report
 }
 
-// downstreamWaits tells an admin which clusters a root rotation includes.
-func downstreamWaits(s *document.DomainState, now time.Time) (f foreseen) {
+// downstreamWaits tells an admin which clusters a root rotation includes. absentUntil may be zero.
+func downstreamWaits(s *document.DomainState, absentUntil, now time.Time) (f foreseen) {
 	following := 0
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
@@ -41,10 +41,11 @@ func downstreamWaits(s *document.DomainState, now time.Time) (f foreseen) {
 		}
 		following++
 		if now.Sub(x.Contact) > document.SilentAfter && len(f) < maxNamed {
+			until := phases.ClusterAwaitedUntil(x, absentUntil)
 			w := f.add(document.PhaseDistribute, phases.GateIssuers, "cluster %s is silent; gate issuers waits for it until %s",
-				s.DownstreamName(x), text.Time(x.Until))
+				s.DownstreamName(x), text.Time(until))
 			w.Who = "cluster " + s.DownstreamName(x)
-			w.Until = x.Until
+			w.Until = until
 			w.Remedy = "start its servers, or let them reach this CA"
 			w.Risk("chancery downstream forget "+s.DownstreamName(x), "its workloads may lose their connections")
 		}

@@ -44,8 +44,10 @@ func (pl *Planner) planNotes(doc *document.Document, q Request, now time.Time) (
 			add("the external root can never return. If only an issuer's key was stolen, pass --issuer and " +
 				"--new-root, so that the root can be readmitted later")
 		}
-		add("until the old root is removed from a bundle, its consumers accept certificates forged with the " +
-			"stolen key; --deadline limits how long the rotation waits for consumers that do not respond")
+		add("until the old root is removed from a bundle, its consumers accept certificates forged with the stolen key")
+		if q.Deadline == 0 {
+			add("%s", absentNote)
+		}
 		add("within 30 s of the old root's removal, Chancery's proxies close the connections that it authenticated, " +
 			"honest ones too: they drain HTTP connections, and close the others over 15 s")
 	}
@@ -74,6 +76,22 @@ func (pl *Planner) planNotes(doc *document.Document, q Request, now time.Time) (
 			add("some consumers may not enforce CRLs, and so accept a revoked certificate of the old issuer until it "+
 				"expires or its root is removed: %s", named)
 		}
+	}
+	return notes
+}
+
+// StartNotes returns what the admin who starts a rotation must know, even without a plan.
+func (pl *Planner) StartNotes(q Request) (notes []string) {
+	doc := pl.config.Authority.Document()
+	now := time.Now()
+	if !pl.absentUntil(doc, q, now).IsZero() {
+		notes = append(notes, absentNote)
+	}
+	if root, err := pl.knownRoot(q); err == nil { // only a theft or --force starts despite these
+		notes = append(notes, pl.GapBreaks(root)...)
+	}
+	if pl.willServeCross(doc, q) {
+		notes = append(notes, pl.servingNotes(doc, now)...)
 	}
 	return notes
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/phases"
 )
@@ -59,8 +60,9 @@ func (pl *Planner) Plan(q Request) (Plan, error) {
 		return Plan{}, err
 	}
 	p.Breaks = slices.Concat(p.Breaks, pl.migrationBreaks(q.Migrate), pl.crossBreaks(q))
-	extendPhase(p.Phases, document.PhaseDistribute, now, pl.lostUntil())
-	extendPhase(p.Phases, document.PhaseDistribute, now, phases.StragglersUntil(doc, pl.evidence(), now))
+	pl.limitPhases(p.Phases, doc, q, now)
+	unknownUntil := clock.Later(pl.lostUntil(), phases.StragglersUntil(doc, pl.evidence(), now))
+	extendPhase(p.Phases, document.PhaseDistribute, now, limited(unknownUntil, pl.silenceLimit(doc, q, now)))
 	p.Notes = append(p.Notes, pl.keyTypeNotes(doc, q)...)
 	pl.planAlgorithms(&p, doc, q, now)
 	for _, w := range pl.Prospect(q).Later { // for callers that read only the notes
@@ -91,7 +93,7 @@ func (pl *Planner) planNewRoot(p *Plan, doc *document.Document, q Request, root 
 			root.Subject, p.NewRoot, text.Time(root.NotAfter)))
 	}
 	p.Notes = append(p.Notes, pl.chainNotes(doc, root, now)...)
-	p.Breaks = pl.breaks(pl.knownPath(root))
+	p.Breaks = append(pl.breaks(pl.knownPath(root)), pl.GapBreaks(root)...)
 	if doc.Of(pl.config.Domain).NeedsIntermediate(now) {
 		p.Notes = append(p.Notes, "the new issuer also signs those of the downstream clusters, so it needs path length 1, "+
 			"and their chains have one more CA certificate than this CA's")

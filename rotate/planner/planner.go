@@ -37,6 +37,7 @@ type Config struct {
 	RootMaxAge        time.Duration
 	UndoFor, TokenTTL time.Duration // how long a removed root is kept; the longest lifetime of a JWT-SVID
 	Webhooks          bool          // a Kubernetes API server calls the servers, and verifies their chain
+	HasClusters       bool          // pods can call the servers, so a consumer may be a proxy without an agent
 	KeyType           ca.KeyType    // of generated roots
 	Follows           bool          // Parent decides the rotations of the root; see phases.Follow
 	FollowRoots       bool          // every new root of Parent starts a rotation; see RootToFollow
@@ -47,6 +48,7 @@ type Config struct {
 	Publisher    Publisher
 	Distributor  Distributor
 	Consumers    Consumers
+	FileCRLs     FileCRLs
 	Linkerd      Linkerd
 	Server       Server
 	Names        NamesInUse
@@ -90,6 +92,7 @@ type Distributor interface {
 // Consumers describes this replica's consumers. Its answers are newer than the replica's status record.
 type Consumers interface {
 	Verifiers(time.Time) []statusrecord.VerifierCount
+	HasFiles(time.Time) bool            // some consumer writes files
 	HasUnconfirmedFiles(time.Time) bool // some consumer writes files whose use nothing confirms
 }
 
@@ -125,10 +128,12 @@ type Request struct {
 	Kind     document.AuthorityKind
 	Reason   document.Reason
 	Migrate  *phases.Target // if set, the target of a migration; Kind must be KindRoot
-	Deadline time.Duration  // how long a rotation for a compromised key waits; 0 for no limit
+	Deadline time.Duration  // how long a rotation for a compromised key waits; 0 for none
 	NewRoot  NewRoot
 	Partial  *document.Portion // if set, a root rotation begins with these identities
 	Force    bool              // start despite Plan.Breaks, and even if the old root cannot cross-sign
+
+	running bool // it is that of the rotation in progress; see requestOf
 }
 
 // rotation returns as much of the requested rotation as decides what it keeps and signs.
@@ -150,7 +155,7 @@ func (q Request) isPlanned() bool { return q.Reason != document.ReasonCompromise
 
 // requestOf reconstructs the request that started a rotation.
 func requestOf(r *document.Rotation) Request {
-	q := Request{Kind: r.Kind, Reason: r.Reason, Partial: r.Partial}
+	q := Request{Kind: r.Kind, Reason: r.Reason, Partial: r.Partial, running: true}
 	if m := r.Migration; m != nil {
 		to, err := trust.ParseDomain(m.To)
 		if err == nil {

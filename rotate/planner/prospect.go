@@ -43,7 +43,8 @@ func (pl *Planner) Remaining(s *Status) wait.Prospect {
 // prospect combines the planned phases with the foreseen waits. It drops the waits of the first phase, which is either
 // the current one, whose gates show them, or prepare.
 func (pl *Planner) prospect(doc *document.Document, q Request, planned []PlannedPhase, all foreseen) wait.Prospect {
-	p := wait.Prospect{Step: singleStep, Polling: pl.pollingWait(doc, q, time.Now())}
+	now := time.Now()
+	p := wait.Prospect{Step: singleStep, Polling: pl.pollingWait(doc, q, now), AbsentUntil: pl.absentUntil(doc, q, now)}
 	if len(doc.Live()) > 1 {
 		p.Step = sharedStep
 	}
@@ -121,11 +122,18 @@ func (pl *Planner) replicaWaits(doc *document.Document, q Request, now time.Time
 		w.Gate = phases.GateReplicas
 		f = append(f, &w)
 	}
+	limit := pl.silenceLimit(doc, q, now)
 	if until := phases.StragglersUntil(doc, e, now); until.After(now) {
-		f.add(document.PhaseDistribute, phases.GateStragglers,
-			"certificates of a replica that was declared dead may be valid until %s", text.Time(until)).Until = until
+		w := f.add(document.PhaseDistribute, phases.GateStragglers,
+			"certificates of a replica that was declared dead may be valid until %s", text.Time(until))
+		w.Until = limited(until, limit)
 	}
-	if until := pl.lostUntil(); until.After(now) && q.Deadline == 0 {
+	switch until := pl.lostUntil(); {
+	case !until.After(now) || q.Deadline != 0:
+	case limited(until, limit).Before(until):
+		f.add(document.PhaseDistribute, phases.GateConsumers, "a replica has no record of some of its consumers, as "+
+			"after the loss of the store, so the rotation waits for them until %s", text.Time(limit)).Until = limit
+	default:
 		w := f.add(document.PhaseDistribute, phases.GateConsumers, "a replica has no record of some of its consumers, as "+
 			"after the loss of the store, so the rotation waits for their certificates to expire, until %s", text.Time(until))
 		w.Until = until
@@ -140,7 +148,7 @@ func (pl *Planner) replicaWaits(doc *document.Document, q Request, now time.Time
 // last phase that it holds.
 func (pl *Planner) outsideWaits(doc *document.Document, q Request, now time.Time) foreseen {
 	s := doc.Of(pl.config.Domain)
-	f := downstreamWaits(s, now)
+	f := downstreamWaits(s, pl.absentUntil(doc, q, now), now)
 	if s.Followed != nil {
 		f.add(document.PhaseDistribute, phases.GateSPIRE, "gate spire waits until `chancery spire share` has given SPIRE "+
 			"the new root; SPIRE's workloads keep trusting the old root until it expires, even if it is compromised")

@@ -22,7 +22,10 @@ type Status struct {
 	Domain   trust.Domain // the current trust domain
 	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
 	RemovedBy time.Time
-	Undo      *document.Undo // the root that an undo could return to; nil if there is none; read-only
+	// SilenceLimit is until when a consumer that does not respond may hold any phase, beyond that phase's estimate. It is
+	// zero if the estimates cover that.
+	SilenceLimit time.Time
+	Undo         *document.Undo // the root that an undo could return to; nil if there is none; read-only
 	// Cross is the cross-certificate of the root in use; nil if there is none to serve.
 	Cross *document.CrossSigned
 }
@@ -58,10 +61,13 @@ func (pl *Planner) addProgress(out *Status, doc *document.Document, now time.Tim
 	if out.Rotation.Migration != nil {
 		out.Former = pl.formerDomainUses(doc, now)
 	}
-	if p, err := pl.outline(doc, requestOf(out.Rotation), now); err == nil { // the estimates are optional
+	q := requestOf(out.Rotation)
+	if p, err := pl.outline(doc, q, now); err == nil { // the estimates are optional
 		out.Phases = p.Phases
-		extendPhase(out.Phases, out.Rotation.Phase, out.Rotation.Since, fixedWait(out.Gates, pl.lostUntil()))
-		pl.extendPrepare(out.Phases, out.Rotation)
+		out.SilenceLimit = pl.limitPhases(out.Phases, doc, q, now)
+		lost := limited(pl.lostUntil(), pl.silenceLimit(doc, q, now))
+		extendPhase(out.Phases, out.Rotation.Phase, out.Rotation.Since, fixedWait(out.Gates, lost))
+		extendPrepare(out.Phases, out.Rotation, lost)
 	}
 	out.Failure = pl.filesBehind(out.Rotation, now)
 }
@@ -102,11 +108,11 @@ func (pl *Planner) lostUntil() (until time.Time) {
 }
 
 // extendPrepare completes the estimates of a rotation that has no gate for consumers yet.
-func (pl *Planner) extendPrepare(phases []PlannedPhase, r *document.Rotation) {
+func extendPrepare(phases []PlannedPhase, r *document.Rotation, lost time.Time) {
 	if r.Phase != document.PhasePrepare {
 		return
 	}
-	extendPhase(phases, document.PhaseDistribute, r.Since, pl.lostUntil())
+	extendPhase(phases, document.PhaseDistribute, r.Since, lost)
 	if r.Reason == document.ReasonCompromised { // the command that starts it reports a bound
 		extendPhase(phases, document.PhasePrepare, r.Since, r.Since.Add(propagationEstimate))
 	}

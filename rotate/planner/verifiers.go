@@ -132,9 +132,9 @@ func (pl *Planner) rejections(doc *document.Document, needs verifiers.Features) 
 	return errors.New(strings.Join(all, "; "))
 }
 
-// VetIssuer returns an error if an issuer's constraints exclude a name in use, or if a consumer is known to reject what
-// it adds to the chain in use. Outside a rotation there is no gate to override, so unknown programs do not hold the
-// issuer back.
+// VetIssuer returns an error if an issuer's constraints exclude a name in use, if it would open a gap in crl.pem, or if
+// a consumer is known to reject what it adds to the chain in use. Outside a rotation there is no gate to override, so
+// unknown programs do not hold the issuer back.
 func (pl *Planner) VetIssuer(doc *document.Document, next *document.Authority) error {
 	if root := doc.Of(pl.config.Domain).Get(document.KindRoot, next.RootID()); root != nil {
 		path, _ := next.Path()
@@ -145,7 +145,8 @@ func (pl *Planner) VetIssuer(doc *document.Document, next *document.Authority) e
 			}
 		}
 	}
-	return pl.rejections(doc, phases.IssuerNeeds(doc.Of(pl.config.Domain), next)&^pl.activeNeeds(doc))
+	return cmp.Or(pl.checkIssuerGap(doc, next),
+		pl.rejections(doc, phases.IssuerNeeds(doc.Of(pl.config.Domain), next)&^pl.activeNeeds(doc)))
 }
 
 // Rejected returns, by issuer ID, the consumers that are known to reject an issuer that signs or is about to.
@@ -157,6 +158,12 @@ func (pl *Planner) Rejected() map[string]error {
 	for _, issuer := range []*document.Authority{active, s.Second(), doc.Prepared(pl.config.Domain)} {
 		if err := pl.rejections(doc, phases.IssuerNeeds(s, issuer)); err != nil {
 			all[issuer.ID] = err
+		}
+	}
+	// In a rotation, the gate chain says so.
+	if next := doc.Prepared(pl.config.Domain); next != nil && s.Rotation == nil && all[next.ID] == nil {
+		if err := pl.checkIssuerGap(doc, next); err != nil {
+			all[next.ID] = err
 		}
 	}
 	return all

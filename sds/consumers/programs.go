@@ -29,6 +29,7 @@ func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c.reloading = time.Time{}
+	c.crlGap.set(text.Clip(r.GetCrlGap(), maxMessage))
 	p := program{Identity: pathOf(r.GetSpiffeId()), Unconfirmed: text.Clip(r.GetUnconfirmed(), maxMessage)}
 	if !slices.ContainsFunc(c.SVIDs, func(h handed) bool { return pathOf(h.Name) == p.Identity }) {
 		return

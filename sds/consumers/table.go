@@ -128,6 +128,7 @@ type consumer struct {
 
 	replaced  time.Time // when another writer last wrote its directory; see Wrote
 	reloading time.Time // until when it may be reloading its program
+	crlGap    crlGap
 }
 
 // Stream is one stream of a consumer.

@@ -54,7 +54,7 @@ func (w *Writer) unread() (why string) {
 	data, _ = w.dir.held.read(readsFile, isRegular)
 	_ = json.Unmarshal(data, &stored) // without a valid file, no read is known
 	r := stored
-	switch read, visible := set.rootsRead(); {
+	switch read, visible := set.wasRead(rootsFile, trustStoreFile, bundleMapFile); {
 	case read || r.Roots == roots:
 		r = reads{Roots: roots}
 	case !visible:

@@ -13,12 +13,12 @@ const keepAccessTime = unix.O_NOATIME
 var sharedFileSystems = []uint32{unix.NFS_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC,
 	unix.CEPH_SUPER_MAGIC, unix.V9FS_MAGIC, unix.FUSE_SUPER_MAGIC}
 
-// rootsRead reports whether a set's roots were read, in any format, and whether a read would show.
-func (h *handle) rootsRead() (read, visible bool) {
+// wasRead reports whether any of some files of a set was read, and whether a read would show.
+func (h *handle) wasRead(names ...string) (read, visible bool) {
 	fd := int(h.file.Fd())
 	mount := unix.Statfs_t{}
 	stat := unix.Stat_t{}
-	for _, name := range []string{rootsFile, trustStoreFile, bundleMapFile} {
+	for _, name := range names {
 		if unix.Fstatat(fd, name, &stat, unix.AT_SYMLINK_NOFOLLOW) == nil && stat.Atim.Nano() > stat.Mtim.Nano() {
 			return true, true
 		}

@@ -4,5 +4,5 @@ package svidfiles
 
 const keepAccessTime = 0
 
-// rootsRead reports that reads cannot be seen, because access times are used only on Linux.
-func (*handle) rootsRead() (read, visible bool) { return false, false }
+// wasRead reports that reads cannot be seen, because access times are used only on Linux.
+func (*handle) wasRead(...string) (read, visible bool) { return false, false }

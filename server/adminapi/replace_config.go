@@ -26,7 +26,8 @@ type ReplaceConfig struct {
 	With string `json:"with"`
 	// Reason is `now` to replace certificates at once, or `compromised`, which also taints the root for good.
 	Reason string `json:"reason,omitempty"`
-	// Deadline is how long a rotation for a compromised key waits for lagging consumers: 1s to 168h. Default: no limit.
+	// Deadline is how long a rotation for a compromised key waits for lagging consumers: 1s to 168h. Default:
+	// 10 minutes for consumers that are disconnected or have exited, and no limit for the others.
 	Deadline string `json:"deadline,omitempty"`
 	// TrustDomain makes the rotation a migration to this trust domain (docs/operate/migration.md). It excludes
 	// `reason`.
@@ -36,6 +37,9 @@ type ReplaceConfig struct {
 	Share *int `json:"share,omitempty"`
 	// Namespaces lists the namespaces that move, whatever the share.
 	Namespaces []string `json:"namespaces,omitempty"`
+	// Force starts the rotation even if it will break something, as `--force` does: for example, if `crl.pem` would
+	// lack the new root's CRL.
+	Force bool `json:"force,omitempty"`
 	// Paused holds the rotation in its phase until this key is removed.
 	Paused bool `json:"paused,omitempty"`
 	// Rollback aborts the rotation, or rolls it back if the new root already signs.
@@ -57,7 +61,7 @@ func (c *ReplaceConfig) Parse() (*controller.Replacement, error) {
 	}
 	p := &controller.Replacement{
 		With: c.With, Reason: document.Reason(cmp.Or(c.Reason, string(document.ReasonRequested))), Paused: c.Paused,
-		Rollback: c.Rollback,
+		Rollback: c.Rollback, Force: c.Force,
 	}
 	if err := c.parse(p); err != nil {
 		return nil, fmt.Errorf("rotation.replace.%w", err)

@@ -139,7 +139,7 @@ func describeProspect(p wait.Prospect) *chanceryv1.RotationProspect {
 	}
 	out := &chanceryv1.RotationProspect{
 		Time: timestamppb.Now(), Phases: p.Phases, Later: collect.Map(p.Later, describeWait), Step: durationpb.New(p.Step),
-		ReissueTime: durationpb.New(p.ReissueTime),
+		ReissueTime: durationpb.New(p.ReissueTime), AbsentUntil: rpc.Timestamp(p.AbsentUntil),
 	}
 	if p.Polling > 0 {
 		out.Polling = durationpb.New(p.Polling)
@@ -212,6 +212,9 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 		return time.Time{}, false
 	}
 	end := e.now
+	if r.Phase != document.PhasePrepare { // otherwise the estimate of distribute covers it
+		end = clock.Later(end, e.status.SilenceLimit)
+	}
 	for _, g := range e.status.Gates {
 		switch {
 		case g.Name == phases.GateRestarts && g.Want > 0 && r.Phase != document.PhaseRetire:

@@ -77,6 +77,10 @@ var Exceptions = []Exception{{
 		return lags(v.verifier) || lags(v.prover) || (s.layout.Sibling && v.verifier.site != v.prover.site)
 	},
 }, {
+	Name: leftBehind, Page: "docs/operate/rotation.md",
+	Says: "at most 10 minutes for consumers that are disconnected or have exited", Told: `"absentUntil"`,
+	covers: func(s *sim, v violation) bool { return v.lacksTrust() && (s.cutOff(v.verifier) || s.cutOff(v.prover)) },
+}, {
 	Name: "override", Page: "docs/operate/rotation.md",
 	Says: "The consumers that lag may then reject their peers", Told: `"overrides": \[\s*\{`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
@@ -204,6 +208,7 @@ func (s *sim) excuse(v violation) (x excuse) {
 // window is a time in which an exception may apply.
 type window struct {
 	name  string
+	from  time.Time // zero if it opens at once
 	until time.Time
 	open  func() bool // if not nil, until starts to count when this is first false
 	after time.Duration
@@ -230,7 +235,7 @@ func (s *sim) inWindow(name string) (in bool) {
 			w.open = nil
 			w.until = time.Now().Add(w.after)
 		}
-		in = in || w.open != nil || time.Now().Before(w.until)
+		in = in || (!time.Now().Before(w.from) && (w.open != nil || time.Now().Before(w.until)))
 	}
 	return in
 }

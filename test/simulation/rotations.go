@@ -116,6 +116,7 @@ func (s *sim) startCompromise(c *site, command []string) (*rotation, reply) {
 	s.voidKeys = slices.Concat(s.voidKeys, keys, signing)
 	s.told("tainted JWT key", r, 2*refreshHint, s.anyDisturbance)
 	s.toldOfSkipping("deadline", c, r)
+	s.toldOfAbsent(c, started)
 	if c.Name == "peer" { // main learns of it by an import
 		return started, r
 	}

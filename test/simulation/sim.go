@@ -271,6 +271,7 @@ func (s *sim) maintain() {
 	}
 	s.continueLeaks()
 	s.checkPrograms()
+	s.checkAbsent()
 	s.checkStatus()
 	s.checkLeases()
 }

@@ -62,8 +62,8 @@ type rotation struct {
 	FromDomain, ToDomain             string
 	PausedBy                         string
 	Share                            *int
-	Paused, Deadline                 *time.Time
-	PhaseSince                       time.Time
+	Paused, Deadline, AbsentUntil    *time.Time
+	Started, PhaseSince              time.Time
 	RolledBack                       bool
 	Gates                            []gate
 	Overrides                        []override

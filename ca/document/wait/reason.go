@@ -24,6 +24,7 @@ const (
 	Excluded                      // it is revoked or evicted, or is an admin whose certificate outlasts rotations
 	CutOff                        // it holds only certificates under removed roots, so it has lost its peers already
 	Postdated                     // a clock that was ahead issued its certificates, so it cannot use them yet
+	Absent                        // see AbsentConsumers; unlike Skipped, it may count at another replica
 )
 
 // Waits reports whether a rotation waits for the consumer.

@@ -16,6 +16,10 @@ type Skip string
 // Exited skips the programs that have exited, including those that exit later.
 const Exited Skip = "exited"
 
+// AbsentConsumers skips the consumers that are disconnected or have exited, and the clusters that are silent. A
+// rotation for a compromised key makes this skip by itself. It is not Valid, so no admin can.
+const AbsentConsumers Skip = "absent"
+
 // SkipRisk is what skipped consumers may suffer.
 const SkipRisk = "may reject its peers, and be rejected by them, until it has the new roots and a new SVID"
 
@@ -62,8 +66,11 @@ func (s Skip) Gate() string { return gatePrefix + string(s) }
 
 // String names whom s skips.
 func (s Skip) String() string {
-	if s == Exited {
+	switch s {
+	case Exited:
 		return "the programs that have exited"
+	case AbsentConsumers:
+		return "any consumers that are disconnected or have exited"
 	}
 	if path, is := strings.CutPrefix(string(s), identityPrefix); is {
 		return "the disconnected consumers of " + path

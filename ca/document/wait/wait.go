@@ -73,6 +73,7 @@ type Prospect struct {
 	Step        time.Duration // the duration of a phase in which nothing waits
 	ReissueTime time.Duration // for agents that are told to renew at once
 	Polling     time.Duration // for programs that poll their files, unless the rotation is urgent; not part of Later
+	AbsentUntil time.Time     // when the rotation stops waiting for AbsentConsumers; zero if it does not
 }
 
 // The ways in which a consumer gets past a gate by itself.
@@ -92,4 +93,5 @@ type Course struct {
 	Workload string        // its program and identity, if its agent has named them
 	Skip     Skip          // the skip to offer; empty if a skip is sure to break the consumer
 	Remedy   string        // empty unless the ledger has better advice than follows from Ends
+	Absent   bool          // it is one of AbsentConsumers, unless it returns
 }

@@ -68,6 +68,10 @@ func exposure(s *statusJSON) (l lines) {
 		l.add("No deadline skips the wait for an issuer under the new root. If that takes too long, run")
 		l.add("`%s`.", advice.WithDeadline(advice.StolenIssuer, 2*time.Minute))
 	case x.Deadline == nil:
+		if t := x.AbsentUntil; t != nil && t.After(s.Time) {
+			l.add("In %s, at %s, the rotation stops waiting for consumers that are disconnected or have exited.",
+				s.until(*t), text.Time(*t))
+		}
 		l.add("To shorten that, `chancery rotate deadline 1m` proceeds without lagging consumers after a minute;")
 		l.add("`chancery rotate retire --dry-run` shows who breaks if the root is removed now.")
 		l = append(l, readersWarning(x)...)
@@ -87,13 +91,12 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 		return nil
 	}
 	if t := x.TrustedUntil; t != nil {
-		l.add("It has no deadline, so THE STOLEN KEY MAY STAY TRUSTED for up to %s, until %s.",
-			s.until(*t), text.Time(*t))
+		l.add("THE STOLEN KEY MAY STAY TRUSTED for up to %s, until %s.", s.until(*t), text.Time(*t))
 	} else if estimate := x.PhaseEstimate; estimate != nil && *estimate >= 1 {
-		l.add("It has no deadline, so THE STOLEN KEY MAY STAY TRUSTED for as long as a consumer lags. Phase %s alone "+
-			"may take up to %s.", x.Phase, health.Span(time.Duration(*estimate*float64(time.Second))))
+		l.add("THE STOLEN KEY MAY STAY TRUSTED for as long as a running consumer lags. Phase %s alone may take up to %s.",
+			x.Phase, health.Span(time.Duration(*estimate*float64(time.Second))))
 	} else {
-		l.add("It has no deadline, so the stolen key stays trusted for as long as a consumer lags.")
+		l.add("The stolen key stays trusted for as long as a running consumer lags.")
 	}
 	l.add("--deadline shortens that. To set one now, run `chancery rotate deadline 2m`.")
 	return append(l, readersWarning(x)...)

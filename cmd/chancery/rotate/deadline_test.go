@@ -21,7 +21,7 @@ func TestStartSaysHowLongACompromiseWaits(t *testing.T) {
 		t.Errorf("without a deadline:\n%s", got)
 	}
 	status.Rotation.Deadline = at(time.Minute)
-	if got := printed(); strings.Contains(got, "no deadline") {
+	if got := printed(); strings.Contains(got, "MAY STAY TRUSTED") {
 		t.Errorf("with a deadline:\n%s", got)
 	}
 }

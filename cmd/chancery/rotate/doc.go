@@ -113,6 +113,8 @@
 //     bounds, and the latter is absent while an open gate has no bound.
 //   - `expectedEnd` is when it should finish. It is absent while a wait has no expected end, or a replica does not
 //     answer.
+//   - `absentUntil` is when a rotation for a compromised key, if it has no deadline, stops waiting for consumers that
+//     are disconnected or have exited.
 //   - `deadline` and `trustedUntil` are for a compromised key: its deadline, and when its root leaves the bundle at the
 //     latest.
 //   - `paused`, `pausedBy`, `pausedBecause` and `rolledBack` describe its state. After a failure, `pausedBy` is

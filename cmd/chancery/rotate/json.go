@@ -82,6 +82,7 @@ type rotationJSON struct {
 	Waits         []forecast.Wait `json:"waits,omitzero"`
 	Latest        *time.Time      `json:"latestEnd,omitempty"`
 	Deadline      *time.Time      `json:"deadline,omitempty"`
+	AbsentUntil   *time.Time      `json:"absentUntil,omitempty"`
 	TrustedUntil  *time.Time      `json:"trustedUntil,omitempty"`
 	Paused        *time.Time      `json:"paused,omitempty"`
 	PausedBy      string          `json:"pausedBy,omitempty"`
@@ -188,7 +189,8 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 		FromIssuer: x.GetFromIssuer(), ToRoot: x.GetToRoot(), ToIssuer: x.GetToIssuer(),
 		Started: x.GetStarted().AsTime(), Phase: x.GetPhase(), Since: x.GetSince().AsTime(),
 		Latest: rpc.OptionalTime(x.GetLatest()), Deadline: rpc.OptionalTime(x.GetDeadline()),
-		Paused: rpc.OptionalTime(x.GetPaused()), PausedBy: x.GetPausedBy(), PausedBecause: x.GetPausedBecause(),
+		AbsentUntil: rpc.OptionalTime(x.GetProspect().GetAbsentUntil()),
+		Paused:      rpc.OptionalTime(x.GetPaused()), PausedBy: x.GetPausedBy(), PausedBecause: x.GetPausedBecause(),
 		Back: x.GetBack(), Gates: []gateJSON{}, Overrides: []overrideJSON{}, Failure: x.GetTrouble(),
 		TrustedUntil: rpc.OptionalTime(x.GetTrustedUntil()), Ended: rpc.OptionalTime(x.GetEnded()),
 		Outcome: x.GetOutcome(),

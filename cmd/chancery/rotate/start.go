@@ -93,7 +93,8 @@ func withRotation(
 	cmd.Flags().StringVar(&w.reason, "reason", "",
 		"compromised: the key may be stolen, so replace everything under it as fast as possible")
 	cmd.Flags().StringVar(&w.deadline, "deadline", "",
-		"with --reason compromised: proceed without lagging consumers after this long, such as 2m")
+		"with --reason compromised: proceed without any lagging consumer after this long, such as 2m "+
+			"(default: only without absent ones, after 10m)")
 	w.newRoot.Add(cmd)
 	w.first.Add(cmd, "with --root: percentage of identities to move at first, by a hash of their paths (default: 100; "+
 		"with --namespace: 0)")
@@ -148,8 +149,9 @@ func startCommand(c *Caller) *cobra.Command {
 		Short: "Start a rotation", Args: cli.NoArgs,
 		Long: "Starts a rotation and returns. Run `chancery rotate plan` first, and `chancery rotate status -w` to " +
 			"watch.\nOnly one runs at a time. With --reason compromised it preempts any other, taints the old key " +
-			"permanently, and\nreplaces its certificates at once. --deadline limits how long it waits for consumers " +
-			"that do not respond.\nWith --root, an external root can then never return. If only an issuer's key was " +
+			"permanently, and\nreplaces its certificates at once. It then waits at most 10 minutes for consumers that " +
+			"are disconnected or have\nexited. Running proxies that cannot be told to renew still hold it; --deadline " +
+			"limits every wait.\nWith --root, an external root can then never return. If only an issuer's key was " +
 			"stolen, pass --issuer and\n--new-root, so that `chancery rotate readmit` can allow that root again later.",
 	})
 }

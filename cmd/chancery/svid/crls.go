@@ -1,24 +1,16 @@
 package svid
 
 import (
-	"bytes"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-const (
-	// crlGrace is how long a watcher waits for CRLs: a starting agent may have an SVID before it has them.
-	crlGrace = 3 * time.Second
-	// maxNamedCAs bounds the CAs that a warning names.
-	maxNamedCAs = 3
-)
+// crlGrace is how long a watcher waits for CRLs: a starting agent may have an SVID before it has them.
+const crlGrace = 3 * time.Second
 
 // checkCRLs returns an error if a verifier that checks the whole chain would reject unrevoked peers with crl.pem.
 func (r response) checkCRLs(federated bool, now time.Time) error {
@@ -27,42 +19,19 @@ func (r response) checkCRLs(federated bool, now time.Time) error {
 			"libpq's sslcrl. Either the issuer cannot sign CRLs, which `chancery status` reports, or the agent has " +
 			"not reached a server yet")
 	}
-	var lists []*x509.RevocationList
-	for _, der := range r.fileCRLs() {
-		list, _, err := pki.SplitCRL(der)
-		if err != nil {
-			return fmt.Errorf("parsing a CRL in the agent's response: %w", err)
-		}
-		lists = append(lists, list)
-	}
-	// lacking returns the subjects of the CAs that have no current CRL.
-	lacking := func(cas []*x509.Certificate) (names []string) {
-		for _, ca := range cas {
-			if !slices.ContainsFunc(lists, func(l *x509.RevocationList) bool {
-				return bytes.Equal(l.RawIssuer, ca.RawSubject) && bytes.Equal(l.AuthorityKeyId, pki.KeyID(ca)) &&
-					now.Before(l.NextUpdate)
-			}) {
-				names = append(names, fmt.Sprintf("%q", process.Printable(ca.Subject.String())))
-			}
-		}
-		return names
-	}
-	names := lacking(slices.Concat(r.DefaultSVID().Certificates[1:], r.roots(false)))
+	gap := pki.CRLGap(slices.Concat(r.DefaultSVID().Certificates[1:], r.roots(false)), r.fileCRLs(), now)
 	remedy := "The server has no CRL of an offline, plugged-in or parent's CA: add it to the server's `siblings`, or " +
 		"give these programs no CRL file (docs/identities/files.md#crls). If the server has that CA's key, check the " +
 		"key with `chancery status`, and that the server and the agent are connected"
-	if len(names) == 0 {
-		names = lacking(r.roots(federated))
+	if gap == "" {
+		gap = pki.CRLGap(r.roots(federated), r.fileCRLs(), now)
 		remedy = "Federated trust domains publish no CRLs: append theirs to a copy, or omit --federated or the CRL file"
 	}
-	if len(names) == 0 {
+	if gap == "" {
 		return nil
 	}
-	if len(names) > maxNamedCAs {
-		names = append(names[:maxNamedCAs], "others")
-	}
 	return fmt.Errorf("crl.pem has no current CRL of %s, so nginx's ssl_crl and libpq's sslcrl reject every peer below. %s",
-		strings.Join(names, ", "), remedy)
+		gap, remedy)
 }
 
 // warnAboutCRLs reports the result of checkCRLs when it changes. A watcher warns only if the problem lasts for

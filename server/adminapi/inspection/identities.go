@@ -231,7 +231,7 @@ func (s *Service) ListLagging(
 			Until: timestamppb.New(l.Until), Connected: l.Connected, Node: l.Node, Machine: l.Machine,
 			Process: l.Process, Ends: course.Ends, Renewals: collect.Map(course.Renewals, timestamppb.New),
 			Interval: durationpb.New(course.Interval), Workload: course.Workload, Skip: string(course.Skip),
-			Remedy: course.Remedy,
+			Remedy: course.Remedy, Absent: course.Absent,
 		}
 	}
 	resp.Laggards = collect.Map(all, describe)

@@ -422,7 +422,7 @@ var Catalogue = slices.Concat([]Entry{
 	// Rotation.
 	{"rotation.waiting", warns,
 		"A rotation gate has waited twice as long as estimated (at least 10 minutes; a day without an " +
-			"estimate).",
+			"estimate). The gate `chain`, which needs an admin, counts after a minute.",
 		"`chancery rotate status` shows what it waits for; docs/operate/rotation.md#gates explains each gate."},
 	{"rotation.paused", warns,
 		"A rotation has paused because programs fail, or has been paused for over a day (an hour after a compromise).",
@@ -650,8 +650,9 @@ var Catalogue = slices.Concat([]Entry{
 		"Correct the annotation in the pod's template, or add the key type to `profile.keyTypes` " +
 			"(docs/identities/use-an-identity.md#key-types-and-lifetimes)."},
 	{"program.failing", both,
-		"A program does not use what its agent delivers: its reload fails, it rejects an update or a certificate, or " +
-			"it still serves an SVID that was replaced. Critical if that SVID has expired.",
+		"A program does not use what its agent delivers: its reload fails, it rejects an update or a certificate, it " +
+			"reads a `crl.pem` that lacks a CA, or it still serves an SVID that was replaced. Critical if that SVID " +
+			"has expired.",
 		"Correct the named program's configuration or its reload (docs/operate/rotation.md#probes). `chancery why " +
 			"NAMESPACE/POD` or `chancery why MACHINE` has the details. " + rescueStale},
 	{"program.stale-roots", warns,

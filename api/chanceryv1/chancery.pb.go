@@ -5936,7 +5936,10 @@ type RotationProspect struct {
 	// How long the gate readers waits for programs that poll their files: in distribute, and in reissue if a root is
 	// replaced. A rotation that replaces certificates at once does not wait. Unset if there are no such files, if
 	// rotation.readers is set, and after a compromise.
-	Polling       *durationpb.Duration `protobuf:"bytes,6,opt,name=polling,proto3" json:"polling,omitempty"`
+	Polling *durationpb.Duration `protobuf:"bytes,6,opt,name=polling,proto3" json:"polling,omitempty"`
+	// When a rotation for a compromised key stops waiting for consumers that are disconnected or have exited. Unset for
+	// any other rotation, and for one with a deadline.
+	AbsentUntil   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=absent_until,json=absentUntil,proto3" json:"absent_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6009,6 +6012,13 @@ func (x *RotationProspect) GetReissueTime() *durationpb.Duration {
 func (x *RotationProspect) GetPolling() *durationpb.Duration {
 	if x != nil {
 		return x.Polling
+	}
+	return nil
+}
+
+func (x *RotationProspect) GetAbsentUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AbsentUntil
 	}
 	return nil
 }
@@ -12227,14 +12237,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06remedy\x18\n" +
 	" \x01(\tR\x06remedy\x12\x1f\n" +
 	"\vlast_resort\x18\v \x01(\tR\n" +
-	"lastResort\"\xad\x02\n" +
+	"lastResort\"\xec\x02\n" +
 	"\x10RotationProspect\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
 	"\x06phases\x18\x02 \x03(\tR\x06phases\x12/\n" +
 	"\x05later\x18\x03 \x03(\v2\x19.chancery.v1.RotationWaitR\x05later\x12-\n" +
 	"\x04step\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04step\x12<\n" +
 	"\freissue_time\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vreissueTime\x123\n" +
-	"\apolling\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\apolling\"\x9c\x01\n" +
+	"\apolling\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\apolling\x12=\n" +
+	"\fabsent_until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\vabsentUntil\"\x9c\x01\n" +
 	"\x10RotationOverride\x12\x12\n" +
 	"\x04gate\x18\x01 \x01(\tR\x04gate\x12\x14\n" +
 	"\x05phase\x18\x02 \x01(\tR\x05phase\x12\x18\n" +
@@ -12970,155 +12981,156 @@ var file_chancery_proto_depIdxs = []int32{
 	146, // 101: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
 	146, // 102: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
 	146, // 103: chancery.v1.RotationProspect.polling:type_name -> google.protobuf.Duration
-	145, // 104: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	67,  // 105: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	145, // 106: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	145, // 107: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	145, // 108: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	74,  // 109: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	146, // 110: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	78,  // 111: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	77,  // 112: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	145, // 113: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	146, // 114: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	83,  // 115: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	77,  // 116: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	74,  // 117: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	145, // 118: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	145, // 119: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	86,  // 120: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	24,  // 121: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	145, // 122: chancery.v1.ImportIssuerResponse.signs_after:type_name -> google.protobuf.Timestamp
-	93,  // 123: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	94,  // 124: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	145, // 125: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	145, // 126: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	145, // 127: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	131, // 128: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	134, // 129: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	146, // 130: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	135, // 131: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	136, // 132: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	138, // 133: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	139, // 134: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	141, // 135: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	140, // 136: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	133, // 137: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	60,  // 138: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	128, // 139: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	129, // 140: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	130, // 141: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	137, // 142: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	95,  // 143: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	95,  // 144: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	142, // 145: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	142, // 146: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
-	100, // 147: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	145, // 148: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	145, // 149: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	101, // 150: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	145, // 151: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	145, // 152: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	145, // 153: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	146, // 154: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	100, // 155: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	108, // 156: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	109, // 157: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	145, // 158: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	113, // 159: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	112, // 160: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	143, // 161: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	21,  // 162: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	115, // 163: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	117, // 164: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	144, // 165: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	116, // 166: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	145, // 167: chancery.v1.Closures.Cutoff.time:type_name -> google.protobuf.Timestamp
-	145, // 168: chancery.v1.Closures.StolenRoot.removed:type_name -> google.protobuf.Timestamp
-	145, // 169: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
-	145, // 170: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	145, // 171: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	101, // 172: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	145, // 173: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	132, // 174: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	145, // 175: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	145, // 176: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	67,  // 177: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	145, // 178: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	145, // 179: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	145, // 180: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	145, // 181: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	146, // 182: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	145, // 183: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	146, // 184: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	145, // 185: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	145, // 186: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	145, // 187: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	145, // 188: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	145, // 189: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	145, // 190: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	145, // 191: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	41,  // 192: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	12,  // 193: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 194: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	36,  // 195: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	33,  // 196: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	31,  // 197: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	91,  // 198: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	87,  // 199: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	89,  // 200: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	75,  // 201: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	79,  // 202: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	81,  // 203: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	84,  // 204: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	96,  // 205: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	65,  // 206: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	68,  // 207: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	72,  // 208: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	53,  // 209: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	53,  // 210: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	56,  // 211: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	98,  // 212: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	102, // 213: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	104, // 214: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	106, // 215: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	110, // 216: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	114, // 217: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	57,  // 218: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	70,  // 219: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	43,  // 220: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	25,  // 221: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 222: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	37,  // 223: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	34,  // 224: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	32,  // 225: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	92,  // 226: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	88,  // 227: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	90,  // 228: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	76,  // 229: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	80,  // 230: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	82,  // 231: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	85,  // 232: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	97,  // 233: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	66,  // 234: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	69,  // 235: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	73,  // 236: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	54,  // 237: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	58,  // 238: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	58,  // 239: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	99,  // 240: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	103, // 241: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	105, // 242: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	107, // 243: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	111, // 244: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	118, // 245: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	58,  // 246: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	71,  // 247: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	220, // [220:248] is the sub-list for method output_type
-	192, // [192:220] is the sub-list for method input_type
-	192, // [192:192] is the sub-list for extension type_name
-	192, // [192:192] is the sub-list for extension extendee
-	0,   // [0:192] is the sub-list for field type_name
+	145, // 104: chancery.v1.RotationProspect.absent_until:type_name -> google.protobuf.Timestamp
+	145, // 105: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	67,  // 106: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	145, // 107: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	145, // 108: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	145, // 109: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	74,  // 110: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	146, // 111: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	78,  // 112: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	77,  // 113: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	145, // 114: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	146, // 115: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	83,  // 116: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	77,  // 117: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	74,  // 118: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	145, // 119: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	145, // 120: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	86,  // 121: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	24,  // 122: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	145, // 123: chancery.v1.ImportIssuerResponse.signs_after:type_name -> google.protobuf.Timestamp
+	93,  // 124: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	94,  // 125: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	145, // 126: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	145, // 127: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	145, // 128: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	131, // 129: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	134, // 130: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	146, // 131: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	135, // 132: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	136, // 133: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	138, // 134: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	139, // 135: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	141, // 136: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	140, // 137: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	133, // 138: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	60,  // 139: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	128, // 140: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	129, // 141: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	130, // 142: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	137, // 143: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	95,  // 144: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	95,  // 145: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	142, // 146: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	142, // 147: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
+	100, // 148: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	145, // 149: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	145, // 150: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	101, // 151: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	145, // 152: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	145, // 153: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	145, // 154: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	146, // 155: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	100, // 156: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	108, // 157: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	109, // 158: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	145, // 159: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	113, // 160: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	112, // 161: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	143, // 162: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	21,  // 163: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	115, // 164: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	117, // 165: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	144, // 166: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	116, // 167: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	145, // 168: chancery.v1.Closures.Cutoff.time:type_name -> google.protobuf.Timestamp
+	145, // 169: chancery.v1.Closures.StolenRoot.removed:type_name -> google.protobuf.Timestamp
+	145, // 170: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	145, // 171: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	145, // 172: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	101, // 173: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	145, // 174: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	132, // 175: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	145, // 176: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	145, // 177: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	67,  // 178: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	145, // 179: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	145, // 180: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	145, // 181: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	145, // 182: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	146, // 183: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	145, // 184: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	146, // 185: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	145, // 186: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	145, // 187: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	145, // 188: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	145, // 189: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	145, // 190: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	145, // 191: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	145, // 192: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	41,  // 193: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	12,  // 194: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 195: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	36,  // 196: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	33,  // 197: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	31,  // 198: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	91,  // 199: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	87,  // 200: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	89,  // 201: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	75,  // 202: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	79,  // 203: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	81,  // 204: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	84,  // 205: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	96,  // 206: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	65,  // 207: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	68,  // 208: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	72,  // 209: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	53,  // 210: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	53,  // 211: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	56,  // 212: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	98,  // 213: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	102, // 214: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	104, // 215: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	106, // 216: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	110, // 217: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	114, // 218: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	57,  // 219: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	70,  // 220: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	43,  // 221: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	25,  // 222: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 223: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	37,  // 224: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	34,  // 225: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	32,  // 226: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	92,  // 227: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	88,  // 228: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	90,  // 229: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	76,  // 230: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	80,  // 231: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	82,  // 232: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	85,  // 233: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	97,  // 234: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	66,  // 235: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	69,  // 236: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	73,  // 237: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	54,  // 238: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	58,  // 239: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	58,  // 240: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	99,  // 241: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	103, // 242: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	105, // 243: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	107, // 244: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	111, // 245: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	118, // 246: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	58,  // 247: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	71,  // 248: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	221, // [221:249] is the sub-list for method output_type
+	193, // [193:221] is the sub-list for method input_type
+	193, // [193:193] is the sub-list for extension type_name
+	193, // [193:193] is the sub-list for extension extendee
+	0,   // [0:193] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }

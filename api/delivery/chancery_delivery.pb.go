@@ -120,7 +120,9 @@ type AcknowledgeRequest struct {
 	Probes   []string `protobuf:"bytes,4,rep,name=probes,proto3" json:"probes,omitempty"`
 	SpiffeId string   `protobuf:"bytes,5,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
 	// What the CSI driver's memory limit does to the volume's CRLs; empty if they fit.
-	ShortCrls     string `protobuf:"bytes,6,opt,name=short_crls,json=shortCrls,proto3" json:"short_crls,omitempty"`
+	ShortCrls string `protobuf:"bytes,6,opt,name=short_crls,json=shortCrls,proto3" json:"short_crls,omitempty"`
+	// What crl.pem lacks, if a program has read that file; otherwise empty.
+	CrlGap        string `protobuf:"bytes,10,opt,name=crl_gap,json=crlGap,proto3" json:"crl_gap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -193,6 +195,13 @@ func (x *AcknowledgeRequest) GetSpiffeId() string {
 func (x *AcknowledgeRequest) GetShortCrls() string {
 	if x != nil {
 		return x.ShortCrls
+	}
+	return ""
+}
+
+func (x *AcknowledgeRequest) GetCrlGap() string {
+	if x != nil {
+		return x.CrlGap
 	}
 	return ""
 }
@@ -539,7 +548,7 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\troot_crls\x18ӆ\x03 \x03(\fR\brootCrls\x12\x19\n" +
 	"\apod_uid\x18Ԇ\x03 \x01(\tR\x06podUid\x12!\n" +
 	"\vcrl_version\x18Ն\x03 \x01(\tR\n" +
-	"crlVersion\"\xba\x01\n" +
+	"crlVersion\"\xd3\x01\n" +
 	"\x12AcknowledgeRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12 \n" +
@@ -547,7 +556,9 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\x06probes\x18\x04 \x03(\tR\x06probes\x12\x1b\n" +
 	"\tspiffe_id\x18\x05 \x01(\tR\bspiffeId\x12\x1d\n" +
 	"\n" +
-	"short_crls\x18\x06 \x01(\tR\tshortCrls\"\x15\n" +
+	"short_crls\x18\x06 \x01(\tR\tshortCrls\x12\x17\n" +
+	"\acrl_gap\x18\n" +
+	" \x01(\tR\x06crlGap\"\x15\n" +
 	"\x13AcknowledgeResponse\";\n" +
 	"\x10ReloadingRequest\x12'\n" +
 	"\x0ftimeout_seconds\x18\x01 \x01(\rR\x0etimeoutSeconds\"\x13\n" +

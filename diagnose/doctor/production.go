@@ -26,7 +26,7 @@ func productionOf(in server.Examination) *status.Production {
 	return &status.Production{
 		Kubernetes: in.Settings.State.Kubernetes != nil, AuditStdout: in.Settings.AuditStdout,
 		LastBackup: in.Settings.LastBackup(in.State.Document.RecoveryKey),
-		Scraped:    time.Since(in.Scraped) < maxScrapeAge, Advice: crossAdvice(in),
+		Scraped:    time.Since(in.Scraped) < maxScrapeAge, Advice: append(crossAdvice(in), crlGapAdvice(in)...),
 	}
 }
 

@@ -169,6 +169,7 @@ type sink struct {
 	stopExpiry    func()            // cancels the warning that the SVID has expired
 	crlWarning    *time.Timer       // delays the warning about crlProblem
 	crlProblem    string            // the last result of checkCRLs, as text
+	crlReaders    crlReaders
 }
 
 func (s *sink) warn(err error) { warn(s.stderr, err) }
@@ -176,7 +177,7 @@ func (s *sink) warn(err error) { warn(s.stderr, err) }
 // open opens the directory of --write, unless there is none or it is open already.
 func (s *sink) open() (err error) {
 	if s.write != "" && s.writer == nil {
-		s.writer, err = svidfiles.Open(s.files)
+		s.writer, err = svidfiles.Open(s.watchingCRLs())
 	}
 	return err
 }
@@ -284,6 +285,7 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		if s.writer != nil && ack.Unconfirmed == "" {
 			ack.Unconfirmed = s.writer.Unread()
 		}
+		ack.CrlGap = s.crlReaders.report(s.writer)
 		return cmp.Or(err, all.acknowledge(ctx, ack))
 	}
 }
@@ -331,6 +333,7 @@ func (s *sink) writeFiles(r response, c svidfiles.Content) error {
 	}
 	if !c.NoCRLs {
 		s.warnAboutCRLs(r.checkCRLs(s.federated, time.Now()))
+		s.crlReaders.wrote(r, s.federated)
 	}
 	s.announce(len(c.CRLs) > 0 || c.NoCRLs)
 	return nil

@@ -23,6 +23,7 @@ func TestVersion2IsReadWholeAndWrittenAsVersion4(t *testing.T) {
 	for _, f := range e.textFields() {
 		*f.value = "of " + f.name
 	}
+	e.Clients = "" // it is newer than the recording
 	e.unknown = []field{{"ztunnel domain", "of ztunnel domain"}}
 	e.Verifiers = []VerifierCount{{"", 1, nil}, {"envoy/1.40", 2, []string{"a", "b"}}}
 	e.Sample[0].Why = NeedsAction + e.Sample[0].Why

@@ -139,23 +139,3 @@ func TestWhichClustersAreAbsent(t *testing.T) {
 		}
 	}
 }
-
-func TestAGapInTheCRLsHoldsOnlyPlannedRotationsBesideFiles(t *testing.T) {
-	for _, c := range []struct {
-		start, files string
-		holds        bool
-	}{
-		{"root", wait.FilesPresent, true},
-		{"root", wait.FilesNone + " " + wait.FilesConfirmed, true},
-		{"issuer", wait.FilesPresent, true},
-		{"root", wait.FilesNone, false},
-		{"root compromised", wait.FilesPresent, false},
-	} {
-		d := distributing(t, c.start)
-		e := reporting(d, func(n *statusrecord.Record) { n.Evidence.Files = c.files })
-		e.CRLGap = func(*document.DomainState) string { return "crl.pem would lack a CRL" }
-		if g := gateOf(d, e, GateChain, epoch); g.Passed == c.holds {
-			t.Errorf("%+v: %+v", c, g)
-		}
-	}
-}

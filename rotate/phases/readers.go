@@ -216,7 +216,9 @@ func (v *view) recordSpread(s *document.DomainState, gates []Gate) bool {
 	if !followsFiles && (!distributes || v.e.Floor <= 0) {
 		return false
 	}
-	published := !distributes || (passed(GateReplicas) && len(v.e.Unpublished) == 0)
+	// While the gate chain holds, a CRL may still have to be added.
+	awaitsChain := slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == GateChain && !g.Passed })
+	published := !distributes || (passed(GateReplicas) && len(v.e.Unpublished) == 0 && !awaitsChain)
 	// The gate consumers also ends the wait for a record that cannot change, as that of a dead replica.
 	written := !followsFiles || passed(GateConsumers) || (!v.hasSilentReplica() && !v.hasFiles(wait.FilesPending))
 	switch started := !v.r.Spread.IsZero(); {

@@ -80,6 +80,10 @@ func TestCRLFileMustCoverEveryCA(t *testing.T) {
 			!strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
+		// No peer need be under another root of the CA yet.
+		if gap := r.gapInUse(c.federated, now.Add(c.later)); (gap == "") != (c.want == "" || c.second != nil) {
+			t.Errorf("%s: the gap that affects peers is %q", name, gap)
+		}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -77,5 +78,43 @@ func TestARootWithoutACRLNeedsForceWhileFilesAreInUse(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// The files come into use only after the start, so the gate has to hold the rotation.
+func TestTheWaitForACRLEnds(t *testing.T) {
+	for _, end := range []string{"CRL", "force", "expiry"} {
+		bubble(t, func(t *testing.T) {
+			w := newWorld(t, "a", nil)
+			a := w.makeLeader("a")
+			root := pkitest.New(t, "corp", nil)
+			file := filepath.Join(t.TempDir(), "root.pem")
+			must(0, os.WriteFile(file, []byte(pkitest.PEM(root)), 0o600))
+			crls := new(fileCRLs)
+			a.m.config.FileCRLs = crls
+			old := must(a.k.Document().Active(td, document.KindRoot))
+			p := &Replacement{Root: old.ID, With: file, Reason: document.ReasonRequested}
+			must(0, a.m.startReplacement(t.Context(), p))
+			w.runUntil("a", document.PhaseDistribute)
+			w.acknowledge("a")
+			record := w.records["a"]
+			record.Evidence.Files = wait.FilesConfirmed
+			w.records["a"] = record
+			if !a.m.awaitsChain(w.state().Rotation) {
+				t.Fatalf("the gates are %+v", a.m.Status().Gates)
+			}
+			switch end {
+			case "CRL":
+				crls.supply(root, time.Hour)
+			case "force":
+				p.Force = true
+				must(0, w.makeLeader("a").m.steerReplacement(t.Context(), p))
+			case "expiry": // of the generated root, under which the server renews the old issuer
+				time.Sleep(time.Until(must(old.X509()).NotAfter) - 2*a.m.config.LeafTTL)
+			}
+			if a.m.awaitsChain(w.state().Rotation) {
+				t.Errorf("after the %s, the gates are %+v", end, a.m.Status().Gates)
+			}
+		})
 	}
 }

@@ -31,8 +31,8 @@
 // planned change of the chain must not open a gap in a file that has none:
 //
 //   - `rotate start`, `trust migrate start` and `rotation.replace` refuse, unless they are forced.
-//   - A rotation that starts by itself, or whose intermediates become known only later, waits at the gate chain. So does
-//     a cluster's, which its parent's `--force` does not override.
+//   - A rotation that starts by itself, or whose intermediates become known only later, waits at the gate chain. So
+//     does a cluster's, which its parent's `--force` does not override.
 //   - An issuer that arrives outside a rotation stays prepared, and the finding chain.unsupported says why.
 //
 // Each wait ends when the old issuer is about to expire, as above. Under a generated root, it ends three times
@@ -96,13 +96,13 @@
 // While the rotation waits for an issuer under an external new root, an import or a parent can renew the old issuer,
 // but only after a third of that issuer's lifetime has passed.
 //
-// Without a deadline, the leader skips the absent consumers ten minutes after the start, or after the taint if a planned
-// rotation has turned into this one. It records that skip under the name `policy`, and each replica names its absent
-// consumers in the audit log. Package rotate/evidence says who is absent. A cluster is absent once it has not reported
-// for ten minutes, unless it waits for a new join token. Each cluster counts the time for its own consumers from the
-// start of its own rotation. Lost replicas count as absent a minute after they were declared dead, if they served only
-// agents. Live replicas, siblings, SPIRE, downstream servers that do not follow, and the gate readers still hold the
-// rotation.
+// Without a deadline, the leader skips the absent consumers ten minutes after the start, or after the taint if a
+// planned rotation has turned into this one. It records that skip under the name `policy`, and each replica names its
+// absent consumers in the audit log. Package rotate/evidence says who is absent. A cluster is absent once it has not
+// reported for ten minutes, unless it waits for a new join token. Each cluster counts the time for its own consumers
+// from the start of its own rotation. Lost replicas count as absent a minute after they were declared dead, if they
+// served only agents. Live replicas, siblings, SPIRE, downstream servers that do not follow, and the gate readers still
+// hold the rotation.
 //
 // The deadline can be up to 7 days ahead, and has no effect while the rotation is paused. So that healthy workloads
 // lose no request, replicas and connected agents still get a grace period of 30 seconds in each of distribute, activate

@@ -35,7 +35,8 @@ func AbsentUntil(s *document.DomainState, now time.Time) time.Time {
 		return time.Time{}
 	}
 	start := r.Started
-	if from := s.Get(document.KindIssuer, r.FromIssuer); from != nil && from.Tainted != nil && !from.Tainted.After(now) {
+	from := s.Get(document.KindIssuer, r.FromIssuer)
+	if from != nil && from.Tainted != nil && !from.Tainted.After(now) {
 		start = clock.Later(start, *from.Tainted)
 	}
 	return start.Add(AbsentWait)
@@ -44,8 +45,8 @@ func AbsentUntil(s *document.DomainState, now time.Time) time.Time {
 // leavesAbsent reports whether the rotation has stopped waiting for absent consumers.
 func (v *view) leavesAbsent() bool { return slices.Contains(v.r.Skips(), wait.AbsentConsumers) }
 
-// skipAbsent stores the skip once it is due, and returns its event. It first lets a new phase settle, so that a rotation
-// which waits for nobody records no skip.
+// skipAbsent stores the skip once it is due, and returns its event. It first lets a new phase settle, so that a
+// rotation which waits for nobody records no skip.
 func (v *view) skipAbsent(s *document.DomainState, gates []Gate) []Action {
 	until := AbsentUntil(v.s, v.now)
 	if until.IsZero() || v.now.Before(clock.Later(until, v.r.Since.Add(settleTime))) || v.leavesAbsent() {

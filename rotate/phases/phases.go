@@ -48,7 +48,7 @@ type Evidence struct {
 	CRLGap func(*document.DomainState) string
 	// HasClusters is set if pods can call the servers, so that a consumer of which there is no record may be a proxy.
 	HasClusters bool
-	// NewLeader is set while the leader has led for less than ReturnTime. Clusters may have had no replica to report to.
+	// NewLeader is set while the leader has led for less than ReturnTime. Clusters may have had none to report to.
 	NewLeader bool
 	// TokenTTL is the longest lifetime of a JWT-SVID.
 	TokenTTL time.Duration

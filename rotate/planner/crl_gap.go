@@ -74,8 +74,9 @@ func (pl *Planner) openedGap(doc *document.Document, path []*x509.Certificate, h
 	case !known:
 		return "the server has just started, and cannot tell yet whether crl.pem would lack a CRL that it has now"
 	}
-	return fmt.Sprintf("crl.pem would lack the CRL of %s, so programs that check that file, such as nginx with ssl_crl, "+
-		"would reject every peer; add the CRL to the server's `siblings`, in an entry of its own%s", gap, seeCRLs)
+	return fmt.Sprintf("crl.pem would lack the CRL of %s, so programs that check that file, such as nginx with "+
+		"ssl_crl, would reject every peer; add the CRL to the server's `siblings`, in an entry of its own%s",
+		gap, seeCRLs)
 }
 
 // gapUnderRoot is openedGap for an external root whose issuer is not in the document. The files may have it.

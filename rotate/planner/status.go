@@ -22,8 +22,8 @@ type Status struct {
 	Domain   trust.Domain // the current trust domain
 	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
 	RemovedBy time.Time
-	// SilenceLimit is until when a consumer that does not respond may hold any phase, beyond that phase's estimate. It is
-	// zero if the estimates cover that.
+	// SilenceLimit is until when a consumer that does not respond may hold any phase, beyond that phase's estimate. It
+	// is zero if the estimates cover that.
 	SilenceLimit time.Time
 	Undo         *document.Undo // the root that an undo could return to; nil if there is none; read-only
 	// Cross is the cross-certificate of the root in use; nil if there is none to serve.

@@ -65,7 +65,7 @@ func rotationOperations() []operation {
 		{"fix-sources", "<ca>", "", at(func(s *sim, c *site, _ []string) bool { return s.fixSources(c) })},
 
 		{"rotate-issuer", "<ca> [flags]", "issuer rotation", at((*sim).rotateIssuer)},
-		{"new-issuer", "<ca>", "external issuer", at((*sim).newIssuer)},
+		{"new-issuer", "<ca> [lifetime]", "external issuer", at((*sim).newIssuer)},
 		{"renew-source", "<ca> <same|twin|rekey>", "external issuer", at((*sim).renewSource)},
 		{"readmit", "<ca>", "compromise", at((*sim).readmitRoot)},
 		{"rotate-root", "<ca> <source> [flags]", "root rotation", at((*sim).rotateRoot)},

@@ -167,8 +167,9 @@ func (s *sim) importIssuer(source *world.Source, run func(...string) reply) repl
 	return run("authority", "import", file)
 }
 
-// newIssuer replaces an issuer that the server does not sign itself: by an import, or by new plugged-in files.
-func (s *sim) newIssuer(c *site, _ []string) bool {
+// newIssuer replaces an issuer that the server does not sign itself: by an import, or by new plugged-in files. For
+// those, it takes an optional lifetime.
+func (s *sim) newIssuer(c *site, args []string) bool {
 	source := c.Source
 	if ids, ok := s.roots(c); ok && source.Parented() && c.sources[ids.wanted] != nil { // as after an undo
 		source = c.sources[ids.wanted]
@@ -177,7 +178,11 @@ func (s *sim) newIssuer(c *site, _ []string) bool {
 	case "offline":
 		return s.importIssuer(source, func(args ...string) reply { return s.run(c, args...) }).stored()
 	case "files":
-		source.Signer = pkitest.New(s.T, s.newName("middle"), source.Root)
+		source.Signer = pkitest.New(s.T, s.newName("middle"), source.Root, func(spec *pkitest.Spec) {
+			if len(args) > 0 {
+				spec.NotAfter = time.Now().Add(s.duration(args[0]))
+			}
+		})
 		source.Supply(nil, c.Replicas...)
 		s.wait(10 * time.Second) // the servers read their files every 5 s
 		return true

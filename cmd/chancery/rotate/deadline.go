@@ -93,8 +93,8 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 	if t := x.TrustedUntil; t != nil {
 		l.add("THE STOLEN KEY MAY STAY TRUSTED for up to %s, until %s.", s.until(*t), text.Time(*t))
 	} else if estimate := x.PhaseEstimate; estimate != nil && *estimate >= 1 {
-		l.add("THE STOLEN KEY MAY STAY TRUSTED for as long as a running consumer lags. Phase %s alone may take up to %s.",
-			x.Phase, health.Span(time.Duration(*estimate*float64(time.Second))))
+		l.add("THE STOLEN KEY MAY STAY TRUSTED for as long as a running consumer lags. Phase %s alone "+
+			"may take up to %s.", x.Phase, health.Span(time.Duration(*estimate*float64(time.Second))))
 	} else {
 		l.add("The stolen key stays trusted for as long as a running consumer lags.")
 	}

@@ -149,9 +149,10 @@ func startCommand(c *Caller) *cobra.Command {
 		Short: "Start a rotation", Args: cli.NoArgs,
 		Long: "Starts a rotation and returns. Run `chancery rotate plan` first, and `chancery rotate status -w` to " +
 			"watch.\nOnly one runs at a time. With --reason compromised it preempts any other, taints the old key " +
-			"permanently, and\nreplaces its certificates at once. It then waits at most 10 minutes for consumers that " +
-			"are disconnected or have\nexited. Running proxies that cannot be told to renew still hold it; --deadline " +
-			"limits every wait.\nWith --root, an external root can then never return. If only an issuer's key was " +
+			"permanently, and\nreplaces its certificates at once. It then waits at most 10 minutes for consumers " +
+			"that are disconnected or have\nexited. Running proxies that cannot be told to renew still hold it; " +
+			"--deadline limits every wait.\n" +
+			"With --root, an external root can then never return. If only an issuer's key was " +
 			"stolen, pass --issuer and\n--new-root, so that `chancery rotate readmit` can allow that root again later.",
 	})
 }

@@ -85,13 +85,8 @@ func TestNewRootBesideNginxWithCRLs(t *testing.T) {
 	serves("while the rotation waits")
 
 	server.declare(t, entry("first", first)+", "+entry("second", second))
-	Eventually(t, waitTimeout, "the rotation is the files' no more", func() error {
-		_, stderr, err := Run(t, "", "rotate", "start", "--root", "--now", "--new-root", rootFile, "-c", server.Config)
-		if err != nil && !strings.Contains(stderr, "is in progress") {
-			return errors.New(stderr)
-		}
-		return nil
-	})
+	server.says(t, "has started", "rotate", "start", "--root", "--now", "--new-root", rootFile)
+	MustRun(t, "rotate", "skip", "--id", "/ns/foo/sa/web", "--because", "the test fetched an SVID", "-c", server.Config)
 	server.says(t, ": done at", "rotate", "status")
 	serves("under the second root")
 }

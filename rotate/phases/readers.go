@@ -187,10 +187,15 @@ func (v *view) hasUnconfirmedFiles() bool {
 
 // ReportsFiles reports whether the record of a live replica has files whose use nothing confirms.
 func ReportsFiles(d *document.Document, records []statusrecord.Record) bool {
+	return reportsFiles(d, records, wait.FilesPresent)
+}
+
+// reportsFiles reports whether the record of a live replica has a word in Evidence.Files.
+func reportsFiles(d *document.Document, records []statusrecord.Record, word string) bool {
 	v := &view{e: Evidence{StatusRecords: records}}
 	return slices.ContainsFunc(d.Live(), func(l document.LogState) bool {
 		n := v.record(l.Replica)
-		return n != nil && n.Evidence.HasFiles(wait.FilesPresent)
+		return n != nil && n.Evidence.HasFiles(word)
 	})
 }
 
@@ -211,7 +216,9 @@ func (v *view) recordSpread(s *document.DomainState, gates []Gate) bool {
 	if !followsFiles && (!distributes || v.e.Floor <= 0) {
 		return false
 	}
-	published := !distributes || (passed(GateReplicas) && len(v.e.Unpublished) == 0)
+	// While the gate chain holds, a CRL may still have to be added.
+	awaitsChain := slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == GateChain && !g.Passed })
+	published := !distributes || (passed(GateReplicas) && len(v.e.Unpublished) == 0 && !awaitsChain)
 	// The gate consumers also ends the wait for a record that cannot change, as that of a dead replica.
 	written := !followsFiles || passed(GateConsumers) || (!v.hasSilentReplica() && !v.hasFiles(wait.FilesPending))
 	switch started := !v.r.Spread.IsZero(); {

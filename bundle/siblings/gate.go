@@ -33,6 +33,7 @@ func (s *Set) others(own *document.DomainState, now time.Time) (all []other) {
 	for _, src := range s.sources {
 		switch o := src.other(); {
 		case o.itself(): // this CA's own entry in a shared list
+		case o.known.awaitsRoot(): // nothing under the present roots
 		case !o.fresh && o.known.expired(now): // its issuers have expired
 		case src.Server == "" && o.known.onlyAbove(own): // its files stand for no other issuer
 		default:

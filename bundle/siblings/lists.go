@@ -113,6 +113,22 @@ func (l *Lists) verifyUpTo(most int, b *trust.Bundle, skipUntrusted bool, now ti
 	return trust.NewCRLs(b, ders, issuers, now)
 }
 
+// underOtherRoot reports whether the lists have roots of their own under which they verify, and b has none of those.
+// Lists that merely fail to verify may be those of a real sibling, with a certificate missing.
+func (l *Lists) underOtherRoot(b *trust.Bundle, now time.Time) bool {
+	certificates, _ := collect.TryMap(l.Issuers, x509.ParseCertificate) // without them, there is no root
+	roots := pki.SelfSignedOf(certificates)
+	trusted := func(root *x509.Certificate) bool {
+		return slices.ContainsFunc(b.All(), func(c *x509.Certificate) bool { return pki.SameCA(c, root) })
+	}
+	other, err := trust.NewBundle(b.Domain(), 0, roots)
+	if err != nil || slices.ContainsFunc(roots, trusted) {
+		return false
+	}
+	_, err = l.verify(other, false, now)
+	return err == nil
+}
+
 // signers returns the certificates of the CRLs' issuers.
 func (l *Lists) signers() []*x509.Certificate {
 	crls, _ := collect.TryMap(l.CRLs, x509.ParseRevocationList) // lists that do not parse are never used

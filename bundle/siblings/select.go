@@ -183,6 +183,9 @@ func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) 
 		s.Disabled = append(s.Disabled, fmt.Sprintf("sibling %s is declared with noCRL", src.Name))
 		return nil
 	}
+	if st.awaitsRoot() {
+		return nil
+	}
 	why := "they have not been loaded yet"
 	if st.err != nil {
 		why = fmt.Sprintf("updates have failed since %s: %v", text.Time(st.since), st.err)

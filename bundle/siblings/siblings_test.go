@@ -200,6 +200,21 @@ func TestSiblingWithAnotherRootToo(t *testing.T) {
 	}
 }
 
+// Before a rotation, an admin supplies the next root's CRL. That must not lift the revocations meanwhile.
+func TestAnEntryForAFutureRootKeepsTheProxiesCRLs(t *testing.T) {
+	w := newWorld(t)
+	next := newCA("next root", nil)
+	s := Open([]Config{w.file}, w.env)
+	selected := func() *Selection { return s.Select(w.own.lists(1, 7), w.bundle, Topology{}, time.Now()) }
+	w.write(t, s, Lists{CRLs: w.east.lists(1).CRLs, Issuers: [][]byte{next.cert.Raw}})
+	expect(t, "a real sibling without its certificate", selected(), 0, "has no usable CRLs")
+	w.write(t, s, join(next.lists(1), newCA("between", next).lists(1)))
+	expect(t, "before the rotation", selected(), 1, "")
+	w.bundle = must(trust.NewBundle(w.bundle.Domain(), 2, []*x509.Certificate{w.root.cert, next.cert}))
+	s.sources[0].poll(t.Context())
+	expect(t, "once the root is trusted", selected(), 3, "")
+}
+
 func TestChecksForIstio(t *testing.T) {
 	w := newWorld(t)
 	own := w.own.lists(1)

@@ -55,7 +55,7 @@ func (s *Set) AddSidecars(out *Selection, own *document.DomainState, b *trust.Bu
 	for _, src := range s.sources {
 		o := src.other()
 		switch {
-		case o.itself() || o.NoCRL:
+		case o.itself() || o.NoCRL || o.known.awaitsRoot():
 			continue
 		case o.Server == "" && o.known.onlyAbove(own):
 			supplied = true

@@ -117,7 +117,13 @@ func (s *state) signerOf(crl *x509.RevocationList) *x509.Certificate {
 	return collect.Find(s.signers, signed)
 }
 
-var errNoCRLs = errors.New("its server has no CRLs; see `chancery status` there")
+var (
+	errNoCRLs    = errors.New("its server has no CRLs; see `chancery status` there")
+	errOtherRoot = errors.New("its files have a root that this CA does not trust yet, and are unused until it does")
+)
+
+// awaitsRoot reports whether the entry is for a future root. No proxy accepts a peer under that, so none needs its CRLs.
+func (s *state) awaitsRoot() bool { return s.good == nil && errors.Is(s.err, errOtherRoot) }
 
 // Open loads the cached CRLs. The configs must have passed Check.
 func Open(configs []Config, env Env) *Set {
@@ -275,7 +281,11 @@ func (s *source) check(next, last *Lists) error {
 	}
 	now := time.Now()
 	remote := s.Server != ""
-	if _, err := next.current(b, remote, now); err != nil || last == nil {
+	_, err = next.current(b, remote, now)
+	if err != nil && !remote && next.underOtherRoot(b, now) {
+		return errOtherRoot
+	}
+	if err != nil || last == nil {
 		return err
 	}
 	before, err := last.verify(b, true, now)

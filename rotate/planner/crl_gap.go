@@ -75,7 +75,7 @@ func (pl *Planner) openedGap(doc *document.Document, path []*x509.Certificate, h
 		return "the server has just started, and cannot tell yet whether crl.pem would lack a CRL that it has now"
 	}
 	return fmt.Sprintf("crl.pem would lack the CRL of %s, so programs that check that file, such as nginx with "+
-		"ssl_crl, would reject every peer; add the CRL to the server's `siblings`, in an entry of its own%s",
+		"ssl_crl, would reject every peer; add the CRL and the root to `siblings`, in an entry of their own%s",
 		gap, seeCRLs)
 }
 

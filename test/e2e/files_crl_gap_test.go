@@ -27,7 +27,7 @@ func TestNewRootBesideNginxWithCRLs(t *testing.T) {
 	address := process.FreeAddr(t)
 	first := authority(t, "first", p256(t), nil)
 	second := authority(t, "second", p256(t), nil)
-	// entry returns an entry of `siblings` with the CRLs of some roots.
+	// entry returns an entry of `siblings` with some roots and their CRLs.
 	entry := func(name string, roots ...*testCA) string {
 		list := &x509.RevocationList{
 			Number: big.NewInt(1), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour),
@@ -37,7 +37,7 @@ func TestNewRootBesideNginxWithCRLs(t *testing.T) {
 			ders = append(ders, pkitest.Must(x509.CreateRevocationList(rand.Reader, list, root.cert, root.key)))
 		}
 		file := filepath.Join(dir, name+".pem")
-		writeFile(t, file, string(pki.EncodeCRLs(ders)), 0o600)
+		writeFile(t, file, string(pki.EncodeCRLs(ders))+certsPEM(roots...), 0o600)
 		return fmt.Sprintf("{name: %s, files: [%s]}", name, file)
 	}
 	server := startSiblingCA(t, first, "east")

@@ -61,9 +61,13 @@ func CheckLabels(labels map[string]string) error {
 
 // ParseLabels reads labels as the downward API writes them: lines KEY="VALUE".
 func ParseLabels(data []byte) (map[string]string, error) {
+	content, err := infile.Text(data)
+	if err != nil {
+		return nil, err
+	}
 	labels := map[string]string{}
 	n := 0
-	for line := range strings.Lines(infile.Text(data)) {
+	for line := range strings.Lines(content) {
 		n++
 		if line = strings.TrimRight(line, "\r\n"); line == "" {
 			continue

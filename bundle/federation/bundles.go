@@ -122,7 +122,10 @@ func (r *configuredRelationship) readBootstrap() (*spiffebundle.Bundle, error) {
 		return nil, fmt.Errorf("bootstrap: %w; put the bundle of %s there, or run `chancery trust import %s FILE`",
 			err, r.Domain, r.Domain)
 	}
-	b, err := spiffebundle.Parse(r.Domain, infile.UTF8(data))
+	if data, err = infile.UTF8(data); err != nil {
+		return nil, fmt.Errorf("bootstrap %s: %w", r.bootstrap, err)
+	}
+	b, err := spiffebundle.Parse(r.Domain, data)
 	if err != nil {
 		return nil, fmt.Errorf("bootstrap %s: %w", r.bootstrap, err)
 	}

@@ -15,8 +15,14 @@ import (
 
 // ParseBundle parses a file with a SPIFFE bundle in JSON, or with roots in PEM, DER or base64.
 func ParseBundle(td trust.Domain, data []byte) (*spiffebundle.Bundle, error) {
-	if content := bytes.TrimSpace(infile.UTF8(data)); bytes.HasPrefix(content, []byte("{")) {
-		return spiffebundle.Parse(td, content)
+	content, _ := infile.UTF8(data) // DER is not text; ParsePEM refuses other data with NUL bytes
+	if content = bytes.TrimSpace(content); bytes.HasPrefix(content, []byte("{")) {
+		b, err := spiffebundle.Parse(td, content)
+		if err != nil && bytes.Contains(content, []byte("-----BEGIN CERTIFICATE")) {
+			return nil, fmt.Errorf("bundle of %s: this is PEM inside JSON, not a SPIFFE bundle; extract the roots, "+
+				"as with `jq -r .data.certificate` for Vault or `jq -r '.Roots[].RootCert'` for Consul", td)
+		}
+		return b, err
 	}
 	b, err := spiffebundle.ParsePEM(td, data)
 	if errors.Is(err, pki.ErrNoObject) {

@@ -37,12 +37,20 @@ func TestParseReadsEverySavedForm(t *testing.T) {
 }
 
 func TestParseNamesTheWrongKindOfFile(t *testing.T) {
+	root := pkitest.PEM(pkitest.New(t, "root", nil))
+	wide := func(text string) string { return strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
 	for data, want := range map[string]string{
 		string(pkitest.Must(spiffebundle.MarshalMap(&spiffebundle.Bundle{Domain: partner}))): `it is a bundle map; ` +
 			"extract one bundle with `jq '.trust_domains[\"b.example\"]'`",
 		"":                               "expected a JSON object, or roots in PEM, DER or base64",
 		"keys: []":                       "expected a JSON object, or roots in PEM, DER or base64",
 		pkitest.KeyPEM(pkitest.NewKey()): "expected a CERTIFICATE",
+
+		fmt.Sprintf(`{"data": {"certificate": %q}}`, root): "PEM inside JSON",
+		fmt.Sprintf(`{"Roots": [{"RootCert": %q}]}`, root): "PEM inside JSON",
+		wide(root):           "UTF-16 without a byte order mark",
+		wide(`{"keys": []}`): "UTF-16 without a byte order mark",
+		root + wide(root):    "UTF-16 without a byte order mark",
 	} {
 		if _, err := ParseBundle(partner, []byte(data)); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)

@@ -60,8 +60,11 @@ func decode(data []byte) ([]byte, error) {
 			return nil, fmt.Errorf("it is damaged: decompressing: %w", err)
 		}
 	}
-	data = bytes.TrimSpace(infile.UTF8(data))
+	data, err := infile.UTF8(data)
+	data = bytes.TrimSpace(data)
 	switch {
+	case err != nil:
+		return nil, fmt.Errorf("not a state export: %w", err)
 	case len(data) == 0:
 		return nil, errors.New("not a state export: it is empty")
 	case bytes.HasPrefix(data, []byte("H4sI")): // the start of gzip data in base64

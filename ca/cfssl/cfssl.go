@@ -51,8 +51,12 @@ func Import(data []byte, name string) ([]Profile, error) {
 	if len(data) > MaxBytes {
 		return nil, fmt.Errorf("file is larger than %d bytes", MaxBytes)
 	}
+	data, err := infile.UTF8(data)
+	if err != nil {
+		return nil, err
+	}
 	var f file
-	if err := decode(infile.UTF8(data), &f); err != nil {
+	if err := decode(data, &f); err != nil {
 		return nil, err
 	}
 	chosen := f.Signing.Profiles

@@ -146,7 +146,11 @@ func ReadCopy(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text := strings.TrimSpace(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(infile.Text(data)))
+	text, err := infile.Text(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	text = strings.TrimSpace(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text))
 	if text == "" {
 		return nil, fmt.Errorf("%s is empty", path)
 	}

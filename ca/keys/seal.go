@@ -64,8 +64,13 @@ func LoadSealer(path string) (*Sealer, error) {
 // ParseSealer reads sealing keys in base64, one per line. The first seals, and all of them open, so that the key can be
 // rotated. path names their origin in messages.
 func ParseSealer(text, path string) (*Sealer, error) {
+	text, err := infile.Text([]byte(text))
+	if err != nil {
+		return nil, fmt.Errorf("sealing key file %s must contain one base64-encoded %d-byte key per line: %w",
+			path, keyBytes, err)
+	}
 	var all []*Sealer
-	for line := range strings.FieldsSeq(infile.Text([]byte(text))) {
+	for line := range strings.FieldsSeq(text) {
 		key, err := base64.StdEncoding.DecodeString(line)
 		if err != nil || len(key) != keyBytes {
 			return nil, fmt.Errorf(

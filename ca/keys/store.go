@@ -121,7 +121,11 @@ func ReadSecret(what, path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return singleLine(what, path, infile.Text(data))
+	text, err := infile.Text(data)
+	if err != nil {
+		return "", fmt.Errorf("%s %s: %w", what, path, err)
+	}
+	return singleLine(what, path, text)
 }
 
 // singleLine strips the line ending from a secret, and rejects one that is empty or has several lines.

@@ -87,10 +87,13 @@ func parseKeySet(data []byte) (set keySet, skipped []string, err error) {
 	if len(data) > maxKeySet {
 		return nil, nil, fmt.Errorf("the key set is larger than %d bytes", maxKeySet)
 	}
+	if data, err = infile.UTF8(data); err != nil {
+		return nil, nil, fmt.Errorf("not a JSON Web Key Set: %w", err)
+	}
 	var raw struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
-	if err := json.Unmarshal(infile.UTF8(data), &raw); err != nil {
+	if err := json.Unmarshal(data, &raw); err != nil {
 		return nil, nil, errors.New("not a JSON Web Key Set; expected {\"keys\": [...]}")
 	}
 	if len(raw.Keys) > maxKeys {

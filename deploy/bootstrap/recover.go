@@ -103,12 +103,16 @@ func (k *cluster) setKeys(ctx context.Context, c Config, fields map[string]any) 
 // theftOf reads the description of a theft from the admin's Secret, whose keys are since and, optionally, ticket and
 // force.
 func theftOf(c Config, source *corev1.Secret) (t backup.Theft, err error) {
-	for field := range source.Data {
+	values := map[string]string{}
+	for field, data := range source.Data {
 		if field != "since" && field != "ticket" && field != "force" {
 			return t, fmt.Errorf("it has the key %.40q; expected since, and optionally ticket and force", field)
 		}
+		if values[field], err = infile.Text(data); err != nil {
+			return t, fmt.Errorf("its key %s: %w", field, err)
+		}
 	}
-	value := func(field string) string { return strings.TrimSpace(infile.Text(source.Data[field])) }
+	value := func(field string) string { return strings.TrimSpace(values[field]) }
 	if value("since") == "" {
 		return t, errors.New("it lacks the key since: the earliest time at which the server may have been stolen")
 	}

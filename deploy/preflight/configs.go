@@ -17,6 +17,10 @@ func (c *check) configs(ctx context.Context) error {
 	if err := c.CheckConfigs(ctx, c.plan()); err != nil {
 		c.report(Failed, err.Error(), "correct that key in server.config, agent.config or the config of its feature")
 	}
+	for _, file := range c.Values.utf16Files {
+		c.report(Warning, "the values in "+file+" are in UTF-16, which Helm 3 reads and Helm 4 refuses",
+			"save the file as UTF-8")
+	}
 	return c.pass("the configs are valid; the files and services that they name were not checked")
 }
 

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"regexp"
@@ -46,6 +47,18 @@ func TestConfigVerdictMatchesTheChart(t *testing.T) {
 			if (err == nil) != (c.key == "") || !strings.Contains(fmt.Sprint(err), c.key) {
 				t.Errorf("%q: %s says %v, want %q", c.set, who, err, c.key)
 			}
+		}
+	}
+}
+
+func TestValuesInUTF16GetAWarning(t *testing.T) {
+	for values, want := range map[string]Status{"{}": Passed, "\ufeff{}": Passed, "\xff\xfe{\x00}\x00": Warning} {
+		c := &check{Install: Install{
+			Values:       load(t, Sources{Files: []string{"-"}, Stdin: strings.NewReader(values)}),
+			CheckConfigs: func(context.Context, *dependents.Plan) error { return nil },
+		}}
+		if err := c.configs(t.Context()); err != nil || len(c.results) != 1 || c.results[0].Status != want {
+			t.Errorf("%q: got %v, %v; want the status %s", values, c.results, err, want)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +19,8 @@ import (
 
 // Values are the chart values that the checks depend on.
 type Values struct {
+	utf16Files []string // the files of values that are in UTF-16
+
 	TrustDomain, StateNamespace, RestoreFrom string
 	OpenShift                                any // true, false or "auto"
 
@@ -163,7 +166,10 @@ type Sources struct {
 func (s Sources) Load() (v Values, err error) {
 	given := fields{}
 	for _, file := range s.Files {
-		layer, err := s.read(file)
+		layer, isUTF16, err := s.read(file)
+		if isUTF16 {
+			v.utf16Files = append(v.utf16Files, file)
+		}
 		if err != nil {
 			return v, fmt.Errorf("reading values %s: %w", file, err)
 		}
@@ -205,12 +211,13 @@ func (s Sources) Load() (v Values, err error) {
 	return v, err
 }
 
-func (s Sources) read(file string) (fields, error) {
+func (s Sources) read(file string) (_ fields, isUTF16 bool, _ error) {
 	data, err := infile.ReadOrStdin(file, s.Stdin, yamldoc.MaxFile)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	return parseValues(data)
+	values, err := parseValues(data)
+	return values, bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff")), err
 }
 
 // parseValues merges the documents of a file, as Helm 4 does.

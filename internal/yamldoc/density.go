@@ -53,7 +53,11 @@ func checkFile(data []byte) error {
 
 // CheckConfig returns an error if a file that another library parses exceeds the limits of One.
 func CheckConfig(data []byte) error {
-	return new(expansion).add(part{1, plain(data)}, MaxConfigEntries)
+	data, err := plain(data)
+	if err != nil {
+		return err
+	}
+	return new(expansion).add(part{1, data}, MaxConfigEntries)
 }
 
 func tooDense(p part, limit int) error {

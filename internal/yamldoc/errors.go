@@ -59,6 +59,8 @@ func DecodingError(err error) error {
 		return fmt.Errorf("%s: %w", field, own)
 	}
 	switch {
+	case errors.Is(e, json.ErrUnknownName) && strings.Contains(e.JSONPointer.LastToken(), noBreakSpace):
+		return fmt.Errorf("unknown field %q: %s", field, hasNoBreakSpace)
 	case errors.Is(e, json.ErrUnknownName):
 		known := fieldNames(e.GoType)
 		if meant := text.Nearest(e.JSONPointer.LastToken(), known); meant != "" {

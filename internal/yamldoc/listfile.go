@@ -21,6 +21,10 @@ type ListFile struct {
 // Values returns each document of a file as JSON. A document with more than MaxObjectEntries is returned in pieces:
 // first the document without its items, and then a list of one item for each item.
 func (f ListFile) Values(data []byte) ([][]byte, error) {
+	data, err := plain(data)
+	if err != nil {
+		return nil, err
+	}
 	documents := split(data, f.MaxItems)
 	if len(documents) > f.MaxItems {
 		return nil, tooMany(documents[f.MaxItems].line, f.MaxItems)

@@ -78,9 +78,13 @@ func Read(data []byte) ([]Document, error) {
 	return all, nil
 }
 
-// One returns the only document of a file as JSON, null if it has none. A second one is an error; each error is an
-// *Error.
+// One returns the only document of a file as JSON, null if it has none. A second one is an error. Its errors are those
+// of Read.
 func One(data []byte) ([]byte, error) {
+	data, err := plain(data)
+	if err != nil {
+		return nil, err
+	}
 	switch parts := split(data, 1); len(parts) {
 	case 0:
 		return []byte("null"), nil
@@ -110,6 +114,10 @@ func eachPart(data []byte, each func(part, *expansion) error) error {
 	if err := checkFile(data); err != nil {
 		return err
 	}
+	data, err := plain(data)
+	if err != nil {
+		return err
+	}
 	parts := split(data, MaxDocuments)
 	if len(parts) > MaxDocuments {
 		return tooMany(parts[MaxDocuments].line, MaxDocuments)
@@ -130,14 +138,14 @@ func tooMany(line, limit int) error {
 var newline = []byte("\n")
 
 // plain returns a file's text in UTF-8, with every line break as a single line feed (YAML 1.2, section 5.4).
-func plain(data []byte) []byte {
-	data = infile.UTF8(data)
+func plain(data []byte) ([]byte, error) {
+	data, err := infile.UTF8(data)
 	for _, end := range []string{"\r\n", "\r"} {
 		if bytes.Contains(data, []byte(end)) {
 			data = bytes.ReplaceAll(data, []byte(end), newline)
 		}
 	}
-	return data
+	return data, err
 }
 
 // marker matches a line with which a document begins or ends: "---" or "...".
@@ -152,8 +160,8 @@ type part struct {
 	text []byte
 }
 
-// split cuts a file into documents at --- and ... lines, and stops when it has more than limit. Each part starts at its
-// first line with content. Documents without content are left out.
+// split cuts the result of plain into documents at --- and ... lines, and stops when it has more than limit. Each part
+// starts at its first line with content. Documents without content are left out.
 func split(data []byte, limit int) []part {
 	var parts []part
 	var current part
@@ -163,7 +171,6 @@ func split(data []byte, limit int) []part {
 		}
 		current = part{}
 	}
-	data = plain(data)
 	n := 0
 	start := 0
 	offset := 0
@@ -305,7 +312,12 @@ func (h *head) document(line, item int, text []byte) Document {
 // treats more characters than line feeds as line breaks.
 func yamlError(p part, err error) error {
 	line, message := SyntaxError(err)
-	return &Error{p.line + min(max(line-1, 0), bytes.Count(p.text, newline)), fmt.Errorf("%.1000s", message)}
+	index := min(max(line-1, 0), bytes.Count(p.text, newline))
+	if at, cause := wrongSpace(p.text, index, message); cause != "" {
+		index = at
+		message = "invalid YAML: " + cause
+	}
+	return &Error{p.line + index, fmt.Errorf("%.1000s", message)}
 }
 
 // Decode reads the document into a struct with json tags. An unknown field is an error, even if only its case is wrong.

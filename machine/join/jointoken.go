@@ -38,7 +38,11 @@ func ParseJoinToken(s string) (*adminv1.JoinTokenContent, error) {
 	if len(s) > MaxJoinToken {
 		return nil, fmt.Errorf("the join token is longer than %d bytes", MaxJoinToken)
 	}
-	s = strings.Join(strings.Fields(infile.Text([]byte(s))), "")
+	s, err := infile.Text([]byte(s))
+	if err != nil {
+		return nil, fmt.Errorf("not a join token: %w", err)
+	}
+	s = strings.Join(strings.Fields(s), "")
 	encoded, ok := strings.CutPrefix(s, joinTokenPrefix)
 	if !ok {
 		return nil, fmt.Errorf("not a join token: expected the output of `chancery join-token create`, which starts "+

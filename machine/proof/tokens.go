@@ -17,7 +17,13 @@ import (
 
 // FileToken reads an OIDC token from a file.
 func FileToken(path string) (string, error) {
-	return readFile(path, func(data []byte) (string, error) { return cleanToken(infile.Text(data)) })
+	return readFile(path, func(data []byte) (string, error) {
+		token, err := infile.Text(data)
+		if err != nil {
+			return "", err
+		}
+		return cleanToken(token)
+	})
 }
 
 // GCEToken requests an ID token of the VM's service account, with the claims about the instance, from the metadata

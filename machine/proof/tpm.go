@@ -186,9 +186,13 @@ func (t *TPM) listed(key *tpm.EndorsementKey) (claims, error) {
 
 // parseKeyList returns the labels of keys, by their hashes.
 func parseKeyList(data []byte) (map[string]string, error) {
+	content, err := infile.Text(data)
+	if err != nil {
+		return nil, err
+	}
 	labels := map[string]string{}
 	n := 0
-	for line := range strings.Lines(infile.Text(data)) {
+	for line := range strings.Lines(content) {
 		n++
 		line, _, _ = strings.Cut(line, "#")
 		fields := strings.Fields(line)

@@ -88,8 +88,11 @@ func (in *Input) Add(prefix string, data []byte) error {
 
 // split returns the documents of a file as JSON. A JSON file bypasses the YAML parser, which takes far more memory.
 func split(data []byte) ([][]byte, error) {
-	plain := bytes.TrimSpace(infile.UTF8(data))
+	plain, err := infile.UTF8(data)
+	plain = bytes.TrimSpace(plain)
 	switch n := yamldoc.Entries(plain); {
+	case err != nil:
+		return nil, err
 	case n > maxNodes:
 		return nil, fmt.Errorf("the file has %d keys and list items; the limit is %d", n, maxNodes)
 	case jsontext.Value(plain).IsValid():

@@ -50,10 +50,16 @@ func (d *Controller) openKeys() {
 func ReadJWKSRoots(file string) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	data, err := pki.ReadFile(file)
-	if err == nil && !pool.AppendCertsFromPEM(infile.UTF8(data)) {
-		err = fmt.Errorf("%s has no PEM certificate", file)
+	if err != nil {
+		return pool, err
 	}
-	return pool, err
+	if data, err = infile.UTF8(data); err != nil {
+		return pool, fmt.Errorf("%s: %w", file, err)
+	}
+	if !pool.AppendCertsFromPEM(data) {
+		return pool, fmt.Errorf("%s has no PEM certificate", file)
+	}
+	return pool, nil
 }
 
 // RootsError returns why policy.jwks.roots could not be read at the start, or nil. d may be nil.

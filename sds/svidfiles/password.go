@@ -47,5 +47,8 @@ func ReadPassword(path string) (string, error) {
 // readText reads a short text file, without the surrounding white space.
 func readText(r io.Reader) (string, error) {
 	data, err := infile.ReadAll("the file", r, maxTextFile)
-	return strings.TrimSpace(infile.Text(data)), err
+	if err == nil {
+		data, err = infile.UTF8(data)
+	}
+	return strings.TrimSpace(string(data)), err
 }

@@ -21,7 +21,11 @@ func TokenFile(path string) func(context.Context) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("reading token: %w", err)
 		}
-		token := strings.TrimSpace(infile.Text(data))
+		token, err := infile.Text(data)
+		if err != nil {
+			return "", fmt.Errorf("reading token: %s: %w", path, err)
+		}
+		token = strings.TrimSpace(token)
 		if token == "" {
 			return "", fmt.Errorf("reading token: %s is empty", path)
 		}

@@ -38,7 +38,10 @@ func ReadPin(roots string) (string, error) {
 	} else if err != nil {
 		return "", fmt.Errorf("reading the CA pin: %w", err)
 	}
-	pin, err := ParsePin(infile.Text(data))
+	pin, err := infile.Text(data)
+	if err == nil {
+		pin, err = ParsePin(pin)
+	}
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", path, err)
 	}

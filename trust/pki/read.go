@@ -31,22 +31,30 @@ var ErrNoObject = errors.New("no PEM block found, and the data is neither DER no
 func ReadFile(path string) ([]byte, error) { return infile.Read(path, MaxFileSize) }
 
 // IsBlank reports whether a file holds only white space, in any encoding that Decode reads.
-func IsBlank(data []byte) bool { return strings.TrimSpace(infile.Text(data)) == "" }
+func IsBlank(data []byte) bool {
+	s, err := infile.Text(data)
+	return err == nil && strings.TrimSpace(s) == ""
+}
 
 // Decode returns the objects in a file. It reads PEM with any line ends, indentation and surrounding text; DER, also
 // padded with 00 or FF as in a TPM; and base64 of either. A damaged block is an error, so that no part of a file is
 // skipped silently. Errors never quote the data.
 func Decode(data []byte) ([]*pem.Block, error) {
 	// The second round reads the result of decoding base64.
-	for range 2 {
+	for round := range 2 {
 		if blocks := decodeDER(data); blocks != nil {
 			return blocks, nil
 		}
-		s := strings.ReplaceAll(infile.Text(data), "\u00a0", " ") // no-break spaces come from web pages
+		s, err := infile.Text(data)
+		if err != nil && round == 0 && afterHeader(data) == nil {
+			return nil, err
+		} else if err != nil { // such as damaged DER, which was never meant as text
+			break
+		}
+		s = strings.ReplaceAll(s, "\u00a0", " ") // no-break spaces come from web pages
 		if strings.Contains(s, "-----BEGIN") {
 			return decodePEM(s)
 		}
-		var err error
 		if data, err = decodeBase64(s); err != nil {
 			break
 		}

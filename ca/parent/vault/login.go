@@ -103,7 +103,10 @@ func (p *Parent) revoke(ctx context.Context, token string) {
 func readJWT(path string) (string, error) {
 	data, err := infile.Read(path, maxJWT)
 	_, tooLarge := errors.AsType[*infile.TooLargeError](err)
-	switch token := strings.TrimSpace(infile.Text(data)); {
+	content, notText := infile.Text(data)
+	switch token := strings.TrimSpace(content); {
+	case notText != nil:
+		return "", fmt.Errorf("%s: %w", path, notText)
 	case err != nil && !tooLarge:
 		return "", fmt.Errorf("reading service-account token: %w", err)
 	case token == "" || strings.ContainsAny(token, " \r\n"):

@@ -60,7 +60,11 @@ type entry struct {
 func decode(data []byte) ([]block, error) {
 	blocks, err := pki.Decode(data)
 	if err != nil {
-		return decodeJOSE(strings.TrimSpace(infile.Text(data)), err)
+		content, notText := infile.Text(data)
+		if notText != nil {
+			return nil, err // it tells damaged DER from text with NUL bytes
+		}
+		return decodeJOSE(strings.TrimSpace(content), err)
 	}
 	all := make([]block, len(blocks))
 	var cas, roots []*x509.Certificate

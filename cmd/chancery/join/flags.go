@@ -81,7 +81,11 @@ func readToken(r io.Reader, name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("reading the join token from %s: %w", name, err)
 	}
-	token := strings.TrimSpace(infile.Text(data))
+	token, err := infile.Text(data)
+	if err != nil {
+		return "", fmt.Errorf("reading the join token from %s: %w", name, err)
+	}
+	token = strings.TrimSpace(token)
 	if token == "" {
 		return "", fmt.Errorf("%s is empty; expected a join token", name)
 	}

@@ -84,7 +84,10 @@ func checkProofCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("log check-proof: %w", err)
 			}
-			p, err := verify.DecodeProof(infile.UTF8(data))
+			if data, err = infile.UTF8(data); err != nil {
+				return fmt.Errorf("log check-proof: %s: %w", args[0], err)
+			}
+			p, err := verify.DecodeProof(data)
 			if err != nil {
 				return fmt.Errorf("log check-proof: %s: %w", args[0], err)
 			}

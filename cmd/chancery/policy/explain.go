@@ -236,10 +236,13 @@ func (q *explainFlags) token(stdin io.Reader) (string, error) {
 		in = f
 	}
 	data, err := infile.ReadAll("the token", in, maxToken)
+	if err == nil {
+		data, err = infile.UTF8(data)
+	}
 	if err != nil {
 		return "", fmt.Errorf("--jwt: %w", err)
 	}
-	return strings.TrimSpace(infile.Text(data)), nil
+	return strings.TrimSpace(string(data)), nil
 }
 
 // withoutName removes the file name from an error, because the user may have passed a token instead.

@@ -75,7 +75,10 @@ func readKeys(file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	keys, err := fetch.Public(infile.UTF8(data))
+	if data, err = infile.UTF8(data); err != nil {
+		return "", fmt.Errorf("%s: %w", file, err)
+	}
+	keys, err := fetch.Public(data)
 	if err != nil {
 		return "", fmt.Errorf("%s %w", file, err)
 	}

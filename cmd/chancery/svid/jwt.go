@@ -175,7 +175,11 @@ func readToken(ctx context.Context, in io.Reader) (string, error) {
 	if len(data) > maxTokenInput {
 		return "", fmt.Errorf("standard input has more than %d bytes; expected one JWT-SVID", maxTokenInput)
 	}
-	words := strings.Fields(infile.Text(data))
+	content, err := infile.Text(data)
+	if err != nil {
+		return "", fmt.Errorf("reading standard input: %w", err)
+	}
+	words := strings.Fields(content)
 	if len(words) == 2 && strings.EqualFold(words[0], "Bearer") {
 		words = words[1:]
 	}

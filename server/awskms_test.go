@@ -14,7 +14,6 @@ import (
 func TestAWSServer(t *testing.T) {
 	kms := keystest.StartLocalKMS(t)
 	kms.Use(t)
-	t.Setenv("AWS_MAX_ATTEMPTS", "1")
 	srv, stop := started(t, "keys: {kms: 'awskms:region=eu-central-1'}\n")
 	defer stop()
 	check := func() error {

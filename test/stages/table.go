@@ -445,7 +445,7 @@ var fullStages = []stage{{
 	Tools:  with(e2eTools, "softhsm2", "local-kms", "cfssl", "multirootca"),
 	covers: "the cloud key stores, a server on SoftHSM, cfssl as a parent, and OpenBao and other software through a root rotation",
 	Steps: []step{
-		{Packages: []string{"..."}, Tags: []string{"awskms", "gcpkms", "azurekms"}, Kind: taggedTests},
+		{Packages: []string{"..."}, Tags: []string{"awskms", "gcpkms", "azurekms"}, Kind: taggedTests, Long: true},
 		{Packages: []string{"...", "-ca/keys/pkcs11"}, Tags: []string{"pkcs11"}, Kind: taggedTests},
 		{Packages: e2e, Only: []string{"Test.*CFSSL.*", "TestOrdinarySoftwareThroughARootRotation"}, Long: true},
 	},

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/aws/ratelimit"
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/kms"
 	"github.com/aws/aws-sdk-go-v2/service/kms/types"
@@ -74,13 +73,20 @@ func awsKeyPolicy(role string) string {
 	return `{"Version":"2012-10-17","Statement":[` + admins + "," + server + "]}"
 }
 
-func (awsService) throttled(err error) bool {
-	_, sdkGaveUp := errors.AsType[ratelimit.QuotaExceededError](err) // after many throttled retries
+// throttled ignores the SDK's QuotaExceededError. That is about the SDK's own budget for retries, which an outage uses
+// up too.
+func (awsService) throttled(err error) bool { return awsCode(err) == "ThrottlingException" }
+
+// awsCode returns the code with which the service has refused a call, or "".
+func awsCode(err error) string {
 	refusal, refused := errors.AsType[interface {
 		error
 		ErrorCode() string
 	}](err)
-	return sdkGaveUp || (refused && refusal.ErrorCode() == "ThrottlingException")
+	if !refused {
+		return ""
+	}
+	return refusal.ErrorCode()
 }
 
 // awsRef matches a reference such as awskms:key-id=1234abcd-12ab-34cd-56ef-1234567890ab.
@@ -128,14 +134,10 @@ func (s awsService) destroy(ctx context.Context, ref string) error {
 func awsError(err error) error {
 	state, inState := errors.AsType[*types.KMSInvalidStateException](err)
 	_, missing := errors.AsType[*types.NotFoundException](err)
-	refusal, refused := errors.AsType[interface {
-		error
-		ErrorCode() string
-	}](err)
 	switch {
 	case missing || (inState && strings.Contains(state.ErrorMessage(), "pending deletion")):
 		return fmt.Errorf("%w: %w", keys.ErrNotFound, err)
-	case inState || (refused && refusal.ErrorCode() == "AccessDeniedException"):
+	case inState || awsCode(err) == "AccessDeniedException":
 		return fmt.Errorf("%w: %w", errUnsettled, err)
 	}
 	return err

@@ -42,7 +42,6 @@ func TestAWSContractForReal(t *testing.T) {
 func TestAWSOutage(t *testing.T) {
 	k := keystest.StartLocalKMS(t)
 	k.Use(t)
-	t.Setenv("AWS_MAX_ATTEMPTS", "1")
 	s := openURI(t, awsURI)
 	ref, key := keystest.New(t, s, ca.P256)
 	k.Kill()
@@ -136,7 +135,7 @@ func TestAWSRoleAndThrottling(t *testing.T) {
 	}))
 	defer service.Close()
 	for name, value := range map[string]string{
-		"AWS_ENDPOINT_URL_KMS": service.URL, "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b", "AWS_MAX_ATTEMPTS": "1",
+		"AWS_ENDPOINT_URL_KMS": service.URL, "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b",
 		"AWS_EC2_METADATA_DISABLED": "true",
 	} {
 		t.Setenv(name, value)

@@ -13,6 +13,8 @@
 // Google may throttle above about 11 signatures a second. On Azure, the default for RSA keys is a quarter of the usual
 // one.
 //
+// Only the service's own refusal counts as throttling. An outage fails the key's health check, with its cause.
+//
 // # Key policies and deletion
 //
 // On AWS with `role`, each key gets a policy that lets only that role sign, and lets the account's admins manage the

@@ -5,14 +5,18 @@ package kms
 import (
 	"context"
 	"crypto"
+	"errors"
 	"fmt"
+	"io"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	cloud "cloud.google.com/go/kms/apiv1"
 	"cloud.google.com/go/kms/apiv1/kmspb"
 	"go.step.sm/crypto/kms/cloudkms"
 	"google.golang.org/api/option"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -30,17 +34,58 @@ type gcpService struct {
 	client *cloud.KeyManagementClient
 	ring   string
 	level  kmspb.ProtectionLevel
+	outage *gcpOutage
+}
+
+// gcpOutage remembers why the service is unavailable. The SDK retries until a call's deadline, and then reports only
+// that deadline.
+type gcpOutage struct{ cause atomic.Pointer[string] }
+
+// intercept records the result of each attempt.
+func (o *gcpOutage) intercept(
+	ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	options ...grpc.CallOption,
+) error {
+	err := invoke(ctx, method, request, reply, conn, options...)
+	if code := status.Code(err); code == codes.Unavailable {
+		o.cause.Store(new(status.Convert(err).Message()))
+	} else if code != codes.DeadlineExceeded {
+		o.cause.Store(nil)
+	}
+	return err
+}
+
+// explain adds the cause of the outage to the error of a call that has timed out.
+func (o *gcpOutage) explain(err error) error {
+	timedOut := errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded
+	if cause := o.cause.Load(); timedOut && cause != nil {
+		return fmt.Errorf("%w; the service is unavailable: %s", err, *cause)
+	}
+	return err
+}
+
+// gcpSigner names the cause of an outage.
+type gcpSigner struct {
+	crypto.Signer
+	outage *gcpOutage
+}
+
+func (s gcpSigner) Sign(rand io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
+	signature, err := s.Signer.Sign(rand, digest, opts)
+	return signature, s.outage.explain(err)
 }
 
 func openGCP(ctx context.Context, u *URI, more ...option.ClientOption) (service, error) {
 	if f := u.attrs["credentials-file"]; f != "" {
 		more = append(more, option.WithAuthCredentialsFile(option.ServiceAccount, f))
 	}
+	outage := new(gcpOutage)
+	more = append(more, option.WithGRPCDialOption(grpc.WithChainUnaryInterceptor(outage.intercept)))
 	client, err := cloud.NewKeyManagementClient(ctx, more...)
 	if err != nil {
 		return nil, err
 	}
-	s := gcpService{client, u.attrs["ring"], kmspb.ProtectionLevel_SOFTWARE}
+	s := gcpService{client, u.attrs["ring"], kmspb.ProtectionLevel_SOFTWARE, outage}
 	if u.attrs["protection-level"] == "hsm" {
 		s.level = kmspb.ProtectionLevel_HSM
 	}
@@ -60,21 +105,26 @@ func (s gcpService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 		},
 	})
 	if err != nil {
-		return "", err
+		return "", s.outage.explain(err)
 	}
 	version := key.GetName() + "/cryptoKeyVersions/1"
-	for { // keys are made in the background
+	return "gcpkms:" + version, s.awaitGenerated(ctx, version)
+}
+
+// awaitGenerated waits for a new key version, which the service generates in the background.
+func (s gcpService) awaitGenerated(ctx context.Context, version string) error {
+	for {
 		v, err := s.client.GetCryptoKeyVersion(ctx, &kmspb.GetCryptoKeyVersionRequest{Name: version})
 		switch {
 		case err != nil:
-			return "", err
+			return s.outage.explain(err)
 		case v.GetState() == kmspb.CryptoKeyVersion_ENABLED:
-			return "gcpkms:" + version, nil
+			return nil
 		case v.GetState() != kmspb.CryptoKeyVersion_PENDING_GENERATION:
-			return "", fmt.Errorf("%s is in state %s", version, v.GetState())
+			return fmt.Errorf("%s is in state %s", version, v.GetState())
 		}
 		if !clock.Sleep(ctx, gcpPoll) {
-			return "", fmt.Errorf("waiting until %s can be used: %w", version, ctx.Err())
+			return fmt.Errorf("waiting until %s can be used: %w", version, ctx.Err())
 		}
 	}
 }
@@ -101,7 +151,7 @@ func (s gcpService) open(ctx context.Context, ref string) (crypto.Signer, error)
 	if err != nil {
 		return nil, s.gone(ctx, name, err)
 	}
-	return key, nil
+	return gcpSigner{key, s.outage}, nil
 }
 
 func (s gcpService) destroy(ctx context.Context, ref string) error {
@@ -123,9 +173,11 @@ func (s gcpService) gone(ctx context.Context, name string, err error) error {
 		v, again := s.client.GetCryptoKeyVersion(ctx, &kmspb.GetCryptoKeyVersionRequest{Name: name})
 		if state := v.GetState(); again == nil && (state == kmspb.CryptoKeyVersion_DESTROYED || state == kmspb.CryptoKeyVersion_DESTROY_SCHEDULED) {
 			return fmt.Errorf("%w: %w", keys.ErrNotFound, err)
+		} else if state == kmspb.CryptoKeyVersion_PENDING_GENERATION {
+			return fmt.Errorf("%w: %w", errUnsettled, err)
 		}
 	}
-	return err
+	return s.outage.explain(err)
 }
 
 func (gcpService) throttled(err error) bool { return status.Code(err) == codes.ResourceExhausted }

@@ -28,6 +28,7 @@ var errUnsettled = errors.New("the key's permissions or state do not allow this"
 // service is one cloud's KMS. It defines its own references, and returns keys.ErrNotFound for those that name no
 // signing key in the URI's location.
 type service interface {
+	// create returns a reference whenever it has created a key, even together with an error.
 	create(ctx context.Context, kt ca.KeyType) (ref string, err error)
 	open(ctx context.Context, ref string) (crypto.Signer, error)
 	destroy(ctx context.Context, ref string) error
@@ -87,15 +88,19 @@ func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	defer cancel()
 	ref, err := s.service.create(creating, kt)
 	if err != nil {
-		return "", fmt.Errorf("generating key in %s: %w", s.uri, err)
+		err = fmt.Errorf("generating key in %s: %w", s.uri, err)
+	} else {
+		err = s.awaitKey(ctx, ref, kt)
 	}
-	if err := s.awaitKey(ctx, ref, kt); err != nil {
+	if err != nil && ref != "" {
 		// Nothing refers to the key yet, so nothing else would ever delete it.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 		defer cancel()
 		if cleanup := untilSettled(ctx, func() error { return s.service.destroy(ctx, ref) }); cleanup != nil {
 			return "", fmt.Errorf("%w; delete the unused key %s manually: %v", err, ref, cleanup)
 		}
+	}
+	if err != nil {
 		return "", err
 	}
 	return ref, nil

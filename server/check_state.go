@@ -144,12 +144,9 @@ func (k *stateCheck) judgeStore(err error) error {
 
 // useRunning takes the document from the running server, if the config's sealing key would open it.
 func (k *stateCheck) useRunning() (err error) {
-	k.sealer, err = keys.LoadSealer(k.State.SealingKey)
+	k.sealer, err = k.loadSealerLike(k.running.sealer)
 	if err != nil {
 		return err
-	}
-	if !k.sealer.CheckMAC(nil, k.running.sealer.MAC(nil)) {
-		return fmt.Errorf("%s lacks the key with which the server seals the state", k.State.SealingKey)
 	}
 	k.doc = k.running.authority.Document()
 	return nil

@@ -1,9 +1,11 @@
 package server
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/machine"
@@ -51,5 +53,27 @@ func (s *Server) fileProblems() (all []health.Finding) {
 	for _, f := range invalid {
 		all = append(all, health.Warn("file.invalid", f.Subject, f.Effect, f.Err.Error())...)
 	}
+	// The server still has the contents of these files, and would miss them only when it restarts.
+	for i, k := range s.clusters {
+		if file := s.settings.Clusters[i].JWKSFile; file != "" && k.StaleKeys() != nil {
+			all = append(all, health.Found("file.unreadable", health.Warning, "keys of cluster "+k.Name+" "+file,
+				"cannot be loaded, so the server verifies tokens with its last keys, and none after a restart: %v",
+				k.StaleKeys()).WithRemedy("Restore the cluster's key set in that file; the server reloads it."))
+		}
+	}
+	if _, err := s.settings.loadSealerLike(s.sealer); err != nil {
+		subject := "sealing key " + s.settings.State.SealingKey
+		all = append(all, health.Found("sealing-key.unusable", health.Critical, subject,
+			"cannot be used, so the server would not start again: %v", err))
+	}
 	return all
+}
+
+// loadSealerLike reads the sealing key file, which must open what a running server seals.
+func (c *Settings) loadSealerLike(running *keys.Sealer) (*keys.Sealer, error) {
+	sealer, err := keys.LoadSealer(c.State.SealingKey)
+	if err == nil && !sealer.CheckMAC(nil, running.MAC(nil)) {
+		return nil, fmt.Errorf("%s lacks the key with which the server seals the state", c.State.SealingKey)
+	}
+	return sealer, err
 }

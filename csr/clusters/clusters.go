@@ -32,6 +32,8 @@ type Cluster struct {
 	Failures func() []string
 	// LacksSigningKey reports whether the key set is known to lack the key that signs pods' tokens.
 	LacksSigningKey func() bool
+	// StaleKeys returns why the keys in use can no longer be loaded from jwksFile, or nil.
+	StaleKeys func() error
 	// OnTerminated registers, before Run, a function to call for each terminated pod.
 	OnTerminated func(func(pod []byte, hostPath bool))
 	// Pods is the watch of the cluster's pods, which all parts of the server share. It is nil if pods are not watched.
@@ -54,7 +56,7 @@ func (cs *Clusters) Open(
 		}
 		one := &Cluster{
 			Name: c.Name, Ready: k.Ready, Run: k.Run, OnTerminated: k.OnTerminated, Failures: k.Failures,
-			LacksSigningKey: k.LacksSigningKey, Pods: k.PodWatch(), opened: time.Now(),
+			LacksSigningKey: k.LacksSigningKey, StaleKeys: k.StaleKeys, Pods: k.PodWatch(), opened: time.Now(),
 		}
 		reg.MustRegister(one.gauge())
 		all = append(all, one)

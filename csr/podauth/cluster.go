@@ -309,6 +309,10 @@ func (c *Cluster) Ready() error {
 	return nil
 }
 
+// StaleKeys returns why the keys in use have missed several reloads from a file, or nil. One failed reload may only
+// have met the file while it was written.
+func (c *Cluster) StaleKeys() error { return c.tokens.Stale(5 * filePoll) }
+
 // Authenticate verifies a token and, where pods are watched, that its pod lives.
 func (c *Cluster) Authenticate(ctx context.Context, token string) (csr.Caller, error) {
 	caller, err := c.authenticate(ctx, c.tokens, token)

@@ -161,6 +161,17 @@ func (v *Verifier) Ready() error {
 	return v.keys.ready()
 }
 
+// Stale returns why the keys in use could not be loaded again for at least d, or nil.
+func (v *Verifier) Stale(d time.Duration) error {
+	if v.keys == nil || v.keys.current() == nil || time.Since(time.Unix(v.keys.loaded.Load(), 0)) < d {
+		return nil
+	}
+	if a := v.keys.last.Load(); a != nil {
+		return a.err
+	}
+	return nil
+}
+
 // Stats holds a verifier's counters and the state of its keys.
 type Stats struct {
 	Hits, Misses uint64    // cache lookups

@@ -28,10 +28,27 @@ func (p *Proxy) Node() (*corev3.Node, error) {
 	return &corev3.Node{Id: xds.MeshProxy, Cluster: xds.MeshProxy, Metadata: textStruct(metadataKey, string(text))}, err
 }
 
-// Bootstrap returns the JSON bootstrap of an Envoy that gets its configuration from the agent on a socket. With a zero
-// admin address, Envoy has no admin interface.
-func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
-	if err := p.check(admin); err != nil {
+// Admin is where Envoy serves its admin interface, which has no authentication. The zero value turns it off.
+type Admin struct {
+	Port netip.AddrPort
+	// Socket is set instead for a Unix socket, which only Envoy's user and root can use.
+	Socket string
+}
+
+// address returns nil for the zero value.
+func (a Admin) address() *corev3.Address {
+	switch {
+	case a.Socket != "":
+		return &corev3.Address{Address: &corev3.Address_Pipe{Pipe: &corev3.Pipe{Path: a.Socket, Mode: 0o600}}}
+	case a.Port.IsValid():
+		return addressOf(a.Port)
+	}
+	return nil
+}
+
+// Bootstrap returns the JSON bootstrap of an Envoy that gets its configuration from the agent on a socket.
+func (p *Proxy) Bootstrap(socket string, admin Admin) ([]byte, error) {
+	if err := p.check(admin.Port); err != nil {
 		return nil, err
 	}
 	node, err := p.Node()
@@ -61,10 +78,10 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 		// By default, Envoy keeps all memory that it has freed.
 		MemoryAllocatorManager: &bootstrapv3.MemoryAllocatorManager{BytesToRelease: 1 << 20},
 	}
-	if admin.IsValid() {
-		b.Admin = &bootstrapv3.Admin{Address: addressOf(admin)}
+	if address := admin.address(); address != nil {
+		b.Admin = &bootstrapv3.Admin{Address: address}
 		if p.Metrics {
-			bootstrapMetrics(b, admin)
+			bootstrapMetrics(b, address)
 		}
 	}
 	return envoy.JSON(b)

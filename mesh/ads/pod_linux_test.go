@@ -141,7 +141,7 @@ func (p *pod) startEnvoy(proxy ads.Proxy) {
 	proxy.Ready = netip.AddrPortFrom(netip.IPv4Unspecified(), ads.ReadyPort)
 	file := filepath.Join(p.dir, "envoy.json")
 	admin := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), ads.AdminPort)
-	bootstrap := pkitest.Must(proxy.Bootstrap(p.socket(), admin))
+	bootstrap := pkitest.Must(proxy.Bootstrap(p.socket(), ads.Admin{Port: admin}))
 	must(p.t, os.WriteFile(file, bootstrap, 0o644))
 	p.runEnvoy(file)
 }

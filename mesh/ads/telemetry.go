@@ -2,7 +2,6 @@ package ads
 
 import (
 	"net/http"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -37,8 +36,8 @@ const (
 )
 
 // bootstrapMetrics adds what the metrics need in a bootstrap.
-func bootstrapMetrics(b *bootstrapv3.Bootstrap, admin netip.AddrPort) {
-	c := staticCluster(adminCluster, addressOf(admin))
+func bootstrapMetrics(b *bootstrapv3.Bootstrap, admin *corev3.Address) {
+	c := staticCluster(adminCluster, admin)
 	c.TypedExtensionProtocolOptions = nil
 	// The thread that answers also applies the policies, so scrapes take turns.
 	c.CircuitBreakers = &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{{

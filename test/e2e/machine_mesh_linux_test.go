@@ -138,7 +138,7 @@ func TestMachineInTheMesh(t *testing.T) {
 	exposeOnNode(t, k, web)
 	m.agent = joinMachineAgent(t, s, "vm1")
 	ledger, registration := m.startWorkload("ledger", "61001", 8080, "--outbound", "8081=shop/web:8080")
-	reports, _ := m.startWorkload("reports", "61002", 9090, "--ready", "off", "--envoy-admin", "off")
+	reports, _ := m.startWorkload("reports", "61002", 9090, "--ready", "off")
 
 	t.Log("without a WorkloadEntry the proxy gets no listener")
 	const noEntry = "namespace shop has no WorkloadEntry for machine vm1"

@@ -3,7 +3,6 @@ package isolation
 import (
 	"context"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -80,12 +79,10 @@ func (m *mesh) startEnvoy() {
 	for _, listener := range listenersTo(append(tenantPorts(), victimPorts...)) {
 		args = append(args, "--outbound", listener)
 	}
-	m.run(m.bin, append(args, "--out", m.path("envoy.json"))...)
-	bootstrap := objectsOf(string(must(os.ReadFile(m.path("envoy.json")))))[0]
-	bootstrap["admin"] = object{"address": object{"pipe": object{"path": m.path("envoy.sock")}}}
+	m.run(m.bin, append(args, "--envoy-admin", m.path("envoy.sock"), "--out", m.path("envoy.json"))...)
 	process.Start(m.t, process.Config{Name: "envoy", Path: "unshare", Args: []string{
 		"--map-root-user", "--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh", process.Tool(m.t, "envoy"),
-		"-c", m.write("envoy.json", string(must(json.Marshal(bootstrap)))), "--concurrency", "1", "--disable-hot-restart",
+		"-c", m.path("envoy.json"), "--concurrency", "1", "--disable-hot-restart",
 		"-l", "warn",
 	}})
 }

@@ -1,13 +1,18 @@
 package proxy
 
 import (
+	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -49,8 +54,9 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 		"[IP:]PORT=APP_PORT[/http|http2|tcp]: accept clients for the application on 127.0.0.1; repeatable")
 	f.StringArrayVar(&b.outbound, "outbound", nil,
 		"[IP:]PORT=NAMESPACE/NAME:PORT: lead to a service, by default from 127.0.0.1; repeatable")
-	f.StringVar(&b.admin, "envoy-admin", fmt.Sprint("127.0.0.1:", ads.AdminPort),
-		"[IP:]PORT of Envoy's admin interface, or off")
+	f.StringVar(&b.admin, "envoy-admin", "",
+		"[IP:]PORT or ./SOCKET of Envoy's admin interface, or off (default: 127.0.0.1:15000, or a socket with\n"+
+			"--inbound or --outbound)")
 	f.StringVar(&b.ready, "ready", strconv.Itoa(ads.ReadyPort), "[IP:]PORT of /healthz/ready, or off")
 	f.BoolVar(&b.proxy.Federated, "federated", false, "accept clients of federated trust domains; no CRLs are checked")
 	f.BoolVar(&b.proxy.NoAccessLog, "no-access-log", false, "write no access log")
@@ -97,22 +103,19 @@ func (b *bootstrapFlags) run(stdout, stderr io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	admin, err := optionalListener("--envoy-admin", b.admin, netip.MustParseAddr("127.0.0.1"))
-	if err != nil {
-		return err
-	}
-	if p.Metrics && (!p.Ready.IsValid() || !admin.IsValid()) {
-		return errors.New("--metrics needs --ready, where they are served, and --envoy-admin, where they are read")
-	}
 	if b.socket == "" {
 		return errors.New("--socket is empty")
 	}
-	socket, err := filepath.Abs(b.socket)
+	socket, err := socketPath("--socket", b.socket)
 	if err != nil {
-		return fmt.Errorf("--socket: %w", err)
+		return err
 	}
-	if len(socket) > maxSocketPath {
-		return fmt.Errorf("--socket: the path has %d bytes; the limit is %d", len(socket), maxSocketPath)
+	admin, err := b.adminInterface(socket)
+	if err != nil {
+		return err
+	}
+	if p.Metrics && (!p.Ready.IsValid() || admin == ads.Admin{}) {
+		return errors.New("--metrics needs --ready, where they are served, and --envoy-admin, where they are read")
 	}
 	p.Certificates, err = b.writeCertificateSources(stderr)
 	if err != nil {
@@ -127,6 +130,37 @@ func (b *bootstrapFlags) run(stdout, stderr io.Writer) (err error) {
 		return err
 	}
 	return sys.WriteFile(b.out, text, 0o644) // it holds no secret, and Envoy runs as another user
+}
+
+// adminInterface returns the value of --envoy-admin, or its default. agent is the agent's socket.
+func (b *bootstrapFlags) adminInterface(agent string) (admin ads.Admin, err error) {
+	switch listeners := slices.Concat(b.inbound, b.outbound); {
+	case strings.Contains(b.admin, "/"):
+		admin.Socket, err = socketPath("--envoy-admin", b.admin)
+	case b.admin == "" && len(listeners) > 0:
+		// A proxy that captures traffic has a network namespace of its own, but this one shares its loopback interface
+		// with all users of a machine. The socket's directory is one that Envoy can write as any user, even in a
+		// read-only container. Its name tells the proxies of a machine apart, and is the same at each run.
+		dir := "/dev/shm"
+		if runtime.GOOS != "linux" {
+			dir = "/tmp"
+		}
+		sum := sha256.Sum256(fmt.Append(nil, agent, b.ips, listeners))
+		admin.Socket = fmt.Sprintf("%s/chancery-envoy-%x.sock", dir, sum[:6])
+	default:
+		admin.Port, err = optionalListener("--envoy-admin", cmp.Or(b.admin, strconv.Itoa(ads.AdminPort)),
+			netip.MustParseAddr("127.0.0.1"))
+	}
+	return admin, err
+}
+
+// socketPath returns the absolute path of the Unix socket that a flag names.
+func socketPath(flag, path string) (string, error) {
+	path, err := filepath.Abs(path)
+	if err == nil && len(path) > maxSocketPath {
+		err = fmt.Errorf("the path has %d bytes; the limit is %d", len(path), maxSocketPath)
+	}
+	return path, cli.Prefix(flag, err)
 }
 
 func parseAll[T any](flag string, values []string, parse func(string) (T, error)) ([]T, error) {

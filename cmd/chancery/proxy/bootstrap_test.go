@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -24,7 +25,7 @@ func TestBootstrapFlags(t *testing.T) {
 		"--pod-ip web":                          "error: not an IP address",
 		"--inbound 8080":                        "error: expected [IP:]PORT=APP_PORT",
 		"--inbound 80=80":                       "error: the proxy itself listens on the application's address",
-		"--inbound 80=15000":                    "error: the proxy itself listens on the application's address",
+		"--inbound 80=81 --envoy-admin 81":      "error: the proxy itself listens on the application's address",
 		"--inbound 80=70000":                    "error: invalid port",
 		"--inbound 80=81/udp":                   "error: unknown protocol",
 		"--inbound 80=81 --outbound 80=a/b:1":   "error: two listeners use",
@@ -51,6 +52,34 @@ func TestBootstrapFlags(t *testing.T) {
 		} else if err != nil || !json.Valid([]byte(out.String())) || !strings.Contains(out.String(), want) {
 			t.Errorf("%s: %v; want %s in %s", args, err, want, &out)
 		}
+	}
+}
+
+func TestOnlyAProxyWithItsOwnNetworkGetsAnAdminPort(t *testing.T) {
+	address := func(args string) string {
+		var out strings.Builder
+		cmd := bootstrapCommand("/run/agent.sock")
+		cmd.SetArgs(append([]string{}, strings.Fields(args)...))
+		cmd.SetOut(&out)
+		var bootstrap struct{ Admin struct{ Address any } }
+		if err := errors.Join(cmd.Execute(), json.Unmarshal([]byte(out.String()), &bootstrap)); err != nil {
+			t.Fatalf("%s: %v", args, err)
+		}
+		return fmt.Sprint(bootstrap.Admin.Address)
+	}
+	const port, private = "address:127.0.0.1 portValue:15000", "pipe:map[mode:384 path:/" // 0600
+	for args, want := range map[string]string{
+		"": port, "--metrics": port, "--waypoint": port, "--inbound 80=81 --envoy-admin 15000": port,
+		"--inbound 80=81": private, "--outbound 80=a/b:80 --metrics": private, "--envoy-admin ./admin.sock": private,
+		"--envoy-admin /run/envoy/admin.sock": private + "run/envoy/admin.sock]",
+		"--inbound 80=81 --envoy-admin off":   "<nil>",
+	} {
+		if got := address(args); !strings.Contains(got, want) {
+			t.Errorf("%s: the address is %s; want %s", args, got, want)
+		}
+	}
+	if one := address("--inbound 80=81"); one != address("--inbound 80=81") || one == address("--inbound 82=83") {
+		t.Errorf("%s is not the socket of exactly one proxy", one)
 	}
 }
 

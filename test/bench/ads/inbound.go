@@ -103,7 +103,7 @@ func measureInbound(ctx context.Context, parent string) {
 	generated := func(name string, metrics bool, log string) *inbound {
 		in := ads.Inbound{Listen: freeAddress(), Port: app, Protocol: mesh.HTTP}
 		proxy := ads.Proxy{Inbound: []ads.Inbound{in}, Ready: freeAddress(), Metrics: metrics, AccessLog: log}
-		return start(name, in.Listen, parts.Must(proxy.Bootstrap(socket, freeAddress())))
+		return start(name, in.Listen, parts.Must(proxy.Bootstrap(socket, ads.Admin{Port: freeAddress()})))
 	}
 	address := freeAddress()
 	all := []*inbound{

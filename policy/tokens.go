@@ -34,7 +34,11 @@ func RequiredRules(requests []*RequestAuthentication) []PlacedRule {
 func (r JWTRule) Locations() []string {
 	var out []string
 	for _, h := range r.FromHeaders {
-		out = append(out, fmt.Sprintf("header %s %q", strings.ToLower(h.Name), h.Prefix))
+		location := "header " + strings.ToLower(h.Name)
+		if h.Prefix != "" {
+			location += fmt.Sprintf(" %q", h.Prefix)
+		}
+		out = append(out, location)
 	}
 	for _, p := range r.FromParams {
 		out = append(out, "parameter "+p)

@@ -9,7 +9,8 @@
 //
 //   - `former-domain` needs a server, with `-c` or `--admin`.
 //   - `plaintext-admitted` is also corrected by adding `principals: ["*"]`.
-//   - `deny-widened` and `allow-dropped` also apply to ztunnel, with `--ztunnel`.
+//   - `deny-widened` and `allow-dropped` also apply to ztunnel, with `--ztunnel`. So does `ignored`, for a required
+//     token.
 //   - `unresolved` finds references to a missing Server or route, and to a missing or invalid authentication.
 //   - `ignored` also finds a PeerAuthentication that loses to an older one.
 //   - `no-provider` warns because the requests that the policy matches are denied.

@@ -130,6 +130,7 @@ func Run(in Input) []Finding {
 		}
 		if r := o.Request; r != nil {
 			l.issuers(r)
+			l.requiredTokens(r)
 		}
 		if p := o.Peer; p != nil {
 			l.peerPorts(p)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/fleet/peers"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/kube/events"
@@ -42,6 +43,7 @@ func (s *core) openMesh(names *namingserver.Controller, pods podwatch.Shared) (m
 	}
 	m.policies, err = c.policies.Open(policyserver.Env{
 		Linkerd: linkerdSettings, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
+		Clusters:  c.clusters.Besides(clusters.Config{}),
 		Authority: s.authority, Certificate: s.certificate, Domain: c.domain, Aliases: c.aliases, Federated: s.federated,
 		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Naming: names,
 		KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Logger: s.logger, Metrics: s.registry,

@@ -9454,9 +9454,11 @@ func (x *PolicyStatus) GetRejections() []*PolicyRejection {
 type ExportPoliciesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Selects one page of workloads. If it is absent, the response has all workloads. It never filters the objects.
-	Query         *WorkloadQuery `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Query *WorkloadQuery `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
+	// Asks for only ExportPoliciesResponse.check_input. The server lists the pods and Services of its clusters for it.
+	WantCheckInput bool `protobuf:"varint,2,opt,name=want_check_input,json=wantCheckInput,proto3" json:"want_check_input,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ExportPoliciesRequest) Reset() {
@@ -9494,6 +9496,13 @@ func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
 		return x.Query
 	}
 	return nil
+}
+
+func (x *ExportPoliciesRequest) GetWantCheckInput() bool {
+	if x != nil {
+		return x.WantCheckInput
+	}
+	return false
 }
 
 // WorkloadQuery selects the pods of one page of workloads. A workload, such as a Deployment, is identified and sorted
@@ -9797,7 +9806,10 @@ type ExportPoliciesResponse struct {
 	// The JSON of the settings for Linkerd's policies.
 	Linkerd []byte `protobuf:"bytes,7,opt,name=linkerd,proto3" json:"linkerd,omitempty"`
 	// Set if the request has a query.
-	Summary       *WorkloadSummary `protobuf:"bytes,8,opt,name=summary,proto3" json:"summary,omitempty"`
+	Summary *WorkloadSummary `protobuf:"bytes,8,opt,name=summary,proto3" json:"summary,omitempty"`
+	// With want_check_input, the JSON of the Go type policyserver.CheckInput: what `chancery policy check` needs besides
+	// the policies. Release 0.9.0 sends none.
+	CheckInput    []byte `protobuf:"bytes,9,opt,name=check_input,json=checkInput,proto3" json:"check_input,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9884,6 +9896,13 @@ func (x *ExportPoliciesResponse) GetLinkerd() []byte {
 func (x *ExportPoliciesResponse) GetSummary() *WorkloadSummary {
 	if x != nil {
 		return x.Summary
+	}
+	return nil
+}
+
+func (x *ExportPoliciesResponse) GetCheckInput() []byte {
+	if x != nil {
+		return x.CheckInput
 	}
 	return nil
 }
@@ -12622,9 +12641,10 @@ const file_chancery_proto_rawDesc = "" +
 	"\facknowledged\x18\x03 \x01(\rR\facknowledged\x12<\n" +
 	"\n" +
 	"rejections\x18\x04 \x03(\v2\x1c.chancery.v1.PolicyRejectionR\n" +
-	"rejections\"I\n" +
+	"rejections\"s\n" +
 	"\x15ExportPoliciesRequest\x120\n" +
-	"\x05query\x18\x01 \x01(\v2\x1a.chancery.v1.WorkloadQueryR\x05query\"\xfb\x01\n" +
+	"\x05query\x18\x01 \x01(\v2\x1a.chancery.v1.WorkloadQueryR\x05query\x12(\n" +
+	"\x10want_check_input\x18\x02 \x01(\bR\x0ewantCheckInput\"\xfb\x01\n" +
 	"\rWorkloadQuery\x12\x16\n" +
 	"\x06search\x18\x01 \x01(\tR\x06search\x12\x17\n" +
 	"\x04name\x18\x02 \x01(\tH\x00R\x04name\x88\x01\x01\x12\x16\n" +
@@ -12654,7 +12674,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\n" +
 	"mutual_tls\x18\x02 \x01(\tR\tmutualTls\x12$\n" +
 	"\rauthorization\x18\x03 \x01(\tR\rauthorization\x12\x1c\n" +
-	"\tworkloads\x18\x04 \x03(\x06R\tworkloads\"\xa8\x02\n" +
+	"\tworkloads\x18\x04 \x03(\x06R\tworkloads\"\xc9\x02\n" +
 	"\x16ExportPoliciesResponse\x12\x12\n" +
 	"\x04mesh\x18\x01 \x01(\fR\x04mesh\x12\x18\n" +
 	"\aobjects\x18\x02 \x03(\fR\aobjects\x12\x1c\n" +
@@ -12665,7 +12685,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\x11default_namespace\x18\x05 \x01(\tR\x10defaultNamespace\x12#\n" +
 	"\rsource_errors\x18\x06 \x03(\tR\fsourceErrors\x12\x18\n" +
 	"\alinkerd\x18\a \x01(\fR\alinkerd\x126\n" +
-	"\asummary\x18\b \x01(\v2\x1c.chancery.v1.WorkloadSummaryR\asummary2\xd0\x01\n" +
+	"\asummary\x18\b \x01(\v2\x1c.chancery.v1.WorkloadSummaryR\asummary\x12\x1f\n" +
+	"\vcheck_input\x18\t \x01(\fR\n" +
+	"checkInput2\xd0\x01\n" +
 	"\bIssuance\x12>\n" +
 	"\x05Issue\x12\x19.chancery.v1.IssueRequest\x1a\x1a.chancery.v1.IssueResponse\x12=\n" +
 	"\x04Sync\x12\x18.chancery.v1.SyncRequest\x1a\x17.chancery.v1.SyncUpdate(\x010\x01\x12E\n" +

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"cmp"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -34,9 +35,30 @@ type Outside struct {
 	AsDialed bool `json:"asDialed,omitempty"`
 	// Provider is the name under which an admin's entry stands in for an ext_authz provider.
 	Provider string `json:"provider,omitempty"`
-	// RegistryOnly marks a Sidecar instead of an entry. It turns passthrough off for the clients with the Labels.
+	// RegistryOnly and AllowAny mark a Sidecar instead of an entry. It turns passthrough off or on for the clients with
+	// the Labels; see DecidingSidecar. An agent that does not know AllowAny leaves passthrough off.
 	RegistryOnly bool              `json:"registryOnly,omitempty"`
+	AllowAny     bool              `json:"allowAny,omitempty"`
 	Labels       map[string]string `json:"labels,omitempty"`
+}
+
+// IsSidecar reports whether o stands for a Sidecar. o may be nil.
+func (o *Outside) IsSidecar() bool { return o != nil && (o.RegistryOnly || o.AllowAny) }
+
+// DecidingSidecar returns the Sidecar that decides on a client's passthrough, or nil if Settings.Passthrough does. A
+// workload's Sidecar overrides its namespace's, and that one the mesh's. Between equals, RegistryOnly wins.
+func DecidingSidecar(all iter.Seq[*Destination], c Client) (deciding *Outside) {
+	rank := func(o *Outside) int { return min(len(o.Labels), 1) + min(len(o.Namespace), 1) }
+	for d := range all {
+		o := d.Outside
+		if !o.IsSidecar() || !d.ExistsFor(c) {
+			continue
+		}
+		if deciding == nil || rank(o) > rank(deciding) || (rank(o) == rank(deciding) && deciding.AllowAny) {
+			deciding = o
+		}
+	}
+	return deciding
 }
 
 // AnyHost stands for all connections to unknown addresses on a port, whether or not they carry a name.
@@ -58,7 +80,7 @@ func (d *Destination) ExistsFor(c Client) bool {
 // Preloaded reports whether proxies get the destination before they dial it, because no address leads them to it.
 func (d *Destination) Preloaded() bool {
 	o := cmp.Or(d.Outside, new(Outside))
-	return d.DialedByName() || o.Resolved != "" || o.Subnet.IsValid() || o.RegistryOnly
+	return d.DialedByName() || o.Resolved != "" || o.Subnet.IsValid() || o.IsSidecar()
 }
 
 // Provides reports whether the destination stands in for the ext_authz provider at a host and port.

@@ -2,6 +2,7 @@ package yamldoc
 
 import (
 	"bytes"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,9 +21,23 @@ const (
 var (
 	// structuralSpace matches a no-break space where YAML needs a space: in the indentation, or after an indicator.
 	structuralSpace = regexp.MustCompile(`(?m)(^[ -]*|[:,] *)\x{a0}`)
+	// indentedKey matches a key in JSON that starts with no-break spaces. Its group is the rest of the key.
+	indentedKey = regexp.MustCompile(`[{,]"\x{a0}[\x{a0} ]*([^"\\]*)":`)
 	// tabIndent matches an indentation that has a tab.
 	tabIndent = regexp.MustCompile(`(?m)^[ -]*\t[ \t]*`)
 )
+
+// CheckIndentation returns an error if no-break spaces indent a key. That is valid YAML, in which they are part of the
+// key, but never what the author has meant.
+func (d Document) CheckIndentation() error {
+	if !bytes.Contains(d.JSON, []byte(`"`+noBreakSpace)) {
+		return nil
+	}
+	if m := indentedKey.FindSubmatch(d.JSON); m != nil {
+		return fmt.Errorf("before the key %.80s: %s", m[1], hasNoBreakSpace)
+	}
+	return nil
+}
 
 // wrongSpace returns the cause of a parser's error and the index of its line, or "" if the cause is not white space.
 // reported is the index of the line that the parser names. Both characters are valid in strings and comments, so a line

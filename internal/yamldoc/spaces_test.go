@@ -12,14 +12,14 @@ import (
 func TestErrorsNameWrongWhiteSpace(t *testing.T) {
 	const tab, noBreak = "invalid YAML: a tab indents", "invalid YAML: found a no-break space"
 	for text, want := range map[string]string{ // _ stands for a no-break space
-		"a:\n\tb: 1\n":                       "line 2: " + tab,
-		"a:\n\t\tb: 1\n\t\tc: 2\n":           "line 2: " + tab,
-		"a:\n  b: x\n\tc: 2\n":               "line 3: " + tab,
+		"a:\n\tb: 1\n":                        "line 2: " + tab,
+		"a:\n\t\tb: 1\n\t\tc: 2\n":            "line 2: " + tab,
+		"a:\n  b: x\n\tc: 2\n":                "line 3: " + tab,
 		"a: 1\n---\n# b\nb:\n  c:\n  \t- d\n": "line 6: " + tab,
-		"a:\n  b: 1\n__c:\n  - d\n  e: 1\n":  "line 3: " + noBreak,
-		"a: 1\nb:_2\nc: 3\n":                 "line 2: " + noBreak,
-		"a:\n-_b: 1\n  c: 2\n":               "line 2: " + noBreak,
-		"a:\n__b: 1\nc:\n__b: 2\n":           "line 2: " + noBreak,
+		"a:\n  b: 1\n__c:\n  - d\n  e: 1\n":   "line 3: " + noBreak,
+		"a: 1\nb:_2\nc: 3\n":                  "line 2: " + noBreak,
+		"a:\n-_b: 1\n  c: 2\n":                "line 2: " + noBreak,
+		"a:\n__b: 1\nc:\n__b: 2\n":            "line 2: " + noBreak,
 
 		// Both are valid in strings and comments, where they explain no other error.
 		"a: |\n  x\n  \ty\n  _z\nb: [1\n": "did not find expected",

@@ -40,12 +40,14 @@ type outsidePort struct {
 // sortOutside derives passthrough and ports from the related destinations.
 func (o *own) sortOutside() {
 	o.passthrough = o.settings.Passthrough
+	if sidecar := mesh.DecidingSidecar(maps.Values(o.related), o.client); sidecar != nil && o.proxy.captured() {
+		o.passthrough = sidecar.AllowAny
+	}
 	byPort := map[uint16][]*mesh.Destination{}
 	for _, d := range slices.SortedFunc(maps.Values(o.related), mostSpecific) {
 		if !o.proxy.captured() || !d.Preloaded() || !d.ExistsFor(o.client) {
 			continue
 		}
-		o.passthrough = o.passthrough && !outsideOf(d).RegistryOnly
 		for _, p := range d.Ports {
 			byPort[p.Number] = append(byPort[p.Number], d.For(o.client))
 		}

@@ -353,6 +353,10 @@ func TestAnEntryChangesNothingForOtherHosts(t *testing.T) {
 
 		put(w.table, &mesh.Destination{Name: "shop/sidecar", Outside: &mesh.Outside{Namespace: "shop", RegistryOnly: true}})
 		await("other.test", "closed")
+		put(w.table, &mesh.Destination{Name: "sidecar", Outside: &mesh.Outside{RegistryOnly: true}})
+		put(w.table, &mesh.Destination{Name: "shop/allow-any", Outside: &mesh.Outside{Namespace: "shop", AllowAny: true}})
+		w.table.Apply(nil, []string{"shop/sidecar"})
+		await("other.test", "plain")
 	})
 }
 

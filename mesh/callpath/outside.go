@@ -16,7 +16,7 @@ type Outside struct {
 	TLSOnly string `json:"tlsOnly,omitempty"`
 	// TakenBy is the entry whose host gets the connection instead.
 	TakenBy string `json:"takenBy,omitempty"`
-	// Unlisted is set if mesh.egressNamespaces lacks the client's namespace.
+	// Unlisted is set if the client's namespace can open nothing until mesh.egressNamespaces lists it.
 	Unlisted bool `json:"unlisted,omitempty"`
 	// Misses say, for the entries that name the host, why they do not open it.
 	Misses []string `json:"misses,omitempty"`

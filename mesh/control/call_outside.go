@@ -51,13 +51,13 @@ func (t Traffic) describeHost(
 	if d == nil && c.isNamespace(client, q.GetServiceNamespace()) {
 		return nil // SERVICE.NAMESPACE, with a service that does not exist
 	}
-	f.Outside = &callpath.Outside{WhyClosed: x.whyNoPassthrough(c, meshClient)}
+	f.Outside = &callpath.Outside{WhyClosed: x.whyNoPassthrough(meshClient)}
 	f.Outside.Passthrough = f.Outside.WhyClosed == ""
 	if d == nil {
 		if taker := x.takerOf(at); taker != nil && !f.Outside.Passthrough {
 			f.Outside.TakenBy = taker.Outside.By
 		}
-		f.Outside.Unlisted = !c.settings.config.mayOpen(client.Namespace)
+		f.Outside.Unlisted = x.whyCannotOpen(scope{c.scopeOf(client.Cluster), client.Namespace}) != ""
 		f.Outside.TLSOnly = x.refusal(meshClient, host, uint16(port))
 		f.Outside.Misses = c.misses(client, host, port)
 		return nil

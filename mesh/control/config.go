@@ -29,9 +29,9 @@ type Config struct {
 	// Passthrough lets a proxy's connections to unknown addresses leave unchanged. Default true; required if
 	// `kuma.mode` is enforce.
 	Passthrough *bool `json:"passthrough,omitempty"`
-	// EgressNamespaces lists the namespaces whose ServiceEntries may open hosts and addresses outside the mesh
-	// (docs/traffic/gateways.md#egress), or is ["*"] for all. It also applies to files and the root namespace. Default
-	// none.
+	// EgressNamespaces lists the namespaces that may open hosts and addresses outside the mesh although an admin has
+	// turned passthrough off (docs/traffic/gateways.md#who-can-open-what), or is ["*"] for all. It also applies to
+	// files, and to the root namespace if `passthrough` is false. Default none.
 	EgressNamespaces []string `json:"egressNamespaces,omitempty"`
 	// ClusterNetworks lists the networks of pods and Services, such as 10.0.128.0/18, which no wildcard host may
 	// resolve into. For a pod or Service outside them, its whole /16 (for IPv6, its /48) is excluded. Default none.

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -65,6 +66,7 @@ type Controller struct {
 
 	files       *policyserver.Watcher         // may be nil
 	fileObjects map[string][]*registry.Object // by path; owned by followFiles
+	fileInputs  sync.Map                      // the pods and Services of each path, as a *policyserver.CheckInput
 	duplicates  atomic.Pointer[[]string]      // describes the objects that the files define more than once
 
 	// If several clusters are watched, each has a view: a Controller that sees only that cluster's objects and those of
@@ -122,8 +124,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	}
 	if len(s.config.Files) > 0 {
 		c.files = policyserver.NewWatcher(policyserver.FilesConfig{
-			Paths: s.config.Files, Take: c.takeFile, Gone: func(path string) { delete(c.fileObjects, path) },
-			Logger: env.Logger,
+			Paths: s.config.Files, Take: c.takeFile, Gone: c.dropFile, Logger: env.Logger,
 		})
 	}
 	var err error
@@ -222,6 +223,12 @@ func (c *Controller) takeFile(path string, data []byte) error {
 		c.fileObjects[path] = all
 	}
 	return err
+}
+
+// dropFile forgets the objects of a file.
+func (c *Controller) dropFile(path string) {
+	delete(c.fileObjects, path)
+	c.fileInputs.Delete(path)
 }
 
 // filesChanged passes the objects of all files to the registry.

@@ -161,7 +161,7 @@ func (c *Controller) survey() *coverage {
 		out.registryOnly = judge(enforcement.RegistryOnly, "", func(w *client) bool {
 			x := c.viewOf(w.Cluster).outside.Load()
 			meshClient := mesh.Client{Cluster: w.Cluster, Namespace: w.Namespace, Labels: w.labels}
-			return x != nil && x.whyNoPassthrough(c, meshClient) != ""
+			return x != nil && x.whyNoPassthrough(meshClient) != ""
 		})
 	}
 	if c.settings.config.Kuma.Mode == kuma.Enforce {
@@ -257,7 +257,7 @@ func (c *Controller) Gaps() (unenforced, plaintext []string) {
 	}
 	v := c.covered()
 	unenforced = append(v.describe(enforcement.Verdict.Gap), v.rules...)
-	if c.settings.config.Kuma.Mode == kuma.Enforce && c.passthrough() {
+	if c.settings.config.Kuma.Mode == kuma.Enforce && c.anyPassthrough() {
 		unenforced = slices.Insert(unenforced, 0, kuma.PassthroughGap)
 	}
 	return unenforced, slices.Clone(v.plaintext)

@@ -119,7 +119,7 @@ func (c *Controller) pass(changes registry.Changes, all bool) (err error) {
 
 func (c *Controller) proxySettings() *mesh.Settings {
 	s := &mesh.Settings{
-		Passthrough: c.passthrough(), Egress: len(c.settings.config.EgressNamespaces) > 0 || c.settings.config.Kuma.On(),
+		Passthrough: c.passthrough(), Egress: c.settings.entriesMayOpen() || c.settings.config.Kuma.On(),
 	}
 	if c.env.Policies != nil {
 		tls := c.env.Policies.Mesh().TLS

@@ -207,17 +207,23 @@
 // that /16. When the excluded networks change, TLS connections to wildcard hosts are drained.
 //
 // Exact names have no such check. An entry can therefore reach any address through a DNS name that its author controls.
-// It can also list the address behind an ExternalService's name. In `egressNamespaces`, list only namespaces that you
-// trust with that.
+// It can also list the address behind an ExternalService's name. Passthrough allows as much. If you turn it off, list
+// in `egressNamespaces` only namespaces that you trust with that.
 //
 // # REGISTRY_ONLY
 //
 // A Sidecar applies to its namespace, or to the pods of its `workloadSelector`. In the root namespace, a Sidecar
 // without a selector applies to the whole mesh.
 //
-// A Sidecar can only restrict traffic: unlike in Istio, `ALLOW_ANY` overrides nothing. A Sidecar that has never been
-// valid counts as `REGISTRY_ONLY`. Chancery reports its other fields, such as `egress.hosts`, and does not enforce
-// them.
+// The most specific Sidecar with an `outboundTrafficPolicy` decides: a workload's, then its namespace's, then the root
+// namespace's, and last the mesh config. Between Sidecars of one level, `REGISTRY_ONLY` wins. A Sidecar that has never
+// been valid counts as `REGISTRY_ONLY` for its namespace. Chancery reports a Sidecar's other fields, such as
+// `egress.hosts`, and does not enforce them.
+//
+// `mesh.passthrough: false`, the mesh config and the root namespace's Sidecar are an admin's restrictions. Under one of
+// them, a namespace's entries and its `ALLOW_ANY` apply only if `egressNamespaces` lists it. The root namespace needs
+// that only under `mesh.passthrough: false`, which no `ALLOW_ANY` lifts. Without such a restriction, all entries and
+// Sidecars apply, because they open nothing that deleting the namespace's Sidecars would not.
 //
 // With `mesh.enforceRegistryOnly: false`, `chancery status` reports `REGISTRY_ONLY` as ignored. So does `chancery policy
 // check`, if it reads the server's config with `-c` or `--admin`.
@@ -289,7 +295,8 @@
 //
 // A mistake in an entry never opens more than you meant, but it can leave a destination closed. To find such mistakes,
 // read the warnings of `kubectl apply`, `chancery mesh status` or the entry's Events. `chancery policy check` prints
-// them too, but knows the server's `egressNamespaces` only with `-c` or `--admin`.
+// them too. It knows the server's `passthrough` and `egressNamespaces` only with `-c` or `--admin`. Without them, it
+// only notes an object that the default config would leave without effect.
 //
 // If the chart has installed Istio's CRDs, `kubectl apply` refuses the mistakes that Istio refuses, such as an unknown
 // field or `resolution`. The entry that was stored before then stays in effect.
@@ -306,14 +313,15 @@
 //
 // `chancery status` reports the finding `mesh.ineffective` for an object that does less than it says:
 //
-//   - An entry, if its namespace is not in `egressNamespaces`.
+//   - An entry or a Sidecar with `ALLOW_ANY`, if an admin's restriction keeps it from applying.
+//   - A Sidecar with `ALLOW_ANY`, if one of its level has `REGISTRY_ONLY` for all its workloads.
 //   - An entry that opens less than it lists, if passthrough is off.
 //   - An entry outside the root namespace, if its `exportTo` lists other namespaces.
 //   - An entry outside the root namespace, with `*` in `exportTo` or without that field, if a DestinationRule starts
 //     TLS for it, because clients in other namespaces start none.
 //   - A DestinationRule, if it requires TLS for the host of a Kuma ExternalService.
 //   - A Service with the annotation `networking.istio.io/exportTo`, if passthrough is off.
-//   - A Sidecar with `egress` or `ALLOW_ANY`, if passthrough is off.
+//   - A Sidecar with `egress`, if passthrough is off.
 //
 // The finding leaves out a namespace in which something other than an agent configures all proxies.
 package control

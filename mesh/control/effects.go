@@ -26,23 +26,28 @@ func (c *Controller) ineffective() []string {
 		more = append(more, v.withoutPassthrough()...)
 	}
 	all := slices.DeleteFunc(c.findings(more...), func(f finding) bool {
-		return !f.harmful || (!f.ambient && c.covered().withoutAgents[scope{f.Cluster, f.Namespace}])
+		return !f.harmful || c.leftToIstio(f)
 	})
 	return collect.Map(all, func(f finding) string {
 		return fmt.Sprintf("%s %s: %s; %s", f.Kind.Kind, f.Name, f.cause, f.effect)
 	})
 }
 
+// leftToIstio reports whether a finding is about a namespace whose proxies all get their configuration elsewhere.
+func (c *Controller) leftToIstio(f finding) bool {
+	return !f.ambient && c.covered().withoutAgents[scope{f.Cluster, f.Namespace}]
+}
+
 // withoutPassthrough returns the findings about objects whose gaps matter only if unknown addresses are closed.
 func (c *Controller) withoutPassthrough() (all []finding) {
 	x := c.outside.Load()
-	if x == nil || (c.passthrough() && len(x.sidecars) == 0) {
+	if x == nil || !x.mayClose("") {
 		return nil
 	}
 	add := func(o *registry.Object, cause, effect string) {
 		// The gap matters only if passthrough may be off for some of the clients that the object concerns.
 		forAll := o.Namespace == c.settings.config.RootNamespace || o.Kind == registry.Services
-		if forAll || !c.passthrough() || len(x.sidecars[""])+len(x.sidecars[o.Namespace]) > 0 {
+		if forAll || x.mayClose(o.Namespace) {
 			f := findingOf(o, cause, effect)
 			f.harmful = true
 			all = append(all, f)

@@ -48,6 +48,11 @@ func (c *Controller) readFile(path string, data []byte) ([]*registry.Object, err
 		sources := c.settings.FileSources()
 		sources.Policy = c.env.PolicyFiles
 		c.files.Review(path, docs, sources)
+		in := new(policyserver.CheckInput)
+		for _, d := range docs {
+			in.AddDocument(d, c.settings.fileNamespace())
+		}
+		c.fileInputs.Store(path, in)
 	}
 	return append(all, c.settings.kumaSelectors(docs)...), err
 }

@@ -166,9 +166,9 @@ func (c *Controller) kumaWarnings() []string {
 		return nil
 	}
 	if c.settings.config.Kuma.Mode != kuma.Report { // only then does the summary name workloads
-		return m.Overview(c.passthrough()).Summary()
+		return m.Overview(c.anyPassthrough()).Summary()
 	}
-	return m.Status(c.kumaWorkloads(), c.passthrough()).Summary()
+	return m.Status(c.kumaWorkloads(), c.anyPassthrough()).Summary()
 }
 
 // GetExternalServices describes who may reach each external service.
@@ -184,7 +184,7 @@ func (c *Controller) GetExternalServices(
 	} else if m == nil {
 		return nil, status.Error(codes.FailedPrecondition, "the registry has not synced; see `chancery mesh status`")
 	}
-	s := m.Status(c.kumaWorkloads(), c.passthrough())
+	s := m.Status(c.kumaWorkloads(), c.anyPassthrough())
 	s.Exceptions = c.covered().permissions
 	s.Enforced = s.Enforced && len(s.Exceptions.Where(enforcement.Verdict.Gap)) == 0
 	data, err := json.Marshal(s)

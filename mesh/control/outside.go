@@ -44,11 +44,6 @@ func checkEgressNamespaces(all []string) error {
 	return nil
 }
 
-// mayOpen reports whether a namespace's entries may open destinations.
-func (c *Config) mayOpen(namespace string) bool {
-	return slices.Contains(c.EgressNamespaces, namespace) || slices.Contains(c.EgressNamespaces, "*")
-}
-
 // scope is the clients for which something is open. Empty fields stand for all.
 type scope struct{ cluster, namespace string }
 
@@ -70,11 +65,11 @@ func (at opening) name() string {
 
 // outside is one derivation from all entries. It is immutable once it is published.
 type outside struct {
+	egressRule
 	opened    map[opening]*mesh.Destination
-	sidecars  map[string][]*mesh.Destination // by the namespace of their clients
-	refused   map[opening]*mesh.Destination  // see plaintext.go
-	takers    map[opening]*mesh.Destination  // those with Outside.TakesPort, by an opening without a host
-	published []string                       // the names of all the destinations above
+	refused   map[opening]*mesh.Destination // see plaintext.go
+	takers    map[opening]*mesh.Destination // those with Outside.TakesPort, by an opening without a host
+	published []string                      // the names of all the destinations above
 	found     []finding
 	notes     []finding             // remarks that need no correction
 	rules     map[registry.Key]bool // the DestinationRules that match an opened host
@@ -91,7 +86,8 @@ type outside struct {
 
 // affected reports whether changes make a new derivation necessary. x is nil before the first one.
 func (x *outside) affected(c *Controller, changes registry.Changes, compiled *kuma.Mesh) bool {
-	if x == nil || changes.Has(registry.ServiceEntries, registry.Sidecars, destinationrule.Kind) {
+	if x == nil || x.closedBy != c.closedBy() ||
+		changes.Has(registry.ServiceEntries, registry.Sidecars, destinationrule.Kind) {
 		return true
 	}
 	for a := range changes.Addresses {
@@ -121,17 +117,19 @@ func (c *Controller) publishOutside(changes registry.Changes, all bool, next map
 		}
 	}
 	own := map[string]*mesh.Resource{}
-	x := c.deriveOutside(c.registry.List, compiled, own)
+	x := c.deriveOutside(c.registry.List, c.closedBy(), compiled, own)
 	x.published = slices.Collect(maps.Keys(own))
 	maps.Copy(next, own)
 	c.outside.Store(x)
 }
 
-// deriveOutside adds the destinations of the listed objects to next.
+// deriveOutside adds the destinations of the listed objects to next. closedBy is the result of Settings.closedBy.
 func (c *Controller) deriveOutside(
-	list func(*registry.Kind) []*registry.Object, compiled *kuma.Mesh, next map[string]*mesh.Resource,
+	list func(*registry.Kind) []*registry.Object, closedBy string, compiled *kuma.Mesh, next map[string]*mesh.Resource,
 ) *outside {
 	b := outsideBuilder{c: c, next: next, byHost: map[string][]entryHost{}, outside: &outside{
+		egressRule: c.newEgressRule(closedBy),
+
 		opened: map[opening]*mesh.Destination{}, rules: map[registry.Key]bool{}, kuma: compiled,
 		addresses: map[netip.Addr]bool{}, services: map[registry.Name]bool{}, takers: map[opening]*mesh.Destination{},
 		refused: map[opening]*mesh.Destination{}, externalNames: map[registry.Name]*registry.Service{},
@@ -141,6 +139,7 @@ func (c *Controller) deriveOutside(
 		b.kumaHosts = compiled.Hosts()
 	}
 	b.demands = c.derived.rules.Load().Demands(func(registry.Name) bool { return false })
+	b.addSidecars(list(registry.Sidecars))
 	all := list(registry.ServiceEntries)
 	entries := collect.Filter(all, func(o *registry.Object) bool { return outsideOf(o) != nil })
 	slices.SortStableFunc(entries, func(x, y *registry.Object) int {
@@ -152,8 +151,7 @@ func (c *Controller) deriveOutside(
 	b.narrowWildcards()
 	b.openExternalNames(list(registry.Services))
 	b.reportKumaHosts()
-	b.addSidecars(list(registry.Sidecars))
-	if c.passthrough() {
+	if closedBy == "" || b.allowsAny {
 		b.refusePlaintext(all)
 	}
 	return b.outside
@@ -315,9 +313,9 @@ func (b *outsideBuilder) namespaces() []string {
 	config := &b.c.settings.config
 	own := b.entry.Namespace
 	to := outsideOf(b.entry).ExportTo
-	switch {
-	case !config.mayOpen(own):
-		b.report(asHarmful, "it opens nothing", "mesh.egressNamespaces does not list the namespace %s", own)
+	switch why := b.whyCannotOpen(scope{b.c.scopeOf(b.entry.Cluster), own}); {
+	case why != "":
+		b.report(asHarmful, "it opens nothing", "%s", why)
 		return nil
 	case own == config.RootNamespace && to == nil:
 		return []string{""}

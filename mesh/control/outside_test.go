@@ -352,7 +352,7 @@ func TestOnlyAnAdminsEntryStandsInForAProvider(t *testing.T) {
 			c := &Controller{settings: withDefaults(&Config{EgressNamespaces: []string{"*"}}), registry: r}
 			c.derived.rules.Store(c.indexRules(nil))
 			provides := false
-			for _, d := range c.deriveOutside(r.List, nil, map[string]*mesh.Resource{}).opened {
+			for _, d := range c.deriveOutside(r.List, "", nil, map[string]*mesh.Resource{}).opened {
 				provides = provides || d.Provides("authz.local", 9191)
 				if endpoint == "127.0.0.1" && d.Preloaded() {
 					t.Errorf("applications can dial %s", d.Name)

@@ -25,6 +25,7 @@ func (m *fileMesh) refused(namespace string) string {
 
 func TestADemandForTLSNeverYieldsPlaintext(t *testing.T) {
 	const http, root = "ports: [{name: http, number: 8080}]", "istio-system"
+	const typo = "x: y, " // such an entry opens nothing
 	entry := func(namespace, host, more string) string {
 		return outsideYAML(namespace, "e", "hosts: ['"+host+"'], exportTo: ["+namespace+"], "+more)
 	}
@@ -34,7 +35,7 @@ func TestADemandForTLSNeverYieldsPlaintext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &fileMesh{T: t, file: filepath.Join(t.TempDir(), "mesh.yaml")}
 		m.write(callers)
-		m.Controller, m.policies = startMesh(t, Config{Files: []string{m.file}, EgressNamespaces: []string{"shop"}})
+		m.Controller, m.policies = startMesh(t, Config{Files: []string{m.file}})
 		m.setPolicies("")
 		for _, c := range []struct {
 			name, objects, shop, web string
@@ -42,19 +43,19 @@ func TestADemandForTLSNeverYieldsPlaintext(t *testing.T) {
 		}{
 			{"no rule", entry("shop", "a.test", http), "", "", false},
 			{"no entry", rule("web", "a.test", ""), "", "a.test:80", true},
-			{"not listed", entry("web", "a.test", http) + rule("web", "a.test", ""), "", "a.test:80 a.test:8080", true},
+			{"closed", entry("web", "a.test", typo+http) + rule("web", "a.test", ""), "", "a.test:80 a.test:8080", true},
 			{"opened", entry("shop", "a.test", http) + rule("shop", "a.test.", ""), "a.test:80", "", false},
 			{"an entry's dot", entry("shop", "A.test.", http) + rule("shop", "a.test", ""), "a.test:80 a.test:8080", "", true},
 			{"wildcard", entry("shop", "*.test", http) + rule("shop", "*.test", ""), "*.test:80", "", false},
-			{"closed wildcard", entry("web", "*.test", http) + rule("web", "*.test", ""), "", "*.test:80 *.test:8080", true},
-			{"below a wildcard", outsideYAML(root, "e", "hosts: ['*.test'], "+http) + rule("web", "a.test", ""),
+			{"closed wildcard", entry("web", "*.test", typo+http) + rule("web", "*.test", ""), "", "*.test:80 *.test:8080", true},
+			{"below a wildcard", outsideYAML(root, "e", "hosts: ['*.test'], "+typo+http) + rule("web", "a.test", ""),
 				"", "a.test:80 a.test:8080", true},
 			{"TCP", entry("shop", "a.test", tcpPort) + rule("shop", "a.test", ""), "*:5432 a.test:80", "", false},
-			{"a typo in the entry", entry("shop", "a.test", "x: y, "+http) + rule("shop", "*", ""), "a.test:8080", "", true},
+			{"a typo in the entry", entry("shop", "a.test", typo+http) + rule("shop", "*", ""), "a.test:8080", "", true},
 			{"a typo in the rule", rule("web", "a.test", ", x: y"), "", "a.test:80", true},
-			{"a port without TLS", entry("web", "a.test", http) + rule("web", "a.test",
+			{"a port without TLS", entry("web", "a.test", typo+http) + rule("web", "a.test",
 				", portLevelSettings: [{port: {number: 80}, tls: {mode: DISABLE}}]"), "", "a.test:8080", true},
-			{"another tenant's entry", entry("web", "a.test", tcpPort) + rule(root, "a.test", ""),
+			{"another tenant's entry", entry("web", "a.test", typo+tcpPort) + rule(root, "a.test", ""),
 				"a.test:80", "*:5432 a.test:80", true},
 			{"the whole mesh", rule(root, "*.local", ""), "", "", false},
 			{"ExternalName", rule("web", "a", "") + "{apiVersion: v1, kind: Service, metadata: {name: a, namespace: web}, " +
@@ -82,7 +83,7 @@ func TestADemandForTLSNeverYieldsPlaintext(t *testing.T) {
 		for i := range 200 {
 			ports = append(ports, fmt.Sprintf("{protocol: HTTP, number: %d}", 1000+i))
 		}
-		m.write(entry("web", "a.test', 'b.test', 'c.test", "ports: ["+strings.Join(ports, ",")+"]") +
+		m.write(entry("web", "a.test', 'b.test', 'c.test", typo+"ports: ["+strings.Join(ports, ",")+"]") +
 			rule("web", "*.test", "") + rule("shop", "a.test", ""))
 		n := len(strings.Fields(m.refused("web")))
 		if n != maxRefusals.Count || m.refused("shop") != "a.test:80" || !strings.Contains(m.reports(), "too many hosts") {

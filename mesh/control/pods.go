@@ -107,7 +107,7 @@ func markRedeclared(before, after *mesh.Resource, dirty map[netip.Addr]bool) {
 // reserve adds the network of a pod's or Service's address to mesh.Settings, and reports whether any entry could open
 // the address. No network is removed, because each change drains the TLS connections to wildcard hosts.
 func (c *Controller) reserve(ip netip.Addr) bool {
-	if len(c.settings.config.EgressNamespaces) == 0 {
+	if !c.settings.entriesMayOpen() {
 		return false
 	}
 	if slices.ContainsFunc(c.settings.networks, func(listed netip.Prefix) bool { return listed.Contains(ip) }) {

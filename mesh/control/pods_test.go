@@ -41,7 +41,8 @@ func TestOnlyAPodWithAProxyHasItsAddress(t *testing.T) {
 			podYAML("shop", "done", proxyLabel, "", "podIP: 10.1.0.3, phase: Succeeded"))
 		m.expectPod("10.1.0.1", "ids:[shop/sa/dual]")
 		m.expectPod("fd00::1", "ids:[shop/sa/dual]")
-		for _, ip := range []string{"10.1.0.2", "192.0.2.1", "10.1.0.3"} {
+		m.expectPod("10.1.0.2", "reserved:true")
+		for _, ip := range []string{"192.0.2.1", "10.1.0.3"} {
 			m.expectPod(ip, "")
 		}
 
@@ -52,7 +53,7 @@ func TestOnlyAPodWithAProxyHasItsAddress(t *testing.T) {
 		m.write(stale + podYAML("shop", "new", in(2021)+proxyLabel, "", "podIP: 10.1.0.1"))
 		m.expectPod("10.1.0.1", "ids:[shop/sa/new]")
 		m.write(stale + podYAML("shop", "bare", in(2019), "", "podIP: 10.1.0.1"+ready))
-		m.expectPod("10.1.0.1", "")
+		m.expectPod("10.1.0.1", "reserved:true")
 		m.write(podYAML("acme", "failed", in(2022)+proxyLabel, "", "podIP: 10.1.0.1, phase: Failed") +
 			podYAML("shop", "new", in(2021)+proxyLabel, "", "podIP: 10.1.0.1"))
 		m.expectPod("10.1.0.1", "ids:[shop/sa/new]")

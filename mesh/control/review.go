@@ -16,12 +16,14 @@ import (
 type Remark struct {
 	registry.Key
 	Source, Message string
-	// Closed is set if traffic is refused. Note is set if the object needs no correction.
-	Closed, Note bool
+	// Harmful is set if traffic is refused, or if `chancery status` would report the object as ineffective. Note is set
+	// if the object needs no correction.
+	Harmful, Note bool
 }
 
-// Review returns the remarks on the ServiceEntries and DestinationRules among some objects of one cluster.
-func Review(config Config, objects []*registry.Object) []Remark {
+// Review returns the remarks on the ServiceEntries, Sidecars and DestinationRules among some objects of one cluster.
+// closedBy names what turns passthrough off for the whole mesh besides the config and these objects, or is "".
+func Review(config Config, closedBy string, objects []*registry.Object) []Remark {
 	r := registry.New([]string{registry.Files}, destinationrule.Kind, registry.Sidecars)
 	objects = slices.Clone(objects)
 	for i, o := range objects {
@@ -29,24 +31,27 @@ func Review(config Config, objects []*registry.Object) []Remark {
 		objects[i].Cluster = registry.Files
 	}
 	r.ReplaceFiles(objects)
-	return review(withDefaults(&config), r, r.List)
+	s := withDefaults(&config)
+	return review(s, s.closedBy(closedBy), r, r.List)
 }
 
 // review derives the entries and rules that list returns with a temporary Controller, and returns its findings and
 // notes.
-func review(s *Settings, r *registry.Registry, list func(*registry.Kind) []*registry.Object) (all []Remark) {
+func review(
+	s *Settings, closedBy string, r *registry.Registry, list func(*registry.Kind) []*registry.Object,
+) (all []Remark) {
 	c := &Controller{settings: s, registry: r}
 	rules := c.indexRules(list(destinationrule.Kind))
 	c.derived.rules.Store(rules)
-	x := c.deriveOutside(list, nil, map[string]*mesh.Resource{})
+	x := c.deriveOutside(list, closedBy, nil, map[string]*mesh.Resource{})
 	for i, f := range slices.Concat(x.notes, x.found, ruleFindings(rules.Problems)) {
-		all = append(all, Remark{f.Key, f.source, f.cause + "; " + f.effect, f.closed, i < len(x.notes)})
+		all = append(all, Remark{f.Key, f.source, f.cause + "; " + f.effect, f.closed || f.harmful, i < len(x.notes)})
 	}
 	return all
 }
 
-// Admit returns the warnings for a valid entry or rule that is about to be stored, including those that it causes for
-// the other objects of its namespace. c may be nil.
+// Admit returns the warnings for a valid entry, Sidecar or rule that is about to be stored, including those that it
+// causes for the other objects of its namespace. c may be nil.
 func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
 	reviewed := []*registry.Kind{registry.ServiceEntries, registry.Sidecars, destinationrule.Kind}
 	if c == nil || !slices.Contains(reviewed, o.Kind) {
@@ -65,8 +70,9 @@ func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
 		return others(kind)
 	}
 	// Only the remarks that the new object causes are warnings.
-	known := collect.Set(review(c.settings, r, others), func(remark Remark) Remark { return remark })
-	for _, remark := range review(c.settings, r, withObject) {
+	closedBy := c.closedBy()
+	known := collect.Set(review(c.settings, closedBy, r, others), func(remark Remark) Remark { return remark })
+	for _, remark := range review(c.settings, closedBy, r, withObject) {
 		p := policy.Problem{Message: remark.Message}
 		if remark.Key != o.Key {
 			p.Field = remark.Kind.Kind + " " + remark.Name.String()

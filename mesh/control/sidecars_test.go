@@ -15,7 +15,7 @@ import (
 // optOut has the setting by whether REGISTRY_ONLY is to be enforced. That is the default.
 var optOut = map[bool]*bool{false: new(false)}
 
-func TestSidecarsOnlyNarrow(t *testing.T) {
+func TestSidecarsCloseTheirClients(t *testing.T) {
 	const only, any, web = "outboundTrafficPolicy: {mode: REGISTRY_ONLY}", "outboundTrafficPolicy: {mode: ALLOW_ANY}",
 		", workloadSelector: {labels: {app: web}}"
 	n := 0

@@ -103,7 +103,8 @@ func (c *Controller) faulty() (all []*chanceryv1.InvalidMeshObject) {
 		o.Errors = collect.Map(s.Errors, policy.Problem.String)
 	}
 	for _, f := range c.findings() {
-		if !f.warning {
+		// An entry that does not fit or is in conflict here still works for the proxies that istiod configures.
+		if !f.warning && !(f.Kind == registry.ServiceEntries && c.leftToIstio(f)) {
 			o := add(f.Key, f.source)
 			o.Errors = []string{f.cause}
 			o.Effect = f.effect

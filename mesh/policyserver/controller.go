@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -65,11 +66,14 @@ type Env struct {
 	// MeshFiles describes the files that the service registry reads.
 	MeshFiles FileSources
 	PodWatch  podwatch.Shared // optional
+	// Clusters are those whose objects the server may read. See ExportCheckInput.
+	Clusters []clusters.Config
 }
 
 // Controller keeps policies up to date and reports their status. It is nil if policies are not configured.
 type Controller struct {
 	denied      []policy.Value // the revoked identities; see denyRevoked
+	listing     sync.Mutex     // held while addClusters lists
 	env         Env
 	settings    *Settings
 	views       *percluster.Views // computes each workload's policy set; called the attacher elsewhere

@@ -34,6 +34,8 @@ type Workload struct {
 	reported bool       // from OfPod, so that its Services and most of its ports are not known
 	// proxyPorts are the ports that Linkerd's injector would add to a manifest, by name.
 	proxyPorts map[string]uint16
+	// portNames are the named ports of a reported pod; see TakePorts.
+	portNames map[string][]uint16
 }
 
 // Port is a port on which a workload listens.
@@ -299,6 +301,12 @@ func OfPod(p policy.Workload, source string) *Workload {
 	w.Name = controllerOf(&p)
 	w.setAside(p.Name)
 	return w
+}
+
+// TakePorts gives a workload from OfPod the ports of the same pod, as Read has returned it.
+func (w *Workload) TakePorts(pod *Workload) {
+	w.Ports = collect.AppendNew(w.Ports, pod.Ports...)
+	w.portNames = pod.Pod.PortNames
 }
 
 // controllerOf infers the name of a pod's controller from its name and labels. Without one, it returns the pod's name.

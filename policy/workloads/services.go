@@ -169,6 +169,8 @@ func (p servicePort) target(w *Workload) uint16 {
 	case string:
 		if w.Pod != nil && len(w.Pod.PortNames[t]) > 0 {
 			return w.Pod.PortNames[t][0]
+		} else if len(w.portNames[t]) > 0 {
+			return w.portNames[t][0]
 		}
 		return 0
 	}

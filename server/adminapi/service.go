@@ -74,6 +74,9 @@ func (s Service) ListPolicies(
 func (s Service) ExportPolicies(
 	ctx context.Context, q *chanceryv1.ExportPoliciesRequest,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
+	if q.GetWantCheckInput() {
+		return s.Policies.ExportCheckInput(ctx, s.Mesh.AddCheckInput)
+	}
 	return s.Policies.ExportPolicies(ctx, q)
 }
 

@@ -197,13 +197,27 @@ func (w *world) testUnhonored(t *testing.T) {
 	objects := manifest("Sidecar", "closed", "{outboundTrafficPolicy: {mode: REGISTRY_ONLY}}") +
 		manifest("AuthorizationPolicy", "admin", "{rules: [{to: [{operation: {notPaths: [/admin]}}]}]}") +
 		manifest("ServiceEntry", "bank", "{hosts: [bank.test], ports: [{name: http, number: 80}]}") +
-		manifest("DestinationRule", "bank", "{host: bank.test, trafficPolicy: {tls: {mode: SIMPLE}}}")
+		manifest("DestinationRule", "bank", "{host: other.test, trafficPolicy: {tls: {mode: SIMPLE}}}") +
+		manifest("AuthorizationPolicy", "port", `{action: DENY, selector: {matchLabels: {app: ports}},
+ rules: [{to: [{operation: {ports: ["80", "9090"]}}]}]}`) + `
+{apiVersion: v1, kind: Pod, metadata: {name: ports, labels: {app: ports}},
+ spec: {containers: [{name: a, image: a, ports: [{containerPort: 9090}]}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: ports}, spec: {selector: {app: ports}, ports: [{port: 80, targetPort: 8080}]}}
+`
 	objects = strings.ReplaceAll(objects, "networking.istio.io/v1,", "networking.istio.io/v1alpha3,")
 	applied := w.must(t, objects, "apply", "-f", "-")
 	checked, _ := w.chancery("policy", "check", "--kubeconfig", w.AdminKubeconfig, "-o", "json")
-	for _, want := range []string{
-		"enforceRegistryOnly is false", "//admin differs", "mesh.egressNamespaces does not list", "refuse plain HTTP",
-	} {
+	wanted := []string{"enforceRegistryOnly is false", "//admin differs", "can serve other namespaces", "refuse plain HTTP"}
+	process.Eventually(t, timeout, "the check of the server warns too", func() error {
+		out, _ := w.chancery("policy", "check", "-o", "json")
+		lacks := func(want string) bool { return !strings.Contains(out, want) }
+		if slices.ContainsFunc(wanted, lacks) || lacks("listens on port 80;") || !lacks("port 9090") || !lacks("not checked") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	for _, want := range wanted {
 		if !strings.Contains(applied, want) || !strings.Contains(checked, want) || strings.Contains(applied, "ztunnel") {
 			t.Errorf("kubectl or the check lacks %q:\n%s\n%s", want, applied, checked)
 		}

@@ -229,7 +229,6 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{t.TempDir()}},
 		Mesh: map[string]any{
 			"clusters": []map[string]string{{"name": cluster.Name}}, "files": []string{entries},
-			"egressNamespaces": []string{namespace},
 		},
 	})
 	s.Start(t)

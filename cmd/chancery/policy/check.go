@@ -28,8 +28,8 @@ func checkCommand() *cobra.Command {
 			"Gateways, and\nwarns about each mesh kind and field that is not enforced. Exits with 1 if an object is " +
 			"invalid, or with\n--strict if there is a warning.\n\n" +
 			"Files that contain no policy are an error, so that a mistyped path does not pass; --allow-empty accepts " +
-			"them.\nSome lints need workloads: give files that contain them, or --kubeconfig. Long output is " +
-			"truncated, but the\ntotals include everything.",
+			"them.\nSome lints need workloads: give files that contain them, --kubeconfig or a server. Long " +
+			"output is truncated,\nbut the totals include everything.",
 		Example: "  chancery policy check policies/ workloads.yaml\n  chancery policy check --kubeconfig ~/.kube/config",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, id := range ignore {
@@ -142,6 +142,7 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	}
 	r.checkKuma(w)
 	r.checkRegistry(w)
+	r.checkServer(w)
 	effective, statuses, err := w.Effectives(w.Workloads)
 	if err != nil {
 		return nil, err

@@ -32,6 +32,9 @@
 //     Without one, it comes from the name of the container port.
 //   - With `--kubeconfig`, you need permission to list pods, policies, Services, ServiceEntries and Namespaces. With
 //     `--allow-incomplete`, pods and policies are enough.
+//   - For `check`, a server lists the pods and Services of its clusters and of `mesh.files`. It also sends the warnings
+//     about its other mesh objects. If it may not list a cluster, or that has over 20,000 pods, a note says that the
+//     ports there were not checked.
 //
 // A Workload document describes a workload directly. Unknown fields are an error, and its `metadata` may have Linkerd's
 // annotations.

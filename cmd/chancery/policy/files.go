@@ -120,7 +120,11 @@ func (w *World) read(file manifests.File, kinds Kinds) {
 		w.Wrong = append(w.Wrong, Wrong{file.Name, err.Error()})
 	}
 	for _, d := range docs {
-		if err := w.document(d, file.Name, kinds); err != nil {
+		err := d.CheckIndentation()
+		if err == nil {
+			err = w.document(d, file.Name, kinds)
+		}
+		if err != nil {
 			w.Wrong = append(w.Wrong, Wrong{d.At(file.Name), about(d) + err.Error()})
 		}
 	}

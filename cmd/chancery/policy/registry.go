@@ -158,8 +158,7 @@ func (r *report) checkRegistry(w *World) {
 	}
 	r.Objects += w.registry.rules
 	for _, o := range w.registry.objects {
-		ref := &policy.Ref{Group: o.Kind.Group, Kind: o.Kind.Kind, Namespace: o.Namespace, Name: o.Name.Name}
-		r.object(o, ref)
+		r.object(o, control.RefOf(o.Key))
 	}
 	r.checkEgress(w)
 	said := map[Wrong]bool{} // the pods of one workload have the same mistakes
@@ -174,32 +173,35 @@ func (r *report) checkRegistry(w *World) {
 	}
 }
 
-// checkEgress reports what a server would make of the ServiceEntries and DestinationRules together. Without the
-// server's config, it first assumes that every namespace may open external hosts. It then reviews them again as if none
-// may, and notes the entries that would be closed.
+// checkEgress reports what a server would make of the ServiceEntries, Sidecars and DestinationRules together. Without
+// the server's config, it first assumes that mesh.egressNamespaces lists every namespace. It then reviews them again
+// with the default config, and notes the objects that would have no effect.
 func (r *report) checkEgress(w *World) {
 	objects := slices.Concat(w.registry.objects, w.registry.services)
+	closedBy := w.ofServer.ClosedBy
+	if w.Mesh.RegistryOnly {
+		closedBy = control.ClosedByMeshConfig
+	}
 	assumed := control.Config{RootNamespace: w.Mesh.RootNamespace, EgressNamespaces: []string{"*"}}
 	note := func(x control.Remark, condition string) {
 		r.Notes = append(r.Notes, fmt.Sprintf("%s: %s %s: %s%s", x.Source, x.Kind.Kind, x.Name, condition, x.Message))
 	}
 	said := map[control.Remark]bool{}
-	for _, x := range control.Review(*cmp.Or(w.registry.config, &assumed), objects) {
+	for _, x := range control.Review(*cmp.Or(w.registry.config, &assumed), closedBy, objects) {
 		said[x] = true
 		if x.Note {
 			note(x, "")
 		} else {
-			ref := &policy.Ref{Group: x.Kind.Group, Kind: x.Kind.Kind, Namespace: x.Namespace, Name: x.Name.Name}
-			r.warn(problemJSON{Lint: lint.Ignored, Source: x.Source, Object: ref, Message: x.Message})
+			r.warn(problemJSON{Lint: lint.Ignored, Source: x.Source, Object: control.RefOf(x.Key), Message: x.Message})
 		}
 	}
 	if w.registry.config != nil {
 		return
 	}
 	assumed.EgressNamespaces = nil
-	for _, x := range control.Review(assumed, objects) {
-		if x.Closed && !said[x] {
-			note(x, "unless mesh.egressNamespaces lists the entry's namespace, ")
+	for _, x := range control.Review(assumed, closedBy, objects) {
+		if x.Harmful && !said[x] {
+			note(x, "with the default config, ")
 		}
 	}
 }

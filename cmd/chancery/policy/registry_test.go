@@ -69,6 +69,54 @@ func TestCheckTakesRegistryOnlyAsEnforced(t *testing.T) {
 	}
 }
 
+// Without a server, the check cannot know mesh.egressNamespaces, so it only notes what the default would leave closed.
+func TestCheckNamesAnEntryThatAnAdminHasClosed(t *testing.T) {
+	const istio, mode = "networking.istio.io/v1", "outboundTrafficPolicy: {mode: REGISTRY_ONLY}"
+	dir := t.TempDir()
+	sidecar := func(namespace string) string {
+		return write(t, dir, namespace+".yaml", manifest(istio, "Sidecar", "name: s, namespace: "+namespace, "spec: {"+mode+"}"))
+	}
+	entry := write(t, dir, "entry.yaml", manifest(istio, "ServiceEntry", "name: e, namespace: shop",
+		"spec: {hosts: [a.test], exportTo: [.], ports: [{name: http, number: 80}]}"))
+	const closed = "ServiceEntry shop/e: with the default config, mesh.egressNamespaces does not list the namespace shop, and "
+	for closer, want := range map[string]string{
+		"--allow-empty": "", sidecar("shop"): "", sidecar("istio-system"): closed + "Sidecar istio-system/s has REGISTRY_ONLY",
+		"--mesh-config=" + write(t, dir, "mesh", mode): closed + "the mesh config has REGISTRY_ONLY",
+	} {
+		out, code := outputAndCode("check", "--strict", entry, closer)
+		if code != 0 || !strings.Contains(out, want) || strings.Contains(out, "egressNamespaces") != (want != "") {
+			t.Errorf("with %s: exit code %d, want 0 and %q:\n%s", closer, code, want, out)
+		}
+	}
+}
+
+func TestCheckWarnsOfATokenThatZtunnelCannotRequire(t *testing.T) {
+	for spec, warns := range map[string]bool{
+		"jwtRules: [{issuer: a, jwksUri: 'https://a.test', presence: REQUIRED}]": true,
+		"jwtRules: [{issuer: a, jwksUri: 'https://a.test'}]":                     false,
+		"jwtRules: [{issuer: a, jwksUri: 'https://a.test', presence: REQUIRED}], " +
+			"targetRefs: [{kind: Service, name: cart}]": false,
+	} {
+		file := write(t, t.TempDir(), "a.yaml", manifest("security.istio.io/v1", "RequestAuthentication", "name: r", "spec: {"+spec+"}"))
+		with, _ := outputAndCode("check", "--ztunnel", file)
+		without, _ := outputAndCode("check", file)
+		if strings.Contains(with, "spec.jwtRules[0].presence: warning ignored: where ztunnel") != warns ||
+			strings.Contains(without, "ztunnel") || !strings.Contains(with, " 0 errors") {
+			t.Errorf("%s:\n%s\nwithout --ztunnel:\n%s", spec, with, without)
+		}
+	}
+}
+
+func TestExplainOmitsAnEmptyPrefix(t *testing.T) {
+	file := write(t, t.TempDir(), "a.yaml", workload+"---\n"+manifest("security.istio.io/v1", "RequestAuthentication",
+		"name: r, namespace: shop", "spec: {jwtRules: [{issuer: a, jwksUri: 'https://a.test', presence: REQUIRED, "+
+			"fromHeaders: [{name: X-Token}, {name: x-other, prefix: 'T '}]}]}"))
+	out, _ := outputAndCode("explain", "--plaintext", "--to", "shop/cart:80", "-f", file)
+	if !strings.Contains(out, `header x-token or header x-other "T "`) {
+		t.Error(out)
+	}
+}
+
 func TestCheckValidatesRegistryObjects(t *testing.T) {
 	const istio = "networking.istio.io/v1"
 	rule := manifest(istio, "DestinationRule", "name: r", "spec: {host: a, trafficPolicy: {tls: {mode: ISTIO_MUTUAL}}}")
@@ -82,6 +130,8 @@ func TestCheckValidatesRegistryObjects(t *testing.T) {
 		{strings.Replace(rule, "ISTIO_MUTUAL", "MUTUAL", 1), "spec.trafficPolicy.tls", 1},
 		{strings.Replace(rule, "DestinationRule", "Destinationrule", 1), "should be DestinationRule", 1},
 		{strings.Replace(rule, "name: r", "", 1), "metadata.name", 1},
+		{"kind: Service\nspec:\n\u00a0\u00a0ports: []\n", "before the key ports: found a no-break space", 1},
+		{rule + manifest("v1", "ConfigMap", "name: c", "data: {a: \"\u00a0b\", c: d}"), "0 errors, 0 warnings", 0},
 		{rule + rule, "duplicate, first defined at", 1},
 		{manifest(istio, "ServiceEntry", "name: e, labels: {a: [b]}", "spec: {hosts: [a]}"), "default/e", 1},
 		{rule + manifest(istio, "Workloadentry", "name: e", "spec: {}"), "should be WorkloadEntry", 1},

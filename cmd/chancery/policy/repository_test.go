@@ -46,7 +46,7 @@ func TestCheckReadsRealRepositories(t *testing.T) {
 		}, "1 other object", "0 errors, 0 warnings"},
 		{map[string]string{"b.yaml": rule}, "they refuse plain HTTP", "1 warning"},
 		{map[string]string{"b.yaml": rule + networking("ServiceEntry", "hosts: [a.test], ports: [{name: http, number: 80}]")},
-			"unless mesh.egressNamespaces lists", "0 warnings"},
+			"1 other object", "0 errors, 0 warnings"},
 		{map[string]string{"b.yaml": manifest("apps/v1", "Deployment", "name: a, namespace: other", `spec: {template: {
   metadata: {labels: {chancery.dev/trusted-proxies: "0"}, annotations: {chancery.dev/key-type: RSA, chancery.dev/svid-ttl: x,
     chancery.dev/keys-in-memory: "true"}}, spec: {containers: [{name: a}]}}}`)}, "is a gateway", "0 errors, 2 warnings"},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -46,7 +48,10 @@ func (w *World) fetchFromReplicas(
 	for _, replica := range silent.All() {
 		w.Notes = append(w.Notes, "workloads that only their agents report are missing for "+replica)
 	}
-	return first.ExportPoliciesResponse, nil
+	if w.registry.wanted {
+		err = w.fetchCheckInput(ctx, answers[0].Replica, cluster)
+	}
+	return first.ExportPoliciesResponse, err
 }
 
 // withNewWorkloads returns all, followed by the workloads in more that are not in it. Each is in JSON.
@@ -110,9 +115,6 @@ func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 	for _, o := range e.GetObjects() {
 		w.object(p, o, sourceServer)
 	}
-	if w.registry.wanted && w.registry.config != nil {
-		w.Notes = append(w.Notes, "a server exports only policies; `chancery status` reports on its other mesh objects")
-	}
 	for _, message := range e.GetSourceErrors() {
 		if names, is := strings.CutPrefix(message, parse.ClustersDiffer); is {
 			w.gaps = append(w.gaps, "the server's clusters have different policies; give --cluster with one of "+names)
@@ -120,12 +122,28 @@ func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 		}
 		w.Notes = append(w.Notes, "the server's policies may be missing or out of date: "+message)
 	}
+	pods, err := w.serverPods()
+	if err != nil {
+		return err
+	}
+	exported := map[registry.Name]bool{}
 	for i, data := range e.GetWorkloads() {
 		var one policy.Workload
 		if err := json.Unmarshal(data, &one); err != nil {
 			return fmt.Errorf("server response: workloads[%d]: %w", i, err)
 		}
-		w.Workloads = append(w.Workloads, workloads.OfPod(one, sourceServer))
+		name := registry.Name{Namespace: one.Namespace, Name: one.Name}
+		exported[name] = true
+		workload := workloads.OfPod(one, sourceServer)
+		for _, pod := range pods[name] {
+			workload.TakePorts(pod)
+		}
+		w.Workloads = append(w.Workloads, workload)
+	}
+	for _, name := range slices.SortedFunc(maps.Keys(pods), registry.Name.Compare) {
+		if !exported[name] {
+			w.Workloads = append(w.Workloads, pods[name]...)
+		}
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/linkerd"
@@ -39,6 +40,8 @@ type World struct {
 	// The objects of all of a server's clusters, if the workloads inherit from them: as exported, and then parsed.
 	allExported [][]byte
 	all         []policy.Object
+
+	ofServer policyserver.CheckInput // only check asks for it
 
 	stdin *input
 	seen  map[string]bool       // files that were read

@@ -199,7 +199,7 @@ func (w *world) testUnhonored(t *testing.T) {
 		manifest("ServiceEntry", "bank", "{hosts: [bank.test], ports: [{name: http, number: 80}]}") +
 		manifest("DestinationRule", "bank", "{host: other.test, trafficPolicy: {tls: {mode: SIMPLE}}}") +
 		manifest("AuthorizationPolicy", "port", `{action: DENY, selector: {matchLabels: {app: ports}},
- rules: [{to: [{operation: {ports: ["80", "9090"]}}]}]}`) + `
+ rules: [{to: [{operation: {ports: ["80", "9090"]}}]}]}`) + `---
 {apiVersion: v1, kind: Pod, metadata: {name: ports, labels: {app: ports}},
  spec: {containers: [{name: a, image: a, ports: [{containerPort: 9090}]}]}}
 ---

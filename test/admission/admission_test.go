@@ -201,7 +201,7 @@ func (w *world) testUnhonored(t *testing.T) {
 		manifest("AuthorizationPolicy", "port", `{action: DENY, selector: {matchLabels: {app: ports}},
  rules: [{to: [{operation: {ports: ["80", "9090"]}}]}]}`) + `---
 {apiVersion: v1, kind: Pod, metadata: {name: ports, labels: {app: ports}},
- spec: {containers: [{name: a, image: a, ports: [{containerPort: 9090}]}]}}
+ spec: {serviceAccountName: chancery, containers: [{name: a, image: a, ports: [{containerPort: 9090}]}]}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: ports}, spec: {selector: {app: ports}, ports: [{port: 80, targetPort: 8080}]}}
 `

@@ -67,6 +67,11 @@ func TestASidecarDeniesEverySpellingOfADeniedPath(t *testing.T) {
 		expect("/admin", "403")
 		w.web.enforce(permissive)
 		expect("/admin", "restricted")
+
+		others := policy.Match{Field: policy.FieldPath, Not: []policy.Value{policy.StringValue("/admin*")}}
+		w.web.enforce(permissive, authorize("others", policy.Allow, policy.Rule{To: []policy.Clause{{others}}}))
+		expect("/a/..%2Fadmin", "403")
+		expect("/a%2F..%2Fb", "/a%2F..%2Fb")
 		stop()
 		if got := w.web.admin("/stats?filter=total_(listeners|filter_chains)_draining"); strings.Count(got, ": 0\n") != 2 {
 			t.Errorf("Envoy drains connections: %s", got)

@@ -195,7 +195,7 @@ func (w *world) testVirtualServices(t *testing.T) {
 
 func (w *world) testUnhonored(t *testing.T) {
 	objects := manifest("Sidecar", "closed", "{outboundTrafficPolicy: {mode: REGISTRY_ONLY}}") +
-		manifest("AuthorizationPolicy", "admin", "{rules: [{to: [{operation: {notPaths: [/admin]}}]}]}") +
+		manifest("AuthorizationPolicy", "admin", "{rules: [{to: [{operation: {notHosts: ['*:8443']}}]}]}") +
 		manifest("ServiceEntry", "bank", "{hosts: [bank.test], ports: [{name: http, number: 80}]}") +
 		manifest("DestinationRule", "bank", "{host: other.test, trafficPolicy: {tls: {mode: SIMPLE}}}") +
 		manifest("AuthorizationPolicy", "port", `{action: DENY, selector: {matchLabels: {app: ports}},
@@ -208,7 +208,7 @@ func (w *world) testUnhonored(t *testing.T) {
 	objects = strings.ReplaceAll(objects, "networking.istio.io/v1,", "networking.istio.io/v1alpha3,")
 	applied := w.must(t, objects, "apply", "-f", "-")
 	checked, _ := w.chancery("policy", "check", "--kubeconfig", w.AdminKubeconfig, "-o", "json")
-	wanted := []string{"enforceRegistryOnly is false", "//admin differs", "can serve other namespaces", "refuse plain HTTP"}
+	wanted := []string{"enforceRegistryOnly is false", "writing another port", "can serve other namespaces", "refuse plain HTTP"}
 	process.Eventually(t, timeout, "the check of the server warns too", func() error {
 		out, _ := w.chancery("policy", "check", "-o", "json")
 		lacks := func(want string) bool { return !strings.Contains(out, want) }

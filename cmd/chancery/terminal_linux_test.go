@@ -64,7 +64,7 @@ func TestVerdictsHaveColorOnlyOnATerminal(t *testing.T) {
 	s.write("error.yaml", `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: denied, namespace: warning}
-spec: {rules: [{to: [{operation: {notPaths: [/error]}}]}]}
+spec: {rules: [{to: [{operation: {methods: [get], notPaths: [/error]}}]}]}
 `)
 	policies := s.path("error.yaml")
 	for line, painted := range map[string]string{

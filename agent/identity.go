@@ -100,7 +100,9 @@ func (k *IdentityManager) init(ctx context.Context, c IdentityConfig, r *request
 	}
 	if c.jwt != nil {
 		id := jwtsvid.Identity{ID: r.id, PodUID: r.podUID, Registration: r.registration}
-		k.jwt = c.jwt.NewSource(ctx, id, r.client, c.Logger)
+		tokens := *c.jwt
+		tokens.Revocations = c.Client.Closures
+		k.jwt = tokens.NewSource(ctx, id, r.client, c.Logger)
 	}
 }
 
@@ -142,6 +144,7 @@ func (k *IdentityManager) Applied(u *chanceryv1.SyncUpdate) {
 	if k.config.cache != nil {
 		k.config.cache.setUpdate(u)
 	}
+	k.retryIfRestored()
 }
 
 // Journaled tells the consumer table that a server has recorded the deliveries that the table has not stored yet.

@@ -86,9 +86,16 @@ func (p *pool) sync(ctx context.Context) error { return p.client.Sync(ctx, p.own
 
 // The exported methods below implement client.PoolHandler.
 
-func (p *pool) Applied(u *chanceryv1.SyncUpdate) { p.cache.setUpdate(u) }
-func (p *pool) Journaled(number uint64)          { p.config.Table.Journaled(number) }
-func (p *pool) Report(podUID string) []byte      { return p.config.agent.report(podUID) }
+func (p *pool) Journaled(number uint64)     { p.config.Table.Journaled(number) }
+func (p *pool) Report(podUID string) []byte { return p.config.agent.report(podUID) }
+
+// Applied saves an update, and lets the members whose identities it restores renew.
+func (p *pool) Applied(u *chanceryv1.SyncUpdate) {
+	p.cache.setUpdate(u)
+	for _, m := range p.owner.members() {
+		m.retryIfRestored()
+	}
+}
 
 // Apply gives new roots and CRLs to every member. One that cannot take them yet does not hold up the others.
 func (p *pool) Apply(b *trust.Bundle) (first error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"time"
 
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -24,6 +25,15 @@ func (k *IdentityManager) observeRevocation(err error) {
 			at.leaf = id.Leaf()
 		}
 		k.revocation.Store(&at)
+	}
+}
+
+// retryIfRestored cuts short the backoff of a renewal that a server has refused, once the identity is not revoked. An
+// identity without an SVID gets no JWT-SVID either.
+func (k *IdentityManager) retryIfRestored() {
+	list, _ := k.config.Client.Closures.Current()
+	if k.refusalReason() == refusalRevoked && !list.Blocks(k.requester.id) {
+		k.Retry(time.Second)
 	}
 }
 

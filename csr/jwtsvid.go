@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -139,7 +140,12 @@ func (s *Service) signJWT(
 	key *JWTKey, c caller, id trust.ID, audiences []string, now time.Time,
 ) (*chanceryv1.SignJWTResponse, *Denial) {
 	expires := time.Unix(now.Add(key.TTL).Unix(), 0).UTC()
-	claims := jwtClaims{key.Issuer, id.String(), audiences, expires.Unix(), now.Unix(), rand.Text()}
+	issued := now
+	// Agents refuse a token that is dated before its identity's restore, which another server's clock may have dated.
+	if restored := s.distributor.Revoked().Restored(id); !clock.Future(restored, now) && restored.Before(expires) {
+		issued = clock.Later(now, restored)
+	}
+	claims := jwtClaims{key.Issuer, id.String(), audiences, expires.Unix(), issued.Unix(), rand.Text()}
 	if err := s.log.Append(audit.Record{
 		Event: audit.JWT, SPIFFEID: claims.Subject, NotAfter: &expires, Requester: c.requester(),
 		Audiences: audiences, TokenID: claims.ID, KeyID: key.ID,

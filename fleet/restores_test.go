@@ -27,6 +27,10 @@ func TestAClusterMirrorsTheContentOfARevocation(t *testing.T) {
 		}
 		return []document.Revocation{r}
 	}
+	byScope := func(all []document.Revocation) []document.Revocation {
+		all[0].Actor = document.ScopedActor("sam")
+		return all
+	}
 	const early, late = -2 * time.Minute, -time.Minute
 	for name, c := range map[string]struct {
 		first, then []document.Revocation
@@ -38,6 +42,9 @@ func TestAClusterMirrorsTheContentOfARevocation(t *testing.T) {
 		"an earlier restoration":  {revocation("1", late), revocation("1", early), late, false},
 		"lost":                    {revocation("1", 0), nil, 0, false},
 		"lost, and then restored": {revocation("1", 0), revocation("2", late), late, false},
+
+		"an admin's is lost, and a scope restores": {revocation("1", 0), byScope(revocation("2", late)), 0, false},
+		"a scope's is lost, and it restores":       {byScope(revocation("1", 0)), byScope(revocation("2", late)), late, false},
 	} {
 		d := document.New()
 		must(followRevocations(d, td, c.first, now))

@@ -97,20 +97,28 @@ func mirror(own *document.Revocation, theirs document.Revocation, version uint64
 }
 
 // restoreLost lifts each copied revocation that the parent has lost, if the parent has restored the same identity since
-// that revocation was made.
+// that revocation was made. A scoped admin's revocation and restore lift only another scoped admin's revocation.
 func restoreLost(s *document.DomainState, theirs []document.Revocation) (events []string) {
 	listed := map[string]bool{}
 	restorations := map[string]document.Revocation{}
+	byAdmins := map[string]document.Revocation{}
 	for _, r := range theirs {
 		listed[r.ID] = true
 		if r.SPIFFEID != "" && r.Restored != nil {
 			restorations[document.IdentityPath(r.SPIFFEID)] = r // the last is the latest
+			if !r.Scoped() {
+				byAdmins[document.IdentityPath(r.SPIFFEID)] = r
+			}
 		}
 	}
 	for i := range s.Revocations {
 		own := &s.Revocations[i]
 		lost := own.Restored == nil && !listed[own.ID] && strings.HasPrefix(own.Actor, fromParent)
-		if r, found := restorations[document.IdentityPath(own.SPIFFEID)]; lost && found && r.Restored.After(own.Time) {
+		lifting := byAdmins
+		if _, scoped := document.ActorName(strings.TrimPrefix(own.Actor, fromParent)); scoped {
+			lifting = restorations
+		}
+		if r, found := lifting[document.IdentityPath(own.SPIFFEID)]; lost && found && r.Restored.After(own.Time) {
 			events = append(events, mirror(own, r, own.Version)...)
 		}
 	}

@@ -122,7 +122,7 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 	out := &state{Parent: *p, Federated: federatedOf(in.doc, s)}
 	// This replica has signed the CRLs of the versions that it has acknowledged.
 	out.Revision = in.own
-	out.Withheld = in.crls.Withheld(s)
+	out.Withheld = in.crls.Withheld()
 	listed := func(root string) bool { return p.Root(root) != nil }
 	known := s.HierarchyCRLs()
 	own := in.crls.OwnAndSiblings(known)

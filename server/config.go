@@ -72,10 +72,10 @@ type Config struct {
 	// AuditStdout also writes each audit record to standard output, for a log collector (docs/operate/log.md). A slow
 	// reader misses records, and delays nothing.
 	AuditStdout bool `json:"auditStdout,omitempty"`
-	// IssuanceLog is the directory of the optional issuance log (docs/operate/log.md), which `chancery authority
-	// init` creates.
+	// IssuanceLog is the directory of the issuance log (docs/operate/log.md), which `chancery authority init` creates.
 	// From then on the server does not start without it, and signs nothing while it is unwritable. Write access allows
-	// hiding issuance from anyone without a checkpoint.
+	// hiding issuance from anyone without a checkpoint. Default: `issuance-log` in `state.dir` for a new CA, and none
+	// for a CA that was created without a log. `""` creates a CA without one, which revokes only by serial in its CRLs.
 	IssuanceLog string `json:"issuanceLog,omitempty"`
 	// Logs sets the rotation and retention of both logs (docs/operate/log.md). New servers apply the defaults; a
 	// server installed without retention deletes nothing until this group is set.

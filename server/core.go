@@ -192,6 +192,7 @@ func (s *core) prepareDisk(doc *document.Document) (*keys.Sealer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("setting aside the files from before the recovery: %w", err)
 	}
+	c.inheritDefaultLog(doc)
 	made, err := FirstIssuanceLog(c.IssuanceLog, authority.Config{
 		Domain: c.domain, Replica: c.stateStore.Replica(),
 	}, doc)

@@ -87,6 +87,7 @@ func TestTheFirstCRLIsHeldBackUntilSiblingsIsSet(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		m := startUnderExternalRoot(w)
 		m.Check(m.hasCritical()())
+		m.Check(someLine([]string{must(m.servers[0].examination()).HeldAdvice}, "`siblings: []`"))
 		wantIncomplete(t, m.revoke(&chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/foo/sa/idle"}), false)
 		m.Check(m.hasCritical()())
 
@@ -112,6 +113,9 @@ func TestTheFirstCRLIsHeldBackUntilSiblingsIsSet(t *testing.T) {
 		m.Within(5*time.Second, m.revokes(leaf), m.hasCritical())
 		if found := m.findings(0, "config.", "crl."); len(found) > 0 {
 			t.Errorf("after the reload: %q", found)
+		}
+		if advice := m.servers[0].distributor.HeldAdvice(); advice != "" {
+			t.Errorf("after the reload: %s", advice)
 		}
 		wantIncomplete(t, m.revoke(bySerial(must(m.issueTo("thief"))[0])), false)
 
@@ -169,34 +173,54 @@ func TestARevocationWithoutTheMarkStaysEnforced(t *testing.T) {
 	})
 }
 
-func TestAParentHoldsBackForItsFleetAndAClusterNeverDoes(t *testing.T) {
-	for _, release := range []string{"the parent declares", "the cluster revokes"} {
-		t.Run(release, func(t *testing.T) {
+func TestAParentHoldsBackForItsFleet(t *testing.T) {
+	for _, by := range []string{"the parent", "the cluster"} {
+		t.Run(by+" revokes", func(t *testing.T) {
 			sourceTest(t, true, func(t *testing.T, w *world.World) {
-				parent := newCluster(w, "parent", 1)
-				parent.listClusters("", "east")
-				parent.createFrom(issuerUnder(w, pkitest.New(t, "root", nil), "company"))
-				parent.run()
-				east := parent.join("east", 1)
-
+				parent, east := fleetUnderExternalRoot(w)
 				stop := parent.Always(func() error { return errors.Join(parent.podsLackCRLs(), east.podsLackCRLs()) })
+				parent.Check(someLine([]string{east.servers[0].distributor.HeldAdvice()}, "the parent's config"))
 				leaf := must(east.issueTo("thief"))[0]
-				wantIncomplete(t, parent.revoke(&chanceryv1.Predicate{SpiffeId: leaf.URIs[0].String()}), true)
+				revoker := map[string]*testCA{"the parent": parent, "the cluster": east}[by]
+				wantIncomplete(t, revoker.revoke(&chanceryv1.Predicate{SpiffeId: leaf.URIs[0].String()}), true)
 				time.Sleep(10 * time.Second)
-				parent.Check(errors.Join(parent.hasCritical("crl.held")(), east.hasCritical()()))
+				parent.startReplica(0)
+				east.startReplica(0)
+				time.Sleep(10 * time.Second)
+				parent.Check(errors.Join(parent.hasCritical("crl.held")(), east.hasCritical("crl.held")()))
 				stop()
 
-				if release == "the parent declares" {
-					parent.reloadWith("siblings: []")
-				} else {
-					wantIncomplete(t, east.revoke(&chanceryv1.Predicate{Serial: "0badc0de"}), false)
-					parent.Check(east.podsHaveCRLs())
-				}
+				parent.reloadWith("siblings: []")
 				parent.Within(10*time.Second, parent.revokes(leaf), east.revokes(leaf), parent.hasCritical(),
-					allAccept(parent, east))
+					east.hasCritical(), allAccept(parent, east))
+				wantIncomplete(t, parent.revoke(&chanceryv1.Predicate{Serial: "0badc0de"}), false)
+				wantIncomplete(t, east.revoke(&chanceryv1.Predicate{Serial: "0badf00d"}), false)
 			})
 		})
 	}
+}
+
+func fleetUnderExternalRoot(w *world.World) (parent, east *testCA) {
+	parent = newCluster(w, "parent", 1)
+	parent.listClusters("", "east")
+	parent.createFrom(issuerUnder(w, pkitest.New(w.T, "root", nil), "company"))
+	parent.run()
+	return parent, parent.join("east", 1)
+}
+
+// A cluster of release 0.9.0 does not mark its revocations.
+func TestAClustersRevocationWithoutTheMarkStaysEnforced(t *testing.T) {
+	sourceTest(t, true, func(t *testing.T, w *world.World) {
+		parent, east := fleetUnderExternalRoot(w)
+		leaf := must(east.issueTo("thief"))[0]
+		east.storeUnmarked(document.Predicate{Serial: bySerial(leaf).GetSerial()}, &leaf.NotAfter)
+		parent.Within(10*time.Second, parent.revokes(leaf), east.revokes(leaf))
+		defer parent.Always(func() error { return errors.Join(parent.podsHaveCRLs(), east.podsHaveCRLs()) })()
+		parent.startReplica(0)
+		east.startReplica(0)
+		wantIncomplete(t, east.revoke(&chanceryv1.Predicate{Serial: "0badc0de"}), false)
+		time.Sleep(10 * time.Second)
+	})
 }
 
 // crlOf returns a CRL as PEM.

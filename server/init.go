@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
@@ -80,6 +81,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		return s.explainDir(err, "auditLog", s.AuditLog)
 	}
 	defer log.Close()
+	s.IssuanceLog = s.LogDir()
 	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, document.NewLogID()); err != nil {
 		return err
 	}
@@ -135,6 +137,7 @@ func (s *Settings) printCreated(out io.Writer, doc *document.Document, roots []*
 	fmt.Fprintf(out, "Created the authorities of trust domain %s in %s.\n", s.domain, s.stateStore)
 	s.printWarnings(out, doc, roots)
 	s.printSVIDType(out, doc)
+	s.printSiblingsAdvice(out, doc)
 	s.printAgentFiles(out, doc)
 	if s.Issuer == nil {
 		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys are stored in %s, sealed with %s.",
@@ -250,6 +253,15 @@ func (s *Settings) printWarnings(out io.Writer, doc *document.Document, roots []
 			fmt.Fprintf(out, "Warning: certificate %q: %s.\n", r.Subject,
 				strings.Join(verifiers.Objections(verifiers.IntermediateRoot), "; "))
 		}
+	}
+}
+
+// printSiblingsAdvice asks for `siblings` before the first revocation needs it. A parent Chancery decides for the CAs
+// that follow it.
+func (s *Settings) printSiblingsAdvice(out io.Writer, doc *document.Document) {
+	root, err := doc.Active(s.domain, document.KindRoot)
+	if err == nil && !root.HasKey() && s.Siblings == nil && s.parent.Followed().Pin == "" {
+		fmt.Fprintln(out, distribute.HeldAdviceAtInit())
 	}
 }
 

@@ -7,6 +7,9 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -19,6 +22,33 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
 )
+
+// defaultLogDir is the issuance log's directory in state.dir, if the config names none.
+const defaultLogDir = "issuance-log"
+
+// findDefaultLog applies the default of issuanceLog to a config without that key. Only a new CA and its new replicas
+// create that directory. A CA that was created without a log therefore keeps none.
+func (s *Settings) findDefaultLog(config []byte) {
+	if s.IssuanceLog != "" || s.State.Dir == "" || treeOf(config)["issuanceLog"] != nil {
+		return
+	}
+	s.defaultLog = filepath.Join(s.State.Dir, defaultLogDir)
+	if _, err := os.Stat(s.defaultLog); err == nil {
+		s.IssuanceLog = s.defaultLog
+	}
+}
+
+// LogDir returns the directory in which this server has its issuance log, or would have it by default.
+func (s *Settings) LogDir() string { return cmp.Or(s.IssuanceLog, s.defaultLog) }
+
+// inheritDefaultLog gives a new replica the default issuance log, if the CA's other replicas have or had one.
+func (s *Settings) inheritDefaultLog(doc *document.Document) {
+	own := doc.Own(cmp.Or(s.stateStore.Replica(), "server"), "")
+	hasLog := func(l document.LogState) bool { return l.Key != "" }
+	if (own == nil || own.DeclaredDead != nil) && slices.ContainsFunc(doc.Logs, hasLog) {
+		s.IssuanceLog = s.LogDir()
+	}
+}
 
 // CreateIssuanceLog creates a log with the given ID unless dir has one. An empty dir means no log.
 func CreateIssuanceLog(dir string, td trust.Domain, id uint32) (document.LogState, error) {

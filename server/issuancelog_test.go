@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
 // configIn parses the minimal config plus more, as if it were a file in dir.
@@ -101,8 +102,15 @@ func TestListedIssuanceLogMustBeThere(t *testing.T) {
 // log, once, and still reports that the authority exists.
 func TestIssuanceLogForAnExistingAuthority(t *testing.T) {
 	dir := t.TempDir()
-	if err := Init(t.Context(), configIn(t, dir, ""), t.Output()); err != nil {
+	if err := Init(t.Context(), configIn(t, dir, "issuanceLog: ''\n"), t.Output()); err != nil {
 		t.Fatal(err)
+	}
+	keyless := configIn(t, dir, "") // as the config of a CA that release 0.9.0 has created without a log
+	if err := Init(t.Context(), keyless, t.Output()); !errors.Is(err, store.ErrConflict) {
+		t.Errorf("init without the key: %v", err)
+	}
+	if err := openAndClose(t, keyless); err != nil || configIn(t, dir, "").IssuanceLog != "" {
+		t.Errorf("the CA has a log by default: %v", err)
 	}
 	s := configIn(t, dir, "issuanceLog: log\n")
 	if err := openAndClose(t, s); err == nil || !strings.Contains(err.Error(), "authority init") {
@@ -118,4 +126,35 @@ func TestIssuanceLogForAnExistingAuthority(t *testing.T) {
 		t.Fatal(err)
 	}
 	verifyClean(t, s.IssuanceLog)
+}
+
+func TestANewCAHasAnIssuanceLogByDefault(t *testing.T) {
+	dir := t.TempDir()
+	if err := Init(t.Context(), configIn(t, dir, ""), t.Output()); err != nil {
+		t.Fatal(err)
+	}
+	log := filepath.Join(dir, "issuance-log")
+	if s := configIn(t, dir, ""); openAndClose(t, s) != nil || s.IssuanceLog != log || verifyClean(t, log).Certificates < 2 {
+		t.Fatalf("the log is %q", s.IssuanceLog)
+	}
+	must(0, os.RemoveAll(log))
+	if err := openAndClose(t, configIn(t, dir, "")); err == nil || !strings.Contains(err.Error(), "replica forget server") {
+		t.Errorf("with the log lost: %v", err)
+	}
+}
+
+func TestANewReplicaHasAnIssuanceLogIfItsCAHas(t *testing.T) {
+	for value, want := range map[string]bool{"null": true, "''": false} {
+		inWorld(t, func(t *testing.T, w *world.World) {
+			m := newCA(w, "ca", 2, "issuanceLog: "+value)
+			m.create()
+			delete(m.Config, "issuanceLog")
+			m.startReplicas()
+			for i, s := range m.servers {
+				if (s.issuance != nil) != want {
+					t.Errorf("created with %s: replica %d has the log %q", value, i, s.settings.IssuanceLog)
+				}
+			}
+		})
+	}
 }

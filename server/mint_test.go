@@ -63,6 +63,25 @@ func TestMintRefusesPower(t *testing.T) {
 	}
 }
 
+// The server that restores an identity may have a clock that is ahead of the one that signs.
+func TestATokenIsNotDatedBeforeItsIdentitysRestore(t *testing.T) {
+	t.Parallel()
+	s := startRemote(t, "jwt: {}\n")
+	conn := s.socket()
+	for ahead, raised := range map[time.Duration]bool{-time.Minute: false, 50 * time.Second: true, time.Hour: false} {
+		id := must(trust.ParseID(local + "/" + ahead.String()))
+		must(chanceryv1.NewAdminClient(conn).Revoke(t.Context(),
+			&chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: id.String()}}))
+		restored := time.Now().Add(ahead)
+		must(0, s.authority.Restore(t.Context(), "test", id, restored))
+		minted := must(adminv1.NewMintClient(conn).MintSVID(t.Context(),
+			&adminv1.MintSVIDRequest{SpiffeId: id.String(), Audiences: []string{"api"}}))
+		if issued := must(world.ParseJWT(minted.GetToken())).IssuedAt.Time(); (issued.Unix() == restored.Unix()) != raised {
+			t.Errorf("restored at %s, and the token is dated %s", restored, issued)
+		}
+	}
+}
+
 func TestMintedSVIDIsLoggedAndNoCredential(t *testing.T) {
 	t.Parallel()
 	s := startRemote(t, "")

@@ -74,6 +74,7 @@ type Settings struct {
 	doctor         Doctor // nil unless SetDoctor was called
 	remote         *remote.Settings
 	scopes         *scope.Set
+	defaultLog     string // the directory of a new issuance log, if the config has no key issuanceLog
 }
 
 // Load reads a config file. If this process is root, the state that it creates from then on belongs to the owner of the
@@ -107,6 +108,7 @@ func parseConfig(data []byte, file string, edits ...func(*Config)) (*Settings, e
 	if err := s.setDefaults(file); err != nil {
 		return nil, s.configError(err)
 	}
+	s.findDefaultLog(data)
 	for _, check := range []func() error{
 		s.parse, s.parsePrevious, s.parseState, s.checkPresent, s.checkFiles, s.parseNames, s.parseScopes,
 		s.parseRemote,

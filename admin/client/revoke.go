@@ -130,19 +130,23 @@ func ListRevocations(ctx context.Context, address string) (*chanceryv1.ListRevoc
 	})
 }
 
-// DescribeCount puts the count of one of the listed revocations into words. A certificate counts for only one of the
-// revocations that cover it, so a count of 0 does not show that none is left.
-func DescribeCount(r *chanceryv1.Revocation, all []*chanceryv1.Revocation) string {
+// MayCoverAny reports whether one of the listed revocations may cover an unexpired certificate. A certificate counts
+// for only one of the revocations that cover it, so a count of 0 does not show that none is left.
+func MayCoverAny(r *chanceryv1.Revocation, all []*chanceryv1.Revocation) bool {
 	// Two revocations can cover the same certificate unless they name different identities.
-	mayHaveTaken := func(other *chanceryv1.Revocation) bool {
+	return r.GetCount() > 0 || slices.ContainsFunc(all, func(other *chanceryv1.Revocation) bool {
 		a := document.IdentityPath(r.GetPredicate().GetSpiffeId())
 		b := document.IdentityPath(other.GetPredicate().GetSpiffeId())
 		return other.GetCount() > 0 && (a == "" || b == "" || a == b)
-	}
+	})
+}
+
+// DescribeCount puts the count of one of the listed revocations into words.
+func DescribeCount(r *chanceryv1.Revocation, all []*chanceryv1.Revocation) string {
 	switch {
 	case r.GetCount() > 0:
 		return text.Count(r.GetCount(), "certificate")
-	case slices.ContainsFunc(all, mayHaveTaken):
+	case MayCoverAny(r, all):
 		return "no certificates beyond those of other revocations"
 	}
 	return "no unexpired certificates"

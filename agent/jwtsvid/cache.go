@@ -50,6 +50,7 @@ type entry struct {
 	token, keyID     string
 	subject          trust.ID
 	leaf             *x509.Certificate // the identity's X.509-SVID when the token was requested
+	issued           time.Time         // the claim iat
 	renewAt, expires time.Time
 	received         time.Time // from time.Now; see clock.Jump
 }
@@ -69,7 +70,7 @@ func NewCache(reg prometheus.Registerer) *Cache {
 		validations: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "chancery_agent_jwt_validations_total",
 			Help: "JWT-SVIDs validated for workloads, by result (ok, malformed, algorithm, header, subject, " +
-				"trust_domain, key, signature, expiry, expired, not_yet_valid, audience).",
+				"trust_domain, key, signature, expiry, expired, not_yet_valid, audience, revoked).",
 		}, []string{"result"}),
 		latency: f.NewHistogram(prometheus.HistogramOpts{
 			Name:    "chancery_agent_jwt_sign_seconds",

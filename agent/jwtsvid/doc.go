@@ -13,4 +13,10 @@
 //
 // The cache keeps one token in memory for each identity and set of audiences. It holds 16 MiB, and at most 4 MiB for
 // one identity.
+//
+// # Revocation
+//
+// Validation refuses the tokens of a revoked identity, and after its restore those with an earlier claim iat. That
+// applies in all trust domains of the CA, and in no federated one. The cache drops the tokens that validation would
+// refuse. An agent validates nothing until it has the revocations, from a server or from its last run.
 package jwtsvid

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/internal/text"
@@ -55,8 +56,9 @@ type Identity struct {
 
 // Config holds what the identities of one client share.
 type Config struct {
-	Cache   *Cache
-	Bundles *Bundles
+	Cache       *Cache
+	Bundles     *Bundles
+	Revocations *closures.Tracker
 }
 
 // Source serves the JWT profile of the Workload API for one identity. It implements sds.JWTSource and sds.JWTKeys.
@@ -105,13 +107,27 @@ func (s *Source) Bundles(ctx context.Context) (map[trust.Domain][]byte, <-chan s
 	return sets.encoded, sets.replaced
 }
 
+// LastRestore implements sds.Restores.
+func (s *Source) LastRestore() (time.Time, <-chan struct{}) {
+	list, changed := s.config.Revocations.Current()
+	return list.Restored, changed
+}
+
 // Validate implements sds.JWTKeys.
 func (s *Source) Validate(ctx context.Context, token, audience string) (trust.ID, map[string]any, error) {
 	sets := s.config.Bundles.first(ctx)
 	if !sets.known {
 		return trust.ID{}, nil, status.Error(codes.Unavailable, "the agent has no JWT bundles from a server yet")
 	}
+	revoked := awaitRevocations(ctx, s.config.Revocations)
+	if !revoked.Known() {
+		return trust.ID{}, nil, status.Error(codes.Unavailable, "the agent has no revocations from a server yet")
+	}
 	id, claims, why := sets.validate(token, audience, time.Now())
+	if why == nil {
+		issued, _ := claims["iat"].(float64) // a token without it cannot show that it follows a restore
+		why = checkRevoked(revoked, id, time.Unix(int64(issued), 0))
+	}
 	if why != nil {
 		s.config.Cache.validations.WithLabelValues(why.reason).Inc()
 		return trust.ID{}, nil, status.Errorf(codes.InvalidArgument,
@@ -213,7 +229,9 @@ func (s *Source) lookup(key string, current *trust.Identity) *entry {
 	clockSetBack := clock.Jump(e.received, time.Now()) < -clock.Tolerance // the server's may have been ahead too
 	keyWithdrawn := !s.config.Bundles.current.Load().has(e.subject.Domain(), e.keyID)
 	svidRevoked := revoked(e.leaf) || (e.leaf != current.Leaf() && revoked(current.Leaf()))
-	if s.ctx.Err() != nil || expiring || clockSetBack || keyWithdrawn || svidRevoked {
+	list, _ := s.config.Revocations.Current()
+	refused := checkRevoked(list, e.subject, e.issued) != nil
+	if s.ctx.Err() != nil || expiring || clockSetBack || keyWithdrawn || svidRevoked || refused {
 		s.config.Cache.remove(&s.tokens, s.tokens.byKey[key])
 		return nil
 	}
@@ -307,6 +325,7 @@ func (s *Source) entryOf(resp *chanceryv1.SignJWTResponse) (*entry, error) {
 	subject, err := trust.ParseID(resp.GetSpiffeId())
 	now := time.Now().Round(0) // by the wall clock, which includes a suspension
 	expires := resp.GetExpires().AsTime()
+	issued := issuedAt(resp.GetToken())
 	switch {
 	case err != nil || subject.Path() != s.identity.ID.Path():
 		return nil, fmt.Errorf("the server signed a token for %.200q instead of %s", resp.GetSpiffeId(), s.identity.ID)
@@ -314,12 +333,12 @@ func (s *Source) entryOf(resp *chanceryv1.SignJWTResponse) (*entry, error) {
 		return nil, fmt.Errorf("the server returned a token of %d bytes", len(resp.GetToken()))
 	case !now.Before(expires):
 		return nil, fmt.Errorf("the server returned a token that expired at %s; check both clocks", text.Time(expires))
-	case clock.Future(issuedAt(resp.GetToken()), now):
+	case clock.Future(issued, now):
 		return nil, fmt.Errorf("the server returned a token that is dated %s, in the future; check both clocks",
-			text.Time(issuedAt(resp.GetToken())))
+			text.Time(issued))
 	}
 	return &entry{
-		token: resp.GetToken(), keyID: resp.GetKeyId(), subject: subject,
+		token: resp.GetToken(), keyID: resp.GetKeyId(), subject: subject, issued: issued,
 		expires: expires, renewAt: now.Add(expires.Sub(now) / 2), received: time.Now(),
 	}, nil
 }

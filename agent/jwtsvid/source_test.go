@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -39,7 +40,8 @@ type rig struct {
 
 func inRig(t *testing.T, test func(*rig, *Source)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{Config: Config{NewCache(nil), OpenBundles("", pinned, discard)}, t: t, keyID: "k1"}
+		r := &rig{Config: Config{NewCache(nil), OpenBundles("", pinned, discard), new(closures.Tracker)}, t: t, keyID: "k1"}
+		r.learn(nil)
 		r.renew(web)
 		publish(t, r.Bundles, bundleOf("own.test", newJWK("k1")))
 		test(r, r.source(t.Context()))

@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/rpc"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // MaxWait limits how long a response waits for other replicas and agents.
@@ -35,6 +34,9 @@ func (d *Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (
 	r.Predicate, err = d.predicate(q.GetPredicate())
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	if r.SPIFFEID != "" { // no other revocation can be lifted
+		r.Actor = markScoped(ctx, actor)
 	}
 	var known bool
 	r.Reason, known = reasons[q.GetReason()]
@@ -238,25 +240,6 @@ func reasonName(n int) string {
 	return fmt.Sprint(n)
 }
 
-// Restore lets a revoked identity get certificates again, unless the parent has revoked it.
-func (d *Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
-	actor, err := d.config.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	id, err := trust.ParseID(q.GetSpiffeId())
-	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
-	}
-	if err := d.checkRestorable(id); err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
-	}
-	if err := d.manager.Restore(context.WithoutCancel(ctx), actor, id); err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
-	}
-	return &chanceryv1.RestoreResponse{}, nil
-}
-
 // ListRevocations returns the revocations and how far they are delivered. It first waits until this replica has
 // published the requested CRL number, and its agents have answered.
 func (d *Distributor) ListRevocations(
@@ -296,8 +279,8 @@ func (d *Distributor) ListRevocations(
 			IssuedBefore: rpc.OptionalTimestamp(r.IssuedBefore),
 		}
 		resp.Revocations = append(resp.Revocations, &chanceryv1.Revocation{
-			Id: r.ID, Reason: reasonName(r.Reason), Time: timestamppb.New(r.Time), Actor: r.Actor, Count: s.Counts[i],
-			Predicate: p, Restored: rpc.OptionalTimestamp(r.Restored),
+			Id: r.ID, Reason: reasonName(r.Reason), Time: timestamppb.New(r.Time), Actor: r.Author(),
+			Count: s.Counts[i], Predicate: p, Restored: rpc.OptionalTimestamp(r.Restored),
 		})
 	}
 	return resp, nil

@@ -32,7 +32,7 @@ func (d *Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
 			})
 		}
 	}
-	slices.Sort(m.Paths)
+	m.Paths = slices.Compact(slices.Sorted(slices.Values(m.Paths)))
 	for _, text := range l.Closing {
 		serial, _ := hex.DecodeString(text) // it was validated or encoded here
 		m.Serials = append(m.Serials, serial)

@@ -3,23 +3,35 @@ package distribute
 import (
 	"cmp"
 	"crypto/x509"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // This file holds back the proxies' first CRL while unknown CAs may share an external root: once Envoy has any CRL, it
 // rejects the leaves of every issuer without one. A revocation that is stored in that situation is marked as held. Its
 // entries do not turn on the proxies' CRLs until the config declares the other CAs.
+//
+// A parent decides for its fleet. It tells the clusters that the other CAs are undeclared, and they then mark their own
+// revocations too. The parent has only their CRLs, so each cluster reports that all of its entries are held.
 
 const (
-	// undeclaredAtParent is the reason with which a parent withholds CRLs from the clusters that follow it.
+	// undeclaredAtParent is the reason with which a parent withholds CRLs from the clusters that follow it, and
+	// heldAtCluster begins a cluster's Report.Unenforced in reply. Other releases compare both, so do not reword them.
 	undeclaredAtParent = "the root's key is external, and `siblings` does not declare the other CAs under it"
+	heldAtCluster      = "its proxies' CRL is held back."
 	seeSeveralCAs      = " (docs/operate/revocation.md#several-cas-under-one-root)"
+
+	undeclaredAdvice = "Other CAs may share the external root, so proxies would not get the CRL of a revocation. "
+	declareSiblings  = "List the other CAs under `siblings` in the %s config. If there are none, set `siblings: []` " +
+		"and reload the servers" + seeSeveralCAs
 )
 
 // marksHeld reports whether a revocation that is stored now must be marked as held.
@@ -28,7 +40,7 @@ func (d *Distributor) marksHeld() bool {
 	if s == nil {
 		// There is no selection yet. A needless mark is harmless, because it has an effect only while the selection is
 		// Undeclared.
-		return d.topology(time.Now()).ExternalRoot && d.state().Parent == nil
+		return d.topology(time.Now()).ExternalRoot && (d.state().Parent == nil || parentHolds(d.state()))
 	}
 	return s.Undeclared && len(s.CRLs) == 0
 }
@@ -65,36 +77,63 @@ func listsUnheld(s *document.DomainState, own siblings.Lists) bool {
 	return len(times) > 0 && hasEntry(own.CRLs, func(t time.Time) bool { return times[t.Unix()] })
 }
 
-// onlyHeld reports whether all entries of the CRLs come from held revocations. all is own followed by the CRLs of the
-// clusters. The document lacks a cluster's own revocations, so an entry there counts as one if it is newer than every
-// held revocation.
+// onlyHeld reports whether all entries of a parent's CRLs come from held revocations. all is own followed by the CRLs
+// of the clusters. The document lacks a cluster's own revocations. So unless a cluster reports that it holds back, an
+// entry that is newer than every held revocation counts as not held.
 func onlyHeld(s *document.DomainState, own, all siblings.Lists) bool {
+	held := map[string]bool{}
+	for _, x := range s.Downstream {
+		for _, c := range x.CRLs {
+			if c.Entries > 0 && x.Report != nil && strings.HasPrefix(x.Report.Unenforced, heldAtCluster) {
+				held[string(c.CRL)] = true
+			}
+		}
+	}
+	others := collect.Filter(all.CRLs[len(own.CRLs):], func(der []byte) bool { return !held[string(der)] })
 	newest := newestHeld(s)
-	return !newest.IsZero() && !listsUnheld(s, own) && !hasEntry(all.CRLs[len(own.CRLs):], newest.Before)
+	return (!newest.IsZero() || len(held) > 0) && !listsUnheld(s, own) && !hasEntry(others, newest.Before)
 }
 
-// withheldByParent returns why the parent withholds CRLs. If the parent only holds back its own revocations, and this
-// cluster has one that is not held, nothing is withheld.
-func withheldByParent(s *document.DomainState, own siblings.Lists) []string {
-	if s.Parent == nil || (slices.Equal(s.Parent.Withheld, []string{undeclaredAtParent}) && listsUnheld(s, own)) {
-		return nil
+// parentHolds reports whether this CA follows a parent that withholds CRLs only because other CAs are undeclared.
+func parentHolds(s *document.DomainState) bool {
+	return s.Parent != nil && slices.Equal(s.Parent.Withheld, []string{undeclaredAtParent})
+}
+
+// heldRemedy says how to release the CRLs, or returns "" unless those of a new revocation would be held back.
+func (d *Distributor) heldRemedy() string {
+	switch s := d.selection(); {
+	case !s.Holds():
+		return ""
+	case d.state().Parent != nil:
+		return fmt.Sprintf(declareSiblings, "parent's")
+	case s.FileGap() != "":
+		return "Correct ca-crl.pem: " + s.FileGap() + seeSeveralCAs
 	}
-	return s.Parent.Withheld
+	return fmt.Sprintf(declareSiblings, "server's")
 }
 
 // whyHeld says why proxies would not get the CRLs of a new revocation, and how to release them, or "".
 func (d *Distributor) whyHeld() string {
-	s := d.selection()
-	if !s.Holds() {
+	remedy := d.heldRemedy()
+	if remedy == "" {
 		return ""
 	}
-	remedy := "List the other CAs under `siblings` in the server's config. If there are none, set `siblings: []` " +
-		"and reload the servers"
-	if gap := s.FileGap(); gap != "" {
-		remedy = "Correct ca-crl.pem: " + gap
-	}
 	return "the proxies' CRL is held back, because with it they would reject the workloads of any other CA under " +
-		"the external root. " + remedy + seeSeveralCAs
+		"the external root. " + remedy
+}
+
+// HeldAdvice warns that the first revocation will be held back. It returns "" if it will not, or if the finding
+// crl.held already says so.
+func (d *Distributor) HeldAdvice() string {
+	if remedy := d.heldRemedy(); remedy != "" && d.heldBack() == "" {
+		return undeclaredAdvice + remedy + "."
+	}
+	return ""
+}
+
+// HeldAdviceAtInit is HeldAdvice for a new CA that has an external root, no parent to follow and no siblings.
+func HeldAdviceAtInit() string {
+	return undeclaredAdvice + fmt.Sprintf(declareSiblings, "server's") + "."
 }
 
 // reportHeld makes a response incomplete if its revocation is held back. For a dry run, or a revocation that matches no

@@ -41,17 +41,22 @@ func (h Hierarchy) Settle(ctx context.Context) {
 	h.d.hub.Wait(ctx)
 }
 
-// Unenforced says why this CA's CRLs may lack revoked certificates, or "".
+// Unenforced says why this CA's CRLs may lack revoked certificates, or "". It begins with heldAtCluster while they must
+// not turn on the CRLs of the fleet.
 func (h Hierarchy) Unenforced() string {
+	held := ""
+	if state := h.d.state(); parentHolds(state) && !listsUnheld(state, h.Shared().Own()) {
+		held = heldAtCluster
+	}
 	s := h.d.manager.State()
 	if len(s.Revocations) == 0 {
-		return ""
+		return held
 	}
 	all := slices.Concat(s.Off, s.Stale, s.MissingLogs)
 	if s.Err != nil {
 		all = append(all, s.Err.Error())
 	}
-	return strings.Join(all, "; ")
+	return strings.TrimSpace(held + " " + strings.Join(all, "; "))
 }
 
 // Follows sets the function that reports whether the other clusters may have new issuers that this CA has not heard of.
@@ -106,13 +111,12 @@ func (s Shared) OwnAndSiblings(known []document.IssuerCRL) siblings.Lists {
 	}
 }
 
-// Withheld says why some CA under the roots has no CRLs, so that no proxy may have any. state is the one whose
-// revocations the clusters get, which may be newer than the snapshot.
-func (s Shared) Withheld(state *document.DomainState) []string {
+// Withheld says why some CA under the roots has no CRLs, or may have none, so that no proxy may have any.
+func (s Shared) Withheld() []string {
 	if len(s.lists.CRLs) == 0 {
 		return []string{"the parent has no CRLs; see `chancery status` there"}
 	}
-	if s.selection.Holds() && !newestHeld(state).IsZero() {
+	if s.selection.Holds() {
 		return []string{undeclaredAtParent}
 	}
 	return slices.Concat(s.selection.Disabled, s.selection.Missing)
@@ -144,10 +148,15 @@ func (d *Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.S
 	if t.Hierarchy {
 		all = withHierarchy(own, s, l.Bundle, now)
 	}
-	t.Held = t.ExternalRoot && !t.Follows && onlyHeld(s, own, all)
+	t.ParentHolds = parentHolds(s)
+	if t.Follows {
+		t.Held = t.ParentHolds && !listsUnheld(s, own)
+	} else {
+		t.Held = t.ExternalRoot && onlyHeld(s, own, all)
+	}
 	out := d.siblings.Select(all, l.Bundle, t, now)
-	if withheld := withheldByParent(s, own); len(withheld) > 0 {
-		for _, why := range withheld {
+	if t.Follows && !t.ParentHolds && len(s.Parent.Withheld) > 0 {
+		for _, why := range s.Parent.Withheld {
 			out.Disabled = append(out.Disabled, "at the parent, "+why)
 		}
 		if len(out.CRLs) > 0 {
@@ -238,9 +247,11 @@ func (d *Distributor) downstreamGaps() (out []string) {
 		case x.Applied() < revision:
 			out = append(out, fmt.Sprintf("cluster %s has not confirmed the newest revocations and CRLs, and last "+
 				"reported at %s", name, text.Time(x.Contact)))
-		case x.Refused != "" || x.Report.Unenforced != "" || x.Report.Failure != "":
-			why := cmp.Or(x.Refused, x.Report.Unenforced, x.Report.Failure)
-			out = append(out, fmt.Sprintf("cluster %s: %s", name, why))
+		default:
+			unenforced := strings.TrimSpace(strings.TrimPrefix(x.Report.Unenforced, heldAtCluster))
+			if why := cmp.Or(x.Refused, unenforced, x.Report.Failure); why != "" {
+				out = append(out, fmt.Sprintf("cluster %s: %s", name, why))
+			}
 		}
 	}
 	for _, p := range forgottenProblems(s, time.Now()) {

@@ -18,8 +18,8 @@
 // are never withdrawn: not after an upgrade from a release without the mark, and not when a rotation brings an external
 // root. Such a release ignores the mark, so a rollback enforces the held revocations.
 //
-// A parent that holds back also withholds the CRLs from the clusters that follow it. A cluster never holds back its own
-// revocation, which therefore turns on the CRLs of the whole fleet.
+// A parent that would hold back tells the clusters that follow it. Their selections are then Undeclared too, and they
+// hold back their own revocations until the parent's config has siblings.
 //
 // # Reports
 //

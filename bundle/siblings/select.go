@@ -21,6 +21,7 @@ type Topology struct {
 	Hierarchy    bool     // this CA follows a parent or is followed, so its own CRLs include those of the other clusters
 	Orphaned     bool     // a revoked certificate of a lost issuer is valid; only proxies with CRLs reject it
 	Follows      bool     // this CA follows a parent, which answers for the whole fleet
+	ParentHolds  bool     // that parent's selection is Undeclared, and its proxies have no CRLs
 	Held         bool     // every entry of this CA's own CRLs is of a held revocation; see document.Revocation.Held
 }
 
@@ -75,7 +76,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 		return &Selection{Lists: own, All: own}
 	}
 	mayShare := t.ExternalRoot && !t.Follows && len(s.sources) == 0
-	out := &Selection{Undeclared: mayShare && !s.declared.Load(), Revoking: t.Orphaned}
+	out := &Selection{Undeclared: t.ParentHolds || (mayShare && !s.declared.Load()), Revoking: t.Orphaned}
 	out.Adopted = s.adopted != nil && s.adopted.state.Load().good != nil
 	if t.SPIRE {
 		out.Disabled = append(out.Disabled, "SPIRE's bundle is followed, and SPIRE publishes no CRLs")

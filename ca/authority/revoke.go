@@ -25,7 +25,7 @@ func (a *Manager) Revoke(ctx context.Context, r document.Revocation) (document.R
 		return r, err
 	}
 	detail := fmt.Sprintf("revoke %s (reason %s)", r.Predicate.String(), trust.ReasonName(r.Reason))
-	if err := c.Log.Announce(ctx, audit.Record{Actor: r.Actor, Detail: detail}); err != nil {
+	if err := c.Log.Announce(ctx, audit.Record{Actor: r.Author(), Detail: detail}); err != nil {
 		return r, err
 	}
 	stored := r
@@ -68,7 +68,8 @@ func (a *Manager) checkCutoff(r *document.Revocation) error {
 	return nil
 }
 
-// Restore lets an identity get certificates again. Revoked certificates stay revoked.
+// Restore lets an identity get certificates again. Revoked certificates stay revoked. The actor of a scoped admin
+// must come from document.ScopedActor.
 func (a *Manager) Restore(ctx context.Context, actor string, id trust.ID, now time.Time) error {
 	c := a.config
 	now = now.UTC()
@@ -78,11 +79,17 @@ func (a *Manager) Restore(ctx context.Context, actor string, id trust.ID, now ti
 	if d := a.Clock().Doubt(); d.Jumped {
 		return fmt.Errorf("cannot restore an identity: %s; %s", d.Why, afterJump)
 	}
-	if err := c.Log.Announce(ctx, audit.Record{Actor: actor, SPIFFEID: id.String(),
+	name, scoped := document.ActorName(actor)
+	if err := c.Log.Announce(ctx, audit.Record{Actor: name, SPIFFEID: id.String(),
 		Detail: "restore " + id.String()}); err != nil {
 		return err
 	}
-	return a.Change(ctx, func(next *document.Document) error { return next.Restore(c.Domain, id, now) })
+	return a.Change(ctx, func(next *document.Document) error {
+		if err := document.CheckScopedRestore(next.Revocations(c.Domain), id); scoped && err != nil {
+			return err
+		}
+		return next.Restore(c.Domain, id, now)
+	})
 }
 
 // ErrMoved means that the document changed after a change to it was computed.

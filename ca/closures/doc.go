@@ -21,6 +21,11 @@
 // another CA whose CRL the agent lacks. Peers of federated trust domains keep theirs, unless the agent
 // merges their roots into ROOTCA.
 //
+// # JWT-SVIDs
+//
+// The same list says which JWT-SVIDs the agent refuses: those of a revoked identity, and those from before its restore.
+// A token names no serial and no node, and other revocations do not affect it.
+//
 // # Other CAs
 //
 // The revocations of a sibling, a parent or another downstream cluster arrive only as CRL entries. Such an entry closes

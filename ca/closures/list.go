@@ -34,6 +34,8 @@ type List struct {
 	Broadened time.Time
 	// StolenUntil is the latest time at which a proxy may have trusted a stolen root, or zero.
 	StolenUntil time.Time
+	// Restored is the time of the latest restore of an identity, or zero.
+	Restored time.Time
 
 	serials        map[string]bool
 	cutoffs        map[subject]time.Time
@@ -64,6 +66,9 @@ func newList(m *chanceryv1.Closures, b *trust.Bundle) *List {
 	for _, c := range m.GetCutoffs() {
 		of := subject{c.GetPath(), c.GetCluster(), c.GetNode()}
 		l.cutoffs[of] = clock.Later(l.cutoffs[of], c.GetTime().AsTime())
+		if of.path != "" {
+			l.Restored = clock.Later(l.Restored, l.cutoffs[of])
+		}
 	}
 	return l
 }

@@ -127,11 +127,12 @@ func (t *Tracker) findStolenRoots(l *List, u *chanceryv1.SyncUpdate) {
 	}
 }
 
-// set installs a list, and wakes the watchers if it differs in an exported field. mu is held.
+// set installs a list, and wakes the watchers if it is the first or differs in an exported field. mu is held.
 func (t *Tracker) set(l *List) {
 	last := t.current()
 	t.list = l
-	if !l.Changed.Equal(last.Changed) || !l.Settled.Equal(last.Settled) || !slices.Equal(l.Paths, last.Paths) {
+	if !l.Changed.Equal(last.Changed) || !l.Settled.Equal(last.Settled) || !slices.Equal(l.Paths, last.Paths) ||
+		l.Known() != last.Known() {
 		t.changed.Notify()
 	}
 	if changed := l.Changed; changed.After(l.Settled) && !t.settling {

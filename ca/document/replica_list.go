@@ -128,7 +128,8 @@ func (l *LogState) Check(have LogState) error {
 	case have.Key == "":
 		return fmt.Errorf(
 			"the authority document lists the issuance log %s: set issuanceLog in the config to its directory, or "+
-				"new certificates would be missing from it", l.Key)
+				"new certificates would be missing from it. If it is lost, run `chancery replica forget %s`",
+			l.Key, l.Replica)
 	case l.Key == "":
 		return errors.New(
 			"the authority document lists no issuance log yet: run `chancery authority init -c FILE` once")

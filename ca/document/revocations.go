@@ -62,7 +62,8 @@ func (s *DomainState) dropExpired(now time.Time) {
 
 // revokedIdentities returns the number of identities that are revoked and not restored.
 func (s *DomainState) revokedIdentities() int {
-	return collect.Count(s.Revocations, func(r Revocation) bool { return r.SPIFFEID != "" && r.Restored == nil })
+	inEffect := collect.Filter(s.Revocations, func(r Revocation) bool { return r.SPIFFEID != "" && r.Restored == nil })
+	return len(collect.Set(inEffect, func(r Revocation) string { return IdentityPath(r.SPIFFEID) }))
 }
 
 // Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that instead. It also removes
@@ -73,21 +74,25 @@ func (d *Document) Revoke(td trust.Domain, r Revocation, earliest time.Time) (Re
 	state.dropExpired(earliest)
 	// A node without a time covers everything issued so far, so repeating it revokes more.
 	revokesMore := r.Node != "" && r.IssuedBefore == nil
+	repeats := false
 	for _, stored := range state.Revocations {
-		// A revocation that came from the parent cannot stand in for the cluster's own in two cases: the parent may
-		// later restore the identity, or the parent's revocation is held and the cluster's is not.
-		fromParent := (stored.SPIFFEID != "" || stored.Held()) && strings.HasPrefix(stored.Actor, ActorParent+", ")
+		if !stored.Predicate.Equal(&r.Predicate) || stored.Restored != nil {
+			continue
+		}
+		repeats = true
+		// The parent may later restore an identity, so its revocation cannot stand in for the cluster's own.
+		fromParent := stored.SPIFFEID != "" && strings.HasPrefix(stored.Actor, ActorParent+", ")
 		// The stored revocation may leave connections open that the new one closes: a superseded certificate may turn
-		// out to be stolen.
-		storedIsWeaker := r.Closes() && !stored.Closes()
-		if stored.Predicate.Equal(&r.Predicate) && stored.Restored == nil && !revokesMore && !fromParent && !storedIsWeaker {
+		// out to be stolen. Or a scoped admin may lift it, but not the new one.
+		storedIsWeaker := (r.Closes() && !stored.Closes()) || (stored.Scoped() && !r.Scoped())
+		if !revokesMore && !fromParent && !storedIsWeaker {
 			return stored, nil
 		}
 	}
 	if len(r.Actor) > maxActor {
 		return r, fmt.Errorf("the actor's name has %d bytes; the limit is %d", len(r.Actor), maxActor)
 	}
-	if r.SPIFFEID != "" && state.revokedIdentities() >= MaxRevocations {
+	if r.SPIFFEID != "" && !repeats && state.revokedIdentities() >= MaxRevocations {
 		return r, fmt.Errorf(
 			"the limit of %d revoked identities is reached: run `chancery restore SPIFFE-ID` for one whose service "+
 				"account or registration is deleted", MaxRevocations)

@@ -108,6 +108,11 @@
 // two minutes before its CRLs expire. The CRLs of a plugged-in ca-crl.pem are withdrawn two minutes before they expire
 // too.
 //
+// # Scoped admins
+//
+// A scoped admin can restore an identity only if scoped admins made all of its revocations. An admin who repeats such a
+// revocation stores a second one; see ca/document/scoped.go.
+//
 // # The policy for revoked identities
 //
 // The DENY policy chancery:revoked-identities needs a `policy` section in the server's config. It does not apply in

@@ -101,7 +101,7 @@ func (m *Manager) keepMisdatedRevoked(ctx context.Context, actor string, id trus
 		if !r.Names(id) || r.Restored != nil {
 			continue
 		}
-		r.Actor = actor
+		r.Actor, _ = document.ActorName(actor) // only the revocation of an identity has the mark of a scope
 		if _, err := m.revokeMisdated(ctx, r, time.Now()); err != nil {
 			return fmt.Errorf("keeping the certificates of %s revoked: %w", id, err)
 		}

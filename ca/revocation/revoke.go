@@ -197,6 +197,10 @@ func (m *Manager) count(r *Result) {
 	}
 	now := time.Now()
 	p := NewPredicates(m.predicates.lineage, m.predicates.All[i:i+1])
+	same := map[int]bool{i: true} // an admin may have repeated a scoped admin's revocation, which has the matches
+	for _, other := range m.predicates.ids[document.IdentityPath(m.predicates.All[i].SPIFFEID)] {
+		same[other] = same[other] || m.predicates.All[other].Scoped()
+	}
 	var all []Certificate
 	var count uint64
 	add := func(c Certificate) {
@@ -214,13 +218,13 @@ func (m *Manager) count(r *Result) {
 		}
 	}
 	for _, c := range m.union(m.config.Authority.Document()) {
-		if _, own := m.found[c.Serial]; !own && c.Revocation == i && now.Before(c.NotAfter) && c.Issuer != "" {
+		if _, own := m.found[c.Serial]; !own && same[c.Revocation] && now.Before(c.NotAfter) && c.Issuer != "" {
 			c.SPIFFEID = m.predicates.All[i].SPIFFEID
 			add(c)
 		}
 	}
 	for h, g := range m.dropped {
-		if h.revocation == i && now.Before(g.until) {
+		if same[h.revocation] && now.Before(g.until) {
 			count += uint64(g.count)
 		}
 	}

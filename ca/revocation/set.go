@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // Source knows what is revoked now. *distribute.Distributor implements it.
@@ -67,6 +68,17 @@ func (s *Set) use(p *Predicates) {
 // Identity reports whether an identity is revoked, in any of the CA's trust domains.
 func (s *Set) Identity(id string) bool {
 	return s != nil && len(s.identities) > 0 && s.identities[document.IdentityPath(id)]
+}
+
+// Restored returns when an identity was last restored, or zero.
+func (s *Set) Restored(id trust.ID) (last time.Time) {
+	if s == nil || s.predicates == nil {
+		return last
+	}
+	for _, i := range s.predicates.ids[id.Path()] {
+		last = clock.Later(last, s.predicates.All[i].Cutoff())
+	}
+	return last
 }
 
 // Node reports whether every SVID is revoked that was issued on a node up to a time.

@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
@@ -14,7 +15,7 @@ import (
 
 func TestJWTWorkloadsOnAMachine(t *testing.T) {
 	t.Parallel()
-	a := joinMachineAgent(t, startMachineServer(t, serverYAML{JWT: struct{}{}}), "vm1")
+	a := joinMachineAgent(t, startMachineServer(t, serverYAML{JWT: struct{}{}, IssuanceLog: "log"}), "vm1")
 	web := a.register(t, "/web", fmt.Sprint("uid:", os.Getuid()))
 	a.register(t, "/other", "uid:61001")
 	socket := workloadapi.WithAddr("unix://" + a.socket)
@@ -55,6 +56,29 @@ func TestJWTWorkloadsOnAMachine(t *testing.T) {
 		})
 	}
 	denied("/other")
+
+	refuses := func(when string) {
+		t.Helper()
+		_, err := workloadapi.ValidateJWTSVID(t.Context(), svids[0].Marshal(), jwtAudience, socket)
+		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "(revoked)") {
+			t.Errorf("the old token %s: %v", when, err)
+		}
+		if _, err := workloadapi.ValidateJWTSVID(t.Context(), svids[1].Marshal(), jwtAudience, socket); err != nil {
+			t.Errorf("another identity's token %s: %v", when, err)
+		}
+	}
+	a.admin(t, "revoke", "/web")
+	refuses("after the revocation")
+	a.admin(t, "restore", "/web")
+	refuses("after the restore")
+	fresh, err := fetch("/web")
+	if err == nil {
+		_, err = workloadapi.ValidateJWTSVID(t.Context(), fresh[0].Marshal(), jwtAudience, socket)
+	}
+	if err != nil {
+		t.Errorf("the first token after the restore: %v", err)
+	}
+
 	a.admin(t, "registration", "delete", web)
 	denied("/web")
 	a.admin(t, "machine", "evict", "vm1")

@@ -60,7 +60,7 @@ func TestOrdinaryEventsDoNotStallARotation(t *testing.T) {
 	}
 	startDev(t, a.dir)
 	a.await("rotate plan --root --now -o json", `\n  "leastSeconds": 1,`)
-	a.await("revoke --issued-before 0s --dry-run", `(?s)WARNING.*rotate start --issuer --now`)
+	a.await("revoke --issued-before 0s --dry-run", `(?s)WARNING.*rotate start --issuer\W+and`)
 	old := regexp.MustCompile(`replaces root (\w+)`).FindStringSubmatch(a.run("rotate start --root --now"))[1]
 	a.await("rotate status -o json", `"outcome": "done"`)
 	if out, _, _ := Run(t, "", a.args("status --verbose")...); !strings.Contains(out, "key") || regexp.MustCompile("key.*"+old).MatchString(out) {

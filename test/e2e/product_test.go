@@ -47,7 +47,7 @@ type serverYAML struct {
 	AddrFile    string            `json:"addrFile"`
 	State       map[string]any    `json:"state"`
 	AuditLog    string            `json:"auditLog"`
-	IssuanceLog string            `json:"issuanceLog,omitempty"`
+	IssuanceLog string            `json:"issuanceLog"` // empty for none
 	Issuer      map[string]string `json:"issuer,omitempty"`
 	Keys        any               `json:"keys,omitempty"` // a map
 	Profile     map[string]string `json:"profile,omitempty"`

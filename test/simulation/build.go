@@ -91,7 +91,7 @@ func (s *sim) newCA(name, domain string, replicas int) *world.CA {
 	c.Config["jwt"] = fmt.Sprintf("{ttl: %s, keyType: %q}", s.layout.TTL, keyChoices[s.layout.Keys].jwt)
 	c.KeyTypes = keyChoices[s.layout.Keys].keys
 	c.Config["machines"] = fmt.Sprintf("{servers: [%q]}", c.Server())
-	c.Config["admins"] = fmt.Sprintf("['spiffe://%s%s']", domain, adminPath)
+	listAdmins(c)
 	c.Source = s.NewSource("sealed", s.newName("sealed"))
 	if c.Database != nil {
 		c.Database.Clock = s.NewHost(c.Site, name+"-store").Clock

@@ -11,11 +11,12 @@ import (
 type revocationSteps struct {
 	*rand.Rand
 	undeclared bool
+	authors    authorSteps
 }
 
 func newRevocationSteps(seed uint64) revocationSteps {
 	r := rand.New(rand.NewPCG(seed, 23))
-	return revocationSteps{r, r.IntN(2) == 0}
+	return revocationSteps{r, r.IntN(2) == 0, authorSteps{rand.New(rand.NewPCG(seed, 41))}}
 }
 
 // first returns the steps before the first operation, while the world is calm and has no CRLs.
@@ -30,7 +31,7 @@ func (x revocationSteps) next(s *sim) []Step {
 	if x.IntN(6) == 0 {
 		return x.choose(s)
 	}
-	return nil
+	return x.authors.next(s)
 }
 
 // choose returns one of the sequences that apply.

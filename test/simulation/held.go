@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -13,9 +14,13 @@ import (
 // heldBack is how `revoke` says that proxies do not get its CRL.
 const heldBack = "CRL is held back"
 
-// mayHold reports whether a site's servers may run without `siblings`.
+// top returns the site that decides for a site's fleet.
+func (c *site) top() *site { return cmp.Or(c.parent, c) }
+
+// mayHold reports whether the servers that decide for a site may run without `siblings`.
 func (c *site) mayHold() bool {
-	return c.parent == nil && slices.ContainsFunc(c.Replicas, func(r *world.Replica) bool {
+	c = c.top()
+	return slices.ContainsFunc(c.Replicas, func(r *world.Replica) bool {
 		return !strings.Contains(c.configs[r.Name], "\nsiblings:")
 	})
 }
@@ -25,7 +30,11 @@ func (w *workload) hasCRLs() bool { return w.X509() != nil && len(w.X509().CRLs)
 // mustHold reports whether a site's next revocation must not reach the proxies, because they would then reject the
 // workloads of an unknown CA: its roots are external, no workload has CRLs, and none is about to get any.
 func (s *sim) mustHold(c *site) bool {
-	if _, declared := c.Config["siblings"]; declared || c.parent != nil || c.Name == "peer" || c.unheld {
+	if c.gone {
+		return false
+	}
+	c = c.top()
+	if _, declared := c.Config["siblings"]; declared || c.Name == "peer" || c.unheld {
 		return false
 	}
 	for _, w := range s.workloads {
@@ -47,15 +56,16 @@ func (s *sim) checkHeldBack(c *site, r reply, due bool) {
 		s.site("main").unheld = true
 	}
 	switch {
-	case held && !c.mayHold() && !strings.Contains(r.err, "ca-crl.pem"):
+	case held && !c.mayHold() && (c.parent == nil || s.isCalm(c)) && !strings.Contains(r.err, "ca-crl.pem"):
 		s.fail("held: needless", "%s holds back a CRL: %s", c.Name, r.err)
 	case !due:
 	case r.code != exitIncomplete:
 		s.fail("held: unreported", "`revoke` at %s exited with %d, but other CAs may share its root", c.Name, r.code)
 	default:
 		s.sleep(deliveryLag)
-		if i := slices.IndexFunc(s.workloadsOf(c), (*workload).hasCRLs); i >= 0 {
-			s.fail("held: delivered", "%s has CRLs, and rejects every other CA under its root", s.workloadsOf(c)[i])
+		fleet := slices.Concat(s.workloadsOf(c), s.workloadsOf(c.top()))
+		if i := slices.IndexFunc(fleet, (*workload).hasCRLs); i >= 0 {
+			s.fail("held: delivered", "%s has CRLs, and rejects every other CA under its root", fleet[i])
 		} else if held && !s.reportsHold(c) && s.acceptsWithdrawn(c) {
 			s.fail("held: unreported", "the status of %s has no critical finding crl.held", c.Name)
 		}

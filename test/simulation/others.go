@@ -195,7 +195,7 @@ func (s *sim) renameDomain(c *site, _ []string) bool {
 		return false
 	}
 	c.Domain = c.rotation.TrustDomain
-	c.Config["admins"] = fmt.Sprintf("['spiffe://%s%s']", c.Domain, adminPath)
+	listAdmins(c.CA)
 	s.roll(c)
 	return true
 }

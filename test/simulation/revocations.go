@@ -13,6 +13,7 @@ type revocationList struct {
 	Revocations []struct {
 		Predicate struct{ Serial, SPIFFEID, Node string }
 		Time      time.Time
+		Actor     string
 		Restored  *time.Time
 	}
 }

@@ -36,8 +36,9 @@ func evictCommand() *cobra.Command {
 			"that enrolled\nby a method cannot enroll again until `chancery machine allow`, unless that is an OIDC " +
 			"method without a name.\nThe subject of a CI job, such as its repository, is blocked only with " +
 			"--block-subject. SVIDs that the machine has\nstay valid until they expire; --revoke revokes its " +
-			"X.509-SVIDs, which needs the issuance log.\n\nExit code 2 " +
-			"(INCOMPLETE): the machine is evicted, but a replica has not confirmed it, or revocation is incomplete.",
+			"X.509-SVIDs, which needs the issuance log. Its registrations remain,\nand the command lists them.\n\n" +
+			"Exit code 2 (INCOMPLETE): the machine is evicted, but a replica has not confirmed it, or revocation is " +
+			"incomplete.",
 		Example: "  chancery machine evict github-5f0c2a91d3e47b68 --block-subject --revoke",
 	}, func(ctx context.Context, in invocation) error { return evict(ctx, in, revoke, blockSubject) })
 	cmd.Flags().BoolVar(&revoke, "revoke", false, "also revoke the certificates of the machine and its workloads")
@@ -88,6 +89,9 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 	} else if !revoke {
 		lines = append(lines, "Its SVIDs stay valid until they expire; `chancery revoke --node "+resp.GetNode()+
 			"` revokes its certificates.")
+	}
+	if remaining := in.registrationsOf(ctx, e.Name); remaining != "" {
+		lines = append(lines, "Its registrations remain. "+remaining)
 	}
 	for _, what := range e.Unknown {
 		lines = append(lines, "Unknown: "+process.Printable(what)+".")

@@ -69,6 +69,9 @@ func createCommand() *cobra.Command {
 			fmt.Fprintf(in.errOut, "Join token %s enrolls machine %s (%s) at %s, once, until %s.\n",
 				t.ID, t.Name, t.SPIFFEID, strings.Join(t.Servers, ", "), when(t.Expires))
 		}
+		if inherited := in.registrationsOf(ctx, t.Name); inherited != "" {
+			fmt.Fprintln(in.errOut, inherited)
+		}
 		if host, _, _ := net.SplitHostPort(t.Servers[0]); len(q.Servers) == 0 && net.ParseIP(host).IsLoopback() {
 			fmt.Fprintln(in.errOut, "Only this host can reach that address; for others, set `listen` or use --server.")
 		}

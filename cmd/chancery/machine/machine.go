@@ -29,10 +29,11 @@ const timeout = 2 * time.Minute
 // invocation is a running command with its connection to the server.
 type invocation struct {
 	adminv1.MachinesClient
-	address     string
-	args        []string
-	out, errOut io.Writer
-	format      string
+	registrations adminv1.RegistrationsClient
+	address       string
+	args          []string
+	out, errOut   io.Writer
+	format        string
 }
 
 // withServer completes a command that calls the server.
@@ -45,8 +46,8 @@ func withServer(cmd *cobra.Command, run func(context.Context, invocation) error)
 			if err != nil {
 				return err
 			}
-			err = run(ctx, invocation{adminv1.NewMachinesClient(conn), address, args, cmd.OutOrStdout(),
-				cmd.ErrOrStderr(), o.Format})
+			err = run(ctx, invocation{adminv1.NewMachinesClient(conn), adminv1.NewRegistrationsClient(conn), address,
+				args, cmd.OutOrStdout(), cmd.ErrOrStderr(), o.Format})
 			if _, ok := err.(*cli.ExitError); ok { // not an error of the call
 				exit = err
 				err = nil

@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/server/adminapi"
 )
@@ -39,8 +38,8 @@ func Command() *cobra.Command {
 			"and changes nothing.\nA path, such as /billing, stands for that SPIFFE ID in the server's trust " +
 			"domain.\n\n" +
 			"Revoked certificates are added to the CRLs, which agents receive immediately, and cannot be used for " +
-			"renewal.\nA revoked SPIFFE ID gets no certificates until `chancery restore`; in the other cases a " +
-			"workload with a valid\ntoken gets a new one.\n\n" +
+			"renewal.\nA revoked SPIFFE ID gets no certificates until `chancery restore`, and agents refuse its " +
+			"JWT-SVIDs. In the\nother cases, a workload with a valid token gets a new certificate.\n\n" +
 			"Chancery's proxies close a revoked certificate's connections at both ends within 30 s. They close none " +
 			"for a\nserial with the reason superseded, or for --issued-before alone. With --reason keyCompromise, " +
 			"--issued-before\nalso closes honest connections, spread over 15 s. --dry-run says which applies.\n" +
@@ -179,46 +178,6 @@ func listCommand() *cobra.Command {
 				return fmt.Errorf("revoke list: %w", err)
 			}
 			return printList(cmd.OutOrStdout(), o.Format, resp, delivery)
-		},
-	})
-}
-
-// RestoreCommand returns `chancery restore`.
-func RestoreCommand() *cobra.Command {
-	var o adminflags.Options
-	return o.AddTo(&cobra.Command{
-		Use: "restore SPIFFE-ID -c FILE|--admin ADDRESS", Short: "Allow a revoked identity to get certificates again",
-		Args: cli.OneArg,
-		Long: "Lifts the revocation of a SPIFFE ID, or of its path, so that it can get new certificates. Revoked\n" +
-			"certificates stay revoked. To restore a backup of the CA, use `chancery state import`.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if !client.IsID(args[0]) || cli.IsRegular(args[0]) {
-				return fmt.Errorf("restore: %q is not a SPIFFE ID; this command lifts the revocation of one. To "+
-					"restore a backup, use `chancery state import -c FILE BACKUP --as NAME --confirm TRUST-DOMAIN`",
-					args[0])
-			}
-			id, err := cli.FullID(cmd.Context(), args[0], o.Server.Path)
-			if err != nil {
-				return fmt.Errorf("restore: %w", err)
-			}
-			_, err = cli.Call(cmd.Context(), o.Server.Path, client.RevokeTimeout, chanceryv1.NewAdminClient,
-				chanceryv1.AdminClient.Restore, &chanceryv1.RestoreRequest{SpiffeId: id})
-			if err != nil {
-				return fmt.Errorf("restore: %w", err)
-			}
-			warnings := restarts(cmd.Context(), &o.Server)
-			if o.Format == "json" {
-				return process.WriteJSON(cmd.OutOrStdout(), struct {
-					Restored bool     `json:"restored"`
-					SPIFFEID string   `json:"spiffeId"`
-					Warnings []string `json:"warnings,omitempty"`
-				}{true, id, warnings})
-			}
-			fmt.Fprintf(cmd.OutOrStdout(), "%s can get certificates again. Revoked certificates stay revoked.\n", id)
-			for _, w := range warnings {
-				fmt.Fprintf(cmd.OutOrStdout(), "WARNING: %s.\n", process.Printable(w))
-			}
-			return nil
 		},
 	})
 }

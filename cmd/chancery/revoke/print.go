@@ -121,7 +121,7 @@ func printRevoked(
 	case v.DryRun && v.Count > 0 && v.Predicate.Serial == "" && v.Predicate.SPIFFEID == "":
 		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections until they have "+
 			"renewed, which takes an\nagent several seconds. To avoid that, replace the certificates first. If "+
-			"Chancery has the root key, run\n`chancery rotate start --issuer --now` and `chancery rotate status -w`,\n"+
+			"Chancery has the root key, run\n`chancery rotate start --issuer` and `chancery rotate status -w`,\n"+
 			"then revoke with --issued-before %s.\n", text.Time(*cmp.Or(v.Predicate.IssuedBefore, new(time.Now()))))
 	case v.Predicate.SPIFFEID != "" && !v.DryRun:
 		fmt.Fprintln(out, blocked(v.Predicate, r))
@@ -164,6 +164,7 @@ func limits(q *chanceryv1.RevokeRequest) string {
 	}
 	connections += "ztunnel closes connections when it loads the CRL, and other consumers keep them open.\n"
 	if p.SPIFFEID != "" {
+		connections += "Agents refuse the identity's JWT-SVIDs. Other verifiers accept those until they expire.\n"
 		return connections + "Consumers that check neither CRLs nor policies accept the certificates until they " +
 			"expire, and so do\nfederated peers."
 	}

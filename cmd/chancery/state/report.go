@@ -87,7 +87,7 @@ func (r *restoring) report(
 	}
 	if name := r.settings.Store().Replica(); r.lacksLog(next.Own(name, "")) {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("The issuance log %s is missing. Before starting this "+
-			"server, restore it or run `chancery replica forget %s`.", r.settings.IssuanceLog, name))
+			"server, restore it or run `chancery replica forget %s`.", r.settings.LogDir(), name))
 	}
 	return report
 }
@@ -120,10 +120,10 @@ func (r *restoring) listLosses(ctx context.Context, report *importReport, next *
 
 // lacksLog reports whether this server's entry lists an issuance log that it no longer has.
 func (r *restoring) lacksLog(own *document.LogState) bool {
-	if own == nil || own.Key == "" || r.settings.IssuanceLog == "" {
+	if own == nil || own.Key == "" || r.settings.LogDir() == "" {
 		return false
 	}
-	_, err := issuelog.PublicKey(r.settings.IssuanceLog)
+	_, err := issuelog.PublicKey(r.settings.LogDir())
 	return errors.Is(err, fs.ErrNotExist)
 }
 

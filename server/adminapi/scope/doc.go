@@ -16,6 +16,7 @@
 //   - A join token needs a name.
 //   - An eviction blocks only the machine's name. Only an admin may block a credential's subject, which other machines
 //     may share.
+//   - An identity can be restored only if no admin has revoked it, or repeated its revocation.
 //   - A serial can be revoked if it is that of an unexpired certificate of the scope, and the command's address
 //     includes the replica that issued it. Only its author and viewers see that revocation.
 //   - The node @machines/NAME can be revoked for a machine of the scope, with up to 1,000 certificates. Other nodes,

@@ -91,10 +91,16 @@ func (c call) plan(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv
 	return plan, nil
 }
 
-// restore is the rule for Restore, which needs the same rights as revoking the identity.
+// restore is the rule for Restore. It needs the same rights as revoking the identity, and cannot lift an admin's
+// revocation. The transaction checks that again, because an admin may revoke meanwhile.
 func (c call) restore(ctx context.Context, request any) (any, error) {
-	if refused := c.checkIdentity(request.(*chanceryv1.RestoreRequest).GetSpiffeId()); refused != nil {
+	text := request.(*chanceryv1.RestoreRequest).GetSpiffeId()
+	if refused := c.checkIdentity(text); refused != nil {
 		return nil, refused.Status()
+	}
+	id, _ := trust.ParseID(text) // checkIdentity has parsed it
+	if err := document.CheckScopedRestore(c.Rows.Document().Revocations(c.Domain), id); err != nil {
+		return nil, reject("%v", err).Status()
 	}
 	return c.handle(ctx, request)
 }
@@ -132,7 +138,7 @@ func (c call) hasNode(node string) bool {
 func (c call) stored() (n int) {
 	now := time.Now()
 	for _, r := range c.Rows.Document().Revocations(c.Domain) {
-		own := r.Actor == c.caller.Name || c.hasID(r.SPIFFEID) || c.hasNode(r.Cluster+"/"+r.Node)
+		own := r.Author() == c.caller.Name || c.hasID(r.SPIFFEID) || c.hasNode(r.Cluster+"/"+r.Node)
 		if own && (r.Until == nil || now.Before(*r.Until)) {
 			n++
 		}

@@ -113,6 +113,18 @@ func (w *Workload) FetchJWT(ctx context.Context) (string, error) {
 	return resp.GetSvids()[0].GetSvid(), nil
 }
 
+// ValidateJWT asks the agent whether a JWT-SVID is valid.
+func (w *Workload) ValidateJWT(ctx context.Context, token string) error {
+	w.mu.Lock()
+	client := w.client
+	w.mu.Unlock()
+	if client == nil {
+		return net.ErrClosed
+	}
+	_, err := client.ValidateJWTSVID(withHeader(ctx), &workload.ValidateJWTSVIDRequest{Audience: Audience, Svid: token})
+	return err
+}
+
 // withHeader also names the workload's verifier, without which a rotation to ML-DSA waits for it.
 func withHeader(ctx context.Context) context.Context {
 	verifier := "go/" + strings.TrimPrefix(runtime.Version(), "go")

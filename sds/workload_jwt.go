@@ -49,6 +49,12 @@ type JWTKeys interface {
 	Validate(ctx context.Context, token, audience string) (trust.ID, map[string]any, error)
 }
 
+// Restores is implemented by JWTKeys whose validation refuses the tokens from before an identity's restore.
+type Restores interface {
+	// LastRestore returns the time of the latest restore, and a channel that is closed when that may have changed.
+	LastRestore() (time.Time, <-chan struct{})
+}
+
 var errNoJWT = status.Error(codes.Unimplemented, "this agent serves the X.509 profile only")
 
 // FetchJWTSVID returns a token for each of the caller's identities, or for the requested one.
@@ -203,7 +209,8 @@ func (s *Server) checkJWTView(v *View, final bool) error {
 }
 
 // FetchJWTBundles streams the JWT keys of all trust domains that the caller may verify. The stream is no consumer of
-// roots, so root rotations do not wait for it.
+// roots, so root rotations do not wait for it. It repeats the keys after a restore, so that writers of token files
+// fetch new tokens.
 func (s *workloadService) FetchJWTBundles(
 	_ *workload.JWTBundlesRequest, stream workload.SpiffeWorkloadAPI_FetchJWTBundlesServer,
 ) error {
@@ -216,27 +223,35 @@ func (s *workloadService) FetchJWTBundles(
 	open.Inc()
 	defer open.Dec()
 	var sent map[string][]byte
+	var sentAfter time.Time // the latest restore when they were sent
 	for {
 		view, changed := source()
 		// An empty view is final if it can never change, or if this stream has already been served.
 		if err := s.checkJWTView(view, changed == nil || sent != nil); err != nil {
 			return err
 		}
-		var rotated <-chan struct{}
+		var rotated, revocations <-chan struct{}
+		var restored time.Time
+		if r, ok := view.JWTKeys.(Restores); ok {
+			restored, revocations = r.LastRestore()
+		}
 		if view.JWTKeys != nil {
 			var sets map[trust.Domain][]byte
 			sets, rotated = view.JWTKeys.Bundles(ctx)
-			if next := jwtBundlesOf(view, sets); !maps.EqualFunc(next, sent, bytes.Equal) {
+			next := jwtBundlesOf(view, sets)
+			if !maps.EqualFunc(next, sent, bytes.Equal) || !restored.Equal(sentAfter) {
 				if err := stream.Send(&workload.JWTBundlesResponse{Bundles: next}); err != nil {
 					return err
 				}
 				s.cfg.Metrics.pushes.WithLabelValues(APIJWTBundles).Inc()
 				sent = next
+				sentAfter = restored
 			}
 		}
 		select {
 		case <-changed:
 		case <-rotated:
+		case <-revocations:
 		case <-ctx.Done():
 			return status.FromContextError(ctx.Err()).Err()
 		case <-s.stopping:

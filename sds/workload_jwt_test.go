@@ -32,6 +32,26 @@ type stubJWT struct {
 	changed notify.Signal
 }
 
+// restoringJWT is a stubJWT that reports restores.
+type restoringJWT struct {
+	stubJWT
+	last     time.Time
+	restored notify.Signal
+}
+
+func (s *restoringJWT) LastRestore() (time.Time, <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.last, s.restored.Next()
+}
+
+func (s *restoringJWT) restore() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last = s.last.Add(time.Second)
+	s.restored.Notify()
+}
+
 func (s *stubJWT) Token(_ context.Context, id *trust.Identity, audiences []string) (_ trust.ID, _ string, err error) {
 	if s.sign != nil {
 		err = s.sign()
@@ -154,7 +174,7 @@ func TestFetchJWTSVIDWaitsForTheFirstIdentity(t *testing.T) {
 func TestFetchJWTBundles(t *testing.T) {
 	own := newCA(t, "own.test")
 	partner := newCA(t, "partner.test")
-	keys := new(stubJWT)
+	keys := new(restoringJWT)
 	view := jwtViewOf(own, keys)
 	box := newBox(&view)
 	a := start(t, Config{Attest: box.attest})
@@ -178,6 +198,8 @@ func TestFetchJWTBundles(t *testing.T) {
 	keys.set(map[trust.Domain][]byte{own.domain: []byte("1"), partner.domain: []byte("3")})
 	next("map[spiffe://own.test:1 spiffe://partner.test:3]")
 	keys.set(map[trust.Domain][]byte{own.domain: []byte("1")})
+	next("map[spiffe://own.test:1]")
+	keys.restore() // writers of token files must fetch again
 	next("map[spiffe://own.test:1]")
 	box.set(View{JWTKeys: keys}) // as after a restart without a server
 	next(`map[spiffe://configured.test:{"keys":[]} spiffe://own.test:1]`)

@@ -28,6 +28,8 @@ type Examination struct {
 	Routine  bool      // the checks are repeated for the metrics, so they skip the many files of the issuance log
 	// CrossHarm is not empty while SVIDs carry a cross-certificate; see controller.Manager.CrossHarm.
 	CrossHarm string
+	// HeldAdvice is not empty while the first revocation would be held back; see distribute.Distributor.HeldAdvice.
+	HeldAdvice string
 }
 
 // Doctor runs the checks of `chancery doctor` inside a server.
@@ -95,6 +97,7 @@ func (s *Server) examination() (e Examination, err error) {
 	}
 	harm, isFinding := s.rotation.CrossHarm()
 	e.CrossHarm = harm
+	e.HeldAdvice = s.distributor.HeldAdvice()
 	if isFinding {
 		e.CrossHarm = "breaks java-spiffe; the finding cross.rejected has the remedy"
 	}

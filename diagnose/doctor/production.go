@@ -26,8 +26,16 @@ func productionOf(in server.Examination) *status.Production {
 	return &status.Production{
 		Kubernetes: in.Settings.State.Kubernetes != nil, AuditStdout: in.Settings.AuditStdout,
 		LastBackup: in.Settings.LastBackup(in.State.Document.RecoveryKey),
-		Scraped:    time.Since(in.Scraped) < maxScrapeAge, Advice: crossAdvice(in),
+		Scraped:    time.Since(in.Scraped) < maxScrapeAge, Advice: append(crossAdvice(in), heldAdvice(in)...),
 	}
+}
+
+// heldAdvice asks for `siblings` before the first revocation needs it.
+func heldAdvice(in server.Examination) []string {
+	if in.HeldAdvice == "" {
+		return nil
+	}
+	return []string{in.HeldAdvice}
 }
 
 // crossAdvice explains the choice to serve a cross-certificate, now or after the next rotation.

@@ -93,6 +93,8 @@ func stateOperations() []operation {
 	return []operation{
 		{"revoke-identity", "<ca> <agent>", "revoke identity", at((*sim).revokeIdentity)},
 		{"restore-identity", "<ca> <agent>", "restore identity", at((*sim).restoreIdentity)},
+		{"revoke-token", "<ca> <agent>", "", at((*sim).revokeToken)},
+		{"as", "<ca> <admin|team> <revoke|restore>", "", at((*sim).actAs)},
 		{"revoke-serial", "<ca> <agent>", "revoke certificates", at((*sim).revokeSerial)},
 		{"leak-svid", "<pod> <renewals>", "", (*sim).leakSVID},
 		{"revoke-leak", "<ca> <pod>", "revoke certificates", at((*sim).revokeLeak)},

@@ -112,7 +112,7 @@ func TestALowerConfiguredFormatDoesNotHoldTheMigration(t *testing.T) {
 func TestInitAuditsTheMigrationWhenItAddsAnIssuanceLog(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	s := configIn(t, dir, "")
+	s := configIn(t, dir, "issuanceLog: ''\n")
 	must(0, Init(t.Context(), s, t.Output()))
 	stored := must(s.OpenState(t.Context()))
 	must(0, replica.Change(t.Context(), stored.Store, stored.Sealer, func(d *document.Document) error {

@@ -120,9 +120,10 @@ func (w *world) serverConfig(values, listen, metrics, inject string) string {
 	documents := strings.Split(rendered, "\n---\n")
 	i := slices.IndexFunc(documents, func(d string) bool { return parse(d)["kind"] == "ConfigMap" })
 	c := parse(parse(documents[i])["data"].(object)["server.yaml"].(string))
-	for _, key := range []string{"kubernetesAdmins", "adminListen", "issuanceLog", "connections"} {
+	for _, key := range []string{"kubernetesAdmins", "adminListen", "connections"} {
 		delete(c, key)
 	}
+	c["issuanceLog"] = ""
 	c["listen"] = listen
 	c["metrics"] = metrics
 	c["auditLog"] = "audit.jsonl"

@@ -94,6 +94,8 @@ func startServer(ctx context.Context, binary, dir string, conns int, logged bool
 	text := fmt.Sprintf(parts.ServerConfig, "sqlite: state.db", filepath.Join(dir, "jwks.json"))
 	if logged {
 		text += "issuanceLog: log\n"
+	} else {
+		text += "issuanceLog: ''\n"
 	}
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		return nil, fmt.Errorf("writing server config: %w", err)

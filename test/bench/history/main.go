@@ -105,7 +105,7 @@ func exists(path string) bool {
 func (s *site) measure(certificates int) []time.Duration {
 	parts.Check(os.Mkdir(s.dir, 0o700))
 	defer os.RemoveAll(s.dir)
-	for _, key := range []string{"", "issuanceLog: log"} { // the second call creates an empty log
+	for _, key := range []string{"issuanceLog: ''", "issuanceLog: log"} { // the second call creates an empty log
 		parts.Check(os.WriteFile(s.path("server.yaml"), fmt.Appendf(nil, config, key), 0o600))
 		s.try("authority", "init")
 	}

@@ -30,7 +30,7 @@ import (
 // Only root and the server's own user get a response, and the audit log names the caller.
 func TestD14AdminSocket(t *testing.T) {
 	dir := t.TempDir()
-	text := strings.Replace(minimal, "state/state.db", "state.db", 1)
+	text := strings.Replace(minimal, "state/state.db", "state.db", 1) + "issuanceLog: ''\n"
 	s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"))
 	if err != nil {
 		t.Fatal(err)

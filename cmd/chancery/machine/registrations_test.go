@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	adminclient "github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 )
 
@@ -17,7 +17,7 @@ func TestEvictAndANewTokenNameTheRegistrationsOfAName(t *testing.T) {
 	s := start(t, "")
 	mustJoin(t, s.token("--name vm").Token)
 	mustJoin(t, s.token("--name bare").Token)
-	check(t, adminclient.WithConn(t.Context(), s.settings.AdminSocket(), timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+	check(t, client.WithConn(t.Context(), s.settings.AdminSocket(), timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		for i := range maxNamed + 2 {
 			_, err := adminv1.NewRegistrationsClient(conn).CreateRegistration(ctx, &adminv1.CreateRegistrationRequest{
 				Machine: "vm", SpiffeId: fmt.Sprint("/db", i), Selectors: []string{"uid:1"},

@@ -30,6 +30,8 @@ type Examination struct {
 	CrossHarm string
 	// CRLGap names the CAs that crl.pem lacks, while files are in use.
 	CRLGap string
+	// HeldAdvice is not empty while the first revocation would be held back; see distribute.Distributor.HeldAdvice.
+	HeldAdvice string
 }
 
 // Doctor runs the checks of `chancery doctor` inside a server.
@@ -98,6 +100,7 @@ func (s *Server) examination() (e Examination, err error) {
 	e.CRLGap = s.rotation.CRLGap()
 	harm, isFinding := s.rotation.CrossHarm()
 	e.CrossHarm = harm
+	e.HeldAdvice = s.distributor.HeldAdvice()
 	if isFinding {
 		e.CrossHarm = "breaks java-spiffe; the finding cross.rejected has the remedy"
 	}

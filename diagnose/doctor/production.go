@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/admin/portforward"
@@ -26,8 +27,17 @@ func productionOf(in server.Examination) *status.Production {
 	return &status.Production{
 		Kubernetes: in.Settings.State.Kubernetes != nil, AuditStdout: in.Settings.AuditStdout,
 		LastBackup: in.Settings.LastBackup(in.State.Document.RecoveryKey),
-		Scraped:    time.Since(in.Scraped) < maxScrapeAge, Advice: append(crossAdvice(in), crlGapAdvice(in)...),
+		Scraped:    time.Since(in.Scraped) < maxScrapeAge,
+		Advice:     slices.Concat(crossAdvice(in), heldAdvice(in), crlGapAdvice(in)),
 	}
+}
+
+// heldAdvice asks for `siblings` before the first revocation needs it.
+func heldAdvice(in server.Examination) []string {
+	if in.HeldAdvice == "" {
+		return nil
+	}
+	return []string{in.HeldAdvice}
 }
 
 // crossAdvice explains the choice to serve a cross-certificate, now or after the next rotation.

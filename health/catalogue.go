@@ -382,6 +382,11 @@ var Catalogue = slices.Concat([]Entry{
 			"issuer's peers.",
 		"Raise the memory limit in `agent.csiResources`, or set the attribute `crl` to `none` where programs " +
 			"read no CRLs (docs/identities/files.md#memory). It also clears after the certificates have expired."},
+	{"writer.needs-id", warns,
+		"A running `svid watch` has several registered identities and no `--id`, and a reboot empties its directory. " +
+			"It would then not know which key to write, and its program could not start.",
+		"Restart the writer with `--id`. For chancery-files@USER, set `ID` in /etc/chancery/files/USER.env " +
+			"(docs/identities/files.md#choose-the-identity)."},
 	{"sibling.lost", warns,
 		"A sibling's CRLs have expired or were never fetched. Revocations stay enforced without them.",
 		"Restore the connection to it, or its files. If it is gone for good, remove it from `siblings`. If it has " +

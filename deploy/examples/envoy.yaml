@@ -86,7 +86,11 @@ data:
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: web, namespace: demo, labels: {app: web, chancery.dev/proxy: envoy}}
+metadata:
+  name: web
+  namespace: demo
+  labels: {app: web, chancery.dev/proxy: envoy}
+  annotations: {backup.velero.io/backup-volumes-excludes: chancery} # Velero cannot restore this volume
 spec:
   serviceAccountName: web
   automountServiceAccountToken: false
@@ -176,7 +180,11 @@ data:
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: client, namespace: demo, labels: {app: client}}
+metadata:
+  name: client
+  namespace: demo
+  labels: {app: client}
+  annotations: {backup.velero.io/backup-volumes-excludes: chancery} # Velero cannot restore this volume
 spec:
   serviceAccountName: client
   automountServiceAccountToken: false

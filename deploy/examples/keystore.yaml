@@ -4,7 +4,9 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: hello
-  annotations: {chancery.dev/probe: "8443"} # the agent tests this port before a new root signs
+  annotations:
+    chancery.dev/probe: "8443" # the agent tests this port before a new root signs
+    backup.velero.io/backup-volumes-excludes: tls # keeps the key out of Velero's backups
 spec:
   securityContext:
     runAsNonRoot: true

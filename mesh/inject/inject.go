@@ -85,7 +85,7 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 	if ports := directProbes(pod.Annotations); ports != pod.Labels[capture.DirectLabel] {
 		ops = append(ops, setLabel(capture.DirectLabel, ports))
 	}
-	return slices.Concat(ops,
+	return slices.Concat(ops, excludeFromVelero(pod),
 		mountGate("/spec/initContainers", pod.Spec.InitContainers), mountGate("/spec/containers", pod.Spec.Containers),
 		prepend("/spec/initContainers", pod.Spec.InitContainers, containers, isInjected),
 		prepend("/spec/volumes", pod.Spec.Volumes, allVolumes, isInjectedVolume),

@@ -113,7 +113,7 @@ func (a *assembly) notEnforcing() []string {
 	}
 	streams := a.server.Streams()
 	return slices.Concat(a.proxies.Refusals(), a.proxies.Complaints(), unreadableFiles(streams), shortCRLs(streams),
-		NotEnforcing(streams))
+		a.writersThatNeedID(), NotEnforcing(streams))
 }
 
 func (s *Settings) newMode(c IdentityConfig, reg prometheus.Registerer) (mode, error) {

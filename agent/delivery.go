@@ -2,12 +2,14 @@ package agent
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/task"
 )
@@ -36,6 +38,7 @@ func (s *Settings) ownFiles() durable.Prefixes {
 func (a *assembly) checkDelivery(ctx context.Context) error {
 	files := a.settings.ownFiles()
 	var last *chanceryv1.WorkloadsState
+	var lastWriters []string
 	return task.Loop{Every: deliveryInterval, Delayed: true}.Run(ctx, task.Do(func() {
 		workloads, all := a.deliveries()
 		add := func(kind, what string, err error) {
@@ -48,13 +51,26 @@ func (a *assembly) checkDelivery(ctx context.Context) error {
 		if a.daemon != nil {
 			add(syncwire.Unserved, "cannot serve new workloads: ", a.daemon.socket.ready())
 		}
+		writers := a.writersThatNeedID()
 		p := a.programs
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.delivery = all
-		if !proto.Equal(workloads, last) {
+		if !proto.Equal(workloads, last) || !slices.Equal(writers, lastWriters) {
 			p.table.SetProbed(p.probed) // the value is unchanged, but the call triggers a report
 		}
 		last = workloads
+		lastWriters = writers
 	}))
+}
+
+// maxNamedWriters leaves room for the agent's other notices.
+const maxNamedWriters = 5
+
+// writersThatNeedID returns the notices about the writers that would write no files after a reboot.
+func (a *assembly) writersThatNeedID() []string {
+	all := a.server.WritersThatNeedID()
+	return collect.Map(all[:min(len(all), maxNamedWriters)], func(directory string) string {
+		return syncwire.NoticeFallback + syncwire.NoticeUnpinned + directory
+	})
 }

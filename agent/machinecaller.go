@@ -9,7 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/machine/selector"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -194,7 +196,24 @@ func combine(matched []*registration, parts []*sds.View) *sds.View {
 	declares := func(r *registration) bool { return r.spec.KeysInMemory }
 	stores := func(r *registration) bool { return !r.spec.KeysInMemory && r.spec.ID != ownRegistration }
 	view.KeysInMemory = slices.ContainsFunc(matched, declares) && !slices.ContainsFunc(matched, stores)
+	view.Origins = originsOf(matched)
 	return view
+}
+
+// originsOf tells the identities of a process's registrations from the machine's own.
+func originsOf(matched []*registration) *delivery.Origins {
+	o := new(delivery.Origins)
+	for _, r := range matched {
+		if r.spec.ID == ownRegistration {
+			o.Machine = r.id.Path()
+		} else {
+			o.Registered = collect.AppendNew(o.Registered, r.id.Path())
+		}
+	}
+	if slices.Contains(o.Registered, o.Machine) {
+		o.Machine = ""
+	}
+	return o
 }
 
 // mergeViews merges views of one identity each. Of several with one SPIFFE ID, the first is kept. Roots and CRLs come

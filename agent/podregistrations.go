@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
@@ -228,6 +229,12 @@ func (r *podRegistrations) merge(parts []*sds.View) {
 		return r.all[i].Hint
 	})
 	own := parts[len(parts)-1]
+	next.Origins = new(delivery.Origins)
+	for _, part := range parts[:len(parts)-1] {
+		if len(part.Identities) > 0 {
+			next.Origins.Registered = collect.AppendNew(next.Origins.Registered, part.Identities[0].ID.Path())
+		}
+	}
 	next.Pod = own.Pod
 	next.JWTKeys = own.JWTKeys
 	next.Generation = own.Generation

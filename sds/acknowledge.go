@@ -37,10 +37,22 @@ type acknowledgments struct {
 	rejected string              // the client's error, until it acknowledges a response
 }
 
+// wantsDetails reports whether a call has opted in to the delivery extension.
+func wantsDetails(ctx context.Context) bool {
+	return slices.Contains(metadata.ValueFromIncomingContext(ctx, delivery.Header), "true")
+}
+
+// attachOrigins adds the origins of the identities to a response with tokens, if the call has opted in.
+func attachOrigins(ctx context.Context, r *workload.JWTSVIDResponse, v *View) error {
+	if !wantsDetails(ctx) {
+		return nil
+	}
+	return delivery.Attach(r, &delivery.DeliveryDetails{Origins: v.Origins})
+}
+
 // expectAcknowledgments returns nil unless the stream's client has opted in.
 func expectAcknowledgments(ctx context.Context, sub *subscription) *acknowledgments {
-	optedIn := slices.Contains(metadata.ValueFromIncomingContext(ctx, delivery.Header), "true")
-	if sub.api != APIX509SVID || !optedIn || sub.peer.For != "" { // the Broker API has no receipts
+	if sub.api != APIX509SVID || !wantsDetails(ctx) || sub.peer.For != "" { // the Broker API has no receipts
 		return nil
 	}
 	recordDirectory(ctx, sub)
@@ -65,7 +77,7 @@ func (a *acknowledgments) attach(response any, v *View) error {
 	if a == nil || !ok {
 		return nil
 	}
-	d := &delivery.DeliveryDetails{Receipt: rand.Text()}
+	d := &delivery.DeliveryDetails{Receipt: rand.Text(), Origins: v.Origins}
 	if a.sub.peer.Volume {
 		d.PodUid = a.sub.peer.PodUID
 	}

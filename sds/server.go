@@ -81,7 +81,9 @@ type Server struct {
 	receipts sync.Map // *acknowledgments, by the receipt of a stream's latest response
 	volumes  atomic.Pointer[delivery.ReportVolumesRequest]
 
-	wakes    xds.Hub       // wakes SDS streams when their view changes
+	wakes    xds.Hub // wakes SDS streams when their view changes
+	unpinned unpinnedWriters
+
 	stopping chan struct{} // closed when Run's context is canceled
 	ran      chan struct{} // full once Run has been called
 
@@ -265,6 +267,7 @@ func (s *Server) attest(ctx context.Context) (socket.Peer, Source, error) {
 	switch {
 	case err == nil:
 		socket.Attested(ctx)
+		s.unpinned.add(ctx, source)
 		return p, source, nil
 	case ctx.Err() != nil: // the caller has disconnected
 		return socket.Peer{}, nil, status.FromContextError(ctx.Err()).Err()

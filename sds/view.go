@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -16,6 +17,9 @@ type View struct {
 
 	// Hints holds the Workload API hint for each of Identities. It may be shorter.
 	Hints []string
+
+	// Origins tells a writer of files which identities are registered, and which is the machine's. It may be nil.
+	Origins *delivery.Origins
 
 	// JWT holds the source of JWT-SVIDs for each of Identities; each must be comparable. JWTKeys validates tokens,
 	// also while the caller has no identity yet. Without both, the JWT methods of the Workload API are unimplemented.

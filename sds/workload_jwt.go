@@ -98,7 +98,7 @@ func (s *workloadService) FetchJWTSVID(
 	if len(resp.Svids) == 0 {
 		return nil, denial
 	}
-	return resp, nil
+	return resp, attachOrigins(ctx, resp, view)
 }
 
 // uniqueAudiences validates a request's audiences and removes duplicates.

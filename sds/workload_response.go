@@ -26,6 +26,9 @@ func SVIDVersion(v *View) string {
 		parts = AppendCRLs(append(parts, v.BundleOf(id).DER()), v.BundleOf(id))
 		parts = append(parts, []byte(crlVersion(v.BundleOf(id).FileCRLs()))) // see acknowledgments.attach
 	}
+	for _, path := range v.Origins.GetRegistered() { // see acknowledgments.attach
+		parts = append(parts, []byte("registered:"+path))
+	}
 	return SecretVersion("svids", append(parts, []byte(BundlesVersion(v)))...)
 }
 

@@ -39,7 +39,9 @@ type DeliveryDetails struct {
 	// The pod whose volume the connection serves, if the client is the CSI driver.
 	PodUid string `protobuf:"bytes,50004,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
 	// Set in place of the response's CRLs and of root_crls, if the CSI driver sends "chancery-shared-crls: true".
-	CrlVersion    string `protobuf:"bytes,50005,opt,name=crl_version,json=crlVersion,proto3" json:"crl_version,omitempty"`
+	CrlVersion string `protobuf:"bytes,50005,opt,name=crl_version,json=crlVersion,proto3" json:"crl_version,omitempty"`
+	// The only field that the agent also appends to a JWTSVIDResponse, if that call has the same header.
+	Origins       *Origins `protobuf:"bytes,50006,opt,name=origins,proto3" json:"origins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -109,6 +111,68 @@ func (x *DeliveryDetails) GetCrlVersion() string {
 	return ""
 }
 
+func (x *DeliveryDetails) GetOrigins() *Origins {
+	if x != nil {
+		return x.Origins
+	}
+	return nil
+}
+
+// Origins says why the caller has its identities, by the paths of their SPIFFE IDs.
+type Origins struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The identities that the caller's registrations grant. The agent may have no SVID for some.
+	Registered []string `protobuf:"bytes,1,rep,name=registered,proto3" json:"registered,omitempty"`
+	// The machine's own identity, if the caller gets it and no registration grants it.
+	Machine       string `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Origins) Reset() {
+	*x = Origins{}
+	mi := &file_chancery_delivery_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Origins) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Origins) ProtoMessage() {}
+
+func (x *Origins) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Origins.ProtoReflect.Descriptor instead.
+func (*Origins) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Origins) GetRegistered() []string {
+	if x != nil {
+		return x.Registered
+	}
+	return nil
+}
+
+func (x *Origins) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
 type AcknowledgeRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Receipt string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
@@ -127,7 +191,7 @@ type AcknowledgeRequest struct {
 
 func (x *AcknowledgeRequest) Reset() {
 	*x = AcknowledgeRequest{}
-	mi := &file_chancery_delivery_proto_msgTypes[1]
+	mi := &file_chancery_delivery_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -139,7 +203,7 @@ func (x *AcknowledgeRequest) String() string {
 func (*AcknowledgeRequest) ProtoMessage() {}
 
 func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[1]
+	mi := &file_chancery_delivery_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -152,7 +216,7 @@ func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{1}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *AcknowledgeRequest) GetReceipt() string {
@@ -205,7 +269,7 @@ type AcknowledgeResponse struct {
 
 func (x *AcknowledgeResponse) Reset() {
 	*x = AcknowledgeResponse{}
-	mi := &file_chancery_delivery_proto_msgTypes[2]
+	mi := &file_chancery_delivery_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -217,7 +281,7 @@ func (x *AcknowledgeResponse) String() string {
 func (*AcknowledgeResponse) ProtoMessage() {}
 
 func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[2]
+	mi := &file_chancery_delivery_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -230,7 +294,7 @@ func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{2}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{3}
 }
 
 type ReloadingRequest struct {
@@ -242,7 +306,7 @@ type ReloadingRequest struct {
 
 func (x *ReloadingRequest) Reset() {
 	*x = ReloadingRequest{}
-	mi := &file_chancery_delivery_proto_msgTypes[3]
+	mi := &file_chancery_delivery_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -254,7 +318,7 @@ func (x *ReloadingRequest) String() string {
 func (*ReloadingRequest) ProtoMessage() {}
 
 func (x *ReloadingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[3]
+	mi := &file_chancery_delivery_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -267,7 +331,7 @@ func (x *ReloadingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadingRequest.ProtoReflect.Descriptor instead.
 func (*ReloadingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{3}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReloadingRequest) GetTimeoutSeconds() uint32 {
@@ -285,7 +349,7 @@ type ReloadingResponse struct {
 
 func (x *ReloadingResponse) Reset() {
 	*x = ReloadingResponse{}
-	mi := &file_chancery_delivery_proto_msgTypes[4]
+	mi := &file_chancery_delivery_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +361,7 @@ func (x *ReloadingResponse) String() string {
 func (*ReloadingResponse) ProtoMessage() {}
 
 func (x *ReloadingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[4]
+	mi := &file_chancery_delivery_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +374,7 @@ func (x *ReloadingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadingResponse.ProtoReflect.Descriptor instead.
 func (*ReloadingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{4}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{5}
 }
 
 type FetchCRLsRequest struct {
@@ -324,7 +388,7 @@ type FetchCRLsRequest struct {
 
 func (x *FetchCRLsRequest) Reset() {
 	*x = FetchCRLsRequest{}
-	mi := &file_chancery_delivery_proto_msgTypes[5]
+	mi := &file_chancery_delivery_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -336,7 +400,7 @@ func (x *FetchCRLsRequest) String() string {
 func (*FetchCRLsRequest) ProtoMessage() {}
 
 func (x *FetchCRLsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[5]
+	mi := &file_chancery_delivery_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -349,7 +413,7 @@ func (x *FetchCRLsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchCRLsRequest.ProtoReflect.Descriptor instead.
 func (*FetchCRLsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{5}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *FetchCRLsRequest) GetReceipt() string {
@@ -384,7 +448,7 @@ type FetchCRLsResponse struct {
 
 func (x *FetchCRLsResponse) Reset() {
 	*x = FetchCRLsResponse{}
-	mi := &file_chancery_delivery_proto_msgTypes[6]
+	mi := &file_chancery_delivery_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -396,7 +460,7 @@ func (x *FetchCRLsResponse) String() string {
 func (*FetchCRLsResponse) ProtoMessage() {}
 
 func (x *FetchCRLsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[6]
+	mi := &file_chancery_delivery_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -409,7 +473,7 @@ func (x *FetchCRLsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchCRLsResponse.ProtoReflect.Descriptor instead.
 func (*FetchCRLsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{6}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FetchCRLsResponse) GetCrls() [][]byte {
@@ -457,7 +521,7 @@ type ReportVolumesRequest struct {
 
 func (x *ReportVolumesRequest) Reset() {
 	*x = ReportVolumesRequest{}
-	mi := &file_chancery_delivery_proto_msgTypes[7]
+	mi := &file_chancery_delivery_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -469,7 +533,7 @@ func (x *ReportVolumesRequest) String() string {
 func (*ReportVolumesRequest) ProtoMessage() {}
 
 func (x *ReportVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[7]
+	mi := &file_chancery_delivery_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -482,7 +546,7 @@ func (x *ReportVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ReportVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{7}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReportVolumesRequest) GetPods() map[string]uint32 {
@@ -500,7 +564,7 @@ type ReportVolumesResponse struct {
 
 func (x *ReportVolumesResponse) Reset() {
 	*x = ReportVolumesResponse{}
-	mi := &file_chancery_delivery_proto_msgTypes[8]
+	mi := &file_chancery_delivery_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -512,7 +576,7 @@ func (x *ReportVolumesResponse) String() string {
 func (*ReportVolumesResponse) ProtoMessage() {}
 
 func (x *ReportVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[8]
+	mi := &file_chancery_delivery_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -525,21 +589,27 @@ func (x *ReportVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ReportVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{8}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{9}
 }
 
 var File_chancery_delivery_proto protoreflect.FileDescriptor
 
 const file_chancery_delivery_proto_rawDesc = "" +
 	"\n" +
-	"\x17chancery_delivery.proto\x12\vchancery.v1\"\xb1\x01\n" +
+	"\x17chancery_delivery.proto\x12\vchancery.v1\"\xe3\x01\n" +
 	"\x0fDeliveryDetails\x12\x1a\n" +
 	"\areceipt\x18ц\x03 \x01(\tR\areceipt\x12%\n" +
 	"\rlocal_domains\x18҆\x03 \x03(\tR\flocalDomains\x12\x1d\n" +
 	"\troot_crls\x18ӆ\x03 \x03(\fR\brootCrls\x12\x19\n" +
 	"\apod_uid\x18Ԇ\x03 \x01(\tR\x06podUid\x12!\n" +
 	"\vcrl_version\x18Ն\x03 \x01(\tR\n" +
-	"crlVersion\"\xba\x01\n" +
+	"crlVersion\x120\n" +
+	"\aorigins\x18ֆ\x03 \x01(\v2\x14.chancery.v1.OriginsR\aorigins\"C\n" +
+	"\aOrigins\x12\x1e\n" +
+	"\n" +
+	"registered\x18\x01 \x03(\tR\n" +
+	"registered\x12\x18\n" +
+	"\amachine\x18\x02 \x01(\tR\amachine\"\xba\x01\n" +
 	"\x12AcknowledgeRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12 \n" +
@@ -585,34 +655,36 @@ func file_chancery_delivery_proto_rawDescGZIP() []byte {
 	return file_chancery_delivery_proto_rawDescData
 }
 
-var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_chancery_delivery_proto_goTypes = []any{
 	(*DeliveryDetails)(nil),       // 0: chancery.v1.DeliveryDetails
-	(*AcknowledgeRequest)(nil),    // 1: chancery.v1.AcknowledgeRequest
-	(*AcknowledgeResponse)(nil),   // 2: chancery.v1.AcknowledgeResponse
-	(*ReloadingRequest)(nil),      // 3: chancery.v1.ReloadingRequest
-	(*ReloadingResponse)(nil),     // 4: chancery.v1.ReloadingResponse
-	(*FetchCRLsRequest)(nil),      // 5: chancery.v1.FetchCRLsRequest
-	(*FetchCRLsResponse)(nil),     // 6: chancery.v1.FetchCRLsResponse
-	(*ReportVolumesRequest)(nil),  // 7: chancery.v1.ReportVolumesRequest
-	(*ReportVolumesResponse)(nil), // 8: chancery.v1.ReportVolumesResponse
-	nil,                           // 9: chancery.v1.ReportVolumesRequest.PodsEntry
+	(*Origins)(nil),               // 1: chancery.v1.Origins
+	(*AcknowledgeRequest)(nil),    // 2: chancery.v1.AcknowledgeRequest
+	(*AcknowledgeResponse)(nil),   // 3: chancery.v1.AcknowledgeResponse
+	(*ReloadingRequest)(nil),      // 4: chancery.v1.ReloadingRequest
+	(*ReloadingResponse)(nil),     // 5: chancery.v1.ReloadingResponse
+	(*FetchCRLsRequest)(nil),      // 6: chancery.v1.FetchCRLsRequest
+	(*FetchCRLsResponse)(nil),     // 7: chancery.v1.FetchCRLsResponse
+	(*ReportVolumesRequest)(nil),  // 8: chancery.v1.ReportVolumesRequest
+	(*ReportVolumesResponse)(nil), // 9: chancery.v1.ReportVolumesResponse
+	nil,                           // 10: chancery.v1.ReportVolumesRequest.PodsEntry
 }
 var file_chancery_delivery_proto_depIdxs = []int32{
-	9, // 0: chancery.v1.ReportVolumesRequest.pods:type_name -> chancery.v1.ReportVolumesRequest.PodsEntry
-	1, // 1: chancery.v1.Delivery.Acknowledge:input_type -> chancery.v1.AcknowledgeRequest
-	3, // 2: chancery.v1.Delivery.Reloading:input_type -> chancery.v1.ReloadingRequest
-	5, // 3: chancery.v1.Delivery.FetchCRLs:input_type -> chancery.v1.FetchCRLsRequest
-	7, // 4: chancery.v1.Delivery.ReportVolumes:input_type -> chancery.v1.ReportVolumesRequest
-	2, // 5: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
-	4, // 6: chancery.v1.Delivery.Reloading:output_type -> chancery.v1.ReloadingResponse
-	6, // 7: chancery.v1.Delivery.FetchCRLs:output_type -> chancery.v1.FetchCRLsResponse
-	8, // 8: chancery.v1.Delivery.ReportVolumes:output_type -> chancery.v1.ReportVolumesResponse
-	5, // [5:9] is the sub-list for method output_type
-	1, // [1:5] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	1,  // 0: chancery.v1.DeliveryDetails.origins:type_name -> chancery.v1.Origins
+	10, // 1: chancery.v1.ReportVolumesRequest.pods:type_name -> chancery.v1.ReportVolumesRequest.PodsEntry
+	2,  // 2: chancery.v1.Delivery.Acknowledge:input_type -> chancery.v1.AcknowledgeRequest
+	4,  // 3: chancery.v1.Delivery.Reloading:input_type -> chancery.v1.ReloadingRequest
+	6,  // 4: chancery.v1.Delivery.FetchCRLs:input_type -> chancery.v1.FetchCRLsRequest
+	8,  // 5: chancery.v1.Delivery.ReportVolumes:input_type -> chancery.v1.ReportVolumesRequest
+	3,  // 6: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
+	5,  // 7: chancery.v1.Delivery.Reloading:output_type -> chancery.v1.ReloadingResponse
+	7,  // 8: chancery.v1.Delivery.FetchCRLs:output_type -> chancery.v1.FetchCRLsResponse
+	9,  // 9: chancery.v1.Delivery.ReportVolumes:output_type -> chancery.v1.ReportVolumesResponse
+	6,  // [6:10] is the sub-list for method output_type
+	2,  // [2:6] is the sub-list for method input_type
+	2,  // [2:2] is the sub-list for extension type_name
+	2,  // [2:2] is the sub-list for extension extendee
+	0,  // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_chancery_delivery_proto_init() }
@@ -626,7 +698,7 @@ func file_chancery_delivery_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_delivery_proto_rawDesc), len(file_chancery_delivery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

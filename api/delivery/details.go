@@ -9,7 +9,7 @@ import (
 const Header = "chancery-acknowledge"
 
 // Attach adds details to a response.
-func Attach(r *workload.X509SVIDResponse, d *DeliveryDetails) error {
+func Attach(r proto.Message, d *DeliveryDetails) error {
 	data, err := proto.Marshal(d)
 	if err == nil {
 		r.ProtoReflect().SetUnknown(data)
@@ -24,4 +24,13 @@ func DetailsOf(r *workload.X509SVIDResponse) *DeliveryDetails {
 		return nil
 	}
 	return &d
+}
+
+// OriginsOf returns the origins of a response's identities, or nil if the agent added none.
+func OriginsOf(r *workload.JWTSVIDResponse) *Origins {
+	var d DeliveryDetails
+	if proto.Unmarshal(r.ProtoReflect().GetUnknown(), &d) != nil {
+		return nil
+	}
+	return d.GetOrigins()
 }

@@ -10,6 +10,10 @@ import (
 // directoryHeader is the gRPC header that holds a Directory, as "ID PATH".
 const directoryHeader = "chancery-directory-bin"
 
+// UnpinnedHeader is the gRPC header in which a running writer names its directory, if it has no configured identity and
+// a reboot empties that directory.
+const UnpinnedHeader = "chancery-unpinned-bin"
+
 // Limits of a Directory, in bytes.
 const (
 	maxID   = 64

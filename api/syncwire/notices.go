@@ -13,6 +13,8 @@ const (
 	NoticeCertificate = "gateway "
 	// NoticeShortCRLs follows NoticeFallback if the CSI driver lacks the memory for the CRLs.
 	NoticeShortCRLs = "crl.pem of "
+	// NoticeUnpinned follows NoticeFallback for the writers that would need --id after a reboot.
+	NoticeUnpinned = "svid watch --write "
 	// NoticeUnsupported follows NoticeFallback for a proxy that cannot apply part of its configuration.
 	NoticeUnsupported = "Envoy of "
 	// NoticeOutdatedProxy precedes the workload of a proxy that the agent should configure, and that is too old.

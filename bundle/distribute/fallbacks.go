@@ -11,7 +11,7 @@ import (
 // fallbackProblems returns the findings about agents that check less than they should.
 func (d *Distributor) fallbackProblems() []health.Finding {
 	withheld, all := d.hub.Fallbacks()
-	var outdated, certificates, unsupported, shortened, others []string
+	var outdated, certificates, unsupported, shortened, unpinned, others []string
 	for _, f := range all {
 		switch {
 		case strings.HasPrefix(f.Notice, syncwire.NoticeOutdatedProxy):
@@ -22,6 +22,8 @@ func (d *Distributor) fallbackProblems() []health.Finding {
 			unsupported = append(unsupported, f.Notice)
 		case strings.HasPrefix(f.Notice, syncwire.NoticeShortCRLs):
 			shortened = append(shortened, f.String())
+		case strings.HasPrefix(f.Notice, syncwire.NoticeUnpinned):
+			unpinned = append(unpinned, f.String())
 		default:
 			others = append(others, f.String())
 		}
@@ -35,6 +37,7 @@ func (d *Distributor) fallbackProblems() []health.Finding {
 		health.Warn("proxy.unsupported", "some proxies", "cannot apply all of their configuration", unsupported...),
 		health.Warn("crl.withheld", "some workloads", "get no CRLs", withheld...),
 		health.Warn("crl.shortened", "some volumes", "have no room for the whole CRLs", shortened...),
+		health.Warn("writer.needs-id", "some writers", "would write no files after a reboot", unpinned...),
 		health.Warn("agent.fallback", "some workloads", "may check their peers against outdated data", others...))
 }
 

@@ -81,7 +81,7 @@ var examples = map[string][]string{
 	},
 	"svid watch": {
 		"# Keep the files up to date, and reload nginx after each renewal",
-		"chancery svid watch --write /run/nginx/certs -- nginx -s reload",
+		"chancery svid watch --id /web --write /run/nginx/certs -- nginx -s reload",
 	},
 	"trust export":        {"chancery trust export --format pem > roots.pem"},
 	"trust import":        {"chancery trust import partner.example bundle.json"},

@@ -71,6 +71,9 @@ func lookupGroup(group string) (int, error) {
 	return strconv.Atoi(g.Gid)
 }
 
+// sharesKey reports whether any user but the writer's own can read the private key.
+func (a Access) sharesKey() bool { return a.secret&0o044 != 0 }
+
 func (a Access) modeOf(f file) fs.FileMode {
 	if f.secret {
 		return a.secret

@@ -2,7 +2,6 @@ package svidfiles
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -49,9 +48,10 @@ type directory struct {
 	volume bool    // see Config.Volume
 	held   *handle // the open, locked directory; nil until open succeeds
 
-	swapped time.Time     // when this process last replaced the set; zero if it has not
-	names   []string      // of the files that it last wrote
-	delay   time.Duration // between writing a set and swapping it in
+	swapped time.Time              // when this process last replaced the set; zero if it has not
+	set     string                 // the name of the set that it last wrote
+	stamps  map[string]fs.FileInfo // of that set's files, by name
+	delay   time.Duration          // between writing a set and swapping it in
 }
 
 // open creates the directory if needed and locks it. It does so again if the directory was removed or replaced.
@@ -149,7 +149,8 @@ func (d *directory) write(files []file) error {
 	if err := d.open(); err != nil {
 		return err
 	}
-	if err := cmp.Or(d.checkKind(files), d.checkUnmanaged(files)); err != nil {
+	reclaimed, err := d.reclaim(files)
+	if err != nil {
 		return err
 	}
 	// Links to new names dangle until the swap, and so appear together with the rest.
@@ -160,15 +161,12 @@ func (d *directory) write(files []file) error {
 			}
 		}
 	}
-	if !d.holds(files) {
+	if reclaimed || !d.holds(files) { // the program may have loaded a foreign file, and needs a reload
 		if err := d.replace(files); err != nil {
 			return err
 		}
 	}
-	d.names = nil
-	for _, f := range files {
-		d.names = append(d.names, f.name)
-	}
+	d.stamp(files)
 	if err := d.removeDanglingLinks(); err != nil {
 		return err
 	}
@@ -181,8 +179,8 @@ func (d *directory) isLink(name string) bool {
 	return err == nil && target == filepath.Join(currentLink, name)
 }
 
-// checkUnmanaged fails if a name that is needed is taken by a file that this package did not create.
-func (d *directory) checkUnmanaged(files []file) error {
+// unmanaged returns the needed names that are taken by something that this package did not create.
+func (d *directory) unmanaged(files []file) (taken []string, _ error) {
 	names := []string{currentLink, nextLink}
 	for _, f := range files {
 		names = append(names, f.name)
@@ -191,7 +189,7 @@ func (d *directory) checkUnmanaged(files []file) error {
 		if _, err := d.held.Lstat(name); errors.Is(err, fs.ErrNotExist) {
 			continue
 		} else if err != nil {
-			return err
+			return nil, err
 		}
 		ours := d.isLink(name)
 		if name == currentLink || name == nextLink {
@@ -199,11 +197,36 @@ func (d *directory) checkUnmanaged(files []file) error {
 			ours = setName.MatchString(target)
 		}
 		if !ours {
-			return fmt.Errorf("%s already exists and was not created by this command; "+
-				"remove it or choose another directory", d.join(name))
+			taken = append(taken, name)
 		}
 	}
-	return nil
+	return taken, nil
+}
+
+// reclaim frees the names of the files, and reports whether any was taken. Unless the directory is a volume, or this
+// process has written it, the other files may be in use, and it fails instead.
+func (d *directory) reclaim(files []file) (bool, error) {
+	taken, err := d.unmanaged(files)
+	if err != nil {
+		return false, err
+	}
+	if !d.volume && d.stamps == nil {
+		if err := d.checkKind(files); err != nil || len(taken) == 0 {
+			return false, err
+		}
+		return false, fmt.Errorf("%s already exists and was not created by this command; "+
+			"remove it or choose another directory", d.join(taken[0]))
+	}
+	for _, name := range taken {
+		remove := d.held.Remove
+		if name == currentLink { // a copy that follows links makes it a directory
+			remove = d.held.RemoveAll
+		}
+		if err := d.held.step(durable.Remove, name, remove); err != nil {
+			return false, err
+		}
+	}
+	return len(taken) > 0, nil
 }
 
 // current opens the current set.
@@ -289,15 +312,6 @@ func (d *directory) written() time.Time {
 		return info.ModTime()
 	}
 	return time.Now()
-}
-
-// missing reports whether the directory, or a file that was written to it, has been removed.
-func (d *directory) missing() bool {
-	gone := func(name string) bool {
-		_, err := d.held.Stat(name)
-		return errors.Is(err, fs.ErrNotExist)
-	}
-	return len(d.names) > 0 && (!d.locked() || slices.ContainsFunc(d.names, gone))
 }
 
 // fill writes a set. Only the owner can enter its directory until each file has its final group and mode.

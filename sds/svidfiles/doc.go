@@ -1,8 +1,8 @@
 // Package svidfiles keeps an X.509-SVID or a JWT-SVID in a directory, for a program that cannot use the
 // Workload API, and makes that program reload them.
 //
-// The files are replaced as one set. Files that this package did not create are never changed, and private keys are
-// never readable by other users, except within a pod's own volume.
+// The files are replaced as one set. A starting writer never changes files that this package did not create. Private
+// keys are never readable by other users, except within a pod's own volume.
 //
 // # Contents of the files
 //
@@ -23,12 +23,16 @@
 //
 // Without --id, a writer keeps the identity that its directory has, also with --hint. It reads that from the current
 // SVID, even an expired one, and compares only the path, so it follows a migration. If the agent no longer offers that
-// identity, the writer changes nothing, and the server's status reports it. An empty directory, as under /run after a
-// reboot, gets the agent's first identity. So does one that its owner has emptied while no writer ran.
+// identity, the writer changes nothing, and the server's status reports it.
+//
+// An empty directory, as under /run after a reboot, gets the writer's only registered identity. With several, the
+// writer asks for --id. With none, it takes the pod's or the machine's own identity, but never gives the machine's key
+// to a group. A volume gets the agent's first identity. So does every directory if the agent does not say which
+// identities are registered.
 //
 // If the writer cannot read the SVID, as after a change of the keystore's password, it continues only if the agent
 // offers a single identity. Files with another owner or group than the writer gives them may have been put there to
-// obtain a key, so the writer continues with them only if they have the agent's first identity.
+// obtain a key, so the writer continues with them only if an empty directory would get their identity.
 //
 // # CRLs
 //
@@ -48,6 +52,9 @@
 // The writer prepares a complete set, and switches ..data to it with one rename. A watch keeps the previous set for 5
 // seconds, or until the next update. If the agent withdraws the identity, the files stay, and their SVID is valid until
 // it expires or is revoked.
+//
+// Every 2 seconds, a watch compares ..data, and each file's inode, size and modification time, with what it wrote. It
+// repairs a difference, and for that also replaces a foreign file that has taken the name of one of its own.
 //
 // It is safe to write to a directory that another user owns. The writer follows no symlink out of the directory, and
 // sets modes only on files that it has open. As root on Linux, it also refuses a directory, pid file or password file

@@ -9,9 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spiffe/go-spiffe/v2/spiffeid"
-
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -31,17 +28,100 @@ func writeExpired(t *testing.T, format string) (dir string) {
 	return dir
 }
 
-// wantChoice offers some paths in the trust domain "new". want is the chosen one, or a part of the error.
+// offerOf returns the offer of some paths. "/machine" is the machine's identity, "/pod" a pod's, and the others are
+// registered. One that ends in "?" has no SVID.
+func offerOf(paths string) (o Offer) {
+	for path := range strings.FieldsSeq(paths) {
+		path, missing := strings.CutSuffix(path, "?")
+		if !missing {
+			o.Paths = append(o.Paths, path)
+		}
+		if path == "/machine" {
+			o.Machine = path
+		} else if path != "/pod" {
+			o.Registered = append(o.Registered, path)
+		}
+	}
+	return o
+}
+
+// wantChoice offers some paths. want is the chosen one, or a part of the error.
 func wantChoice(t *testing.T, w *Writer, paths, want string) {
 	t.Helper()
-	ids := collect.Map(strings.Fields(paths), func(path string) spiffeid.ID {
-		return spiffeid.RequireFromString("spiffe://new" + path)
-	})
-	i, err := w.Choose(ids)
-	chosen := err == nil && ids[i].Path() == want
+	o := offerOf(paths)
+	i, err := w.Choose(o)
+	chosen := err == nil && o.Paths[i] == want
 	refused := err != nil && want[0] != '/' && strings.Contains(err.Error(), want)
 	if !chosen && !refused {
-		t.Errorf("of %s, got %s, %v; want %s", paths, ids[i], err, want)
+		t.Errorf("of %s, got %s, %v; want %s", paths, o.Paths[i], err, want)
+	}
+}
+
+func TestTheIdentityOfAnEmptyDirectory(t *testing.T) {
+	group := func(c *Config) { c.Access = pkitest.Must(ParseAccess("", "", "2001")) }
+	keyMode := func(c *Config) { c.Access = pkitest.Must(ParseAccess("", "640", "")) }
+	privateKey := func(c *Config) { c.Access = pkitest.Must(ParseAccess("644", "600", "2001")) }
+	noKey := func(c *Config) { group(c); c.Formats = []string{FormatBundleMap} }
+	volume := func(c *Config) { group(c); c.Volume = true }
+	usual := func(*Config) {}
+	for _, c := range []struct {
+		configure     func(*Config)
+		offered, want string
+	}{
+		{usual, "/machine", "/machine"}, // as for a CI job or a person
+		{privateKey, "/machine", "/machine"},
+		{noKey, "/machine", "/machine"},
+		{group, "/machine", "create a registration, or pass --id /machine"},
+		{keyMode, "/machine", "create a registration"},
+		{group, "/pod", "/pod"},
+		{group, "/web /pod", "/web"},
+		{group, "/web /machine", "/web"},
+		{usual, "/machine /web", "/web"},
+		{usual, "/web? /machine", "no SVID for the registered identity /web"},
+		{usual, "/web /db /machine", "pass --id with one of /web, /db"},
+		{usual, "/web? /db", "pass --id with one of /web, /db"},
+		{noKey, "/web /db", "/web"},
+		{volume, "/web /db /pod", "/web"},
+	} {
+		w := newWriter(t, t.TempDir(), nil, FormatPEM)
+		c.configure(&w.cfg)
+		wantChoice(t, w, c.offered, c.want)
+	}
+}
+
+func TestAGroupGetsTheMachinesKeyNeitherFirstNorAgain(t *testing.T) {
+	shared := pkitest.Must(ParseAccess("", "640", ""))
+	w := newWriter(t, t.TempDir(), nil, FormatPEM)
+	w.cfg.Access = shared
+	wantChoice(t, w, "/machine", "create a registration")
+	wantChoice(t, w, "/web /machine", "/web")
+
+	w = newWriter(t, writeExpired(t, FormatPEM), nil, FormatPEM)
+	ofMachine := Offer{Paths: []string{"/db", "/web"}, Registered: []string{"/db"}, Machine: "/web"}
+	if i, err := w.Choose(ofMachine); i != 1 || err != nil {
+		t.Errorf("a private directory does not keep the machine's identity: %d, %v", i, err)
+	}
+	w.cfg.Access = shared
+	_, err := w.Choose(ofMachine)
+	wantError(t, err, "the files have the identity of the machine itself")
+}
+
+func TestWhichWritersChooseAfterAReboot(t *testing.T) {
+	pem := []string{FormatPEM}
+	for _, c := range []struct {
+		Config
+		want bool
+	}{
+		{Config{Dir: "/run/tls", Formats: pem}, true},
+		{Config{Dir: t.TempDir(), Formats: pem}, true},
+		{Config{Dir: "/var/lib/web/tls", Formats: pem}, false},
+		{Config{Dir: "/runner/tls", Formats: pem}, false},
+		{Config{Dir: "/run/tls", Formats: pem, Volume: true}, false},
+		{Config{Dir: "/run/tls", Formats: []string{FormatBundleMap}}, false},
+	} {
+		if got := c.ChoosesAfterReboot(); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
 	}
 }
 
@@ -51,12 +131,13 @@ func TestEveryFormatTellsItsIdentity(t *testing.T) {
 		wantChoice(t, w, "/db", "have the identity /web, but the agent now offers only /db")
 		wantChoice(t, w, "/db /web", "/web")
 	}
-	wantChoice(t, newWriter(t, writeExpired(t, FormatBundleMap), nil, FormatPEM), "/db /web", "/db") // it has no key
+	wantChoice(t, newWriter(t, writeExpired(t, FormatBundleMap), nil, FormatPEM), "/db", "/db") // it has no key
 }
 
 func TestARunningWriterKeepsItsIdentityWithoutTheFiles(t *testing.T) {
 	w := newWriter(t, t.TempDir(), nil, FormatPEM)
-	wantChoice(t, w, "/web /db", "/web")
+	wantChoice(t, w, "/web", "/web")
+	wantChoice(t, w, "/db /web", "/web")
 	wantChoice(t, w, "/db", "once with --id")
 }
 
@@ -77,7 +158,8 @@ func TestFilesOfAnotherOwnerOrGroupCannotSelectAKey(t *testing.T) {
 			w.dir.access = pkitest.Must(ParseAccess("", "", "2001"))
 			wantChoice(t, w, "/db /web", "another owner or group")
 			wantChoice(t, w, "/db", "another owner or group")
-			wantChoice(t, w, "/web /db", "/web")
+			wantChoice(t, w, "/web /db", "another owner or group")
+			wantChoice(t, w, "/web /machine", "/web")
 		})
 	}
 }

@@ -14,7 +14,7 @@ const (
 // newline, because programs send the file as it is.
 func (w *Writer) WriteJWT(token string, keySet []byte) error {
 	files := []file{{name: tokenFile, data: []byte(token), secret: true}, {name: keySetFile, data: keySet}}
-	if err := w.dir.write(files); err != nil {
+	if err := w.store(files); err != nil {
 		return w.explain(err)
 	}
 	return nil

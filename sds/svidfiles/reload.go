@@ -47,7 +47,8 @@ func (w *Writer) Reload(ctx context.Context) error {
 		select {
 		case <-r.grace:
 			r.grace = nil
-		case w.job = <-jobs:
+		case job := <-jobs:
+			w.take(job)
 			return ErrReloadPending
 		case err := <-r.done:
 			w.reload = nil
@@ -59,6 +60,10 @@ func (w *Writer) Reload(ctx context.Context) error {
 // reloadEnded handles the result of the reload of a set. It marks the set as reloaded, unless another has replaced it
 // meanwhile.
 func (w *Writer) reloadEnded(set string, err error) error {
+	// A reload command may edit the files. A repair would run it again, without end.
+	if _, ok := w.cfg.Reloader.(Command); ok && set == w.dir.currentName() {
+		w.dir.acceptEdits()
+	}
 	switch {
 	case err != nil:
 		return fmt.Errorf("the files are written, but the reload failed: %w", err)

@@ -13,7 +13,7 @@ import (
 // sweepAfter is how long a replaced set stays for readers that are in the middle of it.
 const sweepAfter = 5 * time.Second
 
-// checkEvery is how often Run looks whether the files are still there.
+// checkEvery is how often Run looks whether the files are still as they were written.
 const checkEvery = 2 * time.Second
 
 // Config configures a Writer.
@@ -35,6 +35,7 @@ type Writer struct {
 	dir      directory
 	reported string // the last result of Unread
 	identity string // the path of the SPIFFE ID that Choose has settled on
+	repairs  repairs
 
 	jobs   <-chan func() error // nil outside Run
 	job    func() error        // the latest of them
@@ -75,9 +76,11 @@ func (w *Writer) sweep() {
 }
 
 // explain adds the directory, and any remedy, to an error.
-func (w *Writer) explain(err error) error {
-	return fmt.Errorf("--write %s: %w", w.cfg.Dir, explainAccess(err))
+func (c Config) explain(err error) error {
+	return fmt.Errorf("--write %s: %w", c.Dir, explainAccess(err))
 }
+
+func (w *Writer) explain(err error) error { return w.cfg.explain(err) }
 
 // Write replaces the files, unless they already have this content. In a volume that was unmounted, it does so for the
 // running containers, and then fails.
@@ -85,7 +88,7 @@ func (w *Writer) Write(c Content) error {
 	w.unread() // records a read of the set that is about to be replaced
 	files, err := c.files(w.cfg.Formats, w.cfg.Password)
 	if err == nil {
-		err = w.dir.write(files)
+		err = w.store(files)
 	}
 	if err == nil {
 		err = w.dir.checkMounted()
@@ -96,9 +99,15 @@ func (w *Writer) Write(c Content) error {
 	return nil
 }
 
+// take makes a job the latest one. Its files are new, so they are written even if the writer has given up repairs.
+func (w *Writer) take(job func() error) {
+	w.job = job
+	w.repairs = repairs{}
+}
+
 // Run runs each job until it succeeds or the next arrives, with backoff, and returns when ctx is canceled. A nil
-// job only stops the retries. The last job runs again if its files are removed, or the result of Unread changes. Jobs
-// may use the Writer.
+// job only stops the retries. The last job runs again if its files are removed or overwritten, or the result of Unread
+// changes. Jobs may use the Writer.
 func (w *Writer) Run(ctx context.Context, jobs <-chan func() error) {
 	delays := backoff.Backoff{Initial: 500 * time.Millisecond, Max: 30 * time.Second, Jitter: 0.1}
 	w.jobs = jobs
@@ -116,17 +125,19 @@ func (w *Writer) Run(ctx context.Context, jobs <-chan func() error) {
 			continue
 		// Each case that does not continue runs the last job again.
 		case <-check:
-			switch {
+			switch state := w.dir.condition(); {
 			case w.job == nil || (failed && !restorable):
 				continue
-			case w.dir.missing():
+			case state == removed:
 				w.cfg.Warn(w.explain(errors.New("the files were removed; writing them again")))
+			case state == overwritten:
 			case !failed && w.dir.checkMounted() != nil:
 			case !failed && w.cfg.Outdated != nil && w.cfg.Outdated():
 			case failed || w.unread() == w.reported:
 				continue
 			}
-		case w.job = <-jobs:
+		case job := <-jobs:
+			w.take(job)
 			delays.Reset()
 		case <-retry:
 		}
@@ -139,7 +150,7 @@ func (w *Writer) Run(ctx context.Context, jobs <-chan func() error) {
 			continue
 		}
 		failed = err != nil
-		restorable = !w.dir.missing()
+		restorable = w.dir.condition() == intact
 		if failed && ctx.Err() == nil {
 			delay := delays.Next()
 			w.cfg.Warn(fmt.Errorf("%w; retrying in %s", err, delay.Round(100*time.Millisecond)))

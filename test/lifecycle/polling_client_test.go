@@ -81,7 +81,7 @@ func (s *site) startPollingClient(interval time.Duration) {
 	h := s.machines[1]
 	h.Run("useradd grpc; mkdir -p /etc/chancery/files")
 	s.server().Run("chancery registration create --id /job --selector user:grpc --machine " + h.Name)
-	h.Write("/etc/chancery/files/grpc.env", "OPTIONS=--format pem,bundlemap\n")
+	h.Write("/etc/chancery/files/grpc.env", "ID=/job\nOPTIONS=--format pem,bundlemap\n")
 	h.Run("systemctl start chancery-files@grpc")
 	h.Run(fmt.Sprintf("systemd-run --unit grpc-client --uid grpc -p StandardOutput=append:%s /dist/go-polling %s %s:%d",
 		pollingLog, interval, peer.host.Address, peer.port))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
@@ -54,7 +55,7 @@ func Command(usual ...string) *cobra.Command {
 		Use:   "watch [-- RELOAD-COMMAND...]",
 		Short: "Print the caller's SVIDs and bundles at each renewal, until interrupted",
 		Args:  reloadArgs, PreRunE: f.check,
-		Example: "  chancery svid watch --jwt --audience https://api.example --write /run/web/jwt",
+		Example: "  chancery svid watch --id /web --jwt --audience https://api.example --write /run/web/jwt",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return process.Ended(cmd.Context(), f.watch(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
@@ -69,7 +70,8 @@ func Command(usual ...string) *cobra.Command {
 			"also write the SVID, its key, the roots and the CRLs to this directory, as one atomic set; with --jwt, "+
 				"the token and its key set")
 		sub.Flags().StringVar(&f.id, "id", "",
-			"use only the identity with this SPIFFE ID or path; without it, --write keeps the identity of the files")
+			"use only the identity with this SPIFFE ID or path; without it, --write keeps the identity of the files, "+
+				"and an empty directory gets the only registered one")
 		sub.Flags().StringVar(&f.hint, "hint", "", "use only the identity with this hint")
 		sub.Flags().BoolVar(&f.federated, "federated", false,
 			"add the roots or JWT keys of federated trust domains to the files or to -o pem")
@@ -89,10 +91,11 @@ type flags struct {
 	federated             bool
 	writeFlags            writeFlags
 
-	files  svidfiles.Config // set by check
-	latest extras           // those of the current response
-	volume *csi.Volume      // nil outside the CSI driver
-	crls   *csi.CRLs        // the CRLs that the volume has; nil if it has none
+	files        svidfiles.Config  // set by check
+	latest       extras            // those of the current response
+	tokenOrigins *delivery.Origins // of the latest response with JWT-SVIDs
+	volume       *csi.Volume       // nil outside the CSI driver
+	crls         *csi.CRLs         // the CRLs that the volume has; nil if it has none
 }
 
 // check validates the flags before anything is fetched.
@@ -125,7 +128,7 @@ func newClient[C any](f *flags, create func(string, ...grpc.DialOption) (*C, err
 		return nil, "", err
 	}
 	client, err := create(addr, append(f.dialOptions(), grpc.WithConnectParams(reconnect),
-		grpc.WithChainUnaryInterceptor(f.declareDirectory),
+		grpc.WithChainUnaryInterceptor(f.declareDirectory, f.readTokenOrigins),
 		grpc.WithChainStreamInterceptor(f.declareKeyUse, f.latest.intercept))...)
 	if err != nil {
 		return nil, "", fmt.Errorf("%s: invalid agent address %q (example: unix:///run/chancery/agent.sock): %w",
@@ -219,6 +222,28 @@ func (f *flags) withDirectory(ctx context.Context) context.Context {
 func (f *flags) declareDirectory(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
 	next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	return next(f.withDirectory(ctx), method, request, reply, conn, opts...)
+}
+
+// withUnpinned names the directory of a watch, if nothing but its files selects their identity and a reboot removes
+// them. The agent reports the writer while it could not choose again.
+func (f *flags) withUnpinned(ctx context.Context) context.Context {
+	path, err := filepath.Abs(f.write)
+	if f.write == "" || err != nil || f.id != "" || f.hint != "" || !f.files.ChoosesAfterReboot() {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, delivery.UnpinnedHeader, path)
+}
+
+// readTokenOrigins is a unary interceptor that sets tokenOrigins, which go-spiffe's types lack.
+func (f *flags) readTokenOrigins(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
+	next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	tokens, ok := reply.(*workload.JWTSVIDResponse)
+	if !ok {
+		return next(ctx, method, request, reply, conn, opts...)
+	}
+	err := next(metadata.AppendToOutgoingContext(ctx, delivery.Header, "true"), method, request, reply, conn, opts...)
+	f.tokenOrigins = delivery.OriginsOf(tokens)
+	return err
 }
 
 const verifierUsage = "the program that uses the key and roots, such as openssl/3.5; rotations to new " +

@@ -131,7 +131,7 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 		}
 	}
 	received := false
-	err = client.Watch(ctx, watcher{
+	err = client.Watch(f.withUnpinned(ctx), watcher{
 		update: func(c *workloadapi.X509Context) {
 			received = true
 			run(s.job(following, response{c, f.latest}))
@@ -213,16 +213,25 @@ func (s *sink) usable(all response, warn func(error)) (response, error) {
 
 // kept returns the index of the offered identity that goes into the files. A directory keeps the identity that it has,
 // unless --id selects another.
-func (s *sink) kept(offered []spiffeid.ID) (int, error) {
-	if s.writer == nil || s.id != "" {
-		return 0, nil
+func (s *sink) kept(offered []spiffeid.ID, origins *delivery.Origins) (int, error) {
+	o := svidfiles.Offer{Paths: collect.Map(offered, spiffeid.ID.Path)}
+	if s.hint == "" { // a hint has made the choice
+		o.Registered = origins.GetRegistered()
+		o.Machine = origins.GetMachine()
 	}
-	return s.writer.Choose(offered)
+	switch {
+	case s.write == "" || s.id != "":
+		return 0, nil
+	case s.writer == nil: // the directory does not exist yet
+		return s.files.First(o)
+	}
+	return s.writer.Choose(o)
 }
 
 // keptFirst makes the identity of the files the default one of a response.
 func (s *sink) keptFirst(r response) (response, error) {
-	i, err := s.kept(collect.Map(r.SVIDs, func(svid *x509svid.SVID) spiffeid.ID { return svid.ID }))
+	ids := collect.Map(r.SVIDs, func(svid *x509svid.SVID) spiffeid.ID { return svid.ID })
+	i, err := s.kept(ids, r.details.GetOrigins())
 	if err != nil {
 		return r, err
 	}

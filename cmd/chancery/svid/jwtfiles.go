@@ -56,7 +56,7 @@ func (s *jwtSink) refresh(ctx context.Context, written func(expires time.Time)) 
 		return err
 	}
 	ids := collect.Map(selected, func(svid jwtJSON) spiffeid.ID { return spiffeid.RequireFromString(svid.SPIFFEID) })
-	i, err := s.kept(ids)
+	i, err := s.kept(ids, s.tokenOrigins)
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func (f *flags) watchJWT(ctx context.Context, out, stderr io.Writer, audiences [
 	defer wg.Wait()
 	defer stop()
 	wg.Go(func() { s.writer.Run(following, jobs) })
-	err = client.WatchJWTBundles(ctx, keyWatcher{submit, func(err error) {
+	err = client.WatchJWTBundles(f.withUnpinned(ctx), keyWatcher{submit, func(err error) {
 		s.warn(fmt.Errorf("%w; retrying", explain(addr, err)))
 	}})
 	if ctx.Err() != nil {

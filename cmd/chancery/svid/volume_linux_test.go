@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/chancery-project/chancery/agent/csi"
+	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -44,6 +46,7 @@ func startDriver(t *testing.T, o *offering) (_ spec.NodeClient, target string) {
 func TestAnUnmountedVolumePutsNoKeyOnTheNode(t *testing.T) {
 	testenv.NeedPrivileges(t)
 	o := newOffering(t)
+	o.origins = &delivery.Origins{Registered: []string{"/web", "/db"}} // a volume has no --id to ask for
 	first := o.offer("old/web", "old/db")
 	kubelet, target := startDriver(t, o)
 	publish := &spec.NodePublishVolumeRequest{
@@ -58,8 +61,12 @@ func TestAnUnmountedVolumePutsNoKeyOnTheNode(t *testing.T) {
 	if held(inContainer) != first {
 		t.Errorf("the volume has %s", held(inContainer))
 	}
-	o.offer("old/web")
+	backup := t.TempDir()
+	pkitest.Must(exec.Command("cp", "-a", target+"/.", backup).Output())
+	latest := o.offer("old/web")
 	o.awaitAck("")
+	pkitest.Must(exec.Command("cp", "-a", "--remove-destination", backup+"/.", target).Output())
+	awaitHeld(t, inContainer, latest)
 
 	pkitest.Must(0, syscall.Unmount(target, syscall.MNT_DETACH))
 	o.awaitAck("no longer mounted")

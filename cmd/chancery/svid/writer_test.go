@@ -35,7 +35,8 @@ type offering struct {
 
 	mu      sync.Mutex
 	ids     []string
-	version int // the receipt, and the serial of each SVID
+	origins *delivery.Origins // set before the first offer
+	version int               // the receipt, and the serial of each SVID
 	changed chan struct{}
 	acks    []string // the errors of those for the latest response
 }
@@ -88,7 +89,8 @@ func (o *offering) FetchX509SVID(
 				X509SvidKey: pkitest.Must(x509.MarshalPKCS8PrivateKey(leaf.Key)),
 			})
 		}
-		pkitest.Must(0, delivery.Attach(r, &delivery.DeliveryDetails{Receipt: fmt.Sprint(version), PodUid: "pod"}))
+		details := &delivery.DeliveryDetails{Receipt: fmt.Sprint(version), PodUid: "pod", Origins: o.origins}
+		pkitest.Must(0, delivery.Attach(r, details))
 		if err := stream.Send(r); err != nil {
 			return err
 		}
@@ -110,7 +112,7 @@ func (o *offering) FetchJWTSVID(_ context.Context, q *workload.JWTSVIDRequest) (
 		})
 		r.Svids = append(r.Svids, &workload.JWTSVID{SpiffeId: "spiffe://" + id, Svid: token})
 	}
-	return r, nil
+	return r, delivery.Attach(r, &delivery.DeliveryDetails{Origins: o.origins})
 }
 
 func (o *offering) Acknowledge(
@@ -183,6 +185,34 @@ func TestEachRunOfAWriterKeepsTheFirstIdentity(t *testing.T) {
 			failed := err != nil && strings.Contains(err.Error(), step.failure)
 			if held(dir) != step.want || failed != (step.failure != "") {
 				t.Errorf("%s%+v: the files have %s; %v", kind, step, held(dir), err)
+			}
+		}
+	}
+}
+
+func TestFetchPutsOnlyAnObviousIdentityIntoANewDirectory(t *testing.T) {
+	several := &delivery.Origins{Registered: []string{"/web", "/db"}}
+	machine := &delivery.Origins{Machine: "/vm"}
+	for _, kind := range []string{"", "--jwt --audience a "} {
+		for _, c := range []struct {
+			origins                       *delivery.Origins
+			offered, flags, want, failure string
+		}{
+			{machine, "old/vm", "", "old/vm 1", ""},
+			{machine, "old/vm", "--key-mode 640", "", "create a registration"},
+			{machine, "old/vm", "--key-mode 640 --id /vm", "old/vm 1", ""},
+			{several, "old/web old/db", "", "", "pass --id with one of /web, /db"},
+			{several, "old/web old/db", "--id /db", "old/db 1", ""},
+		} {
+			o := newOffering(t)
+			o.origins = c.origins
+			o.offer(strings.Fields(c.offered)...)
+			dir := filepath.Join(t.TempDir(), "files")
+			args := append(strings.Fields("fetch "+kind+c.flags), "--socket", o.socket, "--write", dir)
+			err := runSVID(t.Context(), io.Discard, args...)
+			failed := err != nil && strings.Contains(err.Error(), c.failure)
+			if held(dir) != c.want || failed != (c.failure != "") {
+				t.Errorf("%s%+v: the files have %s; %v", kind, c, held(dir), err)
 			}
 		}
 	}

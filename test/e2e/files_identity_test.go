@@ -1,0 +1,62 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// TestWritersWithoutAnID follows writers of both kinds of SVID from before their first registration.
+func TestWritersWithoutAnID(t *testing.T) {
+	if !process.Full() {
+		t.Skip("runs only with CHANCERY_FULL=1")
+	}
+	t.Parallel()
+	a := joinMachineAgent(t, startMachineServer(t, serverYAML{JWT: map[string]any{}}), "vm")
+	watch := func(dir, flags string) *Process {
+		return StartChancery(t, dir, a.dir,
+			append([]string{"svid", "watch", "--socket", a.socket, "--write", dir}, strings.Fields(flags)...)...)
+	}
+	writers := []*Process{watch("tls", "--key-mode 640"), watch("jwt", "--key-mode 640 --jwt --audience a")}
+	for _, w := range writers {
+		w.WaitLog(t, waitTimeout, "create a registration")
+	}
+	if files, _ := filepath.Glob(a.dir + "/*/*svid*"); len(files) > 0 {
+		t.Errorf("the group has the machine's key: %v", files)
+	}
+	self := fmt.Sprint("uid:", os.Getuid())
+	a.register(t, "/web", self)
+	for _, w := range writers {
+		w.WaitLog(t, waitTimeout, "/web")
+	}
+	awaitNamed := func(want ...string) {
+		t.Helper()
+		Eventually(t, waitTimeout, fmt.Sprint("status names the writers ", want), func() error {
+			out, _, _ := Run(t, "", "status", "-o", "json", "-c", a.server.Config)
+			right := strings.Contains(out, "findings") && strings.Count(out, "svid watch --write /") == len(want)
+			for _, dir := range want {
+				right = right && strings.Contains(out, filepath.Join(a.dir, dir)) && strings.Contains(out, "writer.needs-id")
+			}
+			if !right {
+				return errors.New(out)
+			}
+			return nil
+		})
+	}
+	awaitNamed()
+
+	a.register(t, "/db", self)
+	watch("named", "--id /db").WaitLog(t, waitTimeout, "/db")
+	watch("hinted", "--hint db").WaitLog(t, waitTimeout, "/db")
+	awaitNamed("tls", "jwt")
+	check(t, writers[1].Stop(t, waitTimeout))
+	awaitNamed("tls")
+	check(t, writers[0].Stop(t, waitTimeout))
+	awaitNamed()
+	watch("empty", "").WaitLog(t, waitTimeout, "pass --id with one of /web, /db")
+}

@@ -55,8 +55,8 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 		existing = backup.State{Name: "the stored state", Partial: err != nil}
 		existing.Document, err = stored.Inline()
 	}
-	remedy := fmt.Sprintf("to replace it with the backup, run `kubectl -n %s delete secrets --all`",
-		r.config.State.Namespace)
+	remedy := fmt.Sprintf("to replace it with the backup, run `kubectl -n %s annotate secrets --all --overwrite "+
+		"chancery.dev/allow-deletion=true && kubectl -n %[1]s delete secrets --all`", r.config.State.Namespace)
 	switch {
 	case errors.Is(err, store.ErrMissing): // the store is empty, as it usually is for a restore
 	case err != nil:

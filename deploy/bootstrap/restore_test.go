@@ -16,6 +16,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/chancery-project/chancery/ca/authority"
@@ -110,8 +111,12 @@ func (r *release) as(account string) Config {
 	return c
 }
 
+// remove deletes a Secret if it exists, even one that the chart's admission policy protects.
 func (r *release) remove(namespace, name string) {
-	_ = r.api.Client.CoreV1().Secrets(namespace).Delete(r.Context(), name, metav1.DeleteOptions{})
+	const allow = `{"metadata": {"annotations": {"chancery.dev/allow-deletion": "true"}}}`
+	secrets := r.api.Client.CoreV1().Secrets(namespace)
+	_, _ = secrets.Patch(r.Context(), name, types.MergePatchType, []byte(allow), metav1.PatchOptions{})
+	_ = secrets.Delete(r.Context(), name, metav1.DeleteOptions{})
 }
 
 func (r *release) loseState() { r.remove(r.c.State.Namespace, kubestore.DefaultName) }

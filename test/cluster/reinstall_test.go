@@ -45,7 +45,7 @@ func testReinstall(n *node) {
 	n.step("uninstall, and reinstall without the key or the state")
 	n.sh("cd /root; " + n.documented(guide, "Back up the sealing key") + "; cmp state.key /tmp/state.key")
 	n.sh(n.documented(guide, "Uninstall"))
-	n.sh("kubectl -n chancery delete secret chancery-sealing-key")
+	n.loseSealingKey()
 	n.fails("kubectl chancery preflight", "chancery-sealing-key, which is missing")
 	n.fails(install, "its sealing key is missing")
 	n.sh("kubectl -n chancery create secret generic chancery-sealing-key --from-file=/root/state.key")

@@ -25,7 +25,7 @@ func testRepairs(n *node) {
 	n.sh(n.documented(recoveryGuide, "Save the key and the values"))
 
 	n.step("put the sealing key back")
-	n.sh("kubectl -n chancery delete secret chancery-sealing-key")
+	n.loseSealingKey()
 	n.sh(n.documented(recoveryGuide, "The sealing key is lost"))
 
 	rotateSealingKey(n)
@@ -83,4 +83,11 @@ func moveToOfflineRoot(n *node) {
 	put("issuer.pem", pkitest.Must(os.ReadFile(filepath.Join(offline, "issuer.pem"))))
 	n.sh(asPlugin + strings.ReplaceAll(follow("authority import"), " -c server.yaml", ""))
 	awaitRoot(n, root)
+}
+
+// loseSealingKey deletes that Secret despite its protection.
+func (n *node) loseSealingKey() {
+	const secret = " -n chancery secret/chancery-sealing-key"
+	n.fails("kubectl delete"+secret, "can destroy")
+	n.sh("kubectl annotate" + secret + " chancery.dev/allow-deletion=true; kubectl delete" + secret)
 }

@@ -55,8 +55,8 @@ func restore(n *node, files map[string][]byte) {
 	n.step("refuse a wrong key and a damaged backup")
 	n.sh("head -c 32 /dev/urandom | base64 >~/state.key")
 	refused(steps, "it was created with sealing key ID")
-	n.sh("kubectl -n chancery delete secret chancery-sealing-key")
 	put("state.key", files["state.key"])
+	n.sh(n.documented(recoveryGuide, "Replace a wrong sealing key"))
 	backup := files["backup.json.gz"]
 	put("backup.json.gz", backup[:len(backup)/2])
 	refused(steps, "it is damaged")

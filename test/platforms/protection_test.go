@@ -14,6 +14,20 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
+const policy = "ValidatingAdmissionPolicy/chancery-keep"
+
+func TestARenderedChartFollowsProtectNamespaces(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]bool{"true": true, "null": true, "false": false} {
+		out, err := run(process.Tool(t, "kubernetes/bin/helm"), "template", "chancery", chart, "-n", "chancery",
+			"--set=image=chancery,protectNamespaces="+value)
+		check(t, err)
+		if got := split(t, out)[policy] != ""; got != want {
+			t.Errorf("protectNamespaces=%s: the policy is rendered: %v", value, got)
+		}
+	}
+}
+
 // TestNamespacesAreProtected follows the admission policy through the life of a release, and of its successors.
 func TestNamespacesAreProtected(t *testing.T) {
 	process.SkipShort(t)
@@ -42,11 +56,11 @@ func TestNamespacesAreProtected(t *testing.T) {
 		}
 		check(t, tryDelete("kube-node-lease"))
 	}
+	secrets := createSecrets(t, w)
 
 	const uninstall = "uninstall chancery -n chancery --no-hooks"
 	if process.Full() {
 		w.upgrade(t, releasedChart(t))
-		const policy = "ValidatingAdmissionPolicy/chancery-keep"
 		if w.upgrade(t, chart, "--dry-run=server", "--set=protectNamespaces=false")[policy] != "" {
 			t.Error("protectNamespaces=false has no effect")
 		}
@@ -55,6 +69,7 @@ func TestNamespacesAreProtected(t *testing.T) {
 		}
 		w.upgrade(t, chart, "--reset-then-reuse-values")
 		protected("after an upgrade", "chancery")
+		secrets.awaitProtected("chancery", "chancery-sealing-key")
 		helm("rollback chancery 1 -n chancery --no-hooks")
 		protected("after a rollback", "chancery")
 		w.upgrade(t, chart, "--reset-then-reuse-values")
@@ -63,32 +78,45 @@ func TestNamespacesAreProtected(t *testing.T) {
 	w.upgrade(t, chart)
 	helm(uninstall)
 	protected("after an uninstall", "chancery")
+	secrets.checkProtection()
+	secrets.followRecipes()
 
 	if process.Full() {
 		withoutJob := t.TempDir() // no kubelet would run the hook chancery-prepare
 		check(t, os.CopyFS(withoutJob, os.DirFS(chart)))
 		check(t, os.Remove(filepath.Join(withoutJob, "templates/prepare.yaml")))
+		secrets.createNamespace("other-state", nil) // as that hook would
 		for range 2 {
-			helm("upgrade --install second " + withoutJob + " -n other --create-namespace --set=image=chancery")
+			helm("upgrade --install second " + withoutJob + " -n other --create-namespace --set=image=chancery" +
+				",stateNamespace=other-state")
 			protected("by a release with another name", "other")
+		}
+		for namespace, name := range map[string]string{"other": "chancery-sealing-key", "other-state": "chancery-state"} {
+			secrets.create(namespace, name)
+			secrets.awaitProtected(namespace, name)
 		}
 		helm("uninstall second -n other --no-hooks")
 	}
 
-	// No controller would finish the deletion of a namespace.
-	const kubectl = `kubectl() { "$KUBECTL" "$@" --wait=false; }` + "\n"
-	block := manual.Commands(t, "install/helm.md", "Delete the CA")[0]
-	recipe := exec.CommandContext(t.Context(), "sh", "-c", kubectl+block)
-	recipe.Env = []string{"KUBECTL=" + process.Tool(t, "kubernetes/bin/kubectl"), "KUBECONFIG=" + w.AdminKubeconfig,
-		"HOME=" + w.dir, "PATH=" + os.Getenv("PATH")}
-	if out, err := recipe.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	w.paste(t, "install/helm.md", "Delete the CA")
 	for _, name := range []string{"chancery", "chancery-state", "chancery-backups", "chancery-agents"} {
 		namespace, err := w.Client.CoreV1().Namespaces().Get(t.Context(), name, metav1.GetOptions{})
 		check(t, err)
 		if namespace.DeletionTimestamp == nil {
 			t.Errorf("the recipe has not deleted namespace %s", name)
 		}
+	}
+}
+
+// paste runs the first block of a section of the manual.
+func (w *world) paste(t *testing.T, page, heading string) {
+	t.Helper()
+	// No controller would finish the deletion of a namespace.
+	const kubectl = `kubectl() { [ "$1" != delete ] || set -- "$@" --wait=false; "$KUBECTL" "$@"; }` + "\n"
+	recipe := exec.CommandContext(t.Context(), "sh", "-c", kubectl+manual.Commands(t, page, heading)[0])
+	recipe.Env = []string{"KUBECTL=" + process.Tool(t, "kubernetes/bin/kubectl"), "KUBECONFIG=" + w.AdminKubeconfig,
+		"HOME=" + w.dir, "PATH=" + os.Getenv("PATH")}
+	if out, err := recipe.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v: %s", heading, err, out)
 	}
 }

@@ -22,9 +22,9 @@ force: ""
 # Render for OpenShift (docs/install/platforms.md): true, false, or auto for true if the cluster has its API.
 openshift: auto
 
-# Refuse the deletion of the namespaces with the CA's key, state and backups, and of the chart's CRDs
-# (docs/install/helm.md#delete-the-ca). Once installed, this admission policy stays until you delete it. `helm template`
-# always renders it.
+# Refuse the deletion of the namespaces with the CA's key, state and backups, of the Secrets with its keys and state,
+# and of the chart's CRDs (docs/install/helm.md#delete-the-ca). Once installed, this admission policy stays until you
+# delete it.
 protectNamespaces: true
 
 logging:

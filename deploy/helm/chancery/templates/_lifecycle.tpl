@@ -15,7 +15,7 @@ kustomize.toolkit.fluxcd.io/prune: disabled
 
 {{/* Empty for false. Only an explicit false turns the protection off. */}}
 {{- define "chancery.protects" -}}
-{{- if or (include "chancery.rendered" .) (ne (toString .Values.protectNamespaces) "false") }}true{{ end }}
+{{- if ne (toString .Values.protectNamespaces) "false" }}true{{ end }}
 {{- end }}
 
 {{/*

@@ -24,7 +24,8 @@ metadata:
 {{- end }}
 {{- if include "chancery.protects" . }}
 ---
-# Deleting a namespace would destroy the CA, and kubectl ignores the annotations that keep an object.
+# Deleting a namespace, the sealing key or the state would destroy the CA, and kubectl ignores the annotations that keep
+# an object.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -35,17 +36,40 @@ spec:
   failurePolicy: Ignore # it covers all namespaces, and a fault in it must not keep others from being deleted
   matchConstraints:
     resourceRules:
-    - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [namespaces]}
+    - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [namespaces, secrets]}
     - apiGroups: [apiextensions.k8s.io]
       apiVersions: [v1]
       operations: [DELETE]
       resources: [customresourcedefinitions]
+  {{- /*
+  The names come from oldObject, because the request to delete a collection has none. The servers delete the keys that
+  a rotation has retired from the key store keys.secrets.
+  */}}
+  matchConditions:
+  - name: not-another-secret
+    expression: >-
+      request.resource.resource != "secrets" ||
+      oldObject.metadata.name.matches("^chancery-(sealing-key|state|state-notes|state-rows-[0-9]+)$") ||
+      (oldObject.metadata.name.startsWith("chancery-key-") &&
+      !request.userInfo.username.matches("^system:serviceaccount:[^:]+:chancery$"))
+  variables:
+  - {name: isSecret, expression: request.resource.resource == "secrets"}
+  - name: kept # the object itself, or a Secret's namespace
+    expression: >-
+      [variables.isSecret ? dyn(namespaceObject.metadata) : dyn(oldObject.metadata)].exists(m,
+      m.name in {{ list .Release.Namespace .Values.stateNamespace (include "chancery.backupNamespace" .) | toJson }} ||
+      (has(m.labels) && "chancery.dev/keep" in m.labels))
   validations:
-  - expression: >-
-      !(oldObject.metadata.name in {{ list .Release.Namespace .Values.stateNamespace (include "chancery.backupNamespace" .) | toJson }}) &&
-      !(has(oldObject.metadata.labels) && "chancery.dev/keep" in oldObject.metadata.labels)
+  - expression: variables.isSecret || !variables.kept
     reason: Forbidden
     message: deleting it can destroy Chancery's CA or policies; see docs/install/helm.md#delete-the-ca
+  - expression: >-
+      !variables.isSecret || !variables.kept ||
+      oldObject.metadata.?annotations[?"chancery.dev/allow-deletion"].orValue("") == "true"
+    reason: Forbidden
+    message: >-
+      deleting it can destroy Chancery's CA; to delete it anyway, first annotate it with
+      chancery.dev/allow-deletion=true; see docs/install/helm.md#delete-the-ca
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

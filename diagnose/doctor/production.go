@@ -77,7 +77,7 @@ func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
 		"Run `kubectl chancery doctor` as a cluster admin")
 	advise(readErr == nil && time.Since(clock.Later(all.LastBackup, cluster.LastBackup)) > maxBackupAge,
 		"There is no backup from the last day, or it lacks the recovery key",
-		"Run `chancery backup -o FILE`, or enable chancery-backup.timer", "Run the CronJob chancery-backup")
+		"Run `chancery backup -o FILE`, or start chancery-backup.service", "Run the CronJob chancery-backup")
 	advise(len(r.Installation.Replicas) < 2, "This CA has one server, so its outage stops all renewals",
 		"Add a second one", "Raise server.replicas")
 	advise(cluster.OnlyNode != "", "All servers run on node "+cluster.OnlyNode+", so its outage stops all renewals", "",

@@ -86,7 +86,6 @@ func (m *machine) becomeHost() (setup string, commands *strings.Replacer) {
 		"systemctl restart chancery-server", "systemctl stop chancery-server; systemctl start chancery-server",
 		"echo 'metrics: 10.0.0.5:9443' >>", "sed -i 's/^metrics: .*/metrics: "+metrics+"/'", // host.sh has set the key
 		"10.0.0.5:9443", metrics,
-		" chancery-backup.timer", "",
 	)
 }
 

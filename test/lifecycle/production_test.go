@@ -34,7 +34,7 @@ func (s *site) install() {
 func (s *site) protectKeys() {
 	s.follow(s.server(), productionGuide, "Create a recovery key")
 	s.follow(s.server(), productionGuide, "Move the sealing key")
-	s.follow(s.server(), productionGuide, "Schedule backups")
+	s.follow(s.server(), productionGuide, "Check the backups")
 	s.server().Await("chancery state import --dry-run $(ls -t /var/backups/chancery/*.json | head -1) -c "+serverConfig,
 		"The export is valid")
 }

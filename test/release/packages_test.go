@@ -34,7 +34,7 @@ func boot(t *testing.T, d dist) *machine {
 // rpm.
 func TestReleasePackages(t *testing.T) {
 	d := openDist(t)
-	scheduleBackups := manual.Commands(t, "install/production.md", "Schedule backups")[0]
+	backUpNow := manual.Commands(t, "install/production.md", "Check the backups")[0]
 	for format, commands := range map[string]struct{ install, reinstall, remove, list string }{
 		"deb": {"apt-get install -y", "apt-get install -y --reinstall", "apt-get purge -y chancery", "dpkg -L chancery"},
 		"rpm": {"rpm --nodeps --install", "rpm --nodeps --reinstall", "rpm --erase chancery", "rpm -ql chancery"},
@@ -58,16 +58,14 @@ func TestReleasePackages(t *testing.T) {
 			m.Await("journalctl -u chancery-server", "config reloaded")
 
 			t.Log("backups")
-			m.Run("touch -d yesterday $(seq -f /var/backups/chancery/backup-old-%g.json 50)")
-			m.Run(scheduleBackups)
-			m.Await("ls /var/backups/chancery | wc -l", "48")
-			m.Expect("chancery state import --dry-run /var/backups/chancery/backup-2*"+config, "The export is valid")
-			m.Expect("chancery doctor | grep -c 'no backup' || true", "0")
+			m.checkBackups(backUpNow)
 
 			t.Log("upgrade")
 			const invocations = "systemctl show --value -p InvocationID" + units
 			before := strings.Fields(m.Run(invocations))
+			m.Run("systemctl stop chancery-backup.timer") // as under a release that did not start it
 			m.Run(commands.reinstall + file)
+			m.Run("systemctl is-active chancery-backup.timer")
 			after := strings.Fields(m.Run(invocations))
 			if len(after) != 3 || slices.ContainsFunc(after, func(id string) bool { return slices.Contains(before, id) }) {
 				t.Errorf("the upgrade must restart each unit; their invocations were %v and are %v", before, after)
@@ -119,10 +117,30 @@ func (m *machine) setUp() {
 
 	m.Run(asServer + "registration create --machine vm1 --id /files" + config +
 		" --selector unit:chancery-files@billing.service")
+	m.Run("mkdir /etc/chancery/files; echo ID=/files >/etc/chancery/files/billing.env") // /billing matches too
 	m.Run("systemctl enable --now chancery-files@billing")
 	m.Expect("runuser -u billing -- cat /run/chancery-files/billing/*.pem", "PRIVATE KEY")
 	m.Await("journalctl -u chancery-files@billing", "spiffe://corp.test/files")
 	m.Expect("systemctl show --value -p NRestarts"+units+" | xargs", "0 0 0")
+}
+
+// checkBackups expects the first backup without any command, and then takes another.
+func (m *machine) checkBackups(backUpNow string) {
+	m.t.Helper()
+	const dir = "/var/backups/chancery/"
+	m.Await("chancery state import --dry-run "+dir+"backup-2*"+config, "The export is valid")
+	m.Expect("chancery doctor | grep -c 'no backup' || true", "0")
+	m.Run("cd " + dir + "; rm *; touch -d yesterday backup-own.json $(seq -f backup-19990101-%06g.json 50)")
+	m.Run(backUpNow)
+	m.Expect("ls "+dir+"backup-[12]* | wc -l", "48")
+	m.Run("test -e " + dir + "backup-own.json")
+
+	m.t.Log("a backup that cannot work leaves no failed unit")
+	const start = "systemctl start chancery-backup; ! systemctl is-failed chancery-backup"
+	m.Run("mv " + dir + " /root/backups; " + start)
+	m.Run("mv /root/backups " + dir)
+	m.Run("mv /etc/chancery/server.yaml /root; " + start)
+	m.Run("mv /root/server.yaml /etc/chancery")
 }
 
 func (m *machine) awaitServing(roots string) {

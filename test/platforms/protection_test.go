@@ -85,12 +85,13 @@ func TestNamespacesAreProtected(t *testing.T) {
 		withoutJob := t.TempDir() // no kubelet would run the hook chancery-prepare
 		check(t, os.CopyFS(withoutJob, os.DirFS(chart)))
 		check(t, os.Remove(filepath.Join(withoutJob, "templates/prepare.yaml")))
-		secrets.createNamespace("other-state", nil) // as that hook would
+		second := "upgrade --install second " + withoutJob + " -n other --create-namespace --set=image=chancery"
 		for range 2 {
-			helm("upgrade --install second " + withoutJob + " -n other --create-namespace --set=image=chancery" +
-				",stateNamespace=other-state")
+			helm(second)
 			protected("by a release with another name", "other")
 		}
+		secrets.createNamespace("other-state", nil) // as that hook would
+		helm(second + ",stateNamespace=other-state")
 		for namespace, name := range map[string]string{"other": "chancery-sealing-key", "other-state": "chancery-state"} {
 			secrets.create(namespace, name)
 			secrets.awaitProtected(namespace, name)

@@ -128,9 +128,10 @@ func (m *machine) setUp() {
 func (m *machine) checkBackups(backUpNow string) {
 	m.t.Helper()
 	const dir = "/var/backups/chancery/"
-	m.Await("chancery state import --dry-run "+dir+"backup-2*"+config, "The export is valid")
+	m.Await("chancery state import --dry-run $(ls "+dir+"backup-2* | tail -1)"+config, "The export is valid")
 	m.Expect("chancery doctor | grep -c 'no backup' || true", "0")
-	m.Run("cd " + dir + "; rm *; touch -d yesterday backup-own.json $(seq -f backup-19990101-%06g.json 50)")
+	m.Run("systemctl start chancery-backup; systemctl start chancery-backup") // their names must differ
+	m.Run("cd " + dir + "; touch -d yesterday backup-own.json $(seq -f backup-19990101-%06g.json 50)")
 	m.Run(backUpNow)
 	m.Expect("ls "+dir+"backup-[12]* | wc -l", "48")
 	m.Run("test -e " + dir + "backup-own.json")

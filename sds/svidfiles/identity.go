@@ -70,11 +70,13 @@ func (c Config) ChoosesAfterReboot() bool {
 
 // Choose returns the index of the identity that the directory may get: the one that its files have or, if it has no
 // files, the result of First.
-func (w *Writer) Choose(o Offer) (_ int, err error) {
+func (w *Writer) Choose(o Offer) (int, error) {
 	if w.identity == "" {
-		if w.identity, err = w.settle(o); err != nil {
+		identity, err := w.settle(o)
+		if err != nil {
 			return 0, err
 		}
+		w.identity = identity
 	}
 	i := slices.Index(o.Paths, w.identity)
 	remedy := "to change the identity, stop the writer and run it once with --id"

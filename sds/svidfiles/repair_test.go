@@ -37,7 +37,8 @@ func (f *follower) update(t *testing.T) {
 	c := newContent(t)
 	f.content = c
 	f.jobs <- func() error {
-		if f.err = f.Write(c); f.err == nil {
+		f.err = f.Write(c)
+		if f.err == nil {
 			f.err = f.Reload(t.Context())
 		}
 		return f.err

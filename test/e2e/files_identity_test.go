@@ -1,13 +1,17 @@
 package e2e
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -38,11 +42,19 @@ func TestWritersWithoutAnID(t *testing.T) {
 		t.Helper()
 		Eventually(t, waitTimeout, fmt.Sprint("status names the writers ", want), func() error {
 			out, _, _ := Run(t, "", "status", "-o", "json", "-c", a.server.Config)
-			right := strings.Contains(out, "findings") && strings.Count(out, "svid watch --write /") == len(want)
-			for _, dir := range want {
-				right = right && strings.Contains(out, filepath.Join(a.dir, dir)) && strings.Contains(out, "writer.needs-id")
+			var status struct {
+				Findings []struct{ ID, Problem string }
 			}
-			if !right {
+			if err := json.Unmarshal([]byte(out), &status); err != nil {
+				return err
+			}
+			var named []string
+			for _, f := range status.Findings {
+				if f.ID == "writer.needs-id" {
+					named = regexp.MustCompile(`--write [^;]+`).FindAllString(f.Problem, -1)
+				}
+			}
+			if !slices.Equal(collect.Map(named, filepath.Base), want) {
 				return errors.New(out)
 			}
 			return nil
@@ -53,7 +65,7 @@ func TestWritersWithoutAnID(t *testing.T) {
 	a.register(t, "/db", self)
 	watch("named", "--id /db").WaitLog(t, waitTimeout, "/db")
 	watch("hinted", "--hint db").WaitLog(t, waitTimeout, "/db")
-	awaitNamed("tls", "jwt")
+	awaitNamed("jwt", "tls")
 	check(t, writers[1].Stop(t, waitTimeout))
 	awaitNamed("tls")
 	check(t, writers[0].Stop(t, waitTimeout))

@@ -90,6 +90,7 @@ type flags struct {
 	id, hint              string
 	federated             bool
 	writeFlags            writeFlags
+	watching              bool // it runs until it is interrupted
 
 	files        svidfiles.Config  // set by check
 	latest       extras            // those of the current response
@@ -129,7 +130,7 @@ func newClient[C any](f *flags, create func(string, ...grpc.DialOption) (*C, err
 	}
 	client, err := create(addr, append(f.dialOptions(), grpc.WithConnectParams(reconnect),
 		grpc.WithChainUnaryInterceptor(f.declareDirectory, f.readTokenOrigins),
-		grpc.WithChainStreamInterceptor(f.declareKeyUse, f.latest.intercept))...)
+		grpc.WithChainStreamInterceptor(f.declareKeyUse, f.declareUnpinned, f.latest.intercept))...)
 	if err != nil {
 		return nil, "", fmt.Errorf("%s: invalid agent address %q (example: unix:///run/chancery/agent.sock): %w",
 			from, addr, err)
@@ -224,14 +225,15 @@ func (f *flags) declareDirectory(ctx context.Context, method string, request, re
 	return next(f.withDirectory(ctx), method, request, reply, conn, opts...)
 }
 
-// withUnpinned names the directory of a watch, if nothing but its files selects their identity and a reboot removes
-// them. The agent reports the writer while it could not choose again.
-func (f *flags) withUnpinned(ctx context.Context) context.Context {
+// declareUnpinned is a stream interceptor that names the directory of a watch, if nothing but its files selects their
+// identity and a reboot removes them. The agent reports the writer while it could not choose again.
+func (f *flags) declareUnpinned(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
+	next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	path, err := filepath.Abs(f.write)
-	if f.write == "" || err != nil || f.id != "" || f.hint != "" || !f.files.ChoosesAfterReboot() {
-		return ctx
+	if f.watching && f.write != "" && err == nil && f.id == "" && f.hint == "" && f.files.ChoosesAfterReboot() {
+		ctx = metadata.AppendToOutgoingContext(ctx, delivery.UnpinnedHeader, path)
 	}
-	return metadata.AppendToOutgoingContext(ctx, delivery.UnpinnedHeader, path)
+	return next(ctx, desc, conn, method, opts...)
 }
 
 // readTokenOrigins is a unary interceptor that sets tokenOrigins, which go-spiffe's types lack.

@@ -95,12 +95,13 @@ func (f *flags) fetch(ctx context.Context, out, stderr io.Writer) error {
 
 // watch handles each response until ctx is canceled.
 func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
+	f.watching = true
 	client, addr, err := f.connectX509()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	s := &sink{flags: f, out: out, stderr: stderr, watching: true}
+	s := &sink{flags: f, out: out, stderr: stderr}
 	if err := s.open(); err != nil {
 		return err
 	}
@@ -131,7 +132,7 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 		}
 	}
 	received := false
-	err = client.Watch(f.withUnpinned(ctx), watcher{
+	err = client.Watch(ctx, watcher{
 		update: func(c *workloadapi.X509Context) {
 			received = true
 			run(s.job(following, response{c, f.latest}))
@@ -159,7 +160,6 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 type sink struct {
 	*flags
 	out, stderr io.Writer
-	watching    bool
 
 	writer        *svidfiles.Writer // nil without --write
 	ready         sync.Once         // tells systemd that the first files are written

@@ -124,12 +124,13 @@ func (f *flags) writeJWT(ctx context.Context, out, stderr io.Writer, audiences [
 
 // watchJWT refreshes the files before the token expires, and whenever the keys change, as they do after a taint.
 func (f *flags) watchJWT(ctx context.Context, out, stderr io.Writer, audiences []string) error {
+	f.watching = true
 	client, addr, err := f.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	s := &jwtSink{sink: sink{flags: f, out: out, stderr: stderr, watching: true}, audiences: audiences}
+	s := &jwtSink{sink: sink{flags: f, out: out, stderr: stderr}, audiences: audiences}
 	if err := s.open(); err != nil {
 		return err
 	}
@@ -154,7 +155,7 @@ func (f *flags) watchJWT(ctx context.Context, out, stderr io.Writer, audiences [
 	defer wg.Wait()
 	defer stop()
 	wg.Go(func() { s.writer.Run(following, jobs) })
-	err = client.WatchJWTBundles(f.withUnpinned(ctx), keyWatcher{submit, func(err error) {
+	err = client.WatchJWTBundles(ctx, keyWatcher{submit, func(err error) {
 		s.warn(fmt.Errorf("%w; retrying", explain(addr, err)))
 	}})
 	if ctx.Err() != nil {

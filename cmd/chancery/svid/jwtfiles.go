@@ -56,7 +56,7 @@ func (s *jwtSink) refresh(ctx context.Context, written func(expires time.Time)) 
 		return err
 	}
 	ids := collect.Map(selected, func(svid jwtJSON) spiffeid.ID { return spiffeid.RequireFromString(svid.SPIFFEID) })
-	i, err := s.kept(ids)
+	i, err := s.kept(ids, s.tokenOrigins)
 	if err != nil {
 		return err
 	}
@@ -124,12 +124,13 @@ func (f *flags) writeJWT(ctx context.Context, out, stderr io.Writer, audiences [
 
 // watchJWT refreshes the files before the token expires, and whenever the keys change, as they do after a taint.
 func (f *flags) watchJWT(ctx context.Context, out, stderr io.Writer, audiences []string) error {
+	f.watching = true
 	client, addr, err := f.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	s := &jwtSink{sink: sink{flags: f, out: out, stderr: stderr, watching: true}, audiences: audiences}
+	s := &jwtSink{sink: sink{flags: f, out: out, stderr: stderr}, audiences: audiences}
 	if err := s.open(); err != nil {
 		return err
 	}

@@ -351,6 +351,9 @@ sections:
   - code: audience
     cause: The `aud` claim is missing, or lacks the expected audience.
     remedy: Have the client request a token for this service's audience.
+  - code: revoked
+    cause: The token's identity is revoked, or the token is from before that identity was restored.
+    remedy: Look for the identity in `chancery revoke list`. After a restore, have the client fetch a new token.
 - title: Broker API
   introduction: |
     An agent gives these codes to a client of the [Broker API](../integrations/envoy.md#the-broker-api). They also appear in the agent's

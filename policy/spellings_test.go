@@ -124,7 +124,8 @@ func TestWhichPoliciesNeedDecodedPaths(t *testing.T) {
 		if s.RestrictsDecodedPaths() != c.want {
 			t.Errorf("%s %v: want %t", c.action, c.match, c.want)
 		}
-		if s.Mesh.Compat = policy.CompatIstio; s.RestrictsDecodedPaths() {
+		s.Mesh.Compat = policy.CompatIstio
+		if s.RestrictsDecodedPaths() {
 			t.Errorf("%s %v needs them as in Istio", c.action, c.match)
 		}
 	}

@@ -146,6 +146,9 @@ func (a *acknowledgments) answer(ctx context.Context, r *delivery.AcknowledgeReq
 	recordDirectory(ctx, a.sub)
 	if a.sub.consumer != nil { // first, so that no report has the ACK without the probes
 		a.sub.consumer.Feeds(r)
+		if r.GetDiscarded() {
+			a.sub.consumer.KeysInMemory()
+		}
 	}
 	a.report()
 	if a.accepted && a.sub.consumer != nil {

@@ -186,7 +186,9 @@ type AcknowledgeRequest struct {
 	// What the CSI driver's memory limit does to the volume's CRLs; empty if they fit.
 	ShortCrls string `protobuf:"bytes,6,opt,name=short_crls,json=shortCrls,proto3" json:"short_crls,omitempty"`
 	// What crl.pem lacks, if a program has read that file; otherwise empty.
-	CrlGap        string `protobuf:"bytes,10,opt,name=crl_gap,json=crlGap,proto3" json:"crl_gap,omitempty"`
+	CrlGap string `protobuf:"bytes,10,opt,name=crl_gap,json=crlGap,proto3" json:"crl_gap,omitempty"`
+	// Set if the client is about to exit, and has neither written nor printed a key. Rotations then need not wait for it.
+	Discarded     bool `protobuf:"varint,11,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -268,6 +270,13 @@ func (x *AcknowledgeRequest) GetCrlGap() string {
 		return x.CrlGap
 	}
 	return ""
+}
+
+func (x *AcknowledgeRequest) GetDiscarded() bool {
+	if x != nil {
+		return x.Discarded
+	}
+	return false
 }
 
 type AcknowledgeResponse struct {
@@ -618,7 +627,7 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\n" +
 	"registered\x18\x01 \x03(\tR\n" +
 	"registered\x12\x18\n" +
-	"\amachine\x18\x02 \x01(\tR\amachine\"\xd3\x01\n" +
+	"\amachine\x18\x02 \x01(\tR\amachine\"\xf1\x01\n" +
 	"\x12AcknowledgeRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12 \n" +
@@ -628,7 +637,8 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\n" +
 	"short_crls\x18\x06 \x01(\tR\tshortCrls\x12\x17\n" +
 	"\acrl_gap\x18\n" +
-	" \x01(\tR\x06crlGap\"\x15\n" +
+	" \x01(\tR\x06crlGap\x12\x1c\n" +
+	"\tdiscarded\x18\v \x01(\bR\tdiscarded\"\x15\n" +
 	"\x13AcknowledgeResponse\";\n" +
 	"\x10ReloadingRequest\x12'\n" +
 	"\x0ftimeout_seconds\x18\x01 \x01(\rR\x0etimeoutSeconds\"\x13\n" +

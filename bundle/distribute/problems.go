@@ -38,11 +38,13 @@ func (d *Distributor) Problems() (out []health.Finding) {
 // ProgramProblems checks that agents deliver, and that programs use their SVIDs and roots. A renewal that fails is
 // already a finding of its agent. rootsOverdue is for how long programs should have had the newest roots.
 func (d *Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Finding {
-	var failing, loading, disks, sockets, undelivered, unserved []string
+	var failing, loading, gaps, disks, sockets, undelivered, unserved []string
 	expired := false
 	for _, f := range d.ledger.Failures() {
 		switch f.Kind {
 		case syncwire.FailedRenewal: // its agent has a finding
+		case syncwire.FailedCRL:
+			gaps = append(gaps, f.String())
 		case syncwire.FailedDisk:
 			disks = append(disks, f.String())
 		case syncwire.Undelivered:
@@ -62,7 +64,12 @@ func (d *Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Findi
 			expired = expired || f.Kind == syncwire.Expired
 		}
 	}
-	return slices.Concat(
+	ofGaps := health.Warn("program.failing", "some programs", "may reject their peers", gaps...)
+	for i, f := range ofGaps {
+		ofGaps[i] = f.WithRemedy("Add that CA's CRL to the server's `siblings` " +
+			"(docs/operate/revocation.md#an-external-root), or give these programs no CRL file.")
+	}
+	return slices.Concat(ofGaps,
 		health.List("program.failing", health.CriticalIf(expired), "some programs", "fail to use their SVIDs or roots",
 			failing...),
 		health.Lasted(rootsOverdue, health.Warn("program.failing", "some programs", "do not accept the new chain",

@@ -128,7 +128,7 @@ func plain(s string) string { return text.ReplaceUnprintable(s, ' ') }
 
 // fixRevoked is the remedy for a revoked identity.
 func fixRevoked(id string) string {
-	return "if that is no longer intended, run `chancery restore " + id + "`"
+	return "if that is no longer intended, run `chancery restore " + id + "`, as an admin if an admin has revoked it"
 }
 
 // first returns the first check with a status, or nil.

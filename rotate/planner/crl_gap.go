@@ -23,7 +23,7 @@ type FileCRLs interface {
 	Under(root *x509.Certificate, pending bool) [][]byte
 }
 
-const seeCRLs = " (docs/identities/files.md#crls)"
+const seeCRLs = " (docs/operate/rotation.md#what-a-new-root-may-break)"
 
 // foreignCAs returns the CAs of a path whose CRLs the server cannot sign. hasIssuer is set if the path begins with the
 // issuer.

@@ -46,7 +46,8 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 			Process: Process{c.UID, c.PID, c.Start}, Name: c.name(), API: c.API, Connected: len(c.streams) > 0,
 		}
 		for _, h := range c.SVIDs {
-			if !h.expired(now) {
+			chosen := c.dir.Identity == "" || pathOf(h.Name) == c.dir.Identity // a writer uses only one
+			if chosen && !h.expired(now) {
 				one.SVIDs = append(one.SVIDs, ServedSVID{h.Serial, h.Issuer, h.NotAfter, h.Acked})
 			}
 		}

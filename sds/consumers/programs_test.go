@@ -72,3 +72,16 @@ func TestOnlyAConnectedProxyThatNamesItsDomainIsMarked(t *testing.T) {
 		}
 	}
 }
+
+// An admin may revoke the serial that `chancery why` shows for a writer.
+func TestAWriterShowsOnlyTheSVIDThatItUses(t *testing.T) {
+	table, _ := open(t, t.TempDir())
+	s := table.Join(Process{1000, 0, 1}, "", "workload_x509_svid")
+	db := svid("spiffe://a.example/db", "v2", time.Hour)
+	db.Serial = "db"
+	hand(t, s, svid("spiffe://a.example/web", "v1", time.Hour), db)
+	s.Feeds(&delivery.AcknowledgeRequest{SpiffeId: "spiffe://a.example/db"})
+	if got := table.Consumers("")[0].SVIDs; len(got) != 1 || got[0].Serial != "db" {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -54,6 +54,7 @@ func TestNewRootBesideNginxWithCRLs(t *testing.T) {
 	StartProcess(t, ProcessConfig{Name: "nginx", Path: nginx, Dir: dir,
 		Args: []string{"-p", dir, "-e", "stderr", "-c", filepath.Join(dir, "nginx.conf")}})
 	server.says(t, "has a program that reads crl.pem", "status", "-o", "json")
+	server.says(t, "or give these programs no CRL file", "status", "-o", "json")
 	serves := func(when string) {
 		t.Helper()
 		Eventually(t, waitTimeout, when, func() error {

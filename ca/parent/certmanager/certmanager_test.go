@@ -208,10 +208,10 @@ func TestBadStatus(t *testing.T) {
 	r := w.Renewer(p)
 	for want, change := range map[string]func(map[string]any){
 		"status.certificate is not base64":       func(s map[string]any) { s["certificate"] = "%%" },
-		"status.certificate: no PEM block":       func(s map[string]any) { s["certificate"] = "AAAA" },
+		"status.certificate: no PEM block":       func(s map[string]any) { s["certificate"] = "dGV4dA==" },
 		"status.certificate: no PEM block found": func(s map[string]any) { delete(s, "certificate") },
 		"status.certificate is not a string":     func(s map[string]any) { s["certificate"] = 7 },
-		"status.ca: no PEM block":                func(s map[string]any) { s["ca"] = "AAAA" },
+		"status.ca: no PEM block":                func(s map[string]any) { s["ca"] = "dGV4dA==" },
 	} {
 		clear(a.objects) // a pending request would be reused
 		a.status = func(o map[string]any) map[string]any {

@@ -84,8 +84,8 @@ func printRestored(out io.Writer, format, id string, gaps, warnings []string) er
 	if len(gaps) > 0 {
 		promise = ""
 		warnings = slices.Insert(warnings, 0, fmt.Sprintf("some peers may accept its revoked certificates again until "+
-			"those expire, because only CRLs reject them now. If a key was stolen, run `chancery revoke %s` again "+
-			"until this is resolved: %s", id, strings.Join(gaps, "; ")))
+			"those expire, because only CRLs reject them now. If a key was stolen, run `chancery revoke %s` again, "+
+			"and restore it after they have expired. These may not apply the CRLs: %s", id, strings.Join(gaps, "; ")))
 	}
 	if format == "json" {
 		return process.WriteJSON(out, struct {

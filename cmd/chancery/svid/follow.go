@@ -294,6 +294,7 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		if s.writer != nil && ack.Unconfirmed == "" {
 			ack.Unconfirmed = s.writer.Unread()
 		}
+		ack.Discarded = !s.watching && ack.SpiffeId == "" // it has chosen no identity
 		ack.CrlGap = s.crlReaders.report(s.writer)
 		return cmp.Or(err, all.acknowledge(ctx, ack))
 	}

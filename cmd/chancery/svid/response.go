@@ -115,8 +115,15 @@ func (r response) choose(id, hint string) (response, error) {
 		}
 		offered = append(offered, fmt.Sprintf("%s (hint %q)", s.ID, s.Hint))
 	}
-	return r, fmt.Errorf("no identity matches --id %q and --hint %q; it was withdrawn or never registered. "+
-		"The agent offers %s", id, hint, strings.Join(offered, ", "))
+	var asked []string
+	if id != "" {
+		asked = append(asked, fmt.Sprintf("--id %q", id))
+	}
+	if hint != "" {
+		asked = append(asked, fmt.Sprintf("--hint %q", hint))
+	}
+	return r, fmt.Errorf("no identity matches %s; it was withdrawn or never registered. The agent offers %s",
+		strings.Join(asked, " and "), strings.Join(offered, ", "))
 }
 
 // roots returns the roots of the default SVID's trust domain and of the other side of a migration. Federated roots are

@@ -42,7 +42,7 @@ var (
 		"server-roots", "socket", "spire-socket", "state-dir", "ticket", "token-file", "tpm-certificate", "tpm-device",
 		"values", "via-agent", "web-roots",
 		"authority init --root", "backup --output", "bootstrap init --root", "policy simulate --access-log",
-		"state export --output", "state move --from",
+		"proxy bootstrap --envoy-admin", "state export --output", "state move --from",
 	}
 
 	// argumentNames lists the commands whose argument is a name that the server has.

@@ -132,6 +132,9 @@ func upgrade(conn net.Conn, path, header string) *echo {
 func (w *world) openAwkward(as *trust.Identity) map[string]*echo {
 	t := w.web.t
 	long := strings.Repeat("a", 900<<10)
+	if !process.Full() { // frequent reports of that size would be a backlog on a busy machine, which closes them
+		long = long[:200<<10]
+	}
 	path := long[:100<<10]
 	if as == nil { // Envoy's HTTP inspector may drop a plaintext connection whose first line fills its buffer of 64 KiB
 		path = long[:60<<10]

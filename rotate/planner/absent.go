@@ -14,7 +14,7 @@ import (
 // absentNote tells an admin whom a rotation for a compromised key waits for, if it has no deadline.
 var absentNote = "without a deadline, the rotation waits at most " + text.Duration(phases.AbsentWait) +
 	" for consumers that are disconnected or have exited. Running proxies that cannot be told to renew, such as " +
-	"Istio's, ztunnel and Linkerd's, still hold it; --deadline or `chancery rotate deadline` ends that wait too"
+	"Istio's, ztunnel and Linkerd's, still hold it; --deadline or `chancery rotate deadline 2m` ends that wait too"
 
 // absentUntil returns when the rotation of a request stops waiting for absent consumers, or zero if it never does.
 func (pl *Planner) absentUntil(doc *document.Document, q Request, now time.Time) time.Time {

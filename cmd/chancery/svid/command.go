@@ -71,7 +71,7 @@ func Command(usual ...string) *cobra.Command {
 				"the token and its key set")
 		sub.Flags().StringVar(&f.id, "id", "",
 			"use only the identity with this SPIFFE ID or path; without it, --write keeps the identity of the files, "+
-				"and an empty directory gets the only registered one")
+				"or at first takes the only registered one")
 		sub.Flags().StringVar(&f.hint, "hint", "", "use only the identity with this hint")
 		sub.Flags().BoolVar(&f.federated, "federated", false,
 			"add the roots or JWT keys of federated trust domains to the files or to -o pem")

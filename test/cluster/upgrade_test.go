@@ -50,6 +50,7 @@ func TestUpgrade(t *testing.T) {
 	n.await(showRotation, `"phase":"issue"`)
 	rotation := n.sh(showRotation)
 	draining := countDraining(n)
+	removed := 0 // the listeners of each proxy that the rollback has removed
 	expectUndisturbed := func() {
 		n.Helper()
 		fromMachine()
@@ -57,7 +58,7 @@ func TestUpgrade(t *testing.T) {
 		j.awaitProgress(n)
 		j.reportLosses(n)
 		expectNoCrash(n)
-		if now := countDraining(n); now > draining {
+		if now := countDraining(n); now > draining+removed*j.pods {
 			n.Errorf("the proxies drain %d listeners and chains, and drained %d before the upgrade", now, draining)
 		}
 	}
@@ -75,6 +76,7 @@ func TestUpgrade(t *testing.T) {
 	deployNewcomer(n, j)
 
 	n.step("roll back")
+	removed = 3 // the release has those for ServiceEntries only with mesh.egressNamespaces; no call uses them here
 	upgrade(n, 2, "helm rollback chancery 1 -n chancery --wait")
 	checkOut(n, "/images/released/chart", releasedBinary)
 	expectOutput(n, showFormat, "14")

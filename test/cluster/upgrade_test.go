@@ -49,7 +49,7 @@ func TestUpgrade(t *testing.T) {
 	n.sh("admin rotate start --root --now --namespace back")
 	n.await(showRotation, `"phase":"issue"`)
 	rotation := n.sh(showRotation)
-	draining := countDraining(n)
+	draining, _ := countDraining(n)
 	removed := 0 // the listeners of each proxy that the rollback has removed
 	expectUndisturbed := func() {
 		n.Helper()
@@ -58,7 +58,7 @@ func TestUpgrade(t *testing.T) {
 		j.awaitProgress(n)
 		j.reportLosses(n)
 		expectNoCrash(n)
-		if now := countDraining(n); now > draining+removed*j.pods {
+		if now, proxies := countDraining(n); now > draining+removed*proxies {
 			n.Errorf("the proxies drain %d listeners and chains, and drained %d before the upgrade", now, draining)
 		}
 	}
@@ -145,9 +145,9 @@ func deployNewcomer(n *node, j *judges) {
 	j.pods++
 }
 
-// countDraining returns how many listeners and filter chains the injected proxies drain. Envoy closes their
-// connections only after ten minutes, which is later than the test ends.
-func countDraining(n *node) (total int) {
+// countDraining returns how many listeners and filter chains the injected proxies drain, and the number of those
+// proxies. Envoy closes their connections only after ten minutes, which is later than the test ends.
+func countDraining(n *node) (total, proxies int) {
 	n.Helper()
 	stats := n.sh(`for pid in $(pgrep -f '^envoy '); do # the example's Envoys have another admin port
 			nsenter -n -t "$pid" busybox wget -qO- \
@@ -156,7 +156,7 @@ func countDraining(n *node) (total int) {
 	lines := strings.Split(stats, "\n")
 	if len(lines) < 4 || len(lines)%2 != 0 {
 		n.Errorf("want two gauges of each proxy, and at least two proxies, got:\n%s", stats)
-		return 0
+		return 0, 0
 	}
 	for _, line := range lines {
 		_, value, _ := strings.Cut(line, ": ")
@@ -164,7 +164,7 @@ func countDraining(n *node) (total int) {
 		n.check(err)
 		total += count
 	}
-	return total
+	return total, len(lines) / 2
 }
 
 func expectOutput(n *node, script, want string) {

@@ -55,10 +55,14 @@ func (s *Server) fileProblems() (all []health.Finding) {
 	}
 	// The server still has the contents of these files, and would miss them only when it restarts.
 	for i, k := range s.clusters {
-		if file := s.settings.Clusters[i].JWKSFile; file != "" && k.StaleKeys() != nil {
+		file := s.settings.Clusters[i].JWKSFile
+		if file == "" {
+			continue
+		}
+		if err := k.StaleKeys(); err != nil {
 			all = append(all, health.Found("file.unreadable", health.Warning, "keys of cluster "+k.Name+" "+file,
 				"cannot be loaded, so the server verifies tokens with its last keys, and none after a restart: %v",
-				k.StaleKeys()).WithRemedy("Restore the cluster's key set in that file; the server reloads it."))
+				err).WithRemedy("Restore the cluster's key set in that file; the server reloads it."))
 		}
 	}
 	if _, err := s.settings.loadSealerLike(s.sealer); err != nil {

@@ -12,10 +12,13 @@ import (
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	networkrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
 	"sigs.k8s.io/yaml"
@@ -171,7 +174,7 @@ func conform(t *testing.T, folder string, filters func(*envoy.Config) []proto.Me
 				if name == "allow-only-http" {
 					dropPlaceholders(t, got[i].(*listenerv3.Filter))
 				}
-				if g := asUpstream(t, got[i]); !proto.Equal(g, canonical(t, want)) {
+				if g := asUpstream(t, got[i]); !proto.Equal(g, canonical(t, withMethodsInAnyCase(t, want))) {
 					t.Errorf("%s is not as expected, but\n%s", filepath.Base(out), text(t, g))
 					ok = false
 				}
@@ -182,6 +185,25 @@ func conform(t *testing.T, folder string, filters func(*envoy.Config) []proto.Me
 		}
 	}
 	fmt.Printf("conformance: %d of %d passed (%s, inputs; of them %d cases)\n", passed, len(byInput), folder, cases)
+}
+
+// withMethodsInAnyCase returns an expected filter that ignores the case of methods, as Istio 1.32 does. The
+// data of earlier versions therefore demands the same as today's.
+func withMethodsInAnyCase(t *testing.T, filter proto.Message) proto.Message {
+	t.Helper()
+	filter = proto.Clone(filter)
+	err := protorange.Range(filter.ProtoReflect(), func(path protopath.Values) error {
+		if m, ok := path.Index(-1).Value.Interface().(protoreflect.Message); ok {
+			if h, ok := m.Interface().(*routev3.HeaderMatcher); ok && h.Name == ":method" && h.GetStringMatch() != nil {
+				h.GetStringMatch().IgnoreCase = true
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filter
 }
 
 // dropPlaceholders removes the rules that match no caller. Where TCP leaves no rule of a policy, Istio writes none.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // This file applies the changes of the mesh that arrive over Sync. Changes collect in a pending update, which takes

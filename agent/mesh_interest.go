@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // This file keeps the agent's subscription to the mesh in step with the topics that its proxies use. An interest is a

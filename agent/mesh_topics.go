@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // A topic stays subscribed for a while after its last use, so that it also works while no server answers.

@@ -21,9 +21,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/fleet"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/endorsement"

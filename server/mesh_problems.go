@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // enforcementProblems returns the findings about restrictions that some workloads' proxies do not enforce as written.

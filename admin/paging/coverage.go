@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/explain"
 	"github.com/chancery-project/chancery/policy/workloads"
 )

@@ -2807,7 +2807,7 @@ type MeshInterest struct {
 	// Drops all previous topics. The first interest of a stream must set it.
 	Restart bool `protobuf:"varint,2,opt,name=restart,proto3" json:"restart,omitempty"`
 	// The topics to add. A topic is an IP address of 4 or 16 bytes, or a hash of 8 bytes as defined in
-	// api/mesh/topic.go. An agent may have 20,000 topics.
+	// mesh/topic.go. An agent may have 20,000 topics.
 	Add [][]byte `protobuf:"bytes,3,rep,name=add,proto3" json:"add,omitempty"`
 	// The topics to remove.
 	Remove [][]byte `protobuf:"bytes,4,rep,name=remove,proto3" json:"remove,omitempty"`

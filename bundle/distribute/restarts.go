@@ -11,10 +11,10 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/dataplane"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
 

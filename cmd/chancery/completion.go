@@ -14,10 +14,10 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/bundle/distribute"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // completionTimeout bounds how long a shell waits for the names that a server has.

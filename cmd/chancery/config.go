@@ -9,14 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 func configCommand() *cobra.Command {

@@ -11,15 +11,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/agent"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // This file finds the server for a command line that names none, in the order that discoveryHelp describes, and sets -c

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/portforward"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // This file makes the binary a kubectl plugin when it is installed as kubectl-chancery. Commands then reach the servers

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/admin/cli"
 )
 
 // laptop runs commands in a directory of its own, with one environment variable that selects a server.

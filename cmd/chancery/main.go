@@ -22,11 +22,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	agentconfig "github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/cmd/chancery/agent"
 	"github.com/chancery-project/chancery/cmd/chancery/bundlekey"
 	"github.com/chancery-project/chancery/cmd/chancery/ceremony"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/cmd/chancery/downstream"
@@ -35,11 +35,8 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/jwt"
 	"github.com/chancery-project/chancery/cmd/chancery/log"
 	"github.com/chancery-project/chancery/cmd/chancery/machine"
-	"github.com/chancery-project/chancery/cmd/chancery/mesh"
 	"github.com/chancery-project/chancery/cmd/chancery/naming"
-	"github.com/chancery-project/chancery/cmd/chancery/policy"
 	"github.com/chancery-project/chancery/cmd/chancery/preflight"
-	"github.com/chancery-project/chancery/cmd/chancery/proxy"
 	"github.com/chancery-project/chancery/cmd/chancery/registration"
 	"github.com/chancery-project/chancery/cmd/chancery/replica"
 	"github.com/chancery-project/chancery/cmd/chancery/revoke"
@@ -56,6 +53,9 @@ import (
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/mesh/cmd/mesh"
+	"github.com/chancery-project/chancery/mesh/cmd/policy"
+	"github.com/chancery-project/chancery/mesh/cmd/proxy"
 )
 
 func main() {

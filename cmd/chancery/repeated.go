@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/internal/collect"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/admin/cli"
 )
 
 // These override the build info. The Makefile sets them, with the version in the chart's Chart.yaml:

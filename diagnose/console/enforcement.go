@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 

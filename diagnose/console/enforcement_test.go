@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 func TestUnenforcedPoliciesAreShownForTheirWorkload(t *testing.T) {

@@ -26,9 +26,9 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/parse"
 )
 

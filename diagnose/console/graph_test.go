@@ -9,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"

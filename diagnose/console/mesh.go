@@ -11,10 +11,10 @@ import (
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"

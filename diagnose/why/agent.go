@@ -7,8 +7,8 @@ import (
 
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 const fixAgentLog = "read the agent's log"

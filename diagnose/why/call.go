@@ -8,12 +8,12 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 const fixExplain = "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`"

@@ -3,7 +3,7 @@ package why
 import (
 	"encoding/json"
 
-	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/health/enforcement"
 )
 
 const fixEnforcement = "give the pod a proxy that enforces it, or change the policy; see docs/reference/enforcement.md"

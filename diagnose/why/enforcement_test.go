@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 func noticeOf(r *enforcement.Restriction, e dataplane.Enforcer, s enforcement.Setup) []enforcement.Notice {

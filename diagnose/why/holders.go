@@ -5,10 +5,10 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/dataplane"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/sync/hub"
 )
 

@@ -1,5 +1,5 @@
 // Package dataplane recognizes which kind of proxy a pod runs, and whether the pod asked for one. The table in
-// policy/enforcement says what each kind enforces.
+// health/enforcement says what each kind enforces.
 package dataplane
 
 // Enforcer is what stands between a workload and the network. The values appear in JSON.

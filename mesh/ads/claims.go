@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // Several destinations can have the same address and port. Each of them then has a claim to it, and this file decides

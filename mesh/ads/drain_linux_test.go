@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/mesh/inject/drain"
 	"github.com/chancery-project/chancery/test/process"

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 

@@ -18,7 +18,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // This file makes a proxy serve as Kuma's egress. Mesh clients connect to it with mTLS, and name a backend of an

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"

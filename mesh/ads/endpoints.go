@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // usablePort returns a port with only the endpoints that kube-proxy would use for a connection to an address of the

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/policy"

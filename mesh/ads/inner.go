@@ -14,7 +14,7 @@ import (
 	internalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/internal_upstream/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // Envoy selects a filter chain before it can wait for anything, so an on-demand proxy handles HTTP and protocol

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/health"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )

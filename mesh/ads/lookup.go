@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // probePort is where an injected pod answers the kubelet's probes. Like ReadyPort, it is never captured.

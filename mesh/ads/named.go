@@ -24,8 +24,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // A listener for each port recognizes destinations by the Host of a request or by the TLS server name. The proxy resolves

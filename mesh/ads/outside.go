@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // This file sorts the destinations outside the mesh that have no address of their own, such as the hosts and subnets of

@@ -9,9 +9,9 @@ import (
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // This file decides whether an open connection to the outside is still allowed; outside_closing.go closes it if not. A

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 func TestAnOutsideAddressYieldsToEveryService(t *testing.T) {

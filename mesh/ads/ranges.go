@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // Envoy remembers every cluster name that it has requested, so an application that dials many internet addresses would

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 func TestPublicRanges(t *testing.T) {

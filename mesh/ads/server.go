@@ -20,12 +20,12 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/sds/xds"

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/sds/xds"
 	"github.com/chancery-project/chancery/trust/hostname"

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/gateway"

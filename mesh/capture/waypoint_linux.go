@@ -8,7 +8,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // ztunnel sets this mark on its sockets, which takes the capability NET_RAW or NET_ADMIN. The other bits of a mark

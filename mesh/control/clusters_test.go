@@ -7,8 +7,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 )

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
@@ -24,7 +25,6 @@ import (
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/percluster"
 	"github.com/chancery-project/chancery/trust"
 )

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // This file finds the clients whose proxies do not enforce the mesh's outbound restrictions.

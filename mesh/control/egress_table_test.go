@@ -9,9 +9,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/destinationrule"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/mesh/registry"

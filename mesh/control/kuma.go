@@ -12,12 +12,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // kumaState is what the Controller has published for Kuma's objects.

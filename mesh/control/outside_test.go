@@ -10,8 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/diagnose/why"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/destinationrule"
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"

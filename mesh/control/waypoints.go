@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds"

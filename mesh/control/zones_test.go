@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 func TestHintsAndZonesArePublished(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 
 	networking "istio.io/api/networking/v1alpha3"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 )

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // This file decides on open connections, whose reports lack some attributes. It evaluates views: copies of the policy

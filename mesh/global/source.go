@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // Source holds the accepted exports of one cluster. It is safe for concurrent use.

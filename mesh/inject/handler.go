@@ -13,7 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // Path is the URL path that the API server calls.

@@ -9,9 +9,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/names"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/mesh/inject/probe"
 	"github.com/chancery-project/chancery/trust/tlsprobe"

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // Kuma's permissions select clients by a source, which is a set of tags. This file translates a source into selectors

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // compileIn compiles the objects of z0 and z1, in that order, for the proxies of a cluster or, with "", of all.

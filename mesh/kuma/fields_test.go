@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/test/fields"
 )
 

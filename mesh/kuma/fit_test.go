@@ -3,7 +3,7 @@ package kuma
 import (
 	"testing"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 func TestLabelsOfTheEgress(t *testing.T) {

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/registry"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // backends yields each external service with the destination of its kuma.io/service.

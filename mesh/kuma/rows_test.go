@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // everyone is the pattern of all SPIFFE IDs, also those of other trust domains.

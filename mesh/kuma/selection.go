@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 const (

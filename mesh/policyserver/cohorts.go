@@ -2,9 +2,9 @@ package policyserver
 
 import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/podwatch"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // cohortList lists the workloads behind the counts in statuses, by cohort: a group of workloads on which every policy

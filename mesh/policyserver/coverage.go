@@ -9,12 +9,12 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/mesh/linkerd/pods"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/sync/hub"
 )
 

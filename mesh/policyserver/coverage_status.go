@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // coveredStatus is an object's status with its enforcers. It is the JSON in chancery.v1.PolicyStatus.

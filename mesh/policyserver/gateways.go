@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/gateway"
 )
 

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/durable"
@@ -19,7 +20,6 @@ import (
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/istio/meshconfig"
 	"github.com/chancery-project/chancery/trust"
 )

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 const sourceRevocations = "revocations"

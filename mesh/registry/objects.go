@@ -14,9 +14,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )

@@ -11,8 +11,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // This file reads the ServiceEntries for hosts and addresses outside the mesh. Such an entry only grants access, so one

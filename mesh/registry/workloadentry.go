@@ -9,7 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/json"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )

@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/mesh/meshtable"
 	"github.com/chancery-project/chancery/rotate/evidence"
-	"github.com/chancery-project/chancery/sync/meshtable"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -3,8 +3,8 @@ package hub
 import (
 	"time"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // SetIstioCRLs sets the function that reports which of a cluster's Istio proxies have CRLs published for them. Without

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/mesh"
-	"github.com/chancery-project/chancery/sync/meshtable"
+	"github.com/chancery-project/chancery/mesh"
+	"github.com/chancery-project/chancery/mesh/meshtable"
 )
 
 // Rate limit, per second, for the requests that change only an agent's interest: the mesh topics that it subscribes to.

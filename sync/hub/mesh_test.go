@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
+	"github.com/chancery-project/chancery/mesh/meshtable"
 	"github.com/chancery-project/chancery/rotate/evidence"
-	"github.com/chancery-project/chancery/sync/meshtable"
 )
 
 func addressTopics(n int) (all [][]byte) {

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/rotate/evidence"

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/net/proxy"
 	"golang.org/x/sys/unix"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/test/process"
 )
 

@@ -23,8 +23,8 @@ const (
 
 // direct lists the files that connect without a network.Dialer.
 var direct = map[string]string{
-	"cmd/chancery/proxy/certificates.go": localSocket,
-	"cmd/chancery/proxy/drain.go":        ownHost,
+	"mesh/cmd/proxy/certificates.go": localSocket,
+	"mesh/cmd/proxy/drain.go":        ownHost,
 	"cmd/chancery/svid/command.go":       localSocket,
 	"api/delivery/volume.go":             localSocket,
 	"agent/csi/report.go":                localSocket,

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"

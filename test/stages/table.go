@@ -17,8 +17,8 @@ var (
 		"mesh/policyserver/watch", "mesh/registry", "test/agreement",
 		// These need tools or a cluster, are slow, or only describe and report.
 		"-trust/tlsprobe", "-trust/verifiers", "-ca/advice", "-ca/backup", "-ca/retention", "-ca/rows",
-		"-ca/store/backends", "-policy/enforcement", "-policy/linkerd", "-policy/manifests", "-policy/percluster",
-		"-policy/re2", "-policy/wasm/...", "-sds/svid*", "-rotate/forecast", "-sync/meshtable", "-csr/clusters",
+		"-ca/store/backends", "-health/enforcement", "-policy/linkerd", "-policy/manifests", "-policy/percluster",
+		"-policy/re2", "-policy/wasm/...", "-sds/svid*", "-rotate/forecast", "-mesh/meshtable", "-csr/clusters",
 		"-csr/dnsnames",
 	}
 
@@ -33,7 +33,7 @@ var (
 		"ca/audit", "ca/authority", "ca/statusrecord", "ca/replica", "ca/revocation",
 		"csr", "csr/admission", "sync/hub", "sync/client", "rotate/evidence",
 		"rotate", "rotate/controller", "sds", "sds/consumers", "mesh/ecds",
-		"agent", "kube/podwatch", "sync/meshtable", "bundle/distribute",
+		"agent", "kube/podwatch", "mesh/meshtable", "bundle/distribute",
 		"internal/limits", "internal/notify", "internal/task", "sds/xds", "sync/handover", "ca/closures",
 	}
 

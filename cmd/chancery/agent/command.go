@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/agent"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/process"

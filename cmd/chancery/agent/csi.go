@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/agent/csi"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/svid"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/mesh/capture"

@@ -7,8 +7,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/agent"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // printBanner suggests commands that can be pasted into a shell, in order. None exports a key, because the rotation

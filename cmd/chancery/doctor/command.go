@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	adminstatus "github.com/chancery-project/chancery/admin/status"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // Command returns `chancery doctor`.

@@ -13,17 +13,17 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/rotate"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // invitation is what a cluster needs to join, and the output of -o json.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust/pki"

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 func TestUnconfirmedTaintIsIncomplete(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/text"

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/issuelogtest"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // TestAuditFindsCertificatesThatNoLogHas checks that the audit reports a served certificate whose serial is unknown,

@@ -14,15 +14,15 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/machine"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/server/adminapi/operator"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // eventNames are the values of --event.

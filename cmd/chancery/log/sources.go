@@ -8,16 +8,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/server/adminapi/operator"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // sources are the logs that a command reads: directories, else the log in a config, else those of running servers.

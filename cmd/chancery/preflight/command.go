@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/deploy/bootstrap"
 	"github.com/chancery-project/chancery/deploy/preflight"
 	"github.com/chancery-project/chancery/internal/process"

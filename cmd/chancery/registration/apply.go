@@ -9,13 +9,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/machine/regfile"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // applyFlags holds the flags of `registration apply`.

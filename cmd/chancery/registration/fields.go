@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // fields holds the flags that describe a registration.

@@ -13,19 +13,19 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/admin/cli"
 	adminstatus "github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // Command returns `chancery replica`.

@@ -12,14 +12,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/distribute"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica or a connected agent has " +

@@ -9,12 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // RestoreCommand returns `chancery restore`.

@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // callTimeout bounds an admin call. A change writes to the store, and is retried after a conflict.

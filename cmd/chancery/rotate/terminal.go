@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/internal/collect"
 )
 

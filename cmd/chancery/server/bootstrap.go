@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/deploy/bootstrap"
 	"github.com/chancery-project/chancery/kube/dependents"
 	"github.com/chancery-project/chancery/server"

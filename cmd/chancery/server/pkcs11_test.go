@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/ca/keys/keystest"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 func TestSoftHSMRejectedPINPreventsRestarts(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/ca/backup"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/document"
@@ -23,7 +24,6 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server"

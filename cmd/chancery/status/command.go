@@ -15,11 +15,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/status"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // ExitCodes describes the exit codes in the help of status and doctor.

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/ca/retention/usage"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
 )

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/admin/status"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
 )

@@ -15,14 +15,14 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/server/adminflags"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/api/delivery"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/collect"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/sds/svidfiles"
 	"github.com/chancery-project/chancery/trust/tlsprobe"

@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/client"
-	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/explain"
+	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // requestFlags are the flags that describe an HTTP request.

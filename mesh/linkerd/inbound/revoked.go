@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/linkerd"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	pb "github.com/linkerd/linkerd2-proxy-api/go/inbound"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )

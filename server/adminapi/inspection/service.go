@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/podauth"
-	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/server/adminapi/agenthealth"
 	"github.com/chancery-project/chancery/sync/hub"

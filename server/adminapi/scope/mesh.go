@@ -11,9 +11,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // hasNamespace reports whether the scope has all of a namespace's accounts.

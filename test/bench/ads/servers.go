@@ -20,7 +20,7 @@ import (
 	xds "github.com/envoyproxy/go-control-plane/pkg/server/v3"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/bench/parts"

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh"
 )
 
 // calls returns one of the Services that a pod calls. They are spread evenly, so the pods of a node share few.

@@ -47,7 +47,7 @@ func TestAbsentKindsShareTheirRequests(t *testing.T) {
 	for offset := range 15 {
 		synctest.Test(t, func(t *testing.T) {
 			server := new(crdServer)
-			view, err := NewView(&rest.Config{Host: "http://api.test"}, &http.Client{Transport: server})
+			api, err := NewAPI(&rest.Config{Host: "http://api.test"}, &http.Client{Transport: server})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -59,7 +59,7 @@ func TestAbsentKindsShareTheirRequests(t *testing.T) {
 				k.OnAbsent = func() {}
 				k.WrapRun = func(ctx context.Context, _ *Watch) { <-ctx.Done() }
 				k.Logger = slog.New(slog.DiscardHandler)
-				view.WatchKind(JSONKind[metav1.PartialObjectMetadata]("a.test", "Thing", fmt.Sprint("things", i), "v2", "v1"),
+				api.WatchKind(JSONKind[metav1.PartialObjectMetadata]("a.test", "Thing", fmt.Sprint("things", i), "v2", "v1"),
 					k, func() *Watch { return new(Watch) })
 				running.Go(func() { k.Run(ctx) })
 			}

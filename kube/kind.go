@@ -42,7 +42,7 @@ type KindWatch struct {
 	Logger *slog.Logger
 
 	// stillAbsent reports whether an absent kind is still absent, which spares its probes. It uses a request that all
-	// kinds of a View share. Optional.
+	// kinds of an API share. Optional.
 	stillAbsent func(context.Context) bool
 
 	mu     sync.Mutex // guards the rest

@@ -53,7 +53,7 @@ func (s *namespaceServer) RoundTrip(q *http.Request) (*http.Response, error) {
 func TestReadersShareAWatchAndKnowItsHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(namespaceServer)
-		view, err := NewView(&rest.Config{Host: "http://api.test"}, &http.Client{Transport: server})
+		api, err := NewAPI(&rest.Config{Host: "http://api.test"}, &http.Client{Transport: server})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestReadersShareAWatchAndKnowItsHealth(t *testing.T) {
 		watches := map[string]*Watch{}
 		join := func(reader string) (leave func()) {
 			put := func(name string) { seen.Store(name, reader) }
-			w := view.Watch(Namespaces, Reader[string]{
+			w := api.Watch(Namespaces, Reader[string]{
 				Parse: func(o runtime.Object) string { return reader + " " + o.(*corev1.Namespace).Name },
 				Put:   put, Replace: func(all []string) { put(strings.Join(all, ",")) },
 			}.Attach(&Watch{

@@ -66,7 +66,7 @@ func (r *Registry) resolution() time.Duration {
 }
 
 // snapshot returns a copy of the contacts, and forgets the machines that are gone.
-func (c *contacts) snapshot(v rows.View) map[enrollment]time.Time {
+func (c *contacts) snapshot(v rows.Reader) map[enrollment]time.Time {
 	c.mu.Lock()
 	now := time.Now().UTC().Truncate(time.Second)
 	for e, at := range c.last {
@@ -90,7 +90,7 @@ func (c *contacts) snapshot(v rows.View) map[enrollment]time.Time {
 // lagOf returns how far the stored contact of a machine is behind this replica's. recovered is when the CA was last
 // recovered. The first contact after that has the largest possible lag, because storing it tells all replicas that the
 // machine has returned.
-func lagOf(v rows.View, e enrollment, contact, recovered time.Time) time.Duration {
+func lagOf(v rows.Reader, e enrollment, contact, recovered time.Time) time.Duration {
 	stored, ok := rows.Seen(v, e.name, e.uid)
 	if !ok {
 		return 0
@@ -107,7 +107,7 @@ func lagOf(v rows.View, e enrollment, contact, recovered time.Time) time.Duratio
 // shard, and from then on they fall due together. Those that lag by less than a third of the resolution are left out,
 // so that a returning machine costs one row.
 func dueBatches(
-	v rows.View, all map[enrollment]time.Time, resolution time.Duration, recovered time.Time,
+	v rows.Reader, all map[enrollment]time.Time, resolution time.Duration, recovered time.Time,
 ) (due [][]enrollment) {
 	type batch struct {
 		machines []enrollment

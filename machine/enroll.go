@@ -41,7 +41,7 @@ type candidate struct {
 
 	// check returns a denial if the stored rows do not allow the credential. Otherwise it reports whether the
 	// credential has been used.
-	check func(v rows.View, now time.Time) (used bool, denial *csr.Denial)
+	check func(v rows.Reader, now time.Time) (used bool, denial *csr.Denial)
 	// spend records the use of the credential.
 	spend func(tx *rows.Tx, now time.Time)
 }
@@ -50,7 +50,7 @@ type candidate struct {
 var errRetried = errors.New("already enrolled")
 
 // admit returns nil if the stored rows let the candidate enroll, and otherwise errRetried or a *csr.Denial.
-func (c *candidate) admit(v rows.View, now time.Time) error {
+func (c *candidate) admit(v rows.Reader, now time.Time) error {
 	used, denial := c.check(v, now)
 	existing := live(v, c.name, now)
 	sameSubject := existing != nil && existing.Method == c.machine.Method && existing.Subject == c.machine.Subject
@@ -72,7 +72,7 @@ func (c *candidate) admit(v rows.View, now time.Time) error {
 
 // admitNow calls admit with a consistent view of the table as it is now.
 func (c *candidate) admitNow(t *rows.Table) (err error) {
-	t.Read(func(v rows.View) { err = c.admit(v, time.Now()) })
+	t.Read(func(v rows.Reader) { err = c.admit(v, time.Now()) })
 	return err
 }
 

@@ -96,7 +96,7 @@ func (r *Registry) blockOf(name string, m *document.Machine, blockSubject bool) 
 
 // checkEvictions refuses an evicted machine. It is recognized by its name, and also by its subject wherever it could
 // come back under another name.
-func (m *method) checkEvictions(v rows.View, name string, got proof.Result) *csr.Denial {
+func (m *method) checkEvictions(v rows.Reader, name string, got proof.Result) *csr.Denial {
 	refuse := func(evicted string, e *document.Eviction) *csr.Denial {
 		return deny(codes.PermissionDenied, csr.ReasonMachineEvicted,
 			"machine %s was evicted at %s; an admin can run `chancery machine allow %[1]s`", evicted, text.Time(e.Time))

@@ -57,7 +57,7 @@ func (r *Registry) byJoinToken(ctx context.Context, q *adminv1.EnrollRequest) (*
 	}
 	id, hash := tokenID(secret)
 	expires := time.Unix(int64(binary.BigEndian.Uint64(secret)), 0)
-	find := func(v rows.View, now time.Time) (*document.JoinToken, *csr.Denial) {
+	find := func(v rows.Reader, now time.Time) (*document.JoinToken, *csr.Denial) {
 		if !now.Before(expires) {
 			return spentBy(v, id, q.GetKey(), expires)
 		}
@@ -81,7 +81,7 @@ func (r *Registry) byJoinToken(ctx context.Context, q *adminv1.EnrollRequest) (*
 		machine: document.Machine{
 			Path: t.Path, Selectors: t.Selectors, Group: t.Group, Method: methodJoinToken, Subject: id,
 		},
-		check: func(v rows.View, now time.Time) (bool, *csr.Denial) {
+		check: func(v rows.Reader, now time.Time) (bool, *csr.Denial) {
 			t, denial := find(v, now)
 			return t != nil && !t.Used.IsZero(), denial
 		},
@@ -95,7 +95,7 @@ func (r *Registry) byJoinToken(ctx context.Context, q *adminv1.EnrollRequest) (*
 
 // spentBy handles an expired token. If the token has enrolled this key, that machine has missed the response and is
 // retrying, so spentBy returns the token as used. Otherwise it refuses the token.
-func spentBy(v rows.View, id string, key []byte, expires time.Time) (*document.JoinToken, *csr.Denial) {
+func spentBy(v rows.Reader, id string, key []byte, expires time.Time) (*document.JoinToken, *csr.Denial) {
 	for _, m := range rows.Machines.Find(v, rows.EnrolledBy(id)) {
 		if bytes.Equal(m.Value.Key, key) {
 			return &document.JoinToken{Name: m.Name, Path: m.Value.Path, Used: m.Value.Enrolled}, nil

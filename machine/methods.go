@@ -137,7 +137,7 @@ func (r *Registry) byMethod(ctx context.Context, q *adminv1.EnrollRequest) (*can
 // enrollment.
 func (m *method) allowOncePerCredential(c *candidate, got proof.Result) {
 	c.replaces = true
-	c.check = func(v rows.View, _ time.Time) (bool, *csr.Denial) {
+	c.check = func(v rows.Reader, _ time.Time) (bool, *csr.Denial) {
 		return rows.UsedTokens.Get(v, got.Use) != nil, m.checkEvictions(v, c.name, got)
 	}
 	c.spend = func(tx *rows.Tx, _ time.Time) { rows.UsedTokens.Put(tx, got.Use, new(got.Expires.UTC())) }
@@ -145,7 +145,7 @@ func (m *method) allowOncePerCredential(c *candidate, got proof.Result) {
 
 // allowOncePerInstance prevents a replay with checkInstance, because an EC2 instance's document can be reused.
 func (m *method) allowOncePerInstance(c *candidate, got proof.Result) {
-	c.check = func(v rows.View, now time.Time) (bool, *csr.Denial) {
+	c.check = func(v rows.Reader, now time.Time) (bool, *csr.Denial) {
 		retried, taken := c.checkInstance(v, now)
 		return retried, cmp.Or(m.checkEvictions(v, c.name, got), taken)
 	}
@@ -155,7 +155,7 @@ func (m *method) allowOncePerInstance(c *candidate, got proof.Result) {
 // checkInstance lets only the first enrollment of an EC2 instance succeed, across all methods. Every process on the
 // instance can read its document, so a second enrollment proves nothing. retried is set if the same key has already
 // enrolled.
-func (c *candidate) checkInstance(v rows.View, now time.Time) (retried bool, _ *csr.Denial) {
+func (c *candidate) checkInstance(v rows.Reader, now time.Time) (retried bool, _ *csr.Denial) {
 	for _, have := range rows.Machines.Find(v, rows.OfInstance(c.machine.Subject)) {
 		switch m := have.Value; {
 		case m.Expired(now):

@@ -214,7 +214,7 @@ func (r *Registry) add(ctx context.Context, share int, f func(tx *rows.Tx, now t
 }
 
 // live returns the machine that is enrolled under a name, or nil.
-func live(v rows.View, name string, now time.Time) *document.Machine {
+func live(v rows.Reader, name string, now time.Time) *document.Machine {
 	if m := rows.Machines.Get(v, name); m != nil && !m.Expired(now) {
 		return m
 	}

@@ -29,7 +29,7 @@ func (s *Server) authenticators(svids access.Authenticator) ([]access.Authentica
 	if cluster == nil || err != nil {
 		return []access.Authenticator{svids}, err
 	}
-	view, err := clusters.PodWatches(s.clusters).View(cluster.Name, cluster.Kubeconfig)
+	view, err := clusters.PodWatches(s.clusters).API(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("kubernetesAdmins: %w", err)
 	}

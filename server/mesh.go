@@ -67,7 +67,7 @@ func (s *core) openEvents(src feeds, pods podwatch.Shared) (all []*events.Record
 			continue
 		}
 		policies := src.policies.Notices(c.Name)
-		r, err := events.New(pods(c.Name).View(), func() []events.Notice {
+		r, err := events.New(pods(c.Name).API(), func() []events.Notice {
 			return slices.Concat(policies(), src.mesh.Notices(c.Name), src.naming.Notices(c.Name))
 		}, s.authority.IsLeader, s.logger.With("cluster", c.Name))
 		if err != nil {

@@ -55,7 +55,7 @@ type Authenticator struct {
 }
 
 // New returns an Authenticator for the cluster of a kubeconfig or, if that is empty, of the pod. It sends no request.
-func New(cluster *kube.View) *Authenticator {
+func New(cluster *kube.API) *Authenticator {
 	return &Authenticator{
 		reviewer: newReviewer(cluster), Now: time.Now, limit: rate.NewLimiter(lookupRate, lookupBurst),
 		known: map[string]user{},

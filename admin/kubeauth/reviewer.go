@@ -29,7 +29,7 @@ type reviewer struct {
 	requests, reviews *rest.RESTClient
 }
 
-func newReviewer(cluster *kube.View) *reviewer {
+func newReviewer(cluster *kube.API) *reviewer {
 	scheme := runtime.NewScheme()
 	scheme.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.CertificateSigningRequest{})
 	scheme.AddKnownTypes(authorizationv1.SchemeGroupVersion, &authorizationv1.SubjectAccessReview{})

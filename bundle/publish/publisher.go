@@ -94,7 +94,7 @@ func (p *Settings) Open(e Env) (*Publisher, error) {
 
 // open connects a publisher to a cluster.
 func (p *Settings) open(e Env, c WriterConfig, cluster clusters.Config) (_ *Writer, err error) {
-	c.View, err = e.PodWatch.View(cluster.Name, cluster.Kubeconfig)
+	c.View, err = e.PodWatch.API(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return nil, err
 	}

@@ -72,7 +72,7 @@ type WriterConfig struct {
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 	// View is the server's view of the cluster. If it is nil, the Writer has its own.
-	View *kube.View
+	View *kube.API
 }
 
 // Key is a key of a ConfigMap. It is left out while its value is empty.
@@ -113,7 +113,7 @@ func NewWriter(c WriterConfig) (*Writer, error) {
 	metav1.AddToGroupVersion(s, certificatesv1beta1.SchemeGroupVersion)
 	core, err := kube.Group(c.REST, c.HTTP, s, corev1.SchemeGroupVersion)
 	if err == nil && c.View == nil {
-		c.View, err = kube.NewView(c.REST, c.HTTP)
+		c.View, err = kube.NewAPI(c.REST, c.HTTP)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("creating a client: %w", err)

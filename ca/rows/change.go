@@ -40,7 +40,7 @@ type Tx struct {
 	// at most 110.
 	Share int
 
-	base   View
+	base   Reader
 	next   *document.Document
 	writes map[string]*row // nil deletes
 	tagged map[Tag][]*row  // what was written, including rows that were replaced since

@@ -149,7 +149,7 @@ type Entry[T any] struct {
 }
 
 // Get returns an entry, even an expired one, or nil.
-func (k Kind[T]) Get(v View, name string) *T {
+func (k Kind[T]) Get(v Reader, name string) *T {
 	if r := v.get(k.prefix + name); r != nil {
 		return k.decode(r)
 	}
@@ -157,7 +157,7 @@ func (k Kind[T]) Get(v View, name string) *T {
 }
 
 // Shard returns a number that is equal for entries that the store writes together.
-func (k Kind[T]) Shard(v View, name string) int {
+func (k Kind[T]) Shard(v Reader, name string) int {
 	if r := v.get(k.prefix + name); r != nil {
 		return int(r.shard)
 	}
@@ -165,13 +165,13 @@ func (k Kind[T]) Shard(v View, name string) int {
 }
 
 // Enrolled reports whether a machine has this UID and has not expired. It decodes nothing, so every stream may poll it.
-func Enrolled(v View, name, uid string, now time.Time) bool {
+func Enrolled(v Reader, name, uid string, now time.Time) bool {
 	r := v.get(Machines.prefix + name)
 	return r != nil && r.uid == uid && !r.expired(now.UnixMilli())
 }
 
 // Seen returns the stored contact of a machine, if it has this UID. It decodes nothing.
-func Seen(v View, name, uid string) (at time.Time, ok bool) {
+func Seen(v Reader, name, uid string) (at time.Time, ok bool) {
 	if r := v.get(Machines.prefix + name); r != nil && r.uid == uid {
 		return time.Unix(r.seen, 0), true
 	}
@@ -180,7 +180,7 @@ func Seen(v View, name, uid string) (at time.Time, ok bool) {
 
 // Unseen returns the names of at most limit machines whose stored contact is before a time, and the number of machines
 // with a later one. It visits every machine.
-func Unseen(v View, since time.Time, limit int) (names []string, seen int) {
+func Unseen(v Reader, since time.Time, limit int) (names []string, seen int) {
 	v.each(Machines.prefix, nil, func(r *row) {
 		if r.seen >= since.Unix() {
 			seen++
@@ -192,7 +192,7 @@ func Unseen(v View, since time.Time, limit int) (names []string, seen int) {
 }
 
 // EachMachine visits the machines that have not expired, with their stored contacts. It decodes nothing.
-func EachMachine(v View, now time.Time, visit func(name, uid string, seen time.Time, expires bool)) {
+func EachMachine(v Reader, now time.Time, visit func(name, uid string, seen time.Time, expires bool)) {
 	v.each(Machines.prefix, nil, func(r *row) {
 		if !r.expired(now.UnixMilli()) {
 			visit(r.Key[len(Machines.prefix):], r.uid, time.Unix(r.seen, 0), r.expires != 0)
@@ -201,7 +201,7 @@ func EachMachine(v View, now time.Time, visit func(name, uid string, seen time.T
 }
 
 // EachAmbiguous visits the unexpired entries whose path is ambiguous. It decodes nothing.
-func (k Kind[T]) EachAmbiguous(v View, now time.Time, visit func(name, path string)) {
+func (k Kind[T]) EachAmbiguous(v Reader, now time.Time, visit func(name, path string)) {
 	v.each(k.prefix, nil, func(r *row) {
 		if r.ambiguous != "" && !r.expired(now.UnixMilli()) {
 			visit(r.Key[len(k.prefix):], r.ambiguous)
@@ -210,12 +210,12 @@ func (k Kind[T]) EachAmbiguous(v View, now time.Time, visit func(name, path stri
 }
 
 // Find returns the entries that have any of the tags, in order.
-func (k Kind[T]) Find(v View, tags ...Tag) []Entry[T] {
+func (k Kind[T]) Find(v Reader, tags ...Tag) []Entry[T] {
 	return k.entries(k.sorted(v, tags, 0, func(*row) bool { return true }))
 }
 
 // Count returns how many entries have a tag and have not expired.
-func (k Kind[T]) Count(v View, tag Tag, now time.Time) (n int) {
+func (k Kind[T]) Count(v Reader, tag Tag, now time.Time) (n int) {
 	ms := now.UnixMilli()
 	v.each(k.prefix, []Tag{tag}, func(r *row) {
 		if !r.expired(ms) {
@@ -226,7 +226,7 @@ func (k Kind[T]) Count(v View, tag Tag, now time.Time) (n int) {
 }
 
 // Expired returns the names of at most limit entries that had expired at a time. It visits every row.
-func (k Kind[T]) Expired(v View, at time.Time, limit int) (names []string) {
+func (k Kind[T]) Expired(v Reader, at time.Time, limit int) (names []string) {
 	ms := at.UnixMilli()
 	v.each(k.prefix, nil, func(r *row) {
 		if len(names) < limit && r.expired(ms) {
@@ -241,7 +241,7 @@ const maxPage = 2 << 20
 
 // Page returns the unexpired entries that follow a page token, in order, and the token of the next page, which is empty
 // after the last one. With tags, it returns only the entries that have one of them. A size of 0 means all entries.
-func (k Kind[T]) Page(v View, token string, size int, tags ...Tag) (page []Entry[T], next string, err error) {
+func (k Kind[T]) Page(v Reader, token string, size int, tags ...Tag) (page []Entry[T], next string, err error) {
 	after := new(row)
 	now := time.Now().UnixMilli()
 	if token != "" {
@@ -274,7 +274,7 @@ func inOrder(a, b *row) int {
 
 // sorted returns in order the first most rows that keep accepts, or all of them if most is 0. It holds at most twice
 // that many at a time.
-func (k Kind[T]) sorted(v View, tags []Tag, most int, keep func(*row) bool) (all []*row) {
+func (k Kind[T]) sorted(v Reader, tags []Tag, most int, keep func(*row) bool) (all []*row) {
 	var last *row // no later row can be in the result
 	trim := func() {
 		slices.SortFunc(all, inOrder)

@@ -10,7 +10,7 @@ import (
 // limitedShare is Tx.Share under a Limit. It leaves room for other callers, and for enrollments by methods.
 const limitedShare = 80
 
-// Limit confines a caller to some entries. Under a context with a Limit, a transaction and the view from Table.For
+// Limit confines a caller to some entries. Under a context with a Limit, a transaction and the reader from Table.For
 // behave as if the others did not exist. An entry is a pointer to the type of its Kind.
 type Limit interface {
 	// HasMachine and HasGroup rule out the entries of other names without decoding them.
@@ -20,7 +20,7 @@ type Limit interface {
 	Shows(name string, entry any) bool
 	// Check returns an error unless the caller may make all writes of a transaction. all has every entry, without
 	// these writes.
-	Check(all View, writes []Write) error
+	Check(all Reader, writes []Write) error
 }
 
 // Write is one entry that a transaction changes. Before is nil for a new entry, and After for a deleted one.
@@ -43,30 +43,30 @@ func LimitOf(ctx context.Context) Limit {
 }
 
 // For returns the entries that the caller of a context may read.
-func (t *Table) For(ctx context.Context) View { return within(t, LimitOf(ctx)) }
+func (t *Table) For(ctx context.Context) Reader { return within(t, LimitOf(ctx)) }
 
-func within(v View, l Limit) View {
+func within(v Reader, l Limit) Reader {
 	if l == nil {
 		return v
 	}
 	return limited{v, l}
 }
 
-// limited is a view without the entries that a limit hides.
+// limited is a reader without the entries that a limit hides.
 type limited struct {
-	View
+	Reader
 	limit Limit
 }
 
 func (v limited) get(key string) *row {
-	if r := v.View.get(key); r != nil && v.shows(r) {
+	if r := v.Reader.get(key); r != nil && v.shows(r) {
 		return r
 	}
 	return nil
 }
 
 func (v limited) each(prefix string, tags []Tag, visit func(*row)) {
-	v.View.each(prefix, tags, func(r *row) {
+	v.Reader.each(prefix, tags, func(r *row) {
 		if v.shows(r) {
 			visit(r)
 		}

@@ -264,7 +264,7 @@ func TestRandomChangesAgreeWithAModel(t *testing.T) {
 		}
 		maps.Copy(want, writes)
 		maps.DeleteFunc(want, func(_ string, m *document.Machine) bool { return m == nil })
-		checkIndex := func(v View) {
+		checkIndex := func(v Reader) {
 			var names []string
 			for _, e := range Machines.Find(v, InGroup("1")) {
 				names = append(names, e.Name)

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// filtered is a view whose lists have only some rows.
+// filtered is a reader whose lists have only some rows.
 type filtered struct {
-	View
+	Reader
 	keep func(*row) bool
 }
 
 // each visits the rows that keep accepts. It calls keep outside of the table's lock, because it may decode every row.
 func (v filtered) each(prefix string, tags []Tag, visit func(*row)) {
 	var all []*row
-	v.View.each(prefix, tags, func(r *row) { all = append(all, r) })
+	v.Reader.each(prefix, tags, func(r *row) { all = append(all, r) })
 	for _, r := range all {
 		if v.keep(r) {
 			visit(r)
@@ -22,9 +22,9 @@ func (v filtered) each(prefix string, tags []Tag, visit func(*row)) {
 	}
 }
 
-// Where returns a view whose lists have only the entries that keep accepts. It decodes only the rows whose JSON contains
+// Where returns a reader whose lists have only the entries that keep accepts. It decodes only the rows whose JSON contains
 // a text, which may be empty.
-func (k Kind[T]) Where(v View, text string, keep func(name string, entry *T) bool) View {
+func (k Kind[T]) Where(v Reader, text string, keep func(name string, entry *T) bool) Reader {
 	wanted := []byte(text)
 	return filtered{v, func(r *row) bool {
 		return bytes.Contains(r.Value, wanted) && keep(r.Key[len(k.prefix):], k.decode(r))
@@ -33,7 +33,7 @@ func (k Kind[T]) Where(v View, text string, keep func(name string, entry *T) boo
 
 // Window returns a page of unexpired entries, selected by its position, and counts the entries before and after it. If
 // skip is beyond the end, it returns the last page. The size must be positive.
-func (k Kind[T]) Window(v View, skip, size int, tags ...Tag) (page []Entry[T], before, after int) {
+func (k Kind[T]) Window(v Reader, skip, size int, tags ...Tag) (page []Entry[T], before, after int) {
 	now := time.Now().UnixMilli()
 	total := 0
 	counted := filtered{v, func(r *row) bool {

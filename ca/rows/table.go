@@ -21,8 +21,8 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// View is a set of entries that a Kind can read: a Table, a Tx, or the argument of Table.Read.
-type View interface {
+// Reader is a set of entries that a Kind can read: a Table, a Tx, or the argument of Table.Read.
+type Reader interface {
 	// Document returns the document that the entries belong to. Callers must not change it.
 	Document() *document.Document
 
@@ -177,8 +177,8 @@ func (s *state) each(prefix string, tags []Tag, visit func(*row)) {
 	}
 }
 
-// Read calls f with one version of the entries. f must not block, use the table or keep the view.
-func (t *Table) Read(f func(View)) {
+// Read calls f with one version of the entries. f must not block, use the table or keep the reader.
+func (t *Table) Read(f func(Reader)) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	f(&t.state)

@@ -44,7 +44,7 @@ func newCluster(config Cluster, services bool, changed func(), logger *slog.Logg
 		services: map[string]map[string]*object{},
 	}
 	watch := func(k *kube.Kind, update func(objects []runtime.Object, deleted, all bool)) *kube.Watch {
-		return config.Pods.View().Watch(k, &kube.Watch{
+		return config.Pods.API().Watch(k, &kube.Watch{
 			Logger: logger, Trim: trim, Hint: hint,
 			Put:     func(o runtime.Object) { update([]runtime.Object{o}, false, false) },
 			Drop:    func(o runtime.Object) { update([]runtime.Object{o}, true, false) },

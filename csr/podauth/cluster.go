@@ -285,7 +285,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 		go c.pods.watch.Run(ctx)
 		go c.announceOutages(ctx)
 		go c.announceConditions(ctx)
-		go c.pods.shared.View().Watch(kube.Nodes, c.pods.nodeWatch).Run(ctx)
+		go c.pods.shared.API().Watch(kube.Nodes, c.pods.nodeWatch).Run(ctx)
 	}
 	if c.client != nil && c.client.ownToken != "" && c.mode == Never {
 		go c.checkOwnToken(ctx, c.client.ownToken)

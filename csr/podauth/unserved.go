@@ -99,7 +99,7 @@ func (c *Cluster) WatchInjection() {
 		Replace: func(all []namespace) { update(true, all...) },
 	}.Attach(&kube.Watch{Logger: c.log})
 	c.optedIn = n
-	c.watches = append(c.watches, c.pods.shared.View().Watch(kube.Namespaces, watch))
+	c.watches = append(c.watches, c.pods.shared.API().Watch(kube.Namespaces, watch))
 }
 
 // lastWritten returns a time by which a label or a data key of an object had its current value, or the zero time. It

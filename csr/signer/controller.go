@@ -38,7 +38,7 @@ const leaderPoll = time.Second
 
 // ControllerConfig configures a Controller.
 type ControllerConfig struct {
-	Cluster *kube.View
+	Cluster *kube.API
 	// PodSigner and NamedSigner are the signer names for PodCertificateRequests and CertificateSigningRequests. An
 	// empty name disables that kind.
 	PodSigner, NamedSigner string

@@ -54,7 +54,7 @@ func (p *Settings) Open(e Env) (*Service, error) {
 	signer := NewSigner(SignerConfig{
 		Env: e, Cluster: p.cluster.Name, PodLifetime: p.lifetime, Requesters: p.requesters, Root: p.root,
 	})
-	cluster, err := e.PodWatch.View(p.cluster.Name, p.cluster.Kubeconfig)
+	cluster, err := e.PodWatch.API(p.cluster.Name, p.cluster.Kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("signing: %w", err)
 	}

@@ -1,7 +1,7 @@
 // Package quota decides what fits into a namespace's limit. What one namespace uses never affects another.
 //
 // A component supplies the cost of its objects, and closes those that do not fit. It must not simply leave them out,
-// because a missing object may be a denial. A Quota holds the sum of each namespace. A Ledger also holds the objects,
+// because a missing object may be a denial. A Quota holds the sum of each namespace. An Admission also holds the objects,
 // so that an older one can displace newer ones.
 package quota
 
@@ -43,7 +43,7 @@ func (q *Quota[K]) Fits(namespace K, more Cost) bool {
 }
 
 // Add charges a cost even if it does not fit, and reports whether the namespace is still within the limit. For objects
-// that are added oldest first, it therefore decides as a Ledger does.
+// that are added oldest first, it therefore decides as an Admission does.
 func (q *Quota[K]) Add(namespace K, c Cost) (within bool) {
 	return q.update(namespace, func(used Cost) Cost { return used.Plus(c) }).Within(q.Limit)
 }

@@ -19,8 +19,8 @@ var limit = Cost{Count: 6, Bytes: 100}
 
 func byAge(x, y *object) int { return cmp.Or(x.created-y.created, x.name-y.name) }
 
-func newLedger() *Ledger[object] {
-	return &Ledger[object]{Limit: limit, ByAge: byAge, Cost: func(o *object) Cost { return o.cost }}
+func newAdmission() *Admission[object] {
+	return &Admission[object]{Limit: limit, ByAge: byAge, Cost: func(o *object) Cost { return o.cost }}
 }
 
 // randomCost is sometimes nothing, and sometimes more than the whole limit.
@@ -29,11 +29,11 @@ func randomCost(random *rand.Rand) Cost {
 }
 
 // histories creates, updates, recreates and deletes random objects. It calls check after each change, with the objects
-// that exist and those that the ledger has reported as admitted.
-func histories(t *testing.T, check func(l *Ledger[object], live []*object, reported map[*object]bool) bool) {
+// that exist and those that the admission has reported as admitted.
+func histories(t *testing.T, check func(l *Admission[object], live []*object, reported map[*object]bool) bool) {
 	for seed := range uint64(100) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		l := newLedger()
+		l := newAdmission()
 		live := map[int]*object{}
 		reported := map[*object]bool{}
 		sum := Cost{}
@@ -75,9 +75,9 @@ func histories(t *testing.T, check func(l *Ledger[object], live []*object, repor
 	}
 }
 
-func TestLedgerAdmitsTheOldestThatFit(t *testing.T) {
+func TestAdmissionAdmitsTheOldestThatFit(t *testing.T) {
 	over := 0
-	histories(t, func(l *Ledger[object], live []*object, _ map[*object]bool) bool {
+	histories(t, func(l *Admission[object], live []*object, _ map[*object]bool) bool {
 		n := 0
 		count := 0
 		bytes := 0
@@ -97,8 +97,8 @@ func TestLedgerAdmitsTheOldestThatFit(t *testing.T) {
 	}
 }
 
-func TestLedgerReportsExactlyWhoChangedSides(t *testing.T) {
-	histories(t, func(l *Ledger[object], live []*object, reported map[*object]bool) bool {
+func TestAdmissionReportsExactlyWhoChangedSides(t *testing.T) {
+	histories(t, func(l *Admission[object], live []*object, reported map[*object]bool) bool {
 		return len(reported) == len(l.Admitted()) &&
 			!slices.ContainsFunc(live, func(o *object) bool { return reported[o] != l.Admits(o) })
 	})
@@ -106,8 +106,8 @@ func TestLedgerReportsExactlyWhoChangedSides(t *testing.T) {
 
 func TestOrderOfEventsDoesNotMatter(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
-	histories(t, func(l *Ledger[object], live []*object, _ map[*object]bool) bool {
-		listed := newLedger()
+	histories(t, func(l *Admission[object], live []*object, _ map[*object]bool) bool {
+		listed := newAdmission()
 		sums := Quota[string]{Limit: limit}
 		for _, i := range random.Perm(len(live)) {
 			listed.Replace(nil, live[i], func(*object, bool) {})
@@ -175,7 +175,7 @@ func TestConcurrentCallersCannotExceedTheLimit(t *testing.T) {
 // BenchmarkUpdate changes one of as many pods as a namespace may have.
 func BenchmarkUpdate(b *testing.B) {
 	const pods = 25_000
-	l := newLedger()
+	l := newAdmission()
 	all := make([][2]*object, pods)
 	l.Limit = Cost{Count: pods}
 	for i := range all {

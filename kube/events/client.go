@@ -22,7 +22,7 @@ const requestTimeout = 10 * time.Second
 // client creates Events in an API server.
 type client struct{ core rest.Interface }
 
-func newClient(cluster *kube.View) (*client, error) {
+func newClient(cluster *kube.API) (*client, error) {
 	cfg, httpClient := cluster.Client()
 	cfg.ContentType = runtime.ContentTypeJSON
 	cfg.AcceptContentTypes = runtime.ContentTypeJSON

@@ -85,7 +85,7 @@ type Recorder struct {
 
 // New returns a Recorder, which contacts the API server only in Run. notices returns all current problems, and is
 // called only while this replica is the leader.
-func New(cluster *kube.View, notices func() []Notice, leader func() bool, log *slog.Logger) (*Recorder, error) {
+func New(cluster *kube.API, notices func() []Notice, leader func() bool, log *slog.Logger) (*Recorder, error) {
 	c, err := newClient(cluster)
 	if err != nil {
 		return nil, err

@@ -18,7 +18,7 @@ import (
 // Client reads the pods of one API server.
 type Client struct {
 	brief, detailed, whole decoder // for briefPod, detailedPod and corev1.Pod
-	view                   *kube.View
+	api                    *kube.API
 }
 
 // decoder is a client that decodes the events of a watch into one type.
@@ -43,7 +43,7 @@ func NewClient(cfg *rest.Config, transport *http.Client) (c Client, err error) {
 			return Client{}, err
 		}
 	}
-	c.view, err = kube.NewView(cfg, transport)
+	c.api, err = kube.NewAPI(cfg, transport)
 	return c, err
 }
 

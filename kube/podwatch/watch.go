@@ -110,14 +110,14 @@ func (s Shared) Open(cluster, kubeconfig string, log *slog.Logger) (*Watch, erro
 	return NewPrivate(client, log.With("cluster", cluster)), err
 }
 
-// View returns the view through which the owners of the watch read the cluster's other kinds.
-func (w *Watch) View() *kube.View { return w.config.Client.view }
+// API returns the client through which the owners of the watch read the cluster's other kinds.
+func (w *Watch) API() *kube.API { return w.config.Client.api }
 
-// View returns the view of the cluster's shared watch or, if there is none, a new one. It is for a reader that needs no
+// API returns the client of the cluster's shared watch or, if there is none, a new one. It is for a reader that needs no
 // pods. s may be nil.
-func (s Shared) View(cluster, kubeconfig string) (*kube.View, error) {
+func (s Shared) API(cluster, kubeconfig string) (*kube.API, error) {
 	if s != nil && s(cluster) != nil {
-		return s(cluster).View(), nil
+		return s(cluster).API(), nil
 	}
 	return kube.Connect(kubeconfig)
 }

@@ -35,7 +35,7 @@ type Bundle struct {
 }
 
 // NewBundle returns the Bundle of a configuration, without contacting the API server.
-func NewBundle(cluster *kube.View, of Configuration) *Bundle {
+func NewBundle(cluster *kube.API, of Configuration) *Bundle {
 	scheme := runtime.NewScheme()
 	utilruntime.Must(admissionv1.AddToScheme(scheme))
 	return &Bundle{cluster.Group(scheme, admissionv1.SchemeGroupVersion), of}

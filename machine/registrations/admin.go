@@ -94,7 +94,7 @@ func (g *Registry) DeleteRegistration(
 
 // lostPlace warns if a deleted registration leaves its SPIFFE ID to a newer one. That happens when an admin changes a
 // registration by creating another and deleting the first, which loses its place in the order.
-func lostPlace(v rows.View, deleted *document.Registration) []string {
+func lostPlace(v rows.Reader, deleted *document.Registration) []string {
 	for _, e := range rows.Registrations.Find(v, rows.TargetOf(deleted)) {
 		if e.Value.Path == deleted.Path && e.Value.Created.After(deleted.Created) {
 			return []string{fmt.Sprintf("registration %s also gives %s, but is newer, so a process with several "+

@@ -59,7 +59,7 @@ func (g *Registry) ListRegistrations(
 }
 
 // filter returns the part of a view that has a request's SPIFFE ID and search words.
-func (g *Registry) filter(v rows.View, q *adminv1.ListRegistrationsRequest) (rows.View, error) {
+func (g *Registry) filter(v rows.Reader, q *adminv1.ListRegistrationsRequest) (rows.Reader, error) {
 	if q.GetSpiffeId() == "" && q.GetSearch() == "" {
 		return v, nil
 	}

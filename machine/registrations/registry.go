@@ -151,7 +151,7 @@ func (g *Registry) waiterFor(machine string, m *document.Machine) *waiter {
 }
 
 // find returns the registrations with a tag. g.mu is held.
-func (g *Registry) find(v rows.View, tag rows.Tag) (all []listed) {
+func (g *Registry) find(v rows.Reader, tag rows.Tag) (all []listed) {
 	for _, e := range rows.Registrations.Find(v, tag) {
 		r := e.Value
 		all = append(all, listed{&chanceryv1.Registration{
@@ -168,7 +168,7 @@ func (g *Registry) Advanced() <-chan struct{} { return g.advanced.Next() }
 // Of returns a machine's registrations, and a channel that is closed when they may have changed. The oldest is first,
 // so that a new registration never changes a workload's default SVID.
 func (g *Registry) Of(machine, uid string) (list *chanceryv1.MachineRegistrations, changed <-chan struct{}) {
-	g.config.Rows.Read(func(v rows.View) {
+	g.config.Rows.Read(func(v rows.Reader) {
 		list = &chanceryv1.MachineRegistrations{Version: v.Document().Version}
 		m := rows.Machines.Get(v, machine)
 		if m == nil || m.UID != uid {

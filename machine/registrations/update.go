@@ -52,7 +52,7 @@ func (g *Registry) UpdateRegistration(
 }
 
 // get returns a registration, or the rejection for an unknown ID.
-func get(v rows.View, id string) (*document.Registration, error) {
+func get(v rows.Reader, id string) (*document.Registration, error) {
 	r := rows.Registrations.Get(v, id)
 	if r == nil {
 		return nil, access.Reject(ReasonUnknown,

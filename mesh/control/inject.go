@@ -100,7 +100,7 @@ func (in *injection) open(env webhook.Env, pods podwatch.Shared) (*webhook.Serve
 func (in *injection) openFor(
 	env webhook.Env, pods podwatch.Shared, cluster clusters.Config, path string,
 ) (*webhook.Server, error) {
-	view, err := pods.View(cluster.Name, cluster.Kubeconfig)
+	view, err := pods.API(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return nil, err
 	}

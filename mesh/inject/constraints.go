@@ -37,7 +37,7 @@ type constraintReader struct {
 
 // ReadConstraints makes the injected containers fit each namespace's LimitRanges and ResourceQuotas. Call it before
 // serving.
-func (in *Injector) ReadConstraints(cluster *kube.View) {
+func (in *Injector) ReadConstraints(cluster *kube.API) {
 	scheme := runtime.NewScheme()
 	utilruntime.Must(corev1.AddToScheme(scheme))
 	in.reader = &constraintReader{cluster.Group(scheme, corev1.SchemeGroupVersion), rate.NewLimiter(readRate, readRate)}

@@ -47,7 +47,7 @@ type Redirector struct {
 
 // NewRedirector returns the handler for a cluster, given the namespace of Linkerd's control plane and the variables
 // that each proxy gets.
-func NewRedirector(cluster *kube.View, namespace string, env map[string]string) *Redirector {
+func NewRedirector(cluster *kube.API, namespace string, env map[string]string) *Redirector {
 	list := cluster.Watch(kube.ConfigMaps, &kube.Watch{Fields: "metadata.name=" + names.LinkerdConfigMap})
 	return &Redirector{env, func(ctx context.Context) (roots string, err error) {
 		_, err = list.Each(ctx, namespace, func(o runtime.Object) { roots = o.(*corev1.ConfigMap).Data[names.LinkerdKey] })

@@ -167,7 +167,7 @@ func (d *Controller) addClusters(ctx context.Context, only string, in *CheckInpu
 }
 
 func (d *Controller) addCluster(ctx context.Context, name, kubeconfig string, in *CheckInput) error {
-	view, err := d.env.PodWatch.View(name, kubeconfig)
+	view, err := d.env.PodWatch.API(name, kubeconfig)
 	if err != nil {
 		return err
 	}

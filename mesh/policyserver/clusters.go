@@ -34,7 +34,7 @@ type reader struct {
 // openClusters creates a reader for each cluster, without contacting any.
 func (d *Controller) openClusters() error {
 	for i, c := range d.settings.clusters {
-		view, err := d.env.PodWatch.View(c.name, c.kubeconfig)
+		view, err := d.env.PodWatch.API(c.name, c.kubeconfig)
 		if err != nil {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
 		}

@@ -58,7 +58,7 @@ func (d *Controller) configures(cluster, group string) bool {
 }
 
 // watchIgnored prepares a watch of each unimplemented kind that is meant for the proxies that this server configures.
-func (d *Controller) watchIgnored(cluster string, view *kube.View) {
+func (d *Controller) watchIgnored(cluster string, view *kube.API) {
 	for _, kind := range unenforced.Kinds {
 		implemented := kind.Kind == registry.Sidecars.Kind && d.env.MeshFiles.Sidecars
 		if kind.Resource == "" || implemented || !d.configures(cluster, kind.Group) {

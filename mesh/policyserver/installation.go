@@ -55,7 +55,7 @@ func (d *Controller) openInstallation() error {
 	if cluster.Name == "" {
 		return nil
 	}
-	view, err := d.env.PodWatch.View(cluster.Name, cluster.Kubeconfig)
+	view, err := d.env.PodWatch.API(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return fmt.Errorf("linkerd: watching %s in cluster %s: %w", linkerdConfigMap, cluster.Name, err)
 	}

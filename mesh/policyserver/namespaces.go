@@ -28,7 +28,7 @@ func namespacesOf(cluster string) string { return sourceOf(cluster) + " (namespa
 // openNamespaces prepares the watches, without contacting any cluster.
 func (d *Controller) openNamespaces() error {
 	for _, c := range d.linkerdClusters() {
-		view, err := d.env.PodWatch.View(c.name, c.kubeconfig)
+		view, err := d.env.PodWatch.API(c.name, c.kubeconfig)
 		if err != nil {
 			return fmt.Errorf("linkerd: watching the namespaces of cluster %s: %w", c.name, err)
 		}

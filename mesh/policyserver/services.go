@@ -29,7 +29,7 @@ func (d *Controller) ServeOutbound(
 	}
 	cluster := d.env.Proxies
 	index := new(outbound.Index)
-	view, err := d.env.PodWatch.View(cluster.Name, cluster.Kubeconfig)
+	view, err := d.env.PodWatch.API(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return fmt.Errorf("linkerd: watching the services of cluster %s: %w", cluster.Name, err)
 	}

@@ -26,7 +26,7 @@ import (
 const WebhookPath = "/validate"
 
 // newBundle returns the webhook.Bundle of the named configuration, without contacting the API server.
-func newBundle(cluster *kube.View, name string) *webhook.Bundle {
+func newBundle(cluster *kube.API, name string) *webhook.Bundle {
 	return webhook.NewBundle(cluster, webhook.Configuration{
 		Kind: "ValidatingWebhookConfiguration", Name: name,
 		Manifest: "deploy/kubernetes/policy/webhook.yaml", RBAC: "deploy/kubernetes/policy/rbac.yaml",
@@ -40,7 +40,7 @@ func (d *Controller) openHook() error {
 	if c == nil {
 		return nil
 	}
-	view, err := d.env.PodWatch.View(d.hookCluster().name, d.hookCluster().kubeconfig)
+	view, err := d.env.PodWatch.API(d.hookCluster().name, d.hookCluster().kubeconfig)
 	if err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
@@ -70,7 +70,7 @@ func (d *Controller) openHook() error {
 }
 
 // openRedirect adds the webhook that points Linkerd's proxies at the servers.
-func (d *Controller) openRedirect(view *kube.View) {
+func (d *Controller) openRedirect(view *kube.API) {
 	if d.env.Linkerd == nil || len(d.env.Linkerd.ProxyEnv) == 0 {
 		return
 	}

@@ -27,8 +27,8 @@ type gate struct {
 func (g *gate) ledger(all map[string]*ledger, namespace string) *ledger {
 	if all[namespace] == nil {
 		all[namespace] = &ledger{
-			Ledger: quota.Ledger[Object]{Limit: g.registry.limitIn(namespace, g.limit), ByAge: byAge, Cost: costOf},
-			part:   g.part, namespace: namespace, excess: g.excess, byName: map[string]*Object{},
+			Admission: quota.Admission[Object]{Limit: g.registry.limitIn(namespace, g.limit), ByAge: byAge, Cost: costOf},
+			part:      g.part, namespace: namespace, excess: g.excess, byName: map[string]*Object{},
 		}
 	}
 	return all[namespace]
@@ -137,7 +137,7 @@ func (g *gate) usage() (most int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range g.ledgers {
-		most = max(most, percentOf(&l.Ledger))
+		most = max(most, percentOf(&l.Admission))
 	}
 	return most
 }

@@ -31,7 +31,7 @@ func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, lo
 		if kind.FilesOnly {
 			r.Replace(name, kind, nil) // so that the registry does not wait for a list
 		} else if kind != Pods {
-			c.feeds = append(c.feeds, newKindFeed(r, part{name, kind}, pods.View(), log))
+			c.feeds = append(c.feeds, newKindFeed(r, part{name, kind}, pods.API(), log))
 		}
 	}
 	return c, nil

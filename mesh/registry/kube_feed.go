@@ -27,7 +27,7 @@ type kindFeed struct {
 	listed atomic.Bool
 }
 
-func newKindFeed(r *Registry, p part, view *kube.View, log *slog.Logger) *kindFeed {
+func newKindFeed(r *Registry, p part, view *kube.API, log *slog.Logger) *kindFeed {
 	f := &kindFeed{part: p, log: log.With("cluster", p.cluster, "resource", p.kind.Resource)}
 	f.gate = &gate{registry: r, part: p, limit: limitOf(p.kind), excess: maxExcess}
 	f.watch = kube.KindWatch{OnAbsent: f.absent, WrapRun: f.follow, Logger: f.log}

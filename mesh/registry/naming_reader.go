@@ -65,7 +65,7 @@ func NewNamingReader(c NamingConfig) *NamingReader {
 			Replace: func(all []naming.Object) { c.Cluster.Replace(kind, all) },
 		}
 		w := &kube.KindWatch{Logger: log.With("resource", watched.Resource), OnAbsent: func() { reader.Replace(nil) }}
-		c.Pods.View().WatchKind(watched, w, func() *kube.Watch { return reader.Attach(&kube.Watch{Logger: log}) })
+		c.Pods.API().WatchKind(watched, w, func() *kube.Watch { return reader.Attach(&kube.Watch{Logger: log}) })
 		r.feeds[watched.Resource] = w
 	}
 	return r

@@ -28,7 +28,7 @@ type podSet struct {
 // podSpace applies the quota to one namespace. Unlike a ledger it forgets nothing, because the watch holds every record
 // anyway.
 type podSpace struct {
-	quota.Ledger[podwatch.Pod]
+	quota.Admission[podwatch.Pod]
 	excess int // how many of the pods over the quota get a Status of their own
 	byName *podwatch.Names
 }
@@ -49,7 +49,7 @@ func (r *Registry) podUsage(cluster string) (most int) {
 	defer r.mu.RUnlock()
 	if s := r.pods[cluster]; s != nil {
 		for _, space := range s.spaces {
-			most = max(most, percentOf(&space.Ledger))
+			most = max(most, percentOf(&space.Admission))
 		}
 	}
 	return most
@@ -301,8 +301,8 @@ func (s *podSet) set(name Name, p *podwatch.Pod) (affected []*podwatch.Pod) {
 	if space == nil {
 		limit := s.registry.limitIn(name.Namespace, limitOf(Pods))
 		space = &podSpace{
-			Ledger: quota.Ledger[podwatch.Pod]{Limit: limit, ByAge: podwatch.CompareAge, Cost: podCost},
-			excess: maxExcess, byName: podwatch.NewNames(),
+			Admission: quota.Admission[podwatch.Pod]{Limit: limit, ByAge: podwatch.CompareAge, Cost: podCost},
+			excess:    maxExcess, byName: podwatch.NewNames(),
 		}
 		s.spaces[name.Namespace] = space
 	}

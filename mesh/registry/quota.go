@@ -61,7 +61,7 @@ func exceeded(namespace string, kind *Kind, limit quota.Cost) policy.Problem {
 
 // percentOf returns how much of its quota a namespace takes, by count or by bytes, whichever is higher. It is at least
 // 100 if any object does not fit.
-func percentOf[T any](l *quota.Ledger[T]) int {
+func percentOf[T any](l *quota.Admission[T]) int {
 	return max(100*len(l.All())/l.Limit.Count, 100*l.Used().Bytes/l.Limit.Bytes, 100*min(len(l.Refused()), 1))
 }
 
@@ -76,7 +76,7 @@ type sink interface {
 
 // ledger applies a quota to the objects of one kind in one namespace. Its entries are the admitted and closed objects.
 type ledger struct {
-	quota.Ledger[Object]
+	quota.Admission[Object]
 	part
 	namespace string
 	excess    int // see maxExcess

@@ -53,7 +53,7 @@ type snapshot struct {
 
 // connect creates the watches.
 func (k *Cluster) connect() {
-	view := k.pods.View()
+	view := k.pods.API()
 	logger := k.env.Logger.With("cluster", k.name)
 	newWatch := func() *kube.Watch { return &kube.Watch{Logger: logger, Hint: hint, Trim: trim} }
 	k.namespaceWatch = view.Watch(kube.Namespaces, newWatch())

@@ -54,7 +54,7 @@ type Sink interface {
 
 // Config names the cluster to watch.
 type Config struct {
-	View *kube.View
+	View *kube.API
 	// Source is the prefix of each object's Source, such as "cluster east".
 	Source  string
 	Options istio.Options

@@ -104,7 +104,7 @@ func (b *bench) follow(cfg *rest.Config) {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	view, err := kube.NewView(cfg, client)
+	view, err := kube.NewAPI(cfg, client)
 	if err != nil {
 		b.t.Fatal(err)
 	}

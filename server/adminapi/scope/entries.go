@@ -101,7 +101,7 @@ func (s *scope) CheckRegistration(r *document.Registration) *access.Rejection {
 func (s *scope) Shows(name string, entry any) bool { return s.checkEntry(name, entry) == nil }
 
 // Check returns an error unless the caller may make all writes of a transaction.
-func (s *scope) Check(all rows.View, writes []rows.Write) error {
+func (s *scope) Check(all rows.Reader, writes []rows.Write) error {
 	t := s.targets(all)
 	for _, w := range writes {
 		if refused := t.checkWrite(w); refused != nil {
@@ -115,11 +115,11 @@ func (s *scope) Check(all rows.View, writes []rows.Write) error {
 // outside the scope uses it too, because the scope's admin could then obtain or block that entry's identity.
 type targets struct {
 	*scope
-	all        rows.View
+	all        rows.Reader
 	outOfScope map[rows.Tag]bool // caches the results of hasOutOfScope
 }
 
-func (s *scope) targets(all rows.View) targets { return targets{s, all, map[rows.Tag]bool{}} }
+func (s *scope) targets(all rows.Reader) targets { return targets{s, all, map[rows.Tag]bool{}} }
 
 // checkWrite rejects a write unless the entry is within the scope before and after it, and the machine or group that it
 // affects is not closed.

@@ -2,10 +2,10 @@ package quota
 
 import "slices"
 
-// Ledger admits the objects of one namespace, oldest first, up to the first one that does not fit. The result depends
+// Admission admits the objects of one namespace, oldest first, up to the first one that does not fit. The result depends
 // only on the objects, not on the order of their changes, so every replica admits the same ones. It is not safe for
 // concurrent use.
-type Ledger[T any] struct {
+type Admission[T any] struct {
 	Limit Cost
 	// ByAge orders different objects strictly. Neither its result nor that of Cost may change while an object is held.
 	ByAge func(x, y *T) int
@@ -17,26 +17,26 @@ type Ledger[T any] struct {
 }
 
 // All returns the objects, oldest first. Like Admitted and Refused, it is valid until the next change.
-func (l *Ledger[T]) All() []*T { return l.objects }
+func (l *Admission[T]) All() []*T { return l.objects }
 
 // Admitted returns the objects that fit.
-func (l *Ledger[T]) Admitted() []*T { return l.objects[:l.within] }
+func (l *Admission[T]) Admitted() []*T { return l.objects[:l.within] }
 
 // Refused returns the objects that do not fit.
-func (l *Ledger[T]) Refused() []*T { return l.objects[l.within:] }
+func (l *Admission[T]) Refused() []*T { return l.objects[l.within:] }
 
 // Used returns the cost of the admitted objects.
-func (l *Ledger[T]) Used() Cost { return l.used }
+func (l *Admission[T]) Used() Cost { return l.used }
 
-// Admits reports whether an object that the ledger holds fits.
-func (l *Ledger[T]) Admits(x *T) bool {
+// Admits reports whether an object that the admission holds fits.
+func (l *Admission[T]) Admits(x *T) bool {
 	return l.within == len(l.objects) || l.ByAge(x, l.objects[l.within]) < 0
 }
 
-// Replace exchanges old, which the ledger holds, for updated. Either may be nil. It calls moved for each object that
+// Replace exchanges old, which the admission holds, for updated. Either may be nil. It calls moved for each object that
 // stops or starts being admitted, including those two, and in an order that never exceeds the limit. moved must not use
-// the ledger.
-func (l *Ledger[T]) Replace(old, updated *T, moved func(x *T, admitted bool)) {
+// the admission.
+func (l *Admission[T]) Replace(old, updated *T, moved func(x *T, admitted bool)) {
 	if old == updated {
 		return
 	}

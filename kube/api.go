@@ -50,48 +50,48 @@ type listOf[T any] struct {
 
 func (l *listOf[T]) DeepCopyObject() runtime.Object { return new(*l) }
 
-// View is a server's one client of a cluster. However many parts of the server read a kind through it, the API server
+// API is a server's one client of a cluster. However many parts of the server read a kind through it, the API server
 // sees one watch, and each object is decoded once.
-type View struct {
+type API struct {
 	config *rest.Config
 	client *http.Client
 	shared map[*Kind]*sharedWatch
 	recent *recentDiscovery
 }
 
-// NewView returns a View. It sends no request.
-func NewView(config *rest.Config, client *http.Client) (*View, error) {
+// NewAPI returns an API. It sends no request.
+func NewAPI(config *rest.Config, client *http.Client) (*API, error) {
 	_, err := Group(config, client, runtime.NewScheme(), corev1.SchemeGroupVersion)
 	shared := map[*Kind]*sharedWatch{Services: {}, Namespaces: {}, Nodes: {}, Slices: {}}
-	return &View{config, client, shared, &recentDiscovery{byPath: map[string]discovered{}}}, err
+	return &API{config, client, shared, &recentDiscovery{byPath: map[string]discovered{}}}, err
 }
 
-// Connect returns the View of the cluster that a kubeconfig names; see Config. It sends no request.
-func Connect(path string) (*View, error) {
+// Connect returns the API of the cluster that a kubeconfig names; see Config. It sends no request.
+func Connect(path string) (*API, error) {
 	config, client, err := Client(path)
 	if err != nil {
 		return nil, err
 	}
-	return NewView(config, client)
+	return NewAPI(config, client)
 }
 
 // Client returns a copy of the cluster's config, and the HTTP client that all requests share.
-func (v *View) Client() (*rest.Config, *http.Client) { return rest.CopyConfig(v.config), v.client }
+func (a *API) Client() (*rest.Config, *http.Client) { return rest.CopyConfig(a.config), a.client }
 
 // Group returns a REST client for one API group and version, whose types the scheme must know.
-func (v *View) Group(scheme *runtime.Scheme, gv schema.GroupVersion) *rest.RESTClient {
-	client, _ := Group(v.config, v.client, scheme, gv) // only the config can be wrong, and NewView has checked it
+func (a *API) Group(scheme *runtime.Scheme, gv schema.GroupVersion) *rest.RESTClient {
+	client, _ := Group(a.config, a.client, scheme, gv) // only the config can be wrong, and NewAPI has checked it
 	return client
 }
 
 // Watch points w at all objects of a kind that every API server has, and returns it. Its callbacks must not modify the
 // objects, nor block for long, because other readers get the same ones in turn.
-func (v *View) Watch(k *Kind, w *Watch) *Watch { return v.bind(k, k.versions[0], w) }
+func (a *API) Watch(k *Kind, w *Watch) *Watch { return a.bind(k, k.versions[0], w) }
 
 // WatchKind points a KindWatch at a kind. It calls newWatch for the callbacks of each version.
-func (v *View) WatchKind(k *Kind, w *KindWatch, newWatch func() *Watch) {
+func (a *API) WatchKind(k *Kind, w *KindWatch, newWatch func() *Watch) {
 	for _, version := range k.versions {
-		w.Versions = append(w.Versions, v.bind(k, version, newWatch()))
+		w.Versions = append(w.Versions, a.bind(k, version, newWatch()))
 	}
 	w.NotFound = func(ctx context.Context, err error) error {
 		if k.protobuf { // a built-in kind is never absent
@@ -100,13 +100,13 @@ func (v *View) WatchKind(k *Kind, w *KindWatch, newWatch func() *Watch) {
 		return discoveryOf(w.Versions[0].Client).confirmAbsent(ctx, k, err)
 	}
 	w.stillAbsent = func(ctx context.Context) bool {
-		return v.recent.of(discoveryOf(w.Versions[0].Client)).confirmAbsent(ctx, k, nil) == nil
+		return a.recent.of(discoveryOf(w.Versions[0].Client)).confirmAbsent(ctx, k, nil) == nil
 	}
 }
 
 // bind points w at one version of a kind, and returns it.
-func (v *View) bind(k *Kind, version string, w *Watch) *Watch {
-	config := rest.CopyConfig(v.config)
+func (a *API) bind(k *Kind, version string, w *Watch) *Watch {
+	config := rest.CopyConfig(a.config)
 	if !k.protobuf {
 		config.ContentType = runtime.ContentTypeJSON
 		config.AcceptContentTypes = runtime.ContentTypeJSON
@@ -116,11 +116,11 @@ func (v *View) bind(k *Kind, version string, w *Watch) *Watch {
 	w.Scheme.AddKnownTypeWithName(gv.WithKind(k.Kind), k.object)
 	w.Scheme.AddKnownTypeWithName(gv.WithKind(k.Kind+"List"), k.list)
 	metav1.AddToGroupVersion(w.Scheme, gv)
-	w.Client, _ = Group(config, v.client, w.Scheme, gv) // only the config can be wrong, and NewView has checked it
+	w.Client, _ = Group(config, a.client, w.Scheme, gv) // only the config can be wrong, and NewAPI has checked it
 	w.Resource = k.Resource
 	w.Object = k.object
 	w.List = k.list.DeepCopyObject
-	w.shared = v.shared[k]
+	w.shared = a.shared[k]
 	return w
 }
 

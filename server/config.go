@@ -3,6 +3,7 @@ package server
 import (
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/bundle/publish"
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca"
@@ -15,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/machine"
 	"github.com/chancery-project/chancery/mesh/control"
 	"github.com/chancery-project/chancery/mesh/linkerd"
-	"github.com/chancery-project/chancery/mesh/namingserver"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/adminapi/scope"

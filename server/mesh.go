@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/limits"
@@ -15,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/mesh/control"
 	"github.com/chancery-project/chancery/mesh/linkerd"
-	"github.com/chancery-project/chancery/mesh/namingserver"
+	"github.com/chancery-project/chancery/mesh/namedpods"
 	"github.com/chancery-project/chancery/mesh/peers"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/rotate/planner"
@@ -45,7 +46,7 @@ func (s *core) openMesh(names *namingserver.Controller, pods podwatch.Shared) (m
 		Linkerd: linkerdSettings, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
 		Clusters:  c.clusters.Besides(clusters.Config{}),
 		Authority: s.authority, Certificate: s.certificate, Domain: c.domain, Aliases: c.aliases, Federated: s.federated,
-		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Naming: names,
+		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Naming: namedpods.Source(names.Pods),
 		KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Logger: s.logger, Metrics: s.registry,
 	})
 	if err != nil {

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"os"
 
+	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/mesh/control"
 	meshlinkerd "github.com/chancery-project/chancery/mesh/linkerd"
-	"github.com/chancery-project/chancery/mesh/namingserver"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/policy/linkerd"
 )
@@ -41,7 +41,7 @@ func (s *Settings) parseFeeds() (err error) {
 		return err
 	}
 	root, clusterDomain := s.mesh.Names()
-	s.naming = s.naming.WithRegistry(s.mesh.Clusters(), s.domain, root, clusterDomain)
+	s.naming = namingserver.WithRegistry(s.naming, s.mesh.Clusters(), s.domain, root, clusterDomain)
 	s.policies, err = policyserver.Parse(s.Policy, s.clusters)
 	return err
 }

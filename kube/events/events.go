@@ -57,8 +57,12 @@ type Notice struct {
 
 // Message joins problems after an introduction.
 func Message[P fmt.Stringer](intro string, problems []P) string {
-	all := collect.Map(problems, P.String)
-	return text.Shorten(intro+strings.Join(all, "; "), maxMessage)
+	return Join(intro, collect.Map(problems, P.String))
+}
+
+// Join is Message for problems that are plain text.
+func Join(intro string, problems []string) string {
+	return text.Shorten(intro+strings.Join(problems, "; "), maxMessage)
 }
 
 type digest [12]byte

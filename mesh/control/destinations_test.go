@@ -16,12 +16,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/mesh"
-	"github.com/chancery-project/chancery/mesh/namingserver"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/parse"
@@ -79,7 +79,7 @@ func startMeshIn(
 	logger := slog.New(slog.DiscardHandler)
 	metrics := prometheus.NewRegistry()
 	root, clusterDomain := settings.Names()
-	names, err := (*namingserver.Settings)(nil).WithRegistry(settings.Clusters(), domain, root, clusterDomain).Open(namingserver.Env{
+	names, err := namingserver.WithRegistry((*namingserver.Settings)(nil), settings.Clusters(), domain, root, clusterDomain).Open(namingserver.Env{
 		Authority: new(fakeAuthority), Domain: domain, Logger: logger, Metrics: metrics,
 	})
 	must(err)

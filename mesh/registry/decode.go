@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/namingwatch"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -61,7 +62,7 @@ func Decode(cluster string, kind *Kind, data []byte, namespace string) *Object {
 		o.data = data
 	}
 	if as, ok := namingKinds[kind]; ok && len(o.Errors) == 0 {
-		panicked := kube.Survive(func() { o.named, err = DecodeNaming(as, data, o.Namespace) })
+		panicked := kube.Survive(func() { o.named, err = namingwatch.Decode(as, data, o.Namespace) })
 		if err = cmp.Or(panicked, err); err != nil {
 			o.Errors = Problems(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/kube/namingwatch"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
@@ -253,7 +254,7 @@ func (s *podSet) change(name Name, p *podwatch.Pod) {
 	}
 	for _, one := range affected {
 		if current := s.get(Name{one.Namespace, one.Name}); current != nil {
-			to.Put(namingPods(current)[0])
+			to.Put(namingwatch.PodsOf(current)[0])
 		} else {
 			to.Drop(naming.Key{Kind: naming.KindPod, Namespace: one.Namespace, Name: one.Name})
 		}
@@ -286,7 +287,7 @@ func (s *podSet) replace(all []*podwatch.Pod) {
 		s.set(Name{p.Namespace, p.Name}, p)
 	}
 	if to := r.namingOf(s.cluster, Pods); to != nil {
-		to.Replace(naming.KindPod, namingPods(s.all()...))
+		to.Replace(naming.KindPod, namingwatch.PodsOf(s.all()...))
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/chancery-project/chancery/kube/namingwatch"
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
@@ -45,7 +46,7 @@ func TestWatchedObjectsEqualDecodedOnes(t *testing.T) {
 	r := New([]string{"c"})
 	r.podHandler("c").Replace([]*podwatch.Pod{record(t, text)})
 	want := Decode("c", Pods, []byte(text), "")
-	if named := namingPods(record(t, text))[0]; !reflect.DeepEqual(named, want.named) {
+	if named := namingwatch.PodsOf(record(t, text))[0]; !reflect.DeepEqual(named, want.named) {
 		t.Errorf("naming gets %+v, want %+v", named, want.named)
 	}
 	want.named = nil
@@ -63,7 +64,7 @@ func TestWatchedObjectsEqualDecodedOnes(t *testing.T) {
 		if want := Decode("c", Slices, []byte(text), ""); !got.same(want) || got.size != want.size {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
-		if got, want := fmt.Sprint(got.forNaming()), fmt.Sprint(namingSlice(slice)); got != want {
+		if got, want := fmt.Sprint(got.forNaming()), fmt.Sprint(namingwatch.SliceOf(slice)); got != want {
 			t.Errorf("naming gets %s, want %s", got, want)
 		}
 	}

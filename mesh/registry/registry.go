@@ -20,7 +20,7 @@ import (
 )
 
 // Files is the name of the cluster that files form. Its services are local to every cluster.
-const Files = "(files)"
+const Files = naming.Files
 
 // Registry is safe for concurrent use.
 type Registry struct {

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/namingwatch"
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
@@ -34,10 +35,10 @@ func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
 	switch in := in.(type) {
 	case *discoveryv1.EndpointSlice:
 		o.Value, o.Errors = sliceOf(o, in)
-		o.named = namingSlice(in)
+		o.named = namingwatch.SliceOf(in)
 	case *corev1.Service:
 		o.Value, o.Errors = serviceOf(&in.Spec)
-		o.named = namingService(in)
+		o.named = namingwatch.ServiceOf(in)
 	}
 	return o.finish(nil)
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/mesh/control"
-	"github.com/chancery-project/chancery/mesh/namingserver"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 )
 

@@ -27,6 +27,9 @@ type ClusterConfig struct {
 	Domain trust.Domain // of its service accounts
 }
 
+// Files is the name of the cluster that stands for the objects from files.
+const Files = "(files)"
+
 // Config configures an Engine.
 type Config struct {
 	Naming        *trust.Naming // the index that the engine maintains

@@ -59,9 +59,9 @@ type cluster struct {
 	fed              bool // the service registry supplies its objects, so it needs no reader
 }
 
-// WithRegistry returns the settings with clusters whose objects the service registry supplies. p may be nil; root and
-// clusterDomain then apply.
-func (p *Settings) WithRegistry(names []string, own trust.Domain, root, clusterDomain string) *Settings {
+// WithRegistry returns the settings with clusters whose objects an extension's registry of services supplies. p is nil
+// if the config has no `naming`; root and clusterDomain then apply.
+func WithRegistry(p *Settings, names []string, own trust.Domain, root, clusterDomain string) *Settings {
 	if p == nil && len(names) > 0 {
 		p = &Settings{root: root, clusterDomain: clusterDomain}
 	}

@@ -23,7 +23,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -239,9 +238,6 @@ func TestShowNaming(t *testing.T) {
 	if _, err := d.ShowNaming(admin, &chanceryv1.ShowNamingRequest{Service: "web"}); status.Code(err) != codes.InvalidArgument {
 		t.Error(err)
 	}
-	if _, err := (*Controller)(nil).ShowNaming(admin, &chanceryv1.ShowNamingRequest{}); status.Code(err) != codes.FailedPrecondition {
-		t.Error(err)
-	}
 	for _, service := range []string{"shop/web", "shop/none"} {
 		resp, err := d.ShowNaming(admin, &chanceryv1.ShowNamingRequest{Service: service})
 		if err != nil || len(resp.GetServices()) != 1 {
@@ -255,10 +251,8 @@ func TestShowNaming(t *testing.T) {
 	if resp, err := d.ShowNaming(admin, &chanceryv1.ShowNamingRequest{}); err != nil || len(resp.GetServices()) != 1 || len(resp.GetTrouble()) > 0 {
 		t.Errorf("%v, %v", resp, err)
 	}
-	for _, one := range []*Controller{d, nil} {
-		if s := new(health.State).Add(one.Problems()...); s.Kubernetes.Naming != "" || s.Kubernetes.Unread {
-			t.Errorf("status %v", s)
-		}
+	if s := new(health.State).Add(d.Problems()...); s.Kubernetes.Naming != "" || s.Kubernetes.Unread {
+		t.Errorf("status %v", s)
 	}
 }
 
@@ -289,11 +283,14 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 	}
 	d.engine.Cluster("east").Put(&naming.Pod{Namespace: "shop", Name: "web-1", Account: "web", Labels: naming.LabelsOf(map[string]string{"app": "web", "v": ""})})
 	d.engine.Cluster("east").Put(&naming.Pod{Namespace: "shop", Name: "bare"})
-	pods := d.Pods()
-	slices.SortFunc(pods, func(a, b policy.Workload) int { return strings.Compare(a.Name, b.Name) })
-	if want := []policy.Workload{
-		{Cluster: "east", Namespace: "shop", Name: "bare", ServiceAccount: "default", Labels: map[string]string{}},
-		{Cluster: "east", Namespace: "shop", Name: "web-1", ServiceAccount: "web", Labels: map[string]string{"app": "web", "v": ""}},
+	if some := d.Pods(1)["east"]; len(some) != 1 {
+		t.Errorf("pods %#v, want one", some)
+	}
+	pods := d.Pods(10)["east"]
+	slices.SortFunc(pods, func(a, b naming.Pod) int { return strings.Compare(a.Name, b.Name) })
+	if want := []naming.Pod{
+		{Namespace: "shop", Name: "bare", Account: "default"},
+		{Namespace: "shop", Name: "web-1", Account: "web", Labels: "app=web,v="},
 	}; !reflect.DeepEqual(pods, want) {
 		t.Errorf("pods %#v, want %#v", pods, want)
 	}
@@ -347,9 +344,6 @@ func TestFormer(t *testing.T) {
 		t.Errorf("%+v", uses)
 	}
 	if uses := d.Former(domain(t, "other")); len(uses) > 0 {
-		t.Errorf("%+v", uses)
-	}
-	if uses := (*Controller)(nil).Former(domain(t, "td")); len(uses) > 0 {
 		t.Errorf("%+v", uses)
 	}
 }

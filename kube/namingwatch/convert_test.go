@@ -1,4 +1,4 @@
-package registry
+package namingwatch
 
 import (
 	"strings"
@@ -51,14 +51,14 @@ func TestWorkloads(t *testing.T) {
 	}
 }
 
-// TestSlices checks that namingSlice keeps only endpoints that refer to pods, even unready ones, and records a pod's
+// TestSlices checks that SliceOf keeps only endpoints that refer to pods, even unready ones, and records a pod's
 // namespace if it differs from the slice's.
 func TestSlices(t *testing.T) {
 	no := false
 	endpoint := func(kind, ns, name string) discoveryv1.Endpoint {
 		return discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{Kind: kind, Namespace: ns, Name: name, UID: "u"}, Conditions: discoveryv1.EndpointConditions{Ready: &no}}
 	}
-	got := namingSlice(&discoveryv1.EndpointSlice{
+	got := SliceOf(&discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "s", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}},
 		Endpoints:  []discoveryv1.Endpoint{endpoint("Pod", "shop", "a"), endpoint("Pod", "test", "b"), endpoint("Node", "", "n"), {}, endpoint("Pod", "shop", "")},
 	})

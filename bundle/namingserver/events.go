@@ -1,10 +1,7 @@
 package namingserver
 
 import (
-	"strings"
-
 	"github.com/chancery-project/chancery/kube/events"
-	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -15,9 +12,9 @@ var kinds = map[naming.Kind]events.Notice{
 	naming.KindWorkload: {APIVersion: "networking.istio.io/v1", Kind: "WorkloadEntry", Resource: "workloadentries"},
 }
 
-// Notices returns the problems of a cluster's objects, for their authors. d may be nil.
+// Notices returns the problems of a cluster's objects, for their authors.
 func (d *Controller) Notices(cluster string) (all []events.Notice) {
-	if d == nil || d.Cluster(cluster) == nil {
+	if d.Cluster(cluster) == nil {
 		return nil
 	}
 	for key, problems := range d.Cluster(cluster).Problems() {
@@ -25,7 +22,7 @@ func (d *Controller) Notices(cluster string) (all []events.Notice) {
 		n.Namespace = key.Namespace
 		n.Name = key.Name
 		n.Reason = events.Invalid
-		n.Message = events.Message("secure naming: ", []policy.Problem{{Message: strings.Join(problems, "; ")}})
+		n.Message = events.Join("secure naming: ", problems)
 		all = append(all, n)
 	}
 	return all

@@ -1,6 +1,6 @@
 //go:build !noclientset
 
-package registry
+package namingwatch
 
 import (
 	"bytes"
@@ -38,13 +38,13 @@ func TestMain(m *testing.M) {
 	os.Exit(apiserver.Run(m))
 }
 
-// bench holds an API server, an engine, and a NamingReader that connects them.
+// bench holds an API server, an engine, and a Reader that connects them.
 type bench struct {
 	t       *testing.T
 	server  *apiserver.Server
 	dynamic *dynamic.DynamicClient
 	engine  *naming.Engine
-	reader  *NamingReader
+	reader  *Reader
 	log     *lockedBuffer
 }
 
@@ -100,7 +100,7 @@ func start(t *testing.T, s *apiserver.Server, kubeconfig string) *bench {
 		t.Fatal(err)
 	}
 	log := slog.New(slog.NewTextHandler(b.log, nil))
-	b.reader = NewNamingReader(NamingConfig{Pods: podwatch.NewPrivate(pods, log), Cluster: b.engine.Cluster("east"), Logger: log})
+	b.reader = NewReader(Config{Pods: podwatch.NewPrivate(pods, log), Cluster: b.engine.Cluster("east"), Logger: log})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {

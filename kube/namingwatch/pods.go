@@ -1,4 +1,4 @@
-package registry
+package namingwatch
 
 import (
 	"github.com/chancery-project/chancery/kube/podwatch"
@@ -6,18 +6,18 @@ import (
 )
 
 // followPods subscribes secure naming to the server's watch of a cluster's pods.
-func followPods(c NamingConfig) *podwatch.Follower {
+func followPods(c Config) *podwatch.Follower {
 	return c.Pods.Subscribe("secure naming", podwatch.Needs{Labels: true}, podwatch.Handler{
-		Put: func(p *podwatch.Pod) { c.Cluster.Put(namingPods(p)[0]) },
+		Put: func(p *podwatch.Pod) { c.Cluster.Put(PodsOf(p)[0]) },
 		Drop: func(p *podwatch.Pod) {
 			c.Cluster.Drop(naming.Key{Kind: naming.KindPod, Namespace: p.Namespace, Name: p.Name})
 		},
-		Replace: func(all []*podwatch.Pod) { c.Cluster.Replace(naming.KindPod, namingPods(all...)) },
+		Replace: func(all []*podwatch.Pod) { c.Cluster.Replace(naming.KindPod, PodsOf(all...)) },
 	})
 }
 
-// namingPods extracts the fields that naming needs from the records of pods.
-func namingPods(pods ...*podwatch.Pod) []naming.Object {
+// PodsOf extracts the fields that naming needs from the records of pods.
+func PodsOf(pods ...*podwatch.Pod) []naming.Object {
 	all := make([]naming.Object, len(pods))
 	labels := map[*podwatch.Template]naming.Labels{}
 	for i, p := range pods {

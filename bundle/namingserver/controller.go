@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -21,10 +20,8 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/task"
+	"github.com/chancery-project/chancery/kube/namingwatch"
 	"github.com/chancery-project/chancery/kube/podwatch"
-	"github.com/chancery-project/chancery/mesh/registry"
-	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
@@ -49,7 +46,7 @@ type Env struct {
 	PodWatch   podwatch.Shared // optional
 }
 
-// Controller keeps secure naming up to date. It is nil if naming is not configured.
+// Controller keeps secure naming up to date.
 type Controller struct {
 	env      Env
 	engine   *naming.Engine
@@ -64,21 +61,18 @@ type Controller struct {
 type reader struct {
 	name    string
 	cluster *naming.Cluster
-	*registry.NamingReader
+	*namingwatch.Reader
 }
 
 // Open creates a Controller. It contacts no API server before Run.
 func (p *Settings) Open(env Env) (*Controller, error) {
-	if p == nil {
-		return nil, nil
-	}
 	d := &Controller{env: env, changed: func(...string) {}, counted: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "chancery_naming_changes_total", Help: "Changes to the identities that may serve a service.",
 	})}
 	d.update()
 	c := naming.Config{
 		Naming: trust.NewNaming(), Rules: p.rules, RootNamespace: p.root, ClusterDomain: p.clusterDomain,
-		Identities: d, Shared: registry.Files,
+		Identities: d, Shared: naming.Files,
 		Changed: func(services []string) {
 			d.counted.Add(float64(len(services)))
 			d.changed(services...)
@@ -102,7 +96,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}
-		r := registry.NewNamingReader(registry.NamingConfig{
+		r := namingwatch.NewReader(namingwatch.Config{
 			Pods: pods, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name),
 		})
 		d.readers = append(d.readers, reader{one.name, d.engine.Cluster(one.name), r})
@@ -113,18 +107,10 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 
 // OnChange sets the function that receives changed services, or no names once everything has synced. Call it before
 // Run.
-func (d *Controller) OnChange(f func(services ...string)) {
-	if d != nil {
-		d.changed = f
-	}
-}
+func (d *Controller) OnChange(f func(services ...string)) { d.changed = f }
 
-// Source returns the lookup for the clients of a cluster. It is nil if naming is not configured: the server then sends
-// nothing, since another one may have the data.
+// Source returns the lookup for the clients of a cluster.
 func (d *Controller) Source() func(cluster, service string) ([]string, trust.NamingStanding) {
-	if d == nil {
-		return nil
-	}
 	return func(cluster, service string) ([]string, trust.NamingStanding) {
 		list, standing := d.engine.LookupIn(cluster, service)
 		ids := make([]string, 0, len(list))
@@ -136,16 +122,13 @@ func (d *Controller) Source() func(cluster, service string) ([]string, trust.Nam
 }
 
 // InheritsIn reports whether a cluster's clients can have a service's identity only from the list of all clusters, and
-// not from their own cluster's. d may be nil.
+// not from their own cluster's.
 func (d *Controller) InheritsIn(cluster, service, id string) bool {
-	return d != nil && d.engine.InheritsIn(cluster, service, id)
+	return d.engine.InheritsIn(cluster, service, id)
 }
 
-// Conflicts describes the services whose identities differ between clusters, sorted. d may be nil.
+// Conflicts describes the services whose identities differ between clusters, sorted.
 func (d *Controller) Conflicts() []string {
-	if d == nil {
-		return nil
-	}
 	return d.engine.Conflicts()
 }
 
@@ -174,9 +157,6 @@ func (d *Controller) Synced() bool {
 
 // Run keeps naming up to date until ctx is canceled.
 func (d *Controller) Run(ctx context.Context) error {
-	if d == nil {
-		return nil
-	}
 	if d.Synced() {
 		d.changed() // rules alone are known from the start
 	}
@@ -285,9 +265,6 @@ const maxFormer = 20
 // Former returns the objects and rules that name a trust domain literally, for a migration that leaves it. Service
 // accounts migrate automatically.
 func (d *Controller) Former(from trust.Domain) (uses []planner.Use) {
-	if d == nil {
-		return nil
-	}
 	objects, ids, all := d.engine.Saying(from, maxFormer)
 	for i, o := range objects {
 		uses = append(uses, planner.Use{Kind: "names", Who: o, Detail: ids[i].String()})
@@ -299,40 +276,18 @@ func (d *Controller) Former(from trust.Domain) (uses []planner.Use) {
 	return uses
 }
 
-// Pods returns up to parse.MaxExportedPods watched pods. Those with equal labels share one map.
-func (d *Controller) Pods() (all []policy.Workload) {
-	if d == nil {
-		return nil
-	}
+// Pods returns at most the given number of watched pods, by cluster.
+func (d *Controller) Pods(most int) map[string][]naming.Pod {
+	all := map[string][]naming.Pod{}
 	for cluster := range d.domains {
-		all = appendPods(all, cluster, d.engine.Cluster(cluster).Pods(parse.MaxExportedPods-len(all)))
+		all[cluster] = d.engine.Cluster(cluster).Pods(most)
+		most -= len(all[cluster])
 	}
 	return all
 }
 
-func appendPods(all []policy.Workload, cluster string, pods []naming.Pod) []policy.Workload {
-	all = slices.Grow(all, len(pods))
-	shared := map[naming.Labels]map[string]string{"": {}}
-	for _, p := range pods {
-		if shared[p.Labels] == nil {
-			shared[p.Labels] = map[string]string{}
-			for l := range strings.SplitSeq(string(p.Labels), ",") {
-				k, v, _ := strings.Cut(l, "=")
-				shared[p.Labels][k] = v
-			}
-		}
-		all = append(all, policy.Workload{
-			Cluster: cluster, Namespace: p.Namespace, ServiceAccount: p.Account, Name: p.Name, Labels: shared[p.Labels],
-		})
-	}
-	return all
-}
-
-// Problems is the health check of the watches. d may be nil.
+// Problems is the health check of the watches.
 func (d *Controller) Problems() []health.Finding {
-	if d == nil {
-		return nil
-	}
 	var all []health.Finding
 	grace := health.Grace("naming.failing")
 	if !d.Synced() {
@@ -389,9 +344,9 @@ func (d *Controller) register() {
 // maxListed is the number of identities at which the engine truncates a service's list.
 const maxListed = 1000
 
-// MigrationBreaks describes the services that other identities could serve after a migration. d may be nil.
+// MigrationBreaks describes the services that other identities could serve after a migration.
 func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
-	if d == nil || slices.Contains(d.Domains(), to) {
+	if slices.Contains(d.Domains(), to) {
 		return nil
 	}
 	if !d.Synced() {

@@ -13,6 +13,10 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
+// ErrNotConfigured is what a server without secure naming answers to ShowNaming.
+var ErrNotConfigured = status.Error(codes.FailedPrecondition,
+	"secure naming is not enabled: the server's config has no `naming`")
+
 // maxShown limits the services in a response.
 const maxShown = 1000
 
@@ -21,10 +25,6 @@ const maxShown = 1000
 func (d *Controller) ShowNaming(
 	ctx context.Context, q *chanceryv1.ShowNamingRequest,
 ) (*chanceryv1.ShowNamingResponse, error) {
-	if d == nil {
-		return nil, status.Error(codes.FailedPrecondition,
-			"secure naming is not enabled: the server's config has no `naming`")
-	}
 	actor, err := d.env.ActorOf(ctx)
 	if err != nil {
 		return nil, err

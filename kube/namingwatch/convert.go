@@ -1,4 +1,4 @@
-package registry
+package namingwatch
 
 import (
 	stdjson "encoding/json"
@@ -38,9 +38,9 @@ const (
 	canonicalAccounts  = "alpha.istio.io/canonical-serviceaccounts"
 )
 
-// convertForNaming extracts the fields that naming needs. kind is needed only to tell a ServiceEntry from a
+// convert extracts the fields that naming needs. kind is needed only to tell a ServiceEntry from a
 // WorkloadEntry, which are both a customObject.
-func convertForNaming(kind naming.Kind, o any) naming.Object {
+func convert(kind naming.Kind, o any) naming.Object {
 	switch o := o.(type) {
 	case *corev1.Pod:
 		return &naming.Pod{
@@ -50,9 +50,9 @@ func convertForNaming(kind naming.Kind, o any) naming.Object {
 			Labels: naming.LabelsOf(o.Labels),
 		}
 	case *corev1.Service:
-		return namingService(o)
+		return ServiceOf(o)
 	case *discoveryv1.EndpointSlice:
-		return namingSlice(o)
+		return SliceOf(o)
 	}
 	if kind == naming.KindEntry {
 		return entryOf(o.(*customObject))
@@ -66,8 +66,8 @@ func pairOf(all []netip.Addr) (pair [2]netip.Addr) {
 	return pair
 }
 
-// namingService extracts the fields that naming needs from a Service.
-func namingService(o *corev1.Service) *naming.Service {
+// ServiceOf extracts the fields that naming needs from a Service.
+func ServiceOf(o *corev1.Service) *naming.Service {
 	return &naming.Service{
 		Namespace: o.Namespace, Name: o.Name, External: o.Spec.Type == corev1.ServiceTypeExternalName,
 		Selector: naming.LabelsOf(o.Spec.Selector),
@@ -75,9 +75,9 @@ func namingService(o *corev1.Service) *naming.Service {
 	}
 }
 
-// namingSlice extracts the fields that naming needs from an EndpointSlice. Pods gets every pod that an endpoint refers
+// SliceOf extracts the fields that naming needs from an EndpointSlice. Pods gets every pod that an endpoint refers
 // to. Endpoints gets the addresses of the endpoints that have no targetRef or refer to a pod of another namespace.
-func namingSlice(o *discoveryv1.EndpointSlice) *naming.Slice {
+func SliceOf(o *discoveryv1.EndpointSlice) *naming.Slice {
 	out := &naming.Slice{Namespace: o.Namespace, Name: o.Name, Service: o.Labels[discoveryv1.LabelServiceName]}
 	for i := range o.Endpoints {
 		target := o.Endpoints[i].TargetRef
@@ -192,8 +192,8 @@ func decodeSpec(raw stdjson.RawMessage, into any) error {
 	return nil
 }
 
-// DecodeNaming extracts the fields that naming needs from an object in JSON.
-func DecodeNaming(kind naming.Kind, data []byte, namespace string) (naming.Object, error) {
+// Decode extracts the fields that naming needs from an object in JSON.
+func Decode(kind naming.Kind, data []byte, namespace string) (naming.Object, error) {
 	var o metav1.Object = &customObject{}
 	switch kind {
 	case naming.KindPod:
@@ -207,5 +207,5 @@ func DecodeNaming(kind naming.Kind, data []byte, namespace string) (naming.Objec
 		return nil, err
 	}
 	o.SetNamespace(namespace)
-	return convertForNaming(kind, o), nil
+	return convert(kind, o), nil
 }

@@ -52,18 +52,18 @@ const (
 	endpointExpiryWarning = 24 * time.Hour
 )
 
-// judgeFederation reports stale federated bundles, and problems with the bundle endpoint's certificate.
-func (s *State) judgeFederation() (all []Finding) {
-	for i := range s.Federation {
-		f := &s.Federation[i]
+// judgeFederation reports stale federated bundles.
+func judgeFederation(domains []Federated, at moment) (all []Finding) {
+	for i := range domains {
+		f := &domains[i]
 		subject := "trust domain " + f.TrustDomain
 		// since is the time since the last successful fetch, or else since the server started.
-		switch since := s.Time.Sub(*cmp.Or(f.LastSuccess, s.Started, &s.Time)); {
+		switch since := at.now.Sub(*cmp.Or(f.LastSuccess, at.started, &at.now)); {
 		case f.Error == "" && f.Since == nil:
 			all = append(all, Found("federation.failing", Unknown, subject,
 				"has a bundle that has not been fetched yet"))
 		case f.Error == "":
-		case s.Starting() || (f.Since != nil && since <= lateRefreshes*f.refreshInterval()):
+		case at.starting || (f.Since != nil && since <= lateRefreshes*f.refreshInterval()):
 			all = append(all, Found("federation.failing", Unknown, subject,
 				"has a bundle whose fetch is being retried: %s", f.Error))
 		case f.Since == nil:
@@ -74,13 +74,17 @@ func (s *State) judgeFederation() (all []Finding) {
 				"is federated and its bundle was not fetched for %s: %s", Span(since), f.Error))
 		}
 	}
-	e := s.BundleEndpoint
+	return all
+}
+
+// judgeBundleEndpoint reports problems with the bundle endpoint's certificate.
+func judgeBundleEndpoint(e *BundleEndpoint, now time.Time) (all []Finding) {
 	if e == nil {
-		return all
+		return nil
 	}
 	subject := "bundle endpoint " + e.Listen
 	switch {
-	case e.NotAfter != nil && !s.Time.Before(*e.NotAfter):
+	case e.NotAfter != nil && !now.Before(*e.NotAfter):
 		all = append(all, Found("bundle-endpoint.failing", Critical, subject, "has a certificate that expired at %s%s",
 			text.Time(*e.NotAfter), because(e.Error)))
 	case e.Error != "" && e.NotAfter == nil:
@@ -88,9 +92,9 @@ func (s *State) judgeFederation() (all []Finding) {
 	case e.Error != "":
 		all = append(all, Found("bundle-endpoint.failing", Warning, subject, "still uses its previous certificate: %s",
 			e.Error))
-	case e.NotAfter != nil && e.NotAfter.Sub(s.Time) < endpointExpiryWarning:
+	case e.NotAfter != nil && e.NotAfter.Sub(now) < endpointExpiryWarning:
 		all = append(all, Found("bundle-endpoint.failing", Warning, subject,
-			"has a certificate that expires in %s, at %s", Span(e.NotAfter.Sub(s.Time)), text.Time(*e.NotAfter)))
+			"has a certificate that expires in %s, at %s", Span(e.NotAfter.Sub(now)), text.Time(*e.NotAfter)))
 	}
 	return all
 }

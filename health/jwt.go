@@ -7,14 +7,14 @@ type JWT struct {
 	Stalled   string `json:"stalled,omitempty"` // why a key rotation does not proceed
 }
 
-func (s *State) judgeJWT() (all []Finding) {
-	if s.JWT == nil {
+func judgeJWT(j *JWT, at moment) (all []Finding) {
+	if j == nil {
 		return nil
 	}
-	if e := s.JWT.Error; e != "" {
-		all = append(all, Found("jwt.failing", s.unlessStarting(Critical), "JWT-SVIDs", "cannot be signed: %s", e))
+	if e := j.Error; e != "" {
+		all = append(all, Found("jwt.failing", at.unlessStarting(Critical), "JWT-SVIDs", "cannot be signed: %s", e))
 	}
-	if e := s.JWT.Stalled; e != "" {
+	if e := j.Stalled; e != "" {
 		all = append(all, Found("jwt.stalled", Warning, "JWT key rotation", "is stalled: %s", e))
 	}
 	return all

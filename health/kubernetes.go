@@ -9,28 +9,28 @@ type Kubernetes struct {
 	Mesh       string `json:"meshError,omitempty"`       // failing sources and invalid objects of the service registry
 }
 
-func (s *State) judgeKubernetes() (all []Finding) {
-	if e := s.Kubernetes.Signing; e != "" {
-		all = append(all, Found("signing.failing", s.unlessStarting(Critical), "signer of trust domain "+s.TrustDomain,
+func judgeKubernetes(k Kubernetes, trustDomain string, at moment) (all []Finding) {
+	if e := k.Signing; e != "" {
+		all = append(all, Found("signing.failing", at.unlessStarting(Critical), "signer of trust domain "+trustDomain,
 			"cannot sign Kubernetes requests: %s", e))
 	}
-	if e := s.Kubernetes.Publishing; e != "" {
-		all = append(all, Found("publishing.failing", Warning, "roots of trust domain "+s.TrustDomain,
+	if e := k.Publishing; e != "" {
+		all = append(all, Found("publishing.failing", Warning, "roots of trust domain "+trustDomain,
 			"are not published everywhere in Kubernetes: %s", e))
 	}
-	if e := s.Kubernetes.Mesh; e != "" {
+	if e := k.Mesh; e != "" {
 		all = append(all, Found("mesh.failing", Warning, "service registry", "is incomplete or stale: %s", e))
 	}
-	switch e := s.Kubernetes.Naming; {
+	switch e := k.Naming; {
 	case e == "":
-	case !s.Kubernetes.Unread: // it has synced before
-		all = append(all, Found("naming.failing", Warning, "secure naming of trust domain "+s.TrustDomain,
+	case !k.Unread: // it has synced before
+		all = append(all, Found("naming.failing", Warning, "secure naming of trust domain "+trustDomain,
 			"uses cached data: %s", e))
-	case !s.Starting():
-		all = append(all, Found("naming.failing", Critical, "secure naming of trust domain "+s.TrustDomain,
+	case !at.starting:
+		all = append(all, Found("naming.failing", Critical, "secure naming of trust domain "+trustDomain,
 			"has no data for any service: %s", e))
 	default:
-		all = append(all, Found("naming.failing", Unknown, "secure naming of trust domain "+s.TrustDomain,
+		all = append(all, Found("naming.failing", Unknown, "secure naming of trust domain "+trustDomain,
 			"has no data for any service yet: %s", e))
 	}
 	return all

@@ -25,14 +25,13 @@ type Policies struct {
 	UnresolvedNames []string `json:"unresolvedObjects,omitempty"`
 }
 
-func (s *State) judgePolicies() (all []Finding) {
-	p := s.Policies
+func judgePolicies(p *Policies, trustDomain string, at moment) (all []Finding) {
 	if p == nil {
 		return nil
 	}
-	subject := "policies of trust domain " + s.TrustDomain
+	subject := "policies of trust domain " + trustDomain
 	switch {
-	case p.Unread && s.Starting():
+	case p.Unread && at.starting:
 		all = append(all, Found("policy.failing", Unknown, subject, "are not sent to agents yet%s", because(p.Error)))
 	case p.Unread:
 		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", p.Error))

@@ -57,9 +57,9 @@ func (s *State) Add(all ...Finding) *State {
 
 // withReported adds the components' findings to all, which were derived from the state. If both have a finding with the
 // same ID and subject, the worse one is kept, with the component's remedy. Unknown results are never merged.
-func (s *State) withReported(all []Finding) []Finding {
+func withReported(all, reported []Finding) []Finding {
 	derived := len(all)
-	for _, r := range s.Reported {
+	for _, r := range reported {
 		i := slices.IndexFunc(all[:derived], func(f Finding) bool { return f.ID == r.ID && f.Subject == r.Subject })
 		switch {
 		case i < 0 || r.Severity == Unknown || all[i].Severity == Unknown:

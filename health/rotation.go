@@ -92,8 +92,7 @@ const (
 )
 
 // judgeRotation reports a rotation that is stalled, paused for long or failing, and its overrides.
-func (s *State) judgeRotation() (all []Finding) {
-	r := s.Rotation
+func judgeRotation(r *Rotation, now time.Time) (all []Finding) {
 	if r == nil {
 		return nil
 	}
@@ -102,14 +101,14 @@ func (s *State) judgeRotation() (all []Finding) {
 	if r.Reason == string(document.ReasonCompromised) {
 		maxPause = longPauseCompromised
 	}
-	since := s.Time.Sub(r.Since)
+	since := now.Sub(r.Since)
 	switch {
 	case r.Paused != nil && r.PausedBecause != "":
 		all = append(all, Found("rotation.paused", Warning, subject, "has paused in phase %s, because %s",
 			r.Phase, r.PausedBecause))
-	case r.Paused != nil && s.Time.Sub(*r.Paused) > maxPause:
+	case r.Paused != nil && now.Sub(*r.Paused) > maxPause:
 		all = append(all, Found("rotation.paused", Warning, subject, "has been paused for %s, by %s, in phase %s",
-			Span(s.Time.Sub(*r.Paused)), r.PausedBy, r.Phase))
+			Span(now.Sub(*r.Paused)), r.PausedBy, r.Phase))
 	case r.Paused == nil && (since > r.phaseTimeout() || (since > chainTimeout && r.awaitsChain())):
 		all = append(all, Found("rotation.waiting", Warning, subject, "has been in phase %s for %s%s", r.Phase,
 			Span(since), r.waitsFor()))
@@ -129,15 +128,6 @@ func (s *State) judgeRotation() (all []Finding) {
 			text.Time(o.Time), o.Because))
 	}
 	return all
-}
-
-// exposure returns the end of a finding about a tainted authority: how long its root stays trusted. It returns "" if
-// that is unknown. r may be nil.
-func (r *Rotation) exposure(now time.Time) string {
-	if r == nil || r.TrustedUntil == nil {
-		return ""
-	}
-	return "; the root stays trusted for up to " + Span(max(0, r.TrustedUntil.Sub(now))) + " more"
 }
 
 // Name returns the subject of findings about the rotation.

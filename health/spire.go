@@ -7,11 +7,11 @@ type SPIRE struct {
 	Problems []string `json:"problems,omitempty"`
 }
 
-func (s *State) judgeSPIRE() (all []Finding) {
-	if s.SPIRE == nil {
+func judgeSPIRE(s *SPIRE) (all []Finding) {
+	if s == nil {
 		return nil
 	}
-	for _, p := range s.SPIRE.Problems {
+	for _, p := range s.Problems {
 		all = append(all, Found("spire.trust", Warning, "the move from SPIRE", "is at risk: %s", p))
 	}
 	return all

@@ -86,7 +86,8 @@ func TestStores(t *testing.T) {
 func TestReplicaBehindNamesVersions(t *testing.T) {
 	s := caWith(t, RenewedByServer)
 	s.Document.Version = 7
-	got := s.judgeReplica(&Store{Changed: new(s.Time.Add(-time.Hour))}, &Replica{Seen: &s.Time, Acknowledged: 3})
+	check := storeCheck{at: momentOf(s), store: &Store{Changed: new(s.Time.Add(-time.Hour))}, document: s.Document}
+	got := check.judgeReplica(&Replica{Seen: &s.Time, Acknowledged: 3})
 	if len(got) != 1 || !strings.Contains(got[0].Problem, "version 3") || !strings.Contains(got[0].Problem, "newest is 7") {
 		t.Error(got)
 	}

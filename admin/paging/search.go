@@ -40,6 +40,21 @@ func (s *Search) MatchesRefusal(r *adminv1.RecentRefusal) bool {
 	return s.Matches(r.GetReason(), r.GetDetail(), r.GetCaller(), r.GetRequested(), r.GetPod(), r.GetRemote())
 }
 
+// MatchesLabeled reports whether each word is in one of the fields, or in KEY=VALUE of a label whose key is searched.
+func (s *Search) MatchesLabeled(labels map[string]string, searched func(key string) bool, fields ...string) bool {
+	if s.matches(fields) {
+		return true
+	}
+	// matches has left the fields in s.text, so one search can have words of both kinds.
+	for key, value := range labels {
+		if searched(key) {
+			s.text = append(appendLower(s.text, key), '=')
+			s.text = append(appendLower(s.text, value), ' ')
+		}
+	}
+	return s.textMatches()
+}
+
 // matches reports whether each word is in one of the fields, or in the hex form of a raw field. Unless the search is
 // empty, it leaves the searched text in s.text.
 func (s *Search) matches(fields []string, raw ...[]byte) bool {

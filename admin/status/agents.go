@@ -77,8 +77,8 @@ func (in *Installation) assessAgents(answers []*Answer) {
 	}
 	agents := slices.Concat(slices.Collect(maps.Values(connected))...)
 	in.judgeConnected(agents)
-	in.judgeClaims(agents)
-	in.judgeAnnotations(agents)
+	in.Findings = append(in.Findings, judgeClaims(agents)...)
+	in.Findings = append(in.Findings, judgeAnnotations(agents)...)
 	in.countReleases(agents)
 	rejected := in.judgeHandshakes(answers, agents)
 	in.judgeExpected(answers, connected, rejected)

@@ -23,7 +23,7 @@ type claimant struct {
 
 // judgeClaims reports the agents' own findings, one for each ID. Any pod can run an agent, so the result is always the
 // warning agent.reported, and an agent's text is only quoted.
-func (in *Installation) judgeClaims(agents []*adminv1.SurveyedAgent) {
+func judgeClaims(agents []*adminv1.SurveyedAgent) (findings []health.Finding) {
 	byID := map[string][]claimant{}
 	for _, a := range agents {
 		for _, c := range a.GetClaims() {
@@ -32,9 +32,10 @@ func (in *Installation) judgeClaims(agents []*adminv1.SurveyedAgent) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(byID)) {
 		all := byID[id]
-		in.Findings = append(in.Findings, health.Found("agent.reported", health.Warning,
+		findings = append(findings, health.Found("agent.reported", health.Warning,
 			text.Count(len(all), "agent"), "reported %s: %s", id, describeClaimants(all)))
 	}
+	return findings
 }
 
 // describeClaimants names the first few, the most urgent first, and quotes equal texts once.
@@ -62,18 +63,18 @@ func Deadline(hurts *timestamppb.Timestamp) string {
 }
 
 // judgeAnnotations reports the pods that are refused an SVID because of their own annotation.
-func (in *Installation) judgeAnnotations(agents []*adminv1.SurveyedAgent) {
+func judgeAnnotations(agents []*adminv1.SurveyedAgent) []health.Finding {
 	var all []string
 	for _, a := range agents {
 		all = append(all, a.GetMisannotated()...)
 	}
 	if len(all) == 0 {
-		return
+		return nil
 	}
 	all = collect.Distinct(all) // two agents may serve one pod
 	named := fairSample(all, func(line string) string { name, _, _ := strings.Cut(line, ": "); return name })
-	in.Findings = append(in.Findings, health.Found("pod.annotation", health.Warning, count(all, "pod"),
-		"cannot get an SVID because of an annotation: %s", text.Sample(named, len(all))))
+	return []health.Finding{health.Found("pod.annotation", health.Warning, count(all, "pod"),
+		"cannot get an SVID because of an annotation: %s", text.Sample(named, len(all)))}
 }
 
 // fairSample returns the items to name in one line. Nodes and machines come first, and then the namespaces take turns,

@@ -224,7 +224,7 @@ func (in *Installation) AssessClusters(answers []*Answer) {
 			continue
 		}
 		lists = append(lists, a.Clusters)
-		in.addParent(a.Parent)
+		in.Parent = mergeParent(in.Parent, a.Parent)
 		lagging = lagging || slices.ContainsFunc(a.State.Reported, func(f health.Finding) bool {
 			return f.ID == "downstream.lagging"
 		})

@@ -17,17 +17,18 @@ type Parent struct {
 	LastContact time.Time `json:"lastContact,omitzero"` // when the leader last received the parent's state
 }
 
-// addParent sets Parent from a replica's answer, which may be nil. The leader's answer replaces any other, because only
-// the leader has a stream to the parent.
-func (in *Installation) addParent(c *adminv1.ParentConnection) {
-	if c == nil || (in.Parent != nil && !c.GetLeader()) {
-		return
+// mergeParent adds a replica's answer to what is known of the parent. Both may be nil. The leader's answer replaces any
+// other, because only the leader has a stream to the parent.
+func mergeParent(known *Parent, c *adminv1.ParentConnection) *Parent {
+	if c == nil || (known != nil && !c.GetLeader()) {
+		return known
 	}
-	in.Parent = &Parent{Server: c.GetServer(), Cluster: c.GetCluster()}
+	p := &Parent{Server: c.GetServer(), Cluster: c.GetCluster()}
 	if c.GetLeader() {
-		in.Parent.Connected = new(c.GetConnected())
-		in.Parent.LastContact = rpc.Time(c.GetLastContact())
+		p.Connected = new(c.GetConnected())
+		p.LastContact = rpc.Time(c.GetLastContact())
 	}
+	return p
 }
 
 // Summary describes the parent and the connection in one line.

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/workloadlist"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/explain"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -60,7 +61,7 @@ func fetchTargets(
 	// Workloads share a key only if their pods differ in more than labels. Each gets a row, but paging counts keys.
 	byKey := map[string][]*workloads.Workload{}
 	for _, w := range m.workloads {
-		key := paging.WorkloadKey(w.String(), &w.Workload, m.volatile)
+		key := workloadlist.WorkloadKey(w.String(), &w.Workload, m.volatile)
 		byKey[key] = append(byKey[key], w)
 	}
 	keys := paging.Nearest(slices.Sorted(maps.Keys(byKey)), q.Limit, q.Backward)
@@ -91,7 +92,7 @@ func fetchTargets(
 
 func (m *mesh) targetOf(w *workloads.Workload, set *policy.Set) target {
 	return target{Name: w.String(), Account: w.ServiceAccount, Labels: labelsOf(w), Set: set, workload: w,
-		Notices: m.notices[paging.WorkloadKey(w.String(), &w.Workload, m.volatile)],
+		Notices: m.notices[workloadlist.WorkloadKey(w.String(), &w.Workload, m.volatile)],
 		Link:    link("workload", nil, "name", w.String(), "variant", variantOf(w))}
 }
 

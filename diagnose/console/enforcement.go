@@ -4,9 +4,9 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/mesh/workloadlist"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -75,7 +75,7 @@ func commonNotices(exports []*export, volatile []string) map[string][]notice {
 	all := map[string][]notice{}
 	for c := range pods.upheld() {
 		p := c.pod
-		key := paging.WorkloadKey(workloads.NameOf(p, volatile), p, volatile)
+		key := workloadlist.WorkloadKey(workloads.NameOf(p, volatile), p, volatile)
 		for _, n := range c.notices {
 			i := slices.IndexFunc(all[key], func(x notice) bool { return x.Policy == n.Policy && x.Verdict == n.Verdict })
 			if i < 0 {

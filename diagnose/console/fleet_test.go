@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/roles"
 	"github.com/chancery-project/chancery/health/enforcement"
+	"github.com/chancery-project/chancery/mesh/workloadlist"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/parse"
@@ -194,10 +195,10 @@ func (r *fakeReplica) ExportPolicies(
 		for _, data := range r.objects {
 			a.Put("", parser.ParseJSON(data, ""))
 		}
-		pods, resp.Summary = nil, paging.CoverWorkloads(slices.Values(pods), r.objects, a.Preview,
+		pods, resp.Summary = nil, workloadlist.CoverWorkloads(slices.Values(pods), r.objects, a.Preview,
 			func(_, _, pod string) []enforcement.Notice { return r.notices[pod] })
 	} else {
-		pods, resp.Summary, err = paging.SelectWorkloads(req.GetQuery(), slices.Values(pods), r.objects)
+		pods, resp.Summary, err = workloadlist.SelectWorkloads(req.GetQuery(), slices.Values(pods), r.objects)
 		if err != nil {
 			return nil, err
 		}

@@ -6,8 +6,8 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/mesh/workloadlist"
 	"github.com/chancery-project/chancery/policy/explain"
 )
 
@@ -34,7 +34,7 @@ type census struct {
 	MTLS, Authorization tally
 }
 
-func (c *census) add(p paging.Protection, unenforced bool) {
+func (c *census) add(p workloadlist.Protection, unenforced bool) {
 	c.Workloads++
 	if unenforced {
 		c.Unenforced++
@@ -81,13 +81,13 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 
 // coverage returns the protection of each workload, and the workloads that have a pod whose policies no proxy enforces.
 // The replicas identify workloads and pods by fingerprints.
-func (m *mesh) coverage() (all paging.Protections, unenforced map[uint64]bool) {
-	all = paging.Protections{}
+func (m *mesh) coverage() (all workloadlist.Protections, unenforced map[uint64]bool) {
+	all = workloadlist.Protections{}
 	unenforced = map[uint64]bool{}
 	pods := newComplaints[uint64, uint64]()
 	for _, e := range m.exports {
 		for _, g := range e.Summary.Coverage {
-			p := paging.Protection{
+			p := workloadlist.Protection{
 				Namespace: g.Namespace, MutualTLS: explain.Coverage(g.MutualTls),
 				Authorization: explain.Coverage(g.Authorization),
 			}

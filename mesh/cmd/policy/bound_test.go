@@ -28,7 +28,7 @@ func TestCheckIsBounded(t *testing.T) {
 	}
 	run := func(args ...string) string {
 		var out bytes.Buffer
-		cmd := Command()
+		cmd := Command("")
 		cmd.SetArgs(append([]string{"check", dir}, args...))
 		cmd.SetOut(&out)
 		cmd.SilenceUsage = true

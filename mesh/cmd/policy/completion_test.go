@@ -18,7 +18,7 @@ func TestCompletion(t *testing.T) {
 		"diff @server ":       ":0\n", // file names
 	} {
 		var out bytes.Buffer
-		cmd := Command()
+		cmd := Command("")
 		cmd.SetArgs(append([]string{cobra.ShellCompNoDescRequestCmd}, strings.Split(line, " ")...))
 		cmd.SetOut(&out)
 		cmd.SetErr(io.Discard)
@@ -29,7 +29,7 @@ func TestCompletion(t *testing.T) {
 }
 
 func TestEveryCommandOffersJSON(t *testing.T) {
-	for _, cmd := range Command().Commands() {
+	for _, cmd := range Command("").Commands() {
 		if f := cmd.Flags().ShorthandLookup("o"); f == nil || !strings.Contains(f.Usage, "json") {
 			t.Errorf("policy %s has no -o json", cmd.Name())
 		}

@@ -29,7 +29,7 @@ func TestConvertChangesNoDecision(t *testing.T) {
 			legacyAuthorization("office", "unauthenticated: true, networks: [{cidr: 10.0.0.0/8, except: [10.7.0.0/24]}]"))
 	for _, format := range []string{"yaml", "json"} {
 		var out, stderr bytes.Buffer
-		cmd := Command()
+		cmd := Command("")
 		cmd.SetArgs([]string{"convert", before, servers, config, "-o", format})
 		cmd.SetOut(&out)
 		cmd.SetErr(&stderr)

@@ -15,7 +15,7 @@ import (
 // outputAndCode runs a policy command, and returns its output with its error, and its exit code.
 func outputAndCode(args ...string) (string, int) {
 	var out bytes.Buffer
-	cmd := Command()
+	cmd := Command("")
 	cmd.SetArgs(args)
 	cmd.SetOut(&out)
 	cmd.SetErr(&out)

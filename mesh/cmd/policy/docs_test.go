@@ -29,7 +29,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
 	for _, line := range regexp.MustCompile("chancery (policy [a-z][^`#\n]*)").FindAllStringSubmatch(page(t), -1) {
 		words := strings.Fields(line[1])[1:]
-		cmd, _, err := Command().Find(words)
+		cmd, _, err := Command("").Find(words)
 		if err != nil || cmd.Name() != words[0] {
 			t.Errorf("%s: %v", line[0], err)
 			continue
@@ -43,7 +43,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 			}
 		}
 	}
-	for _, cmd := range Command().Commands() {
+	for _, cmd := range Command("").Commands() {
 		if !seen[cmd.Name()] {
 			t.Errorf("docs/traffic/policy.md does not show `chancery policy %s`", cmd.Name())
 		}

@@ -11,7 +11,7 @@ import (
 
 func runPolicy(args ...string) (string, error) {
 	var out bytes.Buffer
-	cmd := Command()
+	cmd := Command("")
 	cmd.SetArgs(args)
 	cmd.SetOut(&out)
 	cmd.SetErr(&out)

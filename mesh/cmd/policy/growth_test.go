@@ -65,7 +65,7 @@ func TestCommandsGrowInProportion(t *testing.T) {
 	}
 	allocated := func(command string) uint64 {
 		var before, after runtime.MemStats
-		cmd := Command()
+		cmd := Command("")
 		cmd.SetArgs(strings.Fields(command))
 		cmd.SetOut(io.Discard)
 		runtime.ReadMemStats(&before)

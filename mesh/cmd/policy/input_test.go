@@ -13,7 +13,7 @@ import (
 // runWithInput runs a policy command and returns its output, followed by its error.
 func runWithInput(stdin, line string) (string, error) {
 	var out bytes.Buffer
-	cmd := Command()
+	cmd := Command("")
 	cmd.SetArgs(strings.Fields(line))
 	cmd.SetIn(strings.NewReader(stdin))
 	cmd.SetOut(&out)

@@ -91,7 +91,7 @@ func (i *issuing) token(issuer, key string, ends time.Duration) string {
 
 func (i *issuing) run(args ...string) (string, error) {
 	var out bytes.Buffer
-	cmd := Command()
+	cmd := Command("")
 	cmd.SilenceErrors = true
 	cmd.SilenceUsage = true
 	cmd.SetArgs(args)

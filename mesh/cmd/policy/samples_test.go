@@ -41,7 +41,7 @@ func sampleTests(t *testing.T) map[*assert.Test]*World {
 // test`.
 func TestSamples(t *testing.T) {
 	var out bytes.Buffer
-	cmd := Command()
+	cmd := Command("")
 	cmd.SetArgs([]string{"test", samples})
 	cmd.SetOut(&out)
 	if err := cmd.Execute(); err != nil {
@@ -134,7 +134,7 @@ func TestSamplesInEachCommand(t *testing.T) {
 	run := func(args ...string) string {
 		t.Helper()
 		var out, said bytes.Buffer
-		cmd := Command()
+		cmd := Command("")
 		cmd.SetArgs(args)
 		cmd.SetOut(&out)
 		cmd.SetErr(&said)

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/admin/client"
-	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/workloadlist"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -60,7 +60,7 @@ func withNewWorkloads(all, more [][]byte) [][]byte {
 		var w policy.Workload
 		_ = json.Unmarshal(data, &w) // whoever reads the export reports an invalid one
 		// The name alone is not enough, because the agents of one host share it.
-		return w.Cluster + " " + paging.WorkloadKey(w.String(), &w, nil)
+		return w.Cluster + " " + workloadlist.WorkloadKey(w.String(), &w, nil)
 	}
 	known := collect.Set(all, nameOf)
 	for _, data := range more {

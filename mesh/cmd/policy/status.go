@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
@@ -21,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/server/adminflags"
 )
 
-func statusCommand() *cobra.Command {
+func statusCommand(devAdmin string) *cobra.Command {
 	var server adminflags.Flags
 	var format string
 	cmd := &cobra.Command{
@@ -40,7 +39,7 @@ func statusCommand() *cobra.Command {
 			return cli.Prefix("policy status", runStatus(cmd.Context(), &server, q, format, cmd.OutOrStdout()))
 		},
 	}
-	server.Dev = dev.DefaultAdmin()
+	server.Dev = devAdmin
 	server.Add(cmd)
 	AddFormat(cmd, &format)
 	return cmd

@@ -1,4 +1,4 @@
-package paging
+package workloadlist
 
 import (
 	"cmp"
@@ -8,15 +8,12 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
-
-// This file pages workloads. A workload is the set of pods with the same name of their workload, service account and
-// labels. Volatile labels, such as pod-template-hash, differ between the pods of one workload, and are ignored unless a
-// policy mentions them. The parameter volatile always lists those that a policy mentions.
 
 // SelectWorkloads returns the pods of the workloads that q selects. The policy objects, in JSON, decide which labels
 // distinguish workloads. It keeps only the pods of the page, because a request that allocates much is slow while the
@@ -24,12 +21,13 @@ import (
 func SelectWorkloads(
 	q *chanceryv1.WorkloadQuery, pods iter.Seq[policy.Workload], objects [][]byte,
 ) ([]policy.Workload, *chanceryv1.WorkloadSummary, error) {
-	search, err := NewSearch(q.GetSearch())
+	search, err := paging.NewSearch(q.GetSearch())
 	if err != nil {
 		return nil, nil, err
 	}
 	sum := new(chanceryv1.WorkloadSummary)
 	volatile := volatileIn(objects)
+	searched := func(label string) bool { return distinguishes(label, volatile) }
 	page := workloadPage{query: q, pods: map[string][]policy.Workload{}}
 	for p := range pods {
 		sum.Pods++
@@ -40,13 +38,13 @@ func SelectWorkloads(
 			continue
 		}
 		name := workloads.NameOf(&p, volatile)
-		if !search.matchesPod(name, &p, volatile) {
+		if !search.MatchesLabeled(p.Labels, searched, name, p.ServiceAccount) {
 			continue
 		}
 		key := WorkloadKey(name, &p, volatile)
 		// The cursor's own workload is on no page: it counts as being on the side that the page does not come from.
 		before := key < q.Cursor || (key == q.Cursor && !q.Backward)
-		if fingerprint := Fingerprint([]byte(key)); before {
+		if fingerprint := paging.Fingerprint([]byte(key)); before {
 			sum.Before = append(sum.Before, fingerprint)
 		} else {
 			sum.After = append(sum.After, fingerprint)
@@ -65,10 +63,10 @@ func SelectWorkloads(
 // labels. Of the volatile labels, only the listed ones are hashed. It is part of the admin API.
 func WorkloadKey(name string, p *policy.Workload, volatile []string) string {
 	buffer := make([]byte, 0, 256)
-	sum := Fingerprint(append(buffer, p.ServiceAccount...))
+	sum := paging.Fingerprint(append(buffer, p.ServiceAccount...))
 	for key, value := range p.Labels {
 		if distinguishes(key, volatile) { // a sum does not depend on the order
-			sum += Fingerprint(append(append(append(buffer, key...), '='), value...))
+			sum += paging.Fingerprint(append(append(append(buffer, key...), '='), value...))
 		}
 	}
 	var hash [8]byte
@@ -114,7 +112,7 @@ func (w *workloadPage) excludes(key string) bool {
 func (w *workloadPage) trim() {
 	w.keys = slices.Sorted(maps.Keys(w.pods))
 	if w.query.Limit > 0 {
-		w.keys = Nearest(w.keys, w.query.Limit, w.query.Backward)
+		w.keys = paging.Nearest(w.keys, w.query.Limit, w.query.Backward)
 	}
 	maps.DeleteFunc(w.pods, func(key string, _ []policy.Workload) bool { return w.excludes(key) })
 }
@@ -127,21 +125,6 @@ func (w *workloadPage) finish() (all []policy.Workload) {
 		all = append(all, w.pods[key]...)
 	}
 	return all
-}
-
-// matchesPod searches the name of a pod's workload, its service account, and the labels that the workload keeps.
-func (s *Search) matchesPod(workload string, p *policy.Workload, volatile []string) bool {
-	if s.Matches(workload, p.ServiceAccount) {
-		return true
-	}
-	// Matches has left the name and the service account in s.text, so one search can have words of both kinds.
-	for key, value := range p.Labels {
-		if distinguishes(key, volatile) {
-			s.text = append(appendLower(s.text, key), '=')
-			s.text = append(appendLower(s.text, value), ' ')
-		}
-	}
-	return s.textMatches()
 }
 
 // volatileIn returns the volatile labels that any of the policy objects mentions.

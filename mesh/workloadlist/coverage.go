@@ -1,10 +1,11 @@
-package paging
+package workloadlist
 
 import (
 	"iter"
 	"reflect"
 	"slices"
 
+	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
@@ -55,8 +56,8 @@ func CoverWorkloads(
 	last := map[uint64]evaluated{}
 	for p := range pods {
 		sum.Pods++
-		workload := Fingerprint([]byte(WorkloadKey(workloads.NameOf(&p, volatile), &p, volatile)))
-		pod := Fingerprint([]byte(p.Cluster + "/" + p.String()))
+		workload := paging.Fingerprint([]byte(WorkloadKey(workloads.NameOf(&p, volatile), &p, volatile)))
+		pod := paging.Fingerprint([]byte(p.Cluster + "/" + p.String()))
 		if slices.ContainsFunc(noticesOf(p.Cluster, p.Namespace, p.Name), notEnforced) {
 			sum.Unenforced[pod] = workload
 		} else if !dataplane.OfPod(p.Labels, nil).HasAgent() {

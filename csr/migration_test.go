@@ -88,8 +88,8 @@ func (m *moving) phase(p document.Phase, namespaces ...string) {
 	m.change(func(_ *document.Document, s *document.DomainState) {
 		s.Rotation.Phase = p
 		if p == document.PhaseActivate {
-			s.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
-			s.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
+			s.Authorities.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
+			s.Authorities.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
 		}
 		s.Rotation.Migration.Namespaces = namespaces
 	})

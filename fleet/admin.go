@@ -35,7 +35,7 @@ func (s *Service) List() []*adminv1.DownstreamCluster {
 	}
 	// Add the servers that have a valid issuer under a current root, even if they do not follow.
 	for _, b := range state.DownstreamIssuers {
-		if !now.Before(b.Until) || state.Get(document.KindRoot, b.Root) == nil {
+		if !now.Before(b.Until) || state.Authorities.Get(document.KindRoot, b.Root) == nil {
 			continue
 		}
 		i := slices.IndexFunc(all, func(c *adminv1.DownstreamCluster) bool { return c.GetName() == b.To })
@@ -67,11 +67,11 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	last, connected := s.contact(x)
 	lag := lagOf(state, x, time.Now())
 	out := &adminv1.DownstreamCluster{
-		Name: state.DownstreamName(x), Follows: true, Connected: connected, LastContact: rpc.Timestamp(last),
+		Name: state.Downstream.Name(x), Follows: true, Connected: connected, LastContact: rpc.Timestamp(last),
 		CountsUntil: rpc.Timestamp(x.Until), Forgotten: rpc.Timestamp(x.Forgotten), RefusedCrl: x.Refused,
 		Current: x.Report != nil && x.Applied() >= state.Revision() && !hasOtherRoots(state, x.Report),
 		Lag:     lag.Problem, LagCritical: lag.Critical, Unjoined: x.Join != nil && !x.Join.Joined(),
-		SharesJwtKeys: state.SharesJWTKeys(x), IssuerLifetime: issuerLifetime(x),
+		SharesJwtKeys: state.Hierarchy().SharesJWTKeys(x), IssuerLifetime: issuerLifetime(x),
 	}
 	namespace, account, _ := strings.Cut(x.Account, "/")
 	if id, err := trust.WorkloadID(doc.CurrentDomain(s.env.Domain), namespace, account); err == nil {
@@ -242,7 +242,7 @@ func (s *Service) commit(ctx context.Context, actor, detail string, apply func(*
 // find returns the record with a name, or nil if the name is that of a server that does not follow.
 func find(s *document.DomainState, name string) (*document.DownstreamServer, error) {
 	for i := range s.Downstream {
-		if x := &s.Downstream[i]; name == s.DownstreamName(x) || name == x.Cluster+"/"+x.Account {
+		if x := &s.Downstream[i]; name == s.Downstream.Name(x) || name == x.Cluster+"/"+x.Account {
 			return x, nil
 		}
 	}

@@ -86,7 +86,7 @@ func (p *peer) twins(now time.Time) []*link {
 func checkKeepsEntries(
 	s *document.DomainState, x *document.DownstreamServer, r *received, c document.IssuerCRL, now time.Time,
 ) string {
-	stored := crlOf(s.HierarchyCRLs(), c.Issuer) // a copy may have joined under another name
+	stored := crlOf(s.Hierarchy().CRLs(), c.Issuer) // a copy may have joined under another name
 	if stored == nil || stored.Entries == 0 || now.After(stored.Next) || !c.Supersedes(*stored) {
 		return ""
 	}
@@ -117,7 +117,7 @@ func (s *Service) copyProblems(now time.Time) (out []health.Finding) {
 		} else if p == nil || (p.twins(now) == nil && !p.outranked(x, now)) {
 			continue
 		}
-		f := health.Found("downstream.duplicate", health.Warning, "cluster "+state.DownstreamName(x), "%s", problem)
+		f := health.Found("downstream.duplicate", health.Warning, "cluster "+state.Downstream.Name(x), "%s", problem)
 		f.Remedy = advice.StopCopy + " " + advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x).String()
 		out = append(out, f)
 	}

@@ -62,7 +62,7 @@ func (p *parentState) send(cluster string, l siblings.Lists) *document.Downstrea
 	r.crls, r.refused = verify(l, p.bundle, time.Now())
 	p.version++
 	recordPeer(p.state, k, peer{contact: time.Now(), received: r}, p.version, false, time.Now())
-	return p.state.DownstreamOf(k.cluster, k.account)
+	return p.state.Downstream.Get(k.cluster, k.account)
 }
 
 func TestOnlyCRLsThatEveryProxyAcceptsAreShared(t *testing.T) {

@@ -60,11 +60,11 @@ func (s *Service) RotationNotes(urgent bool) (notes []string) {
 	for i := range state.Downstream {
 		x := &state.Downstream[i]
 		if !x.Inventory.Reported && now.Before(x.Until) {
-			unknown = append(unknown, state.DownstreamName(x))
+			unknown = append(unknown, state.Downstream.Name(x))
 		}
 		if urgent || !x.Inventory.Endpoint {
 			for peer := range strings.FieldsSeq(x.Inventory.Peers) {
-				clustersOf[peer] = append(clustersOf[peer], state.DownstreamName(x))
+				clustersOf[peer] = append(clustersOf[peer], state.Downstream.Name(x))
 			}
 		}
 	}

@@ -64,7 +64,7 @@ func parseInventory(data []byte, last document.Inventory) (v document.Inventory)
 // recordInventory stores the inventory of one server, and reports whether it has changed. limit is the document's size
 // limit. The machine IDs of all clusters take at most an eighth of it, so that they never crowd out a CRL or a root.
 func recordInventory(s *document.DomainState, k key, r *received, limit int64) bool {
-	x := s.DownstreamOf(k.cluster, k.account)
+	x := s.Downstream.Get(k.cluster, k.account)
 	if r == nil || x == nil || !x.Forgotten.IsZero() {
 		return false
 	}

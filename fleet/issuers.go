@@ -76,7 +76,7 @@ func (s issuerSigner) signingRoot(doc *document.Document, id string) (*document.
 		return nil, fmt.Errorf("cannot sign an issuer for a downstream CA while trust domain %s migrates to %s",
 			r.Migration.From, r.Migration.To)
 	case id != "" && r != nil && r.ToRoot == id:
-		root = doc.Of(s.domain).Get(document.KindRoot, id)
+		root = doc.Of(s.domain).Authorities.Get(document.KindRoot, id)
 	}
 	otherRoot := root != nil && id != "" && root.ID != id
 	if root == nil || root.Tainted != nil || otherRoot {

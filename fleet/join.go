@@ -66,7 +66,7 @@ func (s *Service) Add(
 		Token: sum[:], Created: now, Expires: now.Add(ttl).Truncate(time.Second), MaxLifetime: lifetime,
 	}
 	a.Refresh(ctx) // for the newest terms
-	existing := a.Document().Of(s.env.Domain).DownstreamOf(q.GetName(), document.JoinedAccount)
+	existing := a.Document().Of(s.env.Domain).Downstream.Get(q.GetName(), document.JoinedAccount)
 	if existing != nil && existing.Join != nil && q.GetKeepIssuerLifetime() {
 		join.MaxLifetime = existing.Join.MaxLifetime
 		join.Exact = existing.Join.Exact
@@ -80,9 +80,9 @@ func (s *Service) Add(
 			return err
 		}
 		state := next.State(s.env.Domain)
-		x := state.DownstreamOf(q.GetName(), document.JoinedAccount)
+		x := state.Downstream.Get(q.GetName(), document.JoinedAccount)
 		choose(&x.JWTKeys, q.ShareJwtKeys)
-		resp.SharesJwtKeys = state.SharesJWTKeys(x)
+		resp.SharesJwtKeys = state.Hierarchy().SharesJWTKeys(x)
 		return nil
 	}
 	detail := fmt.Sprintf("downstream add %s: join token until %s, issuers for %s", q.GetName(),
@@ -136,7 +136,7 @@ func permitJoin(d *document.Document, td trust.Domain, name string, join *docume
 				name, x.Account)
 		}
 	}
-	x := s.DownstreamOf(name, document.JoinedAccount)
+	x := s.Downstream.Get(name, document.JoinedAccount)
 	if x == nil {
 		s.Downstream = append(s.Downstream, document.DownstreamServer{Cluster: name, Account: document.JoinedAccount})
 		x = &s.Downstream[len(s.Downstream)-1]
@@ -185,7 +185,7 @@ func (s *Service) Authenticate(ctx context.Context, token string) (csr.Caller, e
 // checkClaims accepts the key with which the cluster has joined, and then returns true. It accepts another key only
 // with a valid, unused join token, and then returns false.
 func checkClaims(s *document.DomainState, c claims, now time.Time) (joined bool, _ error) {
-	x := s.DownstreamOf(c.Cluster, document.JoinedAccount)
+	x := s.Downstream.Get(c.Cluster, document.JoinedAccount)
 	sum := sha256.Sum256([]byte(c.Join))
 	switch {
 	case s.BundleKey == nil || !namesParent(s, c.Parent):
@@ -235,7 +235,7 @@ func (s *Service) useJoinToken(ctx context.Context, c claims, now time.Time) err
 			if joined, err := checkClaims(state, c, now); err != nil || joined {
 				return cmp.Or(err, replica.ErrUnchanged)
 			}
-			x := state.DownstreamOf(c.Cluster, document.JoinedAccount)
+			x := state.Downstream.Get(c.Cluster, document.JoinedAccount)
 			join := *x.Join
 			join.Pin = pin
 			x.Join = &join
@@ -254,7 +254,7 @@ func (s *Service) useJoinToken(ctx context.Context, c claims, now time.Time) err
 // MaxLifetime returns the longest lifetime of the issuers of a cluster that an admin has added, or 0 for any other. It
 // implements csr.JoinedServers.
 func (s *Service) MaxLifetime(cluster string) time.Duration {
-	x := s.env.Authority.Document().Of(s.env.Domain).DownstreamOf(cluster, document.JoinedAccount)
+	x := s.env.Authority.Document().Of(s.env.Domain).Downstream.Get(cluster, document.JoinedAccount)
 	if x == nil || x.Join == nil {
 		return 0
 	}
@@ -263,7 +263,7 @@ func (s *Service) MaxLifetime(cluster string) time.Duration {
 
 // checkKey refuses a joined server that an admin has replaced since it authenticated.
 func checkKey(s *document.DomainState, k key, credential string) *csr.Denial {
-	x := s.DownstreamOf(k.cluster, k.account)
+	x := s.Downstream.Get(k.cluster, k.account)
 	hasCurrentKey := x != nil && x.Join.Joined() && credential == keyCredential+x.Join.Pin
 	if k.account != document.JoinedAccount || hasCurrentKey {
 		return nil

@@ -13,6 +13,6 @@ func recordJWTKeys(s *document.DomainState, k key, r *received, now time.Time) b
 	if r == nil {
 		return false
 	}
-	x := s.DownstreamOf(k.cluster, k.account)
+	x := s.Downstream.Get(k.cluster, k.account)
 	return x != nil && x.Forgotten.IsZero() && jwtkeys.Record(s, x, r.jwtKeys, now)
 }

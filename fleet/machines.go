@@ -132,9 +132,9 @@ func (s *Service) machineProblems(now time.Time) (out []health.Finding) {
 		switch x := &state.Downstream[i]; {
 		case !x.Forgotten.IsZero():
 		case x.Inventory.Omitted:
-			omitted = append(omitted, state.DownstreamName(x))
+			omitted = append(omitted, state.Downstream.Name(x))
 		case len(x.Inventory.Machines) > 0:
-			lists = append(lists, machineList{state.DownstreamName(x), x.Inventory.Machines})
+			lists = append(lists, machineList{state.Downstream.Name(x), x.Inventory.Machines})
 		}
 	}
 	if len(omitted) > 0 {

@@ -21,7 +21,7 @@ func downstreamPins(s *document.DomainState) map[string]string {
 	pins := map[string]string{}
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.Forgotten.IsZero() && x.Inventory.Pin != "" {
-			pins[s.DownstreamName(x)] = x.Inventory.Pin
+			pins[s.Downstream.Name(x)] = x.Inventory.Pin
 		}
 	}
 	return pins

@@ -26,12 +26,12 @@ func (s *Service) Problems() []health.Finding {
 // root that the parent does not. During a root rotation such differences are normal, and the gates judge them. Only
 // signing under a root that the parent does not list counts then.
 func hasOtherRoots(s *document.DomainState, r *document.Report) bool {
-	signing := s.Get(document.KindRoot, r.Signing)
+	signing := s.Authorities.Get(document.KindRoot, r.Signing)
 	if s.Rotation != nil && s.Rotation.Kind == document.KindRoot {
 		return signing == nil
 	}
 	return signing == nil || signing.State != document.StateActive ||
-		slices.ContainsFunc(r.Roots, func(id string) bool { return s.Get(document.KindRoot, id) == nil })
+		slices.ContainsFunc(r.Roots, func(id string) bool { return s.Authorities.Get(document.KindRoot, id) == nil })
 }
 
 // lagOf describes the most serious change that a server should have followed by now, but has not. It returns the zero
@@ -43,14 +43,14 @@ func lagOf(s *document.DomainState, x *document.DownstreamServer, now time.Time)
 	r := s.Rotation
 	overdue := func(since time.Time) bool { return now.Sub(since) > lagAfter }
 	for _, id := range x.Report.Roots {
-		removedAsStolen := s.Get(document.KindRoot, id) == nil && s.EverTainted()[string(document.KindRoot)+id] != nil
+		removedAsStolen := s.Authorities.Get(document.KindRoot, id) == nil && s.Taints().Ever()[string(document.KindRoot)+id] != nil
 		if removedAsStolen && (r == nil || overdue(r.Since)) {
 			return status.Lag{
 				Problem: "still trusted the compromised root " + id + " when it last reported", Critical: true,
 			}
 		}
 	}
-	if id := x.Report.Signing; id != "" && s.Get(document.KindRoot, id) == nil { // its calls to this CA's workloads fail
+	if id := x.Report.Signing; id != "" && s.Authorities.Get(document.KindRoot, id) == nil { // its calls to this CA's workloads fail
 		return status.Lag{Problem: "signed under root " + id + ", which this CA does not list, when it last reported"}
 	}
 	for i := range s.Revocations {

@@ -46,7 +46,7 @@ func adoptEntries(
 	revoked := collect.Set(s.Revocations, func(r document.Revocation) string { return r.Serial })
 	ownCRL := crlFinder(own)
 	for _, c := range s.Parent.CRLs {
-		if c.Entries == 0 || s.Get(document.KindIssuer, c.Issuer) == nil { // empty, or the CRL of another CA
+		if c.Entries == 0 || s.Authorities.Get(document.KindIssuer, c.Issuer) == nil { // empty, or the CRL of another CA
 			continue
 		}
 		// An entry of the previous copy is not news: this CA has listed it, and may have dropped it because the
@@ -92,7 +92,7 @@ func restoredSince(s *document.DomainState, c *document.IssuerCRL) bool {
 func raiseNumber(s *document.DomainState, own siblings.Lists, mayOutbid bool) (events []string) {
 	ownCRL := crlFinder(own)
 	for _, c := range s.Parent.CRLs {
-		if s.Get(document.KindIssuer, c.Issuer) == nil {
+		if s.Authorities.Get(document.KindIssuer, c.Issuer) == nil {
 			continue
 		}
 		crl := pki.ParseCRL(c.CRL)

@@ -104,7 +104,7 @@ func compareKeys(a, b key) int {
 // write. version is that of the document being written. full is set if the document is nearly full, so that the
 // server's CRLs may not grow.
 func recordPeer(s *document.DomainState, k key, p peer, version uint64, full bool, now time.Time) (changed bool) {
-	x := s.DownstreamOf(k.cluster, k.account)
+	x := s.Downstream.Get(k.cluster, k.account)
 	r := p.received
 	if x == nil && r != nil {
 		x = addRecord(s, k, r.identity)
@@ -150,7 +150,7 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 	})
 	// Merge the shortest CRLs first, so that as many as possible fit.
 	slices.SortStableFunc(sent, func(a, b document.IssuerCRL) int { return a.Entries - b.Entries })
-	crls, took := merge(x.CRLs, sent, func(root string) bool { return s.Get(document.KindRoot, root) != nil }, now, fits)
+	crls, took := merge(x.CRLs, sent, func(root string) bool { return s.Authorities.Get(document.KindRoot, root) != nil }, now, fits)
 	if took {
 		x.Changed = version
 	}
@@ -206,7 +206,7 @@ func removeRecord(s *document.DomainState, k key) {
 // checkAllowed refuses a server that an admin has forgotten or replaced. It also refuses any new account of a forgotten
 // cluster, because that cluster can sign tokens for all of the accounts under `issuers`.
 func checkAllowed(s *document.DomainState, k key, credential string) *csr.Denial {
-	x := s.DownstreamOf(k.cluster, k.account)
+	x := s.Downstream.Get(k.cluster, k.account)
 	forgotten := func(o document.DownstreamServer) bool { return o.Cluster == k.cluster && !o.Forgotten.IsZero() }
 	if i := slices.IndexFunc(s.Downstream, forgotten); x == nil && i >= 0 {
 		x = &s.Downstream[i]
@@ -217,7 +217,7 @@ func checkAllowed(s *document.DomainState, k key, credential string) *csr.Denial
 	back := advice.CA{State: s}.Readmit(x)
 	back.AtParent = true
 	return &csr.Denial{Code: codes.PermissionDenied, Reason: csr.ReasonIdentity, Detail: fmt.Sprintf(
-		"the parent has forgotten cluster %s. %s", s.DownstreamName(x), back)}
+		"the parent has forgotten cluster %s. %s", s.Downstream.Name(x), back)}
 }
 
 // keyOf returns the key of a caller's record. Its account is NAMESPACE/NAME, from the caller's SPIFFE ID.
@@ -244,7 +244,7 @@ func RecordIssuer(
 	s *document.DomainState, who audit.Requester, issuer *x509.Certificate, follows bool, now time.Time,
 ) (changed, ok bool) {
 	k := keyOf(who)
-	x := s.DownstreamOf(k.cluster, k.account)
+	x := s.Downstream.Get(k.cluster, k.account)
 	if x == nil && follows {
 		x = addRecord(s, k, who.SPIFFEID)
 		changed = true

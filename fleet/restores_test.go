@@ -77,7 +77,7 @@ func (p *parentState) report(l siblings.Lists, discarded ...string) *document.Do
 	r.crls, r.refused = verify(l, p.bundle, time.Now())
 	p.version++
 	recordPeer(p.state, k, peer{contact: time.Now(), received: r}, p.version, false, time.Now())
-	return p.state.DownstreamOf(k.cluster, k.account)
+	return p.state.Downstream.Get(k.cluster, k.account)
 }
 
 // A rollback brings back an issuer that the cluster had discarded.

@@ -15,7 +15,7 @@ func (f *Follower) checkSharedRoot(d *document.Document, st *state, have *docume
 	if err != nil || (have != nil && have.Pin == c.Pin) { // a new CA, or not the parent's first state
 		return nil
 	}
-	root := d.Of(c.Domain).Get(document.KindRoot, issuer.RootID())
+	root := d.Of(c.Domain).Authorities.Get(document.KindRoot, issuer.RootID())
 	// No other CA can share a root whose key this CA holds, and a root that the parent lists stays trusted.
 	if root == nil || root.HasKey() || st.Root(root.ID) != nil {
 		return nil

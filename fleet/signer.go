@@ -40,8 +40,8 @@ func (s *Service) signerProblems(now time.Time) []health.Finding {
 		return nil
 	}
 	anyLive := slices.ContainsFunc(state.Downstream, func(x document.DownstreamServer) bool { return x.Counts(now) })
-	active := state.IssuerUnder(root.ID)
-	hasClusters := anyLive || state.NeedsIntermediate(now)
+	active := state.Succession().IssuerUnder(root.ID)
+	hasClusters := anyLive || state.Hierarchy().NeedsIntermediate(now)
 	compromised := active != nil && active.Tainted != nil
 	if !hasClusters || compromised {
 		return nil

@@ -124,7 +124,7 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 	out.Revision = in.own
 	out.Withheld = in.crls.Withheld()
 	listed := func(root string) bool { return p.Root(root) != nil }
-	known := s.HierarchyCRLs()
+	known := s.Hierarchy().CRLs()
 	own := in.crls.OwnAndSiblings(known)
 	issuers := parseIssuers(own.Issuers)
 	for _, der := range own.CRLs {

@@ -77,7 +77,7 @@ func setLifetime(x *document.DownstreamServer, lifetime time.Duration) error {
 // that the caller asked for.
 func IssuerLifetime(s *document.DomainState, who audit.Requester, asked time.Duration) time.Duration {
 	k := keyOf(who)
-	if x := s.DownstreamOf(k.cluster, k.account); x != nil && x.Join != nil && x.Join.Exact {
+	if x := s.Downstream.Get(k.cluster, k.account); x != nil && x.Join != nil && x.Join.Exact {
 		return x.Join.MaxLifetime
 	}
 	return asked
@@ -122,8 +122,8 @@ func defaultsOf(d *document.Document, s *document.DomainState) *adminv1.FleetDef
 		Unapplied:         unappliedOf(s),
 	}
 	for i := range s.Downstream {
-		if x := &s.Downstream[i]; s.SharesJWTKeys(x) {
-			out.Sharing = append(out.Sharing, s.DownstreamName(x))
+		if x := &s.Downstream[i]; s.Hierarchy().SharesJWTKeys(x) {
+			out.Sharing = append(out.Sharing, s.Downstream.Name(x))
 		}
 	}
 	return out
@@ -134,8 +134,8 @@ func unappliedOf(s *document.DomainState) map[string]string {
 	all := map[string]string{}
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
-		switch name := s.DownstreamName(x); {
-		case !s.SharesJWTKeys(x) || len(x.JWT.Published()) > 0:
+		switch name := s.Downstream.Name(x); {
+		case !s.Hierarchy().SharesJWTKeys(x) || len(x.JWT.Published()) > 0:
 		case x.Report == nil:
 			all[name] = "may share its JWT keys, but has not reported yet"
 		default:

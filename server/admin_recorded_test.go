@@ -157,7 +157,7 @@ func TestOnlyRecordedKeysOutlastACompromise(t *testing.T) {
 	})
 	check(remote.ReasonUntrusted, "")
 	leaf, _, _ := dir.Prepare()
-	if recorded, _ := s.authority.Document().Of(s.settings.domain).RecordedAdmin(leaf); !recorded ||
+	if recorded, _ := s.authority.Document().Of(s.settings.domain).AdminCertificates.Find(s.authority.Document().Of(s.settings.domain).Revocations, leaf); !recorded ||
 		!leaf.NotAfter.Equal(first.NotAfter) {
 		t.Errorf("the new certificate is recorded: %t, and expires at %s, not %s",
 			recorded, leaf.NotAfter, first.NotAfter)

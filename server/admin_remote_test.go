@@ -164,7 +164,7 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 	}
 	s.await("the server has made its own changes", func() bool {
 		state := s.authority.Document().Of(s.settings.domain)
-		return state.JWTKeyIn(document.JWTActive) != nil && state.PublicBundleKey() != nil && state.LastCRL().Number > 0
+		return state.JWTKeys.In(document.JWTActive) != nil && state.PublicBundleKey() != nil && state.LastCRL().Number > 0
 	})
 	// content leaves out what the server itself keeps changing: CRLs, acknowledgments and the lease.
 	content := func() string {

@@ -134,7 +134,7 @@ func (m *testCA) runCrossRotation(way string, old, next *pkitest.CA, two testCha
 		m.plug(two, old, next)
 	}
 	m.Within(3*sourceTTL, func() error {
-		if m.state().Successor() == nil {
+		if m.state().Succession().Successor() == nil {
 			return errors.New("there is no successor")
 		}
 		return nil
@@ -229,7 +229,7 @@ func TestARootThatCertifiedAStolenKeyIsNoSuccessor(t *testing.T) {
 		for _, phase := range []document.Phase{document.PhaseDistribute, document.PhaseActivate} {
 			m.release()
 			m.Within(3*sourceTTL, m.inPhase(phase), func() error {
-				if m.state().Successor() == nil {
+				if m.state().Succession().Successor() == nil {
 					return errors.New("there is no successor")
 				}
 				return nil
@@ -249,7 +249,7 @@ func TestARootThatCertifiedAStolenKeyIsNoSuccessor(t *testing.T) {
 		}
 		m.plug(testChain{crossSign(t, again, third)}, third)
 		m.Within(time.Minute, m.reportsOnly("issuer-files.unusable", "given up as compromised"))
-		if m.state().Successor() != nil {
+		if m.state().Succession().Successor() != nil {
 			t.Error("the tainted key is the successor")
 		}
 	})

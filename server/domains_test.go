@@ -108,8 +108,8 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 	change(func(s *document.DomainState) { s.Rotation.Phase = document.PhaseIssue })
 	own("spiffe://cluster.local/chancery/server", 2)
 	change(func(s *document.DomainState) {
-		s.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
-		s.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
+		s.Authorities.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
+		s.Authorities.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
 		s.Rotation.Phase = document.PhaseActivate
 	})
 	own("spiffe://new.example/chancery/server", 2)

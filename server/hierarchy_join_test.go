@@ -204,7 +204,7 @@ func TestAClusterReplacesItsCredential(t *testing.T) {
 		pin := east.pin()
 		replaced := []string{}
 		join := func() *document.DownstreamJoin {
-			return parent.state().DownstreamOf("east", document.JoinedAccount).Join
+			return parent.state().Downstream.Get("east", document.JoinedAccount).Join
 		}
 		for range 2 {
 			replaced = append(replaced, join().Pin)

@@ -42,7 +42,7 @@ func (s *testCA) token() (*world.JWT, error) {
 
 // signingKey returns the ID of the active JWT key, or "".
 func (s *testCA) signingKey() string {
-	if k := s.state().JWTKeyIn(document.JWTActive); k != nil {
+	if k := s.state().JWTKeys.In(document.JWTActive); k != nil {
 		return k.ID
 	}
 	return ""
@@ -142,7 +142,7 @@ func TestANewJWTKeyWaitsUntilItHasArrived(t *testing.T) {
 		first := east.signingKey()
 		ofParent := parent.signingKey()
 		ofWest := west.signingKey()
-		began := west.state().JWTKey(ofWest).Since
+		began := west.state().JWTKeys.Get(ofWest).Since
 		west.Uplink.Set(world.Hanging)
 		east.rotateJWTKey()
 		parent.rotateJWTKey()
@@ -204,7 +204,7 @@ func TestACompromiseRemovesTheJWTKeysOfAClusterThatIsCutOff(t *testing.T) {
 		time.Sleep(time.Second)
 		west.rotateJWTKey()
 		stolen := west.signingKey()
-		unreported := west.state().JWTKeyIn(document.JWTPrepared).ID
+		unreported := west.state().JWTKeys.In(document.JWTPrepared).ID
 		q := rotationOf(document.KindRoot)
 		q.Reason = document.ReasonCompromised
 		parent.rotate(q)

@@ -159,7 +159,7 @@ func distrust(root string, clusters ...*testCA) func() error {
 	return func() error {
 		for _, s := range clusters {
 			v := s.svid()
-			stored := s.state().Get(document.KindRoot, root) != nil
+			stored := s.state().Authorities.Get(document.KindRoot, root) != nil
 			if stored || v == nil || slices.Contains(rootIDs(v), root) {
 				return fmt.Errorf("%s still trusts root %s; rotation %+v; gates %q", s.Name, root, s.state().Rotation,
 					s.waiting())

@@ -522,7 +522,7 @@ func TestTheValuesOfAnotherParentCanBeUndone(t *testing.T) {
 			east.roll()
 			parent.Within(4*hierarchyTTL, settled(parent, east), east.isCurrent, allAccept(parent, east))
 		}
-		if tainted := east.state().EverTainted(); len(tainted) > 0 {
+		if tainted := east.state().Taints().Ever(); len(tainted) > 0 {
 			t.Errorf("tainted: %v", tainted)
 		}
 	})
@@ -555,7 +555,7 @@ func TestAParentOfAHundredClusters(t *testing.T) {
 		parent.rotate(planner.Request{Reason: document.ReasonCompromised})
 		parent.Within(time.Minute, parent.inPhase(""), distrust(old, parent, first, last))
 		for _, s := range all {
-			if s.state().Get(document.KindRoot, old) != nil {
+			if s.state().Authorities.Get(document.KindRoot, old) != nil {
 				t.Errorf("%s still has the stolen root", s.Name)
 			}
 		}

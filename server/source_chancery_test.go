@@ -66,7 +66,7 @@ func TestRotateTheRootOfAChanceryParent(t *testing.T) {
 				m.Within(sourceTTL, parent.waitsOnlyFor(document.PhaseDistribute, phases.GateIssuers))
 				from.CopyRoots()
 				next := parent.state().Rotation.ToRoot
-				root := &pkitest.CA{Cert: must(parent.state().Get(document.KindRoot, next).X509())}
+				root := &pkitest.CA{Cert: must(parent.state().Authorities.Get(document.KindRoot, next).X509())}
 				file := m.Write("new-root.pem", pkitest.PEM(root))
 				wait()
 

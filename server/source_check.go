@@ -62,7 +62,7 @@ func (parsed *Sources) CheckKeys(doc *document.Document, td trust.Domain, now ti
 			"server.config.previous.keys until `chancery bundle-key rotate` has replaced the key", b.KeyRef)
 	}
 	active, _ := doc.Active(td, document.KindIssuer) // under an external root there may be none yet
-	for _, x := range []*document.Authority{active, state.Second()} {
+	for _, x := range []*document.Authority{active, state.Succession().Second()} {
 		switch {
 		case x == nil || x.Expired(now):
 		case lacks(x.KeyRef):

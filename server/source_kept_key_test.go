@@ -31,7 +31,7 @@ func TestARotationStartsWithTheKeyOfItsPredecessor(t *testing.T) {
 		m.createFrom(newSource(w, "files", "old"))
 		stored := func(data []byte, version uint64) {
 			s := must(document.Decode(data, version, m.sealer)).Of(m.domain())
-			if s.Rotation != nil && s.Rotation.Phase == document.PhasePrepare && !s.Predecessor().HasKey() {
+			if s.Rotation != nil && s.Rotation.Phase == document.PhasePrepare && !s.Succession().Predecessor().HasKey() {
 				t.Errorf("version %d has the rotation, but not the key of its predecessor", version)
 			}
 		}

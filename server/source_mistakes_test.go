@@ -76,7 +76,7 @@ func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 		time.Sleep(time.Until(stolen.NotBefore.Add(stolen.NotAfter.Sub(stolen.NotBefore) * 2 / 5)))
 		m.Check(s.authority.Import(ctx, "test", must(old.Sign(ctx, must(s.authority.Request(ctx, "test", "", false))))))
 		m.Within(time.Minute, func() error {
-			if x := m.state().Predecessor(); x.ID == pki.ID(stolen) {
+			if x := m.state().Succession().Predecessor(); x.ID == pki.ID(stolen) {
 				return fmt.Errorf("the predecessor is still %s", x.ID)
 			}
 			return nil
@@ -88,7 +88,7 @@ func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 
 		m.Check(s.authority.Import(ctx, "test", must(next.Sign(ctx, must(s.authority.Request(ctx, "test", "", false))))))
 		m.Within(4*sourceTTL, m.trustsOnly(pki.ID(next.Root.Cert)), m.inPhase(""))
-		checkRefusal(t, m.state().CheckUntainted(stolen), "given up as compromised")
+		checkRefusal(t, m.state().Taints().CheckUntainted(stolen), "given up as compromised")
 	})
 }
 

@@ -196,7 +196,7 @@ func (p *sourcePair) finish() {
 		t.Fatalf("the rotation finished as %+v", past)
 	}
 	p.Within(time.Minute, p.trustsOnly(past.ToRoot))
-	root := p.state().Get(document.KindRoot, past.ToRoot)
+	root := p.state().Authorities.Get(document.KindRoot, past.ToRoot)
 	if (len(root.Key) > 0) != (stays.Kind == "sealed") || (root.KeyRef != "") != (stays.Kind == "key-store") {
 		t.Errorf("the root's key is sealed: %t, or is %q", len(root.Key) > 0, root.KeyRef)
 	}

@@ -237,7 +237,7 @@ func TestReadmit(t *testing.T) {
 				}
 				m.Check(m.rotateTo(source.RootFile()))
 				m.Within(30*time.Minute, m.trustsOnly(readmit.Root), m.inPhase(""))
-				checkRefusal(t, m.state().CheckUntainted(stolen), "given up as compromised")
+				checkRefusal(t, m.state().Taints().CheckUntainted(stolen), "given up as compromised")
 			})
 		})
 	}
@@ -264,6 +264,6 @@ func TestAStolenRootKeyDoesNotReturnWithAnotherIdentifier(t *testing.T) {
 			Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: planner.NewRoot{Name: planner.Generate},
 		}))
 		m.Within(5*time.Minute, m.inPhase(""))
-		checkRefusal(t, m.state().CheckUntainted(pkitest.New(t, "root", nil, pkitest.Renews(root)).Cert), "compromised")
+		checkRefusal(t, m.state().Taints().CheckUntainted(pkitest.New(t, "root", nil, pkitest.Renews(root)).Cert), "compromised")
 	})
 }

@@ -130,7 +130,7 @@ func (m *testCA) reportsOnly(parts ...string) func() error {
 // keeps holds if the state has the key of a plugged-in issuer, or lacks it.
 func (m *testCA) keeps(s *world.Source, want bool) func() error {
 	return func() error {
-		if x := m.state().Get(document.KindIssuer, pki.ID(s.Signer.Cert)); (x != nil && x.HasKey()) != want {
+		if x := m.state().Authorities.Get(document.KindIssuer, pki.ID(s.Signer.Cert)); (x != nil && x.HasKey()) != want {
 			return fmt.Errorf("the state has the key of %s: %t; want %t", s.Name, !want, want)
 		}
 		return nil

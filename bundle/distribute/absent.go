@@ -137,7 +137,7 @@ func distributesRoot(s *document.DomainState) bool {
 // does not wait for absent agents. Any other also waits for an agent that has acknowledged the root, but left before
 // the CRLs under it arrived.
 func mayLeaveAgentsBehind(s *document.DomainState) bool {
-	return distributesRoot(s) && (len(s.Rotation.Overrides) > 0 || !s.Goal().Planned)
+	return distributesRoot(s) && (len(s.Rotation.Overrides) > 0 || !s.Succession().Goal().Planned)
 }
 
 // AbsentAgents returns the agents that are not connected here and may still serve SVIDs, but only while their workloads
@@ -153,7 +153,7 @@ func (d *Distributor) AbsentAgents(state *document.DomainState, maxTTL time.Dura
 	if state.Parent != nil {
 		lead = state.Parent.JWTLead
 	}
-	newJWTKey = newJWTKey || slices.ContainsFunc(state.FleetJWTKeys(), func(k document.SharedJWTKey) bool {
+	newJWTKey = newJWTKey || slices.ContainsFunc(state.Hierarchy().FleetJWTKeys(), func(k document.SharedJWTKey) bool {
 		return now.Sub(k.Added) < maxTTL+lead
 	})
 	stolenRoot := slices.ContainsFunc(state.Past, func(r document.PastRotation) bool {

@@ -37,7 +37,7 @@ func (d *Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
 		serial, _ := hex.DecodeString(text) // it was validated or encoded here
 		m.Serials = append(m.Serials, serial)
 	}
-	stolen := d.state().StolenRoots()
+	stolen := d.state().Taints().StolenRoots()
 	for _, id := range slices.Sorted(maps.Keys(stolen)) {
 		root := new(chanceryv1.Closures_StolenRoot)
 		root.KeyId, _ = hex.DecodeString(id) // the document has validated it

@@ -57,14 +57,14 @@ func (d *Distributor) acknowledge(ctx context.Context, doc *document.Document) e
 	d.auditSkipped(state)
 	d.ledger.SetSkips(state.Rotation.Skips())
 	d.ledger.SetRemoved(removedIssuers(state))
-	return d.ledger.Acknowledge(ctx, doc.Version, since, state.Goal())
+	return d.ledger.Acknowledge(ctx, doc.Version, since, state.Succession().Goal())
 }
 
 // removedIssuers returns the issuers that finished root rotations have removed.
 func removedIssuers(state *document.DomainState) (ids []string) {
 	for _, p := range state.Past {
 		if p.Kind == document.KindRoot && p.Phase == document.PhaseRetire &&
-			state.Get(document.KindIssuer, p.FromIssuer) == nil {
+			state.Authorities.Get(document.KindIssuer, p.FromIssuer) == nil {
 			ids = append(ids, p.FromIssuer)
 		}
 	}

@@ -87,7 +87,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 		for deadline := time.Now().Add(wait.Limit); ; time.Sleep(5 * time.Millisecond) {
 			all := a.config.StatusRecords.All()
 			for _, n := range all { // must be true of every record written
-				if doc := a.authority.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Goal()) {
+				if doc := a.authority.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Succession().Goal()) {
 					t.Fatalf("version %d is acknowledged with evidence for %+v", n.Acknowledged, n.Evidence.Goal)
 				}
 				if ok(n) {

@@ -37,7 +37,7 @@ func forgottenProblems(s *document.DomainState, now time.Time) (out []health.Fin
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		if until := AcceptedUntil(s, x); !x.Counts(now) && now.Before(until) && MissedRevocation(s, x, now) {
-			f := health.Found("downstream.forgotten", health.Warning, "cluster "+s.DownstreamName(x),
+			f := health.Found("downstream.forgotten", health.Warning, "cluster "+s.Downstream.Name(x),
 				"was forgotten and has not applied every revocation, but its issuer is valid until %s",
 				text.Time(until))
 			f.Remedy = fmt.Sprintf("Replace the root. %s If the cluster still runs, letting it return is enough. %s",
@@ -51,7 +51,7 @@ func forgottenProblems(s *document.DomainState, now time.Time) (out []health.Fin
 // AcceptedUntil returns when the last issuer of a cluster expires, of those under a root that is still trusted.
 func AcceptedUntil(s *document.DomainState, x *document.DownstreamServer) (until time.Time) {
 	for _, c := range x.CRLs {
-		if s.Get(document.KindRoot, c.Root) != nil {
+		if s.Authorities.Get(document.KindRoot, c.Root) != nil {
 			until = clock.Later(until, c.Until)
 		}
 	}

@@ -159,7 +159,7 @@ func (d *Distributor) heldBack() string {
 	bySerial := slices.ContainsFunc(s.Revocations, func(r document.Revocation) bool {
 		return r.Serial != "" && now.Before(*cmp.Or(r.Until, &now))
 	})
-	inCluster := slices.ContainsFunc(s.HierarchyCRLs(), func(c document.IssuerCRL) bool {
+	inCluster := slices.ContainsFunc(s.Hierarchy().CRLs(), func(c document.IssuerCRL) bool {
 		return c.Entries > 0 && now.Before(c.Next)
 	})
 	if !found && !bySerial && !inCluster {

@@ -178,7 +178,7 @@ func withHierarchy(own siblings.Lists, s *document.DomainState, b *trust.Bundle,
 	roots := collect.Set(b.All(), pki.ID)
 	newest := map[string]document.IssuerCRL{}
 	var order []string
-	for _, c := range s.HierarchyCRLs() {
+	for _, c := range s.Hierarchy().CRLs() {
 		have, known := newest[c.Issuer]
 		if !known {
 			order = append(order, c.Issuer)
@@ -190,7 +190,7 @@ func withHierarchy(own siblings.Lists, s *document.DomainState, b *trust.Bundle,
 	out := siblings.Lists{CRLs: slices.Clone(own.CRLs), Issuers: slices.Clone(own.Issuers)}
 	for _, id := range order {
 		c := newest[id]
-		isOwn := s.Get(document.KindIssuer, id) != nil
+		isOwn := s.Authorities.Get(document.KindIssuer, id) != nil
 		valid := roots[c.Root] && now.Before(c.Next) && !now.After(c.Until)
 		if isOwn || !valid || len(out.Issuers)+len(c.Chain) > trust.MaxIssuerCRLs {
 			continue
@@ -241,7 +241,7 @@ func (d *Distributor) downstreamGaps() (out []string) {
 	}
 	revision := s.Revision()
 	for _, x := range all {
-		switch name := s.DownstreamName(x); {
+		switch name := s.Downstream.Name(x); {
 		case x.Report == nil:
 			out = append(out, fmt.Sprintf("cluster %s has never reported", name))
 		case x.Applied() < revision:
@@ -269,7 +269,7 @@ func (d *Distributor) abandonedGaps() (out []string) {
 	for _, c := range s.CrossSigned {
 		hasLeaves := func(a document.Authority) bool {
 			abandoned := a.Root == c.Signer && strings.HasSuffix(a.Chain, c.Certificate)
-			return abandoned && time.Since(s.LastSigned(&a)) < d.config.Profile.MaxTTL()
+			return abandoned && time.Since(s.Succession().LastSigned(&a)) < d.config.Profile.MaxTTL()
 		}
 		cross, _ := pem.Decode([]byte(c.Certificate))
 		if cross == nil || !slices.ContainsFunc(s.Authorities, hasLeaves) {
@@ -280,7 +280,7 @@ func (d *Distributor) abandonedGaps() (out []string) {
 		}
 		for _, x := range clusters {
 			if !slices.ContainsFunc(x.CRLs, stillSigns) {
-				out = append(out, fmt.Sprintf(warning, s.DownstreamName(x), c.Root))
+				out = append(out, fmt.Sprintf(warning, s.Downstream.Name(x), c.Root))
 			}
 		}
 	}

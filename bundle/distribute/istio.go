@@ -61,7 +61,7 @@ func (i Istio) CRLs() IstioCRLs {
 		return out
 	}
 	out.Lists = forConfigMap(s.All, own)
-	for _, c := range d.state().AllCrossSigned() {
+	for _, c := range d.state().CrossRecords().All() {
 		if !slices.ContainsFunc(own.Bundle.All(), func(root *x509.Certificate) bool { return pki.ID(root) == c.Root }) {
 			out.Abandoned = append(out.Abandoned, c.Root)
 		}
@@ -97,7 +97,7 @@ func hierarchyGaps(s *document.DomainState, now time.Time) (gaps []string) {
 	}
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.Counts(now) && !coversCluster(x, now) {
-			gaps = append(gaps, fmt.Sprintf("cluster %s has sent no current CRL of its issuer", s.DownstreamName(x)))
+			gaps = append(gaps, fmt.Sprintf("cluster %s has sent no current CRL of its issuer", s.Downstream.Name(x)))
 		}
 	}
 	return gaps

@@ -36,12 +36,12 @@ func (d *Distributor) parentGap() string {
 	}
 	var theirs [][]byte
 	for _, c := range s.Parent.CRLs {
-		if s.Get(document.KindIssuer, c.Issuer) != nil {
+		if s.Authorities.Get(document.KindIssuer, c.Issuer) != nil {
 			theirs = append(theirs, c.CRL)
 		}
 	}
 	lacking := map[string]bool{}
-	for a := range s.OfKind(document.KindIssuer) {
+	for a := range s.Authorities.OfKind(document.KindIssuer) {
 		issuer, err := a.X509()
 		if err != nil || time.Now().After(issuer.NotAfter) {
 			continue

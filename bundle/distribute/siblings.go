@@ -36,7 +36,7 @@ func (d *Distributor) topology(now time.Time) (t siblings.Topology) {
 		t.ExternalRoot = t.ExternalRoot || (a.Kind == document.KindRoot && !a.HasKey())
 	}
 	for _, b := range state.DownstreamIssuers {
-		if now.Before(b.Until) && state.Get(document.KindRoot, b.Root) != nil && !slices.Contains(t.Downstream, b.To) {
+		if now.Before(b.Until) && state.Authorities.Get(document.KindRoot, b.Root) != nil && !slices.Contains(t.Downstream, b.To) {
 			t.Downstream = append(t.Downstream, b.To)
 		}
 	}

@@ -81,11 +81,11 @@ func (s service) RotateJWTKey(ctx context.Context, _ *adminv1.RotateJWTKeyReques
 	var id string
 	if err := s.env.Authority.Change(ctx, func(next *document.Document) error {
 		state := s.stateOf(next)
-		if k := state.JWTKeyIn(document.JWTPrepared); k != nil {
+		if k := state.JWTKeys.In(document.JWTPrepared); k != nil {
 			id = k.ID
 			return replica.ErrUnchanged
 		}
-		if n := len(state.PublishedJWTKeys()); n >= maxKeys {
+		if n := len(state.JWTKeys.Published()); n >= maxKeys {
 			return fmt.Errorf("%d JWT keys are published, which is the limit; wait until a retiring one is removed", n)
 		}
 		id = fresh.ID
@@ -116,7 +116,7 @@ func (s service) TaintJWTKey(ctx context.Context, q *adminv1.TaintJWTKeyRequest)
 func taintKey(s *document.DomainState, id string) error {
 	switch x := ownerOf(s, id); {
 	case s.TaintJWTKey(id, time.Now()): // a key of this CA, which is now tainted
-	case s.JWTKey(id) != nil, x != nil && x.JWT.Key(id).Tainted: // already tainted
+	case s.JWTKeys.Get(id) != nil, x != nil && x.JWT.Key(id).Tainted: // already tainted
 		return replica.ErrUnchanged
 	case x != nil:
 		x.JWT.Key(id).Tainted = true
@@ -195,7 +195,7 @@ func (c *Controller) Status() *adminv1.JWTKeyList {
 		}
 		list.Keys = append(list.Keys, info)
 	}
-	for _, k := range s.FleetJWTKeys() {
+	for _, k := range s.Hierarchy().FleetJWTKeys() {
 		list.FleetKeys = append(list.FleetKeys,
 			&adminv1.FleetJWTKey{Id: k.ID, Cluster: k.Cluster, Added: timestamppb.New(k.Added)})
 	}

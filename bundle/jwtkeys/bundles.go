@@ -20,7 +20,7 @@ import (
 
 // ownKeys returns this CA's published keys.
 func ownKeys(s *document.DomainState) (all []document.SharedJWTKey, _ error) {
-	for _, k := range s.PublishedJWTKeys() {
+	for _, k := range s.JWTKeys.Published() {
 		jwk, err := publicJWK(&k)
 		if err != nil {
 			return nil, err
@@ -71,7 +71,7 @@ func SPIFFEBundles(doc *document.Document, td trust.Domain, hint time.Duration) 
 		return nil, err
 	}
 	state := doc.Of(td)
-	keys, err := publicKeys(state, state.FleetJWTKeys(), spiffebundle.UseJWT)
+	keys, err := publicKeys(state, state.Hierarchy().FleetJWTKeys(), spiffebundle.UseJWT)
 	if err != nil {
 		return nil, err
 	}

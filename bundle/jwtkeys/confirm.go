@@ -27,7 +27,7 @@ func (c *Controller) confirm(ctx context.Context, doc *document.Document) error 
 	self := c.env.Authority.ReplicaName()
 	delivered := ""
 	var err error
-	if k := state.JWTKeyIn(document.JWTPrepared); k != nil && !slices.Contains(k.Replicas, self) && c.agentsHave(k) {
+	if k := state.JWTKeys.In(document.JWTPrepared); k != nil && !slices.Contains(k.Replicas, self) && c.agentsHave(k) {
 		if _, err = c.open(k); err == nil {
 			delivered = k.ID
 		}

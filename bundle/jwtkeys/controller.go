@@ -140,9 +140,9 @@ func (c *Controller) Run(ctx context.Context) error {
 func (c *Controller) step(ctx context.Context) (time.Duration, error) {
 	err := c.reconcile(ctx)
 	s := c.state()
-	prepared := s.JWTKeyIn(document.JWTPrepared)
+	prepared := s.JWTKeys.In(document.JWTPrepared)
 	unconfirmedHere := prepared != nil && !slices.Contains(prepared.Replicas, c.env.Authority.ReplicaName())
-	lacksActiveKey := c.settings != nil && s.JWTKeyIn(document.JWTActive) == nil
+	lacksActiveKey := c.settings != nil && s.JWTKeys.In(document.JWTActive) == nil
 	if unconfirmedHere || lacksActiveKey {
 		return pollUrgent, err
 	}

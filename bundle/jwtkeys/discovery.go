@@ -96,7 +96,7 @@ func (c *Controller) discovered() ([]spiffebundle.Key, error) {
 	s := c.state()
 	var others []document.SharedJWTKey
 	if c.discoversFleet(s) {
-		others = s.FleetJWTKeys()
+		others = s.Hierarchy().FleetJWTKeys()
 	}
 	keys, err := publicKeys(s, others, "sig")
 	if err == nil && len(keys) == 0 { // an empty set must not be cached

@@ -77,7 +77,7 @@ func (c *Controller) Active() (*csr.JWTKey, error) {
 	}
 	a := &activeKey{doc: doc, err: errNoKey}
 	s := c.stateOf(doc)
-	if k := s.JWTKeyIn(document.JWTActive); k != nil {
+	if k := s.JWTKeys.In(document.JWTActive); k != nil {
 		// The key's TTL decides when it is removed, so a longer one applies only once the document has it.
 		a.key = &csr.JWTKey{ID: k.ID, TTL: min(c.settings.LongestTTL(), k.TTL), Issuer: c.issuer(s)}
 		a.err = nil
@@ -100,14 +100,14 @@ func (c *Controller) Await(ctx context.Context) error {
 	if c.settings == nil {
 		return csr.ErrJWTDisabled
 	}
-	if c.state().JWTKeyIn(document.JWTActive) != nil {
+	if c.state().JWTKeys.In(document.JWTActive) != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, urgentWait+time.Second)
 	defer cancel()
 	for ctx.Err() == nil {
 		adopted := c.env.Authority.NextDocument()
-		if c.state().JWTKeyIn(document.JWTActive) != nil {
+		if c.state().JWTKeys.In(document.JWTActive) != nil {
 			break
 		}
 		clock.Await(ctx, adopted)

@@ -46,9 +46,9 @@ type step struct {
 // nextStep returns the change that is due in a document.
 func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 	s := c.stateOf(doc)
-	active := s.JWTKeyIn(document.JWTActive)
-	prepared := s.JWTKeyIn(document.JWTPrepared)
-	published := s.PublishedJWTKeys()
+	active := s.JWTKeys.In(document.JWTActive)
+	prepared := s.JWTKeys.In(document.JWTPrepared)
+	published := s.JWTKeys.Published()
 	disabled := c.settings == nil && now.Sub(c.leading) >= disableAfter
 	if i := slices.IndexFunc(published, func(k document.JWTKey) bool { return clock.Future(k.Since, now) }); i >= 0 {
 		return step{redate, published[i].ID}
@@ -56,7 +56,7 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 	if t := c.fleetStep(s, now); t != (step{}) {
 		return t
 	}
-	unused := len(published) == 0 && len(s.FleetJWTKeys()) == 0
+	unused := len(published) == 0 && len(s.Hierarchy().FleetJWTKeys()) == 0
 	switch {
 	case disabled && prepared != nil:
 		return step{remove, prepared.ID}
@@ -86,7 +86,7 @@ func isDue(doc *document.Document, k *document.JWTKey, now time.Time) bool {
 // mayActivate reports whether a prepared key may start to sign. While no key signs, it waits at most urgentWait.
 func (c *Controller) mayActivate(doc *document.Document, k *document.JWTKey, now time.Time) bool {
 	s := c.stateOf(doc)
-	if s.JWTKeyIn(document.JWTActive) != nil {
+	if s.JWTKeys.In(document.JWTActive) != nil {
 		return isDue(doc, k, now) && !awaitsSPIRE(s, k, now) && !c.awaitsFleet(s, k, now)
 	}
 	delivered := len(unconfirmed(doc, k)) == 0 && !c.mayArrive(s, k, now)
@@ -112,17 +112,17 @@ func (t step) apply(s *document.DomainState, fresh document.JWTKey, now time.Tim
 	case create:
 		s.AddJWTKey(fresh)
 	case activate:
-		if was := s.JWTKeyIn(document.JWTActive); was != nil {
+		if was := s.JWTKeys.In(document.JWTActive); was != nil {
 			was.Enter(document.JWTRetiring, now)
 		}
-		s.JWTKey(t.key).Enter(document.JWTActive, now)
+		s.JWTKeys.Get(t.key).Enter(document.JWTActive, now)
 	case retire:
-		s.JWTKey(t.key).Enter(document.JWTRetiring, now)
+		s.JWTKeys.Get(t.key).Enter(document.JWTRetiring, now)
 	case redate:
-		k := s.JWTKey(t.key)
+		k := s.JWTKeys.Get(t.key)
 		k.Enter(k.State, now)
 	case arrive:
-		k := s.JWTKey(t.key)
+		k := s.JWTKeys.Get(t.key)
 		k.Arrived = now.UTC()
 		k.Until = clock.Later(k.Until, now.Add(lead(s)).UTC())
 	case taint:

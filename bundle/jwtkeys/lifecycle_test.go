@@ -59,7 +59,7 @@ func TestAKeyIsPublishedBeforeItSigns(t *testing.T) {
 		b.down = false
 		f.after(0)
 		f.after(agentWait - time.Second)
-		if k := a.c.state().JWTKey(next); slices.Contains(k.Replicas, "b") {
+		if k := a.c.state().JWTKeys.Get(next); slices.Contains(k.Replicas, "b") {
 			t.Fatal("b did not wait for its agent")
 		}
 		f.after(time.Second)
@@ -194,8 +194,8 @@ func TestACompromisedAuthorityTaintsAllKeys(t *testing.T) {
 
 		restored := must(exported.Reissue(a.Document().Version))
 		document.KeepExport(restored, a.Document())
-		if s := restored.Of(td); len(s.PublishedJWTKeys()) != 0 || s.Sequence() <= a.c.state().Sequence() {
-			t.Errorf("a restore has %d keys, and the sequence %d", len(s.PublishedJWTKeys()), s.Sequence())
+		if s := restored.Of(td); len(s.JWTKeys.Published()) != 0 || s.Sequence() <= a.c.state().Sequence() {
+			t.Errorf("a restore has %d keys, and the sequence %d", len(s.JWTKeys.Published()), s.Sequence())
 		}
 	})
 }

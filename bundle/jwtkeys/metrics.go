@@ -40,7 +40,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	for state, n := range counts {
 		ch <- prometheus.MustNewConstMetric(keysDesc, prometheus.GaugeValue, n, string(state))
 	}
-	if k := s.JWTKeyIn(document.JWTActive); k != nil {
+	if k := s.JWTKeys.In(document.JWTActive); k != nil {
 		ch <- prometheus.MustNewConstMetric(ageDesc, prometheus.GaugeValue, time.Since(k.Since).Seconds())
 	}
 	ch <- prometheus.MustNewConstMetric(behindDesc, prometheus.GaugeValue, float64(m.c.agentsBehind()))

@@ -41,7 +41,7 @@ func Record(
 	j.Keys = slices.DeleteFunc(j.Keys, func(k document.ClusterJWTKey) bool {
 		return !k.Tainted && !k.Until.IsZero() && now.After(k.Until)
 	})
-	if s.TakesJWTKeys(x) {
+	if s.Hierarchy().TakesJWTKeys(x) {
 		rememberTaints(s, j, reported)
 	}
 	for len(j.Keys)-len(j.Published()) > maxClusterTaints {
@@ -52,7 +52,7 @@ func Record(
 	// cluster with a lagging replica is exempt, because that replica keeps it from confirming what it has heard.
 	informed := x.Applied() >= s.TaintedAt || len(x.Report.Lagging) > 0
 	j.Refused = ""
-	if informed && s.TakesJWTKeys(x) && x.Counts(now) {
+	if informed && s.Hierarchy().TakesJWTKeys(x) && x.Counts(now) {
 		for _, r := range reported {
 			if err := admit(s, j, r, now); err != nil {
 				j.Refused = cmp.Or(j.Refused, fmt.Sprintf("%.40q: %v", r.ID, err))
@@ -87,7 +87,7 @@ func rememberTaints(s *document.DomainState, j *document.ClusterJWT, reported []
 		return len(r.Public) > 0 || !KeyID.MatchString(r.ID)
 	})
 	for _, r := range slices.Backward(tainted[:min(len(tainted), maxClusterTaints/2)]) {
-		if j.Key(r.ID) == nil && s.JWTKey(r.ID) == nil && ownerOf(s, r.ID) == nil {
+		if j.Key(r.ID) == nil && s.JWTKeys.Get(r.ID) == nil && ownerOf(s, r.ID) == nil {
 			j.Keys = append(j.Keys, document.ClusterJWTKey{ID: r.ID, Tainted: true})
 		}
 	}
@@ -108,10 +108,10 @@ func admit(s *document.DomainState, j *document.ClusterJWT, r document.ReportedJ
 	if err != nil {
 		return err
 	}
-	if s.JWTKey(r.ID) != nil {
+	if s.JWTKeys.Get(r.ID) != nil {
 		return errors.New("the parent uses this key ID")
 	} else if x := ownerOf(s, r.ID); x != nil {
-		return fmt.Errorf("cluster %s uses this key ID", s.DownstreamName(x))
+		return fmt.Errorf("cluster %s uses this key ID", s.Downstream.Name(x))
 	}
 	j.Keys = append(j.Keys, document.ClusterJWTKey{ID: r.ID, JWK: jwk, Added: now.UTC().Truncate(time.Second)})
 	return nil
@@ -142,7 +142,7 @@ func ownerOf(s *document.DomainState, id string) *document.DownstreamServer {
 // Distribute adds the fleet's keys to the state for the clusters. replicas is the revision that all of the parent's
 // replicas have acknowledged.
 func (c *Controller) Distribute(p *document.Parent, s *document.DomainState, replicas uint64, now time.Time) error {
-	if !s.DistributesJWTKeys() {
+	if !s.Hierarchy().DistributesJWTKeys() {
 		return nil
 	}
 	p.JWTLead = c.cacheTime()
@@ -179,7 +179,7 @@ func (c *Controller) Distribute(p *document.Parent, s *document.DomainState, rep
 				shared.JWK = k.JWK
 				shared.Added = k.Added
 				shared.Pending = x.JWT.Changed > min(appliedByAwaited, replicas)
-				listed = s.TakesJWTKeys(x)
+				listed = s.Hierarchy().TakesJWTKeys(x)
 			}
 			if listed {
 				p.JWTKeys = append(p.JWTKeys, shared)
@@ -198,7 +198,7 @@ func clustersBehind(
 ) (names []string) {
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; matters(x, now) && x.Applied() < version {
-			names = append(names, "cluster "+s.DownstreamName(x))
+			names = append(names, "cluster "+s.Downstream.Name(x))
 		}
 	}
 	return names

@@ -72,7 +72,7 @@ func TestTheParentRefusesKeys(t *testing.T) {
 		if !strings.Contains(refused, c.refusal) || (refused == "") != (c.refusal == "") || len(refused) > 200 {
 			t.Errorf("refused %q; want %q", refused, c.refusal)
 		}
-		if n := len(s.FleetJWTKeys()); n != c.admitted+1 {
+		if n := len(s.Hierarchy().FleetJWTKeys()); n != c.admitted+1 {
 			t.Errorf("%s: the fleet has %d keys", c.refusal, n)
 		}
 		if Record(s, x, c.reported, now.Add(time.Minute)) {

@@ -50,7 +50,7 @@ func shares(s *document.DomainState, now time.Time) bool {
 			return shared != nil && shared.JWK != nil
 		})
 	}
-	return s.DistributesJWTKeys() &&
+	return s.Hierarchy().DistributesJWTKeys() &&
 		slices.ContainsFunc(s.Downstream, func(x document.DownstreamServer) bool { return x.Counts(now) })
 }
 
@@ -78,7 +78,7 @@ func lead(s *document.DomainState) time.Duration {
 // expiry returns when the active key stops signing, even if its successor has not arrived.
 func (c *Controller) expiry(s *document.DomainState, prepared *document.JWTKey) time.Time {
 	at := prepared.Since.Add(arrivalTime + lead(s))
-	if active := s.JWTKeyIn(document.JWTActive); active != nil && c.settings != nil {
+	if active := s.JWTKeys.In(document.JWTActive); active != nil && c.settings != nil {
 		at = clock.Later(at, active.Since.Add(2*c.settings.keyLifetime))
 	}
 	return at
@@ -102,7 +102,7 @@ func (c *Controller) mayArrive(s *document.DomainState, k *document.JWTKey, now 
 
 // fleetStep returns the change that the state of the fleet calls for.
 func (c *Controller) fleetStep(s *document.DomainState, now time.Time) step {
-	for _, k := range s.PublishedJWTKeys() {
+	for _, k := range s.JWTKeys.Published() {
 		// The parent sends a tainted key without its JWK. The taint applies only if the parent records the key as this
 		// cluster's: another cluster may have reported the same key before the parent had it.
 		shared := fromParent(s, k.ID)
@@ -114,8 +114,8 @@ func (c *Controller) fleetStep(s *document.DomainState, now time.Time) step {
 	if x := lapsed(s, c.env.Clock.Earliest(now)); x != nil {
 		return step{withdraw, x.JWT.Published()[0]}
 	}
-	k := s.JWTKeyIn(document.JWTPrepared)
-	if k == nil || !k.Arrived.IsZero() || s.JWTKeyIn(document.JWTActive) == nil {
+	k := s.JWTKeys.In(document.JWTPrepared)
+	if k == nil || !k.Arrived.IsZero() || s.JWTKeys.In(document.JWTActive) == nil {
 		return step{}
 	}
 	if shares(s, now) && len(lacking(s, k, now)) == 0 {
@@ -134,13 +134,13 @@ func unawareOfTaint(s *document.DomainState, id string, now time.Time) []string 
 	}
 	x := ownerOf(s, id)
 	switch {
-	case x == nil && s.DistributesJWTKeys():
+	case x == nil && s.Hierarchy().DistributesJWTKeys():
 		return clustersBehind(s, s.TaintedAt, now, counts)
 	case x == nil:
 		return nil
 	}
 	names := clustersBehind(s, x.JWT.Changed, now, counts)
-	owner := "cluster " + s.DownstreamName(x)
+	owner := "cluster " + s.Downstream.Name(x)
 	if x.JWT.Key(id).JWK != nil && x.Counts(now) && !slices.Contains(names, owner) {
 		names = append(names, owner)
 	}
@@ -161,12 +161,12 @@ func (c *Controller) Problems() []health.Finding {
 	s := c.state()
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.JWT.Refused != "" {
-			out = append(out, health.Found("jwt.refused", health.Warning, "cluster "+s.DownstreamName(x),
+			out = append(out, health.Found("jwt.refused", health.Warning, "cluster "+s.Downstream.Name(x),
 				"has a JWT key that the fleet does not accept: %s", x.JWT.Refused))
 		}
 	}
 	served := c.env.Readers > 0 || c.discoversFleet(s)
-	if n := len(s.PublishedJWTKeys()) + len(s.FleetJWTKeys()); served && n > cloudKeys {
+	if n := len(s.JWTKeys.Published()) + len(s.Hierarchy().FleetJWTKeys()); served && n > cloudKeys {
 		out = append(out, health.Found("jwt.too-many-keys", health.Warning, "the JWT key set",
 			"has %d keys, but AWS and Azure accept only %d", n, cloudKeys))
 	}

@@ -53,7 +53,7 @@ func wrote(doc *document.Document, td trust.Domain, manager string, data map[str
 		migrated := slices.ContainsFunc(others, func(d trust.Domain) bool {
 			return len(root.URIs) == 1 && root.URIs[0].String() == d.URI()
 		})
-		return state.Get(document.KindRoot, id) != nil || added || migrated
+		return state.Authorities.Get(document.KindRoot, id) != nil || added || migrated
 	}
 	for _, value := range data {
 		if roots, _ := trust.ParseCertificates([]byte(value)); slices.ContainsFunc(roots, isOwn) {

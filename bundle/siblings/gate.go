@@ -120,7 +120,7 @@ func accepts(own *document.DomainState, root string, issuer *document.Authority)
 // answers, and already has the new root.
 func (s *Set) Gate(own *document.DomainState, now time.Time) (g phases.Gate, responding bool) {
 	r := own.Rotation
-	next := own.Successor()
+	next := own.Succession().Successor()
 	var question func(*Report) []string
 	switch {
 	case r.Phase == document.PhaseDistribute && r.Kind == document.KindRoot:
@@ -129,7 +129,7 @@ func (s *Set) Gate(own *document.DomainState, now time.Time) (g phases.Gate, res
 		question = accepts(own, next.RootID(), next)
 	case r.Phase == document.PhaseReissue && r.Kind == document.KindRoot:
 		question = func(x *Report) (lines []string) {
-			for _, root := range own.LeavingRoots() {
+			for _, root := range own.Succession().LeavingRoots() {
 				lines = append(lines, x.uses(root)...)
 			}
 			return slices.Compact(lines)
@@ -212,7 +212,7 @@ func (s *Set) Mismatches(own *document.DomainState, signing string, now time.Tim
 		case !o.reports():
 		case !slices.Contains(o.last.Roots, signing):
 			all[o.Name] = fmt.Sprintf("does not trust root %s, under which this CA signs", signing)
-		case o.last.Signing != "" && own.Get(document.KindRoot, o.last.Signing) == nil:
+		case o.last.Signing != "" && own.Authorities.Get(document.KindRoot, o.last.Signing) == nil:
 			all[o.Name] = fmt.Sprintf("signs under root %s, which this CA does not trust", o.last.Signing)
 		}
 	}

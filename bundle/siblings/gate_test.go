@@ -107,7 +107,7 @@ func TestSiblingsWithoutAReport(t *testing.T) {
 			!strings.Contains(strings.Join(s.RotationNotes(own, now), "\n"), want) {
 			t.Errorf("the status or the plan does not say %q", want)
 		}
-		if err := s.CheckIssuer(own, own.Successor(), now); err != nil {
+		if err := s.CheckIssuer(own, own.Succession().Successor(), now); err != nil {
 			t.Errorf("issuers could not be renewed unattended: %v", err)
 		}
 	}

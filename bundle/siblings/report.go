@@ -191,7 +191,7 @@ func (r *Report) hasCRLOf(own *document.DomainState) bool {
 func IdleRoots(s *document.DomainState, leafTTL time.Duration, now time.Time) (ids []string) {
 	for i := range s.Authorities {
 		if a := &s.Authorities[i]; a.Kind == document.KindRoot && a.State == document.StateRetiring &&
-			!slices.Contains(s.LeavingRoots(), a.ID) && !s.RootUsedSince(a.ID, now.Add(-leafTTL)) {
+			!slices.Contains(s.Succession().LeavingRoots(), a.ID) && !s.Succession().RootUsedSince(a.ID, now.Add(-leafTTL)) {
 			ids = append(ids, a.ID)
 		}
 	}

@@ -71,7 +71,7 @@ func (c CA) Deadline() time.Duration {
 func (c CA) activeRoot() *document.Authority {
 	for _, a := range c.State.Authorities {
 		if a.Kind == document.KindIssuer && a.State == document.StateActive {
-			return c.State.Get(document.KindRoot, a.RootID())
+			return c.State.Authorities.Get(document.KindRoot, a.RootID())
 		}
 	}
 	return nil
@@ -150,9 +150,9 @@ func (c CA) ShutOut(x *document.DownstreamServer) Remedy {
 		return c.ReplaceStolen().after("First remove it from `issuers`, or the thief gets an issuer under the new " +
 			"root.")
 	case x.Join != nil:
-		return c.addStolen(c.State.DownstreamName(x), "HOST:PORT").after(addressHint).after(recoverFirst)
+		return c.addStolen(c.State.Downstream.Name(x), "HOST:PORT").after(addressHint).after(recoverFirst)
 	case x.Forgotten.IsZero():
-		return c.ReplaceStolen().after(forgetFirst(c.State.DownstreamName(x)))
+		return c.ReplaceStolen().after(forgetFirst(c.State.Downstream.Name(x)))
 	}
 	return c.ReplaceStolen()
 }
@@ -178,7 +178,7 @@ func (c CA) addStolen(name, address string) Remedy {
 // Readmit returns the parent's remedy for a forgotten downstream server that should return. It never readmits a
 // credential from before a compromise, because a copy of the cluster would return with it.
 func (c CA) Readmit(x *document.DownstreamServer) Remedy {
-	name := c.State.DownstreamName(x)
+	name := c.State.Downstream.Name(x)
 	allow := Remedy{Command: "chancery downstream allow " + name}
 	switch {
 	case c.MayBeStolen(x):

@@ -117,7 +117,7 @@ func (c CA) unjoined() string {
 	for i := range c.State.Downstream {
 		x := &c.State.Downstream[i]
 		if x.Join != nil && !x.Join.Joined() && !x.Until.IsZero() && x.Forgotten.IsZero() {
-			names = append(names, c.State.DownstreamName(x))
+			names = append(names, c.State.Downstream.Name(x))
 		}
 	}
 	if len(names) == 0 {
@@ -134,7 +134,7 @@ func (c CA) AbsentClusters() []string {
 		x := &c.State.Downstream[i]
 		hadJoined := !x.Contact.IsZero() && x.Forgotten.IsZero()
 		if at != nil && hadJoined && x.Contact.Before(at.Time) {
-			names = append(names, c.State.DownstreamName(x))
+			names = append(names, c.State.Downstream.Name(x))
 		}
 	}
 	slices.Sort(names)
@@ -156,7 +156,7 @@ func (c CA) UncheckedPeers(peers document.FederatedDomains, now time.Time) (name
 		step = "give each the output of `chancery trust export`, for `chancery trust import`"
 	}
 	switch done := c.replaced(); {
-	case done == nil && len(c.State.Tainted()) > 0:
+	case done == nil && len(c.State.Authorities.Tainted()) > 0:
 		step = "once the rotation has started and again when it has finished, " + step
 	case done == nil || now.After(done.Ended.Add(lasts)):
 		return nil, ""

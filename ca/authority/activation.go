@@ -101,7 +101,7 @@ func (a *Manager) activate(ctx context.Context, change changer, id string) error
 		if err != nil {
 			return err
 		}
-		next.State(a.config.Domain).Renewed(replaced, x.ID)
+		next.State(a.config.Domain).Succession().Renewed(replaced, x.ID)
 		return a.cache.Try(ctx, next, x)
 	})
 }
@@ -206,7 +206,7 @@ func (a *Manager) HoldsPrepared(ctx context.Context) error {
 	if x := a.unsealedKey(doc); x != nil {
 		return fmt.Errorf("this server has not yet stored the key of plugged-in issuer %s for the rotation", x.ID)
 	}
-	for next := range a.stateOf(doc).OfKind(document.KindIssuer) {
+	for next := range a.stateOf(doc).Authorities.OfKind(document.KindIssuer) {
 		if next.State != document.StatePrepared {
 			continue
 		}

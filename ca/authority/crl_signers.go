@@ -44,7 +44,7 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 	// Of several entries for one name and key, the first in this order of states is used.
 	for _, want := range []document.AuthorityState{document.StateActive, document.StatePrepared,
 		document.StateRetiring} {
-		for x := range state.OfKind(document.KindIssuer) {
+		for x := range state.Authorities.OfKind(document.KindIssuer) {
 			if x.State != want {
 				continue
 			}
@@ -64,7 +64,7 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 			if _, open := h.Get(x.ID); now.After(chain[0].NotAfter) || (x.Postdated(now) && !open) {
 				continue
 			}
-			if now.After(state.LastSigned(x).Add(leafLifetime)) || signsAlready(out, chain[0]) {
+			if now.After(state.Succession().LastSigned(x).Add(leafLifetime)) || signsAlready(out, chain[0]) {
 				continue
 			}
 			s := CRLSigner{

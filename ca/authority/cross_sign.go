@@ -35,7 +35,7 @@ func (a *Manager) CheckCrossSign(doc *document.Document, r *document.Rotation) e
 		enabled = *a.config.CrossSign
 	}
 	switch {
-	case r.Reason == document.ReasonCompromised || len(a.stateOf(doc).Tainted()) > 0:
+	case r.Reason == document.ReasonCompromised || len(a.stateOf(doc).Authorities.Tainted()) > 0:
 		return errors.New("a key is compromised")
 	case r.Migration != nil:
 		return errors.New("the new root belongs to another trust domain")

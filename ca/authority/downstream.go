@@ -74,8 +74,8 @@ func (a *Manager) checkFitsClusters(
 	doc *document.Document, root string, path []*x509.Certificate, now time.Time,
 ) error {
 	state := a.stateOf(doc)
-	x := state.Get(document.KindRoot, root)
-	if x == nil || !state.NeedsIntermediate(now) {
+	x := state.Authorities.Get(document.KindRoot, root)
+	if x == nil || !state.Hierarchy().NeedsIntermediate(now) {
 		return nil
 	}
 	active, err := doc.Active(a.config.Domain, document.KindIssuer)
@@ -103,7 +103,7 @@ func runsOut(x *document.Authority, now time.Time) bool {
 // prepared issuer next could not.
 func (a *Manager) checkKeepsSigning(doc *document.Document, next *document.Authority, now time.Time) error {
 	td := a.config.Domain
-	if !a.offline() || !a.stateOf(doc).NeedsIntermediate(now) || a.SignsIssuers() != nil {
+	if !a.offline() || !a.stateOf(doc).Hierarchy().NeedsIntermediate(now) || a.SignsIssuers() != nil {
 		return nil
 	}
 	if err := doc.CheckIntermediate(td, next); err != nil {

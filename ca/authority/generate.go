@@ -50,7 +50,7 @@ func (h *Issuers) Root(ctx context.Context, d *document.Document, id string) (*c
 		return nil, nil, err
 	}
 	if id != "" {
-		if root = d.State(c.Domain).Get(document.KindRoot, id); root == nil {
+		if root = d.State(c.Domain).Authorities.Get(document.KindRoot, id); root == nil {
 			return nil, nil, fmt.Errorf("the authority document has no root %s", id)
 		}
 	}
@@ -92,7 +92,7 @@ func (h *Issuers) NewIssuer(
 	if err != nil {
 		return nil, document.Key{}, err
 	}
-	svids := h.svidKeyType(d, d.Of(h.config.Domain).Get(document.KindRoot, signer.SKI()))
+	svids := h.svidKeyType(d, d.Of(h.config.Domain).Authorities.Get(document.KindRoot, signer.SKI()))
 	key, err := GenerateAuthorities(ctx, h.config.Keys, issuerType(kt, h.config.KeyType, svids))
 	if err != nil {
 		return nil, document.Key{}, err

@@ -22,7 +22,7 @@ func (a *Manager) awaitClusters(id string, using *x509.Certificate, now time.Tim
 	if s.Parent != nil && !s.Parent.Distributed(id) {
 		return &pendingError{id, errUndistributed}
 	}
-	next := s.Get(document.KindIssuer, id)
+	next := s.Authorities.Get(document.KindIssuer, id)
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		silent := next != nil && x.Contact.Before(next.Created) && now.Sub(x.Contact) > document.SilentAfter
@@ -30,7 +30,7 @@ func (a *Manager) awaitClusters(id string, using *x509.Certificate, now time.Tim
 		mayLackCRL := silent || loading
 		// Proxies get CRLs only while something is revoked, so a missing CRL does no harm at other times.
 		if mayLackCRL && x.Counts(now) && s.Revoking(now) {
-			return &pendingError{id, fmt.Errorf("workloads of cluster %s may lack it", s.DownstreamName(x))}
+			return &pendingError{id, fmt.Errorf("workloads of cluster %s may lack it", s.Downstream.Name(x))}
 		}
 	}
 	return nil

@@ -117,7 +117,7 @@ func (a *Manager) prepareImport(
 		state.DropRequests(answered)
 		state.RenewRoots(pki.SelfSignedOf(chain), time.Now())
 		root := pendingRoot(state)
-		awaited := state.AwaitsIssuer(time.Now()) && checkSigningRoot(next, c.Domain, requested.root) == nil
+		awaited := state.Succession().AwaitsIssuer(time.Now()) && checkSigningRoot(next, c.Domain, requested.root) == nil
 		if awaited || (root != nil && root.ID == requested.root) {
 			x, err := next.SupplySuccessor(c.Domain, c.Sealer, &document.Made{
 				Key: requested.key, Certificate: cert, Chain: between,
@@ -162,7 +162,7 @@ type requested struct {
 func checkSigningRoot(doc *document.Document, td trust.Domain, id string) error {
 	active, err := doc.Active(td, document.KindRoot)
 	state := doc.Of(td)
-	switch root := state.Get(document.KindRoot, id); {
+	switch root := state.Authorities.Get(document.KindRoot, id); {
 	case err != nil:
 		return err
 	case active.ID == id:
@@ -182,10 +182,10 @@ func checkSigningRoot(doc *document.Document, td trust.Domain, id string) error 
 // issuance continues.
 func checkNotGivenUp(state *document.DomainState, root string) error {
 	r := state.Rotation
-	if r == nil || r.Reason != document.ReasonCompromised || r.FromRoot != root || state.Predecessor() == nil {
+	if r == nil || r.Reason != document.ReasonCompromised || r.FromRoot != root || state.Succession().Predecessor() == nil {
 		return nil
 	}
-	if begin, lifetime, err := state.Predecessor().Lifetime(); err != nil || time.Since(begin) > lifetime/3 {
+	if begin, lifetime, err := state.Succession().Predecessor().Lifetime(); err != nil || time.Since(begin) > lifetime/3 {
 		return nil
 	}
 	return fmt.Errorf("the issuer is under root %s, which rotation %s removes as compromised; have the new root %s "+
@@ -231,7 +231,7 @@ func (a *Manager) checkImport(ctx context.Context, chain []*x509.Certificate) (r
 	}
 	path := append([]*x509.Certificate{chain[0]}, between...)
 	r.root = hex.EncodeToString(pki.ParentID(path[len(path)-1], trusted.All()))
-	if err := a.stateOf(doc).CheckUntainted(path...); err != nil {
+	if err := a.stateOf(doc).Taints().CheckUntainted(path...); err != nil {
 		return r, nil, err
 	}
 	if err := a.checkFitsClusters(doc, r.root, path, time.Now()); err != nil {

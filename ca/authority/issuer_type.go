@@ -32,7 +32,7 @@ func (a *Manager) requestType() ca.KeyType {
 	svids := ""
 	if roots := a.ExternalRoots(); len(roots) > 0 {
 		state := a.stateOf(a.Document())
-		svids = state.SVIDKeyType(state.Get(document.KindRoot, pki.ID(slices.MinFunc(roots, byRenewal).Certificate)))
+		svids = state.Authorities.SVIDKeyType(state.Authorities.Get(document.KindRoot, pki.ID(slices.MinFunc(roots, byRenewal).Certificate)))
 	}
 	return a.NextIssuerType("", ca.KeyType(svids))
 }

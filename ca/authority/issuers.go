@@ -112,9 +112,9 @@ func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority
 	rootIndex := len(i.Path()) - 1
 	// x may be stored without its path
 	otherPath := len(chain) > 1 && slices.ContainsFunc(i.Path()[:rootIndex], unlisted)
-	otherRoot := pki.ID(i.Path()[rootIndex]) != x.Root && state.Get(document.KindRoot, x.Root) != nil
+	otherRoot := pki.ID(i.Path()[rootIndex]) != x.Root && state.Authorities.Get(document.KindRoot, x.Root) != nil
 	if otherPath || otherRoot ||
-		!slices.EqualFunc(i.Chain()[rootIndex:], state.CrossCertificates(x, time.Now()), (*x509.Certificate).Equal) {
+		!slices.EqualFunc(i.Chain()[rootIndex:], state.CrossSigning().Certificates(x, time.Now()), (*x509.Certificate).Equal) {
 		return false
 	}
 	if i.SVIDKeyType() != h.svidKeyType(doc, x) {
@@ -127,7 +127,7 @@ func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority
 
 // svidKeyType returns the key type of the SVIDs under an authority.
 func (h *Issuers) svidKeyType(d *document.Document, x *document.Authority) ca.KeyType {
-	return cmp.Or(ca.KeyType(d.Of(h.config.Domain).SVIDKeyType(x)), ca.P256)
+	return cmp.Or(ca.KeyType(d.OrEmpty(h.config.Domain).Authorities.SVIDKeyType(x)), ca.P256)
 }
 
 // Check lints sample certificates of an issuer under each profile. It runs before the issuer is stored, so that the
@@ -182,7 +182,7 @@ func (h *Issuers) withKey(
 	}
 	issuer, err := ca.NewIssuer(ca.IssuerConfig{
 		Domain: x.DomainOf(bundle.Domain()), Key: key, Chain: chain, Bundle: bundle, LogID: h.logID(), Log: c.Log,
-		Root: x.Root, Cross: d.Of(c.Domain).CrossCertificates(x, time.Now()), OwnCross: x.Chain == "",
+		Root: x.Root, Cross: d.Of(c.Domain).CrossSigning().Certificates(x, time.Now()), OwnCross: x.Chain == "",
 		SVIDKeyType: h.svidKeyType(d, x),
 	})
 	return KeyedIssuer{issuer, key}, err

@@ -86,12 +86,12 @@ func (a *Manager) keysToKeep(doc *document.Document) (all []*document.Authority)
 	// In the first step of SwapSteps, the files have gained the new root and still have the old issuer's key. That step
 	// may last for weeks, and needs no copy of the key.
 	firstStep := r.Reason == document.ReasonFiles && r.ToIssuer == "" && FilesRootID(set) == r.FromRoot
-	if x := state.Predecessor(); x != nil && !x.HasKey() && !firstStep {
+	if x := state.Succession().Predecessor(); x != nil && !x.HasKey() && !firstStep {
 		all = append(all, x)
 	}
 	// If the files have moved on to a third root, the successor is the predecessor of the next rotation.
-	replacedAgain := state.Get(document.KindRoot, FilesRootID(set)) == nil && FilesRootID(set) != r.FromRoot
-	if x := state.Successor(); x != nil && !x.HasKey() && replacedAgain && r.HasSigned() {
+	replacedAgain := state.Authorities.Get(document.KindRoot, FilesRootID(set)) == nil && FilesRootID(set) != r.FromRoot
+	if x := state.Succession().Successor(); x != nil && !x.HasKey() && replacedAgain && r.HasSigned() {
 		all = append(all, x)
 	}
 	return all
@@ -124,7 +124,7 @@ func (a *Manager) needlessKeys(doc *document.Document, now time.Time) (all []*do
 		now.Sub(state.Past[0].Ended) < keptKeyGrace {
 		return nil
 	}
-	for x := range state.OfKind(document.KindIssuer) {
+	for x := range state.Authorities.OfKind(document.KindIssuer) {
 		tookPart := func(p document.PastRotation) bool {
 			return p.Kind == document.KindRoot && (p.FromIssuer == x.ID || p.ToIssuer == x.ID)
 		}
@@ -136,7 +136,7 @@ func (a *Manager) needlessKeys(doc *document.Document, now time.Time) (all []*do
 			continue
 		}
 		inFiles := x.ID == pki.ID(set.Chain[0])
-		leavesExpired := now.Sub(state.LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace
+		leavesExpired := now.Sub(state.Succession().LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace
 		if inFiles || (x.State == document.StateRetiring && leavesExpired) {
 			all = append(all, x)
 		}

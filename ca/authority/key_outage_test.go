@@ -78,7 +78,7 @@ func TestFailedRenewalOfTheSecondIssuerLeavesNoKey(t *testing.T) {
 	k := openAsLeader(t, c)
 	migrate(t, k)
 	state := k.stateOf(k.Document())
-	store.down = state.Get(document.KindRoot, state.Rotation.ToRoot).KeyRef
+	store.down = state.Authorities.Get(document.KindRoot, state.Rotation.ToRoot).KeyRef
 	due := time.Now().Add(ca.DefaultIssuerTTL * 2 / 3)
 	if err := k.renewSecond(t.Context(), k.Document(), due); !errors.Is(err, ca.ErrNotReady) {
 		t.Fatalf("renewing without the new root's key: %v", err)

@@ -64,8 +64,8 @@ func (a *Manager) Keys() []keys.Watched {
 			return b.Open(ctx, a.config.Domain, a.config.Sealer, a.config.Keys)
 		}})
 	}
-	for root := range state.OfKind(document.KindRoot) {
-		aboveSecond := state.Second() != nil && root.ID == state.Rotation.ToRoot
+	for root := range state.Authorities.OfKind(document.KindRoot) {
+		aboveSecond := state.Succession().Second() != nil && root.ID == state.Rotation.ToRoot
 		inUse := root.State == document.StateActive || aboveSecond
 		if !inUse || !root.HasKey() {
 			continue

@@ -166,7 +166,7 @@ func Init(ctx context.Context, c Config, actor string) (*document.Document, erro
 	if err != nil {
 		return nil, err
 	}
-	for root := range doc.State(c.Domain).OfKind(document.KindRoot) {
+	for root := range doc.State(c.Domain).Authorities.OfKind(document.KindRoot) {
 		setSVIDKeyType(root, c.SVIDKeyType)
 	}
 	if _, err := document.MakeBundleKey(doc, c.Domain, c.Sealer); err != nil {
@@ -506,7 +506,7 @@ func (a *Manager) checkCanLead() error {
 		return *failed
 	}
 	state := a.stateOf(a.Document())
-	if failed := a.making.Load(); failed != nil && state.LacksSuccessor(failed.rotation, time.Now()) {
+	if failed := a.making.Load(); failed != nil && state.Succession().LacksSuccessor(failed.rotation, time.Now()) {
 		return failed.err
 	}
 	return nil
@@ -537,7 +537,7 @@ func (a *Manager) renew(ctx context.Context) error {
 		}
 		x, err := next.Active(a.config.Domain, document.KindIssuer)
 		if err == nil {
-			next.State(a.config.Domain).Renewed(replaced, x.ID)
+			next.State(a.config.Domain).Succession().Renewed(replaced, x.ID)
 		}
 		return x, err
 	})

@@ -152,8 +152,8 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := k.Document().State(from)
-	root := s.Get(document.KindRoot, s.Rotation.ToRoot)
-	issuer := s.Get(document.KindIssuer, s.Rotation.ToIssuer)
+	root := s.Authorities.Get(document.KindRoot, s.Rotation.ToRoot)
+	issuer := s.Authorities.Get(document.KindIssuer, s.Rotation.ToIssuer)
 	if root == nil || issuer == nil || root.Domain != "new.example" || issuer.Domain != "new.example" || issuer.RootID() != root.ID || s.Generation == before {
 		t.Fatalf("the successors are %+v and %+v, generation %d", root, issuer, s.Generation)
 	}
@@ -185,8 +185,8 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 
 	change(t, k, func(_ *document.Document, s *document.DomainState) {
 		now := time.Now()
-		s.Activate(document.KindRoot, s.Rotation.ToRoot, now)
-		s.Activate(document.KindIssuer, s.Rotation.ToIssuer, now)
+		s.Authorities.Activate(document.KindRoot, s.Rotation.ToRoot, now)
+		s.Authorities.Activate(document.KindIssuer, s.Rotation.ToIssuer, now)
 		s.Rotation.Phase = document.PhaseActivate
 	})
 	check(web, to)
@@ -243,18 +243,18 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 	second := func() string { return k.pair.Load().Second.SKI() }
 	was := second()
 	k.reconcileSecond(t.Context(), begin.Add(3*day))
-	if s := k.stateOf(k.Document()); s.NextSecond() != nil {
+	if s := k.stateOf(k.Document()); s.Succession().NextSecond() != nil {
 		t.Fatal("it is followed before half of its life")
 	}
 	k.reconcileSecond(t.Context(), begin.Add(4*day))
 	k.reconcileSecond(t.Context(), begin.Add(4*day))
 	s := k.stateOf(k.Document())
-	next := s.NextSecond()
+	next := s.Succession().NextSecond()
 	if next == nil || next.Domain != "new.example" || len(s.Authorities) != 5 || second() != was {
 		t.Fatalf("past half of its life it is followed by %+v, of %d authorities", next, len(s.Authorities))
 	}
 	k.reconcileIssuer(t.Context(), begin.Add(4*day))
-	if first := k.Document().Prepared(c.Domain); first == nil || first.Domain != "" || k.stateOf(k.Document()).NextSecond() == nil {
+	if first := k.Document().Prepared(c.Domain); first == nil || first.Domain != "" || k.stateOf(k.Document()).Succession().NextSecond() == nil {
 		t.Fatalf("the first one is followed by %+v", first)
 	}
 	k.reconcileSecond(t.Context(), begin.Add(5*day+time.Hour))
@@ -263,7 +263,7 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 	}
 	failure = nil
 	k.reconcileSecond(t.Context(), begin.Add(5*day+time.Hour))
-	if second() != next.ID || k.stateOf(k.Document()).Get(document.KindIssuer, was).State != document.StateRetiring {
+	if second() != next.ID || k.stateOf(k.Document()).Authorities.Get(document.KindIssuer, was).State != document.StateRetiring {
 		t.Fatalf("%s signs, want %s", second(), next.ID)
 	}
 	if as, chain := give(t, k, parseID(t, "spiffe://cluster.local/ns/moved/sa/web")); as.Domain() != parse(t, "new.example") || !chain[0].NotAfter.After(time.Now()) {
@@ -287,7 +287,7 @@ func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 		t.Fatal(err)
 	}
 	change(t, k, func(_ *document.Document, s *document.DomainState) {
-		x := s.Get(document.KindIssuer, s.Rotation.ToIssuer)
+		x := s.Authorities.Get(document.KindIssuer, s.Rotation.ToIssuer)
 		x.Key = nil
 		x.KeyRef = "token:gone"
 	})

@@ -109,7 +109,7 @@ func (a *Manager) request(ctx context.Context, change changer, q request) ([]byt
 	if err != nil {
 		return nil, fmt.Errorf("requesting issuer: %w", err)
 	}
-	if a.stateOf(doc).NeedsIntermediate(time.Now()) {
+	if a.stateOf(doc).Hierarchy().NeedsIntermediate(time.Now()) {
 		return parent.RequestIntermediate(q.root.Domain, key.Signer)
 	}
 	return parent.Request(q.root.Domain, key.Signer)

@@ -34,7 +34,7 @@ func (a *Manager) OutgoingIssuer(ctx context.Context) (*ca.Issuer, error) {
 	if state.Rotation == nil || a.OutgoingRoot() == "" {
 		return nil, errors.New("no root is being replaced")
 	}
-	x := state.Predecessor()
+	x := state.Succession().Predecessor()
 	if x == nil || x.Tainted != nil || outsideValidity(x, time.Now()) {
 		return nil, errors.New("the issuer under the old root has expired or is tainted")
 	}

@@ -32,7 +32,7 @@ func (p *Pair) Held() *ca.Issuer { return p.predecessor }
 // Moved reports whether an issuer, given by its ID, is on the successor's side of the rotation in progress.
 func (p *Pair) Moved(issuer string) bool {
 	r := p.state.Rotation
-	x := p.state.Get(document.KindIssuer, issuer)
+	x := p.state.Authorities.Get(document.KindIssuer, issuer)
 	if r == nil || x == nil {
 		return false
 	}
@@ -55,7 +55,7 @@ func (p *Pair) Trial(ctx context.Context) (*ca.Issuer, error) {
 func (h *Issuers) addRotation(ctx context.Context, d *document.Document, p *Pair) {
 	open := func(ctx context.Context, x *document.Authority) (*ca.Issuer, error) {
 		use, err := h.Open(ctx, d, x)
-		if err == nil && !p.state.KeepsIssuerKey() { // the cache has one entry for a key
+		if err == nil && !p.state.Succession().KeepsIssuerKey() { // the cache has one entry for a key
 			h.Keep(use)
 		}
 		return use.Issuer, err
@@ -64,10 +64,10 @@ func (h *Issuers) addRotation(ctx context.Context, d *document.Document, p *Pair
 	if r == nil {
 		return
 	}
-	if x := p.state.Successor(); !r.HasSigned() && x != nil && x.Tainted == nil {
+	if x := p.state.Succession().Successor(); !r.HasSigned() && x != nil && x.Tainted == nil {
 		p.trial = func(ctx context.Context) (*ca.Issuer, error) { return open(ctx, x) }
 	}
-	if x := p.state.Predecessor(); r.Held && x != nil && x.Tainted == nil {
+	if x := p.state.Succession().Predecessor(); r.Held && x != nil && x.Tainted == nil {
 		p.predecessor, _ = open(ctx, x)
 	}
 }
@@ -78,7 +78,7 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 	line, _ := d.LineageKey(h.config.Domain)
 	p := &Pair{First: first, lineage: line, state: d.State(line)}
 	h.addRotation(ctx, d, p)
-	x := p.state.Second()
+	x := p.state.Succession().Second()
 	if x == nil {
 		return p
 	}
@@ -134,7 +134,7 @@ func (p *Pair) Allows(id trust.ID) error {
 	switch {
 	case id.Domain() == issuedIn:
 		return nil
-	case p.state.Second() != nil && migrates(id.Domain().String()): // As reports an unusable issuer
+	case p.state.Succession().Second() != nil && migrates(id.Domain().String()): // As reports an unusable issuer
 		return nil
 	case r != nil && r.Migration != nil:
 		return fmt.Errorf("%s is not issued in phase %s of the migration from trust domain %s to %s; request %s",

@@ -66,7 +66,7 @@ func (a *Manager) openPrevious() error {
 	if err != nil {
 		return err
 	}
-	x := a.stateOf(doc).Get(document.KindIssuer, pki.ID(set.Chain[0]))
+	x := a.stateOf(doc).Authorities.Get(document.KindIssuer, pki.ID(set.Chain[0]))
 	if x == nil {
 		return nil
 	}
@@ -102,7 +102,7 @@ func (a *Manager) acceptFiles(set *plugged.Set) error {
 	}
 	td := have.Domain()
 	set = withPathInUse(set, a.Document(), c.Domain)
-	if root := a.stateOf(a.Document()).Get(document.KindRoot, FilesRootID(set)); root != nil {
+	if root := a.stateOf(a.Document()).Authorities.Get(document.KindRoot, FilesRootID(set)); root != nil {
 		td = root.DomainOf(td)
 	}
 	issuer, err := IssuerOfFiles(set, td, have.Generation(), a.LogID(), c.Log)
@@ -136,7 +136,7 @@ func (a *Manager) signsWith(set *plugged.Set) bool {
 	if err != nil {
 		return false
 	}
-	root := a.stateOf(a.Document()).Get(document.KindRoot, FilesRootID(set))
+	root := a.stateOf(a.Document()).Authorities.Get(document.KindRoot, FilesRootID(set))
 	return x.ID == pki.ID(set.Chain[0]) && root != nil
 }
 
@@ -178,7 +178,7 @@ func (a *Manager) filesApply(doc *document.Document) bool {
 	if set == nil || err != nil {
 		return false
 	}
-	root := state.Get(document.KindRoot, FilesRootID(set))
+	root := state.Authorities.Get(document.KindRoot, FilesRootID(set))
 	if root == nil { // it may be stored under another ID, which syncFiles corrects
 		bundle, err := doc.Bundle(a.config.Domain)
 		return err == nil && state.Rotation == nil && !using.HasKey() && pki.Leads(set.Chain, bundle.Roots()...)
@@ -229,7 +229,7 @@ func (a *Manager) reconcilePlugged(ctx context.Context, doc *document.Document, 
 	if (current.Equal(cert) && using.ID == id) || outdatedRoot {
 		return a.dropKeptKeys(ctx, now)
 	}
-	if !alone && doc.State(c.Domain).Retired(cert) {
+	if !alone && doc.State(c.Domain).Authorities.Retired(cert) {
 		return fmt.Errorf(
 			"the files in %s contain issuer %s, which other replicas have already replaced; put the files of "+
 				"issuer %s there", c.Plugged.Dir, id, using.ID)
@@ -269,7 +269,7 @@ func (a *Manager) preparePlugged(ctx context.Context, set *plugged.Set) error {
 func (a *Manager) syncFiles(doc *document.Document, set *plugged.Set, now time.Time) error {
 	state := doc.State(a.config.Domain)
 	changed := state.RenewRoots(set.Roots, now)
-	changed = state.UpdateChains(set.Served(), now) || changed
+	changed = state.Authorities.UpdateChains(set.Served(), now) || changed
 	for _, x := range slices.Clone(state.Authorities) {
 		cert, err := x.X509()
 		// Only external roots are dropped or activated here, outside a rotation, and only if the files list their
@@ -280,11 +280,11 @@ func (a *Manager) syncFiles(doc *document.Document, set *plugged.Set, now time.T
 		listed := slices.ContainsFunc(set.Roots, func(r *x509.Certificate) bool { return pki.SameCA(r, cert) })
 		oldestLeaf := a.Clock().Earliest(now).Add(-MaxTTL(a.config.Profiles))
 		switch {
-		case !listed && !state.RootUsedSince(x.ID, oldestLeaf) && !a.siblingsUse(x.ID):
+		case !listed && !state.Succession().RootUsedSince(x.ID, oldestLeaf) && !a.siblingsUse(x.ID):
 			state.DropRoot(x.ID)
 			changed = true
 		case x.State == document.StateRetiring && x.ID == FilesRootID(set): // an adopted spare root comes into use
-			changed = state.Activate(document.KindRoot, x.ID, now) || changed
+			changed = state.Authorities.Activate(document.KindRoot, x.ID, now) || changed
 		}
 	}
 	if !changed {

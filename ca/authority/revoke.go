@@ -38,7 +38,7 @@ func (a *Manager) Revoke(ctx context.Context, r document.Revocation) (document.R
 		case existing[stored.ID]: // an equal revocation was in effect
 			err = replica.ErrUnchanged
 		case held:
-			stored = next.State(c.Domain).HoldNewest()
+			stored = next.State(c.Domain).Revocations.HoldNewest()
 		}
 		return err
 	})
@@ -114,7 +114,7 @@ func (a *Manager) KeepCRLs(ctx context.Context, crls map[string][]byte) error {
 		return nil
 	}
 	return a.ChangeQuietly(ctx, func(next *document.Document) error {
-		if !next.State(a.config.Domain).KeepCRLs(crls) {
+		if !next.State(a.config.Domain).Authorities.KeepCRLs(crls) {
 			return replica.ErrUnchanged
 		}
 		return nil

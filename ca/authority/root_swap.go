@@ -151,7 +151,7 @@ func CheckSwap(
 // needsRotation reports whether a root in the files is neither trusted nor a harmless renewal of a trusted one. It
 // returns an error for a renewal that no rotation can bring into use, because it has the ID of the old certificate.
 func (j *swapCheck) needsRotation(root *x509.Certificate, trusted []*x509.Certificate, now time.Time) (bool, error) {
-	renewalErr := j.state.CheckRenewal(root, now)
+	renewalErr := j.state.Succession().CheckRenewal(root, now)
 	// A twin has the subject and key of a trusted root, and another key identifier.
 	twin := slices.IndexFunc(trusted, func(t *x509.Certificate) bool { return pki.Twins(t, root) })
 	switch {
@@ -191,23 +191,23 @@ func (j *swapCheck) checkNewCertificates(now time.Time) error {
 		checkRoot = pki.CheckCA // verifiers already accept an intermediate as their anchor
 	}
 	for _, root := range j.added {
-		if j.state.Get(document.KindRoot, pki.ID(root)) != nil {
+		if j.state.Authorities.Get(document.KindRoot, pki.ID(root)) != nil {
 			return fmt.Errorf(
 				"the new root %q in %s has the same key as an existing root: a replacement root needs its own key",
 				root.Subject, j.dir)
 		}
-		if err := cmp.Or(checkRoot(root, now), j.state.CheckUntainted(root)); err != nil {
+		if err := cmp.Or(checkRoot(root, now), j.state.Taints().CheckUntainted(root)); err != nil {
 			return fmt.Errorf("the new root %q in %s: %w", root.Subject, j.dir, err)
 		}
 	}
 	// A tainted predecessor signs until its successor does. Its files may also stay after its root has left the
 	// document.
 	underPredecessor := j.state.Rotation != nil && j.under == j.state.Rotation.FromRoot
-	underUnlisted := j.state.Get(document.KindRoot, j.under) == nil
+	underUnlisted := j.state.Authorities.Get(document.KindRoot, j.under) == nil
 	if underPredecessor || (underUnlisted && j.addedAbove() == nil) {
 		return nil
 	}
-	if err := j.state.CheckUntainted(j.set.Chain...); err != nil {
+	if err := j.state.Taints().CheckUntainted(j.set.Chain...); err != nil {
 		return fmt.Errorf("the issuer in %s: %w", j.dir, err)
 	}
 	return nil
@@ -293,7 +293,7 @@ func (j *swapCheck) replacesSuccessor(r *document.Rotation) bool {
 
 // certificateOf returns a root of the document, or nil.
 func (j *swapCheck) certificateOf(id string) (cert *x509.Certificate) {
-	if root := j.state.Get(document.KindRoot, id); root != nil {
+	if root := j.state.Authorities.Get(document.KindRoot, id); root != nil {
 		cert, _ = root.X509()
 	}
 	return cert

@@ -38,7 +38,7 @@ func (a *Manager) isStray(doc *document.Document, x *document.Authority) bool {
 	if outsideValidity(x, time.Now()) || a.leftFiles(x) {
 		return true
 	}
-	root := a.stateOf(doc).Get(document.KindRoot, x.RootID()) // several pinned roots may be active
+	root := a.stateOf(doc).Authorities.Get(document.KindRoot, x.RootID()) // several pinned roots may be active
 	return x.RootID() != "" && (root == nil || root.State != document.StateActive)
 }
 
@@ -66,7 +66,7 @@ func (a *Manager) dropStray(ctx context.Context) error {
 // replaced. It does nothing if the rotation has what it needs.
 func (a *Manager) MakeSuccessors(ctx context.Context, rotation string) error {
 	doc := a.Document()
-	if !a.stateOf(doc).LacksSuccessor(rotation, time.Now()) {
+	if !a.stateOf(doc).Succession().LacksSuccessor(rotation, time.Now()) {
 		return nil
 	}
 	err := a.makeSuccessors(ctx, doc, a.stateOf(doc).Rotation)
@@ -117,7 +117,7 @@ func (a *Manager) rootBackdate(doc *document.Document) time.Duration {
 
 // LacksSuccessor reports whether MakeSuccessors has something to do.
 func (a *Manager) LacksSuccessor(rotation string, now time.Time) bool {
-	return a.stateOf(a.Document()).LacksSuccessor(rotation, now)
+	return a.stateOf(a.Document()).Succession().LacksSuccessor(rotation, now)
 }
 
 // addSuccessors checks the successors and adds them to the document. It deletes keys that no document can refer to.
@@ -130,7 +130,7 @@ func (a *Manager) addSuccessors(
 		state := next.State(td)
 		r := state.Rotation
 		if r == nil || r.ToRoot != seen.ToRoot || r.ToIssuer != seen.ToIssuer ||
-			!state.LacksSuccessor(seen.ID, time.Now()) {
+			!state.Succession().LacksSuccessor(seen.ID, time.Now()) {
 			return replica.ErrUnchanged // the rotation finished, or another replica was faster
 		}
 		if r.Kind == document.KindIssuer && a.underOtherRoot(next, issuer.Certificate) {
@@ -148,9 +148,9 @@ func (a *Manager) addSuccessors(
 			state.AddCrossSigned(*cross)
 		}
 		mayBeStored = true
-		return a.cache.Try(ctx, next, state.Get(document.KindIssuer, r.ToIssuer))
+		return a.cache.Try(ctx, next, state.Authorities.Get(document.KindIssuer, r.ToIssuer))
 	})
-	stored := a.stateOf(a.Document()).Get(document.KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId))
+	stored := a.stateOf(a.Document()).Authorities.Get(document.KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId))
 	// A write that failed may still have reached the store, so the keys then stay.
 	if stored == nil && (!mayBeStored || err == nil) {
 		a.deleteUnusedKeys(ctx, issuer.Key)

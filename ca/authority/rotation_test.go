@@ -159,7 +159,7 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 				if doc.Version != old.Version+2 || state.Generation != was.Generation()+1 {
 					t.Errorf("version %d after %d, generation %d after %d", doc.Version, old.Version, state.Generation, was.Generation())
 				}
-				issuer := state.Get(document.KindIssuer, r.ToIssuer)
+				issuer := state.Authorities.Get(document.KindIssuer, r.ToIssuer)
 				if issuer == nil || issuer.State != document.StatePrepared || !issuer.HasKey() || len(state.Authorities) != map[document.AuthorityKind]int{document.KindRoot: 4, document.KindIssuer: 3}[kind] {
 					t.Fatalf("issuer %+v of %d authorities", issuer, len(state.Authorities))
 				}
@@ -175,12 +175,12 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 				}
 				lives(issuer, 10*time.Hour)
 				if kind == document.KindRoot {
-					root := state.Get(document.KindRoot, r.ToRoot)
+					root := state.Authorities.Get(document.KindRoot, r.ToRoot)
 					if root == nil || root.State != document.StatePrepared || !root.HasKey() || issuer.RootID() != root.ID {
 						t.Fatalf("root %+v above %s", root, issuer.RootID())
 					}
 					lives(root, 100*time.Hour)
-				} else if r.ToRoot != "" || issuer.RootID() != state.Get(document.KindIssuer, r.FromIssuer).RootID() {
+				} else if r.ToRoot != "" || issuer.RootID() != state.Authorities.Get(document.KindIssuer, r.FromIssuer).RootID() {
 					t.Errorf("it is under root %s, and a root was made: %q", issuer.RootID(), r.ToRoot)
 				}
 				signs, err := k.Issuer()
@@ -237,8 +237,8 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 				t.Errorf("%s: the next try: %v", name, err)
 			}
 			state := k.Document().Domains["cluster.local"]
-			issuer := state.Get(document.KindIssuer, state.Rotation.ToIssuer)
-			if issuer == nil || issuer.State != document.StatePrepared || (kind == document.KindRoot && state.Get(document.KindRoot, issuer.RootID()).State != document.StatePrepared) {
+			issuer := state.Authorities.Get(document.KindIssuer, state.Rotation.ToIssuer)
+			if issuer == nil || issuer.State != document.StatePrepared || (kind == document.KindRoot && state.Authorities.Get(document.KindRoot, issuer.RootID()).State != document.StatePrepared) {
 				t.Errorf("%s: there is %+v", name, issuer)
 			}
 			issue(t, k)
@@ -292,10 +292,10 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	if now := k.issuer.Load().SKI(); now != next.ID || state.Rotation.FromIssuer != next.ID || state.Rotation.ToIssuer != r.ToIssuer {
 		t.Errorf("%s signs; the rotation goes from %s to %s", now, state.Rotation.FromIssuer, state.Rotation.ToIssuer)
 	}
-	if x := state.Get(document.KindIssuer, r.ToIssuer); x == nil || x.State != document.StatePrepared {
+	if x := state.Authorities.Get(document.KindIssuer, r.ToIssuer); x == nil || x.State != document.StatePrepared {
 		t.Errorf("the rotation's successor is %+v", x)
 	}
-	if leaving := state.Leaving(); len(leaving) != 2 {
+	if leaving := state.Succession().Leaving(); len(leaving) != 2 {
 		t.Errorf("%v leave", leaving)
 	}
 	issue(t, k)
@@ -307,10 +307,10 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	}
 	err := k.Change(t.Context(), func(next *document.Document) error {
 		s := next.State(c.Domain)
-		for _, x := range []*document.Authority{s.Get(document.KindRoot, r.FromRoot), s.Get(document.KindIssuer, s.Rotation.FromIssuer)} {
+		for _, x := range []*document.Authority{s.Authorities.Get(document.KindRoot, r.FromRoot), s.Authorities.Get(document.KindIssuer, s.Rotation.FromIssuer)} {
 			x.State = document.StateRetiring
 		}
-		for _, x := range []*document.Authority{s.Get(document.KindRoot, r.ToRoot), s.Get(document.KindIssuer, r.ToIssuer)} {
+		for _, x := range []*document.Authority{s.Authorities.Get(document.KindRoot, r.ToRoot), s.Authorities.Get(document.KindIssuer, r.ToIssuer)} {
 			x.State = document.StateActive
 		}
 		s.Rotation.Phase = document.PhaseActivate
@@ -375,8 +375,8 @@ func TestAPreparedIssuerDoesNotUndoARootRotation(t *testing.T) {
 	successor := k.Document().Of(c.Domain).Rotation.ToIssuer
 	if err := k.Change(t.Context(), func(next *document.Document) error {
 		state := next.State(c.Domain)
-		state.Activate(document.KindRoot, state.Rotation.ToRoot, time.Now())
-		state.Activate(document.KindIssuer, successor, time.Now())
+		state.Authorities.Activate(document.KindRoot, state.Rotation.ToRoot, time.Now())
+		state.Authorities.Activate(document.KindIssuer, successor, time.Now())
 		return nil
 	}); err != nil {
 		t.Fatal(err)

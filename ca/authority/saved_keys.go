@@ -45,13 +45,13 @@ func (p *Plugged) savesFrom(dir string) bool {
 func (c Config) worthSaving(doc *document.Document) (all []*document.Authority) {
 	state := doc.OrEmpty(c.Domain)
 	now := time.Now()
-	for x := range state.OfKind(document.KindIssuer) {
+	for x := range state.Authorities.OfKind(document.KindIssuer) {
 		if x.State == document.StateRetiring || x.HasKey() || x.Expired(now) {
 			continue
 		}
-		root := state.Get(document.KindRoot, x.RootID())
+		root := state.Authorities.Get(document.KindRoot, x.RootID())
 		tainted := x.Tainted != nil || (root != nil && root.Tainted != nil)
-		if path, err := x.Path(); err == nil && !tainted && state.CheckUntainted(path...) == nil {
+		if path, err := x.Path(); err == nil && !tainted && state.Taints().CheckUntainted(path...) == nil {
 			all = append(all, x)
 		}
 	}

@@ -21,7 +21,7 @@ import (
 func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
 	filesErr := a.prepareSecondFromFiles(ctx)
 	doc := a.Document()
-	if a.stateOf(doc).Second() == nil {
+	if a.stateOf(doc).Succession().Second() == nil {
 		return
 	}
 	if err := cmp.Or(filesErr, a.renewSecond(ctx, doc, now)); err != nil {
@@ -32,13 +32,13 @@ func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
 // renewSecond prepares the second issuer's successor, activates it, or drops an invalid one, whichever is due.
 func (a *Manager) renewSecond(ctx context.Context, doc *document.Document, now time.Time) error {
 	state := a.stateOf(doc)
-	second := state.Second()
-	next := state.NextSecond()
+	second := state.Succession().Second()
+	next := state.Succession().NextSecond()
 	cert, err := second.X509()
 	switch {
 	case err != nil:
 		return err
-	case next == nil && state.ExternalSuccessor(): // the files, a parent CA or an admin supplies it
+	case next == nil && state.Succession().ExternalSuccessor(): // the files, a parent CA or an admin supplies it
 		return nil
 	case next == nil:
 		return a.prepareSecondIfDue(ctx, doc, now)
@@ -75,11 +75,11 @@ func (a *Manager) prepareSecondFromFiles(ctx context.Context) error {
 // newSecondInFiles returns the plugged-in files if they have an unknown issuer under the second issuer's root.
 func (a *Manager) newSecondInFiles(doc *document.Document) *plugged.Set {
 	state := a.stateOf(doc)
-	if state.Second() == nil {
+	if state.Succession().Second() == nil {
 		return nil
 	}
 	set := a.filesUnder(state.Rotation.ToRoot)
-	if set == nil || state.Get(document.KindIssuer, pki.ID(set.Chain[0])) != nil {
+	if set == nil || state.Authorities.Get(document.KindIssuer, pki.ID(set.Chain[0])) != nil {
 		return nil
 	}
 	return set
@@ -87,7 +87,7 @@ func (a *Manager) newSecondInFiles(doc *document.Document) *plugged.Set {
 
 // prepareSecondIfDue creates the successor of a second issuer that is past half of its lifetime, or not valid yet.
 func (a *Manager) prepareSecondIfDue(ctx context.Context, doc *document.Document, now time.Time) error {
-	second := a.stateOf(doc).Second()
+	second := a.stateOf(doc).Succession().Second()
 	root := a.stateOf(doc).Rotation.ToRoot
 	begin, lifetime, err := second.Lifetime()
 	if err != nil {
@@ -104,14 +104,14 @@ func (a *Manager) prepareSecondIfDue(ctx context.Context, doc *document.Document
 	mayBeStored := false
 	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		state := next.State(a.config.Domain)
-		if !hasID(state.Second(), second.ID) || state.NextSecond() != nil {
+		if !hasID(state.Succession().Second(), second.ID) || state.Succession().NextSecond() != nil {
 			return replica.ErrUnchanged
 		}
 		if err := next.PrepareSecond(a.config.Domain, key, a.config.Sealer, cert); err != nil {
 			return err
 		}
 		mayBeStored = true
-		return a.cache.Try(ctx, next, state.NextSecond())
+		return a.cache.Try(ctx, next, state.Succession().NextSecond())
 	})
 	if !mayBeStored {
 		a.deleteUnusedKeys(ctx, key)
@@ -123,7 +123,7 @@ func (a *Manager) prepareSecondIfDue(ctx context.Context, doc *document.Document
 func (a *Manager) activateSecond(ctx context.Context, second, successor string, now time.Time) error {
 	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		state := next.State(a.config.Domain)
-		if !hasID(state.Second(), second) || !hasID(state.NextSecond(), successor) {
+		if !hasID(state.Succession().Second(), second) || !hasID(state.Succession().NextSecond(), successor) {
 			return replica.ErrUnchanged // another replica was faster, or the phase is over
 		}
 		promoted, err := next.PromoteSecond(a.config.Domain, now)
@@ -138,7 +138,7 @@ func (a *Manager) activateSecond(ctx context.Context, second, successor string, 
 func (a *Manager) dropNextSecond(ctx context.Context, id string) error {
 	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		state := next.State(a.config.Domain)
-		if !hasID(state.NextSecond(), id) {
+		if !hasID(state.Succession().NextSecond(), id) {
 			return replica.ErrUnchanged
 		}
 		state.DropIssuer(id)

@@ -50,14 +50,14 @@ func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 		all = append(all, ExternalRoot{cert, root.DomainOf(current), issuer, successor, unused})
 	}
 	if root := pendingRoot(state); root != nil {
-		add(root, cmp.Or(state.NextSecond(), state.Successor()), true, state.Second() == nil)
+		add(root, cmp.Or(state.Succession().NextSecond(), state.Succession().Successor()), true, state.Succession().Second() == nil)
 	}
 	if root, err := doc.Active(a.config.Domain, document.KindRoot); err == nil {
 		issuer := doc.Prepared(a.config.Domain) // newer than the active one, whatever the clock showed
 		if issuer == nil || !issuer.HasKey() {
 			issuer, _ = doc.Active(a.config.Domain, document.KindIssuer)
 		}
-		if state.AwaitsIssuer(time.Now()) {
+		if state.Succession().AwaitsIssuer(time.Now()) {
 			issuer = nil
 		}
 		add(root, issuer, false, false)
@@ -71,7 +71,7 @@ func pendingRoot(state *document.DomainState) *document.Authority {
 	if r == nil || (r.HasSigned() && r.Phase != document.PhaseIssue) {
 		return nil
 	}
-	return state.Get(document.KindRoot, r.ToRoot)
+	return state.Authorities.Get(document.KindRoot, r.ToRoot)
 }
 
 // filesUnder returns the plugged-in files if their issuer is under a root, and otherwise nil.
@@ -119,12 +119,12 @@ func (a *Manager) HoldsRootKey() bool {
 func (a *Manager) IsNewRoot(root *x509.Certificate) bool {
 	state := a.stateOf(a.Document())
 	id := pki.ID(root)
-	if have := state.Get(document.KindRoot, id); have != nil {
+	if have := state.Authorities.Get(document.KindRoot, id); have != nil {
 		return have.State == document.StateRetiring && state.Rotation == nil
 	}
 	removed := func(p document.PastRotation) bool { return p.FromRoot == id && p.Outcome == document.OutcomeDone }
 	leaving := state.Rotation != nil && state.Rotation.FromRoot == id
-	return !slices.ContainsFunc(state.Past, removed) && state.CheckUntainted(root) == nil && !leaving
+	return !slices.ContainsFunc(state.Past, removed) && state.Taints().CheckUntainted(root) == nil && !leaving
 }
 
 // FilesPath returns the path from the issuer in the plugged-in files to a root, or nil if they have another root.

@@ -41,7 +41,7 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 	mayBeRemoved := func(root string) bool { // in phase issue, a rollback removes the new root
 		return root == r.FromRoot || (r.Phase == document.PhaseIssue && root == r.ToRoot)
 	}
-	x := state.Get(document.KindIssuer, i.SKI())
+	x := state.Authorities.Get(document.KindIssuer, i.SKI())
 	if x == nil || !mayBeRemoved(x.RootID()) {
 		return i, nil
 	}

@@ -88,7 +88,7 @@ func sameCA(a, b *document.Document) bool {
 			return true
 		}
 		for _, authority := range x.Authorities {
-			if y.Get(authority.Kind, authority.ID) != nil {
+			if y.Authorities.Get(authority.Kind, authority.ID) != nil {
 				return true
 			}
 		}

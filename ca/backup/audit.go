@@ -222,7 +222,7 @@ func (h history) addTrust(s *document.DomainState, r *audit.Record) {
 		h.set("revocation "+f[1], revoked(f[1]), lostRestoration, f[1])
 	}
 	if f := jwtTaintDetail.FindStringSubmatch(r.Detail); f != nil {
-		k := s.JWTKey(f[1])
+		k := s.JWTKeys.Get(f[1])
 		h.set("JWT key "+f[1], k != nil && k.State != document.JWTTainted, "the taint of JWT key %s: taint it again",
 			f[1])
 	}
@@ -253,13 +253,13 @@ func taintOlder(s *document.DomainState, kind document.AuthorityKind, at time.Ti
 			found = true
 		}
 	}
-	for _, k := range s.PublishedJWTKeys() {
+	for _, k := range s.JWTKeys.Published() {
 		if !k.Created.After(at) {
 			s.TaintJWTKey(k.ID, at)
 		}
 	}
 	if found {
-		s.TaintClusterJWTKeys()
+		s.Downstream.TaintJWTKeys()
 	}
 	return found
 }

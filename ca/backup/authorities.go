@@ -25,7 +25,7 @@ func takeCompromised(p *pair) {
 		return
 	}
 	own := *p.s
-	tainted := p.theirs.TaintsOver(&own)
+	tainted := p.theirs.Taints().Over(own.Taints())
 	// After a recovery with a ticket, keepTaints follows the key history to the new bundle key.
 	if p.recovered && own.BundleKey != nil && !p.theirs.Leads(own.BundleKey.Pin()) {
 		p.err = fmt.Errorf("the result would use bundle key %s, from before the theft that %s has recovered from; "+
@@ -72,8 +72,8 @@ func takeCompromised(p *pair) {
 // revived returns the authorities that other has tainted, and that s trusts more than other does: s does not know of
 // the taint, still has an authority that other has removed, or has it active while other does not.
 func revived(s, other *document.DomainState) (all []document.Authority) {
-	own := s.EverTainted()
-	tainted := other.TaintsOver(s)
+	own := s.Taints().Ever()
+	tainted := other.Taints().Over(s.Taints())
 	for _, a := range s.Authorities {
 		if tainted[a.TaintKey()] == nil {
 			continue
@@ -81,7 +81,7 @@ func revived(s, other *document.DomainState) (all []document.Authority) {
 		// A rotation names only the latest issuer under a compromised root; the root's taint covers the earlier ones.
 		known := own[a.TaintKey()] != nil ||
 			(a.State == document.StateRetiring && own[string(document.KindRoot)+a.RootID()] != nil)
-		inOther := other.Get(a.Kind, a.ID)
+		inOther := other.Authorities.Get(a.Kind, a.ID)
 		activeOnlyHere := inOther != nil && a.State == document.StateActive && inOther.State != a.State
 		if !known || inOther == nil || activeOnlyHere {
 			all = append(all, a)
@@ -112,7 +112,7 @@ func lacksTaint(p *pair) string {
 func keepLastCRLs(p *pair) {
 	for i := range p.s.Authorities {
 		own := &p.s.Authorities[i]
-		theirs := p.theirs.Get(own.Kind, own.ID)
+		theirs := p.theirs.Authorities.Get(own.Kind, own.ID)
 		if theirs != nil && pki.CRLNumber(pki.ParseCRL(theirs.CRL)) > pki.CRLNumber(pki.ParseCRL(own.CRL)) {
 			own.CRL = theirs.CRL
 		}
@@ -122,9 +122,9 @@ func keepLastCRLs(p *pair) {
 // loseAuthorities reports the usable roots and issuers that the restore drops, and the removed roots that it brings
 // back.
 func loseAuthorities(p *pair) {
-	tainted := p.s.EverTainted()
+	tainted := p.s.Taints().Ever()
 	for _, a := range p.theirs.Authorities {
-		if p.s.Get(a.Kind, a.ID) != nil || a.Expired(p.now) || tainted[a.TaintKey()] != nil {
+		if p.s.Authorities.Get(a.Kind, a.ID) != nil || a.Expired(p.now) || tainted[a.TaintKey()] != nil {
 			continue
 		}
 		kind := OfAdmin
@@ -134,8 +134,8 @@ func loseAuthorities(p *pair) {
 		p.missing(kind, "", "%s %s (%s) of %s", a.Kind, a.ID, a.State, cmp.Or(a.Domain, p.theirs.Domain, p.name))
 	}
 	for _, past := range p.theirs.Past {
-		removed := past.Phase == document.PhaseRetire && p.theirs.Get(document.KindRoot, past.FromRoot) == nil
-		if removed && p.s.Get(document.KindRoot, past.FromRoot) != nil {
+		removed := past.Phase == document.PhaseRetire && p.theirs.Authorities.Get(document.KindRoot, past.FromRoot) == nil
+		if removed && p.s.Authorities.Get(document.KindRoot, past.FromRoot) != nil {
 			p.returns("the removal of root %s: workloads reject certificates under it until their agents have "+
 				"reconnected", past.FromRoot)
 		}

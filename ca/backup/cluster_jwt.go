@@ -33,7 +33,7 @@ func replaceFleetKeys(d *document.Document, others []State, _ time.Time) {
 // keepClusterJWTTaints carries the taints of the clusters' JWT keys over from the other state.
 func keepClusterJWTTaints(p *pair) {
 	for _, o := range p.theirs.Downstream {
-		x := p.s.DownstreamOf(o.Cluster, o.Account)
+		x := p.s.Downstream.Get(o.Cluster, o.Account)
 		for _, k := range o.JWT.Keys {
 			if x == nil || !k.Tainted {
 				continue
@@ -52,13 +52,13 @@ func takeFleetKeys(s, theirs *document.DomainState) {
 	if p := s.Parent; p != nil && theirs.Parent != nil && theirs.Parent.Pin == p.Pin {
 		p.JWTKeys = slices.Clone(theirs.Parent.JWTKeys)
 	} else if p != nil {
-		p.JWTKeys = slices.DeleteFunc(p.JWTKeys, func(k document.SharedJWTKey) bool { return s.JWTKey(k.ID) == nil })
+		p.JWTKeys = slices.DeleteFunc(p.JWTKeys, func(k document.SharedJWTKey) bool { return s.JWTKeys.Get(k.ID) == nil })
 	}
 	for i := range s.Downstream {
 		s.Downstream[i].JWT.Withdraw()
 	}
 	for _, o := range theirs.Downstream {
-		x := s.DownstreamOf(o.Cluster, o.Account)
+		x := s.Downstream.Get(o.Cluster, o.Account)
 		for _, k := range o.JWT.Keys {
 			if x != nil && x.JWT.Key(k.ID) == nil {
 				x.JWT.Keys = append(x.JWT.Keys, k)

@@ -25,7 +25,7 @@ func TestARestoreBringsBackNoJWTKeyOfAnotherCA(t *testing.T) {
 		keepAll(backup, other, Forked)
 		replaceFleetKeys(backup, []State{{Document: other}}, time.Now())
 		var ids []string
-		for _, k := range backup.Domains["a"].FleetJWTKeys() {
+		for _, k := range backup.Domains["a"].Hierarchy().FleetJWTKeys() {
 			ids = append(ids, k.ID)
 		}
 		if j := &backup.Domains["a"].Downstream[0].JWT; !slices.Equal(ids, want) || !j.Key("stolen").Tainted {

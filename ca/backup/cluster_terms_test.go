@@ -26,7 +26,7 @@ func TestARestoreKeepsExclusionsAndRetiredKeys(t *testing.T) {
 		t.Errorf("the restore keeps %q, and the fleet has %+v", kept, backup.Fleet)
 	}
 	for name, want := range map[string]bool{"east": false, "west": true, "by-account": false} {
-		if x := backup.DownstreamOf(name, ""); x == nil || backup.SharesJWTKeys(x) != want {
+		if x := backup.Downstream.Get(name, ""); x == nil || backup.Hierarchy().SharesJWTKeys(x) != want {
 			t.Errorf("cluster %s has the record %+v", name, x)
 		}
 	}

@@ -37,12 +37,12 @@ func keepFollowers(p *pair) {
 		return
 	}
 	for _, o := range p.theirs.Downstream {
-		if x := p.s.DownstreamOf(o.Cluster, o.Account); x != nil {
+		if x := p.s.Downstream.Get(o.Cluster, o.Account); x != nil {
 			x.Until = clock.Later(x.Until, o.Until)
 		} else if o.Join == nil && o.Counts(p.now) {
 			p.s.Downstream = append(p.s.Downstream,
 				document.DownstreamServer{Cluster: o.Cluster, Account: o.Account, Until: o.Until})
-			p.keep("the issuer of cluster %s, valid until %s", p.theirs.DownstreamName(&o), text.Time(o.Until))
+			p.keep("the issuer of cluster %s, valid until %s", p.theirs.Downstream.Name(&o), text.Time(o.Until))
 		}
 	}
 }
@@ -55,7 +55,7 @@ func keepJoins(p *pair) {
 	}
 	s := p.s
 	for _, o := range p.theirs.Downstream {
-		x := s.DownstreamOf(o.Cluster, o.Account)
+		x := s.Downstream.Get(o.Cluster, o.Account)
 		if x == nil && o.Join.Joined() && p.grants() {
 			s.Downstream = append(s.Downstream, document.DownstreamServer{Cluster: o.Cluster, Account: o.Account})
 			x = &s.Downstream[len(s.Downstream)-1]
@@ -76,7 +76,7 @@ func keepJoins(p *pair) {
 			continue
 		}
 		// The record of a joined cluster is deleted only after its key was replaced by a token that nobody used.
-		o := p.theirs.DownstreamOf(x.Cluster, x.Account)
+		o := p.theirs.Downstream.Get(x.Cluster, x.Account)
 		deleted := o == nil && p.relation == Later
 		keyRefused := o != nil && o.Join.Refuses(x.Join.Pin)
 		if deleted || keyRefused {
@@ -104,7 +104,7 @@ func expireClusterTokens(d *document.Document, _ []State, now time.Time) {
 func listJoins(t *stolenState) {
 	for _, x := range t.s.Downstream {
 		if x.Join != nil {
-			t.changed(x.Join.Created, "cluster %s was added", t.s.DownstreamName(&x))
+			t.changed(x.Join.Created, "cluster %s was added", t.s.Downstream.Name(&x))
 		}
 	}
 }
@@ -112,7 +112,7 @@ func listJoins(t *stolenState) {
 // keepClusterCRLs keeps the newest CRLs of clusters. A cluster that is forgotten or cut off would not send them again.
 func keepClusterCRLs(p *pair) {
 	for _, o := range p.theirs.Downstream {
-		if x := p.s.DownstreamOf(o.Cluster, o.Account); x != nil && p.related {
+		if x := p.s.Downstream.Get(o.Cluster, o.Account); x != nil && p.related {
 			x.CRLs = withNewest(x.CRLs, o.CRLs)
 		}
 	}
@@ -137,7 +137,7 @@ func keepForgotten(p *pair) {
 		return
 	}
 	for _, o := range p.theirs.Downstream {
-		switch x := p.s.DownstreamOf(o.Cluster, o.Account); {
+		switch x := p.s.Downstream.Get(o.Cluster, o.Account); {
 		case o.Forgotten.IsZero():
 			continue
 		case x == nil && o.Join == nil: // the config admits it without a record
@@ -149,20 +149,20 @@ func keepForgotten(p *pair) {
 		default:
 			x.Forgotten = o.Forgotten
 		}
-		p.keep("the refusal of the forgotten cluster %s", p.theirs.DownstreamName(&o))
+		p.keep("the refusal of the forgotten cluster %s", p.theirs.Downstream.Name(&o))
 	}
 }
 
 // loseReadmissions reports the clusters that the backup has forgotten, and that an admin has allowed again since.
 func loseReadmissions(p *pair) {
 	for _, x := range p.s.Downstream {
-		o := p.theirs.DownstreamOf(x.Cluster, x.Account)
+		o := p.theirs.Downstream.Get(x.Cluster, x.Account)
 		allowed := x.Join == nil // without a record, only a cluster from the config is admitted
 		if o != nil {
 			allowed = o.Forgotten.IsZero()
 		}
 		if allowed && !x.Forgotten.IsZero() && p.relation == Later {
-			p.returns("the readmission of the forgotten cluster %s, which is refused again", p.s.DownstreamName(&x))
+			p.returns("the readmission of the forgotten cluster %s, which is refused again", p.s.Downstream.Name(&x))
 		}
 	}
 }
@@ -170,7 +170,7 @@ func loseReadmissions(p *pair) {
 func listForgotten(t *stolenState) {
 	for _, x := range t.s.Downstream {
 		if !x.Forgotten.IsZero() {
-			t.changed(x.Forgotten, "cluster %s was forgotten", t.s.DownstreamName(&x))
+			t.changed(x.Forgotten, "cluster %s was forgotten", t.s.Downstream.Name(&x))
 		}
 	}
 }
@@ -212,7 +212,7 @@ func loseFleetChoices(p *pair) {
 // have done that since the backup.
 func keepExclusions(p *pair) {
 	for _, o := range p.theirs.Downstream {
-		x := p.s.DownstreamOf(o.Cluster, o.Account)
+		x := p.s.Downstream.Get(o.Cluster, o.Account)
 		sharesByDefault := p.s.Fleet.JWTKeys == document.Shared
 		switch {
 		case o.JWTKeys != document.Separate || p.relation.Precedes():
@@ -226,16 +226,16 @@ func keepExclusions(p *pair) {
 		default:
 			continue
 		}
-		p.keep("the exclusion of the JWT keys of cluster %s", p.theirs.DownstreamName(&o))
+		p.keep("the exclusion of the JWT keys of cluster %s", p.theirs.Downstream.Name(&o))
 	}
 }
 
 // loseInclusions reports the clusters whose JWT keys an admin has shared, and the result does not share.
 func loseInclusions(p *pair) {
 	for _, o := range p.theirs.Downstream {
-		x := p.s.DownstreamOf(o.Cluster, o.Account)
-		if x != nil && o.JWTKeys == document.Shared && p.theirs.SharesJWTKeys(&o) && !p.s.SharesJWTKeys(x) {
-			p.returns("the sharing of the JWT keys of cluster %s: allow it again", p.theirs.DownstreamName(&o))
+		x := p.s.Downstream.Get(o.Cluster, o.Account)
+		if x != nil && o.JWTKeys == document.Shared && p.theirs.Hierarchy().SharesJWTKeys(&o) && !p.s.Hierarchy().SharesJWTKeys(x) {
+			p.returns("the sharing of the JWT keys of cluster %s: allow it again", p.theirs.Downstream.Name(&o))
 		}
 	}
 }

@@ -60,16 +60,16 @@ func recordRecovery(t *stolenState) {
 
 // loseJWTKeys reports the JWT keys that the restore drops, and that may have signed tokens.
 func loseJWTKeys(p *pair) {
-	for _, k := range p.theirs.PublishedJWTKeys() {
-		if p.s.JWTKey(k.ID) == nil && k.State != document.JWTPrepared {
+	for _, k := range p.theirs.JWTKeys.Published() {
+		if p.s.JWTKeys.Get(k.ID) == nil && k.State != document.JWTPrepared {
 			p.undone(OfIssuer, "JWT key %s (%s): its tokens are rejected until workloads get new ones", k.ID, k.State)
 		}
 	}
 }
 
 func lacksJWTTaint(p *pair) string {
-	for _, k := range p.s.PublishedJWTKeys() {
-		if was := p.theirs.JWTKey(k.ID); was != nil && was.State == document.JWTTainted {
+	for _, k := range p.s.JWTKeys.Published() {
+		if was := p.theirs.JWTKeys.Get(k.ID); was != nil && was.State == document.JWTTainted {
 			return "the taint of JWT key " + k.ID
 		}
 	}
@@ -77,7 +77,7 @@ func lacksJWTTaint(p *pair) string {
 }
 
 func taintJWTKeys(t *stolenState) {
-	for _, k := range t.s.PublishedJWTKeys() {
+	for _, k := range t.s.JWTKeys.Published() {
 		t.s.TaintJWTKey(k.ID, t.By.Time)
 	}
 }
@@ -94,7 +94,7 @@ func loseRequests(p *pair) {
 func dropTaintedRequests(d *document.Document, _ []State, _ time.Time) {
 	const issuer = string(document.KindIssuer)
 	for _, s := range d.Domains {
-		tainted := s.EverTainted()
+		tainted := s.Taints().Ever()
 		s.DropRequests(func(r *document.RequestedIssuer) bool { return tainted[issuer+r.ID] != nil })
 	}
 }

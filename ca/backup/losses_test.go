@@ -173,7 +173,7 @@ func TestTaintOfAJWTKeyThatTheBackupLacks(t *testing.T) {
 	stored.Domains[domain].TaintJWTKey("k", time.Now())
 	stored, _, _ = replace(monday, State{Document: stored})
 	next, _, _ := replace(tuesday, State{Document: stored})
-	if published := next.Domains[domain].PublishedJWTKeys(); len(published) > 0 {
+	if published := next.Domains[domain].JWTKeys.Published(); len(published) > 0 {
 		t.Errorf("published again: %v", published)
 	}
 }

@@ -31,7 +31,7 @@ func TestIssuerRenewalDuringACompromiseIsProgress(t *testing.T) {
 		t.Errorf("the next backup fails: %s", why)
 	}
 	next, kept, _ := replace(state, State{Document: backup, Name: "the earlier state"})
-	if next.Domains[domain].Get(document.KindIssuer, "i3") == nil {
+	if next.Domains[domain].Authorities.Get(document.KindIssuer, "i3") == nil {
 		t.Errorf("a restore of the later state loses its issuer, and keeps %q", kept)
 	}
 }

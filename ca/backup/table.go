@@ -109,7 +109,7 @@ func table() []rule {
 		{of: ofCluster, fields: "JWTKeys", keep: keepExclusions, lose: loseInclusions,
 			stays: "no time is recorded; `downstream list` shows it"},
 		{of: ofCluster, fields: "JWT", keep: keepClusterJWTTaints, settle: replaceFleetKeys,
-			end: func(t *stolenState) { t.s.TaintClusterJWTKeys() }},
+			end: func(t *stolenState) { t.s.Downstream.TaintJWTKeys() }},
 
 		// The parent CA. It sends the first two again, unless they record a theft.
 		{of: ofParent, fields: "Pin Replaced", keep: keepParentThefts, stays: "the config names the parent"},

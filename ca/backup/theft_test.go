@@ -52,14 +52,14 @@ func TestARecoveryEndsWhatTheThiefHolds(t *testing.T) {
 	}
 	s := next.Of(domain)
 	for cert, want := range map[*pkitest.CA]bool{company: false, his: true, issuer: true} {
-		if got := s.CheckUntainted(cert.Cert) != nil; got != want {
+		if got := s.Taints().CheckUntainted(cert.Cert) != nil; got != want {
 			t.Errorf("%s is tainted: %t", cert.Cert.Subject, got)
 		}
 	}
 	if len(s.AdminCertificates) > 0 || s.Credential != nil || s.Downstream[0].Join.Admits(now) || len(next.Live()) > 0 {
 		t.Errorf("a credential has survived: %+v", s)
 	}
-	_, errIssuer := s.Get(document.KindIssuer, pki.ID(issuer.Cert)).OpenKey(t.Context(), domain, fresh, nil)
+	_, errIssuer := s.Authorities.Get(document.KindIssuer, pki.ID(issuer.Cert)).OpenKey(t.Context(), domain, fresh, nil)
 	_, errBundle := document.OpenBundleKey(s.BundleKey, domain, stolen)
 	ended := []string{was.BundleKey.Pin(), "log key"}
 	if errIssuer != nil || errBundle == nil || !slices.Equal(s.Recovered.Logs, ended) {
@@ -235,8 +235,8 @@ func TestNoRestoreBringsBackAKeyFromBeforeARecovery(t *testing.T) {
 	} {
 		next, _, _ := replace(c.backup, State{Document: c.stored})
 		s := next.Domains[domain]
-		held := len(s.Requests()) + len(s.AdminCertificates) + len(s.PublishedJWTKeys()) + len(next.Live())
-		if held > 0 || s.Credential != nil || s.Get(document.KindRoot, "r1") != nil || s.Recovered == nil ||
+		held := len(s.Requests()) + len(s.AdminCertificates) + len(s.JWTKeys.Published()) + len(next.Live())
+		if held > 0 || s.Credential != nil || s.Authorities.Get(document.KindRoot, "r1") != nil || s.Recovered == nil ||
 			s.BundleKey.Pin() != state.Domains[domain].BundleKey.Pin() {
 			t.Errorf("%s gives %+v, with the replicas %+v", name, s, next.Logs)
 		}

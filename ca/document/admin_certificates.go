@@ -29,10 +29,15 @@ const (
 // ErrAdminCertificates means that no further certificate can be recorded until one expires.
 var ErrAdminCertificates = fmt.Errorf("the limit of %d unexpired certificates is reached", maxAdminCertificates)
 
-// RecordAdminCertificate records an admin's or a viewer's SVID. It forgets the records that had expired at earliest,
+// AdminCertificates are the recorded certificates, oldest first.
+type AdminCertificates []AdminCertificate
+
+// Record records an admin's or a viewer's SVID. It forgets the records that had expired at earliest,
 // which is the earliest that the true time can be if this clock is ahead.
-func (s *DomainState) RecordAdminCertificate(leaf *x509.Certificate, issued, earliest time.Time) error {
-	issuer := s.Get(KindIssuer, hex.EncodeToString(leaf.AuthorityKeyId))
+func (all *AdminCertificates) Record(
+	authorities Authorities, revocations Revocations, leaf *x509.Certificate, issued, earliest time.Time,
+) error {
+	issuer := authorities.Get(KindIssuer, hex.EncodeToString(leaf.AuthorityKeyId))
 	if issuer == nil || issuer.Tainted != nil {
 		return errors.New("its issuer is tainted or was removed")
 	}
@@ -42,12 +47,12 @@ func (s *DomainState) RecordAdminCertificate(leaf *x509.Certificate, issued, ear
 	path := IdentityPath(leaf.URIs[0].String())
 	// A record has only the time of issue. It would therefore count as revoked by a revocation with a later date, even
 	// one that was stored before the certificate was issued.
-	if s.revokesAdmin("", path, issued) {
+	if revocations.coverAdmin("", path, issued) {
 		return errors.New("a revocation with a later date would cover its record")
 	}
 	var kept []AdminCertificate
 	ofIdentity := 0
-	for _, c := range slices.Backward(s.AdminCertificates) {
+	for _, c := range slices.Backward(*all) {
 		if c.NotAfter.Before(earliest) {
 			continue
 		}
@@ -62,28 +67,25 @@ func (s *DomainState) RecordAdminCertificate(leaf *x509.Certificate, issued, ear
 		return ErrAdminCertificates
 	}
 	slices.Reverse(kept)
-	s.AdminCertificates = append(kept, AdminCertificate{Hash(leaf.Raw), path, issued.UTC(), leaf.NotAfter.UTC()})
+	*all = append(kept, AdminCertificate{Hash(leaf.Raw), path, issued.UTC(), leaf.NotAfter.UTC()})
 	return nil
 }
 
-// RecordedAdmin reports whether a certificate is recorded, and whether a revocation covers it. It applies the
+// Find reports whether a certificate is recorded, and whether a revocation covers it. It applies the
 // revocations themselves, because CRLs omit the certificates under a removed root.
-func (s *DomainState) RecordedAdmin(leaf *x509.Certificate) (recorded, revoked bool) {
-	if s == nil {
-		return false, false
-	}
+func (all AdminCertificates) Find(revocations Revocations, leaf *x509.Certificate) (recorded, revoked bool) {
 	hash := Hash(leaf.Raw)
-	c := collect.FindPointer(s.AdminCertificates, func(c *AdminCertificate) bool { return c.Hash == hash })
+	c := collect.FindPointer(all, func(c *AdminCertificate) bool { return c.Hash == hash })
 	if c == nil {
 		return false, false
 	}
 	serial := hex.EncodeToString(leaf.SerialNumber.Bytes())
-	return true, s.revokesAdmin(serial, c.Path, c.Issued)
+	return true, revocations.coverAdmin(serial, c.Path, c.Issued)
 }
 
-// revokesAdmin reports whether a revocation covers the certificate with this serial, identity path and time of issue.
-func (s *DomainState) revokesAdmin(serial, path string, issued time.Time) bool {
-	return slices.ContainsFunc(s.Revocations, func(r Revocation) bool {
+// coverAdmin reports whether a revocation covers the certificate with this serial, identity path and time of issue.
+func (all Revocations) coverAdmin(serial, path string, issued time.Time) bool {
+	return slices.ContainsFunc(all, func(r Revocation) bool {
 		switch {
 		case r.Serial != "":
 			return r.Serial == serial

@@ -20,25 +20,28 @@ func TestRecordedAdminCertificatesAreBounded(t *testing.T) {
 	s := &DomainState{Authorities: []Authority{{Kind: KindIssuer, ID: "01"}}}
 	now := time.Now()
 	end := now.Add(time.Hour)
-	recorded := func(path string, serial int) bool { is, _ := s.RecordedAdmin(adminLeaf(path, serial, end)); return is }
-	must(0, s.RecordAdminCertificate(adminLeaf("/alice", 1, end), now, now))
+	recorded := func(path string, serial int) bool {
+		is, _ := s.AdminCertificates.Find(s.Revocations, adminLeaf(path, serial, end))
+		return is
+	}
+	must(0, s.AdminCertificates.Record(s.Authorities, s.Revocations, adminLeaf("/alice", 1, end), now, now))
 	for serial := 2; serial <= 1000; serial++ {
-		must(0, s.RecordAdminCertificate(adminLeaf("/victor", serial, end), now, now))
+		must(0, s.AdminCertificates.Record(s.Authorities, s.Revocations, adminLeaf("/victor", serial, end), now, now))
 	}
 	if !recorded("/alice", 1) || !recorded("/victor", 1000) || len(s.AdminCertificates) != 1+maxPerAdmin {
 		t.Errorf("after a viewer's flood: %+v", s.AdminCertificates)
 	}
-	for n := 2000; s.RecordAdminCertificate(adminLeaf(fmt.Sprint("/", n), n, end), now, now) == nil; n++ {
+	for n := 2000; s.AdminCertificates.Record(s.Authorities, s.Revocations, adminLeaf(fmt.Sprint("/", n), n, end), now, now) == nil; n++ {
 		if len(s.AdminCertificates) > maxAdminCertificates {
 			t.Fatal("there is no limit")
 		}
 	}
 	later := end.Add(time.Second)
-	if must(0, s.RecordAdminCertificate(adminLeaf("/bob", 1, later), later, later)); len(s.AdminCertificates) != 1 {
+	if must(0, s.AdminCertificates.Record(s.Authorities, s.Revocations, adminLeaf("/bob", 1, later), later, later)); len(s.AdminCertificates) != 1 {
 		t.Errorf("%d records remain after their expiry", len(s.AdminCertificates))
 	}
 	s.Taint(KindIssuer, "01", now)
-	if s.RecordAdminCertificate(adminLeaf("/bob", 2, later), now, now) == nil {
+	if s.AdminCertificates.Record(s.Authorities, s.Revocations, adminLeaf("/bob", 2, later), now, now) == nil {
 		t.Error("a certificate was recorded after the taint")
 	}
 }
@@ -63,13 +66,13 @@ func TestRevocationsCoverRecordedAdmins(t *testing.T) {
 		"a node":           {Revocation{Predicate: Predicate{IssuedBefore: after, Node: "n"}}, false},
 	} {
 		s := &DomainState{Authorities: []Authority{{Kind: KindIssuer, ID: "01"}}}
-		must(0, s.RecordAdminCertificate(leaf, now, now))
+		must(0, s.AdminCertificates.Record(s.Authorities, s.Revocations, leaf, now, now))
 		s.Revocations = []Revocation{c.Revocation}
 		covered := c.want && c.Serial == ""
-		if err := s.RecordAdminCertificate(adminLeaf("/alice", 1, now.Add(time.Hour)), now, now); (err != nil) != covered {
+		if err := s.AdminCertificates.Record(s.Authorities, s.Revocations, adminLeaf("/alice", 1, now.Add(time.Hour)), now, now); (err != nil) != covered {
 			t.Errorf("%s: recording a new certificate: %v", name, err)
 		}
-		if recorded, revoked := s.RecordedAdmin(leaf); !recorded || revoked != c.want {
+		if recorded, revoked := s.AdminCertificates.Find(s.Revocations, leaf); !recorded || revoked != c.want {
 			t.Errorf("%s: recorded %t, revoked %t", name, recorded, revoked)
 		}
 	}

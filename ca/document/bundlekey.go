@@ -141,25 +141,10 @@ func (s *DomainState) SharesBundleKey(o *DomainState) bool {
 	return s.Leads(o.BundleKey.Pin()) || o.Leads(s.BundleKey.Pin())
 }
 
-// keepBundleKey gives a restored state the bundle key and the key history of the state that it replaces, if those are
-// later, because clients never go back to an earlier key. It returns a description of each key that it kept.
-func (s *DomainState) keepBundleKey(replaced *DomainState) (kept []string) {
-	lastStatement := endorsement.History{replaced.History().Last()}.Marshal()
-	lacksStatement := len(replaced.KeyHistory) > 0 && !bytes.Contains(s.KeyHistory, lastStatement)
-	if replaced.BundleKey == nil {
+// PublicBundleKey returns the key that agents pin, or nil.
+func (s *DomainState) PublicBundleKey() []byte {
+	if s.BundleKey == nil {
 		return nil
 	}
-	isLater := s.BundleKey == nil || (lacksStatement && replaced.Leads(s.BundleKey.Pin()))
-	if !isLater {
-		return nil
-	}
-	if pin := replaced.BundleKey.Pin(); pin != s.BundleKey.Pin() {
-		kept = append(kept, "the bundle key "+pin)
-	}
-	if key := replaced.History().Last().Recovery; !bytes.Equal(key, s.History().Last().Recovery) {
-		kept = append(kept, "the recovery key "+trust.KeyFingerprint(key))
-	}
-	s.BundleKey = replaced.BundleKey
-	s.KeyHistory = replaced.KeyHistory
-	return kept
+	return s.BundleKey.Public
 }

@@ -139,10 +139,10 @@ func TestRootsLeaveWithTheirIssuers(t *testing.T) {
 		{ID: "I0", Kind: KindIssuer, State: StateRetiring, Root: "R1"}, {ID: "R2", Kind: KindRoot, State: StatePrepared},
 		{ID: "I2", Kind: KindIssuer, State: StatePrepared, Root: "R2"}, {ID: "I9", Kind: KindIssuer, State: StateRetiring, Root: "R9"},
 	}
-	if !s.Activate(KindRoot, "R2", now) || !s.Activate(KindIssuer, "I2", now) || s.Activate(KindIssuer, "I3", now) {
+	if !s.Authorities.Activate(KindRoot, "R2", now) || !s.Authorities.Activate(KindIssuer, "I2", now) || s.Authorities.Activate(KindIssuer, "I3", now) {
 		t.Fatal("not activated")
 	}
-	if a := s.Get(KindIssuer, "I1"); a.State != StateRetiring || a.Retired == nil {
+	if a := s.Authorities.Get(KindIssuer, "I1"); a.State != StateRetiring || a.Retired == nil {
 		t.Errorf("%+v", a)
 	}
 	s.DropRoot("R1")
@@ -154,10 +154,10 @@ func TestRootsLeaveWithTheirIssuers(t *testing.T) {
 		t.Errorf("%v, generation %d", left, s.Generation)
 	}
 	s.Taint(KindIssuer, "I9", now)
-	if s.Activate(KindIssuer, "I9", now) {
+	if s.Authorities.Activate(KindIssuer, "I9", now) {
 		t.Error("a tainted issuer was activated")
 	}
-	if a := s.Get(KindIssuer, "I2"); a.State != StateActive {
+	if a := s.Authorities.Get(KindIssuer, "I2"); a.State != StateActive {
 		t.Errorf("a refusal changed %+v", a)
 	}
 }

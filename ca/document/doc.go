@@ -7,6 +7,12 @@
 //
 // The package neither stores documents nor signs certificates; see packages replica and authority.
 //
+// # Types
+//
+// A Document has one DomainState for each lineage of trust domains. The lists of that state, such as Authorities and
+// Revocations, answer the questions about themselves. Four small types answer those that span several lists:
+// Succession, Taints, CrossSigning and Hierarchy.
+//
 // # Terms
 //
 // docs/start/concepts.md has the terms that every user needs. The code also uses these:

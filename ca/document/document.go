@@ -61,53 +61,6 @@ type Document struct {
 	MigratedFrom int `json:"-"`
 }
 
-// DomainState holds the authorities of one trust domain lineage: the trust domains that one CA has had through
-// migrations.
-type DomainState struct {
-	// Generation is the bundle's. It grows when the roots change or a rotation prepares an issuer.
-	Generation  uint64           `json:"generation"`
-	Authorities []Authority      `json:"authorities"`
-	Requested   *RequestedIssuer `json:"requested,omitempty"` // pending request to an external CA
-	Revocations []Revocation     `json:"revocations,omitempty"`
-	CRL         *CRL             `json:"crl,omitempty"`       // the latest CRLs; if nil, see CRLNumber
-	CRLNumber   uint64           `json:"crlNumber,omitempty"` // the latest CRL number, if its content is unknown
-	Rotation    *Rotation        `json:"rotation,omitempty"`  // in progress, or nil
-	Past        []PastRotation   `json:"past,omitempty"`      // finished rotations, newest first
-	BundleKey   *BundleKey       `json:"bundleKey,omitempty"` // signs bundles for agents
-	// TaintedAt is the version that last tainted an authority; see RecordTaints.
-	TaintedAt         uint64              `json:"taintedAt,omitempty"`
-	DownstreamIssuers []DownstreamIssuers `json:"below,omitempty"` // issuers of downstream CAs
-	// current trust domain; empty if it is still the first
-	Domain  string   `json:"domain,omitempty"`
-	Former  []string `json:"former,omitempty"` // former trust domains, in order
-	JWTKeys []JWTKey `json:"jwtKeys,omitempty"`
-	// JWTChanges counts the changes of the published JWT keys; see Sequence.
-	JWTChanges uint64 `json:"jwtChanges,omitempty"`
-	// Followed is the bundle of a SPIRE deployment in this trust domain, or nil.
-	Followed *Followed `json:"followed,omitempty"`
-	// AdminCertificates holds the recorded certificates of admins and viewers, oldest first.
-	AdminCertificates []AdminCertificate `json:"adminCertificates,omitempty"`
-	// Parent is the state of the parent CA that this one follows, or nil.
-	Parent *Parent `json:"parent,omitempty"`
-	// Downstream holds the downstream servers that follow this CA. DownstreamIssuers has those that do not.
-	Downstream []DownstreamServer `json:"downstream,omitempty"`
-	// Undo holds the root that the last planned rotation removed, or is nil.
-	Undo *Undo `json:"undo,omitempty"`
-	// Credential is the key with which this CA authenticates at its parent, once the parent has refused BundleKey. It
-	// is nil until then.
-	Credential *BundleKey `json:"credential,omitempty"`
-	// RequestedNext is the pending request for the new root of a rotation.
-	RequestedNext *RequestedIssuer `json:"requestedNext,omitempty"`
-	// KeyHistory holds the signed statements about the bundle keys and the recovery keys; see History.
-	KeyHistory    []byte         `json:"keyHistory,omitempty"`
-	NextBundleKey *NextBundleKey `json:"nextBundleKey,omitempty"` // nil unless the bundle key is being rotated
-	Recovered     *Recovered     `json:"recovered,omitempty"`     // nil unless a server was stolen
-	// Fleet holds the choices for all downstream servers.
-	Fleet Fleet `json:"fleet,omitzero"`
-	// CrossSigned holds the cross-certificates that this CA's roots have signed, oldest first.
-	CrossSigned []CrossSigned `json:"crossSigned,omitempty"`
-}
-
 // BundleKey is the key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not enough
 // to give them other roots.
 type BundleKey struct {
@@ -156,8 +109,8 @@ func (d *Document) add(
 		Created: time.Now().UTC().Truncate(time.Second),
 	}
 	if kind == KindIssuer {
-		a.Root = state.rootAbove(append([]*x509.Certificate{cert}, chain...))
-		if root := state.Get(KindRoot, a.Root); root != nil { // an issuer has its root's trust domain
+		a.Root = state.Authorities.rootAbove(append([]*x509.Certificate{cert}, chain...))
+		if root := state.Authorities.Get(KindRoot, a.Root); root != nil { // an issuer has its root's trust domain
 			a.Domain = root.Domain
 		}
 	}
@@ -194,7 +147,7 @@ func (d *Document) Active(td trust.Domain, kind AuthorityKind) (*Authority, erro
 	}
 	if kind == KindRoot {
 		if issuer, err := d.Active(td, KindIssuer); err == nil {
-			if root := state.Get(KindRoot, issuer.Root); root != nil && root.State == StateActive {
+			if root := state.Authorities.Get(KindRoot, issuer.Root); root != nil && root.State == StateActive {
 				return root, nil
 			}
 		}

@@ -206,7 +206,7 @@ func TestASuccessorOfACenturyIsNotTooOld(t *testing.T) {
 			{ID: "a", Kind: KindIssuer, State: StatePrepared, Certificate: pkitest.PEM(x), Created: now},
 		},
 	}
-	if s.needsNewSuccessor(now.AddDate(74, 0, 0)) || !s.needsNewSuccessor(now.AddDate(76, 0, 0)) {
+	if s.Succession().needsNewSuccessor(now.AddDate(74, 0, 0)) || !s.Succession().needsNewSuccessor(now.AddDate(76, 0, 0)) {
 		t.Error("it must last for three quarters of its life")
 	}
 }

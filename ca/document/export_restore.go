@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -26,17 +24,18 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 		if old == nil {
 			continue
 		}
-		kept = append(kept, state.keepJWTTaints(old, restored.Version)...)
-		tainted := old.TaintsOver(state)
-		alreadyTainted := state.EverTainted()
-		state.keepCrossSigned(old)
+		r := restoration{restored: state, replaced: old}
+		kept = append(kept, r.keepJWTTaints(restored.Version)...)
+		tainted := old.Taints().Over(state.Taints())
+		alreadyTainted := state.Taints().Ever()
+		r.keepCrossSigned()
 		maps.Copy(tainted, alreadyTainted) // one state may have the taint, and the other the cross-certificate
-		state.taintSigners(tainted)
+		state.Taints().taintSigners(tainted)
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
 			since := tainted[a.TaintKey()]
 			if cert, err := a.X509(); since == nil && err == nil {
-				since = old.taintOf(cert, tainted) // the key may have had another identifier since
+				since = old.Taints().taintOf(cert, tainted) // the key may have had another identifier since
 			}
 			if since != nil && alreadyTainted[a.TaintKey()] == nil {
 				a.Tainted = since
@@ -47,30 +46,9 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 			}
 		}
 		restored.keepDomains(name, old)
-		state.keepPastTaints(old)
+		r.keepPastTaints()
 		state.Credential = cmp.Or(old.Credential, state.Credential) // the parent refuses every earlier one
-		kept = append(kept, state.keepBundleKey(old)...)
+		kept = append(kept, r.keepBundleKey()...)
 	}
 	return append(kept, restored.keepRefusals(replaced)...)
-}
-
-// TaintsOver returns the taints that a backup must get when it replaces s. They are those of s.EverTainted, and one for
-// each of the backup's keys that s no longer has and that predates a theft which the backup does not know. Such a key
-// may have been stored beside the stolen one, and a state does not remember every key that it has given up.
-func (s *DomainState) TaintsOver(backup *DomainState) map[string]*time.Time {
-	tainted := s.EverTainted()
-	known := backup.EverTainted()
-	var theft time.Time // the latest taint that the backup lacks
-	for key, since := range tainted {
-		if known[key] == nil {
-			theft = clock.Later(theft, since.Truncate(time.Second))
-		}
-	}
-	for _, a := range backup.Authorities {
-		key := a.TaintKey()
-		if a.Created.Before(theft) && a.HasKey() && tainted[key] == nil && s.Get(a.Kind, a.ID) == nil {
-			tainted[key] = &theft
-		}
-	}
-	return tainted
 }

@@ -70,7 +70,7 @@ func TestD6RestoringDuringRetireKeepsTheTaint(t *testing.T) {
 	now.State(backupTd).Rotation = &Rotation{
 		Reason: ReasonCompromised, Phase: PhaseRetire, FromRoot: "r1", FromIssuer: "i1", ToRoot: "r2", Started: time.Now(),
 	}
-	if kept := KeepExport(old, now); len(kept) != 2 || len(old.State(backupTd).Tainted()) != 2 {
+	if kept := KeepExport(old, now); len(kept) != 2 || len(old.State(backupTd).Authorities.Tainted()) != 2 {
 		t.Errorf("kept %q", kept)
 	}
 }

@@ -57,8 +57,3 @@ func (d *Document) BeginFleet(s *DomainState) {
 		s.Fleet.Federation = cmp.Or(s.Fleet.Federation, Shared)
 	}
 }
-
-// SharesJWTKeys reports whether the whole fleet accepts the JWT keys of a downstream server, which may be nil.
-func (s *DomainState) SharesJWTKeys(x *DownstreamServer) bool {
-	return x != nil && x.Forgotten.IsZero() && cmp.Or(x.JWTKeys, s.Fleet.JWTKeys) == Shared
-}

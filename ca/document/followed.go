@@ -75,15 +75,6 @@ func (f *Followed) Certificates() ([]*x509.Certificate, error) {
 	return roots, nil
 }
 
-// withFollowed adds the followed roots to the lineage's own.
-func (s *DomainState) withFollowed(own *trust.Bundle) (*trust.Bundle, error) {
-	roots, err := s.Followed.Certificates()
-	if err != nil {
-		return nil, err
-	}
-	return own.WithFollowed(roots)
-}
-
 // retiring returns a copy of f that also lists a root in Retired. It returns nil if f is nil.
 func (f *Followed) retiring(id string) *Followed {
 	if f == nil {

@@ -31,7 +31,7 @@ func (d *Document) checkFormat() error {
 		return nil
 	}
 	for _, s := range d.Domains {
-		if slices.ContainsFunc(s.PublishedJWTKeys(), isP384) {
+		if slices.ContainsFunc(s.JWTKeys.Published(), isP384) {
 			return fmt.Errorf(
 				"an ES384 key needs state format %d, and the state has format %d; run `chancery state upgrade`",
 				FormatES384, d.Format)

@@ -24,8 +24,8 @@ func (r *Revocation) heldID() string {
 func (r *Revocation) Held() bool { return r.ID == r.heldID() }
 
 // HoldNewest marks the revocation that Document.Revoke has just added as held, and returns it.
-func (s *DomainState) HoldNewest() Revocation {
-	r := &s.Revocations[len(s.Revocations)-1]
+func (all Revocations) HoldNewest() Revocation {
+	r := &all[len(all)-1]
 	r.ID = r.heldID()
 	return *r
 }

@@ -1,11 +1,8 @@
 package document
 
 import (
-	"crypto/x509"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -18,45 +15,10 @@ import (
 // NoSigner is the ParentRoot.Signer of a root under which the parent cannot sign now.
 const NoSigner = "none"
 
-// NeedsIntermediate reports whether a cluster may ask this CA for issuers.
-func (s *DomainState) NeedsIntermediate(now time.Time) bool {
-	return s.Parent == nil && slices.ContainsFunc(s.Downstream, func(x DownstreamServer) bool {
-		// A cluster from the config has no Join.
-		admitted := x.Join == nil || x.Join.Admits(now)
-		return (x.Forgotten.IsZero() && admitted) || x.Counts(now)
-	})
-}
-
-// IssuerUnder returns the issuer that signs under a root, or will once the rotation to it has got that far. It returns
-// nil if there is none.
-func (s *DomainState) IssuerUnder(root string) *Authority {
-	if x := s.Successor(); x != nil && s.Rotation.Kind == KindRoot && s.Rotation.ToRoot == root {
-		return x
-	}
-	return s.activeUnder(root)
-}
-
-// PathToRoot returns the certificates from an authority to its root, including both.
-func (s *DomainState) PathToRoot(x *Authority) ([]*x509.Certificate, error) {
-	path, err := x.Path()
-	if err != nil {
-		return nil, err
-	}
-	a := s.Get(KindRoot, x.RootID())
-	if a == nil {
-		return nil, fmt.Errorf("the root of issuer %s is not in the authority document", x.ID)
-	}
-	root, err := a.X509()
-	if err != nil || pki.SameCA(path[len(path)-1], root) {
-		return path, err
-	}
-	return append(slices.Clip(path), root), nil
-}
-
 // CheckIntermediate returns an error, with the certificate to ask for, unless an issuer's chain allows the issuers of
 // clusters below it.
 func (d *Document) CheckIntermediate(td trust.Domain, x *Authority) error {
-	path, err := d.Of(td).PathToRoot(x)
+	path, err := d.Of(td).Authorities.PathToRoot(x)
 	if err != nil {
 		return err
 	}
@@ -66,7 +28,7 @@ func (d *Document) CheckIntermediate(td trust.Domain, x *Authority) error {
 // ClusterSigner returns what signs the issuers of clusters under a root: that root, or the intermediate.
 func (d *Document) ClusterSigner(td trust.Domain, root *Authority) (*Authority, error) {
 	s := d.Of(td)
-	switch x := s.IssuerUnder(root.ID); {
+	switch x := s.Succession().IssuerUnder(root.ID); {
 	case root.HasKey():
 		return root, nil
 	case s.Parent != nil:

@@ -69,29 +69,12 @@ func (d *Document) DropExpiredIssuers(td trust.Domain, now time.Time) {
 	state.Authorities = kept
 }
 
-// Lapsed reports whether an issuer that was replaced at or after since had already expired by then. Either no server
-// ran for days, or the leader's clock is ahead.
-func (s *DomainState) Lapsed(since time.Time) bool {
-	return slices.ContainsFunc(s.Authorities, func(a Authority) bool {
-		return a.Kind == KindIssuer && a.Retired != nil && !a.Retired.Before(since) && a.Expired(*a.Retired)
-	})
-}
-
 // Prepared returns the prepared issuer, or nil. It excludes a rotation's successor, which waits for the rotation's
 // gates while the active issuer may need renewal under its own root.
 func (d *Document) Prepared(td trust.Domain) *Authority {
 	state := d.OrEmpty(td)
-	return state.findIssuer(StatePrepared, func(a *Authority) bool { return !state.isSuccessor(a) })
-}
-
-// isSuccessor reports whether an issuer is the rotation's target, or is the renewal of a migration's second issuer.
-func (s *DomainState) isSuccessor(a *Authority) bool {
-	r := s.Rotation
-	// Of a key that has an entry under both roots, only the entry under the new root is the successor.
-	if r == nil || (s.continues(a.ID) && a.RootID() != r.ToRoot) {
-		return false
-	}
-	return a.ID == r.ToIssuer || (s.Second() != nil && a.RootID() == r.ToRoot)
+	succession := state.Succession()
+	return state.Authorities.findIssuer(StatePrepared, func(a *Authority) bool { return !succession.isSuccessor(a) })
 }
 
 // DropPrepared removes prepared issuers, except a rotation's successor.
@@ -99,7 +82,7 @@ func (d *Document) DropPrepared(td trust.Domain) {
 	state := d.State(td)
 	// The result is a new list, because isSuccessor reads the old one.
 	state.Authorities = collect.Filter(state.Authorities, func(a Authority) bool {
-		return a.Kind != KindIssuer || a.State != StatePrepared || state.isSuccessor(&a)
+		return a.Kind != KindIssuer || a.State != StatePrepared || state.Succession().isSuccessor(&a)
 	})
 }
 
@@ -110,7 +93,7 @@ func (d *Document) Promote(td trust.Domain, id string) error {
 	// If the key also has an entry under a rotation's new root, that entry is left for the rotation to activate.
 	at := slices.IndexFunc(state.Authorities, func(a Authority) bool {
 		return a.Kind == KindIssuer && a.ID == id && a.State == StatePrepared &&
-			!(state.continues(id) && state.isSuccessor(&a))
+			!(state.Succession().continues(id) && state.Succession().isSuccessor(&a))
 	})
 	if at < 0 { // the ID alone could match the active issuer, if its key was certified again
 		return fmt.Errorf("issuer %s is no longer prepared", id)
@@ -124,40 +107,4 @@ func (d *Document) Promote(td trust.Domain, id string) error {
 	}
 	state.Authorities = append(state.Authorities, promoted)
 	return nil
-}
-
-// Retired reports whether a certificate is that of an issuer that was replaced.
-func (s *DomainState) Retired(cert *x509.Certificate) bool {
-	return slices.ContainsFunc(s.Authorities, func(x Authority) bool {
-		have, err := x.X509()
-		return err == nil && x.Kind == KindIssuer && x.State == StateRetiring && have.Equal(cert)
-	})
-}
-
-// LastSigned returns the latest time at which an issuer may have signed a leaf: now, unless it is retired. The
-// predecessor of a held rotation signs although it is retired. Older versions did not store Retired; they retired an
-// issuer when they created the next.
-func (s *DomainState) LastSigned(x *Authority) time.Time {
-	switch {
-	case x.State != StateRetiring, s.Rotation != nil && s.Rotation.Held && x.ID == s.Rotation.FromIssuer:
-		return time.Now()
-	case x.Retired != nil:
-		return *x.Retired
-	}
-	for next := range s.OfKind(KindIssuer) {
-		if next.State != StatePrepared && next.Created.After(x.Created) {
-			return next.Created // authorities are in order of creation
-		}
-	}
-	return time.Now()
-}
-
-// KeepCRLs stores the latest CRLs by issuer ID, and reports whether any was newer than the stored one.
-func (s *DomainState) KeepCRLs(crls map[string][]byte) (changed bool) {
-	for x := range s.OfKind(KindIssuer) {
-		if crl := crls[x.ID]; crl != nil && x.KeepCRL(crl) {
-			changed = true
-		}
-	}
-	return changed
 }

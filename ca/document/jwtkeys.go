@@ -11,7 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -99,19 +98,32 @@ func (k *JWTKey) Enter(state JWTKeyState, now time.Time) {
 	}
 }
 
-// JWTKeyIn returns the first JWT key in a state, or nil. At most one is prepared, and at most one is active.
-func (s *DomainState) JWTKeyIn(state JWTKeyState) *JWTKey {
-	return collect.FindPointer(s.JWTKeys, func(k *JWTKey) bool { return k.State == state })
+// JWTKeys are the JWT keys of a lineage, oldest first.
+type JWTKeys []JWTKey
+
+// In returns the first JWT key in a state, or nil. At most one is prepared, and at most one is active.
+func (all JWTKeys) In(state JWTKeyState) *JWTKey {
+	return collect.FindPointer(all, func(k *JWTKey) bool { return k.State == state })
 }
 
-// JWTKey returns the JWT key with an ID, or nil.
-func (s *DomainState) JWTKey(id string) *JWTKey {
-	return collect.FindPointer(s.JWTKeys, func(k *JWTKey) bool { return k.ID == id })
+// Get returns the JWT key with an ID, or nil.
+func (all JWTKeys) Get(id string) *JWTKey {
+	return collect.FindPointer(all, func(k *JWTKey) bool { return k.ID == id })
 }
 
-// PublishedJWTKeys returns the JWT keys that belong in bundles, oldest first.
-func (s *DomainState) PublishedJWTKeys() []JWTKey {
-	return slices.DeleteFunc(slices.Clone(s.JWTKeys), func(k JWTKey) bool { return k.State == JWTTainted })
+// Published returns the JWT keys that belong in bundles, oldest first.
+func (all JWTKeys) Published() []JWTKey {
+	return slices.DeleteFunc(slices.Clone(all), func(k JWTKey) bool { return k.State == JWTTainted })
+}
+
+func (all JWTKeys) countTainted() int { return len(all) - len(all.Published()) }
+
+// taintsMoreThan reports whether a key is tainted that is not tainted in before.
+func (all JWTKeys) taintsMoreThan(before JWTKeys) bool {
+	return slices.ContainsFunc(all, func(k JWTKey) bool {
+		earlier := before.Get(k.ID)
+		return k.State == JWTTainted && (earlier == nil || earlier.State != JWTTainted)
+	})
 }
 
 // Sequence returns the spiffe_sequence of the lineage's bundles, which grows when their roots or JWT keys change.
@@ -139,48 +151,23 @@ func (s *DomainState) ClearJWTKeys() {
 
 // TaintJWTKey withdraws a key from all bundles, and reports whether it was published. Pointers to keys become invalid.
 func (s *DomainState) TaintJWTKey(id string, now time.Time) bool {
-	k := s.JWTKey(id)
+	k := s.JWTKeys.Get(id)
 	if k == nil || k.State == JWTTainted {
 		return false
 	}
 	k.Enter(JWTTainted, now)
 	s.JWTChanges++
-	if len(s.JWTKeys)-len(s.PublishedJWTKeys()) > maxTaintedJWTKeys {
-		s.DropJWTKey(s.JWTKeyIn(JWTTainted).ID)
+	if s.JWTKeys.countTainted() > maxTaintedJWTKeys {
+		s.DropJWTKey(s.JWTKeys.In(JWTTainted).ID)
 	}
 	return true
 }
 
 // taintJWTKeys withdraws every key. An attacker who obtained a root's or an issuer's key may have these too.
 func (s *DomainState) taintJWTKeys(now time.Time) {
-	for _, k := range s.PublishedJWTKeys() {
+	for _, k := range s.JWTKeys.Published() {
 		s.TaintJWTKey(k.ID, now)
 	}
-}
-
-// taintsJWTKey reports whether s taints a JWT key that before, which may be nil, did not.
-func (s *DomainState) taintsJWTKey(before *DomainState) bool {
-	return before != nil && slices.ContainsFunc(s.JWTKeys, func(k JWTKey) bool {
-		earlier := before.JWTKey(k.ID)
-		return k.State == JWTTainted && (earlier == nil || earlier.State != JWTTainted)
-	})
-}
-
-// keepJWTTaints taints in a restored state the JWT keys that are tainted in the state that it replaces, and returns a
-// description of each. Tainted keys that s does not have are appended to it, because a later restore may bring them
-// back.
-func (s *DomainState) keepJWTTaints(replaced *DomainState, version uint64) (kept []string) {
-	for _, k := range replaced.JWTKeys {
-		switch {
-		case k.State != JWTTainted:
-		case s.TaintJWTKey(k.ID, k.Since):
-			s.TaintedAt = version
-			kept = append(kept, fmt.Sprintf("the taint of JWT key %s, set at %s", k.ID, text.Time(k.Since)))
-		case s.JWTKey(k.ID) == nil && len(s.JWTKeys)-len(s.PublishedJWTKeys()) < maxTaintedJWTKeys:
-			s.JWTKeys = append(s.JWTKeys, k)
-		}
-	}
-	return kept
 }
 
 func cloneJWTKeys(keys []JWTKey) []JWTKey {

@@ -44,40 +44,6 @@ type SharedJWTKey struct {
 	Pending bool            `json:"pending,omitempty"` // some CA of the fleet may lack the key, or its taint
 }
 
-// DistributesJWTKeys reports whether this CA is a parent that sends JWT keys to its clusters.
-func (s *DomainState) DistributesJWTKeys() bool {
-	return slices.ContainsFunc(s.Downstream, func(x DownstreamServer) bool {
-		return s.Fleet.JWTKeys == Shared || x.JWTKeys == Shared
-	})
-}
-
-// TakesJWTKeys reports whether the fleet accepts a server's keys now. It does not while the cluster's join permission
-// is unused. So the keys of a cluster that an admin has added again are removed at once, because its former CA can no
-// longer report a taint.
-func (s *DomainState) TakesJWTKeys(x *DownstreamServer) bool {
-	return s.SharesJWTKeys(x) && (x.Join == nil || x.Join.Joined())
-}
-
-// FleetJWTKeys returns the keys of the other CAs of the fleet that belong in this CA's bundles.
-func (s *DomainState) FleetJWTKeys() (all []SharedJWTKey) {
-	if s.Parent != nil {
-		for _, k := range s.Parent.JWTKeys {
-			if k.JWK != nil && s.JWTKey(k.ID) == nil { // this CA knows first when one of its own is tainted
-				all = append(all, k)
-			}
-		}
-	}
-	for i := range s.Downstream {
-		x := &s.Downstream[i]
-		for _, k := range x.JWT.Keys {
-			if !k.Tainted && s.TakesJWTKeys(x) {
-				all = append(all, SharedJWTKey{ID: k.ID, Cluster: x.Cluster, JWK: k.JWK, Added: k.Added})
-			}
-		}
-	}
-	return all
-}
-
 // Key returns the key with an ID, or nil.
 func (j *ClusterJWT) Key(id string) *ClusterJWTKey {
 	return collect.FindPointer(j.Keys, func(k *ClusterJWTKey) bool { return k.ID == id })
@@ -99,20 +65,10 @@ func (j *ClusterJWT) Withdraw() {
 	j.Refused = ""
 }
 
-// TaintClusterJWTKeys withdraws the keys of all clusters for good. It does not wait for their reports, because the
-// stolen cluster may never send one.
-func (s *DomainState) TaintClusterJWTKeys() {
-	for i := range s.Downstream {
-		for keys, j := s.Downstream[i].JWT.Keys, 0; j < len(keys); j++ {
-			keys[j].Tainted = true
-		}
-	}
-}
-
 // recordSharedJWTKeys runs at the end of each change; before is the previous state, or nil. It removes the keys that
 // the fleet no longer accepts, records the versions that the clusters must confirm, and raises the sequence number of
 // the bundles if the fleet's keys have changed.
-func (s *DomainState) recordSharedJWTKeys(before *DomainState, version uint64) {
+func recordSharedJWTKeys(s, before *DomainState, version uint64) {
 	if before == nil {
 		return
 	}
@@ -124,12 +80,12 @@ func (s *DomainState) recordSharedJWTKeys(before *DomainState, version uint64) {
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		earlier := records[[2]string{x.Cluster, x.Account}]
-		if !s.TakesJWTKeys(x) {
+		if !s.Hierarchy().TakesJWTKeys(x) {
 			x.JWT.Withdraw()
 		}
 		// A cluster whose keys have just become shared gets a new revision, because it answers that with a report,
 		// which carries its keys.
-		newlyShared := earlier != nil && s.SharesJWTKeys(x) && !before.SharesJWTKeys(earlier)
+		newlyShared := earlier != nil && s.Hierarchy().SharesJWTKeys(x) && !before.Hierarchy().SharesJWTKeys(earlier)
 		keysChanged := len(x.JWT.Keys) > 0
 		if earlier != nil {
 			keysChanged = !slices.Equal(earlier.JWT.Published(), x.JWT.Published())
@@ -139,27 +95,14 @@ func (s *DomainState) recordSharedJWTKeys(before *DomainState, version uint64) {
 		}
 	}
 	for i := range s.JWTKeys {
-		if k := &s.JWTKeys[i]; k.Shared == 0 && k.State != JWTTainted && s.DistributesJWTKeys() {
+		if k := &s.JWTKeys[i]; k.Shared == 0 && k.State != JWTTainted && s.Hierarchy().DistributesJWTKeys() {
 			k.Shared = version
 		}
 	}
-	if !slices.EqualFunc(before.FleetJWTKeys(), s.FleetJWTKeys(), func(a, b SharedJWTKey) bool { return a.ID == b.ID }) {
+	sameKey := func(a, b SharedJWTKey) bool { return a.ID == b.ID }
+	if !slices.EqualFunc(before.Hierarchy().FleetJWTKeys(), s.Hierarchy().FleetJWTKeys(), sameKey) {
 		s.JWTChanges++
 	}
-}
-
-// jwtRevision returns the last version that changed the fleet's keys.
-func (s *DomainState) jwtRevision() (last uint64) {
-	if s.DistributesJWTKeys() {
-		last = s.TaintedAt
-	}
-	for _, k := range s.JWTKeys {
-		last = max(last, k.Shared)
-	}
-	for i := range s.Downstream {
-		last = max(last, s.Downstream[i].JWT.Changed)
-	}
-	return last
 }
 
 // ForgetJWTKeys clears the fields about JWT-SVIDs that the parent has sent.

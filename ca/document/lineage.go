@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -142,30 +141,10 @@ func (r *Rotation) Gives(id trust.ID) bool {
 	return true
 }
 
-// Second returns the issuer that signs alongside the active one in the phase issue, or nil.
-func (s *DomainState) Second() *Authority {
-	r := s.Rotation
-	if r == nil || r.Phase != PhaseIssue {
-		return nil
-	}
-	if _, has := r.Portion(); !has {
-		return nil
-	}
-	return s.Successor()
-}
-
-// NextSecond returns the prepared successor of Second, or nil.
-func (s *DomainState) NextSecond() *Authority {
-	second := s.Second()
-	return s.findIssuer(StatePrepared, func(a *Authority) bool {
-		return second != nil && a.ID != second.ID && a.RootID() == s.Rotation.ToRoot
-	})
-}
-
 // PrepareSecond adds a prepared successor of Second.
 func (d *Document) PrepareSecond(td trust.Domain, key Key, s *keys.Sealer, cert *x509.Certificate) error {
 	state := d.State(td)
-	if state.Second() == nil || RootOf([]*x509.Certificate{cert}) != state.Rotation.ToRoot {
+	if state.Succession().Second() == nil || RootOf([]*x509.Certificate{cert}) != state.Rotation.ToRoot {
 		return fmt.Errorf("no migration has a second issuer under root %s", RootOf([]*x509.Certificate{cert}))
 	}
 	return d.add(td, KindIssuer, StatePrepared, key, s, cert)
@@ -174,14 +153,14 @@ func (d *Document) PrepareSecond(td trust.Domain, key Key, s *keys.Sealer, cert 
 // PromoteSecond replaces Second with NextSecond and retires it.
 func (d *Document) PromoteSecond(td trust.Domain, now time.Time) (*Authority, error) {
 	state := d.State(td)
-	next := state.NextSecond()
+	next := state.Succession().NextSecond()
 	if next == nil {
 		return nil, errors.New("no issuer is prepared for the other trust domain of the migration")
 	}
 	replaced := state.Rotation.ToIssuer
 	state.Rotation.ToIssuer = next.ID
 	next.Wanted = false
-	state.Retire(KindIssuer, replaced, now)
+	state.Authorities.Retire(KindIssuer, replaced, now)
 	return next, nil
 }
 
@@ -227,106 +206,10 @@ func (d *Document) CheckMigration(td, to trust.Domain) error {
 	return nil
 }
 
-// checkLineages validates lineages and federated trust domains. Encode calls it too, because no server could start with
-// a document that fails.
-func (d *Document) checkLineages() error {
-	taken := map[string]string{}
-	for _, key := range slices.Sorted(maps.Keys(d.Domains)) {
-		s := d.Domains[key]
-		if s == nil {
-			continue
-		}
-		if err := s.checkLineage(); err != nil {
-			return fmt.Errorf("trust domain %.80q: %w", key, err)
-		}
-		for _, name := range s.names(key) {
-			if of, is := taken[name]; is {
-				return fmt.Errorf("trust domain %.80q belongs to two authorities, %.80q and %.80q", name, of, key)
-			}
-			taken[name] = key
-		}
-	}
-	if len(d.Federated) > MaxFederated {
-		return fmt.Errorf("it has bundles of %d federated trust domains; the limit is %d", len(d.Federated), MaxFederated)
-	}
-	for _, name := range slices.Sorted(maps.Keys(d.Federated)) {
-		if _, err := trust.ParseDomain(name); err != nil {
-			return fmt.Errorf("federated trust domain: %w", err)
-		}
-		if d.Federated[name] == nil {
-			return fmt.Errorf("it has null for federated trust domain %s", name)
-		}
-		if of, is := taken[name]; is {
-			return fmt.Errorf("trust domain %s cannot both be federated and belong to authority %.80q", name, of)
-		}
-	}
-	return nil
-}
-
-func (s *DomainState) checkLineage() error {
-	if r := s.Rotation; r != nil {
-		if err := r.checkPartial(); err != nil {
-			return err
-		}
-		switch {
-		case r.Phase == PhaseIssue && r.Migration == nil && r.Partial == nil:
-			return fmt.Errorf("rotation %.80q is in phase %s, which only a migration has, or a partial rotation",
-				r.ID, r.Phase)
-		case r.Migration != nil && r.Kind != KindRoot:
-			return fmt.Errorf("rotation %.80q is a migration of kind %.40q; each trust domain needs its own root",
-				r.ID, r.Kind)
-		}
-	}
-	return s.checkDomains()
-}
-
-// Bundle returns the trusted roots of the current trust domain. Its migration bundles are those of a migration's other
-// domain and of former domains. The bundle of a former domain is empty once its roots are removed. A tainted root stays
-// trusted until its leaves have been replaced.
-func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
-	key, ok := d.LineageKey(td)
-	if !ok {
-		return nil, d.errNoDomain(td)
-	}
-	state := d.Domains[key.String()]
-	current := state.CurrentDomain(key)
-	roots := map[trust.Domain][]*x509.Certificate{}
-	for _, name := range state.Former {
-		if x, err := trust.ParseDomain(name); err == nil {
-			roots[x] = nil
-		}
-	}
-	for a := range state.OfKind(KindRoot) {
-		cert, err := a.X509()
-		if err != nil {
-			return nil, err
-		}
-		of := a.DomainOf(current)
-		roots[of] = append(roots[of], cert)
-	}
-	if len(roots[current]) == 0 { // an empty bundle would tell every consumer to trust nothing
-		return nil, fmt.Errorf("the authority document has no root for trust domain %s", current)
-	}
-	own, err := trust.NewBundle(current, state.Generation, roots[current])
-	if err == nil {
-		own, err = state.withFollowed(own)
-	}
-	if err != nil {
-		return nil, err
-	}
-	var migrationBundles []*trust.Bundle
-	for of, theirs := range roots {
-		if of == current {
-			continue
-		}
-		b, err := trust.NewBundle(of, state.Generation, theirs)
-		if err != nil {
-			return nil, err
-		}
-		migrationBundles = append(migrationBundles, b)
-	}
-	if len(migrationBundles) == 0 {
-		return own, nil
-	}
-	return own.WithMigrationBundles(migrationBundles...)
+// hasIssuedIn reports whether certificates may have been issued in one of the lineage's trust domains. That is true of
+// all but the new target of a migration whose successor has not signed yet.
+func (s *DomainState) hasIssuedIn(name string) bool {
+	r := s.Rotation
+	onlyAnnounced := r != nil && r.Migration != nil && r.Migration.To == name && !r.HasSigned()
+	return !onlyAnnounced || slices.Contains(s.Former, name)
 }

@@ -68,17 +68,17 @@ func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 	}
 	check(td, "new.example/1", 1)
 	s := d.State(to)
-	if s != d.State(td) || len(d.Domains) != 1 || d.CurrentDomain(to) != td || s.Second() == nil || s.Second().Domain != "new.example" {
+	if s != d.State(td) || len(d.Domains) != 1 || d.CurrentDomain(to) != td || s.Succession().Second() == nil || s.Succession().Second().Domain != "new.example" {
 		t.Fatalf("%+v", s)
 	}
 	b := must(d.Bundle(td))
-	if b.HasRoot(must(s.Get(KindRoot, s.Rotation.ToRoot).X509())) != true || b.Of(td).Roots()[0].Equal(b.Of(to).Roots()[0]) {
+	if b.HasRoot(must(s.Authorities.Get(KindRoot, s.Rotation.ToRoot).X509())) != true || b.Of(td).Roots()[0].Equal(b.Of(to).Roots()[0]) {
 		t.Error("the roots are shared")
 	}
 	// Finish the migration: the new trust domain becomes the current one, and the old root is removed.
 	s.Rotation.Phase = PhaseReissue
-	s.Activate(KindRoot, s.Rotation.ToRoot, time.Now())
-	s.Activate(KindIssuer, s.Rotation.ToIssuer, time.Now())
+	s.Authorities.Activate(KindRoot, s.Rotation.ToRoot, time.Now())
+	s.Authorities.Activate(KindIssuer, s.Rotation.ToIssuer, time.Now())
 	s.Become(td, to)
 	if s.Authorities[0].Domain != "cluster.local" || s.Authorities[2].Domain != "" {
 		t.Errorf("what is of the other domain is not said: %+v", s.Authorities)
@@ -162,8 +162,8 @@ func TestD17WhoGetsWhichDomain(t *testing.T) {
 	r := s.Rotation // a rollback
 	r.FromRoot, r.ToRoot, r.FromIssuer, r.ToIssuer, r.Back, r.Phase = r.ToRoot, r.FromRoot, r.ToIssuer, r.FromIssuer, true, PhaseActivate
 	r.Migration.From, r.Migration.To = r.Migration.To, r.Migration.From
-	s.Retire(KindIssuer, r.FromIssuer, time.Now())
-	if n := count(); n != 0 || s.Second() != nil || d.Prepared(td) != nil {
+	s.Authorities.Retire(KindIssuer, r.FromIssuer, time.Now())
+	if n := count(); n != 0 || s.Succession().Second() != nil || d.Prepared(td) != nil {
 		t.Errorf("after a rollback %d get the new domain", n)
 	}
 }
@@ -176,7 +176,7 @@ func TestSecondIssuerIsFollowed(t *testing.T) {
 	was := s.Rotation.ToIssuer
 	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()
-	x := s.Get(KindRoot, s.Rotation.ToRoot)
+	x := s.Authorities.Get(KindRoot, s.Rotation.ToRoot)
 	root := must(ca.NewIssuer(ca.IssuerConfig{Domain: domain("new.example"), Key: must(x.OpenKey(t.Context(), td, sealer, nil)), Chain: must(x.Certificates()),
 		Bundle: must(d.Bundle(td)), LogID: ca.MinLogID, Log: log}))
 	cert, key, err := root.NewIssuer(t.Context(), time.Hour, audit.Requester{})
@@ -186,14 +186,14 @@ func TestSecondIssuerIsFollowed(t *testing.T) {
 	if err := d.PrepareSecond(td, Key{Signer: key}, sealer, cert); err != nil {
 		t.Fatal(err)
 	}
-	next := s.NextSecond()
-	if next == nil || next.Domain != "new.example" || d.Prepared(td) != nil || s.Second().ID != was {
+	next := s.Succession().NextSecond()
+	if next == nil || next.Domain != "new.example" || d.Prepared(td) != nil || s.Succession().Second().ID != was {
 		t.Fatalf("%+v", next)
 	}
-	if d.DropPrepared(td); s.NextSecond() == nil || s.Second() == nil {
+	if d.DropPrepared(td); s.Succession().NextSecond() == nil || s.Succession().Second() == nil {
 		t.Fatal("the issuers of a migration are dropped with what the first one left")
 	}
-	if up, err := d.PromoteSecond(td, time.Now()); err != nil || s.Second().ID != up.ID || up.ID == was || s.Get(KindIssuer, was).State != StateRetiring || s.NextSecond() != nil {
+	if up, err := d.PromoteSecond(td, time.Now()); err != nil || s.Succession().Second().ID != up.ID || up.ID == was || s.Authorities.Get(KindIssuer, was).State != StateRetiring || s.Succession().NextSecond() != nil {
 		t.Errorf("%+v, %v", up, err)
 	}
 	if _, err := d.PromoteSecond(td, time.Now()); err == nil {

@@ -3,7 +3,6 @@ package document
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/chancery-project/chancery/trust"
 )
@@ -50,42 +49,4 @@ func (m *Migration) Clone() *Migration {
 	n := *m
 	n.Namespaces = slices.Clone(m.Namespaces)
 	return &n
-}
-
-// checkDomains validates the names of the lineage's trust domains, its migrations and the domains of its authorities.
-func (s *DomainState) checkDomains() error {
-	if len(s.Former) > MaxFormerDomains {
-		return fmt.Errorf("it has %d former trust domains; the limit is %d", len(s.Former), MaxFormerDomains)
-	}
-	known := slices.Clone(s.Former)
-	if s.Domain != "" {
-		known = append(known, s.Domain)
-	}
-	for i, name := range known {
-		if _, err := trust.ParseDomain(name); err != nil {
-			return err
-		}
-		if slices.Contains(known[:i], name) {
-			return fmt.Errorf("%s occurs twice among its current and former trust domains", name)
-		}
-	}
-	for _, r := range s.rotations() {
-		if r.Migration == nil {
-			continue
-		}
-		if err := r.Migration.Check(); err != nil {
-			return err
-		}
-	}
-	if r := s.Rotation; r != nil && r.Migration != nil {
-		known = append(known, r.Migration.From, r.Migration.To)
-	}
-	for _, a := range s.Authorities {
-		if a.Domain != "" && !slices.Contains(known, a.Domain) {
-			return fmt.Errorf(
-				"an authority belongs to trust domain %.80q, which is not one of this CA's trust domains (%s)",
-				a.Domain, strings.Join(known, ", "))
-		}
-	}
-	return nil
 }

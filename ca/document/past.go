@@ -6,6 +6,21 @@ import (
 	"time"
 )
 
+// PastRotation is a finished rotation.
+type PastRotation struct {
+	Rotation
+	Ended   time.Time `json:"ended"`
+	Outcome string    `json:"outcome"`
+	// Exposed holds the root and the issuer that were still kept for the rotation's undo when a later compromise was
+	// declared, in the form of Authority.TaintKey.
+	Exposed []string `json:"exposed,omitempty"`
+	// Readmitted holds the IDs of the roots that it gave up, and that an admin has allowed again.
+	Readmitted []string `json:"readmitted,omitempty"`
+}
+
+// MaxPast bounds the rotations that a document remembers of each trust domain, apart from those that tainted a key.
+const MaxPast = 10
+
 // maxPastTaints limits the rotations beyond MaxPast that are remembered because they tainted an authority. Once a
 // compromised root is removed, they are the only record that keeps a restore from bringing it back.
 const maxPastTaints = 54
@@ -13,30 +28,41 @@ const maxPastTaints = 54
 // ActorConfig is the actor of a rotation that the servers' config asks for.
 const ActorConfig = "config"
 
-// trimPast forgets the rotations beyond the newest MaxPast, except those that are still needed as a record:
+// PastRotations are the finished rotations of a lineage, newest first.
+type PastRotations []PastRotation
+
+// with returns the past rotations, and the current one, which may be nil, as if it were aborted.
+func (past PastRotations) with(current *Rotation) PastRotations {
+	if current == nil {
+		return past
+	}
+	return append(PastRotations{{Rotation: *current, Ended: current.Since, Outcome: OutcomeAborted}}, past...)
+}
+
+// trimmed drops the rotations beyond the newest MaxPast, except those that are still needed as a record:
 //
 //   - the last one that abandoned each trust domain (see withdrawn.go);
-//   - the one that Undo refers to;
+//   - the one that undo, which may be nil, refers to;
 //   - those that tainted an authority;
 //   - the last one that the config asked for, which would otherwise start again.
-func (s *DomainState) trimPast() {
-	if len(s.Past) <= MaxPast {
-		return
+func (past PastRotations) trimmed(undo *Undo) PastRotations {
+	if len(past) <= MaxPast {
+		return past
 	}
 	configured := ""
-	if i := slices.IndexFunc(s.Past, func(r PastRotation) bool { return r.Actor == ActorConfig }); i >= 0 {
-		configured = s.Past[i].ID
+	if i := slices.IndexFunc(past, func(r PastRotation) bool { return r.Actor == ActorConfig }); i >= 0 {
+		configured = past[i].ID
 	}
 	var kept []PastRotation
 	room := maxPastTaints
 	abandoned := map[string]bool{}
-	for i, r := range s.Past {
+	for i, r := range past {
 		name := r.abandoned()
 		recordsDomain := name != "" && !abandoned[name] && len(abandoned) < maxWithdrawn
 		if recordsDomain {
 			abandoned[name] = true
 		}
-		undoable := s.Undo != nil && s.Undo.Rotation == r.ID
+		undoable := undo != nil && undo.Rotation == r.ID
 		lastConfigured := r.Actor == ActorConfig && r.ID == configured
 		switch {
 		case i < MaxPast || recordsDomain || undoable:
@@ -46,7 +72,7 @@ func (s *DomainState) trimPast() {
 			room--
 		}
 	}
-	s.Past = kept
+	return kept
 }
 
 // tainted returns the authorities that the rotation gave up as compromised, in the form of Authority.TaintKey.
@@ -66,43 +92,4 @@ func (r *PastRotation) tainted() []string {
 		readmitted := isRoot && slices.Contains(r.Readmitted, id)
 		return lacksID || readmitted
 	})
-}
-
-// rotations returns the past rotations, and the current one as if it were aborted.
-func (s *DomainState) rotations() []PastRotation {
-	if r := s.Rotation; r != nil {
-		return append([]PastRotation{{Rotation: *r, Ended: r.Since, Outcome: OutcomeAborted}}, s.Past...)
-	}
-	return s.Past
-}
-
-// EverTainted is like Tainted, and includes the authorities that a rotation for a compromised key removes or removed,
-// and the roots that have cross-signed any of them.
-func (s *DomainState) EverTainted() map[string]*time.Time {
-	all := s.Tainted()
-	for _, r := range s.rotations() {
-		for _, key := range r.tainted() {
-			if all[key] == nil {
-				all[key] = &r.Started
-			}
-		}
-	}
-	s.taintSigners(all)
-	return all
-}
-
-// keepPastTaints copies the rotations of a replaced state that tainted an authority which is not tainted in s. A later
-// restore may bring that authority back.
-func (s *DomainState) keepPastTaints(replaced *DomainState) {
-	known := s.EverTainted()
-	for _, r := range replaced.rotations() {
-		if slices.ContainsFunc(r.tainted(), func(key string) bool { return known[key] == nil }) {
-			r.Paused = nil
-			r.Overrides = nil
-			r.Migration = nil
-			r.dropControls()
-			s.Past = append(slices.Clip(s.Past), r)
-		}
-	}
-	s.trimPast()
 }

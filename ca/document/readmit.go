@@ -31,29 +31,29 @@ type Theft struct {
 // parent.
 func (d *Document) RecordTheft(td trust.Domain, r *Rotation, stolen AuthorityKind) {
 	s := d.Of(td)
-	root := s.Get(KindRoot, r.FromRoot)
+	root := s.Authorities.Get(KindRoot, r.FromRoot)
 	if root == nil || root.HasKey() || s.Parent != nil {
 		return
 	}
-	s.recordTheft(r, root, stolen == KindRoot)
+	r.recordTheft(s.Authorities, s.Downstream, root, stolen == KindRoot)
 }
 
 // recordTheft extends r.Theft with the hashes of the given root's and the old issuer's keys, and with the latest expiry
 // of the issuers under that root.
-func (s *DomainState) recordTheft(r *Rotation, root *Authority, rootStolen bool) {
+func (r *Rotation) recordTheft(all Authorities, downstream DownstreamServers, root *Authority, rootStolen bool) {
 	t := *cmp.Or(r.Theft, new(Theft))
 	t.Root = t.Root || rootStolen
-	for a := range s.OfKind(KindIssuer) {
+	for a := range all.OfKind(KindIssuer) {
 		if cert, err := a.X509(); err == nil && a.RootID() == root.ID {
 			t.Root = t.Root || root.hasKeyOf(cert) // a root that issues directly has the issuer's key
 			t.Until = clock.Later(t.Until, cert.NotAfter.UTC())
 		}
 	}
-	for i := range s.Downstream { // an issuer that a cluster had before it joined may outlast this CA's
-		t.Until = clock.Later(t.Until, s.Downstream[i].Until)
+	for i := range downstream { // an issuer that a cluster had before it joined may outlast this CA's
+		t.Until = clock.Later(t.Until, downstream[i].Until)
 	}
 	t.RootKey = root.keyHash()
-	t.IssuerKey = cmp.Or(t.IssuerKey, s.Get(KindIssuer, r.FromIssuer).keyHash())
+	t.IssuerKey = cmp.Or(t.IssuerKey, all.Get(KindIssuer, r.FromIssuer).keyHash())
 	r.Theft = &t
 }
 
@@ -83,18 +83,18 @@ func (p *PastRotation) gaveUp(c *x509.Certificate) bool {
 
 // Readmit lets a rotation lead to a root that was given up because of a stolen issuer. stolen is that issuer's
 // certificate. It is needed only if the rotation has no Theft, and may otherwise be nil.
-func (s *DomainState) Readmit(root string, stolen *x509.Certificate, now time.Time) error {
+func (t Taints) Readmit(root string, stolen *x509.Certificate, now time.Time) error {
 	key := string(KindRoot) + root
 	switch {
-	case s.EverTainted()[key] == nil:
+	case t.Ever()[key] == nil:
 		return fmt.Errorf("root %.80q is not barred; `chancery rotate status` shows the roots of past rotations", root)
-	case s.Get(KindRoot, root) != nil || (s.Rotation != nil && s.Rotation.FromRoot == root):
+	case t.authorities.Get(KindRoot, root) != nil || (t.rotation != nil && t.rotation.FromRoot == root):
 		return fmt.Errorf("root %s is still being replaced; try again when that rotation has finished", root)
 	}
 	var barring []*PastRotation // the rotations that taint the root
 	declared := false           // whether one of them has the theft itself on record
-	for i := range s.Past {
-		p := &s.Past[i]
+	for i := range t.past {
+		p := &t.past[i]
 		if !slices.Contains(p.tainted(), key) {
 			continue
 		}
@@ -116,13 +116,13 @@ func (s *DomainState) Readmit(root string, stolen *x509.Certificate, now time.Ti
 	return nil
 }
 
-// DiscardTaint forgets that a root was tainted. It is for a taint that the thief of a parent's bundle key has declared.
-func (s *DomainState) DiscardTaint(root string) {
-	if a := s.Get(KindRoot, root); a != nil {
+// Discard forgets that a root was tainted. It is for a taint that the thief of a parent's bundle key has declared.
+func (t Taints) Discard(root string) {
+	if a := t.authorities.Get(KindRoot, root); a != nil {
 		a.Tainted = nil
 	}
-	for i := range s.Past {
-		if p := &s.Past[i]; slices.Contains(p.tainted(), string(KindRoot)+root) {
+	for i := range t.past {
+		if p := &t.past[i]; slices.Contains(p.tainted(), string(KindRoot)+root) {
 			p.Readmitted = append(p.Readmitted, root)
 		}
 	}
@@ -151,8 +151,8 @@ func (p *PastRotation) checkTheftOver(stolen *x509.Certificate, now time.Time) e
 
 // readmitHint returns text to append to the error about a tainted certificate, if that is a root which can be
 // readmitted. Otherwise it returns "".
-func (s *DomainState) readmitHint(c *x509.Certificate) string {
-	for _, p := range s.Past {
+func (t Taints) readmitHint(c *x509.Certificate) string {
+	for _, p := range t.past {
 		if p.Theft != nil && !p.Theft.Root && p.FromRoot == pki.ID(c) {
 			return fmt.Sprintf(", or run `chancery rotate readmit %s --because TEXT --confirm` after %s",
 				p.FromRoot, text.Time(p.Theft.Until))

@@ -20,58 +20,45 @@ const MaxRevocations = 10_000
 // maxActor limits the length of an actor's name.
 const maxActor = 256
 
-// LastCRL describes the latest CRLs. If Content is empty, only Number is meaningful.
-func (s *DomainState) LastCRL() CRL {
-	if s.CRL == nil {
-		return CRL{Number: s.CRLNumber}
-	}
-	return *s.CRL
-}
-
-// NextCRL allocates the next CRL number for the content c.
-func (s *DomainState) NextCRL(c CRL) CRL {
-	c.Number = s.LastCRL().Number + 1
-	s.CRL = &c
-	s.CRLNumber = 0
-	return c
-}
-
 // expiryGrace is how long a revocation outlasts its certificates, so that verifiers with slow clocks still find them on
 // a CRL.
 const expiryGrace = time.Hour
 
+// Revocations are the revocations of a lineage, oldest first.
+type Revocations []Revocation
+
 // NeedsResolved returns the document version that added the newest revocation. A replica that has searched its issuance
 // log at that version or a later one has covered all revocations.
-func (s *DomainState) NeedsResolved() uint64 {
+func (all Revocations) NeedsResolved() uint64 {
 	var last uint64
-	for _, r := range s.Revocations {
+	for _, r := range all {
 		last = max(last, r.Version)
 	}
 	return last
 }
 
-// Revocations returns a trust domain's revocations. Callers must not change them.
-func (d *Document) Revocations(td trust.Domain) []Revocation { return d.OrEmpty(td).Revocations }
+// revokedIdentities returns the number of identities that are revoked and not restored.
+func (all Revocations) revokedIdentities() int {
+	inEffect := collect.Filter(all, func(r Revocation) bool { return r.SPIFFEID != "" && r.Restored == nil })
+	return len(collect.Set(inEffect, func(r Revocation) string { return IdentityPath(r.SPIFFEID) }))
+}
 
-// dropExpired removes revocations whose certificates have all expired.
-func (s *DomainState) dropExpired(now time.Time) {
-	s.Revocations = slices.DeleteFunc(s.Revocations, func(r Revocation) bool {
+// unexpired removes the revocations whose certificates have all expired.
+func (all Revocations) unexpired(now time.Time) Revocations {
+	return slices.DeleteFunc(all, func(r Revocation) bool {
 		return r.Until != nil && !now.Before(r.Until.Add(expiryGrace))
 	})
 }
 
-// revokedIdentities returns the number of identities that are revoked and not restored.
-func (s *DomainState) revokedIdentities() int {
-	inEffect := collect.Filter(s.Revocations, func(r Revocation) bool { return r.SPIFFEID != "" && r.Restored == nil })
-	return len(collect.Set(inEffect, func(r Revocation) string { return IdentityPath(r.SPIFFEID) }))
-}
+// Revocations returns a trust domain's revocations. Callers must not change them.
+func (d *Document) Revocations(td trust.Domain) []Revocation { return d.OrEmpty(td).Revocations }
 
 // Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that instead. It also removes
 // expired revocations. The clock may be ahead, so it judges their expiry at earliest, the earliest that the true time
 // can be.
 func (d *Document) Revoke(td trust.Domain, r Revocation, earliest time.Time) (Revocation, error) {
 	state := d.State(td)
-	state.dropExpired(earliest)
+	state.Revocations = state.Revocations.unexpired(earliest)
 	// A node without a time covers everything issued so far, so repeating it revokes more.
 	revokesMore := r.Node != "" && r.IssuedBefore == nil
 	repeats := false
@@ -92,7 +79,7 @@ func (d *Document) Revoke(td trust.Domain, r Revocation, earliest time.Time) (Re
 	if len(r.Actor) > maxActor {
 		return r, fmt.Errorf("the actor's name has %d bytes; the limit is %d", len(r.Actor), maxActor)
 	}
-	if r.SPIFFEID != "" && !repeats && state.revokedIdentities() >= MaxRevocations {
+	if r.SPIFFEID != "" && !repeats && state.Revocations.revokedIdentities() >= MaxRevocations {
 		return r, fmt.Errorf(
 			"the limit of %d revoked identities is reached: run `chancery restore SPIFFE-ID` for one whose service "+
 				"account or registration is deleted", MaxRevocations)

@@ -19,30 +19,53 @@ import (
 
 // CheckUntainted returns an error if a certificate has the key of an authority that is or was tainted. It compares
 // keys, because a CA can certify a stolen key again under another name or key identifier.
-func (s *DomainState) CheckUntainted(certs ...*x509.Certificate) error {
-	ever := s.EverTainted()
+func (t Taints) CheckUntainted(certs ...*x509.Certificate) error {
+	ever := t.Ever()
 	if len(ever) == 0 {
 		return nil
 	}
 	for _, c := range certs {
-		if since := s.taintOf(c, ever); since != nil {
+		if since := t.taintOf(c, ever); since != nil {
 			return fmt.Errorf("certificate %q has a key that was given up as compromised at %s; use a new key%s",
-				c.Subject, text.Time(*since), s.readmitHint(c))
+				c.Subject, text.Time(*since), t.readmitHint(c))
+		}
+	}
+	return nil
+}
+
+// CheckUncertified returns an error if the document shows that a root has certified the key of one of the given
+// authorities, or of a tainted one. The thief of that key could sign under the root.
+func (t Taints) CheckUncertified(root *x509.Certificate, stolen ...*Authority) error {
+	var known []*x509.Certificate
+	for i := range t.authorities {
+		chain, _ := t.authorities[i].Certificates()
+		known = append(known, slices.DeleteFunc(chain, func(c *x509.Certificate) bool { return c == nil })...)
+	}
+	for _, c := range t.crossSigned.All() {
+		cross, _ := parsed.certificates(c.Certificate)
+		known = append(known, cross...)
+	}
+	for _, c := range known {
+		hasKey := func(a *Authority) bool { return a != nil && a.hasKeyOf(c) }
+		if (slices.ContainsFunc(stolen, hasKey) || t.CheckUntainted(c) != nil) &&
+			len(pki.Paths(append([]*x509.Certificate{c}, known...), []*x509.Certificate{root})) > 0 {
+			return fmt.Errorf("the new root %q has certified the compromised key of %q, so the thief could sign under "+
+				"it; use a root that has not", root.Subject, c.Subject)
 		}
 	}
 	return nil
 }
 
 // taintOf returns when a certificate's key was tainted, or nil. ever holds the taints by Authority.TaintKey.
-func (s *DomainState) taintOf(c *x509.Certificate, ever map[string]*time.Time) *time.Time {
-	for i := range s.Authorities {
-		a := &s.Authorities[i]
+func (t Taints) taintOf(c *x509.Certificate, ever map[string]*time.Time) *time.Time {
+	for i := range t.authorities {
+		a := &t.authorities[i]
 		if since := ever[a.TaintKey()]; since != nil && a.hasKeyOf(c) {
 			return since
 		}
 	}
-	for i := range s.Past {
-		if p := &s.Past[i]; p.gaveUp(c) {
+	for i := range t.past {
+		if p := &t.past[i]; p.gaveUp(c) {
 			return &p.Started
 		}
 	}

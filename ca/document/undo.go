@@ -15,7 +15,7 @@ type Undo struct {
 	Issuer      string      `json:"issuer"`    // the last one that signed under Root
 	Successor   string      `json:"successor"` // ID of the root that replaced it
 	Until       time.Time   `json:"until"`
-	Authorities []Authority `json:"authorities"`
+	Authorities Authorities `json:"authorities"`
 	// Downstream has the names of the downstream servers, and their CRLs under Root that list anything. A server that
 	// is absent during the undo cannot send them again.
 	Downstream []DownstreamServer `json:"downstream,omitempty"`
@@ -78,7 +78,7 @@ func (s *DomainState) Reinstate(now time.Time) {
 		s.Authorities = append(s.Authorities, a)
 	}
 	for _, kept := range u.Downstream {
-		x := s.DownstreamOf(kept.Cluster, kept.Account)
+		x := s.Downstream.Get(kept.Cluster, kept.Account)
 		for _, c := range kept.CRLs {
 			if x != nil && !slices.ContainsFunc(x.CRLs, func(have IssuerCRL) bool { return have.Issuer == c.Issuer }) {
 				x.CRLs = append(x.CRLs, c)
@@ -102,22 +102,21 @@ func (s *DomainState) endUndoAsStolen() {
 		return
 	}
 	p := &s.Past[i]
-	kept := DomainState{Authorities: u.Authorities}
 	for _, a := range u.Authorities {
 		exposed := a.Kind == KindRoot || (a.ID == u.Issuer && a.HasKey())
-		if exposed && s.Get(a.Kind, a.ID) == nil {
+		if exposed && s.Authorities.Get(a.Kind, a.ID) == nil {
 			p.Exposed = append(p.Exposed, a.TaintKey())
 		}
 	}
-	if root := kept.Get(KindRoot, u.Root); root != nil && s.Get(KindRoot, u.Root) == nil {
-		kept.recordTheft(&p.Rotation, root, root.HasKey())
+	if root := u.Authorities.Get(KindRoot, u.Root); root != nil && s.Authorities.Get(KindRoot, u.Root) == nil {
+		p.recordTheft(u.Authorities, nil, root, root.HasKey())
 	}
 }
 
 // Keyed returns the authorities whose keys the document may hold: those in use, and those kept for undo.
 func (s *DomainState) Keyed() iter.Seq[*Authority] {
 	return func(yield func(*Authority) bool) {
-		for _, all := range [][]Authority{s.Authorities, cmp.Or(s.Undo, new(Undo)).Authorities} {
+		for _, all := range []Authorities{s.Authorities, cmp.Or(s.Undo, new(Undo)).Authorities} {
 			for i := range all {
 				if !yield(&all[i]) {
 					return

@@ -45,7 +45,7 @@ func (d *Document) keepDomains(key string, replaced *DomainState) {
 			s.Former = append(s.Former, name)
 		}
 	}
-	for _, r := range replaced.rotations() {
+	for _, r := range replaced.Past.with(replaced.Rotation) {
 		name := r.abandoned()
 		_, local := d.keyOf(name)
 		recorded := slices.ContainsFunc(s.Past, func(p PastRotation) bool { return p.abandoned() == name })
@@ -58,12 +58,4 @@ func (d *Document) keepDomains(key string, replaced *DomainState) {
 			Started: r.Started, Since: r.Since, Back: r.Back, Migration: r.Migration.Clone(),
 		}})
 	}
-}
-
-// hasIssuedIn reports whether certificates may have been issued in one of the lineage's trust domains. That is true of
-// all but the new target of a migration whose successor has not signed yet.
-func (s *DomainState) hasIssuedIn(name string) bool {
-	r := s.Rotation
-	onlyAnnounced := r != nil && r.Migration != nil && r.Migration.To == name && !r.HasSigned()
-	return !onlyAnnounced || slices.Contains(s.Former, name)
 }

@@ -83,8 +83,8 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 	}
 	// After the old root is removed, the new domain's certificate stays revoked. Either name restores the identity.
 	change(func(s *document.DomainState) {
-		s.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
-		s.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
+		s.Authorities.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
+		s.Authorities.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
 		s.Become(td, to)
 		s.DropRoot(s.Rotation.FromRoot)
 		s.EndRotation("done", time.Now())

@@ -40,7 +40,7 @@ func issuersOf(state *document.DomainState, restore *document.Import) (s issuerS
 	}
 	s.rotated = state.Past[i].Ended
 	s.replaced = state.Past[i].FromIssuer
-	for a := range state.OfKind(document.KindIssuer) {
+	for a := range state.Authorities.OfKind(document.KindIssuer) {
 		s.ids = append(s.ids, a.ID)
 	}
 	return s
@@ -88,7 +88,7 @@ func (s *issuerSet) mayBeLost(issued time.Time) bool {
 // oldestRoot returns the time before which none of the present roots can have signed.
 func oldestRoot(state *document.DomainState) time.Time {
 	var times []time.Time
-	for a := range state.OfKind(document.KindRoot) {
+	for a := range state.Authorities.OfKind(document.KindRoot) {
 		since := a.Created
 		if !a.HasKey() { // it existed before this CA learned of it
 			cert, err := a.X509()

@@ -298,7 +298,7 @@ func recordWait(doc *document.Document, l *document.LogState) time.Duration {
 
 // gathering reports whether a live replica has yet to report its matches for the newest revocations.
 func (m *Manager) gathering(doc *document.Document, now time.Time) bool {
-	need := m.stateOf(doc).NeedsResolved()
+	need := m.stateOf(doc).Revocations.NeedsResolved()
 	for _, l := range m.others(doc) {
 		n := m.peers.statusOf(l)
 		if n != nil && l.DeclaredDead == nil && n.Resolved < need && now.Sub(n.Seen) < liveWindow {
@@ -320,7 +320,7 @@ func (m *Manager) behind() map[uint32]bool {
 		return out
 	}
 	for _, l := range m.others(doc) {
-		if n := m.peers.statusOf(l); n == nil || n.Resolved < state.NeedsResolved() || n.Omitted > 0 {
+		if n := m.peers.statusOf(l); n == nil || n.Resolved < state.Revocations.NeedsResolved() || n.Omitted > 0 {
 			out[l.ID] = true
 		}
 	}
@@ -337,7 +337,7 @@ func nameOf(l *document.LogState) string {
 // missingLogs describes the logs whose revoked certificates may be missing from the CRLs. Caller holds mu.
 func (m *Manager) missingLogs(doc *document.Document) (out []string) {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
-	need := max(m.stateOf(doc).NeedsResolved(), 1)
+	need := max(m.stateOf(doc).Revocations.NeedsResolved(), 1)
 	var rejections map[string]string
 	if m.config.StatusRecords != nil {
 		rejections = m.config.StatusRecords.Rejections()

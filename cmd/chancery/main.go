@@ -163,7 +163,7 @@ func newCommands() *cobra.Command {
 		agent.Command(), agent.CSICommand(), authority, backupCommand(), bundlekey.Command(devAdmin),
 		bundlekey.RecoveryCommand(devAdmin), configCommand(), dev.Command(), doctor.Command(), downstream.Command(),
 		inspect.Command(), join.Command(), jwt.Command(devAdmin), log.Command(), machine.Command(),
-		machine.TokenCommand(), mesh.Command(), naming.Command(), policy.Command(), preflight.Command(),
+		machine.TokenCommand(), mesh.Command(), naming.Command(), policy.Command(devAdmin), preflight.Command(),
 		proxy.Command(agentconfig.DefaultSocket), registration.Command(), replica.Command(), revoke.Command(),
 		revoke.RestoreCommand(), rotate.Command(devAdmin), server.Command(), server.BootstrapCommand(),
 		spire.Command(devAdmin), state.Command(), status.Command(),

@@ -155,11 +155,11 @@ func (m *model) rotate(d *document.Document, s *document.DomainState) string {
 		r.ToIssuer = "i" + m.name("root")
 		r.Phase = document.PhaseReissue
 		s.Authorities = append(s.Authorities, authorities(r.ToRoot, document.StatePrepared)...)
-		s.Activate(document.KindRoot, r.ToRoot, now)
-		s.Activate(document.KindIssuer, r.ToIssuer, now)
+		s.Authorities.Activate(document.KindRoot, r.ToRoot, now)
+		s.Authorities.Activate(document.KindIssuer, r.ToIssuer, now)
 		return "activate " + r.ToRoot
 	}
-	for _, id := range s.LeavingRoots() {
+	for _, id := range s.Succession().LeavingRoots() {
 		if s.DropRoot(id); slices.Contains(m.state.facts, "stolen "+id) {
 			m.state.facts = with(m.state.facts, "removed "+id)
 		}
@@ -323,14 +323,14 @@ func (m *model) checkState() error {
 	}
 	for _, fact := range m.state.facts {
 		kind, name, _ := strings.Cut(fact, " ")
-		root := s.Get(document.KindRoot, name)
+		root := s.Authorities.Get(document.KindRoot, name)
 		switch {
 		case kind == "revoked" &&
 			!slices.ContainsFunc(s.Revocations, func(r document.Revocation) bool { return r.Serial == name }):
 			return fmt.Errorf("the revocation of %s was lost", name)
 		case kind == "removed" && root != nil:
 			return fmt.Errorf("the stolen %s is trusted again", name)
-		case kind == "stolen" && root != nil && (root.Tainted == nil || !slices.Contains(s.LeavingRoots(), name)):
+		case kind == "stolen" && root != nil && (root.Tainted == nil || !slices.Contains(s.Succession().LeavingRoots(), name)):
 			return fmt.Errorf("the stolen %s is not being replaced", name)
 		}
 	}

@@ -90,7 +90,7 @@ func (x *Exchange) verifyChain(other endorsement.Peer) error {
 		return err
 	}
 	leaf := other.Chain[0]
-	for _, c := range x.env.Authority.Document().Of(x.env.Domain).HierarchyCRLs() { // verified before they were stored
+	for _, c := range x.env.Authority.Document().Of(x.env.Domain).Hierarchy().CRLs() { // verified before they were stored
 		if lists(c.CRL, leaf) {
 			return fmt.Errorf("the server's certificate %x is revoked", leaf.SerialNumber)
 		}

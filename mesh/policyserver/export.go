@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/workloadlist"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/parse"
 )
@@ -58,9 +58,9 @@ func (d *Controller) ExportPolicies(
 	if q := req.GetQuery(); q == nil {
 		pods = slices.Collect(withPods(slices.Values(d.views.Workloads())))
 	} else if q.WantCoverage {
-		resp.Summary = paging.CoverWorkloads(withPods(d.views.AllWorkloads()), resp.Objects, d.views.Preview, noticesOf)
+		resp.Summary = workloadlist.CoverWorkloads(withPods(d.views.AllWorkloads()), resp.Objects, d.views.Preview, noticesOf)
 	} else {
-		pods, resp.Summary, err = paging.SelectWorkloads(q, withPods(d.views.AllWorkloads()), resp.Objects)
+		pods, resp.Summary, err = workloadlist.SelectWorkloads(q, withPods(d.views.AllWorkloads()), resp.Objects)
 		if err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/mesh/workloadlist"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -26,7 +26,7 @@ func TestExportSendsOnlyTheRequestedPage(t *testing.T) {
 		w.views.All().Share(pod(i))
 	}
 	admin := context.WithValue(t.Context(), who{}, true)
-	q := &chanceryv1.WorkloadQuery{Search: "bank", Cursor: paging.WorkloadKey("bank/api2", new(pod(2)), nil), Limit: 1}
+	q := &chanceryv1.WorkloadQuery{Search: "bank", Cursor: workloadlist.WorkloadKey("bank/api2", new(pod(2)), nil), Limit: 1}
 	resp, err := w.ExportPolicies(admin, &chanceryv1.ExportPoliciesRequest{Query: q})
 	if err != nil {
 		t.Fatal(err)

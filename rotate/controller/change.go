@@ -181,7 +181,7 @@ func (m *Manager) readmit(ctx context.Context, actor string, c Change) error {
 	}
 	a := m.config.Authority
 	now := a.Clock().Earliest(time.Now())
-	do := func(d *document.Document) error { return d.Of(m.config.Domain).Readmit(c.Root, c.Stolen, now) }
+	do := func(d *document.Document) error { return d.Of(m.config.Domain).Taints().Readmit(c.Root, c.Stolen, now) }
 	if err := do(a.Document().Clone()); err != nil {
 		return err
 	}

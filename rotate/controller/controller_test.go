@@ -51,7 +51,7 @@ func TestRootRotation(t *testing.T) {
 		w.runUntil("a", document.PhaseDistribute)
 		s := w.state()
 		r := s.Rotation
-		if s.Generation != before.Generation+1 || r.Generation != s.Generation || r.FromRoot != r1.ID || r.FromIssuer != i1.ID || s.Get(document.KindRoot, r.ToRoot) == nil {
+		if s.Generation != before.Generation+1 || r.Generation != s.Generation || r.FromRoot != r1.ID || r.FromIssuer != i1.ID || s.Authorities.Get(document.KindRoot, r.ToRoot) == nil {
 			t.Fatalf("generation %d after %d; %+v", s.Generation, before.Generation, r)
 		}
 		if got := w.issues(a); got != i1.ID {
@@ -99,7 +99,7 @@ func TestRootRotation(t *testing.T) {
 		if time.Since(begun) > time.Minute {
 			t.Errorf("the root stayed for %s, though no server was cut off", time.Since(begun))
 		}
-		if s := w.state(); s.Get(document.KindRoot, r1.ID) != nil || s.Get(document.KindIssuer, i1.ID) != nil || s.Generation != before.Generation+2 {
+		if s := w.state(); s.Authorities.Get(document.KindRoot, r1.ID) != nil || s.Authorities.Get(document.KindIssuer, i1.ID) != nil || s.Generation != before.Generation+2 {
 			t.Errorf("generation %d, with %d authorities", s.Generation, len(s.Authorities))
 		}
 		w.runUntil("a", "")
@@ -241,7 +241,7 @@ func TestD6Compromise(t *testing.T) {
 				}
 				a.audited(t, "rotate start", "reason compromised")
 				r := w.state().Rotation
-				if x := w.state().Get(document.KindIssuer, r.FromIssuer); r.Kind != document.KindRoot || x.Tainted == nil || (w.state().Get(document.KindRoot, r.FromRoot).Tainted != nil) != (kind == document.KindRoot) {
+				if x := w.state().Authorities.Get(document.KindIssuer, r.FromIssuer); r.Kind != document.KindRoot || x.Tainted == nil || (w.state().Authorities.Get(document.KindRoot, r.FromRoot).Tainted != nil) != (kind == document.KindRoot) {
 					t.Fatalf("%+v; issuer %+v", r, x)
 				}
 				for _, phase := range []document.Phase{document.PhasePrepare, document.PhaseDistribute, document.PhaseActivate, document.PhaseReissue} {
@@ -255,7 +255,7 @@ func TestD6Compromise(t *testing.T) {
 				}
 				w.runUntil("a", "")
 				s := w.state()
-				if s.Get(document.KindRoot, r.FromRoot) != nil || s.Get(document.KindIssuer, r.FromIssuer) != nil || s.Past[0].Outcome != document.OutcomeDone {
+				if s.Authorities.Get(document.KindRoot, r.FromRoot) != nil || s.Authorities.Get(document.KindIssuer, r.FromIssuer) != nil || s.Past[0].Outcome != document.OutcomeDone {
 					t.Errorf("in the end there are %d authorities, %+v", len(s.Authorities), s.Past)
 				}
 				w.checkKeyStore() // the tainted keys are gone, too
@@ -500,7 +500,7 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 			return signs == r.FromIssuer
 		}},
 		"root": {document.KindRoot, func(w *world, a *server) { w.all["b"].stalled = true }, func(w *world, r *document.Rotation, signs string) bool {
-			return w.state().Get(document.KindIssuer, signs).RootID() == r.FromRoot && r.FromIssuer == signs && r.Phase == document.PhaseDistribute
+			return w.state().Authorities.Get(document.KindIssuer, signs).RootID() == r.FromRoot && r.FromIssuer == signs && r.Phase == document.PhaseDistribute
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -531,7 +531,7 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 					}
 				}
 				w.runUntil("a", "")
-				if got := w.issues(a); w.state().Get(document.KindIssuer, got) == nil {
+				if got := w.issues(a); w.state().Authorities.Get(document.KindIssuer, got) == nil {
 					t.Errorf("issuer %s signs", got)
 				}
 			})

@@ -20,7 +20,7 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool
 	now := time.Now()
 	doc := m.config.Authority.Document()
 	records := m.CrossRecords(doc, now)
-	canServe := m.ActiveCross(doc, now) != nil || doc.Of(m.config.Domain).NextCross(now) != nil
+	canServe := m.ActiveCross(doc, now) != nil || doc.Of(m.config.Domain).CrossSigning().Next(now) != nil
 	if len(records) == 0 || (!stop && !canServe) {
 		return errors.New("the active root has no cross-certificate from a rotation, or it has expired or is " +
 			"compromised. A rotation creates one only if the server has both roots' keys. To rescue a program that " +

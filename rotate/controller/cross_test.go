@@ -100,7 +100,7 @@ func TestSVIDsCarryOneCrossCertificate(t *testing.T) {
 		first := w.root()
 		expectText(t, w.plan(plannedRoot), "the old root cross-signs", "demands a CRL")
 		w.rotate(plannedRoot, document.PhaseDistribute)
-		if s := w.state(); len(s.CrossCertificates(s.Successor(), time.Now())) > 0 {
+		if s := w.state(); len(s.CrossSigning().Certificates(s.Succession().Successor(), time.Now())) > 0 {
 			t.Error("a trial certificate would carry it")
 		}
 		w.runUntil("a", "")
@@ -154,7 +154,7 @@ func TestThePlanSaysWhyARotationIsNotCrossSigned(t *testing.T) {
 func TestALostRootKeyHoldsTheRotationUntilItIsForced(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newCrossWorld(t)
-		must(0, w.keys.Delete(t.Context(), w.state().Get(document.KindRoot, pki.ID(w.root())).KeyRef))
+		must(0, w.keys.Delete(t.Context(), w.state().Authorities.Get(document.KindRoot, pki.ID(w.root())).KeyRef))
 		w.rotate(plannedRoot, document.PhasePrepare)
 		w.a.m.reconcile(t.Context(), time.Now())
 		expectText(t, w.a.m.Status().Failure, "cannot cross-sign", "--force")
@@ -264,7 +264,7 @@ func TestACompromiseReachesEverySigner(t *testing.T) {
 		expectText(t, w.change("rollback").Error(), "tainted")
 
 		document.KeepExport(backup, w.a.k.Document())
-		if s := backup.Of(td); s.Get(document.KindRoot, pki.ID(first)).Tainted == nil || len(s.CrossSigned) != 2 {
+		if s := backup.Of(td); s.Authorities.Get(document.KindRoot, pki.ID(first)).Tainted == nil || len(s.CrossSigned) != 2 {
 			t.Errorf("a restore trusts the first root again, or has only %d records", len(s.CrossSigned))
 		}
 	})
@@ -282,7 +282,7 @@ func TestACompromiseCannotEndOnACrossSigner(t *testing.T) {
 		s := w.state()
 		issuer := must(w.a.k.Document().Active(td, document.KindIssuer))
 		for i, signer := range signers {
-			if s.CheckUncertified(signer) != nil || s.CheckUncertified(signer, issuer) == nil {
+			if s.Taints().CheckUncertified(signer) != nil || s.Taints().CheckUncertified(signer, issuer) == nil {
 				t.Errorf("root %d should be refused as the successor, but only if a key under it is stolen", i)
 			}
 		}
@@ -346,7 +346,7 @@ func TestAnAbandonedIssuerKeepsItsCRLAndSharesItsTaint(t *testing.T) {
 				t.Errorf("%s: the last signer of CRLs is %s: %v", phase, x.ID, x.Why)
 			}
 			w.rotate(stolenIssuer, document.PhasePrepare)
-			if s := w.state(); s.Get(document.KindIssuer, abandoned).Tainted == nil || s.CheckUntainted(old) == nil {
+			if s := w.state(); s.Authorities.Get(document.KindIssuer, abandoned).Tainted == nil || s.Taints().CheckUntainted(old) == nil {
 				t.Errorf("%s: the abandoned issuer or its signer is not tainted", phase)
 			}
 		})

@@ -27,7 +27,7 @@ func TestAReplicaKeepsTheOldKeyBeforeItAcknowledges(t *testing.T) {
 			t.Errorf("before the key is stored: %v", err)
 		}
 		b.k.Reconcile(t.Context())
-		if err := b.k.HoldsPrepared(t.Context()); err != nil || !p.state().Predecessor().HasKey() {
+		if err := b.k.HoldsPrepared(t.Context()); err != nil || !p.state().Succession().Predecessor().HasKey() {
 			t.Errorf("after the key is stored: %v", err)
 		}
 	})

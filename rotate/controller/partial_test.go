@@ -25,7 +25,7 @@ func (w *world) expectRoots(canary, shop, servers string) {
 			if err != nil || as != id || time.Now().After(i.NotAfter()) {
 				w.t.Fatalf("%s, %s: %v", s.name, id, err)
 			}
-			if got := w.state().Get(document.KindIssuer, i.SKI()).RootID(); got != want {
+			if got := w.state().Authorities.Get(document.KindIssuer, i.SKI()).RootID(); got != want {
 				w.t.Errorf("%s signs %s under root %s, want %s", s.name, id, got, want)
 			}
 		}
@@ -88,12 +88,12 @@ func TestPartialRotationIsRolledBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.expectRoots(old, old, old)
-		if err := change("rollback"); !strings.Contains(fmt.Sprint(err), "would move all") || w.state().Get(document.KindRoot, next) == nil {
+		if err := change("rollback"); !strings.Contains(fmt.Sprint(err), "would move all") || w.state().Authorities.Get(document.KindRoot, next) == nil {
 			t.Errorf("a second rollback: %v; authorities %+v", err, w.state().Authorities)
 		}
 		w.runUntil("a", "")
 		w.checkKeyStore()
-		if s := w.state(); s.Get(document.KindRoot, next) != nil || s.Past[0].Outcome != document.OutcomeRolledBack {
+		if s := w.state(); s.Authorities.Get(document.KindRoot, next) != nil || s.Past[0].Outcome != document.OutcomeRolledBack {
 			t.Errorf("%+v", s.Past)
 		}
 	})
@@ -113,7 +113,7 @@ func TestCompromisePreemptsAPartialRotation(t *testing.T) {
 		w.runUntil("a", "")
 		last := w.state().Past[0].ToRoot
 		w.expectRoots(last, last, last)
-		if s := w.state(); s.Get(document.KindRoot, old) != nil || s.Get(document.KindRoot, next) != nil {
+		if s := w.state(); s.Authorities.Get(document.KindRoot, old) != nil || s.Authorities.Get(document.KindRoot, next) != nil {
 			t.Errorf("%+v", s.Authorities)
 		}
 	})

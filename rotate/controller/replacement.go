@@ -72,7 +72,7 @@ func (m *Manager) checkRoot(doc *document.Document, p *Replacement) error {
 	// A compromise may also name the predecessor of the rotation in progress; see phases.Start.
 	named := []*document.Authority{root}
 	if s := doc.Of(m.config.Domain); s.Rotation != nil && p.Reason == document.ReasonCompromised {
-		named = append(named, s.Get(document.KindRoot, s.Rotation.FromRoot))
+		named = append(named, s.Authorities.Get(document.KindRoot, s.Rotation.FromRoot))
 	}
 	for _, x := range slices.DeleteFunc(named, func(x *document.Authority) bool { return x == nil }) {
 		if cert, err := x.X509(); err == nil && (p.Root == x.ID || p.Root == pki.Fingerprint(cert)) {

@@ -43,7 +43,7 @@ func (w *world) run(name string) *runningServer {
 		Acknowledge: func(ctx context.Context, doc *document.Document) error {
 			b.Own(func(n *statusrecord.Record) {
 				n.Acknowledged = doc.Version
-				n.Evidence = statusrecord.Evidence{Goal: doc.Domains[td.String()].Goal()}
+				n.Evidence = statusrecord.Evidence{Goal: doc.Domains[td.String()].Succession().Goal()}
 			})
 			return nil
 		},
@@ -124,7 +124,7 @@ func TestServersRotateByThemselves(t *testing.T) {
 			}
 		}
 		synctest.Wait() // for the leader to finish the last step
-		if s := w.state(); len(s.Past) != 1 || s.Past[0].Outcome != document.OutcomeDone || s.Get(document.KindIssuer, first) != nil || s.Generation != 3 {
+		if s := w.state(); len(s.Past) != 1 || s.Past[0].Outcome != document.OutcomeDone || s.Authorities.Get(document.KindIssuer, first) != nil || s.Generation != 3 {
 			t.Errorf("%+v, generation %d", s.Past, s.Generation)
 		}
 		w.checkKeyStore()

@@ -44,7 +44,7 @@ func (m *Manager) start(
 		if err := m.CheckClusters(d, q.Root, q.Migrate, now); err != nil {
 			return err
 		}
-		addsRoot := q.Root != nil && d.State(c.Domain).Get(document.KindRoot, pki.ID(q.Root)) == nil
+		addsRoot := q.Root != nil && d.State(c.Domain).Authorities.Get(document.KindRoot, pki.ID(q.Root)) == nil
 		if err := phases.Start(d, c.Domain, q, now); err != nil {
 			return err
 		}

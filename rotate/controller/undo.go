@@ -66,7 +66,7 @@ func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
 	td := m.config.Domain
 	due := func(d *document.Document) bool {
 		s := d.Of(td)
-		if s == nil || s.Undo == nil || s.Get(document.KindRoot, s.Undo.Root) != nil {
+		if s == nil || s.Undo == nil || s.Authorities.Get(document.KindRoot, s.Undo.Root) != nil {
 			return false
 		}
 		return !now.Before(s.Undo.Until) || m.config.UndoFor <= 0

@@ -232,7 +232,7 @@ func (w *world) acknowledge(names ...string) {
 		}
 		doc := s.k.Document()
 		n := statusrecord.Record{Replica: name, Seen: time.Now(), LogID: s.k.LogID(), Acknowledged: doc.Version}
-		n.Evidence = statusrecord.Evidence{Goal: doc.Domains[td.String()].Goal(), Behind: w.behind, Verifiers: w.programs}
+		n.Evidence = statusrecord.Evidence{Goal: doc.Domains[td.String()].Succession().Goal(), Behind: w.behind, Verifiers: w.programs}
 		n.Evidence.Files = wait.FilesNone
 		w.records[name] = n
 	}

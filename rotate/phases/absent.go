@@ -35,7 +35,7 @@ func AbsentUntil(s *document.DomainState, now time.Time) time.Time {
 		return time.Time{}
 	}
 	start := r.Started
-	from := s.Get(document.KindIssuer, r.FromIssuer)
+	from := s.Authorities.Get(document.KindIssuer, r.FromIssuer)
 	if from != nil && from.Tainted != nil && !from.Tainted.After(now) {
 		start = clock.Later(start, *from.Tainted)
 	}

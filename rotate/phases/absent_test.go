@@ -26,7 +26,7 @@ func reporting(d *document.Document, change func(*statusrecord.Record)) Evidence
 	e := Evidence{LeafTTL: time.Hour}
 	for _, name := range serverNames {
 		n := statusrecord.Record{Replica: name, Acknowledged: d.Version}
-		n.Evidence.Goal = domain(d).Goal()
+		n.Evidence.Goal = domain(d).Succession().Goal()
 		change(&n)
 		e.StatusRecords = append(e.StatusRecords, n)
 	}

@@ -19,8 +19,8 @@ const (
 // successor. Its override may precede the phase; see Request.Force.
 func (v *view) chain() Gate {
 	g := Gate{Name: GateChain}
-	if v.e.Breaks != nil && v.s.Get(document.KindRoot, v.r.ToRoot) != nil && v.goal.Switching {
-		g.Waiting = v.e.Breaks(v.s.SuccessorPath())
+	if v.e.Breaks != nil && v.s.Authorities.Get(document.KindRoot, v.r.ToRoot) != nil && v.goal.Switching {
+		g.Waiting = v.e.Breaks(v.s.Succession().SuccessorPath())
 	}
 	if gap := v.crlGap(); gap != "" {
 		g.Waiting = append(g.Waiting, gap)
@@ -45,7 +45,7 @@ func (v *view) crlGap() string {
 	if v.e.CRLGap == nil || !v.goal.Planned || v.r.Reason == document.ReasonUndo || !UsesFiles(v.d, v.e.StatusRecords) {
 		return ""
 	}
-	if root := v.s.Get(document.KindRoot, v.r.FromRoot); root != nil && root.HasKey() &&
+	if root := v.s.Authorities.Get(document.KindRoot, v.r.FromRoot); root != nil && root.HasKey() &&
 		root.Expired(v.now.Add(rotationLifetimes*v.e.LeafTTL)) {
 		return ""
 	}

@@ -74,10 +74,10 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	// The rotation in progress can give way in three cases: the request names the same new root (takesOver), it only
 	// waits for an issuer from the parent CA and the request replaces the root (yields), or the request takes it back
 	// (reverses).
-	yields := s.Rotation != nil && q.Kind == document.KindRoot && s.AllowsRootRotation()
+	yields := s.Rotation != nil && q.Kind == document.KindRoot && s.Succession().AllowsRootRotation()
 	reverses := s.Rotation != nil && s.Rotation.ID == q.Reverses && s.Rotation.Phase == document.PhaseRetire
 	switch p := d.Prepared(td); {
-	case takesOver && !s.ExternalSuccessor():
+	case takesOver && !s.Succession().ExternalSuccessor():
 		return fmt.Errorf("root %s was generated here, so its key is stored beside the compromised one; use "+
 			"`--new-root generate`, or name an external root", s.Rotation.ToRoot)
 	case takesOver && s.Rotation.HasSigned():
@@ -264,7 +264,7 @@ func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) e
 		return err
 	}
 	restored := d.Imported != nil && r.Started.Before(d.Imported.Time)
-	if restored && r.Phase == document.PhaseDistribute && s.Successor() != nil {
+	if restored && r.Phase == document.PhaseDistribute && s.Succession().Successor() != nil {
 		if err := checkPredecessor(s, now); err != nil {
 			return err
 		}
@@ -280,9 +280,9 @@ func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) e
 func dropSuccessor(s *document.DomainState) {
 	r := s.Rotation
 	switch {
-	case s.Get(document.KindRoot, r.ToRoot) != nil:
+	case s.Authorities.Get(document.KindRoot, r.ToRoot) != nil:
 		s.DropRoot(r.ToRoot)
-	case s.Get(document.KindIssuer, r.ToIssuer) != nil:
+	case s.Authorities.Get(document.KindIssuer, r.ToIssuer) != nil:
 		s.DropIssuer(r.ToIssuer)
 		s.Generation++ // consumers may have received its CRL as part of the current generation
 	}
@@ -315,8 +315,8 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 // checkPredecessor returns an error if the predecessor of the rotation in progress cannot sign.
 func checkPredecessor(s *document.DomainState, now time.Time) error {
 	r := s.Rotation
-	root := s.Get(document.KindRoot, r.FromRoot)
-	issuer := s.Predecessor()
+	root := s.Authorities.Get(document.KindRoot, r.FromRoot)
+	issuer := s.Succession().Predecessor()
 	gone := func(a *document.Authority) bool { return a == nil || a.Expired(now) }
 	switch {
 	case gone(issuer) || (r.Kind == document.KindRoot && gone(root)):
@@ -334,7 +334,7 @@ func checkPredecessor(s *document.DomainState, now time.Time) error {
 func turnBack(d *document.Document, s *document.DomainState, now time.Time) {
 	r := s.Rotation
 	at := now.UTC().Truncate(time.Second)
-	for _, a := range []*document.Authority{s.Get(document.KindRoot, r.ToRoot), s.Successor()} {
+	for _, a := range []*document.Authority{s.Authorities.Get(document.KindRoot, r.ToRoot), s.Succession().Successor()} {
 		if a != nil && a.State == document.StatePrepared { // it has signed for a share, or before a restore
 			a.State = document.StateRetiring
 			a.Retired = &at
@@ -345,9 +345,9 @@ func turnBack(d *document.Document, s *document.DomainState, now time.Time) {
 		r.Migration.From = m.To
 		r.Migration.To = m.From
 	}
-	issuer := s.Predecessor()
-	s.Activate(document.KindRoot, r.FromRoot, now)
-	s.Activate(document.KindIssuer, issuer.ID, now)
+	issuer := s.Succession().Predecessor()
+	s.Authorities.Activate(document.KindRoot, r.FromRoot, now)
+	s.Authorities.Activate(document.KindIssuer, issuer.ID, now)
 	r.FromRoot, r.ToRoot = r.ToRoot, r.FromRoot
 	r.FromIssuer, r.ToIssuer = r.ToIssuer, r.FromIssuer
 	r.Back = !r.Back
@@ -360,13 +360,13 @@ func turnBack(d *document.Document, s *document.DomainState, now time.Time) {
 // checkUntainted returns an error if the root or the issuer is tainted. Abort and Rollback call it, because they leave
 // the predecessor signing (decision D6).
 func checkUntainted(s *document.DomainState, root, issuer string) error {
-	for _, a := range []*document.Authority{s.Get(document.KindRoot, root), s.Get(document.KindIssuer, issuer)} {
+	for _, a := range []*document.Authority{s.Authorities.Get(document.KindRoot, root), s.Authorities.Get(document.KindIssuer, issuer)} {
 		if a != nil && a.Tainted != nil {
 			return fmt.Errorf("%s %s has been tainted since %s and must not sign again; the rotation has to finish",
 				a.Kind, a.ID, text.Time(*a.Tainted))
 		}
 	}
-	if s.EverTainted()[string(document.KindIssuer)+issuer] != nil { // its entry may be gone, but Envoy would accept it
+	if s.Taints().Ever()[string(document.KindIssuer)+issuer] != nil { // its entry may be gone, but Envoy would accept it
 		return fmt.Errorf("issuer %s is tainted, so its root must be removed; the rotation has to finish", issuer)
 	}
 	return nil

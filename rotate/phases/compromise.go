@@ -21,17 +21,17 @@ func giveUpKeys(s *document.DomainState, r *document.Rotation, stolen document.A
 		s.Taint(document.KindRoot, r.FromRoot, now)
 	}
 	s.Taint(document.KindIssuer, r.FromIssuer, now)
-	if root := s.Get(document.KindRoot, r.FromRoot); root != nil && root.HasKey() {
+	if root := s.Authorities.Get(document.KindRoot, r.FromRoot); root != nil && root.HasKey() {
 		for _, a := range s.Authorities { // the stolen one may be retired, or stem from a rotation that was rolled back
 			if a.Kind == document.KindIssuer && a.State == document.StateRetiring && a.RootID() == root.ID {
 				s.Taint(a.Kind, a.ID, now)
 			}
 		}
 	}
-	for _, k := range s.PublishedJWTKeys() {
+	for _, k := range s.JWTKeys.Published() {
 		s.TaintJWTKey(k.ID, now)
 	}
-	s.TaintClusterJWTKeys()
+	s.Downstream.TaintJWTKeys()
 	s.DropRequests(nil)
 }
 
@@ -48,7 +48,7 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 	}
 	defer s.EndRotation(document.OutcomePreempted, now)
 	if !r.HasSigned() {
-		external := s.ExternalSuccessor()
+		external := s.Succession().ExternalSuccessor()
 		dropSuccessor(s)
 		if external { // its key was never here, so the record of this rotation must not taint it
 			r.ToRoot = ""
@@ -63,7 +63,7 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 		}
 		switch {
 		case a.State == document.StatePrepared: // a migration's successor signs in this state
-			s.Retire(a.Kind, a.ID, now)
+			s.Authorities.Retire(a.Kind, a.ID, now)
 		case a.State == document.StateActive && a.Kind == document.KindRoot:
 			s.Become(key, a.DomainOf(s.CurrentDomain(key)))
 		}
@@ -94,7 +94,7 @@ func Retire(d *document.Document, td trust.Domain, actor, because string, now ti
 	if problems := v.successor().Waiting; len(problems) > 0 {
 		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, problems[0])
 	}
-	if s.Get(document.KindIssuer, r.ToIssuer) == nil { // prepare does not wait for an external root's issuer
+	if s.Authorities.Get(document.KindIssuer, r.ToIssuer) == nil { // prepare does not wait for an external root's issuer
 		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, v.awaitedIssuer())
 	}
 	r.Overrides = append(r.Overrides, document.Override{

@@ -20,7 +20,7 @@ func advanceUntil(t *testing.T, d *document.Document, phase document.Phase, succ
 		}
 		e := Evidence{LeafTTL: 24 * time.Hour}
 		for _, name := range serverNames {
-			e.StatusRecords = append(e.StatusRecords, statusrecord.Record{Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()}})
+			e.StatusRecords = append(e.StatusRecords, statusrecord.Record{Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Succession().Goal()}})
 		}
 		d.Version++
 		next, actions := Next(d, td, e, epoch)
@@ -96,7 +96,7 @@ func TestWaitHoldsForASilentReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	advanceUntil(t, s.doc, document.PhaseReissue, addSuccessor)
-	e := Evidence{StatusRecords: []statusrecord.Record{{Replica: "a", Acknowledged: s.doc.Version, Evidence: statusrecord.Evidence{Goal: s.dom().Goal()}}}}
+	e := Evidence{StatusRecords: []statusrecord.Record{{Replica: "a", Acknowledged: s.doc.Version, Evidence: statusrecord.Evidence{Goal: s.dom().Succession().Goal()}}}}
 	if g := newView(s.doc, td, e, at(1)).wait(); g.Passed || g.Until.Sub(epoch) < time.Hour {
 		t.Errorf("%+v", g)
 	}
@@ -112,8 +112,8 @@ func TestPreemptionTaintsAnIssuerStoredAfterTheSuccessor(t *testing.T) {
 	if err := s.begin("root compromised"); err != nil {
 		t.Fatal(err)
 	}
-	if r := s.dom().Rotation; r.FromRoot != "R1" || r.FromIssuer != "I1" || len(s.dom().Tainted()) != 2 {
-		t.Errorf("from root %q and issuer %q; tainted: %v", r.FromRoot, r.FromIssuer, s.dom().Tainted())
+	if r := s.dom().Rotation; r.FromRoot != "R1" || r.FromIssuer != "I1" || len(s.dom().Authorities.Tainted()) != 2 {
+		t.Errorf("from root %q and issuer %q; tainted: %v", r.FromRoot, r.FromIssuer, s.dom().Authorities.Tainted())
 	}
 }
 
@@ -125,7 +125,7 @@ func TestEveryCompromiseTaintsTheJWTKeys(t *testing.T) {
 			advanceUntil(t, s.doc, phase, addSuccessor)
 			s.dom().AddJWTKey(document.JWTKey{ID: "between", State: document.JWTActive})
 			mustDo(s.begin(second))
-			if keys := s.dom().PublishedJWTKeys(); len(keys) > 0 {
+			if keys := s.dom().JWTKeys.Published(); len(keys) > 0 {
 				t.Errorf("%s in phase %s leaves %v", second, phase, keys)
 			}
 		}
@@ -140,7 +140,7 @@ func TestEscalationTaintsTheJWTKeysAgain(t *testing.T) {
 	s.dom().Requested = new(document.RequestedIssuer)
 	v := &view{d: s.doc, key: td, s: s.dom(), r: s.dom().Rotation, now: epoch}
 	mustDo(v.escalate(Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
-	if keys := s.dom().PublishedJWTKeys(); len(keys) > 0 || s.dom().Requested != nil {
+	if keys := s.dom().JWTKeys.Published(); len(keys) > 0 || s.dom().Requested != nil {
 		t.Errorf("JWT keys %v and request %v remain", keys, s.dom().Requested)
 	}
 }

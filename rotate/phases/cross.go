@@ -16,7 +16,9 @@ import (
 // applies if the new root has the old root's key: the old leaves then still verify, so their CRL must stay.
 
 // keepsKey reports whether the successor has the key of the old issuer or of the old root.
-func (v *view) keepsKey() bool { return v.s.KeepsIssuerKey() || v.s.KeepsRootKey() }
+func (v *view) keepsKey() bool {
+	return v.s.Succession().KeepsIssuerKey() || v.s.Succession().KeepsRootKey()
+}
 
 // boundEarlierLeaves sets Rotation.NotBefore to when the last leaf with the old chain expires, if the rotation keeps a
 // key. It is called when activate finishes, so the replicas' announced maximum covers everything that they signed with
@@ -63,7 +65,7 @@ func (v *view) earlierLeaves() Gate {
 			until = clock.Later(until, v.r.Since.Add(v.longestLeaf()+clockSkew))
 		}
 	}
-	if !v.s.KeepsIssuerKey() {
+	if !v.s.Succession().KeepsIssuerKey() {
 		return v.timed(GateWait, until,
 			"the root keeps its key, so the old certificates need their CRL until they have expired at ")
 	}
@@ -76,20 +78,20 @@ func (q Request) checkUncertified(s *document.DomainState, root, issuer *documen
 	switch {
 	case q.Root == nil:
 		return nil
-	case s.CheckUntainted(q.Root) != nil: // checkNewRoot refuses a tainted root
+	case s.Taints().CheckUntainted(q.Root) != nil: // checkNewRoot refuses a tainted root
 		return nil
 	case pki.ID(q.Root) == root.ID && !q.takesOver(s.Rotation): // checkNewRoot refuses the active root too
 		return nil
 	}
 	if q.takesOver(s.Rotation) {
-		root = s.Get(document.KindRoot, s.Rotation.FromRoot)
-		issuer = s.Predecessor()
+		root = s.Authorities.Get(document.KindRoot, s.Rotation.FromRoot)
+		issuer = s.Succession().Predecessor()
 	}
 	switch {
 	case q.Reason != document.ReasonCompromised:
-		return s.CheckUncertified(q.Root)
+		return s.Taints().CheckUncertified(q.Root)
 	case q.Kind == document.KindRoot:
-		return s.CheckUncertified(q.Root, issuer, root)
+		return s.Taints().CheckUncertified(q.Root, issuer, root)
 	}
-	return s.CheckUncertified(q.Root, issuer)
+	return s.Taints().CheckUncertified(q.Root, issuer)
 }

@@ -96,9 +96,9 @@ func RootRemovedBy(s *document.DomainState, e Evidence, now time.Time) time.Time
 // graceStart returns when the current phase's grace period began. In distribute, it starts again when the issuer under
 // an external root arrives.
 func graceStart(s *document.DomainState, now time.Time) time.Time {
-	successor := s.Successor()
+	successor := s.Succession().Successor()
 	arrived := successor != nil && !successor.Created.After(now)
-	if arrived && s.Rotation.Phase == document.PhaseDistribute && s.ExternalSuccessor() {
+	if arrived && s.Rotation.Phase == document.PhaseDistribute && s.Succession().ExternalSuccessor() {
 		return clock.Later(s.Rotation.Since, successor.Created)
 	}
 	return s.Rotation.Since

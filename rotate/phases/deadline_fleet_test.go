@@ -23,7 +23,7 @@ func TestAHierarchyHasOneGracePeriod(t *testing.T) {
 			promised := RootRemovedBy(domain(d), Evidence{ReissueTime: reissue}, epoch)
 			now := epoch
 			spent := map[document.Phase]time.Duration{}
-			for domain(d).Get(document.KindRoot, "R1") != nil && now.Before(at(10)) {
+			for domain(d).Authorities.Get(document.KindRoot, "R1") != nil && now.Before(at(10)) {
 				r := *domain(d).Rotation
 				east := &domain(d).Downstream[0]
 				east.Contact = now
@@ -33,7 +33,7 @@ func TestAHierarchyHasOneGracePeriod(t *testing.T) {
 				e := Evidence{LeafTTL: time.Hour, ReissueTime: reissue}
 				for _, name := range serverNames {
 					e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
-						Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()},
+						Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Succession().Goal()},
 					})
 				}
 				if replicaLags {

@@ -47,7 +47,7 @@ func TestDeadline(t *testing.T) {
 				e := Evidence{LeafTTL: time.Hour, ReissueTime: reissue}
 				for _, name := range serverNames {
 					e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
-						Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()},
+						Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Succession().Goal()},
 					})
 				}
 				c.fault(&e.StatusRecords[0])
@@ -59,7 +59,7 @@ func TestDeadline(t *testing.T) {
 				} else if r := domain(d).Rotation; r != nil && r.Phase == phase {
 					now = now.Add(time.Second)
 				}
-				if removed < 0 && domain(d).Get(document.KindRoot, "R1") == nil {
+				if removed < 0 && domain(d).Authorities.Get(document.KindRoot, "R1") == nil {
 					removed = now.Sub(epoch)
 				}
 			}
@@ -138,7 +138,7 @@ func TestAShortDeadlineLetsAgentsReconnect(t *testing.T) {
 		e := Evidence{LeafTTL: time.Hour}
 		for _, name := range serverNames {
 			e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
-				Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal(), Behind: disconnected},
+				Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Succession().Goal(), Behind: disconnected},
 			})
 		}
 		d.Version++
@@ -174,7 +174,7 @@ func TestRootRemovedByAllowsForALateExternalIssuer(t *testing.T) {
 	}
 	arrival := epoch.Add(time.Hour)
 	state.Rotation.Reason = document.ReasonFiles
-	state.Successor().Created = arrival
+	state.Succession().Successor().Created = arrival
 	if got := RootRemovedBy(state, Evidence{}, arrival).Sub(arrival); got != 3*(DeadlineGrace+stepTime) {
 		t.Errorf("the root is removed %s after the issuer has arrived; want three grace periods", got)
 	}

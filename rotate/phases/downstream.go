@@ -28,8 +28,8 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 	s := d.Of(td)
 	p := &document.Parent{Version: d.Version, Revision: s.Revision(), Active: active.ID, Former: s.Former}
 	p.Readmitted = readmitted(s)
-	p.CrossSigned = slices.Clone(s.AllCrossSigned())
-	for a := range s.OfKind(document.KindRoot) {
+	p.CrossSigned = slices.Clone(s.CrossRecords().All())
+	for a := range s.Authorities.OfKind(document.KindRoot) {
 		cert, err := a.X509()
 		if err != nil {
 			return nil, err
@@ -40,7 +40,7 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 			Signer: signer, SignerExpiry: expiry,
 		})
 	}
-	for _, key := range slices.Sorted(maps.Keys(s.EverTainted())) {
+	for _, key := range slices.Sorted(maps.Keys(s.Taints().Ever())) {
 		if id, is := strings.CutPrefix(key, string(document.KindRoot)); is {
 			p.Tainted = append(p.Tainted, id)
 		}
@@ -76,7 +76,7 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 func (v *view) issuers() Gate {
 	g := Gate{Name: GateIssuers, Waiting: v.unfitIntermediate()}
 	unbounded := len(g.Waiting) > 0
-	for _, root := range v.s.LeavingRoots() {
+	for _, root := range v.s.Succession().LeavingRoots() {
 		for _, x := range document.DownstreamUnder(v.s.DownstreamIssuers, root, v.now.Add(-clockSkew)) {
 			if v.r.Phase == document.PhaseDistribute || v.r.Phase == document.PhaseReissue {
 				g.Until = clock.Later(g.Until, x.Until.Add(clockSkew))
@@ -104,7 +104,7 @@ func (v *view) issuers() Gate {
 			g.Have++
 		}
 		for _, line := range lines {
-			g.Waiting = append(g.Waiting, fmt.Sprintf("cluster %s, %s", v.s.DownstreamName(x), line))
+			g.Waiting = append(g.Waiting, fmt.Sprintf("cluster %s, %s", v.s.Downstream.Name(x), line))
 		}
 		g.responding = g.responding || responding
 		unbounded = unbounded || len(lines) > 0
@@ -143,11 +143,11 @@ func (v *view) downstreamLacks(x *document.DownstreamServer, needed uint64) (lin
 		}
 		until := ClusterAwaitedUntil(x, AbsentUntil(v.s, v.now))
 		return []string{fmt.Sprintf("its server: %s, and counts until %s; if it is gone for good, "+
-			"run `chancery downstream forget %s`", last, text.Time(until), v.s.DownstreamName(x)),
+			"run `chancery downstream forget %s`", last, text.Time(until), v.s.Downstream.Name(x)),
 		}, v.now.Before(v.r.Since.Add(reportTime))
 	}
 	if v.r.Kind == document.KindRoot {
-		lines = Outstanding(x.Report, v.r.ToRoot, v.s.LeavingRoots(), v.r.Phase)
+		lines = Outstanding(x.Report, v.r.ToRoot, v.s.Succession().LeavingRoots(), v.r.Phase)
 	}
 	// A server that has yet to reach the phase is assumed to be working on it.
 	p := x.Report.Progress

@@ -98,8 +98,8 @@ func (w *world) key(s *state, buf []byte) []byte {
 	}
 	k.byte(s.reads, byte(s.age), byte(s.faults), byte(s.commandsLeft), byte(s.outage))
 	k.bool(s.unlucky, s.issuerStolen, s.rootStolen)
-	from := s.dom().Predecessor()
-	to := s.dom().Successor()
+	from := s.dom().Succession().Predecessor()
+	to := s.dom().Succession().Successor()
 	if w.source == "files" && from != nil && !from.HasKey() &&
 		!s.dom().Rotation.HasSigned() {
 		k.time(to.Created, int16(lostKeyWait/time.Minute)-1)

@@ -32,10 +32,10 @@ func (q Request) checkNewRoot(s *document.DomainState, active *document.Authorit
 	if !pki.SelfSigned(root) && pki.SelfSigned(anchor) { // otherwise verifiers already accept an intermediate
 		return fmt.Errorf("the new root %q is not self-signed; name the root at the top of its chain", root.Subject)
 	}
-	if err := s.CheckUntainted(root); err != nil {
+	if err := s.Taints().CheckUntainted(root); err != nil {
 		return fmt.Errorf("the new root: %w", err)
 	}
-	for a := range s.OfKind(document.KindRoot) {
+	for a := range s.Authorities.OfKind(document.KindRoot) {
 		have, err := a.X509()
 		if err != nil {
 			continue
@@ -127,12 +127,12 @@ func (v *view) awaitedIssuer() string {
 
 // predecessorExpires returns why the predecessor cannot sign until the gates of distribute pass, or "".
 func (v *view) predecessorExpires() string {
-	from := v.s.Predecessor()
-	to := v.s.Successor()
+	from := v.s.Succession().Predecessor()
+	to := v.s.Succession().Successor()
 	if v.r.Phase != document.PhaseDistribute || from == nil || to == nil || v.lacksSuccessor() {
 		return ""
 	}
-	if root := v.s.Get(document.KindRoot, v.r.FromRoot); root != nil && root.HasKey() {
+	if root := v.s.Authorities.Get(document.KindRoot, v.r.FromRoot); root != nil && root.HasKey() {
 		return "" // the server renews the predecessor for as long as the gates wait
 	}
 	if why := v.expiresSoon(from); why != "" && !v.sparesPollers() {

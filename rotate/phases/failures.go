@@ -49,7 +49,7 @@ func (v *view) failure() string {
 
 // mustGoOn returns why failures cannot keep the rotation paused, or "".
 func (v *view) mustGoOn() string {
-	from := v.s.Predecessor()
+	from := v.s.Succession().Predecessor()
 	switch {
 	case v.r.Reason == document.ReasonCompromised || !v.r.Deadline.IsZero():
 		return "the old root has to be removed"
@@ -84,7 +84,7 @@ func (v *view) followFailures(s *document.DomainState) []Action {
 	case r.Paused == nil && failure != "" && whyGoOn == "" && r.Phase != document.PhasePrepare:
 		r.Paused = new(v.now.UTC())
 		r.PausedBy = document.ActorFailures + ": " + failure
-		r.Held = r.HasSigned() && !s.KeepsIssuerKey()
+		r.Held = r.HasSigned() && !s.Succession().KeepsIssuerKey()
 		v.extendNotBefore(s)
 		return []Action{v.event("paused in phase %s, because %s", r.Phase, failure)}
 	case pausedForFailure && whyGoOn != "":
@@ -113,7 +113,7 @@ func (v *view) unpause(s *document.DomainState) {
 	if r.Held && (r.Phase == document.PhaseActivate || r.Phase == document.PhaseReissue) {
 		v.beginPhase(r, document.PhaseActivate)
 	}
-	s.EndHold(v.now)
+	s.Succession().EndHold(v.now)
 	r.Paused = nil
 	r.PausedBy = ""
 }

@@ -31,7 +31,7 @@ func (f *fleet) check(before, s *fleetState) string {
 				lacks = "'s agent lacks that root"
 			case s.rootsOf(y.doc)&s.rootsOf(y.applied)&root == 0:
 				lacks = " lacks that root"
-			case i != j && !hasCRL(domain(y.applied).HierarchyCRLs(), x.agent.issuer):
+			case i != j && !hasCRL(domain(y.applied).Hierarchy().CRLs(), x.agent.issuer):
 				lacks = " lacks the issuer's CRL"
 			default:
 				continue
@@ -65,7 +65,7 @@ func (s *fleetState) checkSigner(before *fleetState, i int) string {
 	}
 	if p := d.Parent; p != nil && p.Version >= s.cas[0].doc.Version {
 		for _, a := range d.Authorities {
-			if a.Tainted == nil && s.parent().EverTainted()[string(document.KindRoot)+a.RootID()] != nil {
+			if a.Tainted == nil && s.parent().Taints().Ever()[string(document.KindRoot)+a.RootID()] != nil {
 				return fmt.Sprintf(" has the parent's newest state, and has not tainted %s %s (D6)", a.Kind, a.ID)
 			}
 		}
@@ -114,7 +114,7 @@ var goals = []goal{
 		func(f *fleet, s *fleetState) bool {
 			for i := 0; i < f.size() && s.urgent; i++ {
 				for _, a := range domain(s.cas[i].doc).Authorities {
-					if s.connected(i) && a.Kind == document.KindRoot && s.parent().EverTainted()[string(a.Kind)+a.ID] != nil {
+					if s.connected(i) && a.Kind == document.KindRoot && s.parent().Taints().Ever()[string(a.Kind)+a.ID] != nil {
 						return false
 					}
 				}
@@ -164,7 +164,7 @@ func (k *fleetKey) authorities(d *document.Document) {
 		k.text(s.Undo.Root, s.Undo.Issuer)
 	}
 	if len(s.Past) > 0 {
-		k.text(slices.Sorted(maps.Keys(s.EverTainted()))...)
+		k.text(slices.Sorted(maps.Keys(s.Taints().Ever()))...)
 	}
 	k.byte(2)
 }

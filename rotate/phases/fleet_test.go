@@ -207,7 +207,7 @@ func followMutants() []fleetMutant {
 		{"a cluster that has not activated the new root drops it after a theft", "invariant 5",
 			fleet{script: "rotate; a stolen root", idle: "east"},
 			dropRoots(func(s *document.DomainState, root *document.Authority) bool {
-				return root.Tainted != nil && !s.RootUsedSince(root.ID, time.Time{})
+				return root.Tainted != nil && !s.Succession().RootUsedSince(root.ID, time.Time{})
 			})},
 		{"a cluster keeps the root of a rollback", "no progress", back, fleetRules{follow: func(before, d *document.Document) {
 			if s := domain(d); s.Rotation == nil && domain(before).Rotation == nil {

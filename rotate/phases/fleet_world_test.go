@@ -94,7 +94,7 @@ type fleetState struct {
 func (s *fleetState) parent() *document.DomainState { return domain(s.cas[0].doc) }
 
 func (s *fleetState) record(i int) *document.DownstreamServer {
-	return s.parent().DownstreamOf(caNames[i], "")
+	return s.parent().Downstream.Get(caNames[i], "")
 }
 
 func (s *fleetState) forgotten(i int) bool {
@@ -236,7 +236,7 @@ func newOverrides(before, after *document.DomainState) (all []document.Override)
 // signerOf returns the issuer that a document selects for the agents' identity, or nil.
 func signerOf(d *document.Document) *document.Authority {
 	s := domain(d)
-	if second := s.Second(); second != nil && s.Rotation.Gives(identities[0]) {
+	if second := s.Succession().Second(); second != nil && s.Rotation.Gives(identities[0]) {
 		return second
 	}
 	return (&view{s: s}).active(document.KindIssuer)
@@ -279,7 +279,7 @@ func (f *fleet) renew(s *fleetState, i int) bool {
 }
 
 func (m *member) evidence(now time.Time) Evidence {
-	goal := domain(m.applied).Goal()
+	goal := domain(m.applied).Succession().Goal()
 	a := m.agent
 	n := statusrecord.Record{Replica: "a", Acknowledged: m.applied.Version, Seen: now, Evidence: statusrecord.Evidence{Goal: goal}}
 	if a.issuer != "" && !goal.PinnedOnly && (a.generation < goal.Generation || slices.Contains(goal.Leave, a.issuer)) {
@@ -350,7 +350,7 @@ func (f *fleet) getIssuer(s *fleetState, i int) bool {
 	} else if r != nil && r.ToIssuer == "" {
 		root = r.ToRoot
 	}
-	a := s.parent().Get(document.KindRoot, root)
+	a := s.parent().Authorities.Get(document.KindRoot, root)
 	r := s.parent().Rotation
 	if a == nil || a.Tainted != nil || (a.State != document.StateActive && (r == nil || r.ToRoot != root)) {
 		return false
@@ -372,10 +372,10 @@ func (f *fleet) getIssuer(s *fleetState, i int) bool {
 
 func addRecord(d *document.Document, i int) *document.DownstreamServer {
 	s := domain(d)
-	if s.DownstreamOf(caNames[i], "") == nil {
+	if s.Downstream.Get(caNames[i], "") == nil {
 		s.Downstream = append(s.Downstream, document.DownstreamServer{Cluster: caNames[i], Until: epoch.AddDate(5, 0, 0)})
 	}
-	return s.DownstreamOf(caNames[i], "")
+	return s.Downstream.Get(caNames[i], "")
 }
 
 // ownCRLs stands for the CRL of each of a CA's issuers.
@@ -449,7 +449,7 @@ func (f *fleet) stateOf(s *fleetState, d *document.Document) *document.Parent {
 	return once(f, call{name: "state", doc: d}, func() *document.Parent {
 		p := must(ParentOf(d, td))
 		everywhere := uint64(math.MaxUint64)
-		p.CRLs = mergeCRLs(s.rootsOf(d), ownCRLs(d), domain(d).HierarchyCRLs())
+		p.CRLs = mergeCRLs(s.rootsOf(d), ownCRLs(d), domain(d).Hierarchy().CRLs())
 		for _, x := range domain(d).Downstream {
 			if x.NeedsCRLs(true, epoch) {
 				everywhere = min(everywhere, x.Applied())

@@ -38,9 +38,9 @@ func (v *view) parent() Gate {
 	distributing := v.r.Phase == document.PhaseDistribute
 	const see = "; `chancery rotate status` at the parent shows what it waits for"
 	g := Gate{Name: GateParent}
-	switch to := v.s.Successor(); {
+	switch to := v.s.Succession().Successor(); {
 	case v.r.Phase == document.PhaseReissue:
-		if slices.ContainsFunc(v.s.LeavingRoots(), listed) {
+		if slices.ContainsFunc(v.s.Succession().LeavingRoots(), listed) {
 			g.Waiting = []string{"the parent still trusts the old root" + see}
 		}
 	case !parentSigns && !(parentIsPartial && distributing):
@@ -57,7 +57,7 @@ const undistributed = "other clusters do not have the new issuer's CRL yet"
 
 // parentHasCRL is the gate of a rotation of the issuer, which the parent does not take part in.
 func (v *view) parentHasCRL() Gate {
-	to := v.s.Successor()
+	to := v.s.Succession().Successor()
 	if v.r.Phase != document.PhaseDistribute || to == nil || v.s.Parent.Distributed(to.ID) {
 		return Gate{}
 	}
@@ -205,13 +205,13 @@ func (f *follower) discardOverruledTaints() {
 		return
 	}
 	for _, root := range f.p.Roots {
-		if f.taintedThere(root.ID) || f.s.EverTainted()[string(document.KindRoot)+root.ID] == nil {
+		if f.taintedThere(root.ID) || f.s.Taints().Ever()[string(document.KindRoot)+root.ID] == nil {
 			continue
 		}
 		if r := f.s.Rotation; r != nil && r.FromRoot == root.ID {
 			f.abandon(r)
 		}
-		f.s.DiscardTaint(root.ID)
+		f.s.Taints().Discard(root.ID)
 		f.event("the taint of root %s is discarded, because an overruled key declared it", root.ID)
 	}
 }
@@ -235,7 +235,7 @@ func (f *follower) taint() {
 	isNew := func(id string) bool { return sameParent && !slices.Contains(f.before.Tainted, id) }
 	if slices.ContainsFunc(f.p.Tainted, isNew) {
 		f.s.DropRequests(nil)
-		for _, k := range f.s.PublishedJWTKeys() {
+		for _, k := range f.s.JWTKeys.Published() {
 			f.s.TaintJWTKey(k.ID, f.now)
 			f.event("JWT key %s is tainted", k.ID)
 		}
@@ -250,7 +250,7 @@ func (f *follower) steer() error {
 		return nil
 	}
 	cert, _ := certificateOf(want)
-	if err := f.s.CheckUntainted(cert); err != nil {
+	if err := f.s.Taints().CheckUntainted(cert); err != nil {
 		return fmt.Errorf("the parent's root %s is tainted here, so the parent must replace it, even during a "+
 			"rotation: run `%s` there: %w", want.ID, advice.StolenIssuer, err)
 	}
@@ -288,18 +288,18 @@ func (f *follower) abandon(r *document.Rotation) {
 	// because addSpareRoots would add it again, but this one is tainted.
 	case !r.HasSigned() && f.p.Root(r.ToRoot) != nil && f.taintedThere(r.ToRoot):
 		f.s.DropIssuer(r.ToIssuer)
-		f.s.Retire(document.KindRoot, r.ToRoot, f.now)
+		f.s.Authorities.Retire(document.KindRoot, r.ToRoot, f.now)
 		if m := r.Migration; m != nil {
 			f.addFormer(m.To)
 		}
 	case !r.HasSigned():
 		dropSuccessor(f.s)
 	case r.Phase == document.PhaseIssue:
-		if next := f.s.NextSecond(); next != nil {
+		if next := f.s.Succession().NextSecond(); next != nil {
 			f.s.DropIssuer(next.ID)
 		}
-		f.s.Retire(document.KindRoot, r.ToRoot, f.now)
-		f.s.Retire(document.KindIssuer, r.ToIssuer, f.now)
+		f.s.Authorities.Retire(document.KindRoot, r.ToRoot, f.now)
+		f.s.Authorities.Retire(document.KindIssuer, r.ToIssuer, f.now)
 	case r.Phase == document.PhaseRetire || r.Kind != document.KindRoot || r.ToRoot == f.p.Active:
 		outcome = document.OutcomeDone
 	}
@@ -360,7 +360,7 @@ func (f *follower) start(to *document.ParentRoot) error {
 	}
 	*f.s = *next.Of(f.key)
 	f.s.Parent = f.p // in place of the clone's copy
-	f.s.Get(document.KindRoot, to.ID).SVIDKeyType = to.SVIDKeyType
+	f.s.Authorities.Get(document.KindRoot, to.ID).SVIDKeyType = to.SVIDKeyType
 	f.event("%s starts, to root %s, reason %s", describe(f.s.Rotation), to.ID, q.Reason)
 	return f.keepInStep(f.s.Rotation)
 }
@@ -392,7 +392,7 @@ func (f *follower) keepInStep(r *document.Rotation) error {
 // followCompromise turns a rotation into one for a compromise, if the parent's is one or the old root is tainted here.
 func (f *follower) followCompromise(r *document.Rotation) {
 	theirs := cmp.Or(f.sameRotation(r.ToRoot), new(document.ParentRotation))
-	from := f.s.Get(document.KindRoot, r.FromRoot)
+	from := f.s.Authorities.Get(document.KindRoot, r.FromRoot)
 	taintedHere := from != nil && from.Tainted != nil
 	if theirs.Reason != document.ReasonCompromised && !taintedHere {
 		return
@@ -473,8 +473,8 @@ func (f *follower) addFormer(name string) bool {
 // which other clusters may have leaves. A root that has not signed yet arrives through a rotation.
 func (f *follower) spare(root *document.ParentRoot) bool {
 	cert, _ := certificateOf(root)
-	return f.s.Get(document.KindRoot, root.ID) == nil && root.ID != f.p.Active && f.sameRotation(root.ID) == nil &&
-		!f.taintedThere(root.ID) && f.s.CheckUntainted(cert) == nil
+	return f.s.Authorities.Get(document.KindRoot, root.ID) == nil && root.ID != f.p.Active && f.sameRotation(root.ID) == nil &&
+		!f.taintedThere(root.ID) && f.s.Taints().CheckUntainted(cert) == nil
 }
 
 // addFormerDomains copies the trust domains of the migrations that this CA has missed.
@@ -508,12 +508,12 @@ func (f *follower) addSpareRoots() {
 		if f.d.Add(f.key, document.KindRoot, document.Key{}, nil, cert) != nil {
 			continue
 		}
-		added := f.s.Get(document.KindRoot, root.ID)
+		added := f.s.Authorities.Get(document.KindRoot, root.ID)
 		added.SVIDKeyType = root.SVIDKeyType
 		if !current {
 			added.Domain = root.Domain
 		}
-		f.s.Retire(document.KindRoot, root.ID, f.now)
+		f.s.Authorities.Retire(document.KindRoot, root.ID, f.now)
 		f.event("root %s is trusted for the certificates of other clusters", root.ID)
 	}
 }
@@ -521,7 +521,7 @@ func (f *follower) addSpareRoots() {
 // dropSpareRoots removes the roots that the parent does not list and that no rotation will remove, once this CA's
 // leaves under them have expired.
 func (f *follower) dropSpareRoots(leafTTL time.Duration) {
-	keep := append(f.s.LeavingRoots(), f.activeRoot().ID)
+	keep := append(f.s.Succession().LeavingRoots(), f.activeRoot().ID)
 	if r := f.s.Rotation; r != nil {
 		keep = append(keep, r.ToRoot)
 	}
@@ -530,7 +530,7 @@ func (f *follower) dropSpareRoots(leafTTL time.Duration) {
 		if !unlisted || slices.Contains(keep, a.ID) {
 			continue
 		}
-		if a.Tainted != nil || !f.s.RootUsedSince(a.ID, f.now.Add(-leafTTL-clockSkew)) {
+		if a.Tainted != nil || !f.s.Succession().RootUsedSince(a.ID, f.now.Add(-leafTTL-clockSkew)) {
 			f.s.DropRoot(a.ID)
 			f.event("root %s is removed, because the parent no longer trusts it", a.ID)
 		}

@@ -21,7 +21,7 @@ func (w *twoCAs) stepWithAbsentConsumer() {
 	}
 	w.child.Version++
 	record := statusrecord.Record{Replica: "a", Acknowledged: w.child.Version, Evidence: statusrecord.Evidence{
-		Goal: s.Goal(), Behind: []statusrecord.Behind{{Consumer: 1, Until: w.now.Add(24 * time.Hour)}},
+		Goal: s.Succession().Goal(), Behind: []statusrecord.Behind{{Consumer: 1, Until: w.now.Add(24 * time.Hour)}},
 	}}
 	w.child, _ = Next(w.child, w.td, Evidence{StatusRecords: []statusrecord.Record{record}, LeafTTL: time.Minute}, w.now)
 }
@@ -52,7 +52,7 @@ func TestAClusterUnderARetiredRootSwitchesAtOnce(t *testing.T) {
 			w.stepWithAbsentConsumer()
 		}
 		// The old root stays for the absent consumer's certificate.
-		if s := w.child.Of(w.td); s.Rotation == nil || s.Rotation.Phase != c.want || s.Get(document.KindRoot, old) == nil {
+		if s := w.child.Of(w.td); s.Rotation == nil || s.Rotation.Phase != c.want || s.Authorities.Get(document.KindRoot, old) == nil {
 			t.Errorf("%s: the rotation is %+v, want phase %s", name, s.Rotation, c.want)
 		}
 	}
@@ -70,12 +70,12 @@ func TestEveryCompromiseAtTheParentTaintsAClustersJWTKeys(t *testing.T) {
 			}
 			key := pkitest.Must(document.NewJWTKey(pkitest.New(t, "jwt", nil).Key, w.td, sealer, w.now))
 			w.child.State(w.td).AddJWTKey(key)
-			if w.follow(); w.child.Of(w.td).JWTKey(key.ID).State == document.JWTTainted {
+			if w.follow(); w.child.Of(w.td).JWTKeys.Get(key.ID).State == document.JWTTainted {
 				t.Errorf("with %d steps, a key is tainted before command %s", steps, id)
 			}
 			q := Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "test", ID: id}
 			w.check(Start(w.parent, w.td, q, w.now))
-			if w.follow(); w.child.Of(w.td).JWTKey(key.ID).State != document.JWTTainted {
+			if w.follow(); w.child.Of(w.td).JWTKeys.Get(key.ID).State != document.JWTTainted {
 				t.Errorf("with %d steps, command %s leaves the key", steps, id)
 			}
 		}

@@ -69,11 +69,11 @@ func (w *twoCAs) step(d *document.Document) {
 	case r.ToRoot == "":
 		root := w.newRoot()
 		w.check(d.AddSuccessors(w.td, nil, root, w.newIssuer(pki.ID(root.Certificate))))
-	case r.ToIssuer == "" && w.parent.Of(w.td).Get(document.KindRoot, r.ToRoot) != nil:
+	case r.ToIssuer == "" && w.parent.Of(w.td).Authorities.Get(document.KindRoot, r.ToRoot) != nil:
 		_, err := d.SupplySuccessor(w.td, nil, w.newIssuer(r.ToRoot))
 		w.check(err)
 	default:
-		record := statusrecord.Record{Replica: "a", Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: s.Goal()}}
+		record := statusrecord.Record{Replica: "a", Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: s.Succession().Goal()}}
 		next, actions := Next(d, w.td, Evidence{StatusRecords: []statusrecord.Record{record}, LeafTTL: time.Minute}, w.now)
 		if *d = *next; len(actions) > 0 {
 			w.history = append(w.history, fmt.Sprintf("parent %t: %s", d == w.parent, actions[0].Event))
@@ -100,7 +100,7 @@ func (w *twoCAs) follow() {
 			w.check(fmt.Errorf("%s %s is not tainted", a.Kind, a.ID))
 		}
 	}
-	if issuer := pkitest.Must(w.child.Active(w.td, document.KindIssuer)); s.Get(document.KindRoot, issuer.Root) == nil {
+	if issuer := pkitest.Must(w.child.Active(w.td, document.KindIssuer)); s.Authorities.Get(document.KindRoot, issuer.Root) == nil {
 		w.check(fmt.Errorf("the active issuer's root %s is gone", issuer.Root))
 	}
 }

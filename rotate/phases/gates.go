@@ -118,8 +118,8 @@ func (v *view) overridden(gate string) bool {
 // lacksSuccessor reports whether the successor must still be created or imported before it can be distributed. An
 // external root is distributed before its issuer arrives.
 func (v *view) lacksSuccessor() bool {
-	root := v.r.Kind == document.KindRoot && v.s.Get(document.KindRoot, v.r.ToRoot) == nil
-	return root || (!v.s.ExternalSuccessor() && v.s.Successor() == nil)
+	root := v.r.Kind == document.KindRoot && v.s.Authorities.Get(document.KindRoot, v.r.ToRoot) == nil
+	return root || (!v.s.Succession().ExternalSuccessor() && v.s.Succession().Successor() == nil)
 }
 
 // successor checks that the successor exists, is untainted and, from activate on, is active. The gate appears only when
@@ -129,9 +129,9 @@ func (v *view) successor() Gate {
 	if v.r.Phase == document.PhasePrepare {
 		g.expected = v.promptly()
 	}
-	root := v.s.Get(document.KindRoot, v.r.ToRoot)
-	issuer := v.s.Successor()
-	external := v.s.ExternalSuccessor()
+	root := v.s.Authorities.Get(document.KindRoot, v.r.ToRoot)
+	issuer := v.s.Succession().Successor()
+	external := v.s.Succession().ExternalSuccessor()
 	active := v.r.Phase == document.PhaseActivate || v.r.Phase == document.PhaseReissue
 	tainted := func(a *document.Authority) bool { return a != nil && a.Tainted != nil }
 	inactive := func(a *document.Authority) bool { return a != nil && a.State != document.StateActive }

@@ -23,7 +23,7 @@ func listedSigner(d *document.Document, td trust.Domain, root *document.Authorit
 	x, err := d.ClusterSigner(td, root)
 	var path []*x509.Certificate
 	if err == nil {
-		path, err = d.Of(td).PathToRoot(x)
+		path, err = d.Of(td).Authorities.PathToRoot(x)
 	}
 	if err != nil {
 		return document.NoSigner, time.Time{}
@@ -35,7 +35,7 @@ func listedSigner(d *document.Document, td trust.Domain, root *document.Authorit
 // readmitted returns the roots that an admin has readmitted, and that were not given up again.
 func readmitted(s *document.DomainState) []string {
 	ids := map[string]bool{}
-	tainted := s.EverTainted()
+	tainted := s.Taints().Ever()
 	for i := range s.Past {
 		for _, id := range s.Past[i].Readmitted {
 			if tainted[string(document.KindRoot)+id] == nil {
@@ -48,10 +48,10 @@ func readmitted(s *document.DomainState) []string {
 
 // unfitIntermediate says why the clusters would get no issuers under the new root, for the gate issuers.
 func (v *view) unfitIntermediate() []string {
-	root := v.s.Get(document.KindRoot, v.r.ToRoot)
-	x := v.s.Successor()
+	root := v.s.Authorities.Get(document.KindRoot, v.r.ToRoot)
+	x := v.s.Succession().Successor()
 	distributes := v.r.Kind == document.KindRoot && v.r.Phase == document.PhaseDistribute
-	if !distributes || root == nil || root.HasKey() || x == nil || !v.s.NeedsIntermediate(v.now) {
+	if !distributes || root == nil || root.HasKey() || x == nil || !v.s.Hierarchy().NeedsIntermediate(v.now) {
 		return nil
 	}
 	if err := v.d.CheckIntermediate(v.key, x); err != nil {
@@ -65,10 +65,10 @@ func (v *view) unfitIntermediate() []string {
 // lifts none.
 func (f *follower) readmit() {
 	for _, id := range f.p.Readmitted {
-		barred := f.s.EverTainted()[string(document.KindRoot)+id] != nil
-		replacing := f.s.Get(document.KindRoot, id) != nil || (f.s.Rotation != nil && f.s.Rotation.FromRoot == id)
+		barred := f.s.Taints().Ever()[string(document.KindRoot)+id] != nil
+		replacing := f.s.Authorities.Get(document.KindRoot, id) != nil || (f.s.Rotation != nil && f.s.Rotation.FromRoot == id)
 		if barred && !replacing && !slices.Contains(f.p.Tainted, id) {
-			f.s.DiscardTaint(id)
+			f.s.Taints().Discard(id)
 			f.event("root %s is readmitted", id)
 		}
 	}
@@ -79,7 +79,7 @@ func (f *follower) renewRoots() {
 	var changed []*x509.Certificate
 	for i := range f.p.Roots {
 		cert, _ := certificateOf(&f.p.Roots[i])
-		if a := f.s.Get(document.KindRoot, f.p.Roots[i].ID); a != nil {
+		if a := f.s.Authorities.Get(document.KindRoot, f.p.Roots[i].ID); a != nil {
 			if have, err := a.X509(); err == nil && !have.Equal(cert) {
 				changed = append(changed, cert)
 			}

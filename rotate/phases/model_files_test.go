@@ -35,8 +35,8 @@ func (w *world) mustKeep(s *state, i int) bool {
 	if w.source != "files" || w.rules.neverKeeps {
 		return false
 	}
-	known := domain(s.srv[i].doc).Predecessor()
-	stored := s.dom().Predecessor()
+	known := domain(s.srv[i].doc).Succession().Predecessor()
+	stored := s.dom().Succession().Predecessor()
 	return known != nil && stored != nil && known.ID == stored.ID && !stored.HasKey() && s.has(i, known)
 }
 
@@ -77,7 +77,10 @@ func (w *world) fileSteps(s *state, i int, do func(string, func(*state) bool)) {
 	}
 	if w.mustKeep(s, i) {
 		do(name+" keeps the key", func(n *state) bool {
-			_ = n.change(func(d *document.Document) error { domain(d).Predecessor().Key = []byte("sealed"); return nil })
+			_ = n.change(func(d *document.Document) error {
+				domain(d).Succession().Predecessor().Key = []byte("sealed")
+				return nil
+			})
 			n.srv[i].doc = n.doc
 			return true
 		})
@@ -122,7 +125,7 @@ func (w *world) checkKeys(s *state) string {
 	if time.Duration(s.outage)*time.Minute > lostKeyWait {
 		return fmt.Sprintf("no server has signed for %d minutes, although the successor could", s.outage)
 	}
-	if from := s.dom().Predecessor(); w.source == "files" && from != nil && !s.unlucky && !s.anyoneHas(from) {
+	if from := s.dom().Succession().Predecessor(); w.source == "files" && from != nil && !s.unlucky && !s.anyoneHas(from) {
 		return "the predecessor's key is lost, although no server crashed"
 	}
 	return ""
@@ -133,7 +136,7 @@ func (s *state) checkPolicyOverride(before *state) string {
 	was := before.dom().Rotation
 	is := s.dom().Rotation
 	if was == nil || is == nil || len(is.Overrides) <= len(was.Overrides) ||
-		is.Overrides[len(is.Overrides)-1].Actor != "policy" || !before.anyoneHas(before.dom().Predecessor()) {
+		is.Overrides[len(is.Overrides)-1].Actor != "policy" || !before.anyoneHas(before.dom().Succession().Predecessor()) {
 		return ""
 	}
 	return "invariant 4: the leader skips the gates, although a server has the predecessor's key"

@@ -195,7 +195,7 @@ func (w *world) checkChange(before, s *state) string {
 		if a.DomainOf(d.CurrentDomain(td)).String() != certified(a) {
 			return fmt.Sprintf("%s %s is in the wrong trust domain", a.Kind, a.ID)
 		}
-		if s.stolen(a.ID) && before.dom().Get(a.Kind, a.ID) == nil {
+		if s.stolen(a.ID) && before.dom().Authorities.Get(a.Kind, a.ID) == nil {
 			return fmt.Sprintf("D6: the stolen key %s is trusted again", a.ID)
 		}
 		if d.Rotation == nil && a.Kind == document.KindRoot && a.State != document.StateActive {
@@ -207,7 +207,7 @@ func (w *world) checkChange(before, s *state) string {
 		old := onSide(before.dom(), a.Kind, side(a))
 		activated := a.State == document.StateActive && (old == nil || old.State != document.StateActive)
 		switch {
-		case d.Get(document.KindRoot, a.Root) == nil && a.HasKey():
+		case d.Authorities.Get(document.KindRoot, a.Root) == nil && a.HasKey():
 			return fmt.Sprintf("the key of issuer %s outlives its root", a.ID)
 		case a.ID == oldIssuer && a.Root == targetRoot:
 			return "one key signs for two trust domains"
@@ -220,7 +220,7 @@ func (w *world) checkChange(before, s *state) string {
 			return fmt.Sprintf("D6: the stolen key %s is under the new root", a.ID)
 		case d.Rotation == nil:
 			return fmt.Sprintf("D6: the stolen key %s stays trusted, and nothing is in progress against it", a.ID)
-		case d.Second() != nil:
+		case d.Succession().Second() != nil:
 			return fmt.Sprintf("D6: the stolen key %s keeps a share, although its successor signs", a.ID)
 		}
 		if why := w.checkServed(s, a); why != "" {
@@ -235,7 +235,9 @@ func (w *world) checkServed(s *state, issuer *document.Authority) string {
 	if issuer.Chain == "" || !s.issuerStolen {
 		return ""
 	}
-	served := (*document.DomainState).CrossCertificates
+	served := func(s *document.DomainState, issuer *document.Authority, now time.Time) []*x509.Certificate {
+		return s.CrossSigning().Certificates(issuer, now)
+	}
 	if w.rules.cross != nil {
 		served = w.rules.cross
 	}

@@ -35,8 +35,8 @@ func pauseForFailure(d *document.Document, e Evidence, now time.Time) error {
 // is the predecessor, unless the request shows a leaf of the successor. Only agents name the leaf that they replace.
 func (s *state) signing(d *document.Document, x int) *document.Authority {
 	if r := domain(d).Rotation; r != nil && r.Held {
-		if moved := x < 2 && s.live(x) && s.con[x].leaf == side(domain(d).Successor()); !moved {
-			return domain(d).Predecessor()
+		if moved := x < 2 && s.live(x) && s.con[x].leaf == side(domain(d).Succession().Successor()); !moved {
+			return domain(d).Succession().Predecessor()
 		}
 	}
 	return signing(d, x)

@@ -29,7 +29,7 @@ func (w *world) hasUnfit() bool { return slices.Contains(w.unfit[:], true) }
 
 func (w *world) constrainRoot(d *document.Document) {
 	if w.hasUnfit() {
-		domain(d).Get(document.KindRoot, "R2").Certificate = constrainedRoot()
+		domain(d).Authorities.Get(document.KindRoot, "R2").Certificate = constrainedRoot()
 	}
 }
 

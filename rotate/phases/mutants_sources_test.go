@@ -132,7 +132,7 @@ func externalMutants() []mutant {
 	migration := world{source: "parent", start: []string{"migrate 100 external"}, offers: []string{"an issuer of the new domain", "the old key in a new domain"}, prompt: true}
 	return []mutant{
 		{"external: distribute does not wait for the issuer", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
-			if s := domain(d); s.Rotation.Phase == document.PhaseDistribute && s.Successor() == nil {
+			if s := domain(d); s.Rotation.Phase == document.PhaseDistribute && s.Succession().Successor() == nil {
 				s.Authorities = append(s.Authorities, authority(document.KindIssuer, "I2", newRoot, document.StatePrepared))
 				s.Rotation.ToIssuer = "I2"
 			}
@@ -153,7 +153,7 @@ func externalMutants() []mutant {
 			return err
 		}}, both},
 		{"external: abort leaves the root in the bundle", rules{abort: func(d *document.Document, now time.Time) error {
-			if s := domain(d); s.Successor() == nil {
+			if s := domain(d); s.Succession().Successor() == nil {
 				s.EndRotation(document.OutcomeAborted, now)
 				return nil
 			}
@@ -184,12 +184,12 @@ func externalMutants() []mutant {
 			return err
 		}}, shared},
 		{"migration: the external root joins the old domain", afterStart(func(_, s *document.DomainState, _ Request) {
-			s.Get(document.KindRoot, targetRoot).Domain = ""
+			s.Authorities.Get(document.KindRoot, targetRoot).Domain = ""
 		}), migration},
 		{"migration: the late issuer joins the old domain", rules{supply: func(d *document.Document, issuer *document.Made) error {
 			err := supply(d, issuer)
 			if err == nil {
-				domain(d).Successor().Domain = ""
+				domain(d).Succession().Successor().Domain = ""
 			}
 			return err
 		}}, migration},
@@ -240,12 +240,12 @@ func taintMutants() []mutant {
 			return withoutTaints(d, func() error { return Rollback(d, td, "admin", now) })
 		}}, back},
 		{"late compromise: the tainted issuer keeps its share", afterStart(func(before, s *document.DomainState, _ Request) {
-			if before.Second() != nil {
+			if before.Succession().Second() != nil {
 				s.Rotation.Phase = document.PhaseIssue
 			}
 		}), share},
 		{"late compromise: a generated root is kept without its key", rules{start: func(d *document.Document, td trust.Domain, q Request, now time.Time) error {
-			if root := domain(d).Get(document.KindRoot, newRoot); root != nil {
+			if root := domain(d).Authorities.Get(document.KindRoot, newRoot); root != nil {
 				root.KeyRef = ""
 			}
 			return Start(d, td, q, now)
@@ -260,10 +260,10 @@ func taintMutants() []mutant {
 			return withoutTaints(d, func() error { return supply(d, issuer) })
 		}}, stolen("an issuer", "the old key")},
 		{"compromise: the stolen root's cross-certificate is served", rules{cross: func(_ *document.DomainState, issuer *document.Authority, now time.Time) []*x509.Certificate {
-			return new(document.DomainState).CrossCertificates(issuer, now)
+			return new(document.DomainState).CrossSigning().Certificates(issuer, now)
 		}}, late("root external", "a cross-signed issuer")},
 		{"compromise: the cross-certificate returns once the stolen root is removed", rules{cross: func(s *document.DomainState, issuer *document.Authority, now time.Time) []*x509.Certificate {
-			return (&document.DomainState{Authorities: s.Authorities}).CrossCertificates(issuer, now)
+			return (&document.DomainState{Authorities: s.Authorities}).CrossSigning().Certificates(issuer, now)
 		}}, stolen("a cross-signed issuer")},
 	}
 }
@@ -282,12 +282,12 @@ func fileMutants() []mutant {
 	return []mutant{
 		{"files: the old key is not kept", rules{neverKeeps: true}, replaced},
 		{"files: the kept key outlives its root", rules{output: func(before, d *document.Document, _ time.Time) {
-			if from := domain(before).Predecessor(); from != nil && domain(d).Predecessor() == nil {
+			if from := domain(before).Succession().Predecessor(); from != nil && domain(d).Succession().Predecessor() == nil {
 				domain(d).Authorities = append(domain(d).Authorities, *from)
 			}
 		}}, replaced},
 		{"files: a rollback needs no key", rules{back: func(d *document.Document, now time.Time) error {
-			from := domain(d).Predecessor()
+			from := domain(d).Succession().Predecessor()
 			if from == nil || from.HasKey() {
 				return Rollback(d, td, "admin", now)
 			}

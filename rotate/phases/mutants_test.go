@@ -110,12 +110,12 @@ func mutants() []mutant {
 		{"a silent replica counts as having no lagging consumers (D1)", mutateRecords(func(d *document.Document, n *statusrecord.Record, _, vouches bool, _ time.Time) {
 			if !vouches {
 				n.Acknowledged = math.MaxUint64
-				n.Evidence = statusrecord.Evidence{Goal: domain(d).Goal()}
+				n.Evidence = statusrecord.Evidence{Goal: domain(d).Succession().Goal()}
 			}
 		}), client},
 		{"sets about another phase count (D2)", mutateRecords(func(d *document.Document, n *statusrecord.Record, _, _ bool, _ time.Time) {
 			n.Acknowledged = math.MaxUint64
-			n.Evidence.Goal = domain(d).Goal()
+			n.Evidence.Goal = domain(d).Succession().Goal()
 		}), client},
 		{"a dead replica's announced maximum NotAfter is ignored (D2)", rules{input: func(d *document.Document, e *Evidence, now time.Time) {
 			backdateDeaths(d)
@@ -150,8 +150,8 @@ func mutants() []mutant {
 		{"the successor signs as soon as it is made", rules{output: func(_, d *document.Document, now time.Time) {
 			s := domain(d)
 			if r := s.Rotation; r != nil && r.Phase == document.PhaseDistribute {
-				s.Activate(document.KindRoot, r.ToRoot, now)
-				s.Activate(document.KindIssuer, r.ToIssuer, now)
+				s.Authorities.Activate(document.KindRoot, r.ToRoot, now)
+				s.Authorities.Activate(document.KindIssuer, r.ToIssuer, now)
 				r.Phase = document.PhaseActivate
 				r.Version = d.Version
 			}
@@ -198,8 +198,8 @@ func mutants() []mutant {
 		{"abort when the successor signs already", rules{abort: func(d *document.Document, now time.Time) error {
 			s := domain(d)
 			if r := s.Rotation; r.Phase == document.PhaseReissue {
-				s.Activate(document.KindRoot, r.FromRoot, now)
-				s.Activate(document.KindIssuer, r.FromIssuer, now)
+				s.Authorities.Activate(document.KindRoot, r.FromRoot, now)
+				s.Authorities.Activate(document.KindIssuer, r.FromIssuer, now)
 				s.DropRoot(r.ToRoot)
 				quit(d, now)
 				return nil

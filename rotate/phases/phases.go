@@ -106,7 +106,7 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 	if v.r.Paused != nil {
 		return pick(changed, next, d), nil
 	}
-	if v.r.Phase == document.PhasePrepare && !v.s.ExternalSuccessor() && v.lacksSuccessor() {
+	if v.r.Phase == document.PhasePrepare && !v.s.Succession().ExternalSuccessor() && v.lacksSuccessor() {
 		m := Make{Root: v.r.Kind == document.KindRoot}
 		if root := v.active(document.KindRoot); !m.Root && root != nil {
 			m.Under = root.ID
@@ -172,7 +172,7 @@ func newView(d *document.Document, td trust.Domain, e Evidence, now time.Time) *
 		return nil
 	}
 	key, _ := d.LineageKey(td)
-	return &view{key, d, s, s.Rotation, e, s.Goal(), now}
+	return &view{key, d, s, s.Rotation, e, s.Succession().Goal(), now}
 }
 
 func (v *view) event(format string, args ...any) Action {
@@ -272,7 +272,7 @@ func (v *view) nextPhase(next *document.Document, s *document.DomainState) Actio
 func (v *view) retire(s *document.DomainState) {
 	r := s.Rotation
 	v.keepForUndo(s)
-	for _, id := range s.LeavingRoots() {
+	for _, id := range s.Succession().LeavingRoots() {
 		s.DropRoot(id)
 	}
 	if m := r.Migration; m != nil && !r.Back {
@@ -290,9 +290,9 @@ func (v *view) retire(s *document.DomainState) {
 func (v *view) activate(s *document.DomainState) Action {
 	r := s.Rotation
 	if r.Kind == document.KindRoot {
-		s.Activate(document.KindRoot, r.ToRoot, v.now)
+		s.Authorities.Activate(document.KindRoot, r.ToRoot, v.now)
 	}
-	s.Activate(document.KindIssuer, r.ToIssuer, v.now)
+	s.Authorities.Activate(document.KindIssuer, r.ToIssuer, v.now)
 	v.beginPhase(r, document.PhaseActivate)
 	return v.event("all consumers trust the successor; issuer %s now signs", r.ToIssuer)
 }

@@ -172,7 +172,7 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	acknowledge := func() {
 		e.StatusRecords = nil
 		for _, n := range serverNames {
-			e.StatusRecords = append(e.StatusRecords, statusrecord.Record{Replica: n, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()}})
+			e.StatusRecords = append(e.StatusRecords, statusrecord.Record{Replica: n, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Succession().Goal()}})
 		}
 	}
 	step(document.PhasePrepare, GateSuccessor)
@@ -202,7 +202,7 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	step(document.PhaseRetire, "replicas consumers")
 	acknowledge()
 	step("none", "")
-	if s := domain(d); s.Get(document.KindRoot, "R1") != nil || s.Get(document.KindIssuer, "I1") != nil || len(s.Past) != 1 || s.Past[0].Outcome != document.OutcomeDone {
+	if s := domain(d); s.Authorities.Get(document.KindRoot, "R1") != nil || s.Authorities.Get(document.KindIssuer, "I1") != nil || len(s.Past) != 1 || s.Past[0].Outcome != document.OutcomeDone {
 		t.Errorf("%+v", s)
 	}
 }

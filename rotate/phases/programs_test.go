@@ -25,7 +25,7 @@ func complete(d *document.Document) Evidence {
 	e := Evidence{LeafTTL: time.Hour}
 	for _, name := range serverNames {
 		e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
-			Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()},
+			Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Succession().Goal()},
 		})
 	}
 	return e
@@ -120,7 +120,7 @@ func TestWhatEndsAnUndo(t *testing.T) {
 			mustDo(Start(d, td, Request{
 				Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "admin", ID: "2",
 			}, epoch))
-			if domain(d).EverTainted()["rootR1"] == nil {
+			if domain(d).Taints().Ever()["rootR1"] == nil {
 				t.Error("a backup could bring the kept root back")
 			}
 		},

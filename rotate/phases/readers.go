@@ -125,7 +125,7 @@ func (v *view) polling() time.Duration {
 	case v.r.Phase != document.PhaseDistribute:
 		return v.e.Polling
 	}
-	return PollingBefore(v.s, v.e.Polling, cmp.Or(v.r.Spread, v.now), v.s.Predecessor(), v.s.Successor())
+	return PollingBefore(v.s, v.e.Polling, cmp.Or(v.r.Spread, v.now), v.s.Succession().Predecessor(), v.s.Succession().Successor())
 }
 
 // PollingBefore shortens a wait for polling programs, so that it ends well before the issuers or their roots expire. An
@@ -146,7 +146,7 @@ func chainExpiry(s *document.DomainState, issuer *document.Authority) (expiry ti
 	if issuer == nil {
 		return expiry
 	}
-	for _, a := range []*document.Authority{issuer, s.Get(document.KindRoot, issuer.RootID())} {
+	for _, a := range []*document.Authority{issuer, s.Authorities.Get(document.KindRoot, issuer.RootID())} {
 		if a == nil {
 			continue
 		}
@@ -167,7 +167,7 @@ func chainExpiry(s *document.DomainState, issuer *document.Authority) (expiry ti
 // do for half of the time that it had left when the successor arrived.
 func (v *view) sparesPollers() bool {
 	start := graceStart(v.s, v.now)
-	return v.polling() > 0 && v.now.Sub(start) < chainExpiry(v.s, v.s.Predecessor()).Sub(start)/2
+	return v.polling() > 0 && v.now.Sub(start) < chainExpiry(v.s, v.s.Succession().Predecessor()).Sub(start)/2
 }
 
 // followsFiles reports whether the phase's wait starts only when the last files whose use nothing confirms are written.

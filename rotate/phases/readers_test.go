@@ -55,7 +55,7 @@ func (r *inPhase) step(minute int16, a, b string, lags bool) Gate {
 	for i, files := range []string{a, b} {
 		e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
 			Replica: serverNames[i], Acknowledged: r.doc.Version,
-			Evidence: statusrecord.Evidence{Goal: domain(r.doc).Goal(), Files: files},
+			Evidence: statusrecord.Evidence{Goal: domain(r.doc).Succession().Goal(), Files: files},
 		})
 	}
 	if lags {
@@ -199,9 +199,9 @@ func (r *inPhase) expiringIn(minute int16) {
 		spec.NotBefore = at(0).AddDate(-1, 0, 0)
 		spec.NotAfter = at(minute)
 	}).Cert
-	s.Predecessor().Certificate = string(trust.EncodeCertificates(cert))
-	s.Predecessor().Created = cert.NotBefore
-	root := s.Get(document.KindRoot, s.Rotation.FromRoot)
+	s.Succession().Predecessor().Certificate = string(trust.EncodeCertificates(cert))
+	s.Succession().Predecessor().Created = cert.NotBefore
+	root := s.Authorities.Get(document.KindRoot, s.Rotation.FromRoot)
 	root.Key = nil
 	root.KeyRef = ""
 	r.waits.LeafTTL = 24 * time.Hour

@@ -28,7 +28,7 @@ func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 	if s == nil {
 		return out
 	}
-	for a := range s.OfKind(document.KindRoot) {
+	for a := range s.Authorities.OfKind(document.KindRoot) {
 		out.Roots = append(out.Roots, a.ID)
 	}
 	if issuer, err := d.Active(td, document.KindIssuer); err == nil {

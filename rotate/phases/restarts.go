@@ -68,7 +68,7 @@ func (v *view) restarts() Gate {
 // roots, and crosses is the result of crossesToOldRoot.
 func (v *view) rootsProblem(h Holder, removed map[string]bool, crosses bool) string {
 	earlier := func(id string) bool { return removed[id] && id != v.r.FromRoot }
-	mayHaveEarlier := h.Stale && h.Started.Before(v.s.RequiredSince(v.r.FromRoot))
+	mayHaveEarlier := h.Stale && h.Started.Before(v.s.CrossSigning().RequiredSince(v.r.FromRoot))
 	switch crossed := crosses && !h.ConfigMap; {
 	case crossed && (mayHaveEarlier || slices.ContainsFunc(h.Roots, earlier)):
 		return "still trusts a root from before the previous rotation"
@@ -86,7 +86,7 @@ func (v *view) rootsProblem(h Holder, removed map[string]bool, crosses bool) str
 // crossesToOldRoot reports whether the SVIDs under the new root verify under the old one. A parent's cross-certificate
 // does not count, because the parent can stop it without knowing of the proxies here.
 func (v *view) crossesToOldRoot() bool {
-	c := v.s.NextCross(v.now)
+	c := v.s.CrossSigning().Next(v.now)
 	return c != nil && !c.Stopped && c.Signer == v.r.FromRoot && slices.Contains(v.s.CrossSigned, *c)
 }
 

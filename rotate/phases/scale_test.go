@@ -26,7 +26,7 @@ func largeRotation(t testing.TB) (*document.Document, Evidence, time.Time) {
 	now := epoch.Add(time.Hour)
 	e := Evidence{LeafTTL: time.Hour}
 	for _, l := range s.doc.Live() {
-		n := statusrecord.Record{Replica: l.Replica, Acknowledged: s.doc.Version, Evidence: statusrecord.Evidence{Goal: s.doc.Domains[td.String()].Goal(), Total: 10_000}}
+		n := statusrecord.Record{Replica: l.Replica, Acknowledged: s.doc.Version, Evidence: statusrecord.Evidence{Goal: s.doc.Domains[td.String()].Succession().Goal(), Total: 10_000}}
 		for i := range 10_000 {
 			n.Evidence.Behind = append(n.Evidence.Behind, statusrecord.Behind{Consumer: uint64(i), Until: now.Add(time.Hour + time.Duration((i+5000)%10_000)*time.Second)})
 		}

@@ -92,7 +92,7 @@ func Commit(d *document.Document, td trust.Domain) error {
 	switch {
 	case s == nil || s.Undo == nil:
 		return errors.New("no old root is kept, so there is nothing to delete")
-	case s.Get(document.KindRoot, s.Undo.Root) != nil:
+	case s.Authorities.Get(document.KindRoot, s.Undo.Root) != nil:
 		return fmt.Errorf("rotation %s is returning to root %s; abort it or roll it back first",
 			s.Rotation.ID, s.Undo.Root)
 	}

@@ -60,7 +60,7 @@ func IssuerNeeds(s *document.DomainState, issuer *document.Authority) verifiers.
 	if issuer == nil {
 		return 0
 	}
-	return ChainNeeds(s.Get(document.KindRoot, issuer.RootID()), issuer)
+	return ChainNeeds(s.Authorities.Get(document.KindRoot, issuer.RootID()), issuer)
 }
 
 // Added returns the features that the current rotation introduces, apart from those that every verifier accepts.
@@ -71,7 +71,7 @@ func Added(s *document.DomainState) verifiers.Features {
 // addedAfterPath returns verifiers.CrossCertificate if the successor's SVIDs carry this CA's cross-certificate, or did
 // so within crossStopTime.
 func addedAfterPath(s *document.DomainState, now time.Time) verifiers.Features {
-	c := s.NextCross(now)
+	c := s.CrossSigning().Next(now)
 	if c == nil || s.Rotation.Back {
 		return 0
 	}
@@ -90,14 +90,14 @@ func addedToPath(s *document.DomainState) verifiers.Features {
 	if r == nil || r.Back { // the consumers have worked with the predecessor
 		return 0
 	}
-	to := IssuerNeeds(s, s.Successor())
+	to := IssuerNeeds(s, s.Succession().Successor())
 	if to == 0 {
-		to = ChainNeeds(s.Get(document.KindRoot, r.ToRoot), nil)
+		to = ChainNeeds(s.Authorities.Get(document.KindRoot, r.ToRoot), nil)
 	}
 	if to &^= verifiers.Universal; to == 0 {
 		return 0
 	}
-	return to &^ IssuerNeeds(s, s.Predecessor())
+	return to &^ IssuerNeeds(s, s.Succession().Predecessor())
 }
 
 // Doubt is a compatibility risk: consumers that reject some certificate features, or are not known to accept them.
@@ -304,7 +304,7 @@ func (v *view) verifiers() Gate {
 // crossRemedy says how the wait for a consumer that rejects the cross-certificate ends.
 func (v *view) crossRemedy() wait.Wait {
 	w := wait.Wait{Who: "the cross-certificate"}
-	if c := v.s.NextCross(v.now); c.Stopped {
+	if c := v.s.CrossSigning().Next(v.now); c.Stopped {
 		w.Expected = c.Changed.Add(crossStopTime)
 		w.Why = w.Who + ": is stopped, and agents have until " + text.Time(w.Expected) + " to replace their SVIDs"
 		return w

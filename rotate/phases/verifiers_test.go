@@ -31,8 +31,8 @@ func startChange(t *testing.T, what string, from, to ca.KeyType) *algorithmChang
 		t.Fatal(err)
 	}
 	advanceUntil(t, s.doc, document.PhaseDistribute, addSuccessor)
-	s.dom().Get(document.KindRoot, "R1").Certificate = rootPEM(t, from)
-	s.dom().Get(document.KindRoot, "R2").Certificate = rootPEM(t, to)
+	s.dom().Authorities.Get(document.KindRoot, "R1").Certificate = rootPEM(t, from)
+	s.dom().Authorities.Get(document.KindRoot, "R2").Certificate = rootPEM(t, to)
 	return &algorithmChange{d: s.doc, now: epoch}
 }
 
@@ -40,7 +40,7 @@ func (c *algorithmChange) evidence() Evidence {
 	e := Evidence{LeafTTL: time.Hour}
 	for _, name := range serverNames {
 		e.StatusRecords = append(e.StatusRecords, statusrecord.Record{Replica: name, Seen: c.now, Acknowledged: c.d.Version, Evidence: statusrecord.Evidence{
-			Goal: domain(c.d).Goal(), MaxNotAfter: at(60), Verifiers: []statusrecord.VerifierCount{{Verifier: "go/1.27", Count: 1}},
+			Goal: domain(c.d).Succession().Goal(), MaxNotAfter: at(60), Verifiers: []statusrecord.VerifierCount{{Verifier: "go/1.27", Count: 1}},
 		}})
 	}
 	b := &e.StatusRecords[1]
@@ -138,8 +138,8 @@ func TestVerifiersGateCoversTheIssuer(t *testing.T) {
 	}
 	advanceUntil(t, s.doc, document.PhaseDistribute, addSuccessor)
 	root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.Key = must(ca.GenerateKey(ca.RSA)) })
-	s.dom().Get(document.KindRoot, "R1").Certificate = pkitest.PEM(root)
-	s.dom().Get(document.KindIssuer, "I2").Certificate = pkitest.PEM(pkitest.New(t, "issuer", root, func(s *pkitest.Spec) {
+	s.dom().Authorities.Get(document.KindRoot, "R1").Certificate = pkitest.PEM(root)
+	s.dom().Authorities.Get(document.KindIssuer, "I2").Certificate = pkitest.PEM(pkitest.New(t, "issuer", root, func(s *pkitest.Spec) {
 		s.SignatureAlgorithm = x509.SHA256WithRSAPSS
 	}))
 	c := &algorithmChange{d: s.doc, now: epoch, programs: []string{"envoy/1.36", "linkerd"}}

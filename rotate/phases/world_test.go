@@ -214,7 +214,7 @@ func accepts(d *document.Document) (bits uint8) {
 	for i := range issuerIDs {
 		s := domain(d)
 		if a := onSide(s, document.KindIssuer, int8(i)); a != nil {
-			if r := s.Get(document.KindRoot, a.Root); r != nil && r.DomainOf(s.CurrentDomain(td)).String() == certified(a) {
+			if r := s.Authorities.Get(document.KindRoot, a.Root); r != nil && r.DomainOf(s.CurrentDomain(td)).String() == certified(a) {
 				// A root is valid only for its own domain.
 				bits |= 1 << i
 			}
@@ -226,7 +226,7 @@ func accepts(d *document.Document) (bits uint8) {
 // published returns the issuers that a reader of a document's roots accepts. It needs no CRL, so an external root is
 // enough.
 func published(d *document.Document) uint8 {
-	if domain(d).Get(document.KindRoot, newRoot) != nil {
+	if domain(d).Authorities.Get(document.KindRoot, newRoot) != nil {
 		return accepts(d) | 2
 	}
 	return accepts(d)
@@ -234,7 +234,7 @@ func published(d *document.Document) uint8 {
 
 // signing returns the issuer that a document selects for a consumer, or nil.
 func signing(d *document.Document, x int) *document.Authority {
-	if second := domain(d).Second(); second != nil && domain(d).Rotation.Gives(identities[x]) {
+	if second := domain(d).Succession().Second(); second != nil && domain(d).Rotation.Gives(identities[x]) {
 		return second
 	}
 	for i := range int8(len(issuerIDs)) {
@@ -260,7 +260,7 @@ func (s *state) dead(i int) bool { return s.doc.Logs[i].DeclaredDead != nil }
 // writeRecord writes a server's status record. Its maximum NotAfter is one minute beyond a new leaf's expiry.
 func (w *world) writeRecord(s *state, i int) {
 	v := &s.srv[i]
-	goal := domain(v.doc).Goal()
+	goal := domain(v.doc).Succession().Goal()
 	n := &statusrecord.Record{Replica: serverNames[i], Acknowledged: v.doc.Version}
 	n.Evidence = statusrecord.Evidence{Goal: goal, MaxNotAfter: at(s.now + w.leafLifetime() + 1)}
 	other := s.records[1-i]
@@ -332,7 +332,7 @@ func (s *state) receiveLeaf(x, i int, until int16) bool {
 		}
 		other := s.records[1-i]
 		e.seen = 0
-		if other != nil && other.Acknowledged >= version(v.doc) && other.Evidence.Goal.Equal(domain(v.doc).Goal()) &&
+		if other != nil && other.Acknowledged >= version(v.doc) && other.Evidence.Goal.Equal(domain(v.doc).Succession().Goal()) &&
 			slices.ContainsFunc(other.Evidence.Behind, func(b statusrecord.Behind) bool { return b.Consumer == hash(x, 0) }) {
 			e.seen = version(v.doc)
 		}
@@ -402,7 +402,7 @@ func (s *state) change(f func(d *document.Document) error) error {
 	s.doc = next
 	for i := range domain(next).Authorities {
 		a := &domain(next).Authorities[i]
-		if old := domain(before).Get(a.Kind, a.ID); a.Tainted != nil && a.State == document.StateActive && (old == nil || old.State != document.StateActive) {
+		if old := domain(before).Authorities.Get(a.Kind, a.ID); a.Tainted != nil && a.State == document.StateActive && (old == nil || old.State != document.StateActive) {
 			s.violation = fmt.Sprintf("D6: tainted %s %s became active", a.Kind, a.ID)
 		}
 	}

@@ -29,7 +29,7 @@ const seeCRLs = " (docs/operate/rotation.md#what-a-new-root-may-break)"
 // issuer.
 func foreignCAs(s *document.DomainState, path []*x509.Certificate, hasIssuer bool) (cas []*x509.Certificate) {
 	for i, c := range path {
-		root := s.Get(document.KindRoot, pki.ID(c))
+		root := s.Authorities.Get(document.KindRoot, pki.ID(c))
 		hasKey := (i == 0 && hasIssuer) || (root != nil && root.HasKey())
 		if !hasKey || !pki.Allows(c, x509.KeyUsageCRLSign) {
 			cas = append(cas, c)
@@ -45,7 +45,7 @@ func (pl *Planner) presentGap(doc *document.Document, now time.Time) (gap string
 	if err != nil {
 		return "", true
 	}
-	path, _ := s.PathToRoot(issuer) // a chain that does not parse fails when the issuer is opened
+	path, _ := s.Authorities.PathToRoot(issuer) // a chain that does not parse fails when the issuer is opened
 	cas := foreignCAs(s, path, true)
 	if len(cas) == 0 {
 		return "", true
@@ -67,7 +67,7 @@ func (pl *Planner) openedGap(doc *document.Document, path []*x509.Certificate, h
 		return ""
 	}
 	root := path[len(path)-1]
-	gap := pki.CRLGap(cas, pl.config.FileCRLs.Under(root, s.Get(document.KindRoot, pki.ID(root)) == nil), now)
+	gap := pki.CRLGap(cas, pl.config.FileCRLs.Under(root, s.Authorities.Get(document.KindRoot, pki.ID(root)) == nil), now)
 	switch {
 	case gap == "":
 		return ""
@@ -86,17 +86,17 @@ func (pl *Planner) gapUnderRoot(doc *document.Document, root *x509.Certificate) 
 
 // gapUnderIssuer is openedGap for an issuer in the document.
 func (pl *Planner) gapUnderIssuer(doc *document.Document, issuer *document.Authority) string {
-	path, _ := doc.Of(pl.config.Domain).PathToRoot(issuer)
+	path, _ := doc.Of(pl.config.Domain).Authorities.PathToRoot(issuer)
 	return pl.openedGap(doc, path, true)
 }
 
 // successorGap implements phases.Evidence.CRLGap.
 func (pl *Planner) successorGap(s *document.DomainState) string {
 	doc := pl.config.Authority.Document()
-	if issuer := s.Successor(); issuer != nil {
+	if issuer := s.Succession().Successor(); issuer != nil {
 		return pl.gapUnderIssuer(doc, issuer)
 	}
-	if path := s.SuccessorPath(); len(path) > 0 {
+	if path := s.Succession().SuccessorPath(); len(path) > 0 {
 		return pl.gapUnderRoot(doc, path[0])
 	}
 	return ""

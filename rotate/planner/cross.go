@@ -19,10 +19,10 @@ func (pl *Planner) ActiveCross(doc *document.Document, now time.Time) *document.
 		return nil
 	}
 	s := doc.Of(pl.config.Domain)
-	if second := s.Second(); second != nil && s.Servable(second.RootID(), now) != nil {
-		return s.Servable(second.RootID(), now) // the new root signs for a share
+	if second := s.Succession().Second(); second != nil && s.CrossSigning().Servable(second.RootID(), now) != nil {
+		return s.CrossSigning().Servable(second.RootID(), now) // the new root signs for a share
 	}
-	return s.Servable(root.ID, now)
+	return s.CrossSigning().Servable(root.ID, now)
 }
 
 // CrossRecords returns the records of the cross-certificates that SVIDs can carry. A root rotation may have two: first
@@ -31,7 +31,7 @@ func (pl *Planner) CrossRecords(doc *document.Document, now time.Time) []*docume
 	s := doc.Of(pl.config.Domain)
 	all := []*document.CrossSigned{pl.ActiveCross(doc, now)}
 	if r := s.Rotation; r != nil && r.Kind == document.KindRoot {
-		all = []*document.CrossSigned{s.NextCross(now), s.Servable(r.FromRoot, now)}
+		all = []*document.CrossSigned{s.CrossSigning().Next(now), s.CrossSigning().Servable(r.FromRoot, now)}
 	}
 	return slices.DeleteFunc(all, func(c *document.CrossSigned) bool { return c == nil })
 }

@@ -27,7 +27,7 @@ func (pl *Planner) rootUse(doc *document.Document, now time.Time) statusrecord.R
 	isStale := func(f document.ReportedFinding) bool { return isSuspected(f) && f.Subject != syncwire.UnreadSubject }
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
-		switch programs := "programs in cluster " + s.DownstreamName(x); {
+		switch programs := "programs in cluster " + s.Downstream.Name(x); {
 		// A cluster that has expired or never reported adds nothing.
 		case !x.Counts(now) || x.Report == nil:
 		case slices.ContainsFunc(x.Report.Findings, isStale):
@@ -100,9 +100,9 @@ func (pl *Planner) crossBreaks(q Request) []string {
 // that may not be tainted yet.
 func (pl *Planner) trustsThief(doc *document.Document, stolen string, now time.Time) string {
 	s := doc.Of(pl.config.Domain)
-	tainted := s.EverTainted()
+	tainted := s.Taints().Ever()
 	var signers []string
-	for _, c := range slices.Backward(s.AllCrossSigned()) {
+	for _, c := range slices.Backward(s.CrossRecords().All()) {
 		// The records are visited from the newest, so a chain of cross-certificates is followed back to its first
 		// signer.
 		if c.Root == stolen || slices.Contains(signers, c.Root) || tainted[string(document.KindRoot)+c.Root] != nil {

@@ -32,7 +32,7 @@ func (pl *Planner) oldRootPods(s *document.DomainState, c *document.CrossSigned,
 		return "possibly any, because they cannot be listed: " + err.Error(), false
 	}
 	var pods []string
-	since := s.RequiredSince(c.Root)
+	since := s.CrossSigning().RequiredSince(c.Root)
 	for _, h := range holders {
 		hasNew := slices.Contains(h.Roots, c.Root)
 		trusts := slices.Contains(h.Roots, c.Signer) && !(lacking && hasNew)
@@ -52,7 +52,7 @@ func (pl *Planner) sparedPods(s *document.DomainState, c *document.CrossSigned) 
 	if c == nil || c.Stopped {
 		return ""
 	}
-	pods, _ := pl.oldRootPods(s, c, s.Get(document.KindRoot, c.Signer) != nil)
+	pods, _ := pl.oldRootPods(s, c, s.Authorities.Get(document.KindRoot, c.Signer) != nil)
 	return pods
 }
 
@@ -105,7 +105,7 @@ func (pl *Planner) restartWaits(doc *document.Document, q Request, now time.Time
 	canCross := pl.checkCrossSign(doc, q) == nil
 	crosses := pl.willServeCross(doc, q)
 	if r := s.Rotation; r != nil && r.Phase != document.PhasePrepare && r.Reason == q.Reason {
-		c := s.NextCross(now)
+		c := s.CrossSigning().Next(now)
 		canCross = c != nil && c.Signer == r.FromRoot
 		crosses = canCross && !c.Stopped
 	}

@@ -67,7 +67,7 @@ func (pl *Planner) servesSuppliedCross(doc *document.Document, now time.Time) bo
 	s := doc.Of(pl.config.Domain)
 	var staying []*x509.Certificate
 	for _, a := range s.Authorities {
-		if a.Kind != document.KindRoot || slices.Contains(s.LeavingRoots(), a.ID) {
+		if a.Kind != document.KindRoot || slices.Contains(s.Succession().LeavingRoots(), a.ID) {
 			continue
 		}
 		if root, err := a.X509(); err == nil {
@@ -75,11 +75,11 @@ func (pl *Planner) servesSuppliedCross(doc *document.Document, now time.Time) bo
 		}
 	}
 	active, _ := doc.Active(pl.config.Domain, document.KindIssuer)
-	for _, issuer := range []*document.Authority{active, s.Successor(), doc.Prepared(pl.config.Domain)} {
+	for _, issuer := range []*document.Authority{active, s.Succession().Successor(), doc.Prepared(pl.config.Domain)} {
 		if issuer == nil {
 			continue
 		}
-		cross := s.CrossCertificates(issuer, now)
+		cross := s.CrossSigning().Certificates(issuer, now)
 		signedLast := func(root *x509.Certificate) bool { return pki.Issued(root, cross[len(cross)-1]) }
 		if len(cross) > 0 && !slices.ContainsFunc(staying, signedLast) {
 			return true

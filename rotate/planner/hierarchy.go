@@ -43,11 +43,11 @@ func downstreamWaits(s *document.DomainState, absentUntil, now time.Time) (f for
 		if now.Sub(x.Contact) > document.SilentAfter && len(f) < maxNamed {
 			until := phases.ClusterAwaitedUntil(x, absentUntil)
 			w := f.add(document.PhaseDistribute, phases.GateIssuers, "cluster %s is silent; gate issuers waits for it until %s",
-				s.DownstreamName(x), text.Time(until))
-			w.Who = "cluster " + s.DownstreamName(x)
+				s.Downstream.Name(x), text.Time(until))
+			w.Who = "cluster " + s.Downstream.Name(x)
 			w.Until = until
 			w.Remedy = "start its servers, or let them reach this CA"
-			w.Risk("chancery downstream forget "+s.DownstreamName(x), "its workloads may lose their connections")
+			w.Risk("chancery downstream forget "+s.Downstream.Name(x), "its workloads may lose their connections")
 		}
 	}
 	if following > 0 {
@@ -59,7 +59,7 @@ func downstreamWaits(s *document.DomainState, absentUntil, now time.Time) (f for
 
 // hasClusters reports whether a rotation to a root, which is nil if it is generated, needs an intermediate.
 func (pl *Planner) hasClusters(doc *document.Document, root *x509.Certificate, now time.Time) bool {
-	return root != nil && doc.Of(pl.config.Domain).NeedsIntermediate(now)
+	return root != nil && doc.Of(pl.config.Domain).Hierarchy().NeedsIntermediate(now)
 }
 
 // CheckClusters refuses a new root under which the downstream clusters would get no issuers. root is nil if it is
@@ -93,7 +93,7 @@ func (pl *Planner) CheckUndone(doc *document.Document, now time.Time) error {
 	if state.Rotation == nil {
 		return nil
 	}
-	root := state.Get(document.KindRoot, state.Rotation.ToRoot)
+	root := state.Authorities.Get(document.KindRoot, state.Rotation.ToRoot)
 	if root == nil || root.HasKey() {
 		return nil
 	}

@@ -64,7 +64,7 @@ func (pl *Planner) rootsOfNewCluster(doc *document.Document) ([]*document.Author
 	if r == nil || r.ToRoot == active.ID {
 		return []*document.Authority{active}, nil
 	}
-	next := state.Get(document.KindRoot, r.ToRoot)
+	next := state.Authorities.Get(document.KindRoot, r.ToRoot)
 	if r.Reason == document.ReasonCompromised {
 		return []*document.Authority{next}, nil
 	}
@@ -101,11 +101,11 @@ func (pl *Planner) checkIntermediate(doc *document.Document, root *x509.Certific
 		return errUnderChancery
 	}
 	state := doc.Of(pl.config.Domain)
-	issuer := state.IssuerUnder(pki.ID(root))
+	issuer := state.Succession().IssuerUnder(pki.ID(root))
 	var path []*x509.Certificate // from that issuer to the root
 	if issuer != nil {
 		var err error
-		if path, err = state.PathToRoot(issuer); err != nil {
+		if path, err = state.Authorities.PathToRoot(issuer); err != nil {
 			return err
 		}
 		if doc.CheckIntermediate(pl.config.Domain, issuer) == nil {

@@ -178,7 +178,7 @@ func (pl *Planner) errNoNewRoot(q Request) error {
 	r := a.Document().Rotating(pl.config.Domain)
 	for _, root := range pl.offeredRoots() {
 		choice := fmt.Sprintf("`--new-root %s` takes root %q; ", pki.Fingerprint(root), root.Subject)
-		successor := r != nil && r.ToRoot == pki.ID(root) && !a.Document().Of(pl.config.Domain).KeepsRootKey()
+		successor := r != nil && r.ToRoot == pki.ID(root) && !a.Document().Of(pl.config.Domain).Succession().KeepsRootKey()
 		if (a.IsNewRoot(root) || successor) && !strings.Contains(choices, choice) {
 			choices += choice
 		}

@@ -94,7 +94,7 @@ func (pl *Planner) planNewRoot(p *Plan, doc *document.Document, q Request, root 
 	}
 	p.Notes = append(p.Notes, pl.chainNotes(doc, root, now)...)
 	p.Breaks = append(pl.breaks(pl.knownPath(root)), pl.GapBreaks(root)...)
-	if doc.Of(pl.config.Domain).NeedsIntermediate(now) {
+	if doc.Of(pl.config.Domain).Hierarchy().NeedsIntermediate(now) {
 		p.Notes = append(p.Notes, "the new issuer also signs those of the downstream clusters, so it needs path length 1, "+
 			"and their chains have one more CA certificate than this CA's")
 	}

@@ -58,7 +58,7 @@ func (pl *Planner) rootIsDue(doc *document.Document, now time.Time) bool {
 func (pl *Planner) rootAgeIsCertain(doc *document.Document, now time.Time) bool {
 	issuer, err := doc.Active(pl.config.Domain, document.KindIssuer)
 	return err == nil && !issuer.Expired(now) && !issuer.Postdated(now) &&
-		!doc.Of(pl.config.Domain).Lapsed(now.Add(-lapseWait)) && pl.config.Authority.Clock().Doubt().Ahead == 0
+		!doc.Of(pl.config.Domain).Authorities.Lapsed(now.Add(-lapseWait)) && pl.config.Authority.Clock().Doubt().Ahead == 0
 }
 
 // inCooldown reports whether a rotation of this kind was recently aborted, rolled back, undone or preempted. The
@@ -82,7 +82,7 @@ func (pl *Planner) RootToFollow() *x509.Certificate {
 	a := pl.config.Authority
 	state := a.Document().Of(pl.config.Domain)
 	inUse := a.ExternalRoots()
-	if pl.config.Parent == nil || pl.config.Follows || len(inUse) == 0 || !state.AllowsRootRotation() {
+	if pl.config.Parent == nil || pl.config.Follows || len(inUse) == 0 || !state.Succession().AllowsRootRotation() {
 		return nil
 	}
 	active := inUse[len(inUse)-1].Certificate

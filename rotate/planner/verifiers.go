@@ -136,7 +136,7 @@ func (pl *Planner) rejections(doc *document.Document, needs verifiers.Features) 
 // a consumer is known to reject what it adds to the chain in use. Outside a rotation there is no gate to override, so
 // unknown programs do not hold the issuer back.
 func (pl *Planner) VetIssuer(doc *document.Document, next *document.Authority) error {
-	if root := doc.Of(pl.config.Domain).Get(document.KindRoot, next.RootID()); root != nil {
+	if root := doc.Of(pl.config.Domain).Authorities.Get(document.KindRoot, next.RootID()); root != nil {
 		path, _ := next.Path()
 		cert, err := root.X509()
 		if err == nil && len(path) > 0 {
@@ -155,7 +155,7 @@ func (pl *Planner) Rejected() map[string]error {
 	all := map[string]error{}
 	s := doc.Of(pl.config.Domain)
 	active, _ := doc.Active(pl.config.Domain, document.KindIssuer)
-	for _, issuer := range []*document.Authority{active, s.Second(), doc.Prepared(pl.config.Domain)} {
+	for _, issuer := range []*document.Authority{active, s.Succession().Second(), doc.Prepared(pl.config.Domain)} {
 		if err := pl.rejections(doc, phases.IssuerNeeds(s, issuer)); err != nil {
 			all[issuer.ID] = err
 		}

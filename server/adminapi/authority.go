@@ -105,7 +105,7 @@ func (s Service) ImportIssuer(
 // must be prepared, and be either the rotation's new issuer or under its new root.
 func AwaitedBy(d *document.Document, issuer *x509.Certificate) string {
 	for _, state := range d.Domains {
-		x := state.Get(document.KindIssuer, pki.ID(issuer))
+		x := state.Authorities.Get(document.KindIssuer, pki.ID(issuer))
 		r := state.Rotation
 		if x != nil && r != nil && x.State == document.StatePrepared && (x.RootID() == r.ToRoot || x.ID == r.ToIssuer) {
 			return r.ID

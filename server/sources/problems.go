@@ -191,8 +191,8 @@ func (c *Checker) parentProblems() []health.Finding {
 // isTainted reports whether a chain has a tainted key, or names a tainted root that it does not include.
 func (c *Checker) isTainted(chain []*x509.Certificate) bool {
 	state := c.Authority.Document().Of(c.Domain)
-	return state.CheckUntainted(chain...) != nil ||
-		state.EverTainted()[string(document.KindRoot)+document.RootOf(chain)] != nil
+	return state.Taints().CheckUntainted(chain...) != nil ||
+		state.Taints().Ever()[string(document.KindRoot)+document.RootOf(chain)] != nil
 }
 
 // leftRoot reports whether a chain names a root that a rotation has removed.

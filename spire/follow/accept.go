@@ -74,7 +74,7 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 	size := 0
 	for _, root := range b.Roots {
 		id := pki.ID(root)
-		if s.Get(document.KindRoot, id) != nil || slices.Contains(f.Retired, id) || generated(root) {
+		if s.Authorities.Get(document.KindRoot, id) != nil || slices.Contains(f.Retired, id) || generated(root) {
 			markOurs(id)
 		} else {
 			theirs = append(theirs, root)
@@ -85,7 +85,7 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 	for _, k := range b.Keys {
 		switch {
 		case k.Use != spiffebundle.UseJWT: // not a key for JWT-SVIDs
-		case s.JWTKey(k.ID) != nil:
+		case s.JWTKeys.Get(k.ID) != nil:
 			markOurs(k.ID)
 		case !jwtkeys.KeyID.MatchString(k.ID): // a key with an ID in Chancery's form is not SPIRE's
 			jwk, err := normalize(k)
@@ -121,7 +121,7 @@ func generated(root *x509.Certificate) bool {
 func formerRoots(s *document.DomainState) (ids []string) {
 	named := func(r *document.Rotation) {
 		for _, id := range []string{r.FromRoot, r.ToRoot} {
-			if id != "" && s.Get(document.KindRoot, id) == nil && !slices.Contains(ids, id) {
+			if id != "" && s.Authorities.Get(document.KindRoot, id) == nil && !slices.Contains(ids, id) {
 				ids = append(ids, id)
 			}
 		}
@@ -162,7 +162,7 @@ func verifier(s *document.DomainState, f *document.Followed, td trust.Domain) (*
 		return nil, err
 	}
 	for id := range f.Ours {
-		if a := s.Get(document.KindRoot, id); len(f.Roots) == 0 && a != nil && a.Tainted == nil {
+		if a := s.Authorities.Get(document.KindRoot, id); len(f.Roots) == 0 && a != nil && a.Tainted == nil {
 			root, err := a.X509()
 			if err != nil {
 				return nil, err

@@ -45,7 +45,7 @@ func (c *Controller) Status(now time.Time) (*adminv1.FollowedStatus, error) {
 	own[0].Roots = slices.DeleteFunc(slices.Clone(own[0].Roots),
 		func(root *x509.Certificate) bool { return compromised(s, pki.ID(root)) })
 	// SPIRE keeps a key that it was given, so it gets none that another cluster may have to withdraw.
-	own[0].Keys = slices.DeleteFunc(own[0].Keys, func(k spiffebundle.Key) bool { return s.JWTKey(k.ID) == nil })
+	own[0].Keys = slices.DeleteFunc(own[0].Keys, func(k spiffebundle.Key) bool { return s.JWTKeys.Get(k.ID) == nil })
 	st.OwnBundle, err = own[0].Marshal()
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func missing(s *document.DomainState) (names []string) {
 			names = append(names, "root "+a.ID)
 		}
 	}
-	for _, k := range s.PublishedJWTKeys() {
+	for _, k := range s.JWTKeys.Published() {
 		// If SPIRE has no JWT keys of its own, it is not expected to have this CA's.
 		if _, has := s.Followed.Ours[k.ID]; !has && len(s.Followed.JWTKeys) > 0 {
 			names = append(names, "JWT key "+k.ID)
@@ -115,10 +115,10 @@ func problems(s *document.DomainState, now time.Time) (all []string) {
 
 // compromised reports whether a root or JWT key of this CA is tainted, or was replaced as compromised.
 func compromised(s *document.DomainState, id string) bool {
-	if a := s.Get(document.KindRoot, id); a != nil {
+	if a := s.Authorities.Get(document.KindRoot, id); a != nil {
 		return a.Tainted != nil
 	}
-	if k := s.JWTKey(id); k != nil {
+	if k := s.JWTKeys.Get(id); k != nil {
 		return k.State == document.JWTTainted
 	}
 	replaced := func(r *document.Rotation) bool {

@@ -66,7 +66,7 @@ func logged(open func(*slog.Logger)) error {
 func command(args ...string) func(string) error {
 	return func(file string) error {
 		var out bytes.Buffer
-		cmd := policy.Command()
+		cmd := policy.Command("")
 		cmd.SetArgs(append(slices.Clone(args), file))
 		cmd.SetOut(&out)
 		cmd.SetErr(io.Discard)

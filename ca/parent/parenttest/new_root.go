@@ -38,7 +38,7 @@ func newRoot(t *testing.T, c Config) {
 		t.Fatal(err)
 	}
 	state := w.Authority.Document().Of(w.Domain)
-	successor := state.Get(document.KindIssuer, state.Rotation.ToIssuer)
+	successor := state.Authorities.Get(document.KindIssuer, state.Rotation.ToIssuer)
 	var cert *x509.Certificate
 	if successor != nil {
 		cert, _ = successor.X509()

@@ -35,7 +35,7 @@ func (r *Renewer) Intermediate(
 
 // unfit reports whether clusters need an intermediate, and the newest issuer under a root cannot sign their issuers.
 func (r *Renewer) unfit(root authority.ExternalRoot, now time.Time) bool {
-	return root.Issuer != nil && r.state().NeedsIntermediate(now) &&
+	return root.Issuer != nil && r.state().Hierarchy().NeedsIntermediate(now) &&
 		r.config.Authority.Document().CheckIntermediate(r.config.Domain, root.Issuer) != nil
 }
 

@@ -67,7 +67,7 @@ func (r *Renewer) recordResponse(chain []*x509.Certificate, request []byte) {
 
 // Probe asks the parent which root it signs under for a trust domain.
 func (r *Renewer) Probe(ctx context.Context, td trust.Domain) Offer {
-	if err := r.probe(ctx, td, r.state().NeedsIntermediate(time.Now())); err != nil {
+	if err := r.probe(ctx, td, r.state().Hierarchy().NeedsIntermediate(time.Now())); err != nil {
 		r.mu.Lock()
 		r.offer.Err = fmt.Errorf("parent %s: %s", r.config.Name, Shorten(err))
 		r.asked = time.Now()

@@ -33,7 +33,7 @@ func issuerFaults(state *document.DomainState) map[uint64]string {
 	all := map[uint64]string{}
 	for i := range state.Authorities {
 		a := &state.Authorities[i]
-		root := state.Get(document.KindRoot, a.RootID())
+		root := state.Authorities.Get(document.KindRoot, a.RootID())
 		id, _ := hex.DecodeString(a.ID) // the document has validated it
 		key := delivered.IssuerKey(id)
 		_, seen := all[key] // one key may be under two roots; it is sound if either is untainted

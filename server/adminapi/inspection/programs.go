@@ -44,7 +44,7 @@ func (s *Service) describePrograms(w *subject, resp *adminv1.InspectWorkloadResp
 	resp.Assurances = text.First(resp.Assurances, maxAssurances)
 	state := s.config.Authority.Document().Of(s.config.Domain)
 	// A goal that is only shown holds up nothing.
-	if state == nil || state.Rotation == nil || state.Goal().Shown {
+	if state == nil || state.Rotation == nil || state.Succession().Goal().Shown {
 		return
 	}
 	for _, l := range ledger.LaggardsAt(time.Now(), w.owns) {

@@ -41,7 +41,8 @@ func (s *Service) keep(ctx context.Context, leaf *x509.Certificate) error {
 	}
 	now := time.Now()
 	return state.Change(ctx, func(next *document.Document) error {
-		return next.State(s.config.SVIDs.Domain).RecordAdminCertificate(leaf, now, state.Clock().Earliest(now))
+		own := next.State(s.config.SVIDs.Domain)
+		return own.AdminCertificates.Record(own.Authorities, own.Revocations, leaf, now, state.Clock().Earliest(now))
 	})
 }
 
@@ -56,7 +57,8 @@ func (s *Service) keepOrTell(ctx context.Context, leaf *x509.Certificate) {
 
 // recorded reports whether a certificate is recorded, and whether it is revoked.
 func (s *SVIDs) recorded(leaf *x509.Certificate) (recorded, revoked bool) {
-	return s.Document().Of(s.Domain).RecordedAdmin(leaf)
+	state := s.Document().OrEmpty(s.Domain)
+	return state.AdminCertificates.Find(state.Revocations, leaf)
 }
 
 // lasting returns the recorded certificates. They still work after a rotation that their holders have missed: the

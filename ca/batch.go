@@ -57,3 +57,12 @@ func (t *Token) Abandon(reason, detail string) {
 
 // SignsInProcess reports whether the key is in this process's memory, as opposed to a KMS or an HSM.
 func (i *Issuer) SignsInProcess() bool { return inProcess(i.key) }
+
+// AddDraft adds a certificate that Issuer.Draft has built. Its issuer must have the same log as the batch's others.
+func (b *Batch) AddDraft(d *Draft) error {
+	if len(b.drafts) > 0 && b.drafts[0].issuer.log != d.issuer.log {
+		return errors.New("the issuers of a batch have different audit logs")
+	}
+	b.drafts = append(b.drafts, d)
+	return nil
+}

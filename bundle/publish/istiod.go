@@ -50,7 +50,7 @@ func (p *Settings) openIstio(e Env, crls *CRLSource) *Istio {
 }
 
 func (d *istiod) issuer() (*x509.Certificate, time.Time, error) {
-	i, err := d.env.Authority.Issuer()
+	i, err := d.env.Authority.Signing.Issuer()
 	if err != nil {
 		return nil, time.Time{}, err
 	}
@@ -59,7 +59,7 @@ func (d *istiod) issuer() (*x509.Certificate, time.Time, error) {
 
 // issue signs istiod's certificate, and records it in the ledger so that rotations wait for it.
 func (d *istiod) issue(ctx context.Context, key crypto.PublicKey) ([]*x509.Certificate, error) {
-	issuer, err := d.env.Authority.Issuer()
+	issuer, err := d.env.Authority.Signing.Issuer()
 	if err != nil {
 		return nil, err
 	}

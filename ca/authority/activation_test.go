@@ -18,22 +18,22 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := openAsLeader(t, c)
-	first := k.issuer.Load()
+	first := k.Signing.issuer.Load()
 	begin := first.Chain()[0].NotBefore
 	const day = 24 * time.Hour
 	at := func(since time.Duration, want document.AuthorityState, signers int) {
 		t.Helper()
-		k.reconcileIssuer(t.Context(), begin.Add(since))
+		k.Renewer.reconcile(t.Context(), begin.Add(since))
 		next := k.Document().Prepared(c.Domain)
 		switch {
 		case want == "" && next != nil, want == document.StatePrepared && next == nil:
 			t.Errorf("after %s the document has the prepared issuer %+v", since, next)
-		case want == document.StateActive && (next != nil || k.issuer.Load().SKI() == first.SKI()):
+		case want == document.StateActive && (next != nil || k.Signing.issuer.Load().SKI() == first.SKI()):
 			t.Errorf("after %s the old issuer signs", since)
-		case want != document.StateActive && k.issuer.Load() != first:
+		case want != document.StateActive && k.Signing.issuer.Load() != first:
 			t.Errorf("after %s another issuer signs", since)
 		}
-		all, err := k.CRLSigners(t.Context())
+		all, err := k.CRLs.Signers(t.Context())
 		if err != nil || len(all) != signers {
 			t.Errorf("after %s there are %d CRL signers (%v), want %d", since, len(all), err, signers)
 		}
@@ -51,30 +51,30 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 		t.Error("another one was prepared")
 	}
 	k = openAsLeader(t, c) // a restart in between
-	first = k.issuer.Load()
-	if k.due(k.Document().Prepared(c.Domain), first.Certificate(), time.Now().Add(23*time.Hour)) || !k.due(k.Document().Prepared(c.Domain), first.Certificate(), time.Now().Add(25*time.Hour)) {
+	first = k.Signing.issuer.Load()
+	if k.Activator.due(k.Document().Prepared(c.Domain), first.Certificate(), time.Now().Add(23*time.Hour)) || !k.Activator.due(k.Document().Prepared(c.Domain), first.Certificate(), time.Now().Add(25*time.Hour)) {
 		t.Error("it should sign a day after it was prepared, which is the longest life of a leaf")
 	}
-	k.running = time.Now().Add(25*time.Hour - time.Minute)
-	if created := time.Now(); k.due(k.Document().Prepared(c.Domain), first.Certificate(), created.Add(25*time.Hour)) || !k.due(k.Document().Prepared(c.Domain), first.Certificate(), created.Add(25*time.Hour+2*time.Minute)) {
+	k.Activator.running = time.Now().Add(25*time.Hour - time.Minute)
+	if created := time.Now(); k.Activator.due(k.Document().Prepared(c.Domain), first.Certificate(), created.Add(25*time.Hour)) || !k.Activator.due(k.Document().Prepared(c.Domain), first.Certificate(), created.Add(25*time.Hour+2*time.Minute)) {
 		t.Error("a day after it was prepared, and a minute after a start, it should wait for agents to be back")
 	}
-	k.running = time.Time{}
+	k.Activator.running = time.Time{}
 	announced := ""
 	failure := errors.New("the issuance log cannot be read")
-	k.Announce(func(context.Context) error { announced = k.issuer.Load().SKI(); return failure })
-	k.reconcileIssuer(t.Context(), time.Now().Add(25*time.Hour))
-	if k.issuer.Load() != first {
+	k.Activator.Announce(func(context.Context) error { announced = k.Signing.issuer.Load().SKI(); return failure })
+	k.Renewer.reconcile(t.Context(), time.Now().Add(25*time.Hour))
+	if k.Signing.issuer.Load() != first {
 		t.Error("it signs, though its CRL is not out")
 	}
 	at(6*day+12*time.Hour, document.StateActive, 2) // the old issuer is about to expire
 	if announced != first.SKI() {
 		t.Errorf("its CRL should be announced while the former issuer signs; announced %q", announced)
 	}
-	if k.issuer.Load().SKI() != prepared {
+	if k.Signing.issuer.Load().SKI() != prepared {
 		t.Error("it is not the one that was prepared")
 	}
-	if again := open(t, c); again.issuer.Load().SKI() != prepared {
+	if again := open(t, c); again.Signing.issuer.Load().SKI() != prepared {
 		t.Error("after a restart another issuer is in use")
 	}
 }
@@ -91,7 +91,7 @@ func TestCRLNumbersNeverGoBack(t *testing.T) {
 		for range 2 {
 			seen := k.Document()
 			at := time.Now().UTC().Truncate(time.Second)
-			if err := k.TakeCRL(t.Context(), seen, document.CRL{Number: 1, Time: at, Until: at.Add(time.Hour), Content: "x"}); err != nil {
+			if err := k.CRLs.TakeNumber(t.Context(), seen, document.CRL{Number: 1, Time: at, Until: at.Add(time.Hour), Content: "x"}); err != nil {
 				t.Fatal(err)
 			}
 			crl := k.Document().State(c.Domain).LastCRL()
@@ -99,7 +99,7 @@ func TestCRLNumbersNeverGoBack(t *testing.T) {
 				t.Fatalf("%+v follows %d", crl, last)
 			}
 			last = crl.Number
-			if err := k.TakeCRL(t.Context(), seen, document.CRL{}); !errors.Is(err, ErrMoved) {
+			if err := k.CRLs.TakeNumber(t.Context(), seen, document.CRL{}); !errors.Is(err, ErrMoved) {
 				t.Errorf("by a document that is over: %v", err)
 			}
 		}
@@ -114,7 +114,7 @@ func TestIssuerRetiredByAnOlderVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := openAsLeader(t, c)
-	if err := k.renew(t.Context()); err != nil {
+	if err := k.Renewer.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
@@ -139,7 +139,7 @@ func TestIssuerRetiredByAnOlderVersion(t *testing.T) {
 			t.Fatal(err)
 		}
 		k.cache.evict(func(string) bool { return false })
-		all, err := k.CRLSigners(t.Context())
+		all, err := k.CRLs.Signers(t.Context())
 		if err != nil || len(all) != tc.signers {
 			t.Fatalf("renewed %s ago: %d signers, %v; want %d", tc.renewed, len(all), err, tc.signers)
 		}

@@ -168,17 +168,17 @@ func TestIssuerIsRenewedUnderItsRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := openAsLeader(t, c)
-	before, err := k.Issuer()
+	before, err := k.Signing.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}
 	if IssuerHalfExpired(k.Document(), k.config.Domain, time.Now()) {
 		t.Error("a new issuer counts as half over")
 	}
-	if err := k.renew(t.Context()); err != nil {
+	if err := k.Renewer.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	after, err := k.Issuer()
+	after, err := k.Signing.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -194,7 +194,7 @@ func TestIssuerIsRenewedUnderItsRoot(t *testing.T) {
 			t.Errorf("the former issuer is %s and its key, which its CRL needs, is kept: %v", a.State, a.Key != nil)
 		}
 	}
-	if again := open(t, c); again.issuer.Load().SKI() != after.SKI() {
+	if again := open(t, c); again.Signing.issuer.Load().SKI() != after.SKI() {
 		t.Error("after a restart another issuer is in use")
 	}
 }
@@ -205,17 +205,16 @@ func TestIssuerThatFailsItsCheckIsNotStored(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := openAsLeader(t, c)
-	before := k.issuer.Load()
+	before := k.Signing.issuer.Load()
 	bad, err := ca.NewProfile("bad", ca.ProfileConfig{IDPaths: []string{"/" + strings.Repeat("x", trust.MaxIDLen-len("spiffe://td/"))}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.config.Profiles = []*ca.Profile{bad} // too long in this domain
-	k.cache = k.newIssuers()
-	if err := k.renew(t.Context()); err == nil || !strings.Contains(err.Error(), " rejected: ") {
+	k.cache.config.Profiles = []*ca.Profile{bad} // too long in this domain
+	if err := k.Renewer.renew(t.Context()); err == nil || !strings.Contains(err.Error(), " rejected: ") {
 		t.Errorf("got %v", err)
 	}
-	if again := open(t, c); again.Document().Version != 2 || again.issuer.Load().SKI() != before.SKI() {
+	if again := open(t, c); again.Document().Version != 2 || again.Signing.issuer.Load().SKI() != before.SKI() {
 		t.Error("an issuer that failed its check is what a restart finds")
 	}
 }
@@ -262,11 +261,11 @@ func TestD7PluggedInIssuer(t *testing.T) {
 		}
 	}
 	k := openAsLeader(t, c)
-	first := k.issuer.Load()
+	first := k.Signing.issuer.Load()
 
 	// A new issuer under the same root is taken: prepared, so that its CRL can go out first, and then active.
 	var waiting []document.AuthorityState
-	k.Announce(func(context.Context) error {
+	k.Activator.Announce(func(context.Context) error {
 		for _, a := range k.Document().Domains["cluster.local"].Authorities {
 			waiting = append(waiting, a.State)
 		}
@@ -286,11 +285,11 @@ func TestD7PluggedInIssuer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := k.TakeFiles(t.Context(), set); err != nil {
+	if err := k.Files.Take(t.Context(), set); err != nil {
 		t.Fatal(err)
 	}
-	k.reconcileIssuer(t.Context(), time.Now())
-	if k.issuer.Load().SKI() == first.SKI() || k.Document().Version != 4 {
+	k.Renewer.reconcile(t.Context(), time.Now())
+	if k.Signing.issuer.Load().SKI() == first.SKI() || k.Document().Version != 4 {
 		t.Error("the new issuer under the same root is not in use")
 	}
 	if !slices.Equal(waiting, []document.AuthorityState{document.StateActive, document.StateActive, document.StatePrepared}) {
@@ -319,23 +318,23 @@ func TestD7PluggedInIssuer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = k.TakeFiles(t.Context(), set)
+		err = k.Files.Take(t.Context(), set)
 		if refused := err != nil && strings.Contains(err.Error(), "(1) add the new root"); refused != (name == "two roots added") {
 			t.Errorf("%s: %v", name, err)
 		}
-		k.reconcileIssuer(t.Context(), time.Now())
+		k.Renewer.reconcile(t.Context(), time.Now())
 	}
-	k.reconcileIssuer(t.Context(), time.Now())
-	if k.issuer.Load().SKI() == first.SKI() || k.Document().Version != 4 {
+	k.Renewer.reconcile(t.Context(), time.Now())
+	if k.Signing.issuer.Load().SKI() == first.SKI() || k.Document().Version != 4 {
 		t.Error("files with another root changed something")
 	}
 
 	// The first of the steps is recognised, and left to who rotates.
-	if err := k.TakeFiles(t.Context(), read(made.Root, stranger.Root)); err != nil {
+	if err := k.Files.Take(t.Context(), read(made.Root, stranger.Root)); err != nil {
 		t.Fatal(err)
 	}
-	k.reconcileIssuer(t.Context(), time.Now())
-	set, step, err := k.Swap(time.Now())
+	k.Renewer.reconcile(t.Context(), time.Now())
+	set, step, err := k.Files.Swap(time.Now())
 	if err != nil || step.Kind != SwapAdd || !step.Root.Equal(stranger.Root) || len(set.Roots) != 2 || k.Document().Version != 4 {
 		t.Errorf("a root was added: %+v, %v; version %d", step, err, k.Document().Version)
 	}
@@ -355,7 +354,7 @@ func TestRootThatIssuesItself(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	i, err := open(t, c).Issuer()
+	i, err := open(t, c).Signing.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -402,7 +401,12 @@ func TestExpiredRootBesideTheOneInUse(t *testing.T) {
 	if err := c.Store.Create(t.Context(), 1, data); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := open(t, c).Issuer(); err != nil {
+	if _, err := open(t, c).Signing.Issuer(); err != nil {
 		t.Error(err)
 	}
+}
+
+// stateOf returns a document's state for a manager's CA.
+func stateOf(k *Manager, doc *document.Document) *document.DomainState {
+	return doc.OrEmpty(k.config.Domain)
 }

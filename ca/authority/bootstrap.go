@@ -3,6 +3,7 @@ package authority
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -12,9 +13,68 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
+
+// Init creates the first document, with a new root and issuer or from existing ones. It returns store.ErrConflict if a
+// document exists. A crash leaves the store without a document, so Init can be called again.
+func Init(ctx context.Context, c Config, actor string) (*document.Document, error) {
+	if _, _, err := c.Store.Load(ctx); err == nil {
+		return nil, fmt.Errorf(
+			"creating authorities: %w: an authority document already exists; `authority show` prints it",
+			store.ErrConflict)
+	} else if !errors.Is(err, store.ErrMissing) {
+		return nil, err
+	}
+	doc := document.New()
+	doc.DerivedNames = c.DerivedNames
+	doc.CrossSigns = c.CrossSign != nil && *c.CrossSign
+	if c.IssuanceLog.Key != "" {
+		doc.Logs[0] = c.IssuanceLog
+	}
+	if err := doc.Register(c.name(), doc.Logs[0]); err != nil {
+		return nil, err
+	}
+	if c.MarkFile != "" { // before the document lists this server: from then on a missing mark is an error
+		if err := replica.WriteHighWaterMark(c.MarkFile, c.Domain, c.Sealer, replica.Mark{}); err != nil {
+			return nil, err
+		}
+	}
+	if err := c.Log.Announce(ctx, audit.Record{Actor: actor,
+		Detail: "authority init for trust domain " + c.Domain.String()}); err != nil {
+		return nil, err
+	}
+	var err error
+	switch {
+	case c.Plugged != nil && len(c.Roots) > 0:
+		err = errors.New("a plugged-in issuer supplies its own roots; no others can be given")
+	case c.Plugged != nil:
+		if err = c.Plugged.Check(c.Domain, c.Profiles); err == nil {
+			err = c.adoptFiles(doc)
+		}
+	case len(c.Roots) > 0:
+		err = c.adoptRoots(doc, c.Roots)
+	default:
+		err = c.generateFirst(ctx, doc, actor)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for root := range doc.State(c.Domain).Authorities.OfKind(document.KindRoot) {
+		setSVIDKeyType(root, c.SVIDKeyType)
+	}
+	if _, err := document.MakeBundleKey(doc, c.Domain, c.Sealer); err != nil {
+		return nil, err
+	}
+	data, err := doc.Encode(c.Sealer)
+	if err != nil {
+		return nil, err
+	}
+	return doc, c.Store.Create(ctx, doc.Version, data)
+}
 
 // generateFirst generates the first root and an issuer under it.
 func (c Config) generateFirst(ctx context.Context, doc *document.Document, actor string) error {

@@ -29,7 +29,7 @@ func withClock(t *testing.T, f func(*testing.T, Config, *clocktest.Clock)) {
 
 func expectUnusable(t *testing.T, k *Manager, reason string) {
 	t.Helper()
-	if _, err := k.Issuer(); err == nil || !strings.Contains(err.Error(), reason) {
+	if _, err := k.Signing.Issuer(); err == nil || !strings.Contains(err.Error(), reason) {
 		t.Errorf("the issuer's error is %v; want %q", err, reason)
 	}
 }
@@ -38,14 +38,14 @@ func TestPreparedIssuerFromTheFutureIsDropped(t *testing.T) {
 	withClock(t, func(t *testing.T, c Config, wall *clocktest.Clock) {
 		pkitest.Must(Init(t.Context(), c, "test"))
 		k := openAsLeader(t, c)
-		first := pkitest.Must(k.Issuer()).SKI()
+		first := pkitest.Must(k.Signing.Issuer()).SKI()
 		wall.Set(4 * 24 * time.Hour)
 		if k.Reconcile(t.Context()); k.Document().Prepared(c.Domain) == nil {
 			t.Fatal("no issuer was prepared")
 		}
 		wall.Set(0)
-		if k.Reconcile(t.Context()); k.Document().Prepared(c.Domain) != nil || pkitest.Must(k.Issuer()).SKI() != first {
-			t.Errorf("the authorities are %+v", k.stateOf(k.Document()).Authorities)
+		if k.Reconcile(t.Context()); k.Document().Prepared(c.Domain) != nil || pkitest.Must(k.Signing.Issuer()).SKI() != first {
+			t.Errorf("the authorities are %+v", stateOf(k, k.Document()).Authorities)
 		}
 	})
 }
@@ -69,8 +69,8 @@ func TestPluggedInIssuerWaitsForTheClock(t *testing.T) {
 		expectUnusable(t, k, "in the future")
 		wall.Set(0)
 		time.Sleep(30 * time.Second)
-		if _, err := k.Issuer(); err != nil || k.FilesError() != nil {
-			t.Errorf("after the correction: %v; the files: %v", err, k.FilesError())
+		if _, err := k.Signing.Issuer(); err != nil || k.Files.Err() != nil {
+			t.Errorf("after the correction: %v; the files: %v", err, k.Files.Err())
 		}
 	})
 }
@@ -96,10 +96,10 @@ func TestImportedIssuerFromTheFutureCanBeReplaced(t *testing.T) {
 		k := openAsLeader(t, c)
 		k.Reconcile(t.Context())
 		expectUnusable(t, k, "in the future")
-		if err := k.Import(t.Context(), "test", sign(pkitest.Must(k.Request(t.Context(), "test", "", false)))); err != nil {
+		if err := k.Importer.Import(t.Context(), "test", sign(pkitest.Must(k.Requests.ForAdmin(t.Context(), "test", "", false)))); err != nil {
 			t.Fatal(err)
 		}
-		pkitest.Must(k.Issuer())
+		pkitest.Must(k.Signing.Issuer())
 	})
 }
 
@@ -112,7 +112,7 @@ func TestSecondIssuerFromTheFutureIsReplaced(t *testing.T) {
 				k := openAsLeader(t, c)
 				migrate(t, k)
 				postdated := func() bool {
-					return slices.ContainsFunc(k.stateOf(k.Document()).Authorities, func(a document.Authority) bool {
+					return slices.ContainsFunc(stateOf(k, k.Document()).Authorities, func(a document.Authority) bool {
 						return a.Domain == "new.example" && a.State != document.StateRetiring && a.Postdated(time.Now())
 					})
 				}
@@ -126,12 +126,12 @@ func TestSecondIssuerFromTheFutureIsReplaced(t *testing.T) {
 					k = openAsLeader(t, c)
 				}
 				k.Reconcile(t.Context())
-				if k.Reconcile(t.Context()); postdated() || k.SecondIssuerErr() != nil {
-					t.Errorf("%s ahead, restart %t: an issuer is still postdated; %v", ahead, restart, k.SecondIssuerErr())
+				if k.Reconcile(t.Context()); postdated() || k.Signing.SecondIssuerErr() != nil {
+					t.Errorf("%s ahead, restart %t: an issuer is still postdated; %v", ahead, restart, k.Signing.SecondIssuerErr())
 				}
 				for _, namespace := range []string{"moved", "stays"} {
 					_, chain := give(t, k, parseID(t, "spiffe://cluster.local/ns/"+namespace+"/sa/web"))
-					if _, _, err := trust.Verify(chain, trust.Only(k.issuer.Load().Bundle()), time.Now()); err != nil {
+					if _, _, err := trust.Verify(chain, trust.Only(k.Signing.issuer.Load().Bundle()), time.Now()); err != nil {
 						t.Errorf("%s ahead, restart %t, namespace %s: %v", ahead, restart, namespace, err)
 					}
 				}
@@ -150,7 +150,7 @@ func TestWrongClockDatesNoCutoff(t *testing.T) {
 		id := parseID(t, "spiffe://cluster.local/ns/shop/sa/cart")
 		expect := func(accepted bool, p document.Predicate) {
 			t.Helper()
-			_, err := k.Revoke(t.Context(), document.Revocation{Predicate: p, Time: time.Now(), Actor: "test"})
+			_, err := k.Revoker.Revoke(t.Context(), document.Revocation{Predicate: p, Time: time.Now(), Actor: "test"})
 			if accepted != (err == nil) || (err != nil && !strings.Contains(err.Error(), "clock")) {
 				t.Errorf("revoking %s: %v", p.String(), err)
 			}
@@ -165,13 +165,13 @@ func TestWrongClockDatesNoCutoff(t *testing.T) {
 		m.Heard(clock.Store, before) // now the clock is known to be wrong
 		expect(false, node)
 		expect(true, document.Predicate{SPIFFEID: id.String()})
-		if err := k.Restore(t.Context(), "test", id, time.Now()); !errors.Is(err, clock.ErrWrong) {
+		if err := k.Revoker.Restore(t.Context(), "test", id, time.Now()); !errors.Is(err, clock.ErrWrong) {
 			t.Errorf("restoring: %v", err)
 		}
 
 		wall.Set(0)
 		expect(true, document.Predicate{IssuedBefore: new(time.Now().UTC())})
-		if err := k.Restore(t.Context(), "test", id, time.Now()); err != nil {
+		if err := k.Revoker.Restore(t.Context(), "test", id, time.Now()); err != nil {
 			t.Error(err)
 		}
 	})

@@ -57,8 +57,3 @@ func rootWithID(roots []*x509.Certificate, id string) []*x509.Certificate {
 	}
 	return nil
 }
-
-// pluggedFiles returns the last accepted files with the path that applies now, or nil.
-func (a *Manager) pluggedFiles() *plugged.Set {
-	return withPathInUse(a.newest.Load(), a.Document(), a.config.Domain)
-}

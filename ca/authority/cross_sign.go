@@ -16,12 +16,18 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// CrossSigner has the old root certify the root that a rotation generates.
+type CrossSigner struct {
+	config Config
+	cache  *Issuers
+}
+
 // ErrCrossSignOff means that only the config keeps the old root from cross-signing the new one.
 var ErrCrossSignOff = errors.New("rotation.crossSign is off")
 
-// CheckCrossSign returns why the active root will not cross-sign the root that a rotation generates, or nil.
-func (a *Manager) CheckCrossSign(doc *document.Document, r *document.Rotation) error {
-	old, err := doc.Active(a.config.Domain, document.KindRoot)
+// Check returns why the active root will not cross-sign the root that a rotation generates, or nil.
+func (x *CrossSigner) Check(doc *document.Document, r *document.Rotation) error {
+	old, err := doc.Active(x.config.Domain, document.KindRoot)
 	if err != nil {
 		return err
 	}
@@ -31,11 +37,11 @@ func (a *Manager) CheckCrossSign(doc *document.Document, r *document.Rotation) e
 	}
 	keyType, _ := ca.TypeOf(cert.PublicKey)
 	enabled := doc.CrossSigns
-	if a.config.CrossSign != nil {
-		enabled = *a.config.CrossSign
+	if x.config.CrossSign != nil {
+		enabled = *x.config.CrossSign
 	}
 	switch {
-	case r.Reason == document.ReasonCompromised || len(a.stateOf(doc).Authorities.Tainted()) > 0:
+	case r.Reason == document.ReasonCompromised || len(doc.OrEmpty(x.config.Domain).Authorities.Tainted()) > 0:
 		return errors.New("a key is compromised")
 	case r.Migration != nil:
 		return errors.New("the new root belongs to another trust domain")
@@ -44,9 +50,9 @@ func (a *Manager) CheckCrossSign(doc *document.Document, r *document.Rotation) e
 	// The cross-certificate and the new issuer would be two CAs below the old root.
 	case cert.MaxPathLen == 0 || cert.MaxPathLen == 1:
 		return fmt.Errorf("the old root has path length %d, and would need 2", cert.MaxPathLen)
-	case time.Until(cert.NotAfter) < MaxTTL(a.config.Profiles):
+	case time.Until(cert.NotAfter) < MaxTTL(x.config.Profiles):
 		return errors.New("an SVID could outlast the old root")
-	case keyType.PostQuantum() || a.config.KeyType.PostQuantum():
+	case keyType.PostQuantum() || x.config.KeyType.PostQuantum():
 		return errors.New("one of the roots has an ML-DSA key, which would add kilobytes to every handshake")
 	case !enabled:
 		return ErrCrossSignOff
@@ -54,26 +60,26 @@ func (a *Manager) CheckCrossSign(doc *document.Document, r *document.Rotation) e
 	return nil
 }
 
-// ServesNewCross reports whether SVIDs carry a new cross-certificate without waiting for an admin's command.
-func (a *Manager) ServesNewCross() bool { return a.config.CrossSign != nil && *a.config.CrossSign }
+// ServesNew reports whether SVIDs carry a new cross-certificate without waiting for an admin's command.
+func (x *CrossSigner) ServesNew() bool { return x.config.CrossSign != nil && *x.config.CrossSign }
 
-// crossSigner opens the root that must cross-sign the one that a rotation is about to generate, or returns nil.
-func (a *Manager) crossSigner(ctx context.Context, doc *document.Document, r *document.Rotation) (*ca.Issuer, error) {
+// openRoot opens the root that must cross-sign the one that a rotation is about to generate, or returns nil.
+func (x *CrossSigner) openRoot(ctx context.Context, doc *document.Document, r *document.Rotation) (*ca.Issuer, error) {
 	generatesRoot := r.Kind == document.KindRoot && r.ToRoot == ""
-	if !generatesRoot || a.CheckCrossSign(doc, r) != nil {
+	if !generatesRoot || x.Check(doc, r) != nil {
 		return nil, nil
 	}
-	signer, err := a.RootSigner(ctx, doc, r.FromRoot)
+	signer, _, err := x.cache.Root(ctx, doc, r.FromRoot)
 	if err != nil {
-		return nil, a.crossSignFailed(r, err)
+		return nil, x.failed(r, err)
 	}
 	return signer, nil
 }
 
-// crossSignFailed handles a failure of the old root's key. It returns an error that stops the rotation, because the
+// failed handles a failure of the old root's key. It returns an error that stops the rotation, because the
 // rotation's plan has promised a cross-certificate. If the rotation was started with --force, it audits that there will
 // be none, and returns nil.
-func (a *Manager) crossSignFailed(r *document.Rotation, err error) error {
+func (x *CrossSigner) failed(r *document.Rotation, err error) error {
 	err = fmt.Errorf("the old root cannot cross-sign the new one: %w", err)
 	forced := slices.ContainsFunc(r.Overrides, func(o document.Override) bool { return o.Gate == "chain" })
 	switch {
@@ -83,23 +89,23 @@ func (a *Manager) crossSignFailed(r *document.Rotation, err error) error {
 		return fmt.Errorf("%w. To rotate without a cross-certificate, run `chancery rotate rollback`, and start "+
 			"again with --force", err)
 	}
-	a.config.Logger.Warn("rotating without a cross-certificate", "rotation", r.ID, "reason", err.Error())
+	x.config.Logger.Warn("rotating without a cross-certificate", "rotation", r.ID, "reason", err.Error())
 	detail := fmt.Sprintf("rotation %s proceeds with --force, although %v", r.ID, err)
-	return a.config.Log.AppendAsync(audit.Record{Event: audit.Admin, Actor: r.Actor, Detail: detail})
+	return x.config.Log.AppendAsync(audit.Record{Event: audit.Admin, Actor: r.Actor, Detail: detail})
 }
 
-// crossSign has the old root, signer, certify a generated root. If the result is never stored, neither is the new
-// root's key, so the certificate is then harmless. It returns nil without an error if crossSignFailed lets the rotation
+// sign has the old root, signer, certify a generated root. If the result is never stored, neither is the new
+// root's key, so the certificate is then harmless. It returns nil without an error if failed lets the rotation
 // proceed.
-func (a *Manager) crossSign(
+func (x *CrossSigner) sign(
 	ctx context.Context, signer *ca.Issuer, root *x509.Certificate, r *document.Rotation,
 ) (*document.CrossSigned, error) {
 	cert, err := signer.CrossSign(ctx, root, audit.Requester{Method: "rotation " + r.ID, User: r.Actor})
 	if err != nil {
-		return nil, a.crossSignFailed(r, err)
+		return nil, x.failed(r, err)
 	}
 	return &document.CrossSigned{
 		Signer: r.FromRoot, Root: pki.ID(root), Certificate: string(trust.EncodeCertificates(cert)),
-		Until: cert.NotAfter.Add(-MaxTTL(a.config.Profiles)).UTC(), Stopped: !a.ServesNewCross(),
+		Until: cert.NotAfter.Add(-MaxTTL(x.config.Profiles)).UTC(), Stopped: !x.ServesNew(),
 	}, nil
 }

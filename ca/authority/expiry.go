@@ -1,11 +1,9 @@
 package authority
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
@@ -21,23 +19,6 @@ func outsideValidity(x *document.Authority, now time.Time) bool {
 func issuerInvalid(doc *document.Document, td trust.Domain, now time.Time) bool {
 	x, err := doc.Active(td, document.KindIssuer)
 	return err != nil || outsideValidity(x, now)
-}
-
-// expiredRoots returns an error if all roots of the current trust domain have expired.
-func (a *Manager) expiredRoots(now time.Time) error {
-	bundle, err := a.Document().Bundle(a.config.Domain)
-	if err != nil {
-		return nil
-	}
-	return advice.ExpiredRoots(bundle.Roots(), now)
-}
-
-// withExpiredRoots adds the expiry of the roots to the reason why there is no issuer, if that is the cause.
-func (a *Manager) withExpiredRoots(err error) error {
-	if expired := a.expiredRoots(time.Now()); expired != nil {
-		return fmt.Errorf("%w; %w", err, expired)
-	}
-	return err
 }
 
 // checkValidity returns an error if an issuer's chain has expired or is not yet valid.

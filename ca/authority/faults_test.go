@@ -114,17 +114,17 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 	}{
 		"renewal": {
 			prepare: func(*testing.T, *Config) {},
-			do:      func(t *testing.T, k *Manager) error { return k.renew(t.Context()) },
+			do:      func(t *testing.T, k *Manager) error { return k.Renewer.renew(t.Context()) },
 			least:   3, // plus two, if the result has been logged by then
 		},
 		"request and import": {
 			prepare: func(_ *testing.T, c *Config) { c.Roots = []*x509.Certificate{rootCert} },
 			do: func(t *testing.T, k *Manager) error {
-				der, err := k.Request(t.Context(), "test", "", false)
+				der, err := k.Requests.ForAdmin(t.Context(), "test", "", false)
 				if err != nil {
 					return err
 				}
-				return k.Import(t.Context(), "test", []*x509.Certificate{answer(t, root, der, time.Hour)})
+				return k.Importer.Import(t.Context(), "test", []*x509.Certificate{answer(t, root, der, time.Hour)})
 			},
 			least: 6,
 		},
@@ -214,7 +214,7 @@ func TestRenewalWithKeyFilesAfterACrash(t *testing.T) {
 		before := stored(t, k)
 		d := durabletest.Watch(t, dir)
 		d.FailAt(n, durabletest.Crash)
-		err := k.renew(t.Context())
+		err := k.Renewer.renew(t.Context())
 		left := d.Copy()
 		least := uint64(2) // version 2 records the leader
 		if err == nil {

@@ -14,94 +14,81 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// Importer checks the chains that answer Requests, and stores their issuers.
+type Importer struct {
+	config    Config
+	replica   *replica.Replica
+	cache     *Issuers
+	signing   *Signing
+	sources   *Sources
+	activator *Activator
+}
+
 // Import activates the chain that a parent signed for the pending request, issuing certificate first. A chain that
-// fails a check changes nothing. No server may have the store open; a running server uses Manager.Import.
+// fails a check changes nothing. No server may have the store open; a running server uses Importer.Import.
 func Import(ctx context.Context, c Config, actor string, chain []*x509.Certificate) error {
 	c.Idle = true
 	a, err := load(ctx, c)
 	if err != nil {
 		return err
 	}
-	return a.Import(ctx, actor, chain)
+	return a.Importer.Import(ctx, actor, chain)
 }
 
 // Import activates the chain that a parent signed for the pending request, in a running server. The new issuer signs at
 // once if there is no other, and otherwise after its CRL is distributed. If other replicas do not have it yet, the
 // error reports that it is waiting.
-func (a *Manager) Import(ctx context.Context, actor string, chain []*x509.Certificate) error {
-	return a.importBy(ctx, a.Change, actor, chain)
+func (m *Importer) Import(ctx context.Context, actor string, chain []*x509.Certificate) error {
+	return m.importBy(ctx, m.replica.Change, actor, chain)
 }
 
 // ImportAsLeader is like Import, but only the leader may call it. It is for parent CAs. An issuer that waits for other
 // replicas is not an error: it stays prepared and is activated later.
-func (a *Manager) ImportAsLeader(ctx context.Context, actor string, chain []*x509.Certificate) error {
-	err := a.importBy(ctx, a.ChangeAsLeader, actor, chain)
+func (m *Importer) ImportAsLeader(ctx context.Context, actor string, chain []*x509.Certificate) error {
+	err := m.importBy(ctx, m.replica.ChangeAsLeader, actor, chain)
 	if waits, ok := errors.AsType[*pendingError](err); ok {
-		a.config.Logger.Info("issuer imported", "reason", waits.Error())
+		m.config.Logger.Info("issuer imported", "reason", waits.Error())
 		return nil
 	}
 	return err
 }
 
-// pendingError means that an issuer is prepared, but its CRL is not distributed yet.
-type pendingError struct {
-	id  string
-	why error
-}
-
-// Error says when the issuer will start to sign, and what it waits for.
-func (e *pendingError) Error() string {
-	if _, rejected := e.why.(rejectedError); rejected {
-		return fmt.Sprintf("issuer %s is prepared, but does not sign until the active issuer is about to expire, "+
-			"because %v. Upgrade or stop those consumers, or supply another issuer", e.id, e.why)
-	}
-	if _, unfit := e.why.(rejectedByClusters); unfit {
-		return fmt.Sprintf("issuer %s is prepared, but does not sign until the active issuer is about to expire, "+
-			"because it could not sign the issuers of the downstream clusters: %v", e.id, e.why)
-	}
-	return fmt.Sprintf(
-		"issuer %s is prepared; it starts signing once every server and its agents have its CRL, or when the "+
-			"active issuer is about to expire: %v", e.id, e.why)
-}
-
-// Unwrap returns the reason for waiting.
-func (e *pendingError) Unwrap() error { return e.why }
-
 // importBy stores an imported issuer with change, and activates it unless a rotation will. If its CRL is not
 // distributed, the issuer stays prepared, provided that there are other replicas and the active issuer has time left.
-func (a *Manager) importBy(ctx context.Context, change changer, actor string, chain []*x509.Certificate) error {
-	id, err := a.prepareImport(ctx, change, actor, chain)
+func (m *Importer) importBy(ctx context.Context, change changer, actor string, chain []*x509.Certificate) error {
+	id, err := m.prepare(ctx, change, actor, chain)
 	if err != nil || id == "" {
 		return err
 	}
-	why := a.announce(ctx)
-	i := a.issuer.Load()
-	if others := len(a.Document().Live()) > 1; why != nil && others && i != nil &&
-		time.Until(i.NotAfter()) >= a.lead(i.Certificate()) {
+	why := m.activator.announce(ctx)
+	i := m.signing.InUse()
+	if others := len(m.replica.Document().Live()) > 1; why != nil && others && i != nil &&
+		time.Until(i.NotAfter()) >= m.activator.lead(i.Certificate()) {
 		return &pendingError{id, why}
 	}
-	a.warnUnannounced(why)
-	return a.activate(ctx, change, id)
+	m.activator.warnUnannounced(why)
+	return m.activator.activate(ctx, change, id)
 }
 
-// prepareImport stores the imported issuer: as the successor of a rotation that needs it, else as the prepared issuer,
+// prepare stores the imported issuer: as the successor of a rotation that needs it, else as the prepared issuer,
 // or as the active one if there is none yet. It returns the issuer's ID only in the second case, in which the caller
 // has to activate it.
-func (a *Manager) prepareImport(
+func (m *Importer) prepare(
 	ctx context.Context, change changer, actor string, chain []*x509.Certificate,
 ) (id string, _ error) {
-	c := a.config
-	requested, between, err := a.checkImport(ctx, chain)
+	c := m.config
+	requested, between, err := m.check(ctx, chain)
 	if err != nil {
 		return "", err
 	}
 	cert := chain[0]
-	a.warnWeak(a.CurrentDomain(), append(between, cert)...)
+	warnWeak(c.Logger, m.replica.Document().CurrentDomain(c.Domain), append(between, cert)...)
 	detail := fmt.Sprintf("authority import: issuer %x until %s", pki.KeyID(cert), text.Time(cert.NotAfter))
 	if err := c.Log.Announce(ctx, audit.Record{Actor: actor, Detail: detail}); err != nil {
 		return "", err
@@ -125,7 +112,7 @@ func (a *Manager) prepareImport(
 			if err != nil {
 				return err
 			}
-			return a.cache.Try(ctx, next, x) // the rotation activates it
+			return m.cache.Try(ctx, next, x) // the rotation activates it
 		}
 		if err := checkSigningRoot(next, c.Domain, requested.root); err != nil {
 			return err
@@ -145,7 +132,7 @@ func (a *Manager) prepareImport(
 		if err != nil {
 			return err
 		}
-		return a.cache.Try(ctx, next, x)
+		return m.cache.Try(ctx, next, x)
 	})
 }
 
@@ -182,29 +169,33 @@ func checkSigningRoot(doc *document.Document, td trust.Domain, id string) error 
 // issuance continues.
 func checkNotGivenUp(state *document.DomainState, root string) error {
 	r := state.Rotation
-	if r == nil || r.Reason != document.ReasonCompromised || r.FromRoot != root || state.Succession().Predecessor() == nil {
+	if r == nil || r.Reason != document.ReasonCompromised || r.FromRoot != root {
 		return nil
 	}
-	if begin, lifetime, err := state.Succession().Predecessor().Lifetime(); err != nil || time.Since(begin) > lifetime/3 {
+	predecessor := state.Succession().Predecessor()
+	if predecessor == nil {
+		return nil
+	}
+	if begin, lifetime, err := predecessor.Lifetime(); err != nil || time.Since(begin) > lifetime/3 {
 		return nil
 	}
 	return fmt.Errorf("the issuer is under root %s, which rotation %s removes as compromised; have the new root %s "+
 		"sign the request", root, r.ID, r.ToRoot)
 }
 
-// checkImport checks a chain against the pending request, and returns the request and the certificates that are sent
+// check checks a chain against the pending request, and returns the request and the certificates that are sent
 // after the issuer's.
-func (a *Manager) checkImport(ctx context.Context, chain []*x509.Certificate) (requested, []*x509.Certificate, error) {
-	c := a.config
-	doc := a.Document().Clone()
-	roots, err := a.importingRoots()
+func (m *Importer) check(ctx context.Context, chain []*x509.Certificate) (requested, []*x509.Certificate, error) {
+	c := m.config
+	doc := m.replica.Document().Clone()
+	roots, err := m.sources.importingRoots()
 	if err != nil {
 		return requested{}, nil, err
 	}
-	r := requested{open: requestOf(a.stateOf(doc), chain)}
+	r := requested{open: requestOf(doc.OrEmpty(c.Domain), chain)}
 	switch active := recertified(doc, c.Domain, roots[0], chain); {
 	case active != nil: // the chain is for the active issuer's key, so it needs no request
-		r.open = *a.slot(doc, roots[0])
+		r.open = *requestSlot(doc.OrEmpty(c.Domain), roots[0])
 		r.key.Ref = active.KeyRef
 		r.key.Signer, err = active.OpenKey(ctx, c.Domain, c.Sealer, c.Keys)
 	case r.open == nil:
@@ -231,13 +222,13 @@ func (a *Manager) checkImport(ctx context.Context, chain []*x509.Certificate) (r
 	}
 	path := append([]*x509.Certificate{chain[0]}, between...)
 	r.root = hex.EncodeToString(pki.ParentID(path[len(path)-1], trusted.All()))
-	if err := a.stateOf(doc).Taints().CheckUntainted(path...); err != nil {
+	if err := doc.OrEmpty(c.Domain).Taints().CheckUntainted(path...); err != nil {
 		return r, nil, err
 	}
-	if err := a.checkFitsClusters(doc, r.root, path, time.Now()); err != nil {
+	if err := checkFitsClusters(doc, c.Domain, r.root, path, time.Now()); err != nil {
 		return r, nil, err
 	}
-	if err := a.cache.TryOut(r.key.Signer, trusted, path); err != nil {
+	if err := m.cache.TryOut(r.key.Signer, trusted, path); err != nil {
 		return r, nil, fmt.Errorf("issuing certificate %q: %w", chain[0].Subject, err)
 	}
 	// Unless the root itself issues, add the root's cross-certificates from the chain or the bundle.
@@ -277,4 +268,36 @@ func bundleOfChain(
 		return nil, err
 	}
 	return all.Of(active.DomainOf(all.Domain())), nil
+}
+
+// checkFitsClusters refuses an imported issuer whose path length does not let it sign the issuers of the downstream
+// clusters. path lacks the root. Such an issuer is accepted if the active one is running out, because this CA's own
+// workloads then need it.
+func checkFitsClusters(
+	doc *document.Document, td trust.Domain, root string, path []*x509.Certificate, now time.Time,
+) error {
+	state := doc.OrEmpty(td)
+	x := state.Authorities.Get(document.KindRoot, root)
+	if x == nil || !state.Hierarchy().NeedsIntermediate(now) {
+		return nil
+	}
+	active, err := doc.Active(td, document.KindIssuer)
+	if err != nil || (active.RootID() == root && runsOut(active, now)) {
+		return nil
+	}
+	cert, err := x.X509()
+	if err != nil {
+		return err
+	}
+	err = pki.CheckPathLength(append(slices.Clip(path), cert), 1, x.DomainOf(doc.CurrentDomain(td)).String())
+	if err != nil {
+		return fmt.Errorf("the issuer could not sign the issuers of the downstream clusters: %w", err)
+	}
+	return nil
+}
+
+// runsOut reports whether an issuer is invalid, or in the last quarter of its lifetime.
+func runsOut(x *document.Authority, now time.Time) bool {
+	begin, lifetime, err := x.Lifetime()
+	return err != nil || outsideValidity(x, now) || now.Sub(begin) > lifetime/4*3
 }

@@ -2,11 +2,8 @@ package authority
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // The config alone chooses among the classical key types of issuers, and the document does not record the choice. It
@@ -23,16 +20,6 @@ func issuerType(root, configured, svids ca.KeyType) ca.KeyType {
 
 // NextIssuerType returns the key type of a new issuer, given the types of its root and its SVIDs. An empty root stands
 // for one that is external or still to be generated, and empty svids for classical ones.
-func (a *Manager) NextIssuerType(root, svids ca.KeyType) ca.KeyType {
-	return issuerType(cmp.Or(root, a.config.KeyType), a.config.IssuerKeyType, svids)
-}
-
-// requestType returns the key type for an issuer request. The request serves the root whose issuer is needed sooner.
-func (a *Manager) requestType() ca.KeyType {
-	svids := ""
-	if roots := a.ExternalRoots(); len(roots) > 0 {
-		state := a.stateOf(a.Document())
-		svids = state.Authorities.SVIDKeyType(state.Authorities.Get(document.KindRoot, pki.ID(slices.MinFunc(roots, byRenewal).Certificate)))
-	}
-	return a.NextIssuerType("", ca.KeyType(svids))
+func (g *Generator) NextIssuerType(root, svids ca.KeyType) ca.KeyType {
+	return issuerType(cmp.Or(root, g.config.KeyType), g.config.IssuerKeyType, svids)
 }

@@ -25,7 +25,6 @@ type IssuersConfig struct {
 	Domain   trust.Domain
 	Sealer   *keys.Sealer
 	Keys     keys.Store // nil if keys are sealed into the document
-	KeyType  ca.KeyType // see Config.IssuerKeyType
 	Log      *audit.Log
 	Profiles []*ca.Profile // each issuer is checked against them before use
 }
@@ -40,36 +39,22 @@ type KeyedIssuer struct {
 // this cache. It never changes the document or chooses the active issuer. All methods are safe for concurrent use.
 type Issuers struct {
 	config  IssuersConfig
-	manager *Manager // nil if the issuers are only checked, and sign nothing
-	byID    sync.Map // of KeyedIssuer
+	logID   func() uint32 // returns the log ID for serials
+	maySign func() error  // returns an error while signing is blocked
+	// lacksKey returns the error for an issuer whose key is neither in the document nor in a key store.
+	lacksKey func(*document.Authority) error
+
+	byID sync.Map // of KeyedIssuer
 	// Cached results of Bounded, one for each of a migration's two issuers.
 	capped, cappedSecond atomic.Pointer[cappedIssuer]
 }
 
 // NewIssuers returns an empty cache, for checks outside a server.
-func NewIssuers(c IssuersConfig) *Issuers { return &Issuers{config: c} }
-
-func (h *Issuers) logID() uint32 {
-	if h.manager == nil {
-		return ca.MinLogID
+func NewIssuers(c IssuersConfig) *Issuers {
+	return &Issuers{
+		config: c, logID: func() uint32 { return ca.MinLogID }, maySign: func() error { return nil },
+		lacksKey: func(*document.Authority) error { return errPlugged },
 	}
-	return h.manager.LogID()
-}
-
-// maySign returns an error while signing is blocked.
-func (h *Issuers) maySign() error {
-	if h.manager == nil {
-		return nil
-	}
-	return h.manager.MaySign()
-}
-
-// lacksKey returns the error for an issuer whose key is neither in the document nor in a key store.
-func (h *Issuers) lacksKey(x *document.Authority) error {
-	if h.manager == nil {
-		return errPlugged
-	}
-	return h.manager.lacksKey(x)
 }
 
 // Keep adds an issuer to the cache.
@@ -82,6 +67,15 @@ func (h *Issuers) Get(id string) (KeyedIssuer, bool) {
 		return KeyedIssuer{}, false
 	}
 	return v.(KeyedIssuer), true
+}
+
+// heldKey returns an issuer's key if this process has it, and otherwise nil.
+func (h *Issuers) heldKey(x *document.Authority) crypto.Signer {
+	have, ok := h.Get(x.ID)
+	if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
+		return nil
+	}
+	return have.Key
 }
 
 // evict removes the issuers, with their keys, for which keep returns false.
@@ -113,8 +107,11 @@ func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority
 	// x may be stored without its path
 	otherPath := len(chain) > 1 && slices.ContainsFunc(i.Path()[:rootIndex], unlisted)
 	otherRoot := pki.ID(i.Path()[rootIndex]) != x.Root && state.Authorities.Get(document.KindRoot, x.Root) != nil
-	if otherPath || otherRoot ||
-		!slices.EqualFunc(i.Chain()[rootIndex:], state.CrossSigning().Certificates(x, time.Now()), (*x509.Certificate).Equal) {
+	if otherPath || otherRoot {
+		return false
+	}
+	cross := state.CrossSigning().Certificates(x, time.Now())
+	if !slices.EqualFunc(i.Chain()[rootIndex:], cross, (*x509.Certificate).Equal) {
 		return false
 	}
 	if i.SVIDKeyType() != h.svidKeyType(doc, x) {
@@ -186,6 +183,44 @@ func (h *Issuers) withKey(
 		SVIDKeyType: h.svidKeyType(d, x),
 	})
 	return KeyedIssuer{issuer, key}, err
+}
+
+// Root opens a root for signing and returns it with its key. An empty id selects the active root. It returns ErrOffline
+// if the key is external.
+func (h *Issuers) Root(ctx context.Context, d *document.Document, id string) (*ca.Issuer, crypto.Signer, error) {
+	c := h.config
+	root, err := d.Active(c.Domain, document.KindRoot)
+	if err != nil {
+		return nil, nil, err
+	}
+	if id != "" {
+		if root = d.State(c.Domain).Authorities.Get(document.KindRoot, id); root == nil {
+			return nil, nil, fmt.Errorf("the authority document has no root %s", id)
+		}
+	}
+	if err := h.maySign(); err != nil {
+		return nil, nil, err
+	}
+	if !root.HasKey() {
+		return nil, nil, ErrOffline
+	}
+	cert, err := root.X509()
+	if err != nil {
+		return nil, nil, err
+	}
+	key, err := root.OpenKey(ctx, c.Domain, c.Sealer, c.Keys)
+	if err != nil {
+		return nil, nil, err
+	}
+	bundle, err := d.Bundle(c.Domain)
+	if err != nil {
+		return nil, nil, err
+	}
+	signer, err := ca.NewIssuer(ca.IssuerConfig{
+		Domain: root.DomainOf(bundle.Domain()), Key: key, Chain: []*x509.Certificate{cert}, Bundle: bundle,
+		LogID: h.logID(), Log: c.Log,
+	})
+	return signer, key, err
 }
 
 // Try opens, checks and caches an issuer of a document that is about to be stored. A crash in between leaves an issuer

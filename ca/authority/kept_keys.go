@@ -2,7 +2,6 @@ package authority
 
 import (
 	"context"
-	"crypto"
 	"fmt"
 	"slices"
 	"time"
@@ -11,29 +10,36 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// KeptKeys seals plugged-in keys into the document for a rotation, and removes them afterwards.
+//
 // The key of a plugged-in issuer is normally only in its files. A root rotation needs the predecessor's key after the
 // files have lost it: to sign until the successor is trusted, for its CRL, and for a rollback. Any replica that still
 // has the key therefore seals it into the document. Such a "kept" key is stored like a generated key, so it needs no
 // new format. It is removed with its root, or after an abort or a rollback once the files have it again.
+type KeptKeys struct {
+	config  Config
+	replica *replica.Replica
+	cache   *Issuers
+	files   *Files
+}
 
 // keptKeyGrace is how long a key stays after its rotation, so that the files of every replica get it back first.
 const keptKeyGrace = 10 * time.Minute
 
-// KeepSigningKeys seals the plugged-in keys that the rotation in progress needs. Every replica calls it when the
+// keep seals the plugged-in keys that the rotation in progress needs. Every replica calls it when the
 // document or its files change.
-func (a *Manager) KeepSigningKeys(ctx context.Context) error {
-	if a.unsealedKey(a.Document()) == nil {
+func (k *KeptKeys) keep(ctx context.Context) error {
+	if k.unsealed(k.replica.Document()) == nil {
 		return nil
 	}
-	err := a.Change(ctx, func(next *document.Document) error {
-		if a.unsealedKey(next) == nil {
+	err := k.replica.Change(ctx, func(next *document.Document) error {
+		if k.unsealed(next) == nil {
 			return replica.ErrUnchanged
 		}
-		return a.SealSigningKeys(next)
+		return k.Seal(next)
 	})
 	if err != nil {
 		return fmt.Errorf("keeping the key of a plugged-in issuer, which a restart would lose: %w", err)
@@ -41,44 +47,35 @@ func (a *Manager) KeepSigningKeys(ctx context.Context) error {
 	return nil
 }
 
-// SealSigningKeys seals the same keys as KeepSigningKeys, as part of another change. A change that makes a rotation
+// Seal seals the same keys as keep, as part of another change. A change that makes a rotation
 // need a key calls it, so that no stop between two writes can lose the key. A change that is retried may repeat the
 // audit record.
-func (a *Manager) SealSigningKeys(next *document.Document) error {
-	for _, x := range a.keysToKeep(next) {
-		key := a.heldKey(x)
+func (k *KeptKeys) Seal(next *document.Document) error {
+	for _, x := range k.toKeep(next) {
+		key := k.cache.heldKey(x)
 		if key == nil {
 			continue
 		}
 		detail := fmt.Sprintf("sealing the key of plugged-in issuer %s into the state for the rotation", x.ID)
-		if err := a.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
+		if err := k.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
 			return err
 		}
-		if err := x.Seal(document.Key{Signer: key}, a.config.Domain, a.config.Sealer); err != nil {
+		if err := x.Seal(document.Key{Signer: key}, k.config.Domain, k.config.Sealer); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// unsealedKey returns an issuer whose key this process can seal into the document and should, or nil.
-func (a *Manager) unsealedKey(doc *document.Document) *document.Authority {
-	return collect.Find(a.keysToKeep(doc), func(x *document.Authority) bool { return a.heldKey(x) != nil })
+// unsealed returns an issuer whose key this process can seal into the document and should, or nil.
+func (k *KeptKeys) unsealed(doc *document.Document) *document.Authority {
+	return collect.Find(k.toKeep(doc), func(x *document.Authority) bool { return k.cache.heldKey(x) != nil })
 }
 
-// heldKey returns an issuer's key if this process has it, and otherwise nil.
-func (a *Manager) heldKey(x *document.Authority) crypto.Signer {
-	have, ok := a.cache.Get(x.ID)
-	if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
-		return nil
-	}
-	return have.Key
-}
-
-// keysToKeep returns the plugged-in issuers whose keys belong in the document and are not there yet.
-func (a *Manager) keysToKeep(doc *document.Document) (all []*document.Authority) {
-	state := a.stateOf(doc)
-	set := a.pluggedFiles()
+// toKeep returns the plugged-in issuers whose keys belong in the document and are not there yet.
+func (k *KeptKeys) toKeep(doc *document.Document) (all []*document.Authority) {
+	state := doc.OrEmpty(k.config.Domain)
+	set := k.files.current()
 	r := state.Rotation
 	if r == nil || r.Kind != document.KindRoot || set == nil {
 		return nil
@@ -97,13 +94,13 @@ func (a *Manager) keysToKeep(doc *document.Document) (all []*document.Authority)
 	return all
 }
 
-// dropKeptKeys removes the kept keys that are no longer needed. Only the leader calls it.
-func (a *Manager) dropKeptKeys(ctx context.Context, now time.Time) error {
-	if len(a.needlessKeys(a.Document(), now)) == 0 {
+// drop removes the kept keys that are no longer needed. Only the leader calls it.
+func (k *KeptKeys) drop(ctx context.Context, now time.Time) error {
+	if len(k.needless(k.replica.Document(), now)) == 0 {
 		return nil
 	}
-	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
-		all := a.needlessKeys(next, now)
+	return k.replica.ChangeAsLeader(ctx, func(next *document.Document) error {
+		all := k.needless(next, now)
 		if len(all) == 0 {
 			return replica.ErrUnchanged
 		}
@@ -114,12 +111,12 @@ func (a *Manager) dropKeptKeys(ctx context.Context, now time.Time) error {
 	})
 }
 
-// needlessKeys returns the plugged-in issuers whose kept key is in the files again, or has no valid certificates left.
+// needless returns the plugged-in issuers whose kept key is in the files again, or has no valid certificates left.
 // It returns none during a rotation, or within keptKeyGrace after one.
-func (a *Manager) needlessKeys(doc *document.Document, now time.Time) (all []*document.Authority) {
-	state := a.stateOf(doc)
-	set := a.pluggedFiles()
-	seen := a.seen.Load()
+func (k *KeptKeys) needless(doc *document.Document, now time.Time) (all []*document.Authority) {
+	state := doc.OrEmpty(k.config.Domain)
+	set := k.files.current()
+	seen := k.files.history.Load()
 	if set == nil || seen == nil || state.Rotation != nil || len(state.Past) == 0 ||
 		now.Sub(state.Past[0].Ended) < keptKeyGrace {
 		return nil
@@ -136,7 +133,7 @@ func (a *Manager) needlessKeys(doc *document.Document, now time.Time) (all []*do
 			continue
 		}
 		inFiles := x.ID == pki.ID(set.Chain[0])
-		leavesExpired := now.Sub(state.Succession().LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace
+		leavesExpired := now.Sub(state.Succession().LastSigned(x)) > MaxTTL(k.config.Profiles)+keptKeyGrace
 		if inFiles || (x.State == document.StateRetiring && leavesExpired) {
 			all = append(all, x)
 		}

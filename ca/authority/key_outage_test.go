@@ -60,7 +60,7 @@ func TestFailedRenewalLeavesNoKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	store.down = root.KeyRef
-	if err := openAsLeader(t, c).renew(t.Context()); !errors.Is(err, ca.ErrNotReady) {
+	if err := openAsLeader(t, c).Renewer.renew(t.Context()); !errors.Is(err, ca.ErrNotReady) {
 		t.Fatalf("renewing without the root key: %v", err)
 	}
 	if store.count != 2 {
@@ -77,10 +77,10 @@ func TestFailedRenewalOfTheSecondIssuerLeavesNoKey(t *testing.T) {
 	}
 	k := openAsLeader(t, c)
 	migrate(t, k)
-	state := k.stateOf(k.Document())
+	state := stateOf(k, k.Document())
 	store.down = state.Authorities.Get(document.KindRoot, state.Rotation.ToRoot).KeyRef
 	due := time.Now().Add(ca.DefaultIssuerTTL * 2 / 3)
-	if err := k.renewSecond(t.Context(), k.Document(), due); !errors.Is(err, ca.ErrNotReady) {
+	if err := k.secondRenewer.renew(t.Context(), k.Document(), due); !errors.Is(err, ca.ErrNotReady) {
 		t.Fatalf("renewing without the new root's key: %v", err)
 	}
 	if store.count != 4 {
@@ -119,7 +119,7 @@ func TestAKeyStoreThatHangsHoldsUpNoChange(t *testing.T) {
 			t.Fatal(err)
 		}
 		k := openAsLeader(t, c)
-		if err := k.renew(t.Context()); err != nil {
+		if err := k.Renewer.renew(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		store.hangs = true
@@ -130,7 +130,7 @@ func TestAKeyStoreThatHangsHoldsUpNoChange(t *testing.T) {
 			next.State(c.Domain).Generation++
 			return nil
 		})
-		if _, unusable := k.Issuer(); err != nil || unusable != nil || ctx.Err() != nil {
+		if _, unusable := k.Signing.Issuer(); err != nil || unusable != nil || ctx.Err() != nil {
 			t.Fatalf("the change returned %v, the issuer %v, and the deadline %v", err, unusable, ctx.Err())
 		}
 		store.hangs = false

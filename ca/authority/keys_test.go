@@ -42,7 +42,7 @@ func stores(t *testing.T) map[string]keys.Store {
 // issue issues one certificate, as a client sees it.
 func issue(t *testing.T, k *Manager) *x509.Certificate {
 	t.Helper()
-	issuer, err := k.Issuer()
+	issuer, err := k.Signing.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func TestKeysAreStoredWhereTheyShouldBe(t *testing.T) {
 			}
 			issue(t, open(t, c))
 			k := openAsLeader(t, c)
-			if err := k.renew(t.Context()); err != nil {
+			if err := k.Renewer.renew(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			issue(t, k)
@@ -102,7 +102,7 @@ func TestKeysAreStoredWhereTheyShouldBe(t *testing.T) {
 					t.Errorf("the key of the %s is of type %s, %v", a.Kind, kt, err)
 				}
 			}
-			for _, w := range k.Keys() {
+			for _, w := range k.Signing.Keys() {
 				key, err := w.Open(t.Context())
 				if err == nil {
 					err = keys.Check(key)
@@ -111,7 +111,7 @@ func TestKeysAreStoredWhereTheyShouldBe(t *testing.T) {
 					t.Errorf("%s: %v", w.Name, err)
 				}
 			}
-			if n := len(k.Keys()); n != 2 {
+			if n := len(k.Signing.Keys()); n != 2 {
 				t.Errorf("%d keys are watched", n)
 			}
 			without := c
@@ -131,7 +131,7 @@ func TestKeyStoreThatIsSetLater(t *testing.T) {
 	}
 	c.Keys = memkeys.New()
 	k := openAsLeader(t, c)
-	if err := k.renew(t.Context()); err != nil {
+	if err := k.Renewer.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	issue(t, k)
@@ -164,7 +164,7 @@ func TestKeysOfExpiredIssuersAreDeleted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := k.renew(t.Context()); err != nil {
+	if err := k.Renewer.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if len(store.deleted) > 0 {
@@ -225,15 +225,15 @@ func TestSlowTokenBlocksNobody(t *testing.T) {
 			}()
 		}
 		renewed := make(chan error, 1)
-		go func() { renewed <- all[0].renew(t.Context()) }() // holds the manager's lock while the root signs
+		go func() { renewed <- all[0].Renewer.renew(t.Context()) }() // holds the manager's lock while the root signs
 		time.Sleep(time.Second)
 		issue(t, all[1])
-		if _, err := all[0].Issuer(); err != nil {
+		if _, err := all[0].Signing.Issuer(); err != nil {
 			t.Error(err)
 		}
 		all[0].Document()
-		all[0].Keys()
-		all[0].Expiries()
+		all[0].Signing.Keys()
+		all[0].Signing.Expiries()
 		if d := time.Since(began); d > 2*time.Second {
 			t.Errorf("the others waited for %s", d)
 		}
@@ -333,10 +333,10 @@ func TestOfflineRoot(t *testing.T) {
 			if got := k.Document().Domains["cluster.local"].Requested; got != nil {
 				t.Errorf("a request stays open: %+v", got)
 			}
-			if err := k.renew(t.Context()); !errors.Is(err, ErrOffline) {
+			if err := k.Renewer.renew(t.Context()); !errors.Is(err, ErrOffline) {
 				t.Errorf("renewing without the root's key: %v", err)
 			}
-			if ks := k.Keys(); len(ks) != 1 || ks[0].Name != k.KeyName() {
+			if ks := k.Signing.Keys(); len(ks) != 1 || ks[0].Name != k.Signing.KeyName() {
 				t.Errorf("%d keys are watched", len(ks))
 			}
 
@@ -441,13 +441,13 @@ func TestOfflineIssuerPastHalfOfItsLifetimeIsLogged(t *testing.T) {
 	c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	k := openAsLeader(t, c)
 	log.Reset()
-	k.reconcileIssuer(t.Context(), time.Now())
+	k.Renewer.reconcile(t.Context(), time.Now())
 	if log.Len() > 0 {
 		t.Errorf("a new issuer is logged: %s", log.String())
 	}
 	start := time.Now().Add(4 * time.Hour)
 	for i := range 90 { // minutes
-		k.reconcileIssuer(t.Context(), start.Add(time.Duration(i)*time.Minute))
+		k.Renewer.reconcile(t.Context(), start.Add(time.Duration(i)*time.Minute))
 	}
 	if n := strings.Count(log.String(), "issuer is past half of its lifetime"); n != 2 || !strings.Contains(log.String(), "authority csr") || strings.Contains(log.String(), "ERROR") {
 		t.Errorf("logged %d times in 90 minutes: %s", n, log.String())

@@ -34,7 +34,7 @@ func TestLifetimes(t *testing.T) {
 	}
 	c.IssuerTTL = 12 * time.Hour // changed in the config
 	k := openAsLeader(t, c)
-	if err := k.renew(t.Context()); err != nil {
+	if err := k.Renewer.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if root, issuer := lives(k.Document(), document.KindRoot), lives(k.Document(), document.KindIssuer); root != c.RootTTL || issuer != c.IssuerTTL {

@@ -11,9 +11,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// CurrentDomain returns the CA's current trust domain.
-func (a *Manager) CurrentDomain() trust.Domain { return a.Document().CurrentDomain(a.config.Domain) }
-
 // Migratable returns an error, with the alternative, if this server cannot migrate to a trust domain.
 func (a *Manager) Migratable(to trust.Domain) error {
 	return checkMigration(a.Document(), a.config.Domain, to, time.Now())

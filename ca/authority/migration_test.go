@@ -51,7 +51,7 @@ func migrate(t *testing.T, k *Manager) {
 	change(t, k, func(_ *document.Document, s *document.DomainState) {
 		s.Rotation.Migration = &document.Migration{From: "cluster.local", To: "new.example", Namespaces: []string{"moved"}}
 	})
-	if err := k.MakeSuccessors(t.Context(), "0123456789abcdef"); err != nil {
+	if err := k.Successors.Make(t.Context(), "0123456789abcdef"); err != nil {
 		t.Fatal(err)
 	}
 	phase(t, k, document.PhaseDistribute)
@@ -67,7 +67,7 @@ func phase(t *testing.T, k *Manager, p document.Phase) {
 // chain.
 func give(t *testing.T, k *Manager, id trust.ID) (trust.ID, []*x509.Certificate) {
 	t.Helper()
-	issuer, as, err := k.IssuerFor(id)
+	issuer, as, err := k.Signing.IssuerFor(id)
 	if err != nil {
 		t.Fatalf("%s: %v", id, err)
 	}
@@ -121,7 +121,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	check := func(id trust.ID, want trust.Domain) {
 		t.Helper()
 		as, chain := give(t, k, id)
-		b := k.issuer.Load().Bundle()
+		b := k.Signing.issuer.Load().Bundle()
 		got, _, err := trust.Verify(chain, trust.Only(b), time.Now())
 		if err != nil || got != as || as != id.WithDomain(want) {
 			t.Errorf("%s came as %s, %s, %v; want it in %s", id, as, got, err, want)
@@ -134,7 +134,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	}
 	denied := func(id trust.ID, want string) {
 		t.Helper()
-		p, err := k.Issuers()
+		p, err := k.Signing.Issuers()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -148,7 +148,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		s.Rotation.Migration = &document.Migration{From: "cluster.local", To: "new.example", Namespaces: []string{"moved"}}
 	})
 	before := k.Document().State(from).Generation
-	if err := k.MakeSuccessors(t.Context(), "0123456789abcdef"); err != nil {
+	if err := k.Successors.Make(t.Context(), "0123456789abcdef"); err != nil {
 		t.Fatal(err)
 	}
 	s := k.Document().State(from)
@@ -173,13 +173,13 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		denied(id, "")
 	}
 	denied(parseID(t, "spiffe://stranger.example/ns/moved/sa/web"), "request "+moved.WithDomain(to).String())
-	if all, err := k.CRLSigners(t.Context()); err != nil || len(all) != 2 || all[0].Issuer == nil || all[1].Issuer == nil {
+	if all, err := k.CRLs.Signers(t.Context()); err != nil || len(all) != 2 || all[0].Issuer == nil || all[1].Issuer == nil {
 		t.Errorf("CRLs: %+v, %v", all, err)
 	}
-	if names := k.Expiries(); len(names) != 4 {
+	if names := k.Signing.Expiries(); len(names) != 4 {
 		t.Errorf("%d certificates are watched: %v", len(names), names)
 	}
-	if all := k.Keys(); len(all) != 4 || all[1].Name != k.SecondKey() {
+	if all := k.Signing.Keys(); len(all) != 4 || all[1].Name != k.Signing.SecondKey() {
 		t.Errorf("keys: %+v", all)
 	}
 
@@ -192,10 +192,10 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	check(web, to)
 	check(moved, to)
 	denied(web, "request "+web.WithDomain(to).String())
-	if i, err := k.Issuer(); err != nil || i.Domain() != to || i.Bundle().Domain() != from || k.CurrentDomain() != from || k.SecondKey() != "" {
+	if i, err := k.Signing.Issuer(); err != nil || i.Domain() != to || i.Bundle().Domain() != from || k.CurrentDomain() != from || k.Signing.SecondKey() != "" {
 		t.Errorf("%v, %v", i, err)
 	}
-	k.reconcileIssuer(t.Context(), k.issuer.Load().Certificate().NotBefore.Add(4*24*time.Hour)) // as without a migration
+	k.Renewer.reconcile(t.Context(), k.Signing.issuer.Load().Certificate().NotBefore.Add(4*24*time.Hour)) // as without a migration
 	if next := k.Document().Prepared(from); next == nil || next.Domain != "new.example" {
 		t.Errorf("the new issuer is followed by %+v", next)
 	}
@@ -207,7 +207,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	})
 	check(web, to)
 	denied(web, "no longer issued, or not yet; request "+web.WithDomain(to).String())
-	if b := k.issuer.Load().Bundle(); b.Domain() != to || len(b.Roots()) != 1 || len(b.MigrationBundles()) != 1 || len(b.MigrationBundles()[0].Roots()) != 0 || k.CurrentDomain() != to {
+	if b := k.Signing.issuer.Load().Bundle(); b.Domain() != to || len(b.Roots()) != 1 || len(b.MigrationBundles()) != 1 || len(b.MigrationBundles()[0].Roots()) != 0 || k.CurrentDomain() != to {
 		t.Errorf("in the end the bundle is of %s, with %d roots and kin %v", b.Domain(), len(b.Roots()), b.MigrationBundles())
 	}
 	// A restart works with either name in the config, because both share one high-water mark.
@@ -237,39 +237,39 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 	migrate(t, k)
 	announced := 0
 	failure := errors.New("the CRL is not out")
-	k.Announce(func(context.Context) error { announced++; return failure })
+	k.Activator.Announce(func(context.Context) error { announced++; return failure })
 	const day = 24 * time.Hour
 	begin := time.Now()
-	second := func() string { return k.pair.Load().Second.SKI() }
+	second := func() string { return k.Signing.pair.Load().Second.SKI() }
 	was := second()
-	k.reconcileSecond(t.Context(), begin.Add(3*day))
-	if s := k.stateOf(k.Document()); s.Succession().NextSecond() != nil {
+	k.secondRenewer.reconcile(t.Context(), begin.Add(3*day))
+	if s := stateOf(k, k.Document()); s.Succession().NextSecond() != nil {
 		t.Fatal("it is followed before half of its life")
 	}
-	k.reconcileSecond(t.Context(), begin.Add(4*day))
-	k.reconcileSecond(t.Context(), begin.Add(4*day))
-	s := k.stateOf(k.Document())
+	k.secondRenewer.reconcile(t.Context(), begin.Add(4*day))
+	k.secondRenewer.reconcile(t.Context(), begin.Add(4*day))
+	s := stateOf(k, k.Document())
 	next := s.Succession().NextSecond()
 	if next == nil || next.Domain != "new.example" || len(s.Authorities) != 5 || second() != was {
 		t.Fatalf("past half of its life it is followed by %+v, of %d authorities", next, len(s.Authorities))
 	}
-	k.reconcileIssuer(t.Context(), begin.Add(4*day))
-	if first := k.Document().Prepared(c.Domain); first == nil || first.Domain != "" || k.stateOf(k.Document()).Succession().NextSecond() == nil {
+	k.Renewer.reconcile(t.Context(), begin.Add(4*day))
+	if first := k.Document().Prepared(c.Domain); first == nil || first.Domain != "" || stateOf(k, k.Document()).Succession().NextSecond() == nil {
 		t.Fatalf("the first one is followed by %+v", first)
 	}
-	k.reconcileSecond(t.Context(), begin.Add(5*day+time.Hour))
+	k.secondRenewer.reconcile(t.Context(), begin.Add(5*day+time.Hour))
 	if announced == 0 || second() != was {
 		t.Fatalf("it signs before its CRL is out, after %d looks", announced)
 	}
 	failure = nil
-	k.reconcileSecond(t.Context(), begin.Add(5*day+time.Hour))
-	if second() != next.ID || k.stateOf(k.Document()).Authorities.Get(document.KindIssuer, was).State != document.StateRetiring {
+	k.secondRenewer.reconcile(t.Context(), begin.Add(5*day+time.Hour))
+	if second() != next.ID || stateOf(k, k.Document()).Authorities.Get(document.KindIssuer, was).State != document.StateRetiring {
 		t.Fatalf("%s signs, want %s", second(), next.ID)
 	}
 	if as, chain := give(t, k, parseID(t, "spiffe://cluster.local/ns/moved/sa/web")); as.Domain() != parse(t, "new.example") || !chain[0].NotAfter.After(time.Now()) {
 		t.Error(as)
 	}
-	if all, err := k.CRLSigners(t.Context()); err != nil || len(all) != 4 {
+	if all, err := k.CRLs.Signers(t.Context()); err != nil || len(all) != 4 {
 		t.Errorf("%d issuers sign CRLs, %v", len(all), err)
 	}
 }
@@ -283,7 +283,7 @@ func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 	}
 	k := openAsLeader(t, c)
 	migrate(t, k)
-	if err := k.SecondIssuerErr(); err != nil {
+	if err := k.Signing.SecondIssuerErr(); err != nil {
 		t.Fatal(err)
 	}
 	change(t, k, func(_ *document.Document, s *document.DomainState) {
@@ -292,16 +292,16 @@ func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 		x.KeyRef = "token:gone"
 	})
 	k = open(t, c)
-	if err := k.SecondIssuerErr(); err == nil || !strings.Contains(err.Error(), "trust domain new.example") {
+	if err := k.Signing.SecondIssuerErr(); err == nil || !strings.Contains(err.Error(), "trust domain new.example") {
 		t.Errorf("%v", err)
 	}
 	if as, _ := give(t, k, parseID(t, "spiffe://cluster.local/ns/stays/sa/web")); as.Domain() != c.Domain {
 		t.Error(as)
 	}
-	if _, _, err := k.IssuerFor(parseID(t, "spiffe://cluster.local/ns/moved/sa/web")); !errors.Is(err, ca.ErrNotReady) {
+	if _, _, err := k.Signing.IssuerFor(parseID(t, "spiffe://cluster.local/ns/moved/sa/web")); !errors.Is(err, ca.ErrNotReady) {
 		t.Errorf("%v", err)
 	}
-	p, err := k.Issuers()
+	p, err := k.Signing.Issuers()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -328,7 +328,7 @@ func TestD4UnconfirmedReplicaBoundsBothDomains(t *testing.T) {
 		r.down.Store(true)
 		time.Sleep(40 * time.Minute)
 		k.Refresh(t.Context())
-		left := time.Until(k.stateOf(k.Document()).Rotation.NotBefore)
+		left := time.Until(stateOf(k, k.Document()).Rotation.NotBefore)
 		_, old := give(t, k, parseID(t, "spiffe://cluster.local/ns/stays/sa/web"))
 		_, moved := give(t, k, parseID(t, "spiffe://cluster.local/ns/moved/sa/web"))
 		if lifetime := time.Until(old[0].NotAfter); lifetime > left {
@@ -338,7 +338,7 @@ func TestD4UnconfirmedReplicaBoundsBothDomains(t *testing.T) {
 			t.Errorf("%s in the new trust domain, whose root may leave in %s after a rollback", lifetime, left)
 		}
 		time.Sleep(left)
-		if _, _, err := k.IssuerFor(parseID(t, "spiffe://cluster.local/ns/moved/sa/web")); !errors.Is(err, ca.ErrNotReady) {
+		if _, _, err := k.Signing.IssuerFor(parseID(t, "spiffe://cluster.local/ns/moved/sa/web")); !errors.Is(err, ca.ErrNotReady) {
 			t.Errorf("once it may have left: %v", err)
 		}
 	})

@@ -164,9 +164,6 @@ func (p *Pair) As(id trust.ID) (*ca.Issuer, error) {
 // Expiries returns the expiry of each certificate that the CA depends on, by its name in metrics.
 func (p *Pair) Expiries() map[string]time.Time {
 	out := map[string]time.Time{}
-	if p == nil {
-		return out
-	}
 	add := func(kind string, certs []*x509.Certificate) {
 		for _, x := range certs {
 			out[fmt.Sprintf("%s %x", kind, pki.KeyID(x))] = x.NotAfter

@@ -26,15 +26,15 @@ func TestParentedOpensWithoutAnIssuer(t *testing.T) {
 			t.Fatal(err)
 		}
 		k := open(t, c)
-		if _, err := k.Issuer(); err == nil || k.KeyName() != "" || len(k.Keys()) != 0 || len(k.Expiries()) != 0 {
+		if _, err := k.Signing.Issuer(); err == nil || k.Signing.KeyName() != "" || len(k.Signing.Keys()) != 0 || len(k.Signing.Expiries()) != 0 {
 			t.Errorf("there is an issuer: %v", err)
 		}
-		k.reconcileIssuer(t.Context(), time.Now()) // does nothing, and tolerates the missing issuer
-		der, err := k.Request(t.Context(), "test", "", false)
+		k.Renewer.reconcile(t.Context(), time.Now()) // does nothing, and tolerates the missing issuer
+		der, err := k.Requests.ForAdmin(t.Context(), "test", "", false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := k.Import(t.Context(), "test", []*x509.Certificate{answer(t, root, der, time.Hour)}); err != nil {
+		if err := k.Importer.Import(t.Context(), "test", []*x509.Certificate{answer(t, root, der, time.Hour)}); err != nil {
 			t.Fatal(err)
 		}
 		issue(t, k)
@@ -43,7 +43,7 @@ func TestParentedOpensWithoutAnIssuer(t *testing.T) {
 		without.Parented = false
 		issue(t, open(t, without)) // the parent was removed from the config, but its issuer remains usable
 		time.Sleep(2 * time.Hour)
-		if _, err := open(t, c).Issuer(); err == nil {
+		if _, err := open(t, c).Signing.Issuer(); err == nil {
 			t.Error("an issuer that has ended is in use")
 		}
 		if _, err := Open(t.Context(), without); err == nil || !strings.Contains(err.Error(), "held externally") {
@@ -62,7 +62,7 @@ func TestParentBesideOwnRoot(t *testing.T) {
 	c.Parented = true
 	k := open(t, c)
 	issue(t, k)
-	if _, err := k.Request(t.Context(), "test", "", false); err == nil || !strings.Contains(err.Error(), "--new-root FILE") {
+	if _, err := k.Requests.ForAdmin(t.Context(), "test", "", false); err == nil || !strings.Contains(err.Error(), "--new-root FILE") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -80,7 +80,7 @@ func TestPluggedInGoesOverToAParent(t *testing.T) {
 	c.Plugged = nil
 	c.Parented = true
 	k := open(t, c)
-	der, err := k.Request(t.Context(), "test", "", false)
+	der, err := k.Requests.ForAdmin(t.Context(), "test", "", false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestPluggedInGoesOverToAParent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := k.Import(t.Context(), "test", []*x509.Certificate{answer(t, root, der, time.Hour)}); err != nil {
+	if err := k.Importer.Import(t.Context(), "test", []*x509.Certificate{answer(t, root, der, time.Hour)}); err != nil {
 		t.Fatal(err)
 	}
 	issue(t, open(t, c))
@@ -106,21 +106,21 @@ func TestSignsIssuersOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := open(t, c)
-	if err := k.SignsIssuers(); err != nil {
+	if err := k.Downstream.SignsIssuers(); err != nil {
 		t.Fatal(err)
 	}
 	key, err := ca.GenerateKey(ca.P384)
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, err := k.SignIssuer(t.Context(), key.Public(), ca.IssuerTerms{TTL: 2 * time.Hour, PathLen: 1}, audit.Requester{Method: "test"})
+	chain, err := k.Downstream.SignIssuer(t.Context(), key.Public(), ca.IssuerTerms{TTL: 2 * time.Hour, PathLen: 1}, audit.Requester{Method: "test"})
 	if err != nil || len(chain) != 1 {
 		t.Fatal(len(chain), err)
 	}
 	if cert := chain[0]; cert.MaxPathLen != 1 || !cert.IsCA || time.Until(cert.NotAfter) > 2*time.Hour || !trust.SameKey(cert.PublicKey, key.Public()) {
 		t.Errorf("got %+v", cert)
 	}
-	if chain, err = k.SignIssuer(t.Context(), key.Public(), ca.IssuerTerms{TTL: 5 * ca.DefaultRootTTL}, audit.Requester{}); err != nil {
+	if chain, err = k.Downstream.SignIssuer(t.Context(), key.Public(), ca.IssuerTerms{TTL: 5 * ca.DefaultRootTTL}, audit.Requester{}); err != nil {
 		t.Fatal(err)
 	}
 	root, err := k.Document().Active(c.Domain, document.KindRoot)
@@ -146,10 +146,10 @@ func TestSignsIssuersOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	k = open(t, off)
-	if err := k.SignsIssuers(); err == nil || !strings.Contains(err.Error(), "cannot sign issuers") {
+	if err := k.Downstream.SignsIssuers(); err == nil || !strings.Contains(err.Error(), "cannot sign issuers") {
 		t.Errorf("got %v", err)
 	}
-	if _, err := k.SignIssuer(t.Context(), key.Public(), ca.IssuerTerms{TTL: time.Hour}, audit.Requester{}); err == nil {
+	if _, err := k.Downstream.SignIssuer(t.Context(), key.Public(), ca.IssuerTerms{TTL: time.Hour}, audit.Requester{}); err == nil {
 		t.Error("signed without the root's key")
 	}
 }
@@ -166,25 +166,25 @@ func TestParentedTakesUpAPreparedIssuer(t *testing.T) {
 		}
 		k := open(t, c)
 		ask := func(ttl time.Duration) []*x509.Certificate {
-			der, err := k.Request(t.Context(), "test", "", false)
+			der, err := k.Requests.ForAdmin(t.Context(), "test", "", false)
 			if err != nil {
 				t.Fatal(err)
 			}
 			return []*x509.Certificate{answer(t, root, der, ttl)}
 		}
-		if err := k.Import(t.Context(), "test", ask(time.Hour)); err != nil {
+		if err := k.Importer.Import(t.Context(), "test", ask(time.Hour)); err != nil {
 			t.Fatal(err)
 		}
-		if id, err := k.prepareImport(t.Context(), k.Change, "test", ask(4*time.Hour)); err != nil || id == "" {
+		if id, err := k.Importer.prepare(t.Context(), k.Change, "test", ask(4*time.Hour)); err != nil || id == "" {
 			t.Fatal(id, err)
 		}
 		time.Sleep(2 * time.Hour)
 		k = open(t, c)
-		if _, err := k.Issuer(); err == nil {
+		if _, err := k.Signing.Issuer(); err == nil {
 			t.Fatal("an issuer that has ended is in use")
 		}
 		lead(t, k)
-		k.reconcileIssuer(t.Context(), time.Now())
+		k.Renewer.reconcile(t.Context(), time.Now())
 		issue(t, k)
 	})
 }
@@ -199,14 +199,14 @@ func TestIssuerUnderASecondPinnedRoot(t *testing.T) {
 	must(Init(t.Context(), c, "test"))
 	k := openAsLeader(t, c)
 	ask := func(root *ca.Issuer) []*x509.Certificate {
-		return []*x509.Certificate{answer(t, root, must(k.Request(t.Context(), "test", "", false)), time.Hour)}
+		return []*x509.Certificate{answer(t, root, must(k.Requests.ForAdmin(t.Context(), "test", "", false)), time.Hour)}
 	}
-	if err := k.Import(t.Context(), "test", ask(first)); err != nil {
+	if err := k.Importer.Import(t.Context(), "test", ask(first)); err != nil {
 		t.Fatal(err)
 	}
-	id := must(k.prepareImport(t.Context(), k.Change, "test", ask(second)))
-	k.reconcileIssuer(t.Context(), time.Now())
-	if root := must(k.Document().Active(c.Domain, document.KindRoot)); k.InUse().SKI() != id || root.ID != pki.ID(secondCert) {
-		t.Errorf("issuer %s signs under root %s; want issuer %s", k.InUse().SKI(), root.ID, id)
+	id := must(k.Importer.prepare(t.Context(), k.Change, "test", ask(second)))
+	k.Renewer.reconcile(t.Context(), time.Now())
+	if root := must(k.Document().Active(c.Domain, document.KindRoot)); k.Signing.InUse().SKI() != id || root.ID != pki.ID(secondCert) {
+		t.Errorf("issuer %s signs under root %s; want issuer %s", k.Signing.InUse().SKI(), root.ID, id)
 	}
 }

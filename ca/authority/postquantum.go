@@ -32,17 +32,17 @@ func setSVIDKeyType(root *document.Authority, configured ca.KeyType) {
 
 // SetSVIDKeyType records Config.SVIDKeyType in the new root of the rotation in progress. Only the change that adds that
 // root may call it.
-func (a *Manager) SetSVIDKeyType(next *document.Document) {
-	state := next.State(a.config.Domain)
+func (g *Generator) SetSVIDKeyType(next *document.Document) {
+	state := next.State(g.config.Domain)
 	if root := pendingRoot(state); root != nil {
-		setSVIDKeyType(root, a.config.SVIDKeyType)
+		setSVIDKeyType(root, g.config.SVIDKeyType)
 	}
 }
 
 // NextSVIDKeyType returns the ML-DSA type of SVIDs under a new root, or under a generated one if root is nil. It
 // returns "" if they will be classical.
-func (a *Manager) NextSVIDKeyType(root *x509.Certificate) ca.KeyType {
-	if kt := a.config.SVIDKeyType; kt.PostQuantum() && (root == nil || svidKeyTypeUnder(root, kt) != "") {
+func (g *Generator) NextSVIDKeyType(root *x509.Certificate) ca.KeyType {
+	if kt := g.config.SVIDKeyType; kt.PostQuantum() && (root == nil || svidKeyTypeUnder(root, kt) != "") {
 		return kt
 	}
 	return ""

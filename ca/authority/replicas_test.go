@@ -139,7 +139,7 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	revoke := func(k *Manager) error {
-		_, err := k.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: id.String()}, Time: time.Now(), Actor: who})
+		_, err := k.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: id.String()}, Time: time.Now(), Actor: who})
 		return err
 	}
 	offline := func(c *Config) {
@@ -147,7 +147,7 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 		c.Parented = true
 	}
 	request := func(k *Manager) []*x509.Certificate {
-		der, err := k.Request(t.Context(), who, "", false)
+		der, err := k.Requests.ForAdmin(t.Context(), who, "", false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -161,22 +161,22 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 		done   func(d *document.Document) bool
 	}{
 		"revoke":  {do: revoke, done: func(d *document.Document) bool { return d.Revocations(id.Domain())[1].SPIFFEID == id.String() }},
-		"restore": {before: func(k *Manager) { _ = revoke(k) }, do: func(k *Manager) error { return k.Restore(t.Context(), who, id, time.Now()) }, done: func(d *document.Document) bool { return d.Revocations(id.Domain())[0].Restored != nil }},
+		"restore": {before: func(k *Manager) { _ = revoke(k) }, do: func(k *Manager) error { return k.Revoker.Restore(t.Context(), who, id, time.Now()) }, done: func(d *document.Document) bool { return d.Revocations(id.Domain())[0].Restored != nil }},
 		"forget":  {do: func(k *Manager) error { return k.Forget(t.Context(), who, "c") }, done: func(d *document.Document) bool { return len(d.Live()) == 2 }},
-		"prepare": {do: func(k *Manager) error { return k.prepare(t.Context()) }, done: func(d *document.Document) bool { return d.Prepared(id.Domain()) != nil }},
-		"activate": {before: func(k *Manager) { _ = k.prepare(t.Context()) }, do: func(k *Manager) error {
-			return k.activate(t.Context(), k.ChangeAsLeader, k.Document().Prepared(id.Domain()).ID)
+		"prepare": {do: func(k *Manager) error { return k.Renewer.prepare(t.Context()) }, done: func(d *document.Document) bool { return d.Prepared(id.Domain()) != nil }},
+		"activate": {before: func(k *Manager) { _ = k.Renewer.prepare(t.Context()) }, do: func(k *Manager) error {
+			return k.Activator.activate(t.Context(), k.ChangeAsLeader, k.Document().Prepared(id.Domain()).ID)
 		}, done: func(d *document.Document) bool {
 			return len(d.State(id.Domain()).Authorities) == 3 && d.Prepared(id.Domain()) == nil
 		}},
-		"renew":   {do: func(k *Manager) error { return k.renew(t.Context()) }, done: func(d *document.Document) bool { return len(d.State(id.Domain()).Authorities) == 3 }},
+		"renew":   {do: func(k *Manager) error { return k.Renewer.renew(t.Context()) }, done: func(d *document.Document) bool { return len(d.State(id.Domain()).Authorities) == 3 }},
 		"request": {config: offline, do: func(k *Manager) error { request(k); return nil }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
-		"import":  {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.Import(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
+		"import":  {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.Importer.Import(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
 		"request by driver": {config: offline, do: func(k *Manager) error {
-			_, err := k.RequestOfParent(t.Context(), who, ExternalRoot{Domain: k.CurrentDomain()})
+			_, err := k.Requests.ForParent(t.Context(), who, ExternalRoot{Domain: k.CurrentDomain()})
 			return err
 		}, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
-		"import by driver": {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.ImportAsLeader(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
+		"import by driver": {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.Importer.ImportAsLeader(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, r := record(quick(t, t.TempDir()))
@@ -195,7 +195,7 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 				tc.before(a)
 			}
 			other := document.Revocation{Predicate: document.Predicate{Serial: "01"}, Time: time.Now(), Actor: who}
-			if _, err := b.Revoke(t.Context(), other); err != nil {
+			if _, err := b.Revoker.Revoke(t.Context(), other); err != nil {
 				t.Fatal(err)
 			}
 			if stale := a.Document().Version; stale >= b.Document().Version {
@@ -230,19 +230,19 @@ func TestActivatedTwice(t *testing.T) {
 	}
 	a := openAsLeader(t, c)
 	b := open(t, beside(t, c, "b"))
-	if err := a.prepare(t.Context()); err != nil {
+	if err := a.Renewer.prepare(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	id := a.Document().Prepared(c.Domain).ID
-	for _, err := range []error{a.activate(t.Context(), a.ChangeAsLeader, id), b.activate(t.Context(), b.Change, id)} {
+	for _, err := range []error{a.Activator.activate(t.Context(), a.ChangeAsLeader, id), b.Activator.activate(t.Context(), b.Change, id)} {
 		if err != nil {
 			t.Error(err)
 		}
 	}
-	if err := b.activate(t.Context(), b.Change, "ab"); err == nil || !strings.Contains(err.Error(), "is no longer prepared") {
+	if err := b.Activator.activate(t.Context(), b.Change, "ab"); err == nil || !strings.Contains(err.Error(), "is no longer prepared") {
 		t.Errorf("one that nobody knows: %v", err)
 	}
-	if b.issuer.Load().SKI() != id || b.Document().Version != a.Document().Version {
+	if b.Signing.issuer.Load().SKI() != id || b.Document().Version != a.Document().Version {
 		t.Error("they differ")
 	}
 }
@@ -259,21 +259,21 @@ func TestRequestsAtTheSameTime(t *testing.T) {
 	}
 	a := open(t, c)
 	b := open(t, beside(t, c, "b"))
-	der, err := b.Request(t.Context(), "test", "", false)
+	der, err := b.Requests.ForAdmin(t.Context(), "test", "", false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.Request(t.Context(), "test", "", false); err == nil || !strings.Contains(err.Error(), "concurrently; try again") {
+	if _, err := a.Requests.ForAdmin(t.Context(), "test", "", false); err == nil || !strings.Contains(err.Error(), "concurrently; try again") {
 		t.Errorf("got %v", err)
 	}
-	if again, err := a.Request(t.Context(), "test", "", false); err != nil || len(again) == 0 {
+	if again, err := a.Requests.ForAdmin(t.Context(), "test", "", false); err != nil || len(again) == 0 {
 		t.Errorf("asked again: %v", err)
 	}
 	chain := []*x509.Certificate{answer(t, root, der, time.Hour)}
-	if err := a.Import(t.Context(), "test", chain); err != nil {
+	if err := a.Importer.Import(t.Context(), "test", chain); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Import(t.Context(), "test", chain); err == nil || !strings.Contains(err.Error(), "concurrently") {
+	if err := b.Importer.Import(t.Context(), "test", chain); err == nil || !strings.Contains(err.Error(), "concurrently") {
 		t.Errorf("imported twice: %v", err)
 	}
 	issue(t, b) // the conflict made b load the new issuer
@@ -300,7 +300,7 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 			case <-done:
 				return
 			default:
-				i, err := b.Issuer()
+				i, err := b.Signing.Issuer()
 				if err != nil {
 					t.Errorf("a gap: %v", err)
 					return
@@ -311,13 +311,13 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 		}
 	})
 	for range 4 {
-		if err := a.prepare(t.Context()); err != nil {
+		if err := a.Renewer.prepare(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.activate(t.Context(), a.ChangeAsLeader, a.Document().Prepared(c.Domain).ID); err != nil {
+		if err := a.Activator.activate(t.Context(), a.ChangeAsLeader, a.Document().Prepared(c.Domain).ID); err != nil {
 			t.Fatal(err)
 		}
-		for want := a.issuer.Load().SKI(); issuing.Load() != want && !t.Failed(); {
+		for want := a.Signing.issuer.Load().SKI(); issuing.Load() != want && !t.Failed(); {
 			time.Sleep(time.Millisecond)
 		}
 	}
@@ -342,11 +342,11 @@ func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 	b := open(t, other)
 	issue(t, b)
 	locked.shut.Store(true)
-	if err := a.renew(t.Context()); err != nil {
+	if err := a.Renewer.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	b.Refresh(t.Context())
-	if _, err := b.Issuer(); err == nil || !strings.Contains(err.Error(), "the token is locked") || b.InUse() != nil {
+	if _, err := b.Signing.Issuer(); err == nil || !strings.Contains(err.Error(), "the token is locked") || b.Signing.InUse() != nil {
 		t.Errorf("it may sign with something: %v", err)
 	}
 	if b.Document().Version != a.Document().Version {
@@ -356,7 +356,7 @@ func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 	locked.shut.Store(false)
 	b.Refresh(t.Context())
 	issue(t, b)
-	if b.issuer.Load().SKI() != a.issuer.Load().SKI() {
+	if b.Signing.issuer.Load().SKI() != a.Signing.issuer.Load().SKI() {
 		t.Error("another issuer is in use")
 	}
 }
@@ -376,12 +376,12 @@ func TestLeaderThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	other.Keys = shared
 	b := open(t, other)
 	a.Refresh(t.Context())
-	if a.reconcileIssuer(t.Context(), time.Now()); !a.TakeLease(t.Context()) {
+	if a.Renewer.reconcile(t.Context(), time.Now()); !a.TakeLease(t.Context()) {
 		t.Fatal("one that is well gives the lease up")
 	}
 	locked.shut.Store(true)
-	later := a.InUse().Certificate().NotAfter.Add(-time.Second)
-	a.reconcileIssuer(t.Context(), later)
+	later := a.Signing.InUse().Certificate().NotAfter.Add(-time.Second)
+	a.Renewer.reconcile(t.Context(), later)
 	if a.Document().Prepared(c.Domain) != nil {
 		t.Fatal("there is an issuer without the root's key")
 	}
@@ -389,7 +389,7 @@ func TestLeaderThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 		t.Error("it keeps the lease")
 	}
 	lead(t, b)
-	if b.reconcileIssuer(t.Context(), later); b.Document().Prepared(c.Domain) == nil {
+	if b.Renewer.reconcile(t.Context(), later); b.Document().Prepared(c.Domain) == nil {
 		t.Error("the other one prepares nothing")
 	}
 }
@@ -403,7 +403,7 @@ func TestIssuersThatAreGoneAreNotHeld(t *testing.T) {
 	}
 	a := openAsLeader(t, c)
 	for range 3 {
-		if err := a.renew(t.Context()); err != nil {
+		if err := a.Renewer.renew(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -460,21 +460,21 @@ func TestStoreDownAndBack(t *testing.T) {
 		r.down.Store(true)
 		began := time.Now()
 		stored := len(r.history(t, c))
-		first := a.issuer.Load()
+		first := a.Signing.issuer.Load()
 		// Simulating days of polling would be slow, so pass reconcileIssuer a time past half of the issuer's one-week
 		// lifetime.
 		time.Sleep(20 * time.Minute)
 		for _, k := range []*Manager{a, b} {
-			k.reconcileIssuer(t.Context(), time.Now().Add(4*24*time.Hour))
+			k.Renewer.reconcile(t.Context(), time.Now().Add(4*24*time.Hour))
 			issue(t, k)
 			at, why := k.Fresh()
 			if !errors.Is(why, errDown) || at.After(began) || k.Err() != nil || k.IsLeader() {
 				t.Errorf("confirmed at %s, %v; %v; drives %v", at, why, k.Err(), k.IsLeader())
 			}
-			if _, err := k.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: "01"}, Time: time.Now(), Actor: "test"}); !errors.Is(err, errDown) {
+			if _, err := k.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: "01"}, Time: time.Now(), Actor: "test"}); !errors.Is(err, errDown) {
 				t.Errorf("a revocation that nobody stored: %v", err)
 			}
-			if k.issuer.Load().SKI() != first.SKI() {
+			if k.Signing.issuer.Load().SKI() != first.SKI() {
 				t.Error("another issuer is in use")
 			}
 		}
@@ -487,7 +487,7 @@ func TestStoreDownAndBack(t *testing.T) {
 			if _, why := k.Fresh(); why != nil {
 				t.Error(why)
 			}
-			k.reconcileIssuer(t.Context(), time.Now().Add(4*24*time.Hour))
+			k.Renewer.reconcile(t.Context(), time.Now().Add(4*24*time.Hour))
 		}
 		time.Sleep(30 * time.Second)
 		if a.Document().Prepared(c.Domain) == nil || b.Document().Version != a.Document().Version {
@@ -548,8 +548,8 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	b := ks[1]
 	issue(t, b)
 	lead(t, a)
-	a.Announce(func(ctx context.Context) error { b.Refresh(ctx); return b.HoldsPrepared(ctx) })
-	root, err := ca.NewIssuer(ca.IssuerConfig{Domain: c.Domain, Key: made.RootKey, Chain: []*x509.Certificate{made.Root}, Bundle: a.issuer.Load().Bundle(), LogID: ca.MinLogID, Log: c.Log})
+	a.Activator.Announce(func(ctx context.Context) error { b.Refresh(ctx); return b.HoldsPrepared(ctx) })
+	root, err := ca.NewIssuer(ca.IssuerConfig{Domain: c.Domain, Key: made.RootKey, Chain: []*x509.Certificate{made.Root}, Bundle: a.Signing.issuer.Load().Bundle(), LogID: ca.MinLogID, Log: c.Log})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -566,7 +566,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := k.TakeFiles(t.Context(), set); err != nil {
+		if err := k.Files.Take(t.Context(), set); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -576,7 +576,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		t.Helper()
 		for _, k := range ks {
 			k.Refresh(t.Context())
-			if i, err := k.Issuer(); err != nil || i.SKI() != active || (k.Document().Prepared(c.Domain) != nil) != prepared {
+			if i, err := k.Signing.Issuer(); err != nil || i.SKI() != active || (k.Document().Prepared(c.Domain) != nil) != prepared {
 				t.Errorf("%s, %s: %v, %v", when, k.ReplicaName(), err, k.Document().Prepared(c.Domain))
 			} else {
 				issue(t, k)
@@ -601,7 +601,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	if err := b.HoldsPrepared(t.Context()); err == nil || !strings.Contains(err.Error(), "lack its key") {
 		t.Errorf("it holds what its files do not have: %v", err)
 	}
-	if all, err := b.CRLSigners(t.Context()); err != nil || len(all) != 2 || all[1].Issuer != nil || !all[1].Retry {
+	if all, err := b.CRLs.Signers(t.Context()); err != nil || len(all) != 2 || all[1].Issuer != nil || !all[1].Retry {
 		t.Errorf("for a CRL it can be tried again: %+v, %v", all, err)
 	}
 	change(b, &next)
@@ -611,7 +611,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	// A replica that starts with the old files is not ready, and does not reactivate the old issuer.
 	writePlugged(t, cs[1].Plugged.Dir, made, made.Root)
 	old := open(t, cs[1])
-	if _, err := old.Issuer(); err == nil || !strings.Contains(err.Error(), "names issuer "+second) || !strings.Contains(err.Error(), "they contain issuer "+first) {
+	if _, err := old.Signing.Issuer(); err == nil || !strings.Contains(err.Error(), "names issuer "+second) || !strings.Contains(err.Error(), "they contain issuer "+first) {
 		t.Errorf("with the former files: %v", err)
 	}
 	if err := c.Store.GiveUp(t.Context(), "a"); err != nil {
@@ -628,7 +628,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := old.TakeFiles(t.Context(), set); err != nil {
+	if err := old.Files.Take(t.Context(), set); err != nil {
 		t.Fatal(err)
 	}
 	issue(t, old)
@@ -652,44 +652,44 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 				a.Refresh(t.Context())
 			}
 			ask := func() []*x509.Certificate {
-				der, err := a.Request(t.Context(), "test", "", false)
+				der, err := a.Requests.ForAdmin(t.Context(), "test", "", false)
 				if err != nil {
 					t.Fatal(err)
 				}
 				return []*x509.Certificate{answer(t, root, der, 30*24*time.Hour)}
 			}
-			if err := a.Import(t.Context(), "test", ask()); err != nil { // the first issuer does not wait
+			if err := a.Importer.Import(t.Context(), "test", ask()); err != nil { // the first issuer does not wait
 				t.Fatal(err)
 			}
-			first := a.issuer.Load().SKI()
+			first := a.Signing.issuer.Load().SKI()
 			lacks := errors.New("replica b lacks it")
 			var why error = lacks
-			a.Announce(func(context.Context) error { return why })
-			err := a.Import(t.Context(), "test", ask())
+			a.Activator.Announce(func(context.Context) error { return why })
+			err := a.Importer.Import(t.Context(), "test", ask())
 			if alone {
-				if err != nil || a.issuer.Load().SKI() == first {
+				if err != nil || a.Signing.issuer.Load().SKI() == first {
 					t.Errorf("alone, it waits: %v", err)
 				}
 				return
 			}
-			if !errors.Is(err, lacks) || !strings.Contains(err.Error(), "is prepared; it starts signing once") || a.issuer.Load().SKI() != first {
+			if !errors.Is(err, lacks) || !strings.Contains(err.Error(), "is prepared; it starts signing once") || a.Signing.issuer.Load().SKI() != first {
 				t.Errorf("it is used, or nobody is told that it waits: %v", err)
 			}
-			if err := a.ImportAsLeader(t.Context(), "test", ask()); err != nil || a.issuer.Load().SKI() != first {
+			if err := a.Importer.ImportAsLeader(t.Context(), "test", ask()); err != nil || a.Signing.issuer.Load().SKI() != first {
 				t.Errorf("a parent's: %v", err)
 			}
 			next := a.Document().Prepared(c.Domain).ID
 			now := time.Now()
-			a.reconcileIssuer(t.Context(), now.Add(25*time.Hour))
-			if a.issuer.Load().SKI() != first {
+			a.Renewer.reconcile(t.Context(), now.Add(25*time.Hour))
+			if a.Signing.issuer.Load().SKI() != first {
 				t.Error("it is used, though a replica lacks it")
 			}
 			why = nil
-			a.reconcileIssuer(t.Context(), now.Add(25*time.Hour))
-			if a.issuer.Load().SKI() != next {
+			a.Renewer.reconcile(t.Context(), now.Add(25*time.Hour))
+			if a.Signing.issuer.Load().SKI() != next {
 				t.Error("it is not used, though all have it")
 			}
-			if err := a.ImportAsLeader(t.Context(), "test", ask()); err != nil {
+			if err := a.Importer.ImportAsLeader(t.Context(), "test", ask()); err != nil {
 				t.Fatal(err)
 			}
 			why = lacks
@@ -697,12 +697,12 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 			if p := last.Prepared(c.Domain); p != nil { // why was nil, so the import was activated at once
 				t.Errorf("prepared %s", p.ID)
 			}
-			if err := a.ImportAsLeader(t.Context(), "test", ask()); err != nil {
+			if err := a.Importer.ImportAsLeader(t.Context(), "test", ask()); err != nil {
 				t.Fatal(err)
 			}
 			next = a.Document().Prepared(c.Domain).ID
-			a.reconcileIssuer(t.Context(), a.issuer.Load().NotAfter().Add(-time.Hour))
-			if a.issuer.Load().SKI() != next {
+			a.Renewer.reconcile(t.Context(), a.Signing.issuer.Load().NotAfter().Add(-time.Hour))
+			if a.Signing.issuer.Load().SKI() != next {
 				t.Error("the one in use is about to end, and the next one waits")
 			}
 		})
@@ -840,16 +840,16 @@ func interleave(t *testing.T, rng *rand.Rand) {
 				ks[name] = open(t, configs[name])
 			case 6: // reconcile at a random point in the issuer's lifetime
 				clock = time.Now().Add(time.Duration(rng.IntN(7*24)) * time.Hour)
-				k.reconcileIssuer(t.Context(), clock)
+				k.Renewer.reconcile(t.Context(), clock)
 			case 7:
 				if next := k.Document().Prepared(c.Domain); next != nil {
-					err := k.activate(t.Context(), k.ChangeAsLeader, next.ID)
+					err := k.Activator.activate(t.Context(), k.ChangeAsLeader, next.ID)
 					if err != nil && !errors.Is(err, replica.ErrNotLeader) && !strings.Contains(err.Error(), "is no longer prepared") {
 						t.Error(err)
 					}
 				}
 			case 8:
-				if err := k.prepare(t.Context()); err != nil && !errors.Is(err, replica.ErrNotLeader) {
+				if err := k.Renewer.prepare(t.Context()); err != nil && !errors.Is(err, replica.ErrNotLeader) {
 					t.Error(err)
 				}
 			}
@@ -857,7 +857,7 @@ func interleave(t *testing.T, rng *rand.Rand) {
 		for range 150 {
 			step(ks[names[rng.IntN(len(names))]])
 			for _, k := range ks {
-				i, err := k.Issuer()
+				i, err := k.Signing.Issuer()
 				if err != nil {
 					t.Fatal(err)
 				}

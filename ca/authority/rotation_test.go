@@ -66,19 +66,19 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 		life(time.Hour)
 		time.Sleep(time.Second)
 		life(time.Until(last))
-		if all, err := k.CRLSigners(t.Context()); err != nil || all[0].Issuer == nil {
+		if all, err := k.CRLs.Signers(t.Context()); err != nil || all[0].Issuer == nil {
 			t.Errorf("CRLs are signed as ever: %+v, %v", all, err)
 		}
 		time.Sleep(30 * time.Minute)
 		life(time.Until(last))
 
 		time.Sleep(time.Until(last) - time.Minute + time.Second)
-		_, err := k.Issuer()
+		_, err := k.Signing.Issuer()
 		if !errors.Is(err, ca.ErrNotReady) || !strings.Contains(err.Error(), "has not confirmed this server's authority document since") {
 			t.Errorf("with less than a minute left: %v", err)
 		}
 		time.Sleep(24 * time.Hour) // simulates a process that is suspended and resumes
-		if _, err := k.Issuer(); !errors.Is(err, ca.ErrNotReady) {
+		if _, err := k.Signing.Issuer(); !errors.Is(err, ca.ErrNotReady) {
 			t.Errorf("a day later: %v", err)
 		}
 		r.down.Store(false)
@@ -98,7 +98,7 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 			}
 			r.down.Store(true)
 			time.Sleep(time.Minute)
-			if _, err := k.Issuer(); err != nil {
+			if _, err := k.Signing.Issuer(); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 			r.down.Store(false)
@@ -118,7 +118,7 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		life(50 * time.Minute)
 		time.Sleep(50 * time.Minute)
-		if _, err := k.Issuer(); !errors.Is(err, ca.ErrNotReady) {
+		if _, err := k.Signing.Issuer(); !errors.Is(err, ca.ErrNotReady) {
 			t.Errorf("an hour after the start: %v", err)
 		}
 	})
@@ -141,11 +141,11 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 				k := openAsLeader(t, c)
 				old := k.Document()
 				rotating(t, k, kind)
-				if err := k.MakeSuccessors(t.Context(), "of another"); err != nil || k.Document().Version != old.Version+1 {
+				if err := k.Successors.Make(t.Context(), "of another"); err != nil || k.Document().Version != old.Version+1 {
 					t.Errorf("another rotation's: %v, version %d", err, k.Document().Version)
 				}
 				for range 2 {
-					if err := k.MakeSuccessors(t.Context(), "0123456789abcdef"); err != nil {
+					if err := k.Successors.Make(t.Context(), "0123456789abcdef"); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -183,12 +183,12 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 				} else if r.ToRoot != "" || issuer.RootID() != state.Authorities.Get(document.KindIssuer, r.FromIssuer).RootID() {
 					t.Errorf("it is under root %s, and a root was made: %q", issuer.RootID(), r.ToRoot)
 				}
-				signs, err := k.Issuer()
+				signs, err := k.Signing.Issuer()
 				if err != nil || signs.SKI() != r.FromIssuer || signs.Bundle().Generation() != state.Generation {
 					t.Errorf("issuer %s signs, with generation %d: %v", signs.SKI(), signs.Bundle().Generation(), err)
 				}
 				issue(t, k)
-				if all, err := k.CRLSigners(t.Context()); err != nil || len(all) != 2 || all[1].Issuer == nil || all[1].ID != r.ToIssuer {
+				if all, err := k.CRLs.Signers(t.Context()); err != nil || len(all) != 2 || all[1].Issuer == nil || all[1].ID != r.ToIssuer {
 					t.Errorf("CRLs are signed by %+v, %v", all, err)
 				}
 				if doc.Prepared(c.Domain) != nil {
@@ -219,7 +219,7 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 			rotating(t, k, kind)
 			d := durabletest.Watch(t, dir)
 			d.FailAt(n, mode)
-			err := k.MakeSuccessors(t.Context(), "0123456789abcdef")
+			err := k.Successors.Make(t.Context(), "0123456789abcdef")
 			steps := d.Steps()
 			name := fmt.Sprintf("%s: %s (%v)", kind, d.Failed(), err)
 			confirmed := k.Document().Version
@@ -233,7 +233,7 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 			if d.Dead() {
 				k = openAsLeader(t, c)
 			}
-			if err := k.MakeSuccessors(t.Context(), "0123456789abcdef"); err != nil {
+			if err := k.Successors.Make(t.Context(), "0123456789abcdef"); err != nil {
 				t.Errorf("%s: the next try: %v", name, err)
 			}
 			state := k.Document().Domains["cluster.local"]
@@ -264,19 +264,19 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := openAsLeader(t, c)
-	k.Staged()
-	begin := k.issuer.Load().Certificate().NotBefore
+	k.Renewer.Staged()
+	begin := k.Signing.issuer.Load().Certificate().NotBefore
 	const day = 24 * time.Hour
-	k.reconcileIssuer(t.Context(), begin.Add(4*day))
+	k.Renewer.reconcile(t.Context(), begin.Add(4*day))
 	if k.Document().Prepared(c.Domain) != nil {
 		t.Error("whoever stages rotations prepares issuers; this one did")
 	}
 	rotating(t, k, document.KindRoot)
-	if err := k.MakeSuccessors(t.Context(), "0123456789abcdef"); err != nil {
+	if err := k.Successors.Make(t.Context(), "0123456789abcdef"); err != nil {
 		t.Fatal(err)
 	}
 	r := k.Document().Domains["cluster.local"].Rotation
-	k.reconcileIssuer(t.Context(), begin.Add(4*day))
+	k.Renewer.reconcile(t.Context(), begin.Add(4*day))
 	next := k.Document().Prepared(c.Domain)
 	if next == nil || next.ID == r.ToIssuer || next.RootID() != r.FromRoot {
 		t.Fatalf("past half of its life the issuer has the successor %+v", next)
@@ -284,12 +284,12 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	if err := k.HoldsPrepared(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if all, err := k.CRLSigners(t.Context()); err != nil || len(all) != 3 {
+	if all, err := k.CRLs.Signers(t.Context()); err != nil || len(all) != 3 {
 		t.Errorf("%d issuers sign CRLs, %v", len(all), err)
 	}
-	k.reconcileIssuer(t.Context(), begin.Add(6*day+12*time.Hour))
+	k.Renewer.reconcile(t.Context(), begin.Add(6*day+12*time.Hour))
 	state := k.Document().Domains["cluster.local"]
-	if now := k.issuer.Load().SKI(); now != next.ID || state.Rotation.FromIssuer != next.ID || state.Rotation.ToIssuer != r.ToIssuer {
+	if now := k.Signing.issuer.Load().SKI(); now != next.ID || state.Rotation.FromIssuer != next.ID || state.Rotation.ToIssuer != r.ToIssuer {
 		t.Errorf("%s signs; the rotation goes from %s to %s", now, state.Rotation.FromIssuer, state.Rotation.ToIssuer)
 	}
 	if x := state.Authorities.Get(document.KindIssuer, r.ToIssuer); x == nil || x.State != document.StatePrepared {
@@ -301,7 +301,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	issue(t, k)
 
 	// An issuer prepared under the old root is never activated once the new root is active.
-	k.reconcileIssuer(t.Context(), k.issuer.Load().Certificate().NotBefore.Add(4*day))
+	k.Renewer.reconcile(t.Context(), k.Signing.issuer.Load().Certificate().NotBefore.Add(4*day))
 	if k.Document().Prepared(c.Domain) == nil {
 		t.Fatal("nothing is prepared")
 	}
@@ -319,8 +319,8 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.reconcileIssuer(t.Context(), k.issuer.Load().Certificate().NotAfter.Add(-time.Minute))
-	if now := k.issuer.Load().SKI(); now != r.ToIssuer || k.Document().Prepared(c.Domain) != nil {
+	k.Renewer.reconcile(t.Context(), k.Signing.issuer.Load().Certificate().NotAfter.Add(-time.Minute))
+	if now := k.Signing.issuer.Load().SKI(); now != r.ToIssuer || k.Document().Prepared(c.Domain) != nil {
 		t.Errorf("%s signs, %+v waits", now, k.Document().Prepared(c.Domain))
 	}
 }
@@ -339,24 +339,24 @@ func TestImportRenewsThePredecessor(t *testing.T) {
 		t.Fatal(err)
 	}
 	bring := func() error {
-		der, err := k.Request(t.Context(), "test", "", false)
+		der, err := k.Requests.ForAdmin(t.Context(), "test", "", false)
 		if err != nil {
 			return err
 		}
-		return k.Import(t.Context(), "test", []*x509.Certificate{answer(t, root, der, time.Hour)})
+		return k.Importer.Import(t.Context(), "test", []*x509.Certificate{answer(t, root, der, time.Hour)})
 	}
 	if err := bring(); err != nil {
 		t.Fatal(err)
 	}
 	rotating(t, k, document.KindRoot)
-	first := k.InUse().SKI()
+	first := k.Signing.InUse().SKI()
 	if err := bring(); err != nil {
 		t.Fatal(err)
 	}
-	if r := k.Document().Rotating(c.Domain); r.FromIssuer == first || r.FromIssuer != k.InUse().SKI() {
-		t.Errorf("issuer %s signs in rotation %+v", k.InUse().SKI(), r)
+	if r := k.Document().Rotating(c.Domain); r.FromIssuer == first || r.FromIssuer != k.Signing.InUse().SKI() {
+		t.Errorf("issuer %s signs in rotation %+v", k.Signing.InUse().SKI(), r)
 	}
-	if err := k.Rotatable(document.KindIssuer); err == nil || !strings.Contains(err.Error(), "chancery authority csr") {
+	if err := k.Sources.Rotatable(document.KindIssuer); err == nil || !strings.Contains(err.Error(), "chancery authority csr") {
 		t.Errorf("rotating the issuer: %v", err)
 	}
 }
@@ -368,7 +368,7 @@ func TestAPreparedIssuerDoesNotUndoARootRotation(t *testing.T) {
 	}
 	k := openAsLeader(t, c)
 	rotating(t, k, document.KindRoot)
-	if err := errors.Join(k.MakeSuccessors(t.Context(), "0123456789abcdef"), k.prepare(t.Context())); err != nil {
+	if err := errors.Join(k.Successors.Make(t.Context(), "0123456789abcdef"), k.Renewer.prepare(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	late := k.Document().Prepared(c.Domain).ID
@@ -381,7 +381,7 @@ func TestAPreparedIssuerDoesNotUndoARootRotation(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := k.activate(t.Context(), k.ChangeAsLeader, late); err == nil || k.issuer.Load().SKI() != successor {
-		t.Errorf("issuer %s signs in place of the successor: %v", k.issuer.Load().SKI(), err)
+	if err := k.Activator.activate(t.Context(), k.ChangeAsLeader, late); err == nil || k.Signing.issuer.Load().SKI() != successor {
+		t.Errorf("issuer %s signs in place of the successor: %v", k.Signing.issuer.Load().SKI(), err)
 	}
 }

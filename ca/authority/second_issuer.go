@@ -12,26 +12,39 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// secondRenewer renews the second issuer.
+//
 // In the phase issue of a migration or a partial rotation, the second issuer signs under the new root for the
 // identities that have moved. That phase may last longer than an issuer's lifetime. The second issuer is therefore
 // renewed like the active one: under the same root, at half of its lifetime, by preparing a successor and later
 // activating it.
+type secondRenewer struct {
+	config    Config
+	replica   *replica.Replica
+	cache     *Issuers
+	signing   *Signing
+	files     *Files
+	generator *Generator
+	activator *Activator
+	deleter   *keyDeleter
+	results   *renewalLog
+}
 
-// reconcileSecond renews the second issuer in time. Only the leader calls it.
-func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
-	filesErr := a.prepareSecondFromFiles(ctx)
-	doc := a.Document()
-	if a.stateOf(doc).Succession().Second() == nil {
+// reconcile renews the second issuer in time. Only the leader calls it.
+func (w *secondRenewer) reconcile(ctx context.Context, now time.Time) {
+	filesErr := w.prepareFromFiles(ctx)
+	doc := w.replica.Document()
+	if doc.OrEmpty(w.config.Domain).Succession().Second() == nil {
 		return
 	}
-	if err := cmp.Or(filesErr, a.renewSecond(ctx, doc, now)); err != nil {
-		a.logResult(fmt.Errorf("issuer of the identities that have moved: %w", err), a.issuer.Load(), now)
+	if err := cmp.Or(filesErr, w.renew(ctx, doc, now)); err != nil {
+		w.results.record(fmt.Errorf("issuer of the identities that have moved: %w", err), w.signing.InUse(), now)
 	}
 }
 
-// renewSecond prepares the second issuer's successor, activates it, or drops an invalid one, whichever is due.
-func (a *Manager) renewSecond(ctx context.Context, doc *document.Document, now time.Time) error {
-	state := a.stateOf(doc)
+// renew prepares the second issuer's successor, activates it, or drops an invalid one, whichever is due.
+func (w *secondRenewer) renew(ctx context.Context, doc *document.Document, now time.Time) error {
+	state := doc.OrEmpty(w.config.Domain)
 	second := state.Succession().Second()
 	next := state.Succession().NextSecond()
 	cert, err := second.X509()
@@ -41,54 +54,55 @@ func (a *Manager) renewSecond(ctx context.Context, doc *document.Document, now t
 	case next == nil && state.Succession().ExternalSuccessor(): // the files, a parent CA or an admin supplies it
 		return nil
 	case next == nil:
-		return a.prepareSecondIfDue(ctx, doc, now)
+		return w.prepareIfDue(ctx, doc, now)
 	case outsideValidity(next, now):
-		return a.dropNextSecond(ctx, next.ID)
+		return w.dropNext(ctx, next.ID)
 	case outsideValidity(second, now): // no leaf is valid any more, so there is no CRL to wait for
-		return a.activateSecond(ctx, second.ID, next.ID, now)
-	case !next.Wanted && !a.due(next, cert, now):
+		return w.activate(ctx, second.ID, next.ID, now)
+	case !next.Wanted && !w.activator.due(next, cert, now):
 		return nil
 	}
-	if err := cmp.Or(a.announced(ctx, next, cert, now), a.awaitClusters(next.ID, cert, now)); err != nil {
+	err = cmp.Or(w.activator.announced(ctx, next, cert, now), w.activator.awaitClusters(next.ID, cert, now))
+	if err != nil {
 		return err
 	}
-	return a.activateSecond(ctx, second.ID, next.ID, now)
+	return w.activate(ctx, second.ID, next.ID, now)
 }
 
-// prepareSecondFromFiles makes a new issuer in the plugged-in files the successor of the second issuer.
-func (a *Manager) prepareSecondFromFiles(ctx context.Context) error {
-	if a.newSecondInFiles(a.Document()) == nil {
+// prepareFromFiles makes a new issuer in the plugged-in files the successor of the second issuer.
+func (w *secondRenewer) prepareFromFiles(ctx context.Context) error {
+	if w.newInFiles(w.replica.Document()) == nil {
 		return nil
 	}
-	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
-		set := a.newSecondInFiles(next)
+	return w.replica.ChangeAsLeader(ctx, func(next *document.Document) error {
+		set := w.newInFiles(next)
 		if set == nil {
 			return replica.ErrUnchanged
 		}
-		_, err := next.SupplySuccessor(a.config.Domain, nil, &document.Made{
+		_, err := next.SupplySuccessor(w.config.Domain, nil, &document.Made{
 			Certificate: set.Chain[0], Chain: set.Served()[1:],
 		})
 		return err
 	})
 }
 
-// newSecondInFiles returns the plugged-in files if they have an unknown issuer under the second issuer's root.
-func (a *Manager) newSecondInFiles(doc *document.Document) *plugged.Set {
-	state := a.stateOf(doc)
+// newInFiles returns the plugged-in files if they have an unknown issuer under the second issuer's root.
+func (w *secondRenewer) newInFiles(doc *document.Document) *plugged.Set {
+	state := doc.OrEmpty(w.config.Domain)
 	if state.Succession().Second() == nil {
 		return nil
 	}
-	set := a.filesUnder(state.Rotation.ToRoot)
+	set := w.files.under(state.Rotation.ToRoot)
 	if set == nil || state.Authorities.Get(document.KindIssuer, pki.ID(set.Chain[0])) != nil {
 		return nil
 	}
 	return set
 }
 
-// prepareSecondIfDue creates the successor of a second issuer that is past half of its lifetime, or not valid yet.
-func (a *Manager) prepareSecondIfDue(ctx context.Context, doc *document.Document, now time.Time) error {
-	second := a.stateOf(doc).Succession().Second()
-	root := a.stateOf(doc).Rotation.ToRoot
+// prepareIfDue creates the successor of a second issuer that is past half of its lifetime, or not valid yet.
+func (w *secondRenewer) prepareIfDue(ctx context.Context, doc *document.Document, now time.Time) error {
+	second := doc.OrEmpty(w.config.Domain).Succession().Second()
+	root := doc.OrEmpty(w.config.Domain).Rotation.ToRoot
 	begin, lifetime, err := second.Lifetime()
 	if err != nil {
 		return err
@@ -96,48 +110,48 @@ func (a *Manager) prepareSecondIfDue(ctx context.Context, doc *document.Document
 	if due := now.Sub(begin) > lifetime/2 || second.Postdated(now); !due {
 		return nil
 	}
-	cert, key, err := a.cache.NewIssuer(ctx, doc, root, a.lifetimes().issuer)
+	cert, key, err := w.generator.newIssuer(ctx, doc, root)
 	if err != nil {
-		a.deleteUnusedKeys(ctx, key) // or each retry would leave one behind while the root key fails
+		w.deleter.deleteUnused(ctx, key) // or each retry would leave one behind while the root key fails
 		return fmt.Errorf("creating the next issuer under root %s: %w", root, err)
 	}
 	mayBeStored := false
-	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
-		state := next.State(a.config.Domain)
+	err = w.replica.ChangeAsLeader(ctx, func(next *document.Document) error {
+		state := next.State(w.config.Domain)
 		if !hasID(state.Succession().Second(), second.ID) || state.Succession().NextSecond() != nil {
 			return replica.ErrUnchanged
 		}
-		if err := next.PrepareSecond(a.config.Domain, key, a.config.Sealer, cert); err != nil {
+		if err := next.PrepareSecond(w.config.Domain, key, w.config.Sealer, cert); err != nil {
 			return err
 		}
 		mayBeStored = true
-		return a.cache.Try(ctx, next, state.Succession().NextSecond())
+		return w.cache.Try(ctx, next, state.Succession().NextSecond())
 	})
 	if !mayBeStored {
-		a.deleteUnusedKeys(ctx, key)
+		w.deleter.deleteUnused(ctx, key)
 	}
 	return err
 }
 
-// activateSecond replaces the second issuer by its successor.
-func (a *Manager) activateSecond(ctx context.Context, second, successor string, now time.Time) error {
-	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
-		state := next.State(a.config.Domain)
+// activate replaces the second issuer by its successor.
+func (w *secondRenewer) activate(ctx context.Context, second, successor string, now time.Time) error {
+	return w.replica.ChangeAsLeader(ctx, func(next *document.Document) error {
+		state := next.State(w.config.Domain)
 		if !hasID(state.Succession().Second(), second) || !hasID(state.Succession().NextSecond(), successor) {
 			return replica.ErrUnchanged // another replica was faster, or the phase is over
 		}
-		promoted, err := next.PromoteSecond(a.config.Domain, now)
+		promoted, err := next.PromoteSecond(w.config.Domain, now)
 		if err != nil {
 			return err
 		}
-		return a.cache.Try(ctx, next, promoted)
+		return w.cache.Try(ctx, next, promoted)
 	})
 }
 
-// dropNextSecond removes the prepared successor of the second issuer.
-func (a *Manager) dropNextSecond(ctx context.Context, id string) error {
-	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
-		state := next.State(a.config.Domain)
+// dropNext removes the prepared successor of the second issuer.
+func (w *secondRenewer) dropNext(ctx context.Context, id string) error {
+	return w.replica.ChangeAsLeader(ctx, func(next *document.Document) error {
+		state := next.State(w.config.Domain)
 		if !hasID(state.Succession().NextSecond(), id) {
 			return replica.ErrUnchanged
 		}

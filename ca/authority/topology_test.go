@@ -55,7 +55,7 @@ func (e *existing) write(chain cas, roots ...*pkitest.CA) {
 
 func (e *existing) change(chain cas, roots ...*pkitest.CA) error {
 	e.write(chain, roots...)
-	err := e.TakeFiles(e.t.Context(), pkitest.Must(plugged.Read(e.c.Plugged.Dir, plugged.CACerts)))
+	err := e.Files.Take(e.t.Context(), pkitest.Must(plugged.Read(e.c.Plugged.Dir, plugged.CACerts)))
 	e.Reconcile(e.t.Context())
 	return err
 }
@@ -63,7 +63,7 @@ func (e *existing) change(chain cas, roots ...*pkitest.CA) error {
 // expect checks the chain that leaves get, the roots, and the root that a rotation would replace.
 func (e *existing) expect(chain cas, roots ...*pkitest.CA) {
 	e.t.Helper()
-	issuer, err := e.Issuer()
+	issuer, err := e.Signing.Issuer()
 	if err != nil {
 		e.t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestRemovedRootStaysWhileItsLeavesAreValid(t *testing.T) {
 	e := adoptExisting(t, first, spare, root)
 	e.follows(second, spare)
 	e.expect(second, spare, root)
-	if err := e.reconcilePlugged(t.Context(), e.Document(), time.Now().Add(ca.DefaultMaxTTL+time.Minute)); err != nil {
+	if err := e.Renewer.adopter.reconcile(t.Context(), e.Document(), time.Now().Add(ca.DefaultMaxTTL+time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	e.expect(second, spare)
@@ -148,7 +148,7 @@ func TestStartWithAWrongRootFileIsReported(t *testing.T) {
 	chain := cas{pkitest.New(t, "issuer", root)}
 	e := adoptExisting(t, chain, root)
 	e.write(chain, root, pkitest.New(t, "a", nil), pkitest.New(t, "b", nil))
-	if err := open(t, e.c).FilesError(); err == nil || !strings.Contains(err.Error(), "add one root at a time") {
+	if err := open(t, e.c).Files.Err(); err == nil || !strings.Contains(err.Error(), "add one root at a time") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -186,14 +186,14 @@ func TestOlderDocumentsWithPluggedInFiles(t *testing.T) {
 			e.Manager = openAsLeader(t, e.c)
 			e.Reconcile(t.Context())
 			e.expect(c.sent, c.after...)
-			if err := e.FilesError(); err != nil {
+			if err := e.Files.Err(); err != nil {
 				t.Error(err)
 			}
-			if err := e.syncFiles(e.Document().Clone(), e.newest.Load(), time.Now()); err != replica.ErrUnchanged {
+			if err := e.Renewer.adopter.sync(e.Document().Clone(), e.Files.newest.Load(), time.Now()); err != replica.ErrUnchanged {
 				t.Error("the document is updated again and again")
 			}
 			e.follows(cas{next, middle}, c.roots...)
-			if in, err := e.Issuer(); err != nil || !in.Certificate().Equal(next.Cert) {
+			if in, err := e.Signing.Issuer(); err != nil || !in.Certificate().Equal(next.Cert) {
 				t.Errorf("the next issuer is not used: %v", err)
 			}
 		})

@@ -26,7 +26,7 @@ func TestClockThatIsAhead(t *testing.T) {
 		doc := a.authority.Document()
 		at := time.Now().Add(365 * 24 * time.Hour).UTC().Truncate(time.Second)
 		c := document.CRL{Time: at, Until: at.Add(crlLifetime), Content: (&Manager{}).emptyAt(at)}
-		if err := a.authority.TakeCRL(t.Context(), doc, c); err != nil {
+		if err := a.authority.CRLs.TakeNumber(t.Context(), doc, c); err != nil {
 			t.Fatal(err)
 		}
 		b.authority.Refresh(t.Context())

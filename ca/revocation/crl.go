@@ -91,7 +91,7 @@ func (m *Manager) crls(
 	}
 	m.stale = append(r.stale, m.orphans(signers, now)...)
 	m.last = r.last
-	if err := m.config.Authority.KeepCRLs(ctx, r.keep); err != nil {
+	if err := m.config.Authority.CRLs.Keep(ctx, r.keep); err != nil {
 		for key := range r.last { // so that they are stored next time
 			if _, ok := r.keep[key[:strings.IndexByte(key, ' ')]]; ok {
 				delete(m.last, key)

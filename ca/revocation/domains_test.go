@@ -30,14 +30,14 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 			Started: time.Now(), Since: time.Now(), Migration: &document.Migration{From: "cluster.local", To: "new.example"},
 		}
 	})
-	if err := w.authority.MakeSuccessors(t.Context(), "m"); err != nil {
+	if err := w.authority.Successors.Make(t.Context(), "m"); err != nil {
 		t.Fatal(err)
 	}
 	change(func(s *document.DomainState) { s.Rotation.Phase = document.PhaseIssue })
 	chains := map[*x509.Certificate][]*x509.Certificate{}
 	issue := func(id string) *x509.Certificate {
 		t.Helper()
-		p := must(w.authority.Issuers())
+		p := must(w.authority.Signing.Issuers())
 		i := must(p.As(must(trust.ParseID(id))))
 		token := must(i.Prepare(w.profile, ca.Request{ID: must(trust.ParseID(id)), PublicKey: newKey().Public()}))
 		leaf := must(x509.ParseCertificate(must(i.Issue(t.Context(), token)).DER))
@@ -90,7 +90,7 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 		s.EndRotation("done", time.Now())
 	})
 	check("in the end", []*x509.Certificate{newWeb}, []*x509.Certificate{newDB})
-	if err := w.authority.Restore(t.Context(), "unix:test", must(trust.ParseID(web)), time.Now()); err != nil {
+	if err := w.authority.Revoker.Restore(t.Context(), "unix:test", must(trust.ParseID(web)), time.Now()); err != nil {
 		t.Error(err)
 	}
 	w.refresh()

@@ -18,7 +18,7 @@ import (
 
 // retire activates a second issuer. The first is retired, but still signs its CRL.
 func (w *world) retire() (_ *world, first, second string) {
-	first = must(w.authority.Issuer()).SKI()
+	first = must(w.authority.Signing.Issuer()).SKI()
 	cert, key := w.nextIssuer()
 	w = w.prepare(cert, key)
 	second = fmt.Sprintf("%x", cert.SubjectKeyId)
@@ -64,7 +64,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	w, first, second := start(t, t.TempDir(), true).retire()
 	w.refresh()
 	bad := w.issue(web, "n1")
-	signers := must(w.authority.CRLSigners(t.Context()))
+	signers := must(w.authority.CRLs.Signers(t.Context()))
 	for i := range signers {
 		if signers[i].ID == first {
 			signers[i].Issuer = nil
@@ -204,7 +204,7 @@ func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
 	w.refresh()
-	must(w.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
+	must(w.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
 	w.manager.mu.Lock()
 	w.manager.loadDocument(w.authority.Document())
 	w.manager.mu.Unlock()
@@ -227,7 +227,7 @@ func TestD22OneKeyUnderTwoNames(t *testing.T) {
 	w.refresh()
 	root := must(trust.ParseCertificates(must(os.ReadFile(filepath.Join(dir, "cacerts/root-cert.pem")))))[0]
 	rootKey := must(trust.ParseKey(must(os.ReadFile(filepath.Join(dir, "root-key.pem")))))
-	x := *must(w.authority.Issuer()).Chain()[0]
+	x := *must(w.authority.Signing.Issuer()).Chain()[0]
 	x.SerialNumber = big.NewInt(77)
 	x.RawSubject = nil
 	x.Subject.CommonName = "the same key under another name"

@@ -45,7 +45,7 @@ func TestASearchSkipsWhatHasLeftTheCRLs(t *testing.T) {
 		w := start(t, t.TempDir(), true)
 		w.fill(66)
 		bySerial := w.issue(db, "a")
-		must(w.authority.Revoke(t.Context(), document.Revocation{ // as another replica does, which does not know its expiry
+		must(w.authority.Revoker.Revoke(t.Context(), document.Revocation{ // as another replica does, which does not know its expiry
 			Predicate: document.Predicate{Serial: serial(bySerial)}, Time: time.Now(), Until: new(time.Now().AddDate(0, 0, 7)),
 		}))
 		w.fill(1)

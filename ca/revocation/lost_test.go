@@ -128,7 +128,7 @@ func testD13AllAtOnce(t *testing.T) {
 	refresh()
 	f.settled("start")
 	began := f.shop.writes.Load()
-	must(f.replicas["a"].authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "x"}))
+	must(f.replicas["a"].authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "x"}))
 	refresh()
 	f.settled("revoked", certs...)
 	if n := f.shop.writes.Load() - began; n > 3 {
@@ -208,7 +208,7 @@ func TestD16CertificateOfALogThatIsBehind(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	a := f.replicas["a"]
 	b := f.replicas["b"]
-	i := must(b.authority.Issuer())
+	i := must(b.authority.Signing.Issuer())
 	token := must(i.Prepare(b.profile, ca.Request{
 		ID: must(trust.ParseID(web)), PublicKey: newKey().Public(), Attestation: &ca.Attestation{Cluster: "east", Node: "n1", Time: time.Now()},
 	}))
@@ -229,11 +229,11 @@ func TestD16CertificateOfALogThatIsBehind(t *testing.T) {
 	check("nothing", false)
 	now := time.Now()
 	for _, p := range []document.Predicate{{Cluster: "west", Node: "n1"}, {SPIFFEID: db}} {
-		must(a.authority.Revoke(t.Context(), document.Revocation{Predicate: p, Time: now, Actor: "x"}))
+		must(a.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: p, Time: now, Actor: "x"}))
 		_ = a.manager.Refresh(t.Context())
 		check(p.String(), false)
 	}
-	must(a.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: now, Actor: "x"}))
+	must(a.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: now, Actor: "x"}))
 	_ = a.manager.Refresh(t.Context())
 	check("its node", true)
 	if revoked, sure := (*Set)(nil).Certificate(own); revoked || !sure {

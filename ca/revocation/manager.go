@@ -396,7 +396,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	if !m.dirty && now.Before(m.due) {
 		return nil // unchanged
 	}
-	signers, err := m.config.Authority.CRLSigners(ctx)
+	signers, err := m.config.Authority.CRLs.Signers(ctx)
 	if err != nil {
 		return err
 	}

@@ -82,7 +82,7 @@ func (m *Manager) revokeMisdated(
 		return nil, err
 	}
 	for _, c := range misdated {
-		if _, err := m.config.Authority.Revoke(ctx, document.Revocation{
+		if _, err := m.config.Authority.Revoker.Revoke(ctx, document.Revocation{
 			Predicate: document.Predicate{Serial: c.Serial}, Time: time.Now(), Actor: r.Actor, Reason: r.Reason,
 			Until: &c.NotAfter,
 		}); err != nil {

@@ -41,7 +41,7 @@ func renewal(parent *x509.Certificate, ttl time.Duration) ca.Request {
 }
 
 func sign(a *authority.Manager, p *ca.Profile, r ca.Request) *x509.Certificate {
-	i := must(a.Issuer())
+	i := must(a.Signing.Issuer())
 	return must(x509.ParseCertificate(must(i.Issue(context.Background(), must(i.Prepare(p, r)))).DER))
 }
 
@@ -131,7 +131,7 @@ func TestRenewingFastDoesNotOutrunARevocation(t *testing.T) {
 			f.run()
 			chain := f.renewInTurns(stolen + 20)
 			inFlight := renewal(chain[stolen], 0)
-			must(f.replicas["a"].authority.Revoke(t.Context(), bySerial(chain[stolen], keyCompromise)))
+			must(f.replicas["a"].authority.Revoker.Revoke(t.Context(), bySerial(chain[stolen], keyCompromise)))
 			for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 				last := chain[len(chain)-1]
 				i := slices.IndexFunc([]string{"a", "b", "c"}, func(n string) bool {

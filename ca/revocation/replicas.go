@@ -180,7 +180,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, lifetime time.
 		}
 		next.Until = next.Time.Add(lifetime)
 		next.Content = m.listingOf(doc, next).sum
-		if err := m.config.Authority.TakeCRL(ctx, doc, next); errors.Is(err, authority.ErrMoved) {
+		if err := m.config.Authority.CRLs.TakeNumber(ctx, doc, next); errors.Is(err, authority.ErrMoved) {
 			continue
 		} else if err != nil {
 			return fmt.Errorf("allocating a CRL number: %w", err)
@@ -423,7 +423,7 @@ func (m *Manager) acknowledge(ctx context.Context, doc *document.Document) {
 // checkIssuerCurrent returns an error if the issuer in use does not match the document. Having no issuer is not an
 // error.
 func (m *Manager) checkIssuerCurrent(doc *document.Document) error {
-	i := m.config.Authority.InUse()
+	i := m.config.Authority.Signing.InUse()
 	if i == nil {
 		return nil
 	}

@@ -166,7 +166,7 @@ func (f *fleet) open(name string) *replica {
 	r.statusRecords = statusrecord.Open(statusrecord.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Logger: logger})
 	r.manager = New(Config{Domain: td, Authority: r.authority, Issuance: r.issuance, StatusRecords: r.statusRecords, Logger: logger, Publish: r.publish})
 	r.manager.numbers.gather = f.gather
-	r.authority.Announce(func(ctx context.Context) error { // as a server does
+	r.authority.Activator.Announce(func(ctx context.Context) error { // as a server does
 		if err := r.manager.Refresh(ctx); err != nil {
 			return err
 		}
@@ -240,7 +240,7 @@ func (f *fleet) run() {
 // issue gives a certificate to a workload on a node.
 func (r *replica) issue(id, node string) *x509.Certificate {
 	r.t.Helper()
-	i := must(r.authority.Issuer())
+	i := must(r.authority.Signing.Issuer())
 	token := must(i.Prepare(r.profile, ca.Request{
 		ID: must(trust.ParseID(id)), PublicKey: newKey().Public(), Requester: audit.Requester{Method: "token", Cluster: "east", Node: node},
 	}))

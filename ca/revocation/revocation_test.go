@@ -115,7 +115,7 @@ func newKey() crypto.Signer { return pkitest.NewKey() }
 // issue gives a certificate to a workload on a node.
 func (w *world) issue(id, node string) *x509.Certificate {
 	w.t.Helper()
-	i := must(w.authority.Issuer())
+	i := must(w.authority.Signing.Issuer())
 	token := must(i.Prepare(w.profile, ca.Request{
 		ID: must(trust.ParseID(id)), PublicKey: newKey().Public(), Requester: audit.Requester{Method: "token", Cluster: "east", Node: node},
 	}))
@@ -259,8 +259,8 @@ func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 	bad := w.issue(web, "n1")
 	good := w.issue(db, "n1")
 	w.refresh()
-	number := w.crls()[must(w.authority.Issuer()).SKI()].Number
-	must(w.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
+	number := w.crls()[must(w.authority.Signing.Issuer()).SKI()].Number
+	must(w.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
 
 	w = w.restart()
 	if !w.manager.Set().Identity(web) || w.manager.Set().Identity(db) {
@@ -271,18 +271,18 @@ func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 	}
 	w.refresh()
 	w.expect("after the restart", []*x509.Certificate{bad}, []*x509.Certificate{good})
-	next := w.crls()[must(w.authority.Issuer()).SKI()].Number
+	next := w.crls()[must(w.authority.Signing.Issuer()).SKI()].Number
 	if next.Cmp(number) <= 0 {
 		t.Errorf("CRL number %v follows %v", next, number)
 	}
 	// A number that was taken and not used, as by a crash while signing, is not used again.
-	if err := w.authority.TakeCRL(t.Context(), w.authority.Document(), document.CRL{Time: time.Now(), Until: time.Now().Add(crlLifetime), Content: "never signed"}); err != nil {
+	if err := w.authority.CRLs.TakeNumber(t.Context(), w.authority.Document(), document.CRL{Time: time.Now(), Until: time.Now().Add(crlLifetime), Content: "never signed"}); err != nil {
 		t.Fatal(err)
 	}
 	taken := w.authority.Document().State(td).CRL.Number
 	w = w.restart()
 	w.refresh()
-	if last := w.crls()[must(w.authority.Issuer()).SKI()].Number; last.Cmp(new(big.Int).SetUint64(taken)) <= 0 {
+	if last := w.crls()[must(w.authority.Signing.Issuer()).SKI()].Number; last.Cmp(new(big.Int).SetUint64(taken)) <= 0 {
 		t.Errorf("CRL number %v follows %d", last, taken)
 	}
 }
@@ -333,7 +333,7 @@ func TestRestore(t *testing.T) {
 // revoked. A prepared issuer's CRL is published before it signs, and a retired issuer still updates its own.
 func TestD22OneCRLOfEachIssuer(t *testing.T) {
 	w := start(t, t.TempDir(), true)
-	first := must(w.authority.Issuer())
+	first := must(w.authority.Signing.Issuer())
 	w.refresh()
 	crl := w.crls()[first.SKI()]
 	if len(w.last().CRLs) != 1 || crl == nil {
@@ -359,7 +359,7 @@ func TestD22OneCRLOfEachIssuer(t *testing.T) {
 	w = w.prepare(cert, key)
 	second := fmt.Sprintf("%x", cert.SubjectKeyId)
 	w.refresh()
-	if must(w.authority.Issuer()).SKI() != first.SKI() || w.crls()[second] == nil || w.crls()[first.SKI()] == nil {
+	if must(w.authority.Signing.Issuer()).SKI() != first.SKI() || w.crls()[second] == nil || w.crls()[first.SKI()] == nil {
 		t.Fatal("a prepared issuer should have its CRL out while the other signs")
 	}
 	w = w.restart() // while it is prepared
@@ -439,7 +439,7 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 	if len(w.published) != n || w.authority.Document().Version != version {
 		t.Errorf("unchanged CRLs were published %d times more, the document went from version %d to %d", len(w.published)-n, version, w.authority.Document().Version)
 	}
-	id := must(w.authority.Issuer()).SKI()
+	id := must(w.authority.Signing.Issuer()).SKI()
 	before := w.crls()[id]
 	w = w.restart() // a restart signs the same content again
 	w.refresh()
@@ -520,7 +520,7 @@ func TestSerialThatNoLogHas(t *testing.T) {
 	if r := w.revoke(document.Predicate{Serial: "abcd"}); len(w.authority.Document().Revocations(td)) != 1 || r.Revocation != w.authority.Document().Revocations(td)[0].ID {
 		t.Errorf("revoked twice: %+v, %d in the document", r, len(w.authority.Document().Revocations(td)))
 	}
-	issuer := must(w.authority.Issuer()).Chain()[0]
+	issuer := must(w.authority.Signing.Issuer()).Chain()[0]
 	_, err := w.manager.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: serial(issuer)}, Time: time.Now(), Actor: "a"}, false)
 	if err == nil || !strings.Contains(err.Error(), "signing certificate") {
 		t.Errorf("revoking the issuer's serial: %v", err)
@@ -567,7 +567,7 @@ func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	dir := t.TempDir()
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	w := start(t, dir, true, with)
-	first := must(w.authority.Issuer())
+	first := must(w.authority.Signing.Issuer())
 	gone := w.issue(web, "n1")
 	live := w.issue(db, "n1")
 	w.revoke(document.Predicate{Serial: serial(gone)})
@@ -576,7 +576,7 @@ func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	if w.authority.TakeLease(t.Context()) {
 		w.authority.Reconcile(t.Context())
 	}
-	if must(w.authority.Issuer()).SKI() == first.SKI() {
+	if must(w.authority.Signing.Issuer()).SKI() == first.SKI() {
 		t.Fatal("the issuer was not changed")
 	}
 	w.refresh()
@@ -657,7 +657,7 @@ func TestStoreThatFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- w.manager.Run(ctx) }()
-	must(w.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
+	must(w.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
 	wait.Until(t, "the certificate is revoked in the background", func() bool {
 		revoked, _ := w.manager.Set().Serial(cert.SerialNumber)
 		return revoked

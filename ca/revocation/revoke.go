@@ -62,7 +62,7 @@ func (m *Manager) Revoke(ctx context.Context, r document.Revocation, dryRun bool
 	}
 	misdated := m.backdate(ctx, &r)
 	unsequenced := m.sequence()
-	stored, err := m.config.Authority.Revoke(ctx, r)
+	stored, err := m.config.Authority.Revoker.Revoke(ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func (m *Manager) dryRun(ctx context.Context, r document.Revocation) (*Result, e
 	if r.Serial == "" || coversRenewals(&r) || result.Count == 0 {
 		result.Unseen = append(result.Unseen, m.unseen()...)
 	}
-	if signers, err := m.config.Authority.CRLSigners(ctx); err == nil { // otherwise the CRLs' own status reports it
+	if signers, err := m.config.Authority.CRLs.Signers(ctx); err == nil { // otherwise the CRLs' own status reports it
 		result.Unseen = append(result.Unseen, m.unlistable(result.Certificates, signers)...)
 	}
 	return result, nil
@@ -161,7 +161,7 @@ func (m *Manager) preview(ctx context.Context, r document.Revocation, out *Resul
 	}
 	// The serial is not in the log. It may have been signed without being logged, so it is listed until all issuers
 	// expire.
-	signers, err := m.config.Authority.CRLSigners(ctx)
+	signers, err := m.config.Authority.CRLs.Signers(ctx)
 	for _, s := range signers {
 		expiry = clock.Later(expiry, s.NotAfter)
 	}
@@ -243,7 +243,7 @@ func (m *Manager) Restore(ctx context.Context, actor string, id trust.ID) error 
 	if err := m.keepMisdatedRevoked(ctx, actor, id); err != nil {
 		return err
 	}
-	if err := m.config.Authority.Restore(ctx, actor, id, time.Now()); err != nil {
+	if err := m.config.Authority.Revoker.Restore(ctx, actor, id, time.Now()); err != nil {
 		return err
 	}
 	m.finishes(func() { // no CRL depends on it, and a failure is retried

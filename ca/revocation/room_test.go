@@ -232,7 +232,7 @@ func TestStatusRecordIsSharedInTurns(t *testing.T) {
 	for i := range 8 { // revocation IDs are random, and a record is sorted by them
 		id := fmt.Sprint(web, i)
 		others = append(others, a.seedFor(id, 3, time.Hour)...)
-		must(a.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now()}))
+		must(a.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now()}))
 	}
 	a.mustRevoke(document.Predicate{SPIFFEID: flooder})
 	s := a.manager.State()
@@ -289,7 +289,7 @@ func TestTheContentOfANumberIsFixed(t *testing.T) {
 		slices.Sort(serials)
 		h := sha256.New()
 		now := time.Now().UTC().Truncate(time.Second)
-		issuer := must(a.authority.Issuer()).SKI()
+		issuer := must(a.authority.Signing.Issuer()).SKI()
 		fmt.Fprintln(h, "chancery CRL content 2")
 		for _, s := range serials[:20] {
 			fmt.Fprintln(h, s, issuer, 1, now.Unix())
@@ -298,7 +298,7 @@ func TestTheContentOfANumberIsFixed(t *testing.T) {
 			fmt.Fprintln(h, s, issuer, 0, now.Unix())
 		}
 		take := func(content string) (adopted bool) {
-			must(0, a.authority.TakeCRL(t.Context(), a.authority.Document(),
+			must(0, a.authority.CRLs.TakeNumber(t.Context(), a.authority.Document(),
 				document.CRL{Time: now, Until: now.Add(crlLifetime), Content: content}))
 			version := a.authority.Document().Version
 			f.converge()

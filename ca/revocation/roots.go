@@ -85,7 +85,7 @@ func (m *Manager) signRoot(ctx context.Context, doc *document.Document, id strin
 		defer close(a.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rootOpenTimeout)
 		defer cancel()
-		root, err := m.config.Authority.RootSigner(ctx, doc, id)
+		root, err := m.config.Authority.CRLs.RootSigner(ctx, doc, id)
 		a.err = err
 		if err == nil {
 			a.crl, a.err = signCRL(ctx, root, at.request(root))

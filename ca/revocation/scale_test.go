@@ -19,7 +19,7 @@ func (r *replica) seed(n int) { r.seedFor(web, n, time.Hour) }
 
 // seedFor is seed for an identity on the node n1, and returns the serials.
 func (r *replica) seedFor(id string, n int, lifetime time.Duration) []string {
-	return r.seedUnder(must(r.authority.Issuer()).SKI(), id, n, lifetime)
+	return r.seedUnder(must(r.authority.Signing.Issuer()).SKI(), id, n, lifetime)
 }
 
 func (r *replica) seedUnder(issuer, id string, n int, lifetime time.Duration) (all []string) {
@@ -77,7 +77,7 @@ func TestD13FleetWideRevocation(t *testing.T) {
 	}
 	refresh(b, a)
 	for _, id := range []string{web, db} {
-		must(a.authority.Revoke(t.Context(), document.Revocation{
+		must(a.authority.Revoker.Revoke(t.Context(), document.Revocation{
 			Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "x", Reason: 1,
 		}))
 	}

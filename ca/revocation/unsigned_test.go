@@ -15,7 +15,7 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	dir := t.TempDir()
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	w := start(t, dir, true, with)
-	first := must(w.authority.Issuer()).SKI()
+	first := must(w.authority.Signing.Issuer()).SKI()
 	cert := w.issue(web, "n1")
 	w.refresh()
 	replug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
@@ -30,7 +30,7 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	if got := plan(); !strings.Contains(got, "its key is no longer available, so no CRL can list") {
 		t.Errorf("a dry run without the issuer's key says %q", got)
 	}
-	signers := slices.DeleteFunc(must(w.authority.CRLSigners(t.Context())), func(s authority.CRLSigner) bool {
+	signers := slices.DeleteFunc(must(w.authority.CRLs.Signers(t.Context())), func(s authority.CRLSigner) bool {
 		return s.ID == first
 	})
 	w.revoke(document.Predicate{SPIFFEID: web})

@@ -165,7 +165,7 @@ func (k *Cluster) compareTerms(r *Result, names []string, add func(format string
 	if len(r.DNSNames) > 0 && r.DNSNames[0] != commonName {
 		add("loses the common name %s of %s", r.DNSNames[0], r.ID)
 	}
-	if issuer, err := k.env.Authority.Issuer(); err != nil {
+	if issuer, err := k.env.Authority.Signing.Issuer(); err != nil {
 		add("gets no SVID for %s now: %v", r.ID, err)
 	} else if err := issuer.CheckNames(names, strings.TrimPrefix(commonName, "*.")); err != nil {
 		add("cannot get the names of %s: %v", r.ID, err)

@@ -52,7 +52,7 @@ func TestContract(t *testing.T) {
 				t.Fatal(err)
 			}
 			w.Issue(t)
-			in, err := w.Authority.Issuer()
+			in, err := w.Authority.Signing.Issuer()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -109,7 +109,7 @@ func TestContract(t *testing.T) {
 				if err := r.Renew(t.Context()); err == nil || !strings.Contains(err.Error(), c.want) {
 					t.Errorf("%s: %v", c.name, err)
 				}
-				if now, err := w.Authority.Issuer(); err != nil || now.SKI() != in.SKI() {
+				if now, err := w.Authority.Signing.Issuer(); err != nil || now.SKI() != in.SKI() {
 					t.Fatalf("%s: the issuer in use is another one: %v", c.name, err)
 				}
 				w.Issue(t)
@@ -119,7 +119,7 @@ func TestContract(t *testing.T) {
 				t.Fatal(err)
 			}
 			w.Issue(t)
-			if now, err := w.Authority.Issuer(); err != nil || len(now.Chain()) != 1 {
+			if now, err := w.Authority.Signing.Issuer(); err != nil || len(now.Chain()) != 1 {
 				t.Errorf("below the root itself: %v", err)
 			}
 		})
@@ -140,7 +140,7 @@ func TestInvariant10ParentInFilesSignsNothingWithoutALog(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	dir := filepath.Join(t.TempDir(), "parent")
 	lay(t, dir, w.Above, w.Root.Cert)
-	der, err := w.Authority.Request(context.Background(), "test", "", false)
+	der, err := w.Authority.Requests.ForAdmin(context.Background(), "test", "", false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,7 +28,7 @@ func newRoot(t *testing.T, c Config) {
 	if err := w.Authority.Change(t.Context(), func(d *document.Document) error {
 		d.State(w.Domain).Rotation = &document.Rotation{
 			ID: "test", Kind: document.KindRoot, Reason: document.ReasonRequested, Phase: document.PhaseDistribute,
-			FromRoot: pki.ID(w.Root.Cert), FromIssuer: w.Authority.InUse().SKI(),
+			FromRoot: pki.ID(w.Root.Cert), FromIssuer: w.Authority.Signing.InUse().SKI(),
 		}
 		return d.AddSuccessors(w.Domain, nil, &document.Made{Certificate: root.Cert}, nil)
 	}); err != nil {

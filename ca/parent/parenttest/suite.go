@@ -61,7 +61,7 @@ func good(t *testing.T, c Config) {
 			t.Error("the leaf is signed by the parent itself")
 		}
 	}
-	in, err := w.Authority.Issuer()
+	in, err := w.Authority.Signing.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func good(t *testing.T, c Config) {
 	if w.Authority == nil {
 		t.Fatal("not reopened")
 	}
-	if in, err = w.Authority.Issuer(); err != nil || in.SKI() != before {
+	if in, err = w.Authority.Signing.Issuer(); err != nil || in.SKI() != before {
 		t.Errorf("after a restart the issuer is another one: %v", err)
 	}
 }
@@ -137,7 +137,7 @@ func failures(t *testing.T, c Config) {
 	if err := r.Renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	in, err := w.Authority.Issuer()
+	in, err := w.Authority.Signing.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func failures(t *testing.T, c Config) {
 				t.Errorf("%s: the error or the log shows a secret: %v", tr.name, err)
 			}
 		}
-		if now, err := w.Authority.Issuer(); err != nil || now.SKI() != in.SKI() {
+		if now, err := w.Authority.Signing.Issuer(); err != nil || now.SKI() != in.SKI() {
 			t.Fatalf("%s: the issuer in use is another one: %v", tr.name, err)
 		}
 		w.Issue(t)
@@ -182,7 +182,7 @@ func failures(t *testing.T, c Config) {
 	if err := r.Renew(t.Context()); err != nil || r.Err() != nil {
 		t.Errorf("after all of it: %v, %v", err, r.Err())
 	}
-	if now, err := w.Authority.Issuer(); err != nil || now.SKI() == in.SKI() {
+	if now, err := w.Authority.Signing.Issuer(); err != nil || now.SKI() == in.SKI() {
 		t.Errorf("after all of it the issuer is the old one: %v", err)
 	}
 	w.Issue(t)

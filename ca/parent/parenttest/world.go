@@ -238,7 +238,7 @@ func (w *World) Metric(t testing.TB, name string, labels ...string) float64 {
 // Issue issues one workload's certificate, verifies it as a peer would, and returns it.
 func (w *World) Issue(t testing.TB) *x509.Certificate {
 	t.Helper()
-	issuer, err := w.Authority.Issuer()
+	issuer, err := w.Authority.Signing.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}

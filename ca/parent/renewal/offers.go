@@ -79,7 +79,7 @@ func (r *Renewer) Probe(ctx context.Context, td trust.Domain) Offer {
 // probe requests an issuer for a throwaway key, and records the response. The key has the configured type, because a
 // parent may sign no other.
 func (r *Renewer) probe(ctx context.Context, td trust.Domain, intermediate bool) error {
-	key, err := ca.GenerateKey(r.config.Authority.NextIssuerType("", ""))
+	key, err := ca.GenerateKey(r.config.Authority.Generator.NextIssuerType("", ""))
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func (r *Renewer) probeIfDue(ctx context.Context) {
 	asked := r.asked
 	failed := r.offer.Err != nil
 	r.mu.Unlock()
-	renews := len(a.ExternalRoots()) > 0
+	renews := len(a.Sources.ExternalRoots()) > 0
 	state := r.state()
 	switch pending := cmp.Or(state.Requested, state.RequestedNext); {
 	case renews && pending != nil && pending.ByAdmin: // the admin has it signed

@@ -209,7 +209,7 @@ func (r *Renewer) observeIdle() {
 // rootIDs returns a text for each root that needs issuers. It has the root's ID, and the facts that can make a renewal
 // due at once, so that rest notices when they change.
 func (r *Renewer) rootIDs() (ids []string) {
-	for _, root := range r.config.Authority.ExternalRoots() {
+	for _, root := range r.config.Authority.Sources.ExternalRoots() {
 		ids = append(ids, fmt.Sprint(pki.ID(root.Certificate), root.Issuer == nil, r.followed(root).Signer, r.unfit(root, time.Now())))
 	}
 	return ids
@@ -219,7 +219,7 @@ func (r *Renewer) rootIDs() (ids []string) {
 // for it, and the parent was last seen to sign under another root.
 func (r *Renewer) wanted() []authority.ExternalRoot {
 	next := r.state().RequestedNext
-	return slices.DeleteFunc(r.config.Authority.ExternalRoots(), func(root authority.ExternalRoot) bool {
+	return slices.DeleteFunc(r.config.Authority.Sources.ExternalRoots(), func(root authority.ExternalRoot) bool {
 		offer := r.Offer()
 		return root.Successor && next != nil && next.ByAdmin && offer.Chain != nil && !offer.Under(root.Certificate)
 	})
@@ -413,7 +413,7 @@ func (r *Renewer) request(ctx context.Context, root authority.ExternalRoot, prev
 		name = r.config.PreviousName
 	}
 	actor := "server, by its parent " + name
-	der, err := a.RequestOfParent(ctx, actor, root)
+	der, err := a.Requests.ForParent(ctx, actor, root)
 	if err != nil {
 		return name, errOurs{err}
 	}
@@ -438,7 +438,7 @@ func (r *Renewer) request(ctx context.Context, root authority.ExternalRoot, prev
 	if err != nil {
 		return name, errUnfit{fmt.Errorf("parent %s: issuing certificate %q: %w", name, chain[0].Subject, err)}
 	}
-	if err := a.ImportAsLeader(ctx, actor, chain); errors.Is(err, replica.ErrNotLeader) {
+	if err := a.Importer.ImportAsLeader(ctx, actor, chain); errors.Is(err, replica.ErrNotLeader) {
 		return name, errOurs{err}
 	} else if err != nil {
 		return name, errUnfit{fmt.Errorf("parent %s: %w", name, err)}
@@ -451,7 +451,7 @@ func (r *Renewer) checkRoot(root authority.ExternalRoot, chain []*x509.Certifica
 	if root.Successor && !pki.Leads(chain, root.Certificate) {
 		return fmt.Errorf("it is not under the new root %q", root.Certificate.Subject)
 	}
-	for _, other := range r.config.Authority.ExternalRoots() {
+	for _, other := range r.config.Authority.Sources.ExternalRoots() {
 		if !root.Successor && other.Successor && pki.Leads(chain, other.Certificate) {
 			return fmt.Errorf("it is under the new root, so the issuer under the old root %q cannot be renewed",
 				root.Certificate.Subject)
@@ -504,7 +504,7 @@ func (r *Renewer) currentExpiry(root authority.ExternalRoot) (time.Time, error) 
 	} else if root.Issuer == nil {
 		return time.Time{}, errors.New("there is no issuer to outlive")
 	}
-	in, err := r.config.Authority.Issuer()
+	in, err := r.config.Authority.Signing.Issuer()
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -515,7 +515,7 @@ func (r *Renewer) currentExpiry(root authority.ExternalRoot) (time.Time, error) 
 // issuer's remaining lifetime, with 20% jitter.
 func (r *Renewer) pause(err error, delay time.Duration) time.Duration {
 	most := emptyBackoff
-	if in, err := r.config.Authority.Issuer(); err == nil {
+	if in, err := r.config.Authority.Signing.Issuer(); err == nil {
 		most = min(max(time.Until(in.NotAfter())/8, firstBackoff), maxBackoff)
 	}
 	var asked interface {
@@ -530,7 +530,7 @@ func (r *Renewer) pause(err error, delay time.Duration) time.Duration {
 
 func (r *Renewer) logFailure(err error, wait time.Duration) {
 	args := []any{"parent", r.config.Name, "reason", Shorten(err), "retry_in", wait.Round(time.Millisecond).String()}
-	in, noIssuer := r.config.Authority.Issuer()
+	in, noIssuer := r.config.Authority.Signing.Issuer()
 	if noIssuer != nil {
 		r.config.Logger.Error("cannot issue certificates: no active issuer, and the parent CA did not provide one",
 			args...)

@@ -121,14 +121,14 @@ func TestOutage(t *testing.T) {
 		r, stop := run(t, c)
 		defer stop()
 		time.Sleep(time.Minute)
-		first, err := c.w.Authority.Issuer()
+		first, err := c.w.Authority.Signing.Issuer()
 		if err != nil {
 			t.Fatal(err)
 		}
 		c.set(func() { c.fails = errors.New("the parent is down") })
 		time.Sleep(parenttest.Lifetime * 9 / 10)
 		c.w.Issue(t)
-		if now, err := c.w.Authority.Issuer(); err != nil || now.SKI() != first.SKI() {
+		if now, err := c.w.Authority.Signing.Issuer(); err != nil || now.SKI() != first.SKI() {
 			t.Errorf("the issuer in use is another one: %v", err)
 		}
 		at := c.times()[1:]
@@ -149,7 +149,7 @@ func TestOutage(t *testing.T) {
 		}
 		c.set(func() { c.fails = nil })
 		time.Sleep(6 * time.Minute)
-		if now, err := c.w.Authority.Issuer(); err != nil || now.SKI() == first.SKI() || r.Err() != nil {
+		if now, err := c.w.Authority.Signing.Issuer(); err != nil || now.SKI() == first.SKI() || r.Err() != nil {
 			t.Errorf("not renewed after the outage: %v, %v", err, r.Err())
 		}
 	})
@@ -188,7 +188,7 @@ func TestOutageBeyondTheIssuersLifetime(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.set(func() { c.fails = errors.New("the parent is down") })
 		time.Sleep(parenttest.Lifetime + time.Hour)
-		if _, err := c.w.Authority.Issuer(); err == nil {
+		if _, err := c.w.Authority.Signing.Issuer(); err == nil {
 			t.Error("an issuer that has ended is given out")
 		}
 		if !strings.Contains(c.w.Logged.String(), "cannot issue certificates") {
@@ -248,7 +248,7 @@ func TestParentsClockAhead(t *testing.T) {
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(15 * time.Second)
-		if _, err := c.w.Authority.Issuer(); err == nil {
+		if _, err := c.w.Authority.Signing.Issuer(); err == nil {
 			t.Error("an issuer that has not begun is in use")
 		}
 		time.Sleep(10 * time.Second)
@@ -270,7 +270,7 @@ func TestParentNearItsExpiry(t *testing.T) {
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(28 * time.Hour)
-		in, err := w.Authority.Issuer()
+		in, err := w.Authority.Signing.Issuer()
 		if err != nil || !in.NotAfter().Equal(end.UTC().Truncate(time.Second)) {
 			t.Fatalf("the issuer ends at %v, its parent at %v: %v", in.NotAfter(), end, err)
 		}
@@ -347,7 +347,7 @@ func TestImportByHand(t *testing.T) {
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(5 * time.Second)
-		der, err := c.w.Authority.Request(t.Context(), "admin", "", false)
+		der, err := c.w.Authority.Requests.ForAdmin(t.Context(), "admin", "", false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -355,7 +355,7 @@ func TestImportByHand(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := c.w.Authority.Import(t.Context(), "admin", chain); err != nil {
+		if err := c.w.Authority.Importer.Import(t.Context(), "admin", chain); err != nil {
 			t.Fatal(err)
 		}
 		c.w.Issue(t)
@@ -418,7 +418,7 @@ func TestDiscardedRequestsAreAbandoned(t *testing.T) {
 		go r.Run(ctx)
 		time.Sleep(5 * time.Minute)
 		r.Probe(ctx, w.Authority.CurrentDomain())
-		kept := keyOf(pkitest.Must(w.Authority.Request(ctx, "admin", "", true)))
+		kept := keyOf(pkitest.Must(w.Authority.Requests.ForAdmin(ctx, "admin", "", true)))
 		time.Sleep(5 * time.Minute)
 		var keys []any
 		for key := range p.pending.Range {
@@ -435,7 +435,7 @@ func TestEarlyRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
 		a := c.w.Authority
-		root := a.ExternalRoots()[0].Certificate
+		root := a.Sources.ExternalRoots()[0].Certificate
 		time.Sleep(root.NotAfter.Sub(root.NotBefore) / 3 * 2)
 		c.w.Above = c.w.Root
 		r := renewal.New(renewal.Config{

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -16,26 +17,34 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// Requests creates and stores the certificate signing requests for issuers under external roots.
+//
 // An external root is one whose key this CA does not have. Only Init or a rotation adds such a root, and its issuers
-// arrive through Request and Import. Parent CAs and `authority import` share this path. Import accepts only the
+// arrive through Requests and Importer. Parent CAs and `authority import` share this path. An import accepts only the
 // requested key under the known roots, so it never changes trust.
+type Requests struct {
+	config    Config
+	replica   *replica.Replica
+	sources   *Sources
+	generator *Generator
+}
 
-// Request returns a certificate signing request for the next issuer, as Manager.Request does, without a running server.
-// No server may have the store open.
+// Request returns a certificate signing request for the next issuer, as Requests.ForAdmin does, without a running
+// server. No server may have the store open.
 func Request(ctx context.Context, c Config, actor, root string, fresh bool) ([]byte, error) {
 	c.Idle = true
 	a, err := load(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	return a.Request(ctx, actor, root, fresh)
+	return a.Requests.ForAdmin(ctx, actor, root, fresh)
 }
 
-// Request returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
+// ForAdmin returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
 // returned again unless fresh is set, which discards its key. Each root of a rotation has its own pending request. id
 // is the ID of the root, or a prefix of it. If id is empty, Request takes the root whose issuer is needed sooner.
-func (a *Manager) Request(ctx context.Context, actor, id string, fresh bool) ([]byte, error) {
-	roots, err := a.importingRoots()
+func (rq *Requests) ForAdmin(ctx context.Context, actor, id string, fresh bool) ([]byte, error) {
+	roots, err := rq.sources.importingRoots()
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +53,7 @@ func (a *Manager) Request(ctx context.Context, actor, id string, fresh bool) ([]
 		return nil, fmt.Errorf("root %.80q takes no imported issuer; `chancery authority show` lists the roots", id)
 	}
 	q := request{root: slices.MinFunc(roots, byRenewal), actor: actor, byAdmin: true, fresh: fresh}
-	return a.request(ctx, a.Change, q)
+	return rq.request(ctx, rq.replica.Change, q)
 }
 
 // byRenewal orders roots by the middle of their issuer's lifetime. A root without an issuer is first.
@@ -59,19 +68,19 @@ func byRenewal(x, y ExternalRoot) int {
 	return middle(x.Issuer).Compare(middle(y.Issuer))
 }
 
-// RequestOfParent is like Request, but only the leader may call it. It replaces a pending request whose key cannot
+// ForParent is like ForAdmin, but only the leader may call it. It replaces a pending request whose key cannot
 // be opened, as after a change of the key store.
-func (a *Manager) RequestOfParent(ctx context.Context, actor string, root ExternalRoot) ([]byte, error) {
-	if _, err := a.importingRoots(); err != nil {
+func (rq *Requests) ForParent(ctx context.Context, actor string, root ExternalRoot) ([]byte, error) {
+	if _, err := rq.sources.importingRoots(); err != nil {
 		return nil, err
 	}
-	c := a.config
+	c := rq.config
 	q := request{root: root, actor: actor}
-	if open := *a.slot(a.Document(), root); open != nil {
+	if open := *requestSlot(rq.replica.Document().OrEmpty(c.Domain), root); open != nil {
 		_, err := open.Open(ctx, c.Domain, c.Sealer, c.Keys)
 		q.fresh = err != nil
 	}
-	return a.request(ctx, a.ChangeAsLeader, q)
+	return rq.request(ctx, rq.replica.ChangeAsLeader, q)
 }
 
 // request asks for an issuer under a root.
@@ -82,9 +91,8 @@ type request struct {
 	byAdmin, fresh bool
 }
 
-// slot returns where a document has the pending request for a root.
-func (a *Manager) slot(doc *document.Document, root ExternalRoot) **document.RequestedIssuer {
-	state := a.stateOf(doc)
+// requestSlot returns where a state has the pending request for a root.
+func requestSlot(state *document.DomainState, root ExternalRoot) **document.RequestedIssuer {
 	if root.Successor {
 		return &state.RequestedNext
 	}
@@ -92,52 +100,36 @@ func (a *Manager) slot(doc *document.Document, root ExternalRoot) **document.Req
 }
 
 // request returns the CSR of the pending request for q.root. It first stores a new request if there is none to reuse.
-func (a *Manager) request(ctx context.Context, change changer, q request) ([]byte, error) {
-	c := a.config
-	doc := a.Document()
+func (rq *Requests) request(ctx context.Context, change changer, q request) ([]byte, error) {
+	c := rq.config
+	doc := rq.replica.Document()
 	var key document.Key
 	var err error
-	open := *a.slot(doc, q.root)
+	open := *requestSlot(doc.OrEmpty(c.Domain), q.root)
 	// An admin does not get the request that the leader has made for a rotation's new root, because the old parent CA
 	// may already have certified its key.
-	sentToParent := open != nil && open == a.stateOf(doc).RequestedNext && q.byAdmin && !open.ByAdmin
+	sentToParent := open != nil && open == doc.OrEmpty(c.Domain).RequestedNext && q.byAdmin && !open.ByAdmin
 	if open != nil && !q.fresh && !sentToParent {
 		key, err = open.Open(ctx, c.Domain, c.Sealer, c.Keys)
 	} else {
-		key, err = a.newRequest(ctx, change, q, open)
+		key, err = rq.newRequest(ctx, change, q, open)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("requesting issuer: %w", err)
 	}
-	if a.stateOf(doc).Hierarchy().NeedsIntermediate(time.Now()) {
+	if doc.OrEmpty(c.Domain).Hierarchy().NeedsIntermediate(time.Now()) {
 		return parent.RequestIntermediate(q.root.Domain, key.Signer)
 	}
 	return parent.Request(q.root.Domain, key.Signer)
 }
 
-// importingRoots returns the roots that need imported issuers, or an error that explains why there is none.
-func (a *Manager) importingRoots() ([]ExternalRoot, error) {
-	switch roots := a.ExternalRoots(); {
-	case len(roots) > 0:
-		return roots, nil
-	case a.Document().Of(a.config.Domain) == nil:
-		return nil, fmt.Errorf("the authority document has no entry for trust domain %s", a.config.Domain)
-	case a.UsesFiles() || a.offline():
-		return nil, errors.New(
-			"the issuer is plugged in from files (`issuer` in the config); renew it by changing the files")
-	}
-	return nil, errors.New(
-		"this server has the root key and renews its issuer automatically; to move to an external root, first run " +
-			"`chancery rotate start --root --new-root FILE`")
-}
-
 // newRequest generates the key and stores the request, replacing open, the pending request that the caller has seen. It
 // fails if another has been stored since.
-func (a *Manager) newRequest(
+func (rq *Requests) newRequest(
 	ctx context.Context, change changer, q request, open *document.RequestedIssuer,
 ) (document.Key, error) {
-	c := a.config
-	key, err := GenerateAuthorities(ctx, c.Keys, a.requestType())
+	c := rq.config
+	key, err := GenerateAuthorities(ctx, c.Keys, rq.keyType())
 	if err != nil {
 		return document.Key{}, err
 	}
@@ -154,8 +146,8 @@ func (a *Manager) newRequest(
 		return document.Key{}, err
 	}
 	return key, change(ctx, func(next *document.Document) error {
-		slot := a.slot(next, q.root)
-		forNextRoot := slot == &a.stateOf(next).RequestedNext
+		slot := requestSlot(next.OrEmpty(c.Domain), q.root)
+		forNextRoot := slot == &next.OrEmpty(c.Domain).RequestedNext
 		// The leader may have just asked the old parent. An admin's request replaces that one anyway.
 		byLeader := forNextRoot && *slot != nil && !(*slot).ByAdmin
 		if overrules := q.byAdmin && byLeader; !overrules && !sameRequest(*slot, open) {
@@ -167,29 +159,40 @@ func (a *Manager) newRequest(
 	})
 }
 
-// dropNeedlessRequest removes the requests that a rotation has left behind, with their keys. If the active root is
+// keyType returns the key type for an issuer request. The request serves the root whose issuer is needed sooner.
+func (rq *Requests) keyType() ca.KeyType {
+	svids := ""
+	if roots := rq.sources.ExternalRoots(); len(roots) > 0 {
+		state := rq.replica.Document().OrEmpty(rq.config.Domain)
+		soonest := pki.ID(slices.MinFunc(roots, byRenewal).Certificate)
+		svids = state.Authorities.SVIDKeyType(state.Authorities.Get(document.KindRoot, soonest))
+	}
+	return rq.generator.NextIssuerType("", ca.KeyType(svids))
+}
+
+// dropNeedless removes the requests that a rotation has left behind, with their keys. If the active root is
 // external, one request stays: the one for the new root if the rotation reached it, and otherwise preferably the one
 // for the old root.
-func (a *Manager) dropNeedlessRequest(ctx context.Context) {
+func (rq *Requests) dropNeedless(ctx context.Context) error {
 	hasRootKey := func(doc *document.Document) bool {
-		root, err := doc.Active(a.config.Domain, document.KindRoot)
+		root, err := doc.Active(rq.config.Domain, document.KindRoot)
 		return err == nil && root.HasKey()
 	}
 	needless := func(doc *document.Document) bool {
-		s := a.stateOf(doc)
+		s := doc.OrEmpty(rq.config.Domain)
 		if s.Rotation != nil {
 			return false
 		}
 		return s.RequestedNext != nil || (s.Requested != nil && hasRootKey(doc))
 	}
-	if !needless(a.Document()) {
-		return
+	if !needless(rq.replica.Document()) {
+		return nil
 	}
-	a.logResult(a.ChangeAsLeader(ctx, func(next *document.Document) error {
+	return rq.replica.ChangeAsLeader(ctx, func(next *document.Document) error {
 		if !needless(next) {
 			return replica.ErrUnchanged
 		}
-		s := next.State(a.config.Domain)
+		s := next.State(rq.config.Domain)
 		if hasRootKey(next) {
 			s.DropRequests(nil)
 		} else if s.Requested != nil && !leftItsRoot(s) {
@@ -197,7 +200,7 @@ func (a *Manager) dropNeedlessRequest(ctx context.Context) {
 		}
 		s.MergeRequests()
 		return nil
-	}), a.issuer.Load(), time.Now())
+	})
 }
 
 // leftItsRoot reports whether the last rotation has reached its successor.

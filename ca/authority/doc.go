@@ -1,0 +1,11 @@
+// Package authority manages a server's roots and issuers. It creates and loads the authority document, keeps the active
+// issuer ready to sign, renews it, and adopts issuers from plugged-in files, imports and parent CAs.
+//
+// A server signs only with the issuer that its document marks active. If that key cannot be opened, it signs nothing.
+// The issuer and the document are atomics, so issuing never calls the store.
+//
+// A root is never created implicitly: Init runs on an explicit command, and Successors only for a rotation. An
+// external root enters the bundle only through a rotation, which an admin or the plugged-in files start.
+//
+// Manager lists the parts, each of which has its own file. Signing is the only one on the path of issuance.
+package authority

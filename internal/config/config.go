@@ -44,7 +44,7 @@ func Decode(data []byte, into any) error {
 	if err := yamldoc.CheckLiteral(data, "claims"); err != nil {
 		return err
 	}
-	err = json.Unmarshal(doc, into, json.RejectUnknownMembers(true))
+	err = unmarshal(doc, into)
 	// Durations and addresses are strings in a config, and quoting a bare number would only lead to another error.
 	if e, ok := errors.AsType[*json.SemanticError](err); ok && e.JSONKind == '0' && e.GoType == reflect.TypeFor[string]() {
 		return fmt.Errorf("%s should be a string, not a number: write a duration like 90s or 7d, an address like "+

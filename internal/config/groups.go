@@ -62,12 +62,11 @@ func valueAt(v reflect.Value, path jsontext.Pointer) reflect.Value {
 	return v
 }
 
-// fieldByKey returns the field of a struct whose json tag has the name key, or the zero Value.
+// fieldByKey returns the field of a struct or of its parts whose json tag has the name key, or the zero Value.
 func fieldByKey(v reflect.Value, key string) reflect.Value {
-	for _, f := range reflect.VisibleFields(v.Type()) {
-		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name == key {
-			field, _ := v.FieldByIndexErr(f.Index)
-			return field
+	for _, m := range members(v) {
+		if m.key == key {
+			return m.value
 		}
 	}
 	return reflect.Value{}

@@ -59,14 +59,8 @@ func DecodingError(err error) error {
 		return fmt.Errorf("%s: %w", field, own)
 	}
 	switch {
-	case errors.Is(e, json.ErrUnknownName) && strings.Contains(e.JSONPointer.LastToken(), noBreakSpace):
-		return fmt.Errorf("unknown field %q: %s", field, hasNoBreakSpace)
 	case errors.Is(e, json.ErrUnknownName):
-		known := fieldNames(e.GoType)
-		if meant := text.Nearest(e.JSONPointer.LastToken(), known); meant != "" {
-			return fmt.Errorf("unknown field %q; did you mean %q?", field, meant)
-		}
-		return fmt.Errorf("unknown field %q; known fields are %s", field, strings.Join(known, ", "))
+		return UnknownField(e.JSONPointer, fieldNames(e.GoType))
 	case field == "" && len(fieldNames(e.GoType)) > 0:
 		return errors.New("expected a mapping with fields such as " + exampleFields(e.GoType))
 	case field == "":
@@ -75,6 +69,18 @@ func DecodingError(err error) error {
 		return fmt.Errorf("%s should be a string, not a mapping or a list", field)
 	}
 	return fmt.Errorf("%s should be %s", field, kindName(e.GoType))
+}
+
+// UnknownField returns the error for a field whose name is none of the known ones.
+func UnknownField(p jsontext.Pointer, known []string) error {
+	field := FieldPath(p)
+	if strings.Contains(p.LastToken(), noBreakSpace) {
+		return fmt.Errorf("unknown field %q: %s", field, hasNoBreakSpace)
+	}
+	if meant := text.Nearest(p.LastToken(), known); meant != "" {
+		return fmt.Errorf("unknown field %q; did you mean %q?", field, meant)
+	}
+	return fmt.Errorf("unknown field %q; known fields are %s", field, strings.Join(known, ", "))
 }
 
 // FieldPath turns /rules/0/from into rules[0].from.

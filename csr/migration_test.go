@@ -68,7 +68,7 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 			Migration: &document.Migration{From: "cluster.local", To: "new.example"},
 		}
 	})
-	if err := m.authority.MakeSuccessors(t.Context(), "m"); err != nil {
+	if err := m.authority.Successors.Make(t.Context(), "m"); err != nil {
 		t.Fatal(err)
 	}
 	m.phase(document.PhaseDistribute)

@@ -101,7 +101,7 @@ func (s issuerSigner) SignIssuer(
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
 	}
-	signer, err := s.authority.ClusterSigner(ctx, doc, root)
+	signer, err := s.authority.Downstream.ClusterSigner(ctx, doc, root)
 	if err != nil { // such as an outage of the key store, which another replica may still reach
 		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
 	}

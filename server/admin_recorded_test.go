@@ -61,7 +61,7 @@ func TestAnIdleViewerHoldsNoRotationAndReturns(t *testing.T) {
 	must(0, os.Remove(filepath.Join(string(unpinnedDir), "bundle.pem.pin")))
 	revoked, revokedDir := s.create(victor)
 	leaf, _, _ := revokedDir.Prepare()
-	must(s.authority.Revoke(t.Context(), document.Revocation{
+	must(s.authority.Revoker.Revoke(t.Context(), document.Revocation{
 		Predicate: document.Predicate{Serial: fmt.Sprintf("%x", leaf.SerialNumber.Bytes())}, Time: time.Now(),
 	}))
 	must(chanceryv1.NewAdminClient(s.socket()).StartRotation(t.Context(),
@@ -71,7 +71,7 @@ func TestAnIdleViewerHoldsNoRotationAndReturns(t *testing.T) {
 	if me, err := s.whoIs(idle); err != nil || me != "spiffe://new.example/admin/victor viewer" {
 		t.Errorf("the viewer is %q: %v", me, err)
 	}
-	if leaf, _, _ := dir.Prepare(); leaf.CheckSignatureFrom(s.authority.InUse().Certificate()) != nil {
+	if leaf, _, _ := dir.Prepare(); leaf.CheckSignatureFrom(s.authority.Signing.InUse().Certificate()) != nil {
 		t.Error("the viewer's directory was not updated")
 	}
 	if _, err := s.whoIs(unpinned); err == nil || !strings.Contains(err.Error(), "cannot trust the server") {
@@ -96,7 +96,7 @@ func TestOnlyAnUnrecordedAdminHoldsARotation(t *testing.T) {
 			if me, err := s.whoIs(absent); err != nil || me != id+" admin" {
 				t.Fatalf("the admin is %q: %v", me, err)
 			}
-			if leaf, _, _ := dir.Prepare(); leaf.CheckSignatureFrom(s.authority.InUse().Certificate()) != nil {
+			if leaf, _, _ := dir.Prepare(); leaf.CheckSignatureFrom(s.authority.Signing.InUse().Certificate()) != nil {
 				t.Error("the admin's directory was not updated")
 			}
 
@@ -124,7 +124,7 @@ func TestOnlyRecordedKeysOutlastACompromise(t *testing.T) {
 	// access until the issuer is tainted.
 	signed := s.valid(alice)
 	derived := s.issueOver(s.dial(signed))
-	issuer := must(s.authority.Issuers()).First
+	issuer := must(s.authority.Signing.Issuers()).First
 	copied := &tls.Certificate{PrivateKey: colleague.PrivateKey, Certificate: [][]byte{
 		must(x509.CreateCertificate(rand.Reader, &x509.Certificate{URIs: first.URIs, NotAfter: first.NotAfter},
 			issuer.Certificate(), must(x509.ParseCertificate(colleague.Certificate[0])).PublicKey, issuer.Key)),

@@ -72,7 +72,7 @@ func (s remoteServer) await(what string, done func() bool) {
 
 // svid signs a certificate for any identity without the server's knowledge.
 func (s remoteServer) svid(id string, notAfter time.Time) *tls.Certificate {
-	issuer := must(s.authority.Issuers()).First
+	issuer := must(s.authority.Signing.Issuers()).First
 	key := must(ca.GenerateKey(ca.P256))
 	der := must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		URIs: []*url.URL{must(url.Parse(id))}, NotBefore: time.Now().Add(-time.Minute), NotAfter: notAfter,
@@ -243,13 +243,13 @@ func TestD14CredentialsAreCheckedOnEveryCall(t *testing.T) {
 	conn := s.dial(cert)
 	s.wantCaller(conn, alice+" admin")
 	serial := fmt.Sprintf("%x", must(x509.ParseCertificate(cert.Certificate[0])).SerialNumber.Bytes())
-	must(s.authority.Revoke(ctx, document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
+	must(s.authority.Revoker.Revoke(ctx, document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
 	s.await("the serial is revoked", func() bool { _, err := whoAmI(ctx, conn); return err != nil })
 	s.wantRefused(conn, remote.ReasonRevoked, alice)
 
 	conn = s.dial(s.valid(victor))
 	s.wantCaller(conn, victor+" viewer")
-	must(s.authority.Revoke(ctx, document.Revocation{Predicate: document.Predicate{SPIFFEID: victor}, Time: time.Now()}))
+	must(s.authority.Revoker.Revoke(ctx, document.Revocation{Predicate: document.Predicate{SPIFFEID: victor}, Time: time.Now()}))
 	s.await("the identity is revoked", func() bool { _, err := whoAmI(ctx, conn); return err != nil })
 	s.wantRefused(conn, remote.ReasonRevoked, victor)
 

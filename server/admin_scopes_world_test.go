@@ -99,7 +99,7 @@ func startTeams(t *testing.T) *teamWorld {
 	w := &teamWorld{remoteServer: startRemote(t, teamScopes+fmt.Sprintf("mesh: {files: [%q]}\npolicy: {files: [%[1]q]}\n", file))}
 	w.populate()
 	key := must(ca.GenerateKey(ca.P256))
-	issuer := must(w.authority.Issuer())
+	issuer := must(w.authority.Signing.Issuer())
 	for _, c := range [][2]string{
 		{"/team/web", "team-1"}, {"/team/db", "team-2"}, {"/team/db", "team2-secret"}, {"/team2/web", "team2-1"},
 		{"/team2/secret", "team-former"}, {"/team2/secret", "team-lent"}, {"/admin/alice", ""},

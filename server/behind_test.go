@@ -59,7 +59,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		time.Sleep(time.Minute)
 		m.Check(bIssues()) // neither the outage nor a forged mark stops it
 
-		must(a.authority.Revoke(t.Context(), document.Revocation{
+		must(a.authority.Revoker.Revoke(t.Context(), document.Revocation{
 			Predicate: document.Predicate{SPIFFEID: "spiffe://cluster.local/ns/foo/sa/db"}, Time: time.Now(), Actor: "test",
 		}))
 		time.Sleep(time.Minute)
@@ -111,7 +111,7 @@ func (m *testCA) behind(at int, want health.Severity) func() error {
 
 func (m *testCA) revokeAnotherID(at int) {
 	id := fmt.Sprint("spiffe://cluster.local/ns/foo/sa/db", time.Now().Unix())
-	must(m.servers[at].authority.Revoke(m.T.Context(), document.Revocation{
+	must(m.servers[at].authority.Revoker.Revoke(m.T.Context(), document.Revocation{
 		Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "test",
 	}))
 }

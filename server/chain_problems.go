@@ -17,7 +17,7 @@ const chainRejected = "signs SVIDs that OpenSSL or Envoy rejects"
 
 // chainProblems checks the active issuer and a prepared one as peers do, and that SVIDs get their lifetime.
 func (s *Server) chainProblems() (all []health.Finding) {
-	issuer := s.authority.InUse()
+	issuer := s.authority.Signing.InUse()
 	if issuer == nil {
 		return nil
 	}

@@ -376,7 +376,7 @@ func TestJumpPrunesNothingEarly(t *testing.T) {
 		}))
 		revoke := func(serial string, until time.Time) {
 			m.Replicas[0].Do(func() {
-				must(s.authority.Revoke(t.Context(), document.Revocation{
+				must(s.authority.Revoker.Revoke(t.Context(), document.Revocation{
 					Predicate: document.Predicate{Serial: serial}, Time: time.Now(), Until: &until, Actor: "test",
 				}))
 			})

@@ -65,7 +65,7 @@ func (s *core) open(ctx context.Context) error {
 	}
 	s.formats = &formatController{Replica: s.authority.Replica, Logger: s.logger, Configured: s.settings.State.Format}
 	s.reads = access.NewReadLog(s.log)
-	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
+	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Signing.Keys, Logger: s.logger, Metrics: s.registry})
 	s.certificate = s.newCertificate()
 	return nil
 }
@@ -143,7 +143,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 		Parented: c.parent != nil, Idle: true, SavedKeys: c.SavedKeys(), CrossSign: c.Rotation.CrossSign,
 	})
 	// A key store that does not open stops the server only if the server then cannot sign.
-	if failed := s.keys.Err(); failed != nil && (err != nil || s.authority.InUse() == nil) {
+	if failed := s.keys.Err(); failed != nil && (err != nil || s.authority.Signing.InUse() == nil) {
 		return c.configError(failed)
 	} else if failed != nil {
 		s.logger.Error("a key store did not open; the active issuer does not need it", "reason", failed.Error())
@@ -169,7 +169,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry,
 		MinLifetime: c.profile.DefaultTTL(),
 	}, s.sealer, s.keys.Store())
-	if s.authority.InUse() == nil { // a server that can sign tries again with each request
+	if s.authority.Signing.InUse() == nil { // a server that can sign tries again with each request
 		return s.parentErr
 	}
 	return nil

@@ -103,13 +103,13 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 					m.Within(sourceTTL, m.trustsOnly(pki.ID(stays.Cert)))
 					m.restart()
 					m.Within(12*time.Minute, m.serves(last...), m.reportsOnly(), m.podsWork)
-					served := must(m.servers[0].authority.Issuer()).Chain()
+					served := must(m.servers[0].authority.Signing.Issuer()).Chain()
 					endsOutside := !pki.Issued(stays.Cert, served[len(served)-1])
 					if harm, _ := m.servers[0].rotation.CrossHarm(); strings.Contains(harm, "you supply") != endsOutside {
 						t.Errorf("the chain ends outside the bundle: %t, but the warning is %q", endsOutside, harm)
 					}
 					m.Within(12*time.Minute, func() error { // the SVIDs above may be from before the rotation
-						if n := len(must(m.servers[0].authority.Issuer()).Chain()); n != len(last) {
+						if n := len(must(m.servers[0].authority.Signing.Issuer()).Chain()); n != len(last) {
 							return fmt.Errorf("the issuer's chain has %d certificates", n)
 						}
 						return nil
@@ -177,7 +177,7 @@ func TestOneKeyWithTwoCertificates(t *testing.T) {
 		defer m.Always(m.podsWork)()
 		revoke := func(leaf *x509.Certificate) func() error {
 			serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
-			must(m.servers[0].authority.Revoke(t.Context(), document.Revocation{
+			must(m.servers[0].authority.Revoker.Revoke(t.Context(), document.Revocation{
 				Predicate: document.Predicate{Serial: serial}, Time: time.Now(), Until: new(time.Now().Add(time.Hour)),
 			}))
 			return m.revokes(leaf)
@@ -299,17 +299,17 @@ func TestImportOfTheIssuerKeyUnderANewRoot(t *testing.T) {
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
 		a := m.servers[0].authority
-		current := must(a.Issuers()).First
+		current := must(a.Signing.Issuers()).First
 		again := crossSign(t, &pkitest.CA{Cert: current.Certificate(), Key: current.Key}, next)
 		cross := crossSign(t, next, old.Root)
 		chain := []*x509.Certificate{again.Cert, cross.Cert, old.Root.Cert}
-		if a.Import(t.Context(), "test", chain) == nil {
+		if a.Importer.Import(t.Context(), "test", chain) == nil {
 			t.Fatal("the import needs no rotation")
 		}
 		m.Check(m.rotateAt(0, planner.Request{
 			Kind: document.KindRoot, Reason: document.ReasonNow, NewRoot: planner.NewRoot{Certificate: next.Cert},
 		}))
-		m.Check(a.Import(t.Context(), "test", chain))
+		m.Check(a.Importer.Import(t.Context(), "test", chain))
 		m.Within(4*sourceTTL, m.trustsOnly(pki.ID(next.Cert)), m.inPhase(""), m.serves(again, cross))
 		m.restart()
 		onlyOld := must(trust.NewBundle(m.domain(), 1, []*x509.Certificate{old.Root.Cert}))

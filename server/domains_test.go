@@ -102,7 +102,7 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 		s.Rotation = &document.Rotation{ID: "m", Kind: document.KindRoot, FromRoot: s.Authorities[0].ID, FromIssuer: s.Authorities[1].ID, Phase: document.PhasePrepare,
 			Started: time.Now(), Since: time.Now(), Migration: &document.Migration{From: "cluster.local", To: "new.example", Share: 100}}
 	})
-	if err := a.MakeSuccessors(t.Context(), "m"); err != nil {
+	if err := a.Successors.Make(t.Context(), "m"); err != nil {
 		t.Fatal(err)
 	}
 	change(func(s *document.DomainState) { s.Rotation.Phase = document.PhaseIssue })

@@ -59,7 +59,7 @@ func (s *testCA) importIntermediate(from *world.Source, pathLen int) error {
 	a := s.servers[0].authority
 	from.MinPathLen = pathLen
 	from.MaxPathLen = pathLen
-	return a.Import(ctx, "test", must(from.Sign(ctx, must(a.Request(ctx, "test", "", false)))))
+	return a.Importer.Import(ctx, "test", must(from.Sign(ctx, must(a.Requests.ForAdmin(ctx, "test", "", false)))))
 }
 
 // useSource adds a source to the config, and returns the request for a rotation to its root.

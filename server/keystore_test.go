@@ -79,14 +79,14 @@ func runUntilReady(t *testing.T, srv *Server) (stop func()) {
 func TestFailingKeyAndReadiness(t *testing.T) {
 	srv, stop := started(t, "")
 	stop()
-	if len(srv.authority.Keys()) != 2 {
-		t.Fatalf("%d keys are watched", len(srv.authority.Keys()))
+	if len(srv.authority.Signing.Keys()) != 2 {
+		t.Fatalf("%d keys are watched", len(srv.authority.Signing.Keys()))
 	}
 	failing := func(context.Context) (crypto.Signer, error) { return nil, errors.New("the token is gone") }
-	for _, failed := range srv.authority.Keys() {
+	for _, failed := range srv.authority.Signing.Keys() {
 		ctx, cancel := context.WithCancel(t.Context())
 		srv.health = keys.NewHealth(keys.HealthConfig{Logger: discard, Metrics: prometheus.NewRegistry(), Keys: func() []keys.Watched {
-			list := srv.authority.Keys()
+			list := srv.authority.Signing.Keys()
 			for i := range list {
 				if list[i].Name == failed.Name {
 					list[i].Open = failing
@@ -100,7 +100,7 @@ func TestFailingKeyAndReadiness(t *testing.T) {
 			runtime.Gosched()
 		}
 		err := srv.ready()
-		if isIssuer := failed.Name == srv.authority.KeyName(); (err != nil) != isIssuer || (isIssuer && !strings.Contains(err.Error(), "the token is gone")) {
+		if isIssuer := failed.Name == srv.authority.Signing.KeyName(); (err != nil) != isIssuer || (isIssuer && !strings.Contains(err.Error(), "the token is gone")) {
 			t.Errorf("with the key of %s failing: %v", failed.Name, err)
 		}
 		cancel()

@@ -78,7 +78,7 @@ func (c healthCollector) collectCertificates(send sendGauge) {
 		send(ratioDesc, health.RemainingRatio(own.Leaf()), health.KindServer, "")
 	}
 	var chain, roots []*x509.Certificate
-	if i := c.authority.InUse(); i != nil {
+	if i := c.authority.Signing.InUse(); i != nil {
 		path := i.Path()
 		chain = path[:max(1, len(path)-1)] // the root may sign directly
 		roots = i.Bundle().All()

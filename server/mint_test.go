@@ -73,7 +73,7 @@ func TestATokenIsNotDatedBeforeItsIdentitysRestore(t *testing.T) {
 		must(chanceryv1.NewAdminClient(conn).Revoke(t.Context(),
 			&chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: id.String()}}))
 		restored := time.Now().Add(ahead)
-		must(0, s.authority.Restore(t.Context(), "test", id, restored))
+		must(0, s.authority.Revoker.Restore(t.Context(), "test", id, restored))
 		minted := must(adminv1.NewMintClient(conn).MintSVID(t.Context(),
 			&adminv1.MintSVIDRequest{SpiffeId: id.String(), Audiences: []string{"api"}}))
 		if issued := must(world.ParseJWT(minted.GetToken())).IssuedAt.Time(); (issued.Unix() == restored.Unix()) != raised {

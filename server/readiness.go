@@ -16,7 +16,7 @@ func (s *Server) ready() error {
 	if why := s.retired.Load(); why != nil {
 		return *why
 	}
-	if _, err := s.authority.Issuer(); err != nil {
+	if _, err := s.authority.Signing.Issuer(); err != nil {
 		return s.parent.Explain(err)
 	}
 	own := s.own()
@@ -27,8 +27,8 @@ func (s *Server) ready() error {
 	if err != nil {
 		return err
 	}
-	err = cmp.Or(s.health.Err(s.authority.KeyName()), s.authority.SecondIssuerErr(),
-		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.statusRecords.Err())
+	err = cmp.Or(s.health.Err(s.authority.Signing.KeyName()), s.authority.Signing.SecondIssuerErr(),
+		s.health.Err(s.authority.Signing.SecondKey()), s.authority.Err(), s.statusRecords.Err())
 	if err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func TestRelayNeedsTheBundleKeyAndOnlyReads(t *testing.T) {
 			}
 		}
 		serial := fmt.Sprintf("%x", own.Leaf().SerialNumber.Bytes())
-		must(first.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
+		must(first.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
 		time.Sleep(15 * time.Second)
 		if code := call(staple, read); code != codes.PermissionDenied {
 			t.Errorf("with a revoked certificate: %s", code)

@@ -240,7 +240,7 @@ func (s *Server) use(next *Settings, keys string) {
 	s.reloaded.Store(next)
 	s.statusRecords.SetConfig(next.sharedDigests())
 	s.settings.profile.SetDefaultTTL(next.profile.DefaultTTL())
-	s.authority.SetLifetimes(next.lifetimes.Root, next.lifetimes.Issuer)
+	s.authority.Generator.SetLifetimes(next.lifetimes.Root, next.lifetimes.Issuer)
 	s.distributor.Siblings().Set().Declare(next.Siblings != nil)
 	s.access.svids.Warn(s.logger)
 	if err := s.writeAddrFile(); err != nil {

@@ -217,7 +217,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 		return c.configError(err)
 	}
 	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
-	s.authority.OnUse(s.certificate.Renew)
+	s.authority.Signing.OnUse(s.certificate.Renew)
 	more, err := fleet.Services(service, c.domain, s.authority, c.grants, s.downstream)
 	if err != nil {
 		return c.configError(err)
@@ -252,7 +252,7 @@ func (s *Server) Registry() *prometheus.Registry { return s.registry }
 
 // Bundle returns the roots that the server issues under.
 func (s *Server) Bundle() (*trust.Bundle, error) {
-	issuer, err := s.authority.Issuer()
+	issuer, err := s.authority.Signing.Issuer()
 	if err != nil {
 		return nil, err
 	}
@@ -261,7 +261,7 @@ func (s *Server) Bundle() (*trust.Bundle, error) {
 
 // expiries returns the expiry of each certificate that the server depends on.
 func (s *Server) expiries() map[string]time.Time {
-	out := s.authority.Expiries()
+	out := s.authority.Signing.Expiries()
 	if own := s.own(); own != nil {
 		out["server"] = own.NotAfter()
 	}

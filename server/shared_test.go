@@ -45,7 +45,7 @@ func TestStoreThatFlaps(t *testing.T) {
 		over.Cut()
 		srv.authority.Wake()
 		wait.Until(t, "it is noticed", func() bool { _, why := srv.authority.Fresh(); return why != nil })
-		if _, err := srv.authority.Issuer(); err != nil {
+		if _, err := srv.authority.Signing.Issuer(); err != nil {
 			t.Errorf("while the store is out of reach: %v", err)
 		}
 		if err := srv.ready(); err != nil {

@@ -138,7 +138,7 @@ func TestKeptKeyOfAReplacedIssuerIsRemoved(t *testing.T) {
 		renewed := issuerUnder(w, old.Root, "another middle")
 		m.supply(renewed)
 		m.Within(2*sourceTTL, func() error {
-			if m.servers[1].authority.InUse().SKI() != pki.ID(renewed.Signer.Cert) {
+			if m.servers[1].authority.Signing.InUse().SKI() != pki.ID(renewed.Signer.Cert) {
 				return errors.New("the new issuer does not sign")
 			}
 			return nil

@@ -88,7 +88,7 @@ func (p *sourcePair) run(w *world.World) {
 		switch {
 		case phase == document.PhaseDistribute && p.to.Kind == "offline":
 			a := p.servers[1].authority
-			p.Check(a.Import(t.Context(), "test", must(p.to.Sign(t.Context(), must(a.Request(t.Context(), "test", "", false))))))
+			p.Check(a.Importer.Import(t.Context(), "test", must(p.to.Sign(t.Context(), must(a.Requests.ForAdmin(t.Context(), "test", "", false))))))
 		case phase == document.PhaseActivate && p.reason == "compromise":
 			p.refusesTheTaintedKey(controller.Change{What: "rollback"})
 		case p.reason == "rollback" && i == 3:

@@ -133,7 +133,7 @@ func TestEachRootHasItsOwnRequest(t *testing.T) {
 		time.Sleep(time.Minute)
 		request := func(root string) (der []byte) {
 			m.Check(m.on(1, func() (err error) {
-				der, err = m.servers[1].authority.Request(t.Context(), "test", root, false)
+				der, err = m.servers[1].authority.Requests.ForAdmin(t.Context(), "test", root, false)
 				return err
 			}))
 			return der
@@ -152,7 +152,7 @@ func TestEachRootHasItsOwnRequest(t *testing.T) {
 			t.Fatal("the old issuer was not renewed, or the request has changed")
 		}
 		chain := must(offline.Sign(t.Context(), der))
-		m.Check(m.on(1, func() error { return m.servers[1].authority.Import(t.Context(), "test", chain) }))
+		m.Check(m.on(1, func() error { return m.servers[1].authority.Importer.Import(t.Context(), "test", chain) }))
 		m.Within(30*time.Minute, m.trustsOnly(pki.ID(offline.Root.Cert)), m.inPhase(""))
 	})
 }

@@ -46,7 +46,7 @@ func TestAShareWithAnExternalRoot(t *testing.T) {
 				}))
 				if to.Kind == "offline" {
 					a := m.servers[1].authority
-					m.Check(a.Import(t.Context(), "test", must(to.Sign(t.Context(), must(a.Request(t.Context(), "test", "", false))))))
+					m.Check(a.Importer.Import(t.Context(), "test", must(to.Sign(t.Context(), must(a.Requests.ForAdmin(t.Context(), "test", "", false))))))
 				}
 				m.Within(2*sourceTTL, m.inPhase(document.PhaseIssue))
 				next := m.state().Rotation.ToRoot

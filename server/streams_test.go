@@ -129,7 +129,7 @@ func TestD14OpenAdminStreamsEnd(t *testing.T) {
 		}
 		_, _ = whoAmI(t.Context(), conn) // follows the streams on their connection
 	}
-	must(s.authority.Revoke(t.Context(),
+	must(s.authority.Revoker.Revoke(t.Context(),
 		document.Revocation{Predicate: document.Predicate{SPIFFEID: victor}, Time: time.Now()}))
 	for stream, why := range open {
 		err := stream.RecvMsg(new(emptypb.Empty))

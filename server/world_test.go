@@ -248,7 +248,7 @@ func (m *testCA) activeIssuer() string {
 	return must(m.document().Active(m.domain(), document.KindIssuer)).ID
 }
 
-func (m *testCA) issuerExpiry() time.Time { return m.servers[0].authority.InUse().NotAfter() }
+func (m *testCA) issuerExpiry() time.Time { return m.servers[0].authority.Signing.InUse().NotAfter() }
 
 // phase returns the phase of the current rotation, or nothing.
 func (m *testCA) phase() document.Phase {

@@ -138,7 +138,7 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	if n := strings.Count(w.logs.String(), "reject roots and CRLs from this server"); n != 1 {
 		t.Errorf("said %d times: %s", n, &w.logs)
 	}
-	if _, err := a.Issuer(); err != nil {
+	if _, err := a.Signing.Issuer(); err != nil {
 		t.Errorf("nothing is issued: %v", err)
 	}
 }
@@ -151,10 +151,10 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 	a := w.server("a", w.store.Store)
 	b := w.server("b", w.store)
 	signs := func(s *bundlesServer) []error {
-		_, issuer := s.Issuer()
-		_, crls := s.CRLSigners(t.Context())
+		_, issuer := s.Signing.Issuer()
+		_, crls := s.CRLs.Signers(t.Context())
 		_, bundle := s.source.Signer()
-		_, below := s.SignIssuer(t.Context(), must(ca.GenerateKey(ca.P256)).Public(), ca.IssuerTerms{TTL: time.Hour}, audit.Requester{Method: "test"})
+		_, below := s.Downstream.SignIssuer(t.Context(), must(ca.GenerateKey(ca.P256)).Public(), ca.IssuerTerms{TTL: time.Hour}, audit.Requester{Method: "test"})
 		return []error{issuer, crls, bundle, below}
 	}
 	if err := errors.Join(signs(b)...); err != nil {
@@ -196,7 +196,7 @@ func TestD16Tainted(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
 	root := must(a.source.Bundle()).Roots()[0]
-	issuer := must(a.Issuer()).Certificate()
+	issuer := must(a.Signing.Issuer()).Certificate()
 	check := func(cert *x509.Certificate, want bool) {
 		t.Helper()
 		if got := a.source.Tainted(cert); got != want {

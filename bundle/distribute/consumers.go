@@ -105,7 +105,7 @@ func (d *Distributor) hurriedPortion() *document.Portion {
 // reissueLimit returns the most SVIDs per second that agents are asked to replace.
 func (d *Distributor) reissueLimit() float64 {
 	limit := math.Inf(1)
-	if i, err := d.config.Authority.Issuer(); err == nil && !i.SignsInProcess() {
+	if i, err := d.config.Authority.Signing.Issuer(); err == nil && !i.SignsInProcess() {
 		limit = safeReissueRate
 	}
 	return min(cmp.Or(float64(d.config.ReissueRate), limit), d.signRate())

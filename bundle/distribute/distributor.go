@@ -151,7 +151,7 @@ func Open(c Config) *Distributor {
 		Metrics: c.Metrics, Publish: d.publish,
 		Acknowledge: d.acknowledge, RenewalAge: c.RenewalAge,
 	})
-	c.Authority.Announce(d.announce)
+	c.Authority.Activator.Announce(d.announce)
 	return d
 }
 

@@ -28,8 +28,8 @@ func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) 
 	d := s.d
 	as.Pin = d.ServerPin
 	d.siblings.CallAs(as)
-	d.config.Authority.WaitFor(s)
-	d.config.Authority.HoldWhile(d.marksHeld)
+	d.config.Authority.Activator.WaitFor(s)
+	d.config.Authority.Revoker.HoldWhile(d.marksHeld)
 	d.service.Bundle = d.source.Bundle
 	d.service.Report = func() siblings.Report {
 		doc := d.config.Authority.Document()
@@ -96,7 +96,7 @@ func (d *Distributor) awaitSiblingReports(ctx context.Context) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	next := d.config.Authority.Document().Prepared(d.config.Domain)
-	using := d.config.Authority.InUse()
+	using := d.config.Authority.Signing.InUse()
 	if next == nil || using == nil || time.Until(using.NotAfter()) < 2*announceTime {
 		return
 	}

@@ -61,7 +61,7 @@ func (w crossWorld) expectCross(when string, signer *x509.Certificate) {
 	w.t.Helper()
 	for _, s := range w.all {
 		s.k.Refresh(w.t.Context())
-		chain := must(s.k.Issuer()).Chain()
+		chain := must(s.k.Signing.Issuer()).Chain()
 		if (signer == nil && len(chain) != 1) || (signer != nil && (len(chain) != 2 || !pki.Leads(chain, signer))) {
 			w.t.Fatalf("%s: %s serves %d certificates, the last from %s", when, s.name, len(chain), chain[len(chain)-1].Issuer)
 		}
@@ -341,7 +341,7 @@ func TestAnAbandonedIssuerKeepsItsCRLAndSharesItsTaint(t *testing.T) {
 			must(0, w.change("rollback"))
 			w.runUntil("a", "")
 			w.expectCross("after the rollback", nil)
-			signers := must(w.start("b", w.store).k.CRLSigners(t.Context()))
+			signers := must(w.start("b", w.store).k.CRLs.Signers(t.Context()))
 			if x := signers[len(signers)-1]; x.ID != abandoned || x.Issuer == nil || !pki.Leads(x.Chain, old) {
 				t.Errorf("%s: the last signer of CRLs is %s: %v", phase, x.ID, x.Why)
 			}
@@ -376,7 +376,7 @@ func TestIstiosChainNeverHasACrossCertificateWithItsSigner(t *testing.T) {
 		w := newCrossWorld(t)
 		expect := func(chainLength, rootCount int) {
 			t.Helper()
-			chain, roots := must(w.a.k.Issuer()).ChainAndRoots()
+			chain, roots := must(w.a.k.Signing.Issuer()).ChainAndRoots()
 			if len(chain) != chainLength || len(roots) != rootCount || (len(chain) == 2 && !roots[0].Equal(w.root())) {
 				t.Errorf("%q: %d certificates and %d roots, the first %s", w.phase(), len(chain), len(roots), roots[0].Subject)
 			}

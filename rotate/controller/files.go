@@ -23,7 +23,7 @@ import (
 // the old key before it restarts. Otherwise the leader does, once the files' issuer is the active one.
 func (m *Manager) startFromFiles(ctx context.Context, now time.Time) (asked bool, _ error) {
 	a := m.config.Authority
-	set, step, err := a.Swap(now)
+	set, step, err := a.Files.Swap(now)
 	if set == nil || err != nil || a.Document().Rotating(m.config.Domain) != nil {
 		return false, nil // the authority reports rejected files
 	}
@@ -66,7 +66,7 @@ func (m *Manager) followFiles(ctx context.Context, now time.Time) error {
 	if r == nil {
 		return nil
 	}
-	set, step, err := a.Swap(now)
+	set, step, err := a.Files.Swap(now)
 	switch follows := r.Reason == document.ReasonFiles && !r.Back && r.Phase != document.PhaseRetire; {
 	case follows && err != nil:
 		return err
@@ -95,8 +95,8 @@ func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *
 	td := m.config.Domain
 	id := pki.ID(set.Chain[0])
 	// Waiting is possible only while the issuer in use can still sign certificates with the full lifetime.
-	byHand := r.Reason == document.ReasonFiles && len(set.Roots) > 1 && a.InUse() != nil &&
-		now.Add(m.config.LeafTTL).Before(a.InUse().NotAfter())
+	byHand := r.Reason == document.ReasonFiles && len(set.Roots) > 1 && a.Signing.InUse() != nil &&
+		now.Add(m.config.LeafTTL).Before(a.Signing.InUse().NotAfter())
 	if r.ToIssuer == id {
 		return nil
 	}

@@ -76,7 +76,7 @@ func (p *pluggedWorld) change(names string, made *ca.Created, roots ...*x509.Cer
 	p.t.Helper()
 	for _, name := range strings.Fields(names) {
 		writeFiles(p.t, p.dirs[name], made, roots...)
-		p.refused[name] = p.all[name].k.TakeFiles(p.t.Context(), must(plugged.Read(p.dirs[name], plugged.CACerts)))
+		p.refused[name] = p.all[name].k.Files.Take(p.t.Context(), must(plugged.Read(p.dirs[name], plugged.CACerts)))
 	}
 }
 

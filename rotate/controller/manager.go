@@ -67,8 +67,8 @@ func New(c Config) *Manager {
 		c.Metrics.MustRegister(m.finished, collector{m})
 	}
 	m.logged.init(c.Authority.Document(), c.Domain)
-	c.Authority.Staged()
-	c.Authority.Vet(m.Planner)
+	c.Authority.Renewer.Staged()
+	c.Authority.Activator.Vet(m.Planner)
 	return m
 }
 
@@ -154,11 +154,11 @@ func (m *Manager) advance(ctx context.Context, e phases.Evidence, now time.Time)
 		return true, nil
 	}
 	// A successor is also replaced if it has waited until close to its expiry.
-	if id := doc.Rotating(td).ID; a.LacksSuccessor(id, now) {
+	if id := doc.Rotating(td).ID; a.Successors.Lacking(id, now) {
 		if !m.successorRetry.isDue(now) {
 			return false, m.successorRetry.last
 		}
-		return true, m.successorRetry.record(a.MakeSuccessors(ctx, id), now)
+		return true, m.successorRetry.record(a.Successors.Make(ctx, id), now)
 	}
 	m.logPassedGates(phases.Gates(doc, td, e, now), doc.Rotating(td), now)
 	unaudited := func(act phases.Action) bool { return act.Event != "" && !m.audited[act.Event] }
@@ -179,7 +179,7 @@ func (m *Manager) advance(ctx context.Context, e phases.Evidence, now time.Time)
 			return errConcurrentChange
 		}
 		next, actions := phases.Next(n, td, e, now)
-		if next == n || a.LacksSuccessor(n.Rotating(td).ID, now) {
+		if next == n || a.Successors.Lacking(n.Rotating(td).ID, now) {
 			return replica.ErrUnchanged
 		}
 		if slices.ContainsFunc(actions, unaudited) {

@@ -21,7 +21,7 @@ func (w *world) expectRoots(canary, shop, servers string) {
 			must(trust.WorkloadID(td, "canary", "a")): canary, must(trust.WorkloadID(td, "shop", "a")): shop,
 			trust.SystemID(td, "server"): servers,
 		} {
-			i, as, err := s.k.IssuerFor(id)
+			i, as, err := s.k.Signing.IssuerFor(id)
 			if err != nil || as != id || time.Now().After(i.NotAfter()) {
 				w.t.Fatalf("%s, %s: %v", s.name, id, err)
 			}

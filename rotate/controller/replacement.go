@@ -93,7 +93,7 @@ func (m *Manager) followConfig(ctx context.Context, now time.Time) {
 	var err error
 	switch doc := a.Document(); {
 	// This replica leaves the replacement to the leader.
-	case !a.IsLeader() && (a.InUse() != nil || !p.pending(doc.Of(m.config.Domain))):
+	case !a.IsLeader() && (a.Signing.InUse() != nil || !p.pending(doc.Of(m.config.Domain))):
 		m.configRetry = retry{}
 	case !m.configRetry.isDue(now):
 		return
@@ -151,7 +151,7 @@ func (m *Manager) checkReplacementBreaks(p *Replacement, root *x509.Certificate)
 	if p.Force || p.Reason == document.ReasonCompromised {
 		return nil
 	}
-	if gaps := m.GapBreaks(root); len(gaps) > 0 && m.config.Authority.InUse() != nil {
+	if gaps := m.GapBreaks(root); len(gaps) > 0 && m.config.Authority.Signing.InUse() != nil {
 		return fmt.Errorf("%s. Correct that, or set rotation.replace.force", gaps[0])
 	}
 	return m.CheckMigrationBreaks(p.Migrate)

@@ -88,7 +88,7 @@ func (m *Manager) migrateBack(ctx context.Context, actor string, p *document.Pas
 		return fmt.Errorf("the trust domain has changed again since migration %s; %s`", p.ID, byHand)
 	case !p.Ended.IsZero() && !time.Now().Before(until):
 		return fmt.Errorf("the time to roll back migration %s ended at %s; %s`", p.ID, text.Time(until), byHand)
-	case !m.config.Authority.HoldsRootKey():
+	case !m.config.Authority.Sources.HoldsRootKey():
 		return fmt.Errorf("the root's key is kept elsewhere, so you must name a root for %s; %s --new-root FILE`",
 			from, byHand)
 	}

@@ -49,7 +49,7 @@ func (m *Manager) start(
 			return err
 		}
 		if addsRoot {
-			c.Authority.SetSVIDKeyType(d)
+			c.Authority.Generator.SetSVIDKeyType(d)
 		}
 		if also == nil {
 			return nil
@@ -132,6 +132,6 @@ func (m *Manager) keepingKeys(f func(*document.Document) error) func(*document.D
 		if err := f(next); err != nil {
 			return err
 		}
-		return m.config.Authority.SealSigningKeys(next)
+		return m.config.Authority.KeptKeys.Seal(next)
 	}
 }

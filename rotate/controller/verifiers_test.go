@@ -65,9 +65,9 @@ func TestImportedIssuerWaitsForAConsumerThatRejectsIt(t *testing.T) {
 			template := pkitest.New(t, "issuer", root).Cert
 			template.SubjectKeyId = nil
 			template.PermittedURIDomains = constraints
-			key := must(x509.ParseCertificateRequest(must(a.k.Request(t.Context(), "test", "", false)))).PublicKey
+			key := must(x509.ParseCertificateRequest(must(a.k.Requests.ForAdmin(t.Context(), "test", "", false)))).PublicKey
 			cert := pkitest.Sign(template, root.Cert, key, root.Key)
-			return pki.ID(cert), a.k.Import(t.Context(), "test", []*x509.Certificate{cert})
+			return pki.ID(cert), a.k.Importer.Import(t.Context(), "test", []*x509.Certificate{cert})
 		}
 		first := must(imports())
 		next, err := imports(td.String())

@@ -279,7 +279,7 @@ func (w *world) runUntil(leader string, want document.Phase) {
 // issues issues a leaf, checks that it verifies against the server's bundle, and returns its issuer's ID.
 func (w *world) issues(s *server) string {
 	w.t.Helper()
-	issuer, err := s.k.Issuer()
+	issuer, err := s.k.Signing.Issuer()
 	if err != nil {
 		w.t.Fatalf("%s: %v", s.name, err)
 	}

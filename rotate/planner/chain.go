@@ -44,7 +44,7 @@ func (pl *Planner) breaks(path []*x509.Certificate) (all []string) {
 
 // losesDerivedNames reports whether SVIDs have derived common names now, and would have none under a path.
 func (pl *Planner) losesDerivedNames(path []*x509.Certificate) bool {
-	current := pl.config.Authority.InUse()
+	current := pl.config.Authority.Signing.InUse()
 	if current == nil || pl.config.DerivesNames == nil || !pl.config.DerivesNames() {
 		return false
 	}
@@ -55,7 +55,7 @@ func (pl *Planner) losesDerivedNames(path []*x509.Certificate) bool {
 // excludedNames describes the holders of names that a new path excludes. It ignores the names that the chain in use
 // excludes too. Those fail already, and must not keep an issuer from being renewed.
 func (pl *Planner) excludedNames(path []*x509.Certificate, now time.Time) []string {
-	current := pl.config.Authority.InUse()
+	current := pl.config.Authority.Signing.InUse()
 	if pl.config.Names == nil {
 		return nil
 	}
@@ -138,7 +138,7 @@ func (pl *Planner) knownPath(root *x509.Certificate) []*x509.Certificate {
 	if root == nil {
 		return nil
 	}
-	if path := pl.config.Authority.FilesPath(root); path != nil {
+	if path := pl.config.Authority.Files.Path(root); path != nil {
 		return path
 	}
 	return []*x509.Certificate{root}
@@ -152,7 +152,7 @@ func (pl *Planner) chainNotes(doc *document.Document, root *x509.Certificate, no
 	if root != nil && root.NotAfter.Sub(now) < shortRoot {
 		add("the new root expires in %s; plan its replacement now", text.Duration(root.NotAfter.Sub(now)))
 	}
-	if issuer := pl.config.Authority.InUse(); issuer != nil {
+	if issuer := pl.config.Authority.Signing.InUse(); issuer != nil {
 		currentLength = len(issuer.Path())
 	}
 	const depth = "verifiers that limit the depth, such as nginx with ssl_verify_depth, must allow"

@@ -54,7 +54,7 @@ func (pl *Planner) CheckSupported(q Request) error {
 	case q.Migrate != nil:
 		return pl.config.Authority.Migratable(q.Migrate.Domain)
 	case q.Kind == document.KindIssuer && !q.replacesRoot():
-		return pl.config.Authority.Rotatable(q.Kind)
+		return pl.config.Authority.Sources.Rotatable(q.Kind)
 	}
 	return nil
 }
@@ -79,9 +79,9 @@ func (pl *Planner) checkBreaks(q Request, root *x509.Certificate) error {
 func (pl *Planner) checkParentSigns(ctx context.Context) error {
 	a := pl.config.Authority
 	parent := pl.config.Parent
-	inUse := a.ExternalRoots()
+	inUse := a.Sources.ExternalRoots()
 	idle := a.Document().Rotating(pl.config.Domain) == nil
-	if parent == nil || pl.config.Follows || !idle || a.UsesFiles() || len(inUse) == 0 {
+	if parent == nil || pl.config.Follows || !idle || a.Files.InUse() || len(inUse) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)

@@ -81,7 +81,7 @@ func (pl *Planner) openedGap(doc *document.Document, path []*x509.Certificate, h
 
 // gapUnderRoot is openedGap for an external root whose issuer is not in the document. The files may have it.
 func (pl *Planner) gapUnderRoot(doc *document.Document, root *x509.Certificate) string {
-	return pl.openedGap(doc, pl.knownPath(root), pl.config.Authority.FilesPath(root) != nil)
+	return pl.openedGap(doc, pl.knownPath(root), pl.config.Authority.Files.Path(root) != nil)
 }
 
 // gapUnderIssuer is openedGap for an issuer in the document.

@@ -41,7 +41,7 @@ func (pl *Planner) checkCrossSign(doc *document.Document, q Request) error {
 	if q.NewRoot.String() != Generate {
 		return errors.New("it signs only a root that this server generates")
 	}
-	return pl.config.Authority.CheckCrossSign(doc, q.rotation())
+	return pl.config.Authority.CrossSigner.Check(doc, q.rotation())
 }
 
 // crossNotes says whom a root rotation's cross-certificate protects, and who loses the one that is served now.
@@ -81,7 +81,7 @@ func (pl *Planner) crossNotes(doc *document.Document, q Request, now time.Time) 
 // servingNotes says whom the cross-certificate of a planned rotation helps, and whom it breaks.
 func (pl *Planner) servingNotes(doc *document.Document, now time.Time) []string {
 	java := pl.crossRejecters(doc, now)
-	if !pl.config.Authority.ServesNewCross() {
+	if !pl.config.Authority.CrossSigner.ServesNew() {
 		note := "a program that keeps the old root will reject its peers. `chancery rotate cross-certificate resume` rescues it"
 		if len(java) > 0 {
 			note += fmt.Sprintf(". That %s%s", breaksJava, java)
@@ -99,5 +99,5 @@ func (pl *Planner) servingNotes(doc *document.Document, now time.Time) []string 
 
 // willServeCross reports whether the rotation of a request would create a cross-certificate and serve it at once.
 func (pl *Planner) willServeCross(doc *document.Document, q Request) bool {
-	return q.replacesRoot() && pl.config.Authority.ServesNewCross() && pl.checkCrossSign(doc, q) == nil
+	return q.replacesRoot() && pl.config.Authority.CrossSigner.ServesNew() && pl.checkCrossSign(doc, q) == nil
 }

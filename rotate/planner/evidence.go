@@ -27,7 +27,7 @@ func (pl *Planner) evidence() phases.Evidence {
 	c := pl.config
 	e := phases.Evidence{
 		StatusRecords: c.StatusRecords.All(), Floor: pl.floor(document.ReasonRequested).length, LeafTTL: c.LeafTTL,
-		Webhooks: c.Webhooks, CannotSign: c.Authority.InUse() == nil,
+		Webhooks: c.Webhooks, CannotSign: c.Authority.Signing.InUse() == nil,
 		Breaks: pl.breaks, UndoFor: c.UndoFor, TokenTTL: c.TokenTTL, Polling: pl.pollingTime(),
 		CRLGap: pl.successorGap, HasClusters: c.HasClusters,
 	}
@@ -60,7 +60,7 @@ func (pl *Planner) evidence() phases.Evidence {
 // rootsInFiles returns the IDs of the roots in the plugged-in files. It includes the old root unless that was removed
 // as a valid last step, so that unreadable or unexpected files do not pass the gate.
 func (pl *Planner) rootsInFiles(r *document.Rotation, now time.Time) (ids []string) {
-	set, step, err := pl.config.Authority.Swap(now)
+	set, step, err := pl.config.Authority.Files.Swap(now)
 	if set != nil {
 		ids = collect.Map(set.Roots, pki.ID)
 	}

@@ -75,7 +75,7 @@ func (pl *Planner) rootsOfNewCluster(doc *document.Document) ([]*document.Author
 // parent's refusal.
 func (pl *Planner) probeIntermediate(ctx context.Context, root *x509.Certificate, td trust.Domain) error {
 	parent := pl.config.Parent
-	if parent == nil || parent.IsChancery() || pl.config.Authority.FilesPath(root) != nil {
+	if parent == nil || parent.IsChancery() || pl.config.Authority.Files.Path(root) != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
@@ -93,7 +93,7 @@ func (pl *Planner) checkIntermediate(doc *document.Document, root *x509.Certific
 	if pl.config.Follows {
 		return errUnderChancery
 	}
-	if path := pl.config.Authority.FilesPath(root); path != nil {
+	if path := pl.config.Authority.Files.Path(root); path != nil {
 		return withRemedy(checkIsIntermediate(path, td), ", and put it into the issuer's files")
 	}
 	answer := pl.lastAnswer(root, td)

@@ -93,7 +93,7 @@ func (pl *Planner) knownRoot(q Request) (*x509.Certificate, error) {
 		return nil, errors.New("a rotation of the issuer keeps the root, so it takes no new root")
 	case !q.replacesRoot() || n.Certificate != nil || n.Name == Generate:
 		return n.Certificate, pl.checkConstraints(q, n.Certificate)
-	case n.Name == "" && pl.config.Authority.HoldsRootKey():
+	case n.Name == "" && pl.config.Authority.Sources.HoldsRootKey():
 		return nil, nil
 	case n.Name == "":
 		return nil, pl.errNoNewRoot(q)
@@ -155,7 +155,7 @@ func (pl *Planner) FindRoot(ctx context.Context, q Request) (*x509.Certificate, 
 // document, among them the successor of the rotation in progress.
 func (pl *Planner) offeredRoots() []*x509.Certificate {
 	a := pl.config.Authority
-	all := a.FilesRoots()
+	all := a.Files.Roots()
 	if pl.config.Parent != nil {
 		all = append(all, pl.config.Parent.Roots()...)
 	}
@@ -179,7 +179,7 @@ func (pl *Planner) errNoNewRoot(q Request) error {
 	for _, root := range pl.offeredRoots() {
 		choice := fmt.Sprintf("`--new-root %s` takes root %q; ", pki.Fingerprint(root), root.Subject)
 		successor := r != nil && r.ToRoot == pki.ID(root) && !a.Document().Of(pl.config.Domain).Succession().KeepsRootKey()
-		if (a.IsNewRoot(root) || successor) && !strings.Contains(choices, choice) {
+		if (a.Sources.IsNewRoot(root) || successor) && !strings.Contains(choices, choice) {
 			choices += choice
 		}
 	}

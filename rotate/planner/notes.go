@@ -52,7 +52,7 @@ func (pl *Planner) planNotes(doc *document.Document, q Request, now time.Time) (
 			"honest ones too: they drain HTTP connections, and close the others over 15 s")
 	}
 	if q.replacesRoot() {
-		if pl.config.Authority.UsesFiles() {
+		if pl.config.Authority.Files.InUse() {
 			add("the key of the plugged-in issuer is sealed into the state for the rotation")
 		}
 		notes = append(notes, pl.crossNotes(doc, q, now)...)
@@ -118,7 +118,7 @@ func (pl *Planner) undoNote(doc *document.Document, q Request) string {
 	}
 	note := fmt.Sprintf("`chancery rotate rollback` returns to the old root for %s after its removal, so its keys stay "+
 		"sealed that long; `chancery rotate commit` deletes them sooner", text.Duration(pl.config.UndoFor))
-	if issuer := pl.config.Authority.InUse(); issuer != nil && !pl.config.Authority.HoldsRootKey() {
+	if issuer := pl.config.Authority.Signing.InUse(); issuer != nil && !pl.config.Authority.Sources.HoldsRootKey() {
 		note += fmt.Sprintf(". This server does not have that root's key, so an undo is impossible without the old "+
 			"source: it must supply the next issuer, at the latest when the current one expires at %s",
 			text.Time(issuer.NotAfter()))

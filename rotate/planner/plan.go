@@ -82,7 +82,7 @@ func (pl *Planner) planNewRoot(p *Plan, doc *document.Document, q Request, root 
 	p.NewRoot = q.NewRoot.String()
 	switch {
 	case p.NewRoot == Generate:
-		p.Notes = append(p.Notes, fmt.Sprintf("the new root gets a new key (%s)", pl.config.Authority.KeyLocation()))
+		p.Notes = append(p.Notes, fmt.Sprintf("the new root gets a new key (%s)", pl.config.Authority.Generator.KeyLocation()))
 		return nil
 	case root == nil:
 		p.Notes = append(p.Notes, fmt.Sprintf(

@@ -20,7 +20,7 @@ const lapseWait = ca.DefaultIssuerTTL
 // DueByPolicy returns the kind of authority that is due for rotation, and the reason. Both are empty if none is.
 func (pl *Planner) DueByPolicy(doc *document.Document, now time.Time) (document.AuthorityKind, string) {
 	c := pl.config
-	if c.Authority.Rotatable(document.KindIssuer) != nil {
+	if c.Authority.Sources.Rotatable(document.KindIssuer) != nil {
 		return "", ""
 	}
 	root, err := doc.Active(c.Domain, document.KindRoot)
@@ -81,7 +81,7 @@ func (pl *Planner) inCooldown(
 func (pl *Planner) RootToFollow() *x509.Certificate {
 	a := pl.config.Authority
 	state := a.Document().Of(pl.config.Domain)
-	inUse := a.ExternalRoots()
+	inUse := a.Sources.ExternalRoots()
 	if pl.config.Parent == nil || pl.config.Follows || len(inUse) == 0 || !state.Succession().AllowsRootRotation() {
 		return nil
 	}
@@ -91,7 +91,7 @@ func (pl *Planner) RootToFollow() *x509.Certificate {
 		involves := func(p document.PastRotation) bool { return p.ToRoot == id || p.FromRoot == id }
 		tried := slices.ContainsFunc(state.Past, involves)
 		allowed := pl.config.FollowRoots || pki.Renews(root, active, time.Now())
-		if allowed && !tried && a.IsNewRoot(root) {
+		if allowed && !tried && a.Sources.IsNewRoot(root) {
 			return root
 		}
 	}

@@ -81,7 +81,7 @@ func (pl *Planner) filesBehind(r *document.Rotation, now time.Time) string {
 	if r == nil || r.Reason != document.ReasonFiles || r.ToIssuer == "" || now.Sub(r.Since) < filesLag {
 		return ""
 	}
-	if _, step, err := pl.config.Authority.Swap(now); err == nil && step.Behind {
+	if _, step, err := pl.config.Authority.Files.Swap(now); err == nil && step.Behind {
 		return step.Hint
 	}
 	return ""

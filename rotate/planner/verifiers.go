@@ -53,8 +53,8 @@ func (pl *Planner) plannedNeeds(doc *document.Document, q Request) (from, to ver
 	}
 	root, err := pl.knownRoot(q)
 	kt := cmp.Or(pl.config.KeyType, ca.P256)
-	svids := pl.config.Authority.NextSVIDKeyType(root)
-	issuers := verifiers.Keys(verifiers.Issuer, string(pl.config.Authority.NextIssuerType(kt, svids)))
+	svids := pl.config.Authority.Generator.NextSVIDKeyType(root)
+	issuers := verifiers.Keys(verifiers.Issuer, string(pl.config.Authority.Generator.NextIssuerType(kt, svids)))
 	if svids.PostQuantum() {
 		to = verifiers.Keys(verifiers.Leaf, string(svids))
 	}
@@ -80,7 +80,7 @@ func (pl *Planner) withNextIssuer(doc *document.Document, present verifiers.Feat
 		return present
 	}
 	kt, _ := ca.TypeOf(cert.PublicKey)
-	next := pl.config.Authority.NextIssuerType(kt, ca.KeyType(root.SVIDKeyType))
+	next := pl.config.Authority.Generator.NextIssuerType(kt, ca.KeyType(root.SVIDKeyType))
 	return phases.ChainNeeds(root, nil) | verifiers.Keys(verifiers.Issuer, string(next))
 }
 
@@ -181,8 +181,8 @@ func (pl *Planner) keyTypeNotes(doc *document.Document, q Request) (notes []stri
 		classical = p.DefaultKeyType()
 	}
 	from := cmp.Or(ca.KeyType(active.SVIDKeyType), classical)
-	to := cmp.Or(pl.config.Authority.NextSVIDKeyType(root), classical)
-	if configured := pl.config.Authority.NextSVIDKeyType(nil); configured != "" && to != configured {
+	to := cmp.Or(pl.config.Authority.Generator.NextSVIDKeyType(root), classical)
+	if configured := pl.config.Authority.Generator.NextSVIDKeyType(nil); configured != "" && to != configured {
 		notes = append(notes, fmt.Sprintf(
 			"keys.svidType is %s, but the new root has a classical key, so its SVIDs get %s keys", configured, to))
 	}

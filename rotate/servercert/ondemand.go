@@ -46,7 +46,7 @@ type cached struct {
 // Outgoing returns the server's certificate under the old root from the activation of a new root until the old one is
 // retired, and otherwise nil. It is issued on demand, during a handshake.
 func (o *OnDemand) Outgoing() *trust.Identity {
-	root := o.authority.OutgoingRoot()
+	root := o.authority.Signing.OutgoingRoot()
 	if root == "" {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (o *OnDemand) Outgoing() *trust.Identity {
 func (o *OnDemand) issueOutgoing() (*trust.Identity, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), outgoingTimeout)
 	defer cancel()
-	issuer, err := o.authority.OutgoingIssuer(ctx)
+	issuer, err := o.authority.Signing.OutgoingIssuer(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (o *OnDemand) ForAdmin(expected trust.Domain) *trust.Identity {
 
 // certificateIn returns a certificate that is issued on demand, or nil if no issuer signs for the trust domain.
 func (o *OnDemand) certificateIn(d trust.Domain) *trust.Identity {
-	pair, err := o.authority.Issuers()
+	pair, err := o.authority.Signing.Issuers()
 	if err != nil || d.IsZero() {
 		return nil
 	}

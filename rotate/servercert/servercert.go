@@ -50,7 +50,7 @@ func (k *Manager) Renew() { k.rotator.Renew(0) }
 
 // Issue issues the server's certificate under the active issuer.
 func (k *Manager) Issue(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
-	issuer, err := k.config.Authority.Issuer()
+	issuer, err := k.config.Authority.Signing.Issuer()
 	if err != nil {
 		return rotate.Issued{}, err
 	}

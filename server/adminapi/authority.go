@@ -65,7 +65,7 @@ func (s Service) RequestIssuer(
 	if err != nil {
 		return nil, err
 	}
-	der, err := s.Authority.Request(ctx, actor, r.GetRoot(), r.GetFresh())
+	der, err := s.Authority.Requests.ForAdmin(ctx, actor, r.GetRoot(), r.GetFresh())
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
@@ -92,7 +92,7 @@ func (s Service) ImportIssuer(
 		}
 		chain = append(chain, cert)
 	}
-	err = s.Authority.Import(ctx, actor, chain)
+	err = s.Authority.Importer.Import(ctx, actor, chain)
 	if polling, waits := errors.AsType[authority.PollingError](err); waits {
 		return &chanceryv1.ImportIssuerResponse{SignsAfter: timestamppb.New(polling.Until)}, nil
 	} else if err != nil {

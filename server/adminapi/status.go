@@ -74,7 +74,7 @@ func (r *Reporter) State() (*health.State, error) {
 	s := &health.State{
 		Running: true, Time: time.Now().UTC(), Started: health.TimeOrNil(r.started), Release: process.Release(),
 		TrustDomain: c.Authority.CurrentDomain().String(), MaxTTL: c.MaxTTL.Seconds(),
-		IssuerFiles: health.ErrorText(c.Authority.FilesError()), Keys: []health.Key{}, Clusters: []health.Cluster{},
+		IssuerFiles: health.ErrorText(c.Authority.Files.Err()), Keys: []health.Key{}, Clusters: []health.Cluster{},
 		Requests: &health.Requests{Reasons: map[string]health.Count{}},
 	}
 	if err := r.addAuthorities(s); err != nil {
@@ -92,11 +92,11 @@ func (r *Reporter) State() (*health.State, error) {
 func (r *Reporter) addAuthorities(s *health.State) error {
 	c := r.config
 	var chain, roots []*x509.Certificate
-	if i := c.Authority.InUse(); i != nil {
+	if i := c.Authority.Signing.InUse(); i != nil {
 		chain = chainOf(i)
 		roots = i.Bundle().All()
 	}
-	plugged := c.Authority.UsesFiles()
+	plugged := c.Authority.Files.InUse()
 	inv, err := health.Take(c.Authority.Document(), c.Domain, chain, roots, plugged, s.Time)
 	if err != nil {
 		return err
@@ -107,8 +107,8 @@ func (r *Reporter) addAuthorities(s *health.State) error {
 	if c.Parented && inv.RenewedBy == health.RenewedByImport {
 		s.RenewedBy = health.RenewedByParent
 	}
-	if plugged && inv.Stores[c.Authority.KeyName()] == health.StoreElsewhere {
-		inv.Stores[c.Authority.KeyName()] = "issuer files"
+	if plugged && inv.Stores[c.Authority.Signing.KeyName()] == health.StoreElsewhere {
+		inv.Stores[c.Authority.Signing.KeyName()] = "issuer files"
 	}
 	for _, v := range c.Health.Verdicts() {
 		s.Keys = append(s.Keys, health.Key{

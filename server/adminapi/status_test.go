@@ -72,7 +72,7 @@ func partsWithStore(t *testing.T) (ReportConfig, store.Store) {
 	must(err)
 	return ReportConfig{
 		Domain: td, MaxTTL: p.MaxTTL(), Authority: manager,
-		Health: keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(manager.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
+		Health: keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(manager.Signing.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
 		Server: components(func(s *health.State) {
 			s.Add(slices.Concat(
 				health.Warn("signing.failing", "signer", "fails", "no right"),

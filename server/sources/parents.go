@@ -83,7 +83,7 @@ func OpenParents(
 
 // Wait blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
 func (*Renewer) Wait(ctx context.Context, a *authority.Manager) {
-	for a.InUse() == nil {
+	for a.Signing.InUse() == nil {
 		if !clock.Sleep(ctx, 100*time.Millisecond) {
 			return
 		}

@@ -89,17 +89,17 @@ func (c *Checker) filesProblems() []health.Finding {
 		return missing("issuer", fmt.Sprintf("is not set, but the active issuer %s was plugged in from files; set it "+
 			"again, or if the files are lost run `chancery rotate start --root --new-root generate`", issuer.ID))
 	}
-	set, step, err := a.Swap(time.Now())
+	set, step, err := a.Files.Swap(time.Now())
 	switch {
 	case set == nil || err != nil || c.rotatesRoot() || step.Kind == authority.SwapAdd:
 		return nil // nothing to compare, or a change is under way
 	case step.Kind == authority.SwapOffer:
 		return []health.Finding{offered("issuer", step.Root)}
-	case !a.UsesFiles():
+	case !a.Files.InUse():
 		why := fmt.Sprintf("its issuer is under root %s, and the active root is %s. Remove `issuer`, "+
 			"or after a rollback restore the previous files", authority.FilesRootID(set), issuer.RootID())
 		for _, root := range set.Roots {
-			if pki.ID(root) == authority.FilesRootID(set) && a.IsNewRoot(root) {
+			if pki.ID(root) == authority.FilesRootID(set) && a.Sources.IsNewRoot(root) {
 				why += fmt.Sprintf(". To move to its root after all, run `chancery rotate start --root --new-root %s`",
 					pki.Fingerprint(root))
 			}
@@ -118,7 +118,7 @@ func (c *Checker) offeredRoot() *x509.Certificate {
 	if c.Parent == nil || c.Parent.followed != nil {
 		return nil
 	}
-	root := collect.Find(c.Parent.Roots(), c.Authority.IsNewRoot)
+	root := collect.Find(c.Parent.Roots(), c.Authority.Sources.IsNewRoot)
 	if root == nil || c.Rotation.RootToFollow() != nil {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (c *Checker) OfferedRootGauge() prometheus.Collector {
 		Help: "1 while the parent CA signs under a root that an admin must accept before the issuer expires, else 0.",
 	}, func() float64 {
 		offers := func(p health.Finding) bool { return p.ID == "root.offered" }
-		return process.Truth(len(c.Authority.ExternalRoots()) > 0 && slices.ContainsFunc(c.parentProblems(), offers))
+		return process.Truth(len(c.Authority.Sources.ExternalRoots()) > 0 && slices.ContainsFunc(c.parentProblems(), offers))
 	})
 }
 
@@ -148,10 +148,10 @@ func (c *Checker) parentProblems() []health.Finding {
 		key = "previous.parent"
 	}
 	offer := c.Parent.renewer.Offer()
-	externalRoots := a.ExternalRoots()
+	externalRoots := a.Sources.ExternalRoots()
 	if root := c.offeredRoot(); root != nil {
 		p := offered(key, root)
-		if i := a.InUse(); i != nil && len(externalRoots) > 0 {
+		if i := a.Signing.InUse(); i != nil && len(externalRoots) > 0 {
 			p.Problem += ". The issuer under the old root expires at " + text.Time(i.NotAfter())
 		}
 		return []health.Finding{p}
@@ -240,7 +240,7 @@ func (c *Checker) CredentialProblems() (all []health.Finding) {
 
 // SVIDTypeProblems reports SVIDs that are not what the config suggests.
 func (c *Checker) SVIDTypeProblems() []health.Finding {
-	issuer := c.Authority.InUse()
+	issuer := c.Authority.Signing.InUse()
 	if issuer == nil || c.rotatesRoot() {
 		return nil
 	}

@@ -73,7 +73,7 @@ func (m *Minter) MintSVID(ctx context.Context, q *adminv1.MintSVIDRequest) (*adm
 		return nil, err
 	}
 	if len(q.GetAudiences()) > 0 {
-		if _, _, err := c.Authority.IssuerFor(r.ID); err != nil { // a replica that may not sign certificates signs no tokens
+		if _, _, err := c.Authority.Signing.IssuerFor(r.ID); err != nil { // a replica that may not sign certificates signs no tokens
 			return nil, issuanceError(err)
 		}
 		token, err := m.Issuance.MintJWT(ctx, m.JWTKeys, r.ID, q.GetAudiences(), ttl)
@@ -116,7 +116,7 @@ func (m *Minter) certificate(ctx context.Context, r ca.Request) (_ *adminv1.Mint
 	// Count the call under its issuer, so that a rotation does not miss a certificate that is being signed.
 	var calls *evidence.Calls
 	issuer := evidence.Enter(c.Ledger, func() (issuer *ca.Issuer, _ *evidence.Calls) {
-		issuer, r.ID, err = c.Authority.IssuerFor(r.ID)
+		issuer, r.ID, err = c.Authority.Signing.IssuerFor(r.ID)
 		if err == nil {
 			calls = c.Ledger.Calls(issuer.SKI(), issuer.Bundle().Generation())
 		}

@@ -127,7 +127,7 @@ func (s *Service) IssueAdminCertificate(
 	if err := s.issuable(id); err != nil {
 		return nil, err
 	}
-	issuer, id, err := s.config.Authority.IssuerFor(id)
+	issuer, id, err := s.config.Authority.Signing.IssuerFor(id)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
@@ -191,7 +191,7 @@ func (s *Service) RefreshAdminCertificate(
 	if err != nil {
 		return nil, err
 	}
-	issuer, currentID, err := s.config.Authority.IssuerFor(id)
+	issuer, currentID, err := s.config.Authority.Signing.IssuerFor(id)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}

@@ -69,11 +69,8 @@ type Config struct {
 	ActorOf        access.ActorFunc
 	// Naming returns the identities that may serve a service, for the agents of a cluster; nil disables it.
 	Naming func(cluster, service string) ([]string, trust.NamingStanding)
-	// Mesh holds the encoded destinations; nil disables them.
-	Mesh        *notify.Table[[]byte]
-	ClusterMesh func(cluster string, machine bool) *notify.Table[[]byte] // optional
-	// Policies subscribes agents to a workload's policies; the zero value disables it.
-	Policies hub.PolicySource
+	// Extensions supply further resources for agents.
+	Extensions []hub.Extension
 	// Siblings are the other CAs under the same roots. Their last good CRLs are kept in SiblingsDir.
 	Siblings    []siblings.Config
 	SiblingsDir string
@@ -143,7 +140,7 @@ func Open(c Config) *Distributor {
 	d.bundles = csr.NewBundles(d.source)
 	d.ledger = evidence.New(d.consumers())
 	d.hub = hub.New(hub.Config{
-		History: d, Policies: c.Policies, Naming: c.Naming, Mesh: c.Mesh, ClusterMesh: c.ClusterMesh,
+		History: d, Naming: c.Naming, Extensions: c.Extensions,
 		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
 	})
 	d.manager = revocation.New(revocation.Config{

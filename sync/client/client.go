@@ -54,8 +54,7 @@ type Config struct {
 	Federation  *Federation                               // federated bundles; nil = ignored
 	Closures    *closures.Tracker                         // the connections to close; nil = ignored
 	Naming      *NamingTable                              // secure naming; nil = no subscriptions
-	Policies    Policies                                  // policies; nil = no subscriptions
-	Mesh        Mesh                                      // destinations; nil = no subscription
+	Extensions  []Resource                                // further resources, applied after naming
 	JWT         JWTBundles                                // JWT keys; nil = no subscription
 	Agent       []byte                                    // 16-byte ID of the consumer table; nil = none
 	RootsAt     string                                    // names the source of Roots in messages
@@ -69,19 +68,6 @@ type Config struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
 	behind time.Duration // how long Sync stays with a stale server; 0 = behindTime
-}
-
-// Policies receives the policies of workloads. PolicyTable implements it for one workload.
-type Policies interface {
-	// Leave is called when the stream has closed. The next server numbers its own generations.
-	Leave()
-	// Subscriptions returns the workloads to subscribe to, with their reports, and a channel that is closed when they
-	// change.
-	Subscriptions() ([]*chanceryv1.PolicyWorkload, <-chan struct{})
-	// Take receives the policy sets of an update.
-	Take([]*chanceryv1.PolicySet)
-	// Older reports whether the server's last set was rejected as older than another server's.
-	Older() bool
 }
 
 // Client requests certificates. It is safe for concurrent use.

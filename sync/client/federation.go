@@ -34,7 +34,7 @@ type FederationConfig struct {
 // whether a federated trust domain has become one of the CA's own. It is safe for concurrent use.
 type Federation struct {
 	config FederationConfig
-	file   tableFile
+	file   TableFile
 
 	mu      sync.Mutex // guards all below
 	synced  bool       // a server has sent them in this run
@@ -192,7 +192,7 @@ func (d *Federation) take(s trust.SignedFederation) error {
 	}
 	d.signed = s
 	d.current = next
-	d.file.dirty.Store(true)
+	d.file.MarkDirty()
 	if !same {
 		d.changed.Notify()
 	}
@@ -202,7 +202,7 @@ func (d *Federation) take(s trust.SignedFederation) error {
 
 // save writes unsaved changes. The next update retries a failed write. The caller holds mu.
 func (d *Federation) save() {
-	d.file.flush(func() (any, error) {
+	d.file.Flush(func() (any, error) {
 		s := d.signed
 		return &federationFile{federationFormat, s.Federation, s.Signature, s.Key}, nil
 	})

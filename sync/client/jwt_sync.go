@@ -23,7 +23,7 @@ type JWTBundles interface {
 // later one may pin. Bundles that cannot be verified yet are therefore tried again when the next request is built. That
 // happens after each update, and the request acknowledges them.
 type jwtResource struct {
-	resourceDefaults
+	ResourceDefaults
 	table  JWTBundles
 	pinned *PinnedTrust
 	logger *slog.Logger
@@ -34,9 +34,9 @@ type jwtResource struct {
 	key     []byte                       // the pinned bundle key at that call
 }
 
-// receive notes an update's JWT bundles. While the server has sent none, each update of the roots passes nil to the
+// Receive notes an update's JWT bundles. While the server has sent none, each update of the roots passes nil to the
 // table.
-func (r *jwtResource) receive(u *chanceryv1.SyncUpdate) {
+func (r *jwtResource) Receive(u *chanceryv1.SyncUpdate) {
 	if u.GetJwt() != nil || (r.latest == nil && u.GetVersion() != 0) {
 		r.latest = u.GetJwt()
 		r.pending = true
@@ -63,22 +63,22 @@ func (r *jwtResource) apply() {
 		return
 	}
 	level := slog.LevelError
-	if r.stale() {
+	if r.Stale() {
 		level = slog.LevelInfo
 	}
 	r.logger.Log(context.Background(), level, "rejected JWT bundles from the server; keeping the previous ones",
 		"reason", r.err.Error())
 }
 
-// subscribe retries the bundles, and reports the version that is served.
-func (r *jwtResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
+// Subscribe retries the bundles, and reports the version that is served.
+func (r *jwtResource) Subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 	r.apply()
 	m.JwtVersion = r.table.Version()
 	return nil
 }
 
-// stale reports whether this server's bundles were rejected as older.
-func (r *jwtResource) stale() bool {
+// Stale reports whether this server's bundles were rejected as older.
+func (r *jwtResource) Stale() bool {
 	_, older := errors.AsType[*trust.Older](r.err)
 	return older
 }

@@ -43,7 +43,7 @@ type NamingConfig struct {
 // An invalid list is rejected for that service only. It is safe for concurrent use.
 type NamingTable struct {
 	config NamingConfig
-	file   tableFile
+	file   TableFile
 
 	mu                sync.Mutex               // guards all below
 	all               map[string]*subscription // by service, as "NAMESPACE/NAME"
@@ -215,7 +215,7 @@ func (t *NamingTable) set(known map[string][]trust.ID) {
 		return
 	}
 	t.known = known
-	t.file.dirty.Store(true)
+	t.file.MarkDirty()
 	t.changed.Notify()
 }
 
@@ -336,7 +336,7 @@ func (t *NamingTable) sweep(now time.Time) {
 }
 
 // save writes unsaved changes.
-func (t *NamingTable) save() { t.file.flush(t.snapshot) }
+func (t *NamingTable) save() { t.file.Flush(t.snapshot) }
 
 // snapshot returns the contents of the cache file: as many subscribed services as fit its size limit.
 func (t *NamingTable) snapshot() (any, error) {

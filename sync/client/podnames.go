@@ -23,7 +23,7 @@ const (
 // podNamesResource is the resource type for the DNS names of pods. It renews the SVIDs of pods whose names have
 // changed.
 type podNamesResource struct {
-	resourceDefaults
+	ResourceDefaults
 	served func() ([]*trust.Identity, <-chan struct{}) // Handler.Served
 	renew  func(*x509.Certificate)                     // Renamer.Rename
 
@@ -38,14 +38,14 @@ type renaming struct {
 	last  *x509.Certificate // the leaf whose renewal was requested last
 }
 
-// subscribe declares that this agent reads pod names.
-func (*podNamesResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
+// Subscribe declares that this agent reads pod names.
+func (*podNamesResource) Subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 	m.Reads = syncwire.ReadsPodNames
 	return nil
 }
 
-// receive replaces the wanted names, if the update has them.
-func (p *podNamesResource) receive(u *chanceryv1.SyncUpdate) {
+// Receive replaces the wanted names, if the update has them.
+func (p *podNamesResource) Receive(u *chanceryv1.SyncUpdate) {
 	if u.GetPodNames() == nil {
 		return
 	}
@@ -53,11 +53,11 @@ func (p *podNamesResource) receive(u *chanceryv1.SyncUpdate) {
 	for _, pod := range u.GetPodNames().GetPods() {
 		p.wanted[string(pod.GetPodHash())] = pod.GetDnsNames()
 	}
-	p.recheck()
+	p.Recheck()
 }
 
-// recheck requests the renewal of each served SVID that has other names than its pod.
-func (p *podNamesResource) recheck() {
+// Recheck requests the renewal of each served SVID that has other names than its pod.
+func (p *podNamesResource) Recheck() {
 	if p.wanted == nil {
 		return
 	}

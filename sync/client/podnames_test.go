@@ -25,14 +25,14 @@ func TestRenewalsForNamesAreLimited(t *testing.T) {
 			},
 		}
 		pods := []*chanceryv1.PodNames_Pod{{DnsNames: []string{"web.shop.svc"}}}
-		p.receive(&chanceryv1.SyncUpdate{PodNames: &chanceryv1.PodNames{Pods: pods}})
+		p.Receive(&chanceryv1.SyncUpdate{PodNames: &chanceryv1.PodNames{Pods: pods}})
 		for _, step := range []struct {
 			after time.Duration
 			want  int
 		}{{0, 10}, {59 * time.Second, 10}, {2 * time.Second, 11}, {time.Hour, 21}} {
 			time.Sleep(step.after)
 			for range 100 {
-				p.recheck()
+				p.Recheck()
 			}
 			if renewals != step.want {
 				t.Fatalf("%d renewals after a further %v; want %d", renewals, step.after, step.want)

@@ -60,12 +60,12 @@ func TestAnswersStayWithinTheLimits(t *testing.T) {
 		}
 		return []byte(podUID)
 	}}
-	r.receive(&chanceryv1.SyncUpdate{Queries: []*chanceryv1.AgentQuery{{Id: 1, PodUid: "a"}, {Id: 2, PodUid: "large"}}})
-	r.receive(&chanceryv1.SyncUpdate{Queries: []*chanceryv1.AgentQuery{{Id: 3}, {Id: 4}, {Id: 5}}})
+	r.Receive(&chanceryv1.SyncUpdate{Queries: []*chanceryv1.AgentQuery{{Id: 1, PodUid: "a"}, {Id: 2, PodUid: "large"}}})
+	r.Receive(&chanceryv1.SyncUpdate{Queries: []*chanceryv1.AgentQuery{{Id: 3}, {Id: 4}, {Id: 5}}})
 	first := new(chanceryv1.SyncRequest)
 	second := new(chanceryv1.SyncRequest)
-	r.subscribe(first)
-	r.subscribe(second)
+	r.Subscribe(first)
+	r.Subscribe(second)
 	all := first.GetAnswers()
 	if len(all) != 4 || string(all[0].GetReport()) != "a" || len(all[1].GetReport()) != 0 || all[3].GetId() != 4 {
 		t.Errorf("%d answers; want those to the first four queries, without the large report", len(all))

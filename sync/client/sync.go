@@ -62,7 +62,7 @@ const (
 	// maxWithin limits the window of a reissue request.
 	maxWithin = time.Hour
 
-	// maxUpdate allows one batch each for naming, policies, the mesh, pods, their names and JWT bundles.
+	// maxUpdate allows one batch each for naming, pods, their names and JWT bundles, and two for extensions.
 	maxUpdate  = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 6*syncwire.MaxBatch + 1<<20
 	maxNames   = 20   // of unknown trust domains, and of former ones
 	maxRefusal = 1024 // bytes of a rejection reason
@@ -142,7 +142,7 @@ type syncStream struct {
 	handler Handler
 	stream  grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]
 	opened  time.Time
-	types   []resourceType
+	types   []Resource
 	known   logs // the checkpoints that this stream's must not fall behind
 
 	state, sent     *chanceryv1.SyncRequest // the next request, and the last one sent or nil
@@ -191,7 +191,7 @@ func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) 
 	defer func() {
 		w.unwatch()
 		for _, r := range w.types {
-			r.disconnected()
+			r.Disconnected()
 		}
 	}()
 	updates, ended := receive(ctx, w.stream)
@@ -210,7 +210,7 @@ func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) 
 	for {
 		next, err := w.sendRequest()
 		if err == nil {
-			next.topics, err = w.sendInterest()
+			next.amendment, err = w.sendAmendments()
 		}
 		if err != nil {
 			return began, refusedBy(drain(updates, ended)) // Send's error does not give the reason
@@ -238,7 +238,7 @@ func (w *syncStream) run(ctx context.Context, conn *grpc.ClientConn, t attempt) 
 			w.retry()
 		case <-next.consumers:
 		case <-next.subscriptions:
-		case <-next.topics:
+		case <-next.amendment:
 		case <-next.findings:
 		case <-next.wait:
 			if w.servesMany() {
@@ -273,10 +273,13 @@ func (c *Client) forgetOverruled(h Handler) {
 		c.checkpoints = nil
 	}
 	c.mu.Unlock()
-	if table, ok := c.config.Policies.(interface{ ForgetRevisions() }); ok && ended {
-		table.ForgetRevisions()
+	if !ended {
+		return
 	}
-	if machine, ok := h.(MachineHandler); ok && ended {
+	for _, r := range c.config.Extensions {
+		r.Overruled()
+	}
+	if machine, ok := h.(MachineHandler); ok {
 		machine.Overruled()
 	}
 }
@@ -385,7 +388,7 @@ func (w *syncStream) distrust(why error) {
 
 // staleTimer returns a timer for leaving a stale server, or nil if the server is current.
 func (w *syncStream) staleTimer() <-chan time.Time {
-	stale := w.older || slices.ContainsFunc(w.types, resourceType.stale)
+	stale := w.older || slices.ContainsFunc(w.types, Resource.Stale)
 	if !stale && !w.overtaken() {
 		w.staleSince = time.Time{}
 		return nil

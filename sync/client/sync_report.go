@@ -22,7 +22,7 @@ type wakeups struct {
 	served        <-chan struct{}  // the served SVIDs have changed
 	consumers     <-chan struct{}  // the state of the consumers has changed
 	subscriptions <-chan struct{}  // a resource type's subscriptions have changed
-	topics        <-chan struct{}  // the mesh's topics have changed
+	amendment     <-chan struct{}  // a resource may have an amendment
 	findings      <-chan struct{}  // the agent's own findings have changed
 	wait          <-chan time.Time // a request that was held back may be sent
 }
@@ -70,11 +70,27 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	if err := w.stream.Send(w.state); err != nil {
 		return wakeups{}, err
 	}
-	w.state.Answers = nil
-	w.state.MeshInterest = nil
+	for _, r := range w.types {
+		r.Sent(w.state)
+	}
 	w.sent = proto.CloneOf(w.state)
 	w.sentAt = time.Now()
 	return next, nil
+}
+
+// sendAmendments sends the amendments that are due. The channel is closed when there may be another.
+func (w *syncStream) sendAmendments() (changed <-chan struct{}, err error) {
+	for _, r := range w.types {
+		m, next := r.Amendment(w.sent)
+		changed = cmp.Or(changed, next)
+		if m == nil {
+			continue
+		}
+		if err := w.stream.Send(m); err != nil {
+			return nil, err
+		}
+	}
+	return changed, nil
 }
 
 // onlyConsumersChanged reports whether the next request equals the last one, apart from Consumers.

@@ -24,7 +24,7 @@ func checkProtocol(u *chanceryv1.SyncUpdate) error {
 // handleUpdate applies an update. One with version 0 has only subscribed resources.
 func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	for _, r := range w.types {
-		r.receive(u)
+		r.Receive(u)
 	}
 	w.handler.Journaled(u.GetJournaled())
 	if u.GetVersion() == 0 {
@@ -79,7 +79,7 @@ func (w *syncStream) requestReissue() {
 func (w *syncStream) retry() {
 	w.requestReissue() // a new SVID may again be from an old issuer
 	for _, r := range w.types {
-		r.recheck()
+		r.Recheck()
 	}
 	if w.unapplied != nil {
 		w.applyTrust(w.unapplied)

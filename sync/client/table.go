@@ -5,18 +5,21 @@ import (
 	"sync/atomic"
 )
 
-// A table holds the last good resources of one type: NamingTable, PolicyTable and Federation are tables. Its contents
-// stay in effect until a server sends valid replacements, across outages and, through a tableFile, across restarts.
+// A table holds the last good resources of one type: NamingTable and Federation are tables. Its contents
+// stay in effect until a server sends valid replacements, across outages and, through a TableFile, across restarts.
 
-// tableFile is the cache file of a table. It tracks whether the table has unsaved changes.
-type tableFile struct {
+// TableFile is the cache file of a table. It tracks whether the table has unsaved changes.
+type TableFile struct {
 	CacheFile
-	dirty atomic.Bool // set by the table, under the same lock as the change
+	dirty atomic.Bool
 }
 
-// flush writes the JSON of what snapshot returns, if there are unsaved changes. It returns false if the write failed;
-// the changes then stay in effect in memory, and the next flush tries again. Calls must not overlap.
-func (f *tableFile) flush(snapshot func() (any, error)) bool {
+// MarkDirty records that the table has unsaved changes. Call it under the same lock as the change.
+func (f *TableFile) MarkDirty() { f.dirty.Store(true) }
+
+// Flush writes the JSON of what snapshot returns, if there are unsaved changes. It returns false if the write failed;
+// the changes then stay in effect in memory, and the next Flush tries again. Calls must not overlap.
+func (f *TableFile) Flush(snapshot func() (any, error)) bool {
 	if !f.dirty.Swap(false) {
 		return true
 	}

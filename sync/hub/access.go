@@ -18,7 +18,7 @@ const (
 // Access tells what the caller of an open stream may still read. Its methods do not block.
 type Access interface {
 	// Revoked reports whether the caller's identity is revoked. It then gets only trust bundles, CRLs, checkpoints and
-	// its own policies, so that it keeps rejecting the peers that it should.
+	// what Subscriber.PartsForRevoked returns, so that it keeps rejecting the peers that it should.
 	Revoked() bool
 	// Check returns the error that closes the stream, once its credential no longer authenticates the caller.
 	Check() error
@@ -26,17 +26,6 @@ type Access interface {
 
 // revoked reports whether the identity of the stream's caller is revoked. It must be called without the hub's lock.
 func (s *stream) revoked() bool { return s.access != nil && s.access.Revoked() }
-
-// forRevoked reports whether a revoked caller still gets a resource type. A new type is withheld by default.
-func forRevoked(sub subscriber) bool {
-	switch sub.(type) {
-	case *jwtStream, *queryStream:
-		return true
-	case *PolicyStream, *podsStream: // they withhold the node's pods and their policies themselves
-		return true
-	}
-	return false
-}
 
 // watchAccess registers a stream for checkAccess, until it leaves the hub.
 func (h *Hub) watchAccess(s *stream, cancel context.CancelCauseFunc) {

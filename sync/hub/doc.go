@@ -4,7 +4,7 @@
 // Roots, CRLs and federated bundles go to all agents, as one versioned update. A stream gets the newest update and
 // skips older ones, so a slow agent delays no other. Versions start at the process's start time, so that they grow
 // across restarts, and an acknowledgement counts only for a version sent on its own stream. Everything else, such as
-// secure naming, policies and a node's pods, goes only to subscribers; see resourceType.
+// secure naming and a node's pods, goes only to subscribers; see resourceType. An Extension adds further resources.
 //
 // Agents witness the issuance logs. Every update and every issued certificate brings them the latest checkpoints. If
 // nothing else is sent, they get new ones within five minutes, plus a second for each 1,000 agents. Above 1.9 MB of

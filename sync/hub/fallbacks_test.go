@@ -32,7 +32,7 @@ func TestUnacknowledgedJWTKeysAreAFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{})
 		agent := h.jwt.open(new(stream), func() {})
-		agent.subscribe(&chanceryv1.SyncRequest{JwtVersion: 1})
+		agent.Subscribe(&chanceryv1.SyncRequest{JwtVersion: 1})
 		if err := h.PublishJWT(JWTUpdate{Bundles: new(chanceryv1.SignedJWTBundles), Version: 2, Since: 2}); err != nil {
 			t.Fatal(err)
 		}
@@ -46,7 +46,7 @@ func TestUnacknowledgedJWTKeysAreAFallback(t *testing.T) {
 		expect("at once", 0)
 		time.Sleep(jwtGrace)
 		expect("after the grace period", 1)
-		agent.subscribe(&chanceryv1.SyncRequest{JwtVersion: 2})
+		agent.Subscribe(&chanceryv1.SyncRequest{JwtVersion: 2})
 		expect("after the acknowledgment", 0)
 	})
 }

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/notify"
 )
 
 // idleLink is the stream of an agent that sends one request, and then nothing.
@@ -99,7 +98,7 @@ func TestTheFrameOfAWaitingStreamStaysSmall(t *testing.T) {
 
 func TestAnIdleStreamTakesTwoGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := New(Config{Mesh: new(notify.Table[[]byte])})
+		h := New(Config{})
 		defer h.Close()
 		publish(t, h, crl("0"))
 		const streams = 1000

@@ -14,10 +14,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/quota"
-	"github.com/chancery-project/chancery/mesh/meshtable"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -66,13 +64,8 @@ type Config struct {
 	// NamingChanged. If it is nil, or returns trust.NamingUnread, agents are sent nothing and keep what another server
 	// sent, because replicas get a config change one at a time.
 	Naming func(cluster, service string) ([]string, trust.NamingStanding)
-	// Policies supplies the policies of the workloads that agents subscribe to. If it is unset, agents are sent none.
-	Policies PolicySource
-	// Mesh holds the encoded destinations. If it is nil, agents are sent none.
-	Mesh *notify.Table[[]byte]
-	// ClusterMesh returns the table for a cluster's agents, or for the machines that its WorkloadEntries describe. It may
-	// be Mesh. For a machine it may be nil, and is then requested again. Optional; without it all agents get Mesh.
-	ClusterMesh func(cluster string, machine bool) *notify.Table[[]byte]
+	// Extensions supply further resources.
+	Extensions []Extension
 	// Ledger receives the agents' reports about their consumers. Optional.
 	Ledger  *evidence.Ledger
 	Logger  *slog.Logger // nil for none
@@ -88,8 +81,7 @@ type Hub struct {
 	closeOnce sync.Once
 	naming    *serviceRegistry
 	jwt       jwtType
-	mesh      meshType
-	policies  *PolicyRegistry
+	types     []resourceType // in the order of an update
 	// Called for a federated trust domain with an unknown authority.
 	onUnknown atomic.Pointer[func(trust.Domain)]
 	istioCRLs atomic.Pointer[func(cluster string) (ztunnel, sidecars bool)] // set by SetIstioCRLs
@@ -149,11 +141,11 @@ type stream struct {
 	pending            bool        // a subscriber may have resources to send
 	paused             time.Time   // no resources are sent before this time
 
-	subscribers []subscriber // one per resource type; immutable after join
+	subscribers []Subscriber // one per resource type; immutable after join
 	// The subscribers that other code needs by name.
-	policies *PolicyStream
-	pods     podsStream
-	queries  queryStream
+	extensions []Subscription
+	pods       podsStream
+	queries    queryStream
 
 	// The sources of the caller's own resources. Each may be nil.
 	node     Node
@@ -194,13 +186,9 @@ func New(c Config) *Hub {
 		config: c, start: time.Now(), closing: make(chan struct{}),
 		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{}, volume: volume{},
 		slots: quota.NewKeyed(maxAgents, maxKeyAgents), reportBytes: quota.NewKeyed(maxReportBytes, maxKeyReportBytes),
-		naming:   newServiceRegistry(c),
-		policies: NewPolicyRegistry(c.Policies, c.Logger),
+		naming: newServiceRegistry(c),
 	}
-	if c.Mesh != nil {
-		h.mesh = meshType{all: c.Mesh, tableOf: c.ClusterMesh, server: meshtable.Server{Done: h.closing}}
-		limits.DeclareCapacity(c.Metrics, "mesh_topics", h.mesh.server.Usage)
-	}
+	h.types = h.resourceTypes()
 	if c.Metrics != nil {
 		h.register(c.Metrics)
 	}
@@ -209,7 +197,14 @@ func New(c Config) *Hub {
 }
 
 // Close closes all streams, so that a stopping server need not wait for agents.
-func (h *Hub) Close() { h.closeOnce.Do(func() { close(h.closing) }) }
+func (h *Hub) Close() {
+	h.closeOnce.Do(func() {
+		close(h.closing)
+		for _, x := range h.config.Extensions {
+			x.Close()
+		}
+	})
+}
 
 // nextVersion returns a version above all earlier ones. The caller holds mu.
 func (h *Hub) nextVersion() uint64 {
@@ -241,13 +236,6 @@ func (h *Hub) SVIDs() int {
 
 // Ledger returns the ledger that receives the agents' reports about their consumers.
 func (h *Hub) Ledger() *evidence.Ledger { return h.config.Ledger }
-
-// Policies returns the agents' reports about the policies of their workloads.
-func (h *Hub) Policies() []PolicyReport { return h.policies.Reports() }
-
-// PolicyProblems returns only the reports that have Failure, Rejections or Newer. Health checks run often, and
-// would otherwise visit every workload.
-func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.problemReports() }
 
 // Counts returns how many agents are connected, and how many of them have acknowledged the last bundle and CRLs.
 func (h *Hub) Counts() (agents, acknowledged int) {

@@ -481,3 +481,10 @@ func TestAgain(t *testing.T) {
 		t.Errorf("%d of %d have the content, and the version is %d", have, n, h.current.version)
 	}
 }
+
+func eq[T comparable](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}

@@ -72,7 +72,7 @@ func (h *Hub) JWTBehind(version uint64) (n int) {
 // check accepts every request, because any JWT version is valid.
 func (*jwtType) check(*chanceryv1.SyncRequest) error { return nil }
 
-func (t *jwtType) open(s *stream, wake func()) subscriber {
+func (t *jwtType) open(s *stream, wake func()) Subscriber {
 	return &jwtStream{of: t, agent: s, wake: wake}
 }
 
@@ -97,8 +97,8 @@ func (s *jwtStream) due() bool {
 	return s.sent < u.Since || (s.sent < s.have && s.have < u.Version)
 }
 
-// subscribe records the version that the agent has. Every request subscribes to the JWT bundles.
-func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
+// Subscribe records the version that the agent has. Every request subscribes to the JWT bundles.
+func (s *jwtStream) Subscribe(m *chanceryv1.SyncRequest) {
 	t := s.of
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -131,6 +131,10 @@ func (s *jwtStream) Parts() mem.BufferSlice {
 	return mem.BufferSlice{mem.SliceBuffer(t.encoded)}
 }
 
+// PartsForRevoked is Parts, because the keys are public.
+func (s *jwtStream) PartsForRevoked() mem.BufferSlice { return s.Parts() }
+
+// Close ends the subscription.
 func (s *jwtStream) Close() {
 	s.of.mu.Lock()
 	defer s.of.mu.Unlock()

@@ -12,13 +12,13 @@ import (
 func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 	h := New(Config{})
 	type agent struct {
-		subscriber
+		Subscriber
 		woken bool
 	}
 	connect := func(have uint64) *agent {
 		a := new(agent)
 		a.subscriber = h.jwt.open(&stream{timer: time.NewTimer(time.Hour)}, func() { a.woken = true })
-		a.subscribe(&chanceryv1.SyncRequest{JwtVersion: have})
+		a.Subscribe(&chanceryv1.SyncRequest{JwtVersion: have})
 		return a
 	}
 	publish := func(version, since uint64, empty bool) {
@@ -53,7 +53,7 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 	publish(2, 2, false)
 	expect("the first key", fresh, 2)
 	behind("before the acknowledgment", 2, 1)
-	fresh.subscribe(&chanceryv1.SyncRequest{JwtVersion: 2})
+	fresh.Subscribe(&chanceryv1.SyncRequest{JwtVersion: 2})
 	behind("after it", 2, 0)
 	publish(3, 2, false)
 	expect("the same keys", fresh, 0)
@@ -69,6 +69,6 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 	expect("an agent that was away meanwhile", connect(2), 6)
 	behind("three agents have keys", 6, 3)
 	ahead.Close()
-	ahead.subscribe(&chanceryv1.SyncRequest{})
+	ahead.Subscribe(&chanceryv1.SyncRequest{})
 	behind("one has left", 6, 2)
 }

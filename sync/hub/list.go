@@ -1,11 +1,7 @@
 package hub
 
 import (
-	"cmp"
-	"slices"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
@@ -55,26 +51,4 @@ func (h *Hub) describe(s *stream) Agent {
 		Omitted: s.omitted, Pending: h.current != nil && s.acknowledged < h.current.content,
 		Rejected: s.refused, Release: s.release, findings: s.findings, stream: s,
 	}
-}
-
-// Policies returns the server's current generation of a workload's policies, and any reason why the agent does not get
-// them. The generation is 0 if the agent has not subscribed or the policies are not known yet. For a node agent,
-// namespace and pod select the workload. For a machine, the workload whose subscription key sorts first is used.
-func (a Agent) Policies(namespace, pod string) (generation uint64, problem string) {
-	s := a.stream.policies
-	s.registry.mu.Lock()
-	defer s.registry.mu.Unlock()
-	items := s.items
-	if s.machine != nil && len(items) > 0 {
-		items = []*policyItem{slices.MinFunc(items, func(x, y *policyItem) int { return cmp.Compare(x.key, y.key) })}
-	}
-	for _, it := range items {
-		if a.NodeMode && (it.entry.workload.Namespace != namespace || it.name != pod) {
-			continue
-		}
-		if set := it.current(); set != nil {
-			return set.Generation, cmp.Or(it.failure().failure, policy.WhyUnsupported(s.enforceable(set)))
-		}
-	}
-	return 0, ""
 }

@@ -94,7 +94,7 @@ func (r *serviceRegistry) check(m *chanceryv1.SyncRequest) error {
 	return nil
 }
 
-func (r *serviceRegistry) open(s *stream, wake func()) subscriber {
+func (r *serviceRegistry) open(s *stream, wake func()) Subscriber {
 	return &serviceSubscriber{registry: r, agent: s.id, quotaKey: s.quotaKey, cluster: s.origin.Cluster, wake: wake}
 }
 
@@ -170,9 +170,9 @@ func (r *serviceRegistry) encode(cluster, name string) []byte {
 	return data
 }
 
-// subscribe replaces the stream's services with those of the request, and queues the newly added ones for sending.
+// Subscribe replaces the stream's services with those of the request, and queues the newly added ones for sending.
 // Services beyond the stream's quota are ignored.
-func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
+func (s *serviceSubscriber) Subscribe(m *chanceryv1.SyncRequest) {
 	r := s.registry
 	names := m.GetServices()
 	r.mu.Lock()
@@ -254,6 +254,9 @@ func (s *serviceSubscriber) Parts() mem.BufferSlice {
 	s.pending = nil
 	return b.Parts
 }
+
+// PartsForRevoked withholds the services.
+func (*serviceSubscriber) PartsForRevoked() mem.BufferSlice { return nil }
 
 // Close unsubscribes from all services and returns the stream's quota.
 func (s *serviceSubscriber) Close() {

@@ -47,7 +47,7 @@ func newBook(h *Hub) *book {
 func namingOf(s *stream) *serviceSubscriber { return s.subscribers[1].(*serviceSubscriber) }
 
 func ask(s *stream, services []string) {
-	namingOf(s).subscribe(&chanceryv1.SyncRequest{Services: services})
+	namingOf(s).Subscribe(&chanceryv1.SyncRequest{Services: services})
 }
 
 // said formats the secure naming entries of an update.

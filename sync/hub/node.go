@@ -31,14 +31,14 @@ type Node interface {
 //
 // Unlike other types, it does not call wake: the stream's sending goroutine selects on podsStream.changed and
 // podsStream.timer itself. That saves a goroutine per stream, and avoids the delay of resourceInterval, which a new pod
-// would meet twice: for this list, and then for its policies.
+// would meet twice: for this list, and then for what extensions send about it.
 type podsType struct{}
 
 // check accepts every request, because the subscription is only a flag.
 func (podsType) check(*chanceryv1.SyncRequest) error { return nil }
 
 // open returns the stream's podsStream, with a stopped timer.
-func (podsType) open(s *stream, _ func()) subscriber {
+func (podsType) open(s *stream, _ func()) Subscriber {
 	s.pods.stream = s
 	s.pods.timer = time.NewTimer(time.Hour)
 	s.pods.timer.Stop()
@@ -58,8 +58,8 @@ type podsStream struct {
 	unsent  mem.BufferSlice      // last, encoded, until Parts returns it
 }
 
-// subscribe schedules the first refresh when a node agent first asks for its pods.
-func (p *podsStream) subscribe(m *chanceryv1.SyncRequest) {
+// Subscribe schedules the first refresh when a node agent first asks for its pods.
+func (p *podsStream) Subscribe(m *chanceryv1.SyncRequest) {
 	if m.GetNode() && p.stream.node != nil && !p.subscribed {
 		p.subscribed = true
 		p.timer.Reset(0)
@@ -104,7 +104,9 @@ func (p *podsStream) refresh() {
 	}
 	podsKnown := list.GetError() == "" || len(list.GetPods()) > 0 // an error may come with the last known list
 	if podsKnown {
-		s.policies.SetPods(list.GetPods()) // before the agent can request their policies
+		for _, x := range s.extensions {
+			x.SetPods(list.GetPods()) // before the agent can request anything for them
+		}
 	}
 	p.last = list
 	p.unsent = encodePods(list)
@@ -133,6 +135,9 @@ func (p *podsStream) Parts() (parts mem.BufferSlice) {
 	p.unsent = nil
 	return parts
 }
+
+// PartsForRevoked is Parts, because refresh has replaced the pods by an error.
+func (p *podsStream) PartsForRevoked() mem.BufferSlice { return p.Parts() }
 
 // Close stops the refreshes.
 func (p *podsStream) Close() { p.timer.Stop() }

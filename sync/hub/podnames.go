@@ -27,7 +27,7 @@ type podNamesType struct{}
 // check accepts every request, because the subscription is only a flag.
 func (podNamesType) check(*chanceryv1.SyncRequest) error { return nil }
 
-func (podNamesType) open(s *stream, wake func()) subscriber {
+func (podNamesType) open(s *stream, wake func()) Subscriber {
 	return &podNamesStream{source: s.podNames, wake: wake}
 }
 
@@ -38,8 +38,8 @@ type podNamesStream struct {
 	wake   func()
 }
 
-// subscribe starts the watch if the caller can have names and the agent declares that it reads them.
-func (p *podNamesStream) subscribe(m *chanceryv1.SyncRequest) {
+// Subscribe starts the watch if the caller can have names and the agent declares that it reads them.
+func (p *podNamesStream) Subscribe(m *chanceryv1.SyncRequest) {
 	if p.source != nil && m.GetReads()&syncwire.ReadsPodNames != 0 {
 		p.start(p.watch)
 	}

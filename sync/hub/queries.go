@@ -36,7 +36,7 @@ func (queriesType) check(m *chanceryv1.SyncRequest) error {
 	return nil
 }
 
-func (queriesType) open(s *stream, wake func()) subscriber {
+func (queriesType) open(s *stream, wake func()) Subscriber {
 	s.queries.wake = wake
 	return &s.queries
 }
@@ -58,8 +58,8 @@ type query struct {
 	answer chan []byte // closed if the stream closes first
 }
 
-// subscribe delivers the answers in a request to the callers of Query. It ignores answers that nobody waits for.
-func (q *queryStream) subscribe(m *chanceryv1.SyncRequest) {
+// Subscribe delivers the answers in a request to the callers of Query. It ignores answers that nobody waits for.
+func (q *queryStream) Subscribe(m *chanceryv1.SyncRequest) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, a := range m.GetAnswers() {
@@ -90,6 +90,9 @@ func (q *queryStream) Parts() mem.BufferSlice {
 	}
 	return mem.BufferSlice{mem.SliceBuffer(data)}
 }
+
+// PartsForRevoked is Parts, so that an admin can inspect a revoked agent.
+func (q *queryStream) PartsForRevoked() mem.BufferSlice { return q.Parts() }
 
 // Close fails all open queries.
 func (q *queryStream) Close() {

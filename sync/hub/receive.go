@@ -27,19 +27,20 @@ type receiver struct {
 	consumers *evidence.Stream // passes the reports about consumers to the ledger
 	cancel    context.CancelCauseFunc
 
-	reports, interests *rate.Limiter // for full requests, and for those with only a mesh interest
-	pace               *rate.Limiter // reports or interests, by the kind of the last message; the next read waits for it
-	admitted           bool          // the first request has passed Hub.admit
-	seenMark           uint64        // the highest version of this stream's marks that was checked
-	journaled          uint64        // the last ConsumersState.unrecorded that was answered
-	unknown            []string      // the trust domains with unknown authorities in the last request
+	reports, amendments *rate.Limiter // for full requests, and for amendments
+	pace                *rate.Limiter // reports or amendments, by the kind of the last message; the next read waits for it
+	admitted            bool          // the first request has passed Hub.admit
+	seenMark            uint64        // the highest version of this stream's marks that was checked
+	journaled           uint64        // the last ConsumersState.unrecorded that was answered
+	unknown             []string      // the trust domains with unknown authorities in the last request
 }
 
 // startReceiving handles the agent's requests until the stream closes, at the latest after Serve returns.
 func (h *Hub) startReceiving(s *stream, g grpc.ServerStream, cancel context.CancelCauseFunc) {
 	r := &receiver{
 		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Open(s.id, s.remote), cancel: cancel,
-		reports: rate.NewLimiter(messageRate, messageBurst), interests: rate.NewLimiter(interestRate, interestBurst),
+		reports:    rate.NewLimiter(messageRate, messageBurst),
+		amendments: rate.NewLimiter(amendmentRate, AmendmentBurst),
 	}
 	r.pace = r.reports
 	r.consumers.InPod([]byte(s.pod))
@@ -76,20 +77,15 @@ func (r *receiver) receive() error {
 		}
 		r.admitted = true
 	}
-	if m.GetMeshInterest().GetAlone() {
-		if err := h.takeInterest(s, m); err != nil {
-			return err
-		}
-		r.interests.ReserveN(time.Now(), surcharge(m.GetMeshInterest()))
-		r.pace = r.interests
-		return nil
+	if isAmendment(m) {
+		return r.amend(m)
 	}
 	r.pace = r.reports
 	if err := h.take(s, m); err != nil {
 		return err
 	}
 	for _, sub := range s.subscribers {
-		sub.subscribe(m)
+		sub.Subscribe(m)
 	}
 	r.unknown = h.forwardUnknown(m.GetUnknownAuthorities(), r.unknown)
 	if err := r.consumers.Report(m.GetConsumers()); err != nil {
@@ -106,5 +102,21 @@ func (r *receiver) receive() error {
 		r.seenMark = mark.GetVersion()
 		h.config.History.CheckHighWaterMark(ctx, mark)
 	}
+	return nil
+}
+
+// amend passes an amendment to the extensions. The answer does not wait for resourceInterval.
+func (r *receiver) amend(m *chanceryv1.SyncRequest) error {
+	surcharge := 0
+	for _, x := range r.stream.extensions {
+		n, err := x.Amend(m)
+		if err != nil {
+			return err
+		}
+		surcharge = max(surcharge, n)
+	}
+	r.hub.resume(r.stream)
+	r.amendments.ReserveN(time.Now(), surcharge)
+	r.pace = r.amendments
 	return nil
 }

@@ -38,7 +38,7 @@ type registrationsType struct{ hub *Hub }
 
 func (registrationsType) check(*chanceryv1.SyncRequest) error { return nil }
 
-func (t registrationsType) open(s *stream, _ func()) subscriber {
+func (t registrationsType) open(s *stream, _ func()) Subscriber {
 	return &registrationsStream{hub: t.hub, stream: s}
 }
 
@@ -49,7 +49,7 @@ type registrationsStream struct {
 	stream *stream
 }
 
-func (r *registrationsStream) subscribe(m *chanceryv1.SyncRequest) {
+func (r *registrationsStream) Subscribe(m *chanceryv1.SyncRequest) {
 	if m.GetMachine() {
 		r.start(r.watch)
 	}

@@ -43,7 +43,7 @@ func subscribeMachine(t *testing.T, m Machine) (next func() string) {
 	}
 	t.Cleanup(func() { h.leave(s) })
 	for _, sub := range s.subscribers {
-		sub.subscribe(&chanceryv1.SyncRequest{Machine: true})
+		sub.Subscribe(&chanceryv1.SyncRequest{Machine: true})
 	}
 	return func() string {
 		time.Sleep(registrationsInterval)

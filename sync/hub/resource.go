@@ -21,32 +21,38 @@ const resourceInterval = 50 * time.Millisecond
 // agent keeps what an update does not mention. A type whose source is missing or not synced must therefore send
 // nothing, because another server may have sent good data.
 //
-// To add a type, implement this interface and list it in Hub.resourceTypes. An agent that does not know it must be
-// able to ignore it; see package syncwire.
+// To add a type of the CA, implement this interface and list it in Hub.resourceTypes. Any other is an Extension. An
+// agent that does not know a type must be able to ignore it; see package syncwire.
 type resourceType interface {
 	// check validates the type's fields of a request. An error closes the stream.
 	check(*chanceryv1.SyncRequest) error
 	// open returns the type's state for a new stream. The subscriber calls wake whenever Parts may return something.
 	// Since wake takes the hub's lock, the type's own lock is ordered before it. open is called with the hub's lock
 	// held, and so must take no lock that is held while wake is called.
-	open(s *stream, wake func()) subscriber
+	open(s *stream, wake func()) Subscriber
 }
 
-// subscriber tracks the subscriptions of one stream to one resource type.
-type subscriber interface {
-	// subscribe replaces the subscriptions with those of a request that has passed check.
-	subscribe(*chanceryv1.SyncRequest)
-	// Parts returns the pending resources as encoded fields of a SyncUpdate. If they exceed one batch, it calls wake.
+// Subscriber tracks the subscriptions of one stream to one kind of resource.
+type Subscriber interface {
+	// Subscribe replaces the subscriptions with those of a validated request.
+	Subscribe(*chanceryv1.SyncRequest)
+	// Parts returns the pending resources as encoded fields of a SyncUpdate. If they exceed one batch, it wakes the
+	// stream again.
 	Parts() mem.BufferSlice
-	// Close releases the subscriptions. Later calls of subscribe do nothing.
+	// PartsForRevoked is Parts while the caller's identity is revoked. It returns only what the agent needs to keep
+	// rejecting the peers that it should. The rest stays pending.
+	PartsForRevoked() mem.BufferSlice
+	// Close releases the subscriptions. Later calls of Subscribe do nothing.
 	Close()
 }
 
 // resourceTypes lists the types in the order in which they appear in an update.
 func (h *Hub) resourceTypes() []resourceType {
-	return []resourceType{
-		podsType{}, h.naming, h.policies, &h.mesh, registrationsType{h}, &h.jwt, podNamesType{}, queriesType{},
+	types := []resourceType{podsType{}, h.naming}
+	for _, x := range h.config.Extensions {
+		types = append(types, extensionType{x})
 	}
+	return append(types, registrationsType{h}, &h.jwt, podNamesType{}, queriesType{})
 }
 
 // wake schedules an update with the stream's pending resources.
@@ -56,6 +62,16 @@ func (h *Hub) wake(s *stream) {
 	if !s.pending {
 		s.pending = true
 		s.timer.Reset(max(0, time.Until(s.paused)))
+	}
+}
+
+// resume lets a stream send its resources without waiting for resourceInterval.
+func (h *Hub) resume(s *stream) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s.paused = time.Time{}
+	if s.pending {
+		s.timer.Reset(0)
 	}
 }
 
@@ -93,6 +109,9 @@ func (l *listStream) Parts() (parts mem.BufferSlice) {
 	l.unsent = nil
 	return parts
 }
+
+// PartsForRevoked withholds the list.
+func (*listStream) PartsForRevoked() mem.BufferSlice { return nil }
 
 // Close stops the watch, and keeps a later start from running one.
 func (l *listStream) Close() {

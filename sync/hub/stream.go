@@ -145,10 +145,13 @@ func (h *Hub) encode(s *stream, n message) (*encoded, error) {
 		s.withheld.Store(true)
 	}
 	for _, sub := range s.subscribers {
-		if revoked && !forRevoked(sub) {
-			continue
+		var parts mem.BufferSlice
+		if revoked {
+			parts = sub.PartsForRevoked()
+		} else {
+			parts = sub.Parts()
 		}
-		if parts := sub.Parts(); m.parts == nil {
+		if m.parts == nil {
 			m.parts = parts
 		} else {
 			m.parts = append(m.parts, parts...)
@@ -165,7 +168,7 @@ func (h *Hub) join(s *stream) error {
 		return ErrBusy
 	}
 	wake := func() { h.wake(s) }
-	for _, t := range h.resourceTypes() {
+	for _, t := range h.types {
 		s.subscribers = append(s.subscribers, t.open(s, wake))
 	}
 	h.streams[s] = struct{}{}
@@ -211,7 +214,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	if err := evidence.Check(m.GetConsumers(), time.Now()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	for _, t := range h.resourceTypes() {
+	for _, t := range h.types {
 		if err := t.check(m); err != nil {
 			return err
 		}

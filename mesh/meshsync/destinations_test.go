@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"bytes"
@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/meshtable"
 	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 func addressTopics(n int) (all [][]byte) {
@@ -32,7 +33,7 @@ func TestMeshInterestsAreChecked(t *testing.T) {
 		"half a hash":  {Held: make([]byte, 8)},
 		"many hashes":  {Held: make([]byte, (mesh.MaxHeld+1)*mesh.DigestSize)},
 	} {
-		err := new(meshType).check(&chanceryv1.SyncRequest{MeshInterest: in})
+		err := New(Config{}).Check(&chanceryv1.SyncRequest{MeshInterest: in})
 		if status.Code(err) != codes.InvalidArgument {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -40,7 +41,7 @@ func TestMeshInterestsAreChecked(t *testing.T) {
 }
 
 func TestLargeMeshInterestsCountAsSeveral(t *testing.T) {
-	for topics, want := range map[int]int{1: 0, 100: 0, mesh.MaxTopics / 2: interestRate, mesh.MaxTopics: interestBurst} {
+	for topics, want := range map[int]int{1: 0, 100: 0, mesh.MaxTopics / 2: hub.AmendmentBurst, mesh.MaxTopics: hub.AmendmentBurst} {
 		all := addressTopics(topics)
 		if got := surcharge(&chanceryv1.MeshInterest{Add: all, Remove: all}); got != want {
 			t.Errorf("%d topics added and removed: %d more messages, want %d", topics, got, want)
@@ -48,12 +49,19 @@ func TestLargeMeshInterestsCountAsSeveral(t *testing.T) {
 	}
 }
 
+// openTable opens the stream of an agent to an extension that has only destinations.
+func openTable(t *testing.T, table *meshtable.Table, origin evidence.Origin) hub.Subscription {
+	x := New(Config{Mesh: table})
+	t.Cleanup(x.Close)
+	return x.Open(hub.Peer{Origin: origin, Wake: func() {}})
+}
+
 func TestMachinesOutsideTheMeshGetNoMeshTable(t *testing.T) {
 	var table meshtable.Table
 	table.Apply(map[string][]byte{"bank/ledger": []byte("{}")}, nil)
 	for machine, want := range map[string]bool{"": true, "ci": false} {
-		s := (&meshType{all: &table}).open(&stream{origin: evidence.Origin{Machine: machine}}, func() {})
-		s.subscribe(&chanceryv1.SyncRequest{Mesh: true})
+		s := openTable(t, &table, evidence.Origin{Machine: machine})
+		s.Subscribe(&chanceryv1.SyncRequest{Mesh: true})
 		if got := bytes.Contains(s.Parts().Materialize(), []byte("bank/ledger")); got != want {
 			t.Errorf("machine %q got the table: %v; want %v", machine, got, want)
 		}
@@ -67,9 +75,9 @@ func TestAnAgentGetsThePodsAndZoneOfItsOrigin(t *testing.T) {
 	for key := range want {
 		table.Apply(map[string][]byte{key: []byte("{}")}, nil)
 	}
-	s := (&meshType{all: &table}).open(&stream{origin: evidence.Origin{Cluster: "east", Node: "a"}}, func() {})
+	s := openTable(t, &table, evidence.Origin{Cluster: "east", Node: "a"})
 	defer s.Close()
-	s.subscribe(&chanceryv1.SyncRequest{Mesh: true})
+	s.Subscribe(&chanceryv1.SyncRequest{Mesh: true})
 	data := s.Parts().Materialize()
 	for key, sent := range want {
 		eq(t, key, bytes.Contains(data, []byte(key)), sent)
@@ -83,7 +91,7 @@ func TestAMachineGetsTheTableOfItsEntrysCluster(t *testing.T) {
 			west.Apply(map[string][]byte{mesh.SettingsKey: []byte(`{"of":"west"}`)}, nil)
 			var known atomic.Bool
 			var woken atomic.Int32
-			tables := &meshType{server: meshtable.Server{Done: t.Context().Done()}}
+			tables := &destinations{server: meshtable.Server{Done: t.Context().Done()}}
 			tables.tableOf = func(cluster string, machine bool) *meshtable.Table {
 				if cluster == "west" && machine && known.Load() {
 					return west
@@ -91,14 +99,14 @@ func TestAMachineGetsTheTableOfItsEntrysCluster(t *testing.T) {
 				return nil
 			}
 			machine := new(machinePolicies)
-			s := tables.open(&stream{machine: new(testMachine), policies: &PolicyStream{machine: machine}},
-				func() { woken.Add(1) })
+			s := tables.open(hub.Peer{Machine: new(testMachine), Wake: func() { woken.Add(1) }},
+				&PolicyStream{machine: machine})
 			defer s.Close()
 			request := &chanceryv1.SyncRequest{Mesh: true}
 			if byTopic {
 				request.MeshInterest = &chanceryv1.MeshInterest{Restart: true}
 			}
-			s.subscribe(request)
+			s.Subscribe(requestOf(request))
 			eq(t, "bytes before it has an entry", s.Parts().Len(), 0)
 			machine.cluster.Store(new("west"))
 			machine.members.Add(1)
@@ -114,7 +122,7 @@ func TestAMachineGetsTheTableOfItsEntrysCluster(t *testing.T) {
 					t.Fatalf("it is not asked for its topics again: %v, %v", u, err)
 				}
 				synctest.Wait()
-				s.subscribe(request)
+				s.Subscribe(requestOf(request))
 				data = s.Parts().Materialize()
 			}
 			eq(t, "it has west's table", bytes.Contains(data, []byte("west")), true)

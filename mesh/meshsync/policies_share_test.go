@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 
 func TestOneNamespaceCannotTakeAllSubscriptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestRegistry(t)
 		large := strings.Repeat("a", 256<<10)
 		ask := func(namespace, node string, n int) *PolicyStream {
 			s := w.registry.Open("spiffe://td/ns/"+namespace+"/sa/sa", "192.0.2.1:1", node, func() {})
@@ -44,7 +44,7 @@ func TestOneNamespaceCannotTakeAllSubscriptions(t *testing.T) {
 func TestOneServerHoldsThePodsOfAFullCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, perNode = 600, 250
-		w := newWorld(t)
+		w := newTestRegistry(t)
 		w.attacher.Ready("files")
 		for node := range nodes {
 			var pods []*chanceryv1.NodePod

@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"crypto/sha256"
@@ -52,7 +52,7 @@ func (e *workloadEntry) is(w *chanceryv1.PolicyWorkload) bool {
 // bytes, the size of the subscription, to the quota key and the namespace, or fails if a limit is reached. The caller
 // holds mu.
 func (d *PolicyRegistry) join(quotaKey string, w *chanceryv1.PolicyWorkload, bytes int) (*workloadEntry, error) {
-	workload, err := read(w)
+	workload, err := parseWorkload(w)
 	if err != nil {
 		return nil, err
 	}
@@ -118,10 +118,9 @@ func (d *PolicyRegistry) charge(quotaKey, namespace string, workloads, bytes int
 	d.namespaces.Add(namespace, quota.Cost{Count: workloads, Bytes: bytes})
 }
 
-// PolicyUsage returns how close policy subscriptions are to their first refusal, in bytes. The fullest namespace counts
+// Usage returns how close policy subscriptions are to their first refusal, in bytes. The fullest namespace counts
 // twice, because it must leave as much free as it uses.
-func (h *Hub) PolicyUsage() (used, limit int64) {
-	d := h.policies
+func (d *PolicyRegistry) Usage() (used, limit int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return int64(d.bytes.Used + d.namespaces.Fullest().Bytes), int64(d.bytes.Limit)

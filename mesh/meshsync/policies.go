@@ -1,9 +1,10 @@
-package hub
+package meshsync
 
 import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -42,9 +44,9 @@ type PolicySource struct {
 	// Subscribe subscribes to a workload's policies, and must not block. It may be called twice for equal workloads. If it
 	// is nil, agents are sent nothing and keep what another server sent.
 	Subscribe func(policy.Workload) PolicySubscription
-	// At calls look while the inputs of the sets cannot change, and returns the resource versions observed at that
+	// At calls read while the inputs of the sets cannot change, and returns the resource versions observed at that
 	// moment, or nil if they are unknown. Optional.
-	At func(look func()) []ResourceVersion
+	At func(read func()) []ResourceVersion
 }
 
 // PolicyReport is the state of one workload of one connected agent.
@@ -65,8 +67,8 @@ type PolicyReport struct {
 	Read  []ResourceVersion
 }
 
-// PolicyRegistry is the resource type for policies. It tracks the workloads that each stream subscribes to, the set it
-// was sent, and the agent's report on it. Its methods are safe for concurrent use.
+// PolicyRegistry tracks the workloads that each stream subscribes to, the set it was sent, and
+// the agent's report on it. Its methods are safe for concurrent use.
 //
 // Sets are sent in the neutral policy model, which each agent compiles itself. An agent may subscribe only to workloads
 // of its own identity, node or machine.
@@ -84,7 +86,7 @@ type PolicyRegistry struct {
 	waiting bool                                // pollRevisions is running
 	cache   map[uint64]weak.Pointer[encodedSet] // by hashOf, so that equal sets are encoded once
 
-	problems map[*policyItem]struct{} // the items that Hub.PolicyProblems reports
+	problems map[*policyItem]struct{} // the items that Problems reports
 
 	namespaces namespaceQuota // what the subscriptions of each namespace use
 
@@ -97,7 +99,6 @@ type PolicyStream struct {
 	agent, remote, quotaKey string
 	cluster                 string // of the agent; empty if unknown
 	wake                    func()
-	revoked                 func() bool      // may be nil
 	machine                 *machinePolicies // nil for other agents
 
 	items  []*policyItem // the registry's lock guards this and the fields below
@@ -174,22 +175,18 @@ func (d *PolicyRegistry) Open(agent, remote, quotaKey string, wake func()) *Poli
 	return &PolicyStream{registry: d, agent: agent, remote: remote, quotaKey: quotaKey, wake: wake}
 }
 
-func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
-	return CheckWorkloads(m.GetWorkloads())
-}
-
-// open adds the policy state of a Sync stream, with its caller's cluster, machine and revocation status.
-func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
-	s.policies = d.Open(s.id, s.remote, s.quotaKey, wake)
-	s.policies.revoked = s.revoked
-	s.policies.cluster = s.origin.Cluster
-	if s.machine != nil {
-		s.policies.machine = &machinePolicies{Machine: s.machine, name: s.origin.Machine}
+// openPeer is Open for a Sync stream, with its caller's cluster and machine.
+func (d *PolicyRegistry) openPeer(p hub.Peer) *PolicyStream {
+	s := d.Open(p.ID, p.Remote, p.QuotaKey, p.Wake)
+	s.cluster = p.Origin.Cluster
+	if p.Machine != nil {
+		s.machine = &machinePolicies{Machine: p.Machine, name: p.Origin.Machine}
 	}
-	return s.policies
+	return s
 }
 
-func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) {
+// applyRequest records the protocol and the subscriptions of a request.
+func (s *PolicyStream) applyRequest(m *chanceryv1.SyncRequest) {
 	s.noteProtocol(m)
 	s.Subscribe(m.GetWorkloads())
 }
@@ -328,11 +325,12 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 	}
 }
 
-// Parts returns the pending sets as parts of an update. Those that do not fit in one message stay pending, as do
-// those of a revoked node agent's pods.
-func (s *PolicyStream) Parts() mem.BufferSlice {
+// Parts returns the pending sets as parts of an update. Those that do not fit in one message stay pending.
+func (s *PolicyStream) Parts() mem.BufferSlice { return s.pendingParts(false) }
+
+// pendingParts is Parts. If the agent is revoked, the sets of its node's pods stay pending too.
+func (s *PolicyStream) pendingParts(revoked bool) mem.BufferSlice {
 	d := s.registry
-	revoked := s.revoked != nil && s.revoked()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var due []*policyItem
@@ -415,8 +413,9 @@ func (d *PolicyRegistry) Reports() []PolicyReport {
 	return out
 }
 
-// problemReports returns the state of the items that have a problem.
-func (d *PolicyRegistry) problemReports() (out []PolicyReport) {
+// Problems returns only the reports that have Failure, Rejections or Newer. Health checks run often, and would
+// otherwise visit every workload.
+func (d *PolicyRegistry) Problems() (out []PolicyReport) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for it := range d.problems {
@@ -444,4 +443,23 @@ func (it *policyItem) describe() PolicyReport {
 		Failure: p.failure, Acknowledged: it.acknowledged, Consumers: int(it.consumers),
 		Rejections: it.withDenial(p.rejections), Newer: p.newer, Read: it.read,
 	}
+}
+
+// generation is PoliciesOf for one stream. nodeMode says whether namespace and pod select the workload.
+func (s *PolicyStream) generation(nodeMode bool, namespace, pod string) (generation uint64, problem string) {
+	s.registry.mu.Lock()
+	defer s.registry.mu.Unlock()
+	items := s.items
+	if s.machine != nil && len(items) > 0 {
+		items = []*policyItem{slices.MinFunc(items, func(x, y *policyItem) int { return cmp.Compare(x.key, y.key) })}
+	}
+	for _, it := range items {
+		if nodeMode && (it.entry.workload.Namespace != namespace || it.name != pod) {
+			continue
+		}
+		if set := it.current(); set != nil {
+			return set.Generation, cmp.Or(it.failure().failure, policy.WhyUnsupported(s.enforceable(set)))
+		}
+	}
+	return 0, ""
 }

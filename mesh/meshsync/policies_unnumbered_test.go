@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"strings"
@@ -12,7 +12,7 @@ import (
 
 func TestOnlyAnAgentWithoutANumberGetsADenialForAFeature(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestRegistry(t)
 		require := func(required bool) {
 			ref := policy.Ref{Kind: "RequestAuthentication", Namespace: "foo", Name: "jwt"}
 			target := policy.Target{Namespace: "foo", Labels: map[string]string{"app": "web"}}
@@ -26,7 +26,7 @@ func TestOnlyAnAgentWithoutANumberGetsADenialForAFeature(t *testing.T) {
 		open := func(protocol uint32) *agent {
 			a := w.open("a")
 			t.Cleanup(a.Close)
-			a.subscribe(&chanceryv1.SyncRequest{Protocol: protocol, Workloads: []*chanceryv1.PolicyWorkload{
+			a.applyRequest(&chanceryv1.SyncRequest{Protocol: protocol, Workloads: []*chanceryv1.PolicyWorkload{
 				workload("web", "web", "web-1"), workload("db", "db", "db-1"),
 			}})
 			synctest.Wait()
@@ -48,13 +48,13 @@ func TestOnlyAnAgentWithoutANumberGetsADenialForAFeature(t *testing.T) {
 		}
 		eq(t, "with a number, the set has the rule", strings.Contains(now["web"], `"required":true`), true)
 		eq(t, "another workload's set", old["db"], now["db"])
-		problems := w.registry.problemReports()
+		problems := w.registry.Problems()
 		if len(problems) != 1 || problems[0].Workload.Name != "web-1" || len(problems[0].Rejections) != 1 ||
 			!strings.Contains(problems[0].Rejections[0].GetWhy(), "required-jwt; upgrade the agent") {
 			t.Errorf("the problems are %+v", problems)
 		}
 		require(false)
 		eq(t, "the optional rule is sent", strings.Contains(sets(released)["web"], `"issuer":"a"`), true)
-		eq(t, "problems without the feature", len(w.registry.problemReports()), 0)
+		eq(t, "problems without the feature", len(w.registry.Problems()), 0)
 	})
 }

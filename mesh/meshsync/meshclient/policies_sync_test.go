@@ -1,10 +1,11 @@
-package client_test
+package meshclient
 
 import (
 	"context"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -12,25 +13,21 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/client"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // The first message of a stream subscribes to the workload's policies. They apply without an update to acknowledge, and
 // the agent reports when the enforcer has them. Each server has its own generations.
-func TestPoliciesOverSync(t *testing.T) {
-	w := newWorld(t)
-	s, addr := w.newSyncing()
-	own := w.identity(web)
-	c := w.config()
-	c.Servers = []string{addr}
-	c.Current = func() *trust.Identity { return own }
+func TestPoliciesOverSync(t *testing.T) { synctest.Test(t, testPoliciesOverSync) }
+
+func testPoliciesOverSync(t *testing.T) {
+	servers := startServers(t, 1)
 	var mu sync.Mutex
 	var enforced *policy.Set
-	state := client.PolicyState{Consumers: 1}
+	state := PolicyState{Consumers: 1}
 	changed := make(chan struct{})
 	workload := policy.Workload{Namespace: "foo", ServiceAccount: "web", Labels: map[string]string{"app": "web"}}
-	table := client.OpenPolicies(client.PolicyConfig{
+	table := OpenPolicies(PolicyConfig{
 		Workload: workload,
 		Enforcer: enforcer{
 			enforce: func(s *policy.Set) (uint64, error) {
@@ -39,7 +36,7 @@ func TestPoliciesOverSync(t *testing.T) {
 				enforced = s
 				return s.Generation, nil
 			},
-			state: func() (client.PolicyState, <-chan struct{}) {
+			state: func() (PolicyState, <-chan struct{}) {
 				mu.Lock()
 				defer mu.Unlock()
 				return state, changed
@@ -55,17 +52,16 @@ func TestPoliciesOverSync(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	c.Policies = table
-	w.startSync(c, own)
+	servers.sync(PolicyResource(table))
 
-	st := s.next(t)
+	st := servers.next()
 	first := st.request().GetWorkloads()
 	if len(first) != 1 || first[0].GetNamespace() != "foo" || first[0].GetLabels()["app"] != "web" || first[0].GetAcknowledged() != 0 || first[0].GetConsumers() != 1 {
 		t.Fatalf("the agent begins with %v", first)
 	}
 	say := func(generation uint64, mode policy.Mode) *chanceryv1.SyncUpdate {
 		set := &policy.Set{Generation: generation, Workload: workload, Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase}, Peer: policy.PeerModes{Mode: mode}}
-		return &chanceryv1.SyncUpdate{Policies: []*chanceryv1.PolicySet{{Key: first[0].GetKey(), Generation: generation, Set: must(set.Encode())}}}
+		return &chanceryv1.SyncUpdate{Policies: []*chanceryv1.PolicySet{{Key: first[0].GetKey(), Generation: generation, Set: pkitest.Must(set.Encode())}}}
 	}
 	// until reads the agent's requests until one acknowledges the generation.
 	until := func(generation uint64) {
@@ -98,7 +94,7 @@ func TestPoliciesOverSync(t *testing.T) {
 	}
 	mu.Unlock()
 	st.end <- status.Error(codes.Unavailable, "stopping")
-	st = s.next(t)
+	st = servers.next()
 	if x := st.request().GetWorkloads(); len(x) != 1 || x[0].GetAcknowledged() != 0 || x[0].GetKey() != first[0].GetKey() {
 		t.Errorf("at another server it begins with %v", x)
 	}
@@ -111,18 +107,15 @@ func TestPoliciesOverSync(t *testing.T) {
 // TestAgentLeavesAServerWithOlderPolicies checks that an agent switches servers when its server keeps sending stale
 // policies, and that it accepts a set without resource versions, as a server sends that reads only files.
 func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
-	w := newWorld(t)
-	key := bundleKey()
-	a := w.newSigning(key, 1, w.made.Root)
-	b := w.newSigning(key, 1, w.made.Root)
-	own := w.identity(web)
-	c := w.config()
-	c.Servers = []string{a.addr, b.addr}
-	c.Current = func() *trust.Identity { return own }
+	synctest.Test(t, testAgentLeavesAServerWithOlderPolicies)
+}
+
+func testAgentLeavesAServerWithOlderPolicies(t *testing.T) {
+	servers := startServers(t, 2)
 	workload := policy.Workload{Namespace: "foo", ServiceAccount: "web"}
 	var mode policy.Mode
 	var mu sync.Mutex // guards mode
-	table := client.OpenPolicies(client.PolicyConfig{
+	table := OpenPolicies(PolicyConfig{
 		Workload: workload,
 		Enforcer: enforcer{
 			enforce: func(s *policy.Set) (uint64, error) {
@@ -131,25 +124,24 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 				mode = s.Peer.Mode
 				return s.Generation, nil
 			},
-			state: func() (client.PolicyState, <-chan struct{}) { return client.PolicyState{}, nil },
+			state: func() (PolicyState, <-chan struct{}) { return PolicyState{}, nil },
 		},
 	})
-	c.Policies = table
-	agent := w.startSync(client.Behind(c, 200*time.Millisecond), own)
+	log := servers.sync(PolicyResource(table))
 	say := func(st *syncStream, mode policy.Mode, read ...*chanceryv1.PolicyReading) {
 		t.Helper()
 		asked := st.request().GetWorkloads()
 		set := &policy.Set{Generation: 7, Workload: workload, Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase}, Peer: policy.PeerModes{Mode: mode}}
-		if err := st.Send(&chanceryv1.SyncUpdate{Policies: []*chanceryv1.PolicySet{{Key: asked[0].GetKey(), Generation: 7, Set: must(set.Encode()), Readings: read}}}); err != nil {
+		if err := st.Send(&chanceryv1.SyncUpdate{Policies: []*chanceryv1.PolicySet{{Key: asked[0].GetKey(), Generation: 7, Set: pkitest.Must(set.Encode()), Readings: read}}}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	up := func(revision uint64) *chanceryv1.PolicyReading {
 		return &chanceryv1.PolicyReading{Cluster: "east", Kind: "PeerAuthentication", Revision: revision}
 	}
-	st, at := nextOf(t, a, b)
+	st := servers.next()
 	say(st, policy.Strict, up(105))
-	until := func(what string, is func(client.PolicyStatus) bool) {
+	until := func(what string, is func(PolicyStatus) bool) {
 		t.Helper()
 		for end := time.Now().Add(20 * time.Second); !is(table.Status()); time.Sleep(5 * time.Millisecond) {
 			if time.Now().After(end) {
@@ -157,10 +149,10 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 			}
 		}
 	}
-	until("it is taken", func(s client.PolicyStatus) bool { return s.FromCurrentServer })
+	until("it is taken", func(s PolicyStatus) bool { return s.FromCurrentServer })
 	st.end <- status.Error(codes.Unavailable, "stopping")
-	stale, to := nextOf(t, a, b)
-	if to == at {
+	stale := servers.next()
+	if stale.server == st.server {
 		t.Fatal("it goes back to the server that stops")
 	}
 	say(stale, policy.Permissive, up(104))
@@ -170,12 +162,12 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 			break
 		}
 	}
-	last, other := nextOf(t, a, b)
-	if other == to {
+	last := servers.next()
+	if last.server == stale.server {
 		t.Error("it stays with the server that has older policies")
 	}
-	if !strings.Contains(agent.log.String(), "another server has had newer roots, CRLs or policies for a while") {
-		t.Errorf("it says %s", agent.log)
+	if !strings.Contains(log.String(), "another server has had newer roots, CRLs or policies for a while") {
+		t.Errorf("it says %s", log)
 	}
 	mu.Lock()
 	if mode != policy.Strict {
@@ -183,14 +175,14 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	}
 	mu.Unlock()
 	say(last, policy.Disable)
-	until("it is taken", func(s client.PolicyStatus) bool { return s.FromCurrentServer && s.Set.Peer.Mode == policy.Disable })
+	until("it is taken", func(s PolicyStatus) bool { return s.FromCurrentServer && s.Set.Peer.Mode == policy.Disable })
 }
 
-// enforcer is a client.Enforcer that the test controls.
+// enforcer is a Enforcer that the test controls.
 type enforcer struct {
 	enforce func(*policy.Set) (uint64, error)
-	state   func() (client.PolicyState, <-chan struct{})
+	state   func() (PolicyState, <-chan struct{})
 }
 
-func (e enforcer) Enforce(s *policy.Set) (uint64, error)        { return e.enforce(s) }
-func (e enforcer) State() (client.PolicyState, <-chan struct{}) { return e.state() }
+func (e enforcer) Enforce(s *policy.Set) (uint64, error) { return e.enforce(s) }
+func (e enforcer) State() (PolicyState, <-chan struct{}) { return e.state() }

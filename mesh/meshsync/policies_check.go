@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"errors"
@@ -41,15 +41,15 @@ func CheckWorkloads(workloads []*chanceryv1.PolicyWorkload) error {
 				w.GetKey(), n, maxKey)
 		}
 		keys[w.GetKey()] = true
-		if err := check(w); err != nil {
+		if err := checkWorkload(w); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// check validates the description of one workload and the agent's report on it.
-func check(w *chanceryv1.PolicyWorkload) error {
+// checkWorkload validates the description of one workload and the agent's report on it.
+func checkWorkload(w *chanceryv1.PolicyWorkload) error {
 	wrong := func(format string, args ...any) error {
 		return status.Errorf(codes.InvalidArgument, "workload %.80q: "+format, append([]any{w.GetKey()}, args...)...)
 	}
@@ -86,7 +86,7 @@ func check(w *chanceryv1.PolicyWorkload) error {
 	if err := checkVersions(w.GetNewer()); err != nil {
 		return wrong("%v", err)
 	}
-	if _, err := read(w); err != nil {
+	if _, err := parseWorkload(w); err != nil {
 		return wrong("%v", err)
 	}
 	return nil
@@ -98,8 +98,8 @@ func isName(s string) bool {
 	return s != "" && len(s) <= maxName && !strings.ContainsFunc(s, invalid)
 }
 
-// read converts a requested workload to the policy model.
-func read(w *chanceryv1.PolicyWorkload) (policy.Workload, error) {
+// parseWorkload converts a requested workload to the policy model.
+func parseWorkload(w *chanceryv1.PolicyWorkload) (policy.Workload, error) {
 	out := policy.Workload{
 		Namespace: w.GetNamespace(), ServiceAccount: w.GetServiceAccount(), Name: w.GetName(), Labels: w.GetLabels(),
 	}

@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"bytes"
@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -17,31 +16,30 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // sentTo describes the policy sets that are due on a stream, and whether the mesh's destinations are.
-func sentTo(t *testing.T, s *stream) string {
+func sentTo(t *testing.T, s hub.Subscription) string {
 	synctest.Wait()
 	var all []string
-	for _, sub := range s.subscribers {
-		data := sub.Parts().Materialize()
-		u := new(chanceryv1.SyncUpdate)
-		if err := proto.Unmarshal(data, u); err != nil {
+	data := s.Parts().Materialize()
+	u := new(chanceryv1.SyncUpdate)
+	if err := proto.Unmarshal(data, u); err != nil {
+		t.Fatal(err)
+	}
+	for _, encoded := range u.GetPolicies() {
+		set, err := policy.DecodeSet(encoded.GetSet())
+		if err != nil {
 			t.Fatal(err)
 		}
-		for _, encoded := range u.GetPolicies() {
-			set, err := policy.DecodeSet(encoded.GetSet())
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, a := range set.Authorizations {
-				text := fmt.Sprint(encoded.GetKey(), ": ", a.Action, " ", a.Ref.Name, " ", a.Broken)
-				all = append(all, strings.TrimSpace(text))
-			}
+		for _, a := range set.Authorizations {
+			text := fmt.Sprint(encoded.GetKey(), ": ", a.Action, " ", a.Ref.Name, " ", a.Broken)
+			all = append(all, strings.TrimSpace(text))
 		}
-		if bytes.Contains(data, []byte("bank/db")) {
-			all = append(all, "mesh")
-		}
+	}
+	if bytes.Contains(data, []byte("bank/db")) {
+		all = append(all, "mesh")
 	}
 	return strings.Join(all, "; ")
 }
@@ -54,14 +52,14 @@ func TestAMachineGetsOnlyWhatItsRegistrationsAndEntriesGrant(t *testing.T) {
 		source.Put("files", deny("foo", "for-api", "api", "x"))
 		source.Put("files", deny("bank", "secret", "", "x"))
 		source.Ready("files")
-		h := New(Config{
+		x := New(Config{
 			Mesh:     table,
 			Policies: PolicySource{Subscribe: func(w policy.Workload) PolicySubscription { return source.Subscribe(w) }},
 		})
-		defer h.Close()
+		defer x.Close()
 		var entry atomic.Pointer[MachineEntry]
 		var edited notify.Signal
-		h.SetMachineEntries(func(_, _, _ string) (*MachineEntry, <-chan struct{}) {
+		x.Policies.SetMachineEntries(func(_, _, _ string) (*MachineEntry, <-chan struct{}) {
 			changed := edited.Next()
 			return entry.Load(), changed
 		})
@@ -71,18 +69,13 @@ func TestAMachineGetsOnlyWhatItsRegistrationsAndEntriesGrant(t *testing.T) {
 			m.changed.Notify()
 		}
 		register("spiffe://td/ns/foo/sa/sa")
-		s := &stream{machine: m, origin: evidence.Origin{Machine: "vm1"}, timer: time.NewTimer(time.Hour)}
-		if err := h.join(s); err != nil {
-			t.Fatal(err)
-		}
-		defer h.leave(s)
+		s := x.Open(hub.Peer{Machine: m, Origin: evidence.Origin{Machine: "vm1"}, Wake: func() {}})
+		defer s.Close()
 		asked := []*chanceryv1.PolicyWorkload{
 			workload("own", "api", ""), workload("again", "api", ""),
 			{Key: "other", Namespace: "bank", ServiceAccount: "sa", PodUid: mesh.MachinePodUID},
 		}
-		for _, sub := range s.subscribers {
-			sub.subscribe(&chanceryv1.SyncRequest{Mesh: true, Workloads: asked})
-		}
+		s.Subscribe(&chanceryv1.SyncRequest{Mesh: true, Workloads: asked})
 		labeled := func(app string) *MachineEntry { return &MachineEntry{Labels: map[string]string{"app": app}} }
 		for i, step := range []struct {
 			entry    *MachineEntry
@@ -108,7 +101,7 @@ func TestAMachineGetsOnlyWhatItsRegistrationsAndEntriesGrant(t *testing.T) {
 // On this stream, no node has listed pods.
 func TestAMachinesSubscriptionIsNotTakenForASidecars(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestRegistry(t)
 		w.attacher.Ready("files")
 		a := w.open("a")
 		asked := workload("1", "web", "")

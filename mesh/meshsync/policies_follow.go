@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import "github.com/chancery-project/chancery/policy"
 

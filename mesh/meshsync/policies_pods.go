@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"encoding/json"

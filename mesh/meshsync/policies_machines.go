@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -26,24 +27,22 @@ type MachineEntry struct {
 type MachineEntries func(machine, namespace, account string) (*MachineEntry, <-chan struct{})
 
 // SetMachineEntries lets machines join the mesh. Without a source they get neither policies nor destinations.
-func (h *Hub) SetMachineEntries(source MachineEntries) {
-	h.policies.mu.Lock()
-	defer h.policies.mu.Unlock()
-	h.policies.machineEntries = source
+func (d *PolicyRegistry) SetMachineEntries(source MachineEntries) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.machineEntries = source
 }
 
 // machinePolicies is the part of a PolicyStream that only a machine has.
 type machinePolicies struct {
-	Machine
+	hub.Machine
 	name    string
 	members atomic.Int32           // how many subscriptions have both a registration and a WorkloadEntry
 	cluster atomic.Pointer[string] // the cluster of the first such entry; it selects the mesh table
 }
 
-// inMesh reports whether the stream is that of a machine which may read the mesh's destinations. s may be nil.
-func (s *PolicyStream) inMesh() bool {
-	return s != nil && s.machine != nil && s.machine.members.Load() > 0
-}
+// inMesh reports whether the stream is that of a machine which may read the mesh's destinations.
+func (s *PolicyStream) inMesh() bool { return s.machine != nil && s.machine.members.Load() > 0 }
 
 // registers reports whether a list gives its machine the identity of a service account.
 func registers(list *chanceryv1.MachineRegistrations, namespace, account string) bool {
@@ -134,7 +133,7 @@ func (m *machineSubscription) OnChange(announce func()) { go m.run(announce) }
 // run watches the machine's registrations, the WorkloadEntry and the policies until Close, and calls announce whenever
 // they result in another set.
 func (m *machineSubscription) run(announce func()) {
-	defer m.use(nil)
+	defer m.switchTo(nil)
 	namespace := m.workload.Namespace
 	account := m.workload.ServiceAccount
 	list, relisted := m.machine.Registrations()
@@ -145,7 +144,7 @@ func (m *machineSubscription) run(announce func()) {
 			entry = &MachineEntry{Problem: fmt.Sprintf("machine %s has no registration for /ns/%s/sa/%s",
 				m.machine.name, namespace, account)}
 		}
-		m.use(entry)
+		m.switchTo(entry)
 		set, _, changed := m.Set()
 		if set != last {
 			last = set
@@ -163,8 +162,8 @@ func (m *machineSubscription) run(announce func()) {
 	}
 }
 
-// use switches to the policies of an entry, or to none.
-func (m *machineSubscription) use(e *MachineEntry) {
+// switchTo switches to the policies of an entry, or to none.
+func (m *machineSubscription) switchTo(e *MachineEntry) {
 	old := m.state.Load()
 	next := &machineState{entry: e}
 	switch w := m.workload; {

@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"fmt"
@@ -22,15 +22,15 @@ import (
 )
 
 // world is a policy registry backed by a real policy source.
-type world struct {
+type testRegistry struct {
 	t        *testing.T
 	attacher *attach.Attacher
 	registry *PolicyRegistry
 	log      strings.Builder
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, attacher: attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")}
+func newTestRegistry(t *testing.T) *testRegistry {
+	w := &testRegistry{t: t, attacher: attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")}
 	w.registry = NewPolicyRegistry(PolicySource{Subscribe: func(x policy.Workload) PolicySubscription { return w.attacher.Share(x) }}, slog.New(slog.NewTextHandler(&w.log, nil)))
 	return w
 }
@@ -59,7 +59,7 @@ type agent struct {
 	news int
 }
 
-func (w *world) open(quotaKey string) *agent {
+func (w *testRegistry) open(quotaKey string) *agent {
 	a := &agent{t: w.t}
 	a.PolicyStream = w.registry.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", quotaKey, func() { a.news++ }) // with the registry's lock
 	return a
@@ -96,18 +96,11 @@ func (a *agent) update() *chanceryv1.SyncUpdate {
 	return u
 }
 
-func eq[T comparable](t *testing.T, what string, got, want T) {
-	t.Helper()
-	if got != want {
-		t.Errorf("%s: got %v, want %v", what, got, want)
-	}
-}
-
 // TestD26SilenceUntilAllIsRead checks that agents receive their workloads' policies only after all sources have synced,
 // and then only the changes that affect those workloads.
 func TestD26SilenceUntilAllIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestRegistry(t)
 		a := w.open("a")
 		b := w.open("b")
 		none := w.open("none")
@@ -149,7 +142,7 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 // An agent receives policies only for workloads with its own identity.
 func TestOwnWorkloadsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestRegistry(t)
 		w.attacher.Ready("files")
 		a := w.open("a")
 		defer a.Close()
@@ -180,7 +173,7 @@ func TestOwnWorkloadsAlone(t *testing.T) {
 // Reports returns the workload status that agents report, ignoring acknowledgments of generations that were never sent.
 func TestReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestRegistry(t)
 		w.attacher.Put("files", deny("foo", "p", "web", "bad"))
 		w.attacher.Ready("files")
 		a := w.open("a")
@@ -205,18 +198,18 @@ func TestReports(t *testing.T) {
 		if len(all) != 1 || all[0].Set.Generation != set.Generation || all[0].Acknowledged != set.Generation || len(all[0].Rejections) != 1 || all[0].Rejections[0].GetWhy() != "no" {
 			t.Errorf("then it is %+v", all)
 		}
-		eq(t, "problems after a rejection", len(w.registry.problemReports()), 1)
+		eq(t, "problems after a rejection", len(w.registry.Problems()), 1)
 		say = proto.CloneOf(say)
 		say.Rejections = nil
 		a.Subscribe([]*chanceryv1.PolicyWorkload{say})
 		if all := w.registry.Reports(); len(all[0].Rejections) != 0 {
 			t.Errorf("what is taken is still rejected: %+v", all)
 		}
-		eq(t, "problems after an acknowledgment", len(w.registry.problemReports()), 0)
+		eq(t, "problems after an acknowledgment", len(w.registry.Problems()), 0)
 		say.Rejections = all[0].Rejections
 		a.Subscribe([]*chanceryv1.PolicyWorkload{say})
 		a.Subscribe(nil)
-		eq(t, "problems without subscriptions", len(w.registry.problemReports()), 0)
+		eq(t, "problems without subscriptions", len(w.registry.Problems()), 0)
 		// A server without policies sends nothing and tracks no workloads.
 		mute := NewPolicyRegistry(PolicySource{}, nil).Open("a", "", "a", func() { t.Error("there is news") })
 		mute.Subscribe([]*chanceryv1.PolicyWorkload{say})
@@ -229,7 +222,7 @@ func TestReports(t *testing.T) {
 // encodings are freed.
 func TestReplicasShareBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestRegistry(t)
 		for i := range 100 {
 			w.attacher.Put("files", deny("foo", fmt.Sprintf("p%03d", i), "web", "bad"))
 		}
@@ -279,7 +272,7 @@ func TestReplicasShareBytes(t *testing.T) {
 // An oversized policy set is reported instead of sent. Sets that do not fit in one message go into the next.
 func TestPoliciesBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestRegistry(t)
 		big := func(app string, values int) policy.Object {
 			o := deny("foo", app, app, "bad")
 			v := &o.Authorization.Rules[0].From[0][0].Values
@@ -313,7 +306,7 @@ func TestPoliciesBounds(t *testing.T) {
 			t.Errorf("all came in %d messages", messages)
 		}
 		failure := 0
-		eq(t, "problems", len(w.registry.problemReports()), 1)
+		eq(t, "problems", len(w.registry.Problems()), 1)
 		for _, r := range w.registry.Reports() {
 			if r.Failure != "" {
 				failure++
@@ -412,7 +405,14 @@ func TestCheck(t *testing.T) {
 	if err := CheckWorkloads(make([]*chanceryv1.PolicyWorkload, maxWorkloads+1)); err == nil {
 		t.Error("too many workloads are taken")
 	}
-	if got, err := read(good()); err != nil || got.Gateway.Services[0].Name != "web" || !maps.Equal(got.Labels, good().Labels) {
+	if got, err := parseWorkload(good()); err != nil || got.Gateway.Services[0].Name != "web" || !maps.Equal(got.Labels, good().Labels) {
 		t.Errorf("read is %+v, %v", got, err)
+	}
+}
+
+func eq[T comparable](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: got %v, want %v", what, got, want)
 	}
 }

@@ -1,9 +1,10 @@
-package hub
+package meshsync
 
 import (
 	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -11,11 +12,12 @@ import (
 // set that names one and keep their previous set. So the server does for them what later agents do themselves: it
 // replaces such a set by a denial, and reports that. Delete this file with the support for 0.9.0.
 
-// noteProtocol records whether the agent sends a protocol number, which is in each of its requests.
+// noteProtocol records whether the agent speaks the protocol of 0.9.0, which each of its requests shows.
 func (s *PolicyStream) noteProtocol(m *chanceryv1.SyncRequest) {
+	agent := syncwire.Peer{Protocol: m.GetProtocol(), Release: m.GetRelease()}
 	s.registry.mu.Lock()
 	defer s.registry.mu.Unlock()
-	s.unnumbered = m.GetProtocol() == 0
+	s.unnumbered = agent.Speaks() <= syncwire.Unnumbered
 }
 
 // enforceable returns a set as the stream's agent must get it. The caller holds the registry's lock.

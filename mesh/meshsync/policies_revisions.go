@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"fmt"
@@ -101,16 +101,16 @@ func versionsSize(all []*chanceryv1.PolicyReading) int {
 // current returns the sets of items and the resource versions of the same moment, so that the two are consistent. The
 // caller holds mu.
 func (d *PolicyRegistry) current(items []*policyItem) (sets []*policy.Set, read []ResourceVersion) {
-	look := func() {
+	readSets := func() {
 		for _, it := range items {
 			it.changed.Store(false)
 			sets = append(sets, it.current())
 		}
 	}
 	if d.source.At == nil || len(items) == 0 {
-		look()
+		readSets()
 	} else {
-		read = d.source.At(look)
+		read = d.source.At(readSets)
 	}
 	return sets, read
 }

@@ -1,4 +1,4 @@
-package hub
+package meshsync
 
 import (
 	"context"
@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -67,8 +68,8 @@ func (a *scripted) RecvMsg(m any) error {
 }
 
 func (a *scripted) SendMsg(m any) error {
-	u := new(chanceryv1.SyncUpdate)
-	if err := proto.Unmarshal(m.(*encoded).parts.Materialize(), u); err != nil {
+	u, err := decode(m)
+	if err != nil {
 		return err
 	}
 	a.mu.Lock()
@@ -105,30 +106,30 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			mesh := new(notify.Table[[]byte])
 			var version atomic.Uint64
 			text := func() string { return strings.Repeat("a", int(version.Load())) }
-			h := New(Config{
-				Naming: func(_, _ string) ([]string, trust.NamingStanding) {
-					return []string{"spiffe://td/" + text()}, trust.NamingKnown
-				},
+			x := New(Config{
 				Mesh:     mesh,
 				Policies: PolicySource{Subscribe: func(w policy.Workload) PolicySubscription { return source.Subscribe(w) }},
 			})
-			h.SetMachineEntries(func(_, _, _ string) (*MachineEntry, <-chan struct{}) { return new(MachineEntry), nil })
+			h := newHub(t, hub.Config{Naming: func(_, _ string) ([]string, trust.NamingStanding) {
+				return []string{"spiffe://td/" + text()}, trust.NamingKnown
+			}}, x)
+			x.Policies.SetMachineEntries(func(_, _, _ string) (*MachineEntry, <-chan struct{}) { return new(MachineEntry), nil })
 			source.Ready("files")
 			change := func() {
 				v := version.Add(1)
-				publish(t, h, crl(text()))
+				publish(t, h, text())
 				h.NamingChanged()
 				mesh.Apply(map[string][]byte{"bank/db": []byte(text())}, nil)
 				source.Put("files", deny("foo", "p", "", text()))
 				source.Put("files", deny("bank", "p", "", text()))
-				if err := h.PublishJWT(JWTUpdate{Bundles: new(chanceryv1.SignedJWTBundles), Version: v, Since: v}); err != nil {
+				if err := h.PublishJWT(hub.JWTUpdate{Bundles: new(chanceryv1.SignedJWTBundles), Version: v, Since: v}); err != nil {
 					t.Fatal(err)
 				}
 			}
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			a := &scripted{ctx: ctx, requests: make(chan *chanceryv1.SyncRequest), got: map[string]bool{}}
-			caller := Caller{ID: "spiffe://td/ns/foo/sa/sa", Access: a, Node: a}
+			caller := hub.Caller{ID: "spiffe://td/ns/foo/sa/sa", Access: a, Node: a}
 			request := &chanceryv1.SyncRequest{
 				Release: "devel", Services: []string{"bank/db"}, Mesh: true, Node: true,
 				Workloads: []*chanceryv1.PolicyWorkload{workload("own", "web", ""), {Key: "pod", Namespace: "x", PodUid: "u"}},
@@ -149,15 +150,15 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			a.requests <- request
 			eq(t, "revoked from the start", a.received(), kept)
 			a.revoked.Store(false)
-			time.Sleep(podsRecheck + time.Millisecond)
-			a.requests <- request // an agent asks for the policies of pods once they are listed
+			time.Sleep(2*time.Second + time.Millisecond) // until the hub reads the pods again
+			a.requests <- request                        // an agent asks for the policies of pods once they are listed
 			eq(t, "restored", a.received(), restored)
 			a.revoked.Store(true)
 			change()
 			eq(t, "revoked while connected", a.received(), kept)
 
 			a.closed.Store(true)
-			publish(t, h, crl("with the agent's own SVID"))
+			publish(t, h, "with the agent's own SVID")
 			eq(t, "before the stream closes", a.received(), "crls")
 			if len(ended) == 0 || !errors.Is(<-ended, errAccessLost) {
 				t.Error("the stream did not end within 5 s")

@@ -1,4 +1,4 @@
-package client
+package meshclient
 
 import (
 	"cmp"
@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sync/client"
 )
 
 const (
@@ -66,7 +67,7 @@ type PolicyConfig struct {
 // unknown feature, it enforces a denial and reports that. It is safe for concurrent use.
 type PolicyTable struct {
 	config PolicyConfig
-	file   tableFile
+	file   client.TableFile
 
 	mu                sync.Mutex // guards all below
 	workload          policy.Workload
@@ -102,7 +103,7 @@ func OpenPolicies(c PolicyConfig) *PolicyTable {
 	t := &PolicyTable{config: c, wake: make(chan struct{}, 1), grace: gracePeriod{changed: make(chan struct{}, 1)}}
 	t.workload = c.Workload
 	t.key = keyOf(c.Workload)
-	t.file.CacheFile = CacheFile{
+	t.file.CacheFile = client.CacheFile{
 		Path: c.File, Logger: c.Logger,
 		ReadFailed: "cannot load the cached policies; all requests are denied until a server sends policies",
 		Lost:       "cannot save the policies; a restart would load the previous ones",
@@ -300,7 +301,7 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	}
 	known := t.known.with(sent, acceptedOlder != nil)
 	if differs || !maps.Equal(known, t.known) {
-		t.file.dirty.Store(true)
+		t.file.MarkDirty()
 		notify.Wake(t.wake)
 	}
 	t.set = set
@@ -383,7 +384,7 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 
 // save writes unsaved changes, and schedules a retry if that fails.
 func (t *PolicyTable) save() {
-	if !t.file.flush(t.snapshot) {
+	if !t.file.Flush(t.snapshot) {
 		notify.Wake(t.wake)
 	}
 }

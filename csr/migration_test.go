@@ -52,7 +52,7 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 		t.Fatal("it does not drive")
 	}
 	m.world = newWorld(t, withPods, func(w *world, c *csr.Config) {
-		c.Authority = m.authority
+		c.Authority = m.authority.Signing
 		c.Aliases = []trust.Domain{must(trust.ParseDomain("legacy.example"))}
 		c.Agents = hub.New(hub.Config{Ledger: m.ledger})
 		distributor(c).OnRevoked = func() *revocation.Set { return m.revoked }

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
@@ -73,7 +73,7 @@ func TestPodsBeyondTheLimitDoNotCostTheOthersTheirStream(t *testing.T) {
 	}
 	asksForNewest := func() bool {
 		all, _ := p.Subscriptions()
-		if err := hub.CheckWorkloads(all); err != nil || len(all) != maxNodePods {
+		if err := meshsync.CheckWorkloads(all); err != nil || len(all) != maxNodePods {
 			t.Fatalf("%d subscriptions: %v", len(all), err)
 		}
 		return slices.ContainsFunc(all, func(w *chanceryv1.PolicyWorkload) bool { return w.GetPodUid() == "0000" })

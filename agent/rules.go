@@ -15,22 +15,22 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/mesh/ecds"
 	"github.com/chancery-project/chancery/mesh/extauthz"
+	"github.com/chancery-project/chancery/mesh/meshsync/meshclient"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/sync/client"
 )
 
 // Rules connects one workload's policies, as received from servers, to the proxies that enforce them.
 type Rules struct {
-	Table    *client.PolicyTable
+	Table    *meshclient.PolicyTable
 	enforced *ecds.Workload
 }
 
 // NewRules returns the Rules of a workload. Policies cached in file take effect immediately.
 func NewRules(file string, w policy.Workload, logger *slog.Logger) *Rules {
 	r := &Rules{enforced: ecds.NewWorkload(logger)}
-	r.Table = client.OpenPolicies(client.PolicyConfig{
+	r.Table = meshclient.OpenPolicies(meshclient.PolicyConfig{
 		File: file, Workload: w, Enforcer: r, Logger: logger,
 	})
 	return r
@@ -40,9 +40,9 @@ func NewRules(file string, w policy.Workload, logger *slog.Logger) *Rules {
 func (r *Rules) Enforce(s *policy.Set) (uint64, error) { return r.enforced.Enforce(s) }
 
 // State reports which policies the proxies have acknowledged or rejected.
-func (r *Rules) State() (client.PolicyState, <-chan struct{}) {
+func (r *Rules) State() (meshclient.PolicyState, <-chan struct{}) {
 	is, changed := r.enforced.State()
-	s := client.PolicyState{Taken: is.Taken, Consumers: is.Consumers}
+	s := meshclient.PolicyState{Taken: is.Taken, Consumers: is.Consumers}
 	for _, x := range is.Rejections {
 		s.Rejections = append(s.Rejections, &chanceryv1.PolicyRejection{
 			Resource: x.Resource, Consumer: x.Consumer, Why: x.Why,
@@ -145,7 +145,7 @@ func (r *Rules) String() string {
 
 // RuleCollectors returns collectors for the policy state of the workloads that all returns.
 func RuleCollectors(all func() []*Rules) []prometheus.Collector {
-	gauge := func(name, help string, read func(client.PolicyStatus) int) prometheus.Collector {
+	gauge := func(name, help string, read func(meshclient.PolicyStatus) int) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chancery_agent_policy_" + name, Help: help},
 			func() float64 {
 				n := collect.Sum(all(), func(r *Rules) int { return read(r.Table.Status()) })
@@ -160,19 +160,19 @@ func RuleCollectors(all func() []*Rules) []prometheus.Collector {
 	}
 	return []prometheus.Collector{
 		gauge("unknown", "Workloads for which no policies have been received; all their traffic is denied.",
-			func(s client.PolicyStatus) int { return is(s.Set == nil) }),
+			func(s meshclient.PolicyStatus) int { return is(s.Set == nil) }),
 		gauge("unconfirmed", "Workloads that use cached policies that the connected server has not confirmed.",
-			func(s client.PolicyStatus) int { return is(s.Set != nil && !s.FromCurrentServer) }),
+			func(s meshclient.PolicyStatus) int { return is(s.Set != nil && !s.FromCurrentServer) }),
 		gauge("refused",
 			"Workloads whose latest policy update the agent rejected; the previous policies remain in effect.",
-			func(s client.PolicyStatus) int { return is(s.Refused != nil) }),
+			func(s meshclient.PolicyStatus) int { return is(s.Refused != nil) }),
 		gauge("older",
 			"Workloads whose latest policy update the agent rejected because it is older than one from another "+
-				"server.", func(s client.PolicyStatus) int { return is(s.Older) }),
+				"server.", func(s meshclient.PolicyStatus) int { return is(s.Older) }),
 		gauge("consumers", "Processes that subscribe to policy filters over ECDS.",
-			func(s client.PolicyStatus) int { return s.State.Consumers }),
+			func(s meshclient.PolicyStatus) int { return s.State.Consumers }),
 		gauge("rejections",
 			"Filters of the current policies that a proxy has rejected, counting at most 5 per workload.",
-			func(s client.PolicyStatus) int { return len(s.State.Rejections) }),
+			func(s meshclient.PolicyStatus) int { return len(s.State.Rejections) }),
 	}
 }

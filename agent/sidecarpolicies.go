@@ -8,10 +8,10 @@ import (
 	"os"
 
 	"github.com/chancery-project/chancery/internal/task"
+	"github.com/chancery-project/chancery/mesh/meshsync/meshclient"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/sync/client"
 )
 
 // sidecarPolicies serves the policies of a sidecar's workload.
@@ -109,7 +109,7 @@ func (p *sidecarPolicies) rulesOf(peer socket.Peer) (*Rules, error) {
 }
 
 // client returns the policy subscription for Sync, or nil if no policies are served.
-func (p *sidecarPolicies) client() client.Policies {
+func (p *sidecarPolicies) client() meshclient.Policies {
 	if p.rules == nil {
 		return nil
 	}

@@ -23,9 +23,9 @@ import (
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/mesh/destinationrule"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // Limits of DescribeCall. A policy set can have 3 MiB.
@@ -41,7 +41,7 @@ type Traffic struct {
 	adminv1.UnimplementedTrafficServer
 	Controller *Controller
 	// Subscribe subscribes to a workload's policies as its agent would. It is nil if policies are not configured.
-	Subscribe func(policy.Workload) hub.PolicySubscription
+	Subscribe func(policy.Workload) meshsync.PolicySubscription
 	// Notices returns the policies that a pod's proxy does not enforce as written. Optional.
 	Notices func(cluster, namespace, pod string) []enforcement.Notice
 }

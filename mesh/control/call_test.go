@@ -9,8 +9,8 @@ import (
 
 	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/mesh/callpath"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 const callers = `
@@ -127,7 +127,7 @@ func (m *fileMesh) diagnoseCall(from, to string) why.CallReport {
 	if err != nil {
 		m.Fatal(err)
 	}
-	follow := func(w policy.Workload) hub.PolicySubscription { return m.policies.Subscribe(w) }
+	follow := func(w policy.Workload) meshsync.PolicySubscription { return m.policies.Subscribe(w) }
 	resp, err := Traffic{Controller: m.Controller, Subscribe: follow}.DescribeCall(m.Context(), q)
 	if err != nil {
 		return why.CallReport{Summary: err.Error()}

@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/mesh/global"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -176,7 +176,7 @@ func TestCallsToOtherClustersAreExplained(t *testing.T) {
 			west.Update(global.Exports{"shop/cart": exportAt("other", "10.2.0.1:8080")}, true)
 			m.write(x.objects)
 			ends := &adminv1.DescribeCallRequest{PodNamespace: "shop", Pod: x.from, ServiceNamespace: "shop", Service: "cart"}
-			traffic := Traffic{Controller: m.Controller, Subscribe: func(w policy.Workload) hub.PolicySubscription {
+			traffic := Traffic{Controller: m.Controller, Subscribe: func(w policy.Workload) meshsync.PolicySubscription {
 				return m.policies.Subscribe(w)
 			}}
 			var facts callpath.Facts

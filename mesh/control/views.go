@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/mesh"
-	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 )
 
 // This file derives the destinations of each of several clusters from its own objects. No other cluster can then change
@@ -82,7 +82,7 @@ func (c *Controller) ClusterResources() func(cluster string, machine bool) *noti
 // entryInAnyView looks up a machine's WorkloadEntry, as hub.MachineEntries does. The top-level index answers once all
 // clusters have synced. If some have not by waitUntil, an entry in any synced cluster is used. A missing entry then
 // yields nil, for unknown, because it may be in another cluster.
-func (c *Controller) entryInAnyView(machine, namespace, account string) (*hub.MachineEntry, <-chan struct{}) {
+func (c *Controller) entryInAnyView(machine, namespace, account string) (*meshsync.MachineEntry, <-chan struct{}) {
 	entry, changed := c.entries.ofMachine(machine, namespace, account)
 	if entry != nil || time.Now().Before(c.waitUntil) {
 		return entry, changed

@@ -12,10 +12,10 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // ZtunnelConfig is the group `mesh.ztunnel`.
@@ -48,7 +48,7 @@ func (z *ZtunnelConfig) validate() error {
 // ZtunnelEnv holds the parts of a server that ztunnels are served from.
 type ZtunnelEnv struct {
 	Service  *csr.Service
-	Policies hub.PolicySource
+	Policies meshsync.PolicySource
 	// Linkerd is set if policies depend on the details of each pod.
 	Linkerd bool
 }

@@ -10,9 +10,9 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // This file reports where the objects of several clusters meet.
@@ -116,13 +116,13 @@ func contentOf(ref policy.Ref, data []byte) string {
 
 // rollouts returns a function that gives the Rollout of each object of a source. It counts only the agents of the
 // clusters that own the source, and caches its results.
-func (d *Controller) rollouts(reports []hub.PolicyReport) func(source string) map[policy.Ref]*Rollout {
+func (d *Controller) rollouts(reports []meshsync.PolicyReport) func(source string) map[policy.Ref]*Rollout {
 	required := d.intake.required()
 	bySource := map[string]map[policy.Ref]*Rollout{}
 	return func(source string) map[policy.Ref]*Rollout {
 		source = intakeSource(source)
 		if bySource[source] == nil {
-			bySource[source] = rolloutOf(slices.DeleteFunc(slices.Clone(reports), func(r hub.PolicyReport) bool {
+			bySource[source] = rolloutOf(slices.DeleteFunc(slices.Clone(reports), func(r meshsync.PolicyReport) bool {
 				return !d.views.Owns(r.Workload.Cluster, source)
 			}), required)
 		}

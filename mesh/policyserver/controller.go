@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/kube/webhook"
 	"github.com/chancery-project/chancery/mesh/linkerd/pods"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -32,7 +33,6 @@ import (
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/percluster"
 	"github.com/chancery-project/chancery/rotate/planner"
-	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -91,9 +91,9 @@ type Controller struct {
 	fileObjects map[string][]watch.Read // by path; owned by followFiles
 	readers     []*reader
 	revisions   ResourceVersions
-	reports     func() []hub.PolicyReport
-	problems    func() []hub.PolicyReport // only the reports of a problem
-	hook        *webhook.Server           // may be nil
+	reports     func() []meshsync.PolicyReport
+	problems    func() []meshsync.PolicyReport // only the reports of a problem
+	hook        *webhook.Server                // may be nil
 	mesh        meshes
 	duplicates  atomic.Pointer[[]string] // objects that files define twice
 	stored      string                   // the last contents written to the JWKS cache file
@@ -123,7 +123,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	}
 	d := &Controller{
 		env: env, settings: p, fileObjects: map[string][]watch.Read{},
-		reports: func() []hub.PolicyReport { return nil }, problems: func() []hub.PolicyReport { return nil },
+		reports: func() []meshsync.PolicyReport { return nil }, problems: func() []meshsync.PolicyReport { return nil },
 	}
 	if err := d.openMesh(); err != nil {
 		return nil, err
@@ -175,11 +175,11 @@ func (d *Controller) istioOptions() istio.Options {
 }
 
 // Subscribe returns the source from which agents get a workload's policies. It is zero if policies are not configured.
-func (d *Controller) Subscribe() hub.PolicySource {
+func (d *Controller) Subscribe() meshsync.PolicySource {
 	if d == nil {
-		return hub.PolicySource{}
+		return meshsync.PolicySource{}
 	}
-	return hub.PolicySource{Subscribe: d.checkingWaypoints(d.follow), At: d.revisions.At}
+	return meshsync.PolicySource{Subscribe: d.checkingWaypoints(d.follow), At: d.revisions.At}
 }
 
 // Views returns the policies of each cluster, or nil if policies are not configured.
@@ -192,7 +192,7 @@ func (d *Controller) Views() *percluster.Views {
 
 // SetReports sets the sources of the agents' policy reports: of all, and a cheaper one for health checks, which need
 // only the reports of a problem. Call it before Run.
-func (d *Controller) SetReports(all, problems func() []hub.PolicyReport) {
+func (d *Controller) SetReports(all, problems func() []meshsync.PolicyReport) {
 	if d != nil {
 		d.reports = all
 		d.problems = problems

@@ -21,9 +21,9 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
-	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -45,7 +45,7 @@ type world struct {
 	dir string
 	doc atomic.Pointer[document.Document]
 	reg *prometheus.Registry
-	sub hub.PolicySubscription
+	sub meshsync.PolicySubscription
 }
 
 func (w *world) write(name, text string) {
@@ -351,8 +351,8 @@ func TestReached(t *testing.T) {
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
 	pod := set.Workload
 	pod.Name = "web-1" // a report has the name, which a shared set lacks
-	w.reportedBy(func() []hub.PolicyReport {
-		return []hub.PolicyReport{
+	w.reportedBy(func() []meshsync.PolicyReport {
+		return []meshsync.PolicyReport{
 			{Agent: "a", Set: set, Acknowledged: set.Generation, Consumers: 1},
 			{Agent: "b", Workload: pod, Set: set, Rejections: []*chanceryv1.PolicyRejection{{Resource: "chancery.http.deny", Why: "no such filter"}}},
 			{Agent: "c"},
@@ -573,7 +573,7 @@ func TestHalfWrittenMesh(t *testing.T) {
 }
 
 // reportedBy sets one source for all reports and for those of problems.
-func (w *world) reportedBy(reports func() []hub.PolicyReport) { w.SetReports(reports, reports) }
+func (w *world) reportedBy(reports func() []meshsync.PolicyReport) { w.SetReports(reports, reports) }
 
 // fakeAuthority is a leader whose document has to be polled.
 type fakeAuthority struct {

@@ -13,9 +13,9 @@ import (
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/mesh/linkerd/pods"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // This file finds the enforcer of each policy on each workload that it selects. The enforcer is the kind of proxy that
@@ -126,7 +126,7 @@ func (d *Controller) survey() *survey {
 	if n, _ := d.intake.Counted(); n == 0 && d.env.Linkerd == nil && !d.hasIgnored() {
 		return s
 	}
-	unwatched := map[podName]hub.PolicyReport{}
+	unwatched := map[podName]meshsync.PolicyReport{}
 	for _, r := range d.reports() {
 		if r.Consumers > 0 && r.Set != nil {
 			name := podName{r.Workload.Cluster, r.Workload.Namespace, r.Workload.Name}

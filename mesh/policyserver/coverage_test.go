@@ -15,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // marks has the label and annotation, as KEY=VALUE, by which each kind of pod is known.
@@ -169,8 +169,8 @@ func TestOnlyAnEnvoyThatHasThePolicyCountsAsAnEnforcer(t *testing.T) {
 		{"excluding", 1, set.Generation,
 			"; enforced for 1 pod with an injected Envoy (shop/excluding): except on its excluded ports"},
 	} {
-		w.reportedBy(func() []hub.PolicyReport {
-			return []hub.PolicyReport{{
+		w.reportedBy(func() []meshsync.PolicyReport {
+			return []meshsync.PolicyReport{{
 				Workload: policy.Workload{Cluster: "c", Namespace: "shop", Name: x.pod}, Set: set,
 				Consumers: x.consumers, Acknowledged: x.acknowledged,
 			}}

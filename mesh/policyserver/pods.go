@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/mesh/linkerd/inbound"
 	"github.com/chancery-project/chancery/mesh/linkerd/pods"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // linkerdClusters returns the clusters whose pods and Namespaces Linkerd's policies depend on: those with policies, and
@@ -64,7 +64,7 @@ func (d *Controller) checkPod(w *policy.Workload) {
 }
 
 // follow subscribes to the policies of an agent's workload.
-func (d *Controller) follow(w policy.Workload) hub.PolicySubscription {
+func (d *Controller) follow(w policy.Workload) meshsync.PolicySubscription {
 	if d.pods == nil {
 		return d.views.Share(w)
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // maxRejections limits the rejections reported for one object.
@@ -22,7 +22,7 @@ type Rollout struct {
 }
 
 // rolloutOf aggregates the agents' reports by object. It counts the objects that a policy requires along with it.
-func rolloutOf(reports []hub.PolicyReport, required map[policy.Ref][]policy.Ref) map[policy.Ref]*Rollout {
+func rolloutOf(reports []meshsync.PolicyReport, required map[policy.Ref][]policy.Ref) map[policy.Ref]*Rollout {
 	all := map[policy.Ref]*Rollout{}
 	for _, r := range reports {
 		if r.Set == nil {
@@ -47,7 +47,7 @@ func rolloutOf(reports []hub.PolicyReport, required map[policy.Ref][]policy.Ref)
 
 // rejections returns the proxies' rejections. It returns none if the agent has refused the set as stale, which says
 // nothing about its objects.
-func rejections(r *hub.PolicyReport) []*chanceryv1.PolicyRejection {
+func rejections(r *meshsync.PolicyReport) []*chanceryv1.PolicyRejection {
 	if len(r.Newer) > 0 {
 		return nil
 	}
@@ -93,8 +93,8 @@ func refsOf(s *policy.Set, required map[policy.Ref][]policy.Ref) map[policy.Ref]
 }
 
 // Rejected counts the workloads whose proxies reject their policies, and describes the first few.
-func Rejected(reports []hub.PolicyReport) (n uint32, some []string) {
-	return summarize(reports, func(r *hub.PolicyReport) string {
+func Rejected(reports []meshsync.PolicyReport) (n uint32, some []string) {
+	return summarize(reports, func(r *meshsync.PolicyReport) string {
 		all := rejections(r)
 		if len(all) == 0 {
 			return ""
@@ -104,15 +104,15 @@ func Rejected(reports []hub.PolicyReport) (n uint32, some []string) {
 }
 
 // Older counts the workloads whose agents have newer policies than this server, and describes the first few.
-func Older(reports []hub.PolicyReport) (n uint32, some []string) {
-	return summarize(reports, func(r *hub.PolicyReport) string {
+func Older(reports []meshsync.PolicyReport) (n uint32, some []string) {
+	return summarize(reports, func(r *meshsync.PolicyReport) string {
 		if len(r.Newer) == 0 {
 			return ""
 		}
 		k := r.Newer[0]
 		text := fmt.Sprintf("it keeps another server's %s from cluster %s at revision %d",
 			k.GetKind(), k.GetCluster(), k.GetRevision())
-		switch read, ok := hub.FindVersion(r.Read, k); {
+		switch read, ok := meshsync.FindVersion(r.Read, k); {
 		case !ok: // this server has no revision of that kind
 		case read.Failing:
 			text += fmt.Sprintf(", and rejects this server's revision %d; this server cannot read them now",
@@ -125,7 +125,7 @@ func Older(reports []hub.PolicyReport) (n uint32, some []string) {
 }
 
 // summarize counts the workloads for which describe returns a message, and returns the first few messages.
-func summarize(reports []hub.PolicyReport, describe func(*hub.PolicyReport) string) (n uint32, some []string) {
+func summarize(reports []meshsync.PolicyReport, describe func(*meshsync.PolicyReport) string) (n uint32, some []string) {
 	messages := map[string]string{}
 	for i := range reports {
 		r := &reports[i]

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // TestOlderIsNoRejection checks that an agent that refuses stale policies is reported with the cluster, kind and both
@@ -17,10 +17,10 @@ func TestOlderIsNoRejection(t *testing.T) {
 	set := &policy.Set{Generation: 3, Authorizations: []*policy.Authorization{{Ref: ref}}}
 	word := []*chanceryv1.PolicyRejection{{Resource: "chancery.http.deny", Why: "no"}}
 	newer := []*chanceryv1.PolicyReading{{Cluster: "east", Kind: "AuthorizationPolicy", Revision: 300}}
-	read := func(failing bool) []hub.ResourceVersion {
-		return []hub.ResourceVersion{{Cluster: "east", Kind: "AuthorizationPolicy", Revision: 100, Failing: failing}}
+	read := func(failing bool) []meshsync.ResourceVersion {
+		return []meshsync.ResourceVersion{{Cluster: "east", Kind: "AuthorizationPolicy", Revision: 100, Failing: failing}}
 	}
-	all := []hub.PolicyReport{
+	all := []meshsync.PolicyReport{
 		{Agent: "x", Workload: policy.Workload{Namespace: "shop", Name: "c"}, Set: set, Acknowledged: 3, Consumers: 1, Rejections: word},
 		{Agent: "x", Workload: policy.Workload{Namespace: "shop", Name: "b"}, Set: set, Newer: newer, Read: read(true), Rejections: word},
 		{Agent: "x", Workload: policy.Workload{Namespace: "shop", Name: "a"}, Set: set, Newer: newer, Read: read(false), Rejections: word},
@@ -45,7 +45,7 @@ func TestRolloutOfPortPolicies(t *testing.T) {
 	ref := func(kind string) policy.Ref { return policy.Ref{Group: "policy.linkerd.io", Kind: kind, Name: "x"} }
 	route := &policy.Route{Ref: ref("HTTPRoute"), Grants: []*policy.Grant{{Ref: ref("AuthorizationPolicy")}}}
 	set := &policy.Set{Generation: 2, Ports: []policy.PortPolicy{{Ref: ref("Server"), Routes: []*policy.Route{route}}}}
-	reports := []hub.PolicyReport{{Set: set, Acknowledged: 2}, {Set: set}}
+	reports := []meshsync.PolicyReport{{Set: set, Acknowledged: 2}, {Set: set}}
 	all := rolloutOf(reports, map[policy.Ref][]policy.Ref{ref("AuthorizationPolicy"): {ref("NetworkAuthentication")}})
 	for _, kind := range []string{"Server", "HTTPRoute", "AuthorizationPolicy", "NetworkAuthentication"} {
 		if r := all[ref(kind)]; r == nil || r.Agents != 2 || r.Acknowledged != 1 {

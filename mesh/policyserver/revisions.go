@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 )
 
 // ResourceVersions tracks the last resourceVersion applied for each cluster and Ref.GroupKind, by which agents
@@ -27,12 +27,12 @@ type ResourceVersions struct {
 // lastVersions lets subscribers share one slice while it is unchanged.
 type lastVersions struct {
 	mu  sync.Mutex // guards all
-	all []hub.ResourceVersion
+	all []meshsync.ResourceVersion
 }
 
 // AddCluster adds a cluster. failing returns the kinds whose watch is failing.
 func (b *ResourceVersions) AddCluster(cluster string, failing func() []string) {
-	if len(b.names) == hub.MaxResourceVersions/hub.PolicyKinds {
+	if len(b.names) == meshsync.MaxResourceVersions/meshsync.PolicyKinds {
 		return // further clusters' policies apply, but agents do not compare their versions
 	}
 	b.failing = collect.Put(b.failing, cluster, failing)
@@ -59,23 +59,23 @@ func (b *ResourceVersions) record(cluster, kind, version string, listed bool) {
 }
 
 // At calls read while changes are blocked, and returns the sorted versions at that point. The result is read-only.
-func (b *ResourceVersions) At(read func()) []hub.ResourceVersion {
+func (b *ResourceVersions) At(read func()) []meshsync.ResourceVersion {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	read()
-	var all []hub.ResourceVersion
+	var all []meshsync.ResourceVersion
 	for _, name := range b.names {
 		if len(b.of[name]) == 0 {
 			continue
 		}
 		failing := b.failing[name]()
 		for kind, n := range b.of[name] {
-			all = append(all, hub.ResourceVersion{
+			all = append(all, meshsync.ResourceVersion{
 				Cluster: name, Kind: kind, Revision: n, Failing: slices.Contains(failing, kind),
 			})
 		}
 	}
-	slices.SortFunc(all, func(x, y hub.ResourceVersion) int {
+	slices.SortFunc(all, func(x, y meshsync.ResourceVersion) int {
 		return cmp.Or(cmp.Compare(x.Cluster, y.Cluster), cmp.Compare(x.Kind, y.Kind))
 	})
 	return b.last.shared(withinLimit(all))
@@ -83,8 +83,8 @@ func (b *ResourceVersions) At(read func()) []hub.ResourceVersion {
 
 // withinLimit drops the versions beyond the number that agents accept. It never drops those of Istio's kinds, which
 // always fit. Their names have no API group, and so no dot.
-func withinLimit(all []hub.ResourceVersion) []hub.ResourceVersion {
-	for i := len(all) - 1; len(all) > hub.MaxResourceVersions && i >= 0; i-- {
+func withinLimit(all []meshsync.ResourceVersion) []meshsync.ResourceVersion {
+	for i := len(all) - 1; len(all) > meshsync.MaxResourceVersions && i >= 0; i-- {
 		if strings.Contains(all[i].Kind, ".") {
 			all = slices.Delete(all, i, i+1)
 		}
@@ -93,7 +93,7 @@ func withinLimit(all []hub.ResourceVersion) []hub.ResourceVersion {
 }
 
 // shared returns the previous slice if it equals all, and otherwise remembers and returns all.
-func (l *lastVersions) shared(all []hub.ResourceVersion) []hub.ResourceVersion {
+func (l *lastVersions) shared(all []meshsync.ResourceVersion) []meshsync.ResourceVersion {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !slices.Equal(l.all, all) {

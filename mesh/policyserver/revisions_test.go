@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/test/wait"
 )
 
@@ -19,7 +19,7 @@ func TestRevisions(t *testing.T) {
 	failing := []string{"K"}
 	b.AddCluster("west", func() []string { return nil })
 	b.AddCluster("east", func() []string { return failing })
-	wants := func(want ...hub.ResourceVersion) {
+	wants := func(want ...meshsync.ResourceVersion) {
 		t.Helper()
 		looked := false
 		if got := b.At(func() { looked = true }); !slices.Equal(got, want) || !looked {
@@ -35,12 +35,12 @@ func TestRevisions(t *testing.T) {
 		t.Error("nothing is told")
 	}
 	west("L", "7", false, nothing)
-	wants(hub.ResourceVersion{Cluster: "east", Kind: "K", Revision: 100, Failing: true}, hub.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
+	wants(meshsync.ResourceVersion{Cluster: "east", Kind: "K", Revision: 100, Failing: true}, meshsync.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
 	failing = nil
 	east("K", "99", false, nothing)
 	east("K", "", false, nothing)
 	east("K", "x", false, nothing)
-	wants(hub.ResourceVersion{Cluster: "east", Kind: "K", Revision: 100}, hub.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
+	wants(meshsync.ResourceVersion{Cluster: "east", Kind: "K", Revision: 100}, meshsync.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
 	first := b.At(nothing)
 	second := b.At(nothing)
 	if &first[0] != &second[0] {
@@ -48,11 +48,11 @@ func TestRevisions(t *testing.T) {
 	}
 	east("K", "18446744073709551615", false, nothing)
 	east("K", "50", true, nothing) // the API server was restored from a backup
-	wants(hub.ResourceVersion{Cluster: "east", Kind: "K", Revision: 50}, hub.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
+	wants(meshsync.ResourceVersion{Cluster: "east", Kind: "K", Revision: 50}, meshsync.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
 	for _, none := range []string{"", "x", "-1", "0", "18446744073709551616"} {
 		east("K", "50", true, nothing)
 		east("K", none, true, nothing)
-		wants(hub.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
+		wants(meshsync.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
 	}
 }
 
@@ -89,15 +89,15 @@ func TestMostClusters(t *testing.T) {
 	for i := range 200 {
 		name := fmt.Sprint("c", i)
 		b.AddCluster(name, func() []string { return nil })
-		for k := range hub.PolicyKinds {
+		for k := range meshsync.PolicyKinds {
 			b.Advance(name, fmt.Sprint("k", k), "1", true, nothing)
 		}
 		b.Advance(name, "Server.policy.linkerd.io", "1", true, nothing)
 	}
-	if slices.ContainsFunc(b.At(nothing), func(r hub.ResourceVersion) bool { return r.Kind[0] != 'k' }) {
+	if slices.ContainsFunc(b.At(nothing), func(r meshsync.ResourceVersion) bool { return r.Kind[0] != 'k' }) {
 		t.Error("Linkerd's kinds displace Istio's")
 	}
-	if n := len(b.At(nothing)); n != hub.MaxResourceVersions {
+	if n := len(b.At(nothing)); n != meshsync.MaxResourceVersions {
 		t.Errorf("of %d kinds and clusters it is said how far they were read", n)
 	}
 }

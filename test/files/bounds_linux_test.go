@@ -33,6 +33,7 @@ import (
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/machine/regfile"
 	"github.com/chancery-project/chancery/mesh/cmd/policy"
+	"github.com/chancery-project/chancery/mesh/meshsync/meshclient"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -150,7 +151,7 @@ var readers = []reader{
 		return logged(func(l *slog.Logger) { client.OpenNaming(client.NamingConfig{File: file, Logger: l}) })
 	}, repeated(`{"format":1,"services":[`, "{},", 15*mib, "{}]}"), "a list has more"},
 	{"policy cache", "", func(file string) error {
-		return logged(func(l *slog.Logger) { client.OpenPolicies(client.PolicyConfig{File: file, Logger: l}) })
+		return logged(func(l *slog.Logger) { meshclient.OpenPolicies(meshclient.PolicyConfig{File: file, Logger: l}) })
 	}, repeated(`{"format":1,"readings":[`, "{},", 3*mib, "{}]}"), "a list has more"},
 	{"consumer table", "", func(file string) (err error) {
 		return errors.Join(logged(func(l *slog.Logger) {

@@ -17,7 +17,7 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 	}
 	connect := func(have uint64) *agent {
 		a := new(agent)
-		a.subscriber = h.jwt.open(&stream{timer: time.NewTimer(time.Hour)}, func() { a.woken = true })
+		a.Subscriber = h.jwt.open(&stream{timer: time.NewTimer(time.Hour)}, func() { a.woken = true })
 		a.Subscribe(&chanceryv1.SyncRequest{JwtVersion: have})
 		return a
 	}

@@ -14,16 +14,16 @@ import (
 // must stay in effect.
 
 // adoptedFiles returns the files of the adopted CA, which is the issuer or its parent. It is nil without one.
-func (s *Settings) adoptedFiles() *IssuerConfig {
-	if s.Issuer == nil && s.Parent != nil && s.Parent.Files != nil {
-		return &IssuerConfig{CACerts: s.Parent.Files.CACerts, TLS: s.Parent.Files.TLS}
+func (c *Config) adoptedFiles() *IssuerConfig {
+	if c.Issuer == nil && c.Parent != nil && c.Parent.Files != nil {
+		return &IssuerConfig{CACerts: c.Parent.Files.CACerts, TLS: c.Parent.Files.TLS}
 	}
-	return s.Issuer
+	return c.Issuer
 }
 
 // crlFile returns where the directory of an adopted CA may have the CRLs of its mesh, or "".
-func (s *Settings) crlFile() string {
-	p := s.adoptedFiles().plugged()
+func (c *Config) crlFile() string {
+	p := pluggedFiles(c.adoptedFiles())
 	if p == nil {
 		return ""
 	}
@@ -32,8 +32,8 @@ func (s *Settings) crlFile() string {
 
 // checkCRLFile returns an error if a new CA would not enforce the revocations in that file. It ignores faults of the
 // other files, which the adoption reports.
-func (s *Settings) checkCRLFile() error {
-	p := s.adoptedFiles().plugged()
+func (c *Config) checkCRLFile(td trust.Domain) error {
+	p := pluggedFiles(c.adoptedFiles())
 	if p == nil {
 		return nil
 	}
@@ -41,11 +41,21 @@ func (s *Settings) checkCRLFile() error {
 	if err != nil {
 		return nil
 	}
-	bundle, err := trust.NewBundle(s.domain, 1, set.Roots)
+	bundle, err := trust.NewBundle(td, 1, set.Roots)
 	if err != nil {
 		return nil
 	}
-	return siblings.CheckAdoption(s.crlFile(), siblings.NewCA{
-		Siblings: s.Siblings, Bundle: bundle, Chain: slices.Concat(set.Chain, set.Cross), Signs: s.Issuer != nil,
+	return siblings.CheckAdoption(c.crlFile(), siblings.NewCA{
+		Siblings: c.Siblings, Bundle: bundle, Chain: slices.Concat(set.Chain, set.Cross), Signs: c.Issuer != nil,
 	}, time.Now())
+}
+
+// Rejection returns why OpenSSL or Envoy would reject the SVIDs under a chain, or nil. It uses the CRLs in the files
+// that the config names.
+func (c *Config) Rejection(chain, roots []*x509.Certificate, now time.Time) error {
+	paths := []string{c.crlFile()}
+	for _, sibling := range c.Siblings {
+		paths = append(paths, sibling.Files...)
+	}
+	return pki.Rejection(chain, roots, siblings.CRLsIn(paths), now)
 }

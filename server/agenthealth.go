@@ -15,38 +15,33 @@ type observers struct {
 	csr.HandshakeObserver
 }
 
-// openAgentHealth creates the service that surveys the agents for `chancery status`. It also sets s.workloads.
-func (s *Server) openAgentHealth(d *distribute.Distributor,
-	clusters map[string]csr.ClusterConfig) *agenthealth.Service {
+// openAgentHealth creates the check of workloads, and the service that surveys the agents for `chancery status`.
+func openAgentHealth(
+	s *replicaState, d *distribute.Distributor, clusters map[string]csr.ClusterConfig, machines *machine.Registry,
+	refusals *inspection.Refusals,
+) (*agenthealth.Workloads, *agenthealth.Service) {
 	pods := map[string]agenthealth.PodIndex{}
 	for name, c := range clusters {
-		if index, ok := c.Cluster.(agenthealth.PodIndex); ok {
-			pods[name] = index
-		}
-		if cluster, ok := c.Cluster.(*podauth.Cluster); ok && s.settings.Mesh != nil && s.settings.Mesh.Injection != nil {
-			cluster.WatchInjection()
+		if cluster, ok := c.Cluster.(*podauth.Cluster); ok {
+			pods[name] = cluster.Inspector
 		}
 	}
-	s.workloads = agenthealth.NewWorkloads(agenthealth.WorkloadsConfig{
-		Ledger: d.Consumers(), Clusters: pods, Document: s.authority.Document, Domain: s.settings.domain,
-		Profile: s.settings.profile, ExpectsMachine: s.machines.Expected, Refusals: &s.refusals,
+	workloads := agenthealth.NewWorkloads(agenthealth.WorkloadsConfig{
+		Ledger: d.Consumers(), Clusters: pods, Document: s.authority.Document, Domain: s.domain,
+		Profile: s.settings.profile, ExpectsMachine: machines.Expected, Refusals: refusals,
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 	})
-	return agenthealth.New(agenthealth.Config{
-		Workloads: s.workloads, Agents: d.Agents(), Clusters: clusters, Revocations: d, Records: d,
-		Authority: s.authority, Domain: s.settings.domain, Profile: s.settings.profile, Machines: s.machines,
-		SeenFile: s.settings.stateStore.Beside("agents-seen"),
+	return workloads, agenthealth.New(agenthealth.Config{
+		Workloads: workloads, Agents: d.Agents(), Clusters: clusters, Revocations: d, Records: d.Monitor,
+		Authority: s.authority, Domain: s.domain, Profile: s.settings.profile, Machines: machines,
+		SeenFile: s.settings.Storage.store.Beside("agents-seen"),
 	})
 }
 
-// programProblems returns the findings about the programs that agents serve.
-func (s *Server) programProblems() []health.Finding {
-	return s.distributor.ProgramProblems(s.rotation.RootsOverdue())
-}
 
 // unsupportedAgents reports the agents that keep serving without updates, because Sync refuses them.
-func (s *Server) unsupportedAgents() []health.Finding {
+func unsupportedAgents(agents *hub.Hub) []health.Finding {
 	return health.List("agent.unsupported", health.Critical, "some agents",
 		"are refused, because they are older than "+syncwire.OldestRelease+", and get no new roots, CRLs or policies",
-		s.distributor.Agents().Unsupported()...)
+		agents.Unsupported()...)
 }

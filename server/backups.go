@@ -15,9 +15,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file records when backups are taken from this server, and reports when they stop. It learns their schedule from
-// the intervals between them.
-
 const (
 	// keptBackupTimes covers a week of hourly backups during working hours.
 	keptBackupTimes = 100
@@ -29,39 +26,49 @@ const (
 	minIrregularPause = 8 * 24 * time.Hour
 )
 
-// backupRecord is the file whose time is that of the last backup. It has the pin of that backup's recovery key.
-func (s *Settings) backupRecord() string { return s.stateStore.Beside("last-backup") }
+
+// BackupHistory records when backups are taken from this server, and reports when they stop. It learns their schedule
+// from the intervals between them.
+type BackupHistory struct {
+	domain    trust.Domain // any name of the CA
+	lastFile  string       // its time is that of the last backup, and it has the pin of that backup's recovery key
+	timesFile string
+}
+
+// newBackupHistory returns the history in a state directory.
+func newBackupHistory(dir string, td trust.Domain) BackupHistory {
+	return BackupHistory{td, filepath.Join(dir, "last-backup"), filepath.Join(dir, "backup-times")}
+}
 
 // RecordBackup notes that an export was taken from this server. If that fails, `doctor` keeps asking for a backup.
-func (s *Settings) RecordBackup(export []byte) {
+func (h BackupHistory) RecordBackup(export []byte) {
 	if doc, err := backup.UnverifiedDocument(export); err == nil {
-		key := doc.Of(s.domain).History().Last().Recovery
-		_ = process.ReplaceFile(s.backupRecord(), []byte(trust.KeyFingerprint(key)), 0o600)
+		key := doc.Of(h.domain).History().Last().Recovery
+		_ = process.ReplaceFile(h.lastFile, []byte(trust.KeyFingerprint(key)), 0o600)
 	}
 	now := time.Now().UTC()
-	times := slices.DeleteFunc(s.backupTimes(), now.Before) // drop the times of a clock that was ahead
+	times := slices.DeleteFunc(h.times(), now.Before) // drop the times of a clock that was ahead
 	if n := len(times); n == 0 || now.Sub(times[n-1]) >= minBackupInterval {
 		data, _ := json.Marshal(append(times[max(0, n+1-keptBackupTimes):], now)) // times always encode
-		_ = process.ReplaceFile(s.backupTimesFile(), data, 0o600)
+		_ = process.ReplaceFile(h.timesFile, data, 0o600)
 	}
 }
 
 // LastBackup returns the time of this server's last backup, or zero. Unless the pin of a recovery key is empty, only a
 // backup with that key counts.
-func (s *Settings) LastBackup(recoveryKey string) time.Time {
-	pin, _ := infile.Read(s.backupRecord(), 1<<10)
-	info, err := os.Stat(s.backupRecord())
+func (h BackupHistory) LastBackup(recoveryKey string) time.Time {
+	pin, _ := infile.Read(h.lastFile, 1<<10)
+	info, err := os.Stat(h.lastFile)
 	if err != nil || (recoveryKey != "" && string(pin) != recoveryKey) {
 		return time.Time{}
 	}
 	return info.ModTime()
 }
 
-func (s *Settings) backupTimesFile() string { return s.stateStore.Beside("backup-times") }
 
-// backupTimes returns the times of the latest backups, the oldest first.
-func (s *Settings) backupTimes() (times []time.Time) {
-	data, _ := infile.Read(s.backupTimesFile(), 1<<16)
+// times returns the times of the latest backups, the oldest first.
+func (h BackupHistory) times() (times []time.Time) {
+	data, _ := infile.Read(h.timesFile, 1<<16)
 	_ = json.Unmarshal(data, &times) // the next backup replaces a damaged file
 	return times
 }
@@ -81,19 +88,19 @@ func longestPause(times []time.Time) (longest time.Duration, scheduled bool) {
 	return slices.Max(append(pauses, 0)), scheduled
 }
 
-// backupProblems reports backups that have stopped, unless they continue at another replica.
-func (s *core) backupProblems() []health.Finding {
-	times := s.settings.backupTimes()
+// problems reports backups that have stopped, unless they continue at another replica.
+func (h BackupHistory) problems(others []statusrecord.Record) []health.Finding {
+	times := h.times()
 	pause, scheduled := longestPause(times)
 	least := minIrregularPause
 	if scheduled {
 		least = minBackupPause
 	}
-	last := s.settings.LastBackup("")
+	last := h.LastBackup("")
 	if last.IsZero() && len(times) > 0 {
 		last = times[len(times)-1]
 	}
-	for _, n := range s.statusRecords.Others() {
+	for _, n := range others {
 		last = clock.Later(last, time.Unix(factsOf(&n).Backup, 0))
 	}
 	if never := last.Unix() <= 0; never || time.Since(last) <= max(least, pause+pause/2) {

@@ -26,7 +26,9 @@ type awaitedVersion struct {
 // lagWatch finds the replicas that do not acknowledge the document. It keeps a time for each awaited version, so that a
 // later change of the document does not restart the clock.
 type lagWatch struct {
-	*core
+	domain trust.Domain
+	authority *authority.Manager
+	statusRecords *statusrecord.Store
 
 	mu      sync.Mutex
 	awaited map[uint64][]awaitedVersion // by the replica's process, so that a restart begins anew; oldest first
@@ -91,12 +93,12 @@ func (w *lagWatch) lacks(doc *document.Document, acknowledged, due uint64) strin
 	replaces := func(r *document.Rotation) bool {
 		return r != nil && r.Reason == document.ReasonCompromised && missed(r.Version)
 	}
-	s := doc.Of(w.settings.domain)
+	s := doc.Of(w.domain)
 	replaced := slices.ContainsFunc(s.Past, func(p document.PastRotation) bool { return replaces(&p.Rotation) })
 	if missed(s.TaintedAt) || replaces(s.Rotation) || replaced {
 		return ", so its agents may still trust a tainted key"
 	}
-	for _, r := range doc.Revocations(w.settings.domain) {
+	for _, r := range doc.Revocations(w.domain) {
 		if missed(r.Version) {
 			return ", so its agents may lack the revocation of " + r.Predicate.String()
 		}

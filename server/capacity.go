@@ -7,9 +7,9 @@ import (
 )
 
 // declareLimits declares the limits of the authority document. Other components declare their own.
-func (s *Server) declareLimits() {
+func declareLimits(metrics *prometheus.Registry, current func() *document.Document) {
 	declare := func(name string, limit int64, used func(*document.Document) int) {
-		limits.DeclareCapacity(s.registry, name, func() (int64, int64) { return int64(used(s.authority.Document())), limit })
+		limits.DeclareCapacity(metrics, name, func() (int64, int64) { return int64(used(current())), limit })
 	}
 	// Two limits share this name: one on the live replicas, and one on all that the document lists.
 	declare("replicas", store.MaxStatusRecords, func(d *document.Document) int { return len(d.Live()) })

@@ -22,30 +22,30 @@ import (
 // error, Skip a part that cannot be checked, and Host runs a check that needs the service's own host.
 
 // Check says whether a server would start with data as its config file. It changes nothing, and tries no PIN.
-func Check(ctx context.Context, data []byte, file string) *config.Check {
+func Check(ctx context.Context, data []byte, file string, extensions []Extension) *config.Check {
 	c := new(config.Check)
 	if own := locate(data, file); own.State.Dir != "" {
 		c.FindHost(filepath.Join(own.State.Dir, "state.mark"), own.State.SQLite, own.AuditLog)
 	}
-	s, err := parseConfig(data, file, func(config *Config) { config.omitUnseen(c) })
+	s, err := parseConfig(data, file, extensions, func(config *Config) { config.omitUnseen(c) })
 	if err != nil {
 		return &config.Check{Err: err}
 	}
-	c.Err = s.check(ctx, c, nil)
+	c.Err = checkStart(ctx, s, c, nil)
 	return c
 }
 
 // CheckText checks a config for another host, so it skips whatever depends on the host. The CA's document may be nil.
-func CheckText(ctx context.Context, data []byte, name string, doc *document.Document) error {
+func CheckText(ctx context.Context, data []byte, name string, doc *document.Document, extensions []Extension) error {
 	c := new(config.Check)
-	s, err := parseConfig(data, name, func(config *Config) { config.omitUnseen(c) })
+	s, err := parseConfig(data, name, extensions, func(config *Config) { config.omitUnseen(c) })
 	if err != nil {
 		return err
 	}
 	if doc != nil {
 		c.Refuse(s.checkDocument(doc))
 	}
-	return s.check(ctx, c, nil)
+	return checkStart(ctx, s, c, nil)
 }
 
 // omitUnseen keeps parseConfig from failing on what this host may lack. Off the service's host it supplies a replica
@@ -77,34 +77,40 @@ func (c *Config) omitUnseen(check *config.Check) {
 	}
 }
 
-// check predicts the errors of Open and Listen. running is the server in this process that a restart would replace, or
-// nil.
-func (s *Settings) check(ctx context.Context, c *config.Check, running *core) error {
-	s.clusters.Check(c, c.OnHost && s.hasServed(), running != nil)
-	_, _, err := s.linkerdPolicies()
-	c.Refuse(err)
+// runningServer is the server in this process that a restart would replace.
+type runningServer struct {
+	started, current *Settings // as at its start, and as of its last reload
+	sealer           *keys.Sealer
+	keys             keys.Store
+	document         func() *document.Document
+}
+
+// checkStart predicts the errors of Open and Listen. running may be nil.
+func checkStart(ctx context.Context, s *Settings, c *config.Check, running *runningServer) error {
+	s.clusters.Check(c, c.OnHost && s.Storage.hasServed(), running != nil)
+	c.Refuse(s.Needs.Unstartable)
 	// A cluster is blind if the server has no access to its API server, and so cannot see its pods.
 	blind := slices.ContainsFunc(s.Clusters, func(k clusters.Config) bool { return k.Kubeconfig == "" && !k.InCluster })
 	c.Refuse(s.dnsNames.CheckClusters(len(s.Clusters) > 0 && !blind))
-	s.checkAddresses(c, running)
-	c.Host("auditLog", func() error { return s.explainAuditLog(config.CanAppend(s.AuditLog)) })
-	s.checkState(ctx, c, running)
+	checkAddresses(s, c, running)
+	c.Host("auditLog", func() error { return s.Storage.explainAuditLog(config.CanAppend(s.AuditLog)) })
+	checkState(ctx, s, c, running)
 	c.Host("state.dir", func() error {
-		return cmp.Or(config.CanReplace(s.stateStore.MarkFile()), config.CanServeSocket(s.AdminSocket()))
+		return cmp.Or(config.CanReplace(s.Storage.store.MarkFile()), config.CanServeSocket(s.Storage.AdminSocket()))
 	})
 	if s.AddrFile != "" {
 		c.Host("addrFile", func() error { return config.CanReplace(s.AddrFile) })
 	}
-	if s.Policy != nil && s.Policy.MeshConfig != "" {
-		c.Host("policy.meshConfig", func() error { return s.policies.CheckMeshConfig(s.PolicyObjects()) })
+	for _, x := range s.extended {
+		x.Check(c)
 	}
-	if s.parent != nil {
+	if s.Sources.parent != nil {
 		c.Skip("parent", errors.New("the check does not call a parent CA"))
 	}
-	if why := s.shortening(s.lifetimes.Issuer); why != "" && s.Issuer == nil && s.parent == nil {
+	if why := s.shortening(s.lifetimes.Issuer); why != "" && s.Issuer == nil && s.Sources.parent == nil {
 		c.Warnings = append(c.Warnings, "with lifetimes.issuer, SVIDs "+why)
 	}
-	s.checkSiblingFiles(c)
+	checkSiblingFiles(s.Siblings, c)
 	c.See(s.readFiles()...)
 	if c.Err != nil {
 		return s.configError(c.Err)
@@ -113,8 +119,8 @@ func (s *Settings) check(ctx context.Context, c *config.Check, running *core) er
 }
 
 // checkSiblingFiles warns of CRLs that the server could not use. It starts without them.
-func (s *Settings) checkSiblingFiles(c *config.Check) {
-	for i, sibling := range s.Siblings {
+func checkSiblingFiles(all []siblings.Config, c *config.Check) {
+	for i, sibling := range all {
 		key := fmt.Sprintf("siblings[%d].files", i)
 		if err := sibling.CheckFiles(); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 			c.Skip(key, err)
@@ -124,53 +130,6 @@ func (s *Settings) checkSiblingFiles(c *config.Check) {
 	}
 }
 
-// address is a key with a TCP address to listen on.
-type address struct{ key, host, port string }
 
-// addresses returns every TCP address that the config names.
-func (s *Settings) addresses() (all []address) {
-	add := func(key, value string) {
-		if host, port, err := net.SplitHostPort(value); err == nil {
-			all = append(all, address{key, host, cmp.Or(port, "0")})
-		}
-	}
-	add("listen", s.Listen)
-	add("metrics", s.Metrics)
-	add("adminListen", s.remote.Listen)
-	add("linkerd.listen", s.linkerd.Listen)
-	if s.BundleEndpoint != nil {
-		add("bundleEndpoint.listen", s.BundleEndpoint.Listen)
-	}
-	if s.JWT != nil {
-		add("jwt.discovery.listen", s.JWT.Discovery.Listen)
-	}
-	s.webhookAddresses(add)
-	return all
-}
 
-// overlaps reports whether two addresses cannot both be listened on. Port 0 picks a free port, so it overlaps nothing.
-func (a address) overlaps(b address) bool {
-	isAny := func(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
-	sameHost := a.host == b.host || isAny(a.host) || isAny(b.host)
-	return sameHost && a.port == b.port && a.port != "0"
-}
 
-// checkAddresses checks that the addresses differ and can be listened on. A port that is in use is acceptable if it may
-// be that of the server which a restart would replace.
-func (s *Settings) checkAddresses(c *config.Check, running *core) {
-	var own []address
-	if running != nil {
-		own = append(running.settings.addresses(), running.current().addresses()...)
-	}
-	all := s.addresses()
-	for i, a := range all {
-		if j := slices.IndexFunc(all[:i], a.overlaps); j >= 0 {
-			c.Refuse(fmt.Errorf("%s and %s both use port %s; give each its own", all[j].key, a.key, a.port))
-		}
-		mayHavePort := func(b address) bool { return b.port == a.port || (b.port == "0" && b.key == a.key) }
-		mayBeOwn := running == nil || slices.ContainsFunc(own, mayHavePort)
-		if !slices.Contains(own, a) {
-			c.Host(a.key, func() error { return config.CanListen(net.JoinHostPort(a.host, a.port), mayBeOwn) })
-		}
-	}
-}

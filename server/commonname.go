@@ -23,20 +23,13 @@ func checkDefaultCommonName(value string) error {
 	return nil
 }
 
-// derivesNames reports whether an SVID without a chosen common name gets the one that is derived from its ID.
-func (s *core) derivesNames() bool {
-	if value := s.settings.DefaultCommonName; value != "" {
-		return value == commonNameDerived
-	}
-	return s.authority.Document().DerivedNames
-}
 
 // sharedNameProblems reports the first common name that several service accounts get from a Service.
-func (s *Server) sharedNameProblems() []health.Finding {
+func sharedNameProblems(s *replicaState, names *dnsnames.Guard) []health.Finding {
 	if s.derivesNames() {
 		return nil
 	}
-	shared := s.names.SharedFirstNames()
+	shared := names.SharedFirstNames()
 	if len(shared) == 0 {
 		return nil
 	}

@@ -113,16 +113,8 @@ type Config struct {
 	// Naming enables secure naming: which identities may serve a service (docs/traffic/naming.md). Set at least one
 	// of `clusters` and `rules`.
 	Naming *namingserver.Config `json:"naming,omitempty"`
-	// Policy enables policy distribution to agents (docs/traffic/policy.md). Set at least one of `files` and
-	// `clusters`. An object in several sources is taken from the first: clusters by name, then files. Write access to a
-	// source gives control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
-	Policy *policyserver.Config `json:"policy,omitempty"`
-	// Mesh enables the service registry, from which proxies are configured
-	// (docs/traffic/proxy.md#how-the-proxy-finds-services).
-	Mesh *control.Config `json:"mesh,omitempty"`
-	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
-	// (docs/move-in/linkerd.md).
-	Linkerd *linkerd.Config `json:"linkerd,omitempty"`
+	// Extensions has the keys of the server's extensions, which stand at the top level of the file; see NewConfig.
+	Extensions []ExtensionConfig `json:"-" config:"parts"`
 	// JWT enables JWT-SVIDs (docs/identities/jwt.md); `jwt: {}` uses the defaults.
 	JWT *jwtkeys.Config `json:"jwt,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
@@ -161,16 +153,10 @@ type Config struct {
 	BundleEndpoint *federation.EndpointConfig `json:"bundleEndpoint,omitempty"`
 }
 
-// IssuerConfig names the directory of a plugged-in issuer. Exactly one field is set.
-type IssuerConfig struct {
-	// CACerts is a directory in Istio's layout: ca-cert.pem, ca-key.pem, cert-chain.pem and root-cert.pem. If it has
-	// none of these, it is read like `tls`.
-	CACerts string `json:"cacerts,omitempty"`
-	// TLS is a directory in the layout of a kubernetes.io/tls Secret: tls.crt, tls.key and ca.crt.
-	TLS string `json:"tls,omitempty"`
-	// ForgetKey keeps the server from saving the issuer's key, sealed, in `state.dir`. It then does not start while the
-	// files are invalid.
-	ForgetKey bool `json:"forgetKey,omitempty"`
+
+// NewConfig returns an empty config that also has the keys of the extensions.
+func NewConfig(extensions []Extension) *Config {
+	return &Config{Extensions: collect.Map(extensions, Extension.NewConfig)}
 }
 
 // setDefaults fills in what the file leaves out and makes paths absolute.
@@ -184,8 +170,10 @@ func (c *Config) setDefaults(file string) error {
 			paths = append(paths, &i.CACerts, &i.TLS)
 		}
 	}
-	paths = append(append(paths, c.Parent.Paths()...), c.Previous.Parent.Paths()...)
-	paths = append(append(paths, c.Previous.Keys.Paths()...), c.Rotation.Replace.Paths()...)
+	paths = slices.Concat(paths, c.parentPaths(), c.Previous.Keys.Paths())
+	if c.Rotation.Replace != nil {
+		paths = append(paths, c.Rotation.Replace.Paths()...)
+	}
 	for i := range c.Clusters {
 		paths = append(paths, c.Clusters[i].Paths()...)
 	}
@@ -195,10 +183,35 @@ func (c *Config) setDefaults(file string) error {
 	for i := range c.Federation {
 		paths = append(paths, c.Federation[i].Paths()...)
 	}
-	paths = append(append(paths, c.BundleEndpoint.Paths()...), c.Policy.Paths()...)
-	paths = append(append(paths, c.Mesh.Paths()...), c.Machines.Paths()...)
+	if c.BundleEndpoint != nil {
+		paths = append(paths, c.BundleEndpoint.Paths()...)
+	}
+	if c.Machines != nil {
+		paths = append(paths, c.Machines.Paths()...)
+	}
+	for _, x := range c.Extensions {
+		paths = append(paths, x.Paths()...)
+	}
 	if err := config.Absolute(file, paths...); err != nil {
 		return err
 	}
 	return c.State.SetDefaults(c.AuditLog)
+}
+
+// parentPaths returns the fields of `parent` and `previous.parent` that name files.
+func (c *Config) parentPaths() (paths []*string) {
+	for _, p := range []*sources.ParentConfig{c.Parent, c.Previous.Parent} {
+		if p != nil {
+			paths = append(paths, p.Paths()...)
+		}
+	}
+	return paths
+}
+
+// nameAtParent returns this CA's name in its fleet, or "" unless it follows a parent.
+func (c *Config) nameAtParent() string {
+	if p := c.Parent; p != nil && p.Chancery != nil && p.Chancery.BundleKey != "" {
+		return p.Chancery.Cluster
+	}
+	return ""
 }

@@ -9,14 +9,12 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
-// serverNamesFile is the file with every DNS name that this server has had.
-func (s *Settings) serverNamesFile() string { return s.stateStore.Beside("server-names") }
 
 // openDNSNames opens the guard of workloads' DNS names and common names.
-func (s *core) openDNSNames(byName map[string]csr.ClusterConfig) (*dnsnames.Guard, error) {
+func openDNSNames(s *replicaState, byName map[string]csr.ClusterConfig) (*dnsnames.Guard, error) {
 	c := s.settings
 	env := dnsnames.Env{
-		ServerNames: c.dns, HistoryFile: c.serverNamesFile(), Others: map[string]string{}, Logger: s.logger,
+		ServerNames: c.dns, HistoryFile: c.Storage.serverNamesFile(), Others: map[string]string{}, Logger: s.logger,
 	}
 	if p := c.Publishing; p != nil && p.Istio != nil {
 		for _, name := range p.Istio.DNSNames {

@@ -25,8 +25,8 @@ type DownstreamConfig struct {
 
 // CheckIssuers fails if `issuers` lists an identity outside the CA's trust domains. The current domain must be first in
 // domains. Parsing cannot check that, because only the state has the names from before and after a migration.
-func (s *Settings) CheckIssuers(domains ...trust.Domain) error {
-	_, err := parseDownstream(s.Issuers, domains[0], func(d trust.Domain) bool { return slices.Contains(domains, d) })
+func (c *Config) CheckIssuers(domains ...trust.Domain) error {
+	_, err := parseDownstream(c.Issuers, domains[0], func(d trust.Domain) bool { return slices.Contains(domains, d) })
 	return err
 }
 

@@ -20,43 +20,44 @@ const peerTimeout = 5 * time.Second
 // findingsCheck collects what `chancery doctor` would report about this replica and its agents, for the metrics. It is
 // no admin's call, so it is not audited.
 type findingsCheck struct {
-	*Server
+	examiner *examiner
+	authority *authority.Manager
+	relay *remote.Relay
+	agentHealth *agenthealth.Service
 	// A replica cannot tell a missing node agent from one that another replica serves. The alerting rules add these up.
 	nodes, connectedNodes prometheus.Gauge
 	workloadCounts        *prometheus.GaugeVec
 }
 
-// exportFindings registers the metrics that a periodic findingsCheck fills.
-func (s *Server) exportFindings() {
-	c := findingsCheck{
-		Server: s,
-		nodes: prometheus.NewGauge(prometheus.GaugeOpts{
+// export registers the metrics that the check fills, and returns the gauge that runs it periodically.
+func (c findingsCheck) export(metrics prometheus.Registerer, logger *slog.Logger) *health.Gauge {
+	c.nodes = prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "chancery_server_nodes",
 			Help: "Nodes with pods that need a node agent, except new nodes whose agent may still be starting.",
-		}),
-		connectedNodes: prometheus.NewGauge(prometheus.GaugeOpts{
+	})
+	c.connectedNodes = prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "chancery_server_nodes_connected", Help: "Nodes with pods whose agent is connected to this server.",
-		}),
-		workloadCounts: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+	})
+	c.workloadCounts = prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "chancery_server_workloads",
 			Help: "Running workloads of all replicas, by the state of their SVIDs: current, overdue, invalid, unknown " +
 				"or unobserved. Every replica has the same counts.",
-		}, []string{"state"}),
-	}
-	s.findings = health.NewGauge(c.check, s.logger)
-	s.registry.MustRegister(s.findings, c.nodes, c.connectedNodes, c.workloadCounts)
+		}, []string{"state"})
+	gauge := health.NewGauge(c.check, logger)
+	metrics.MustRegister(gauge, c.nodes, c.connectedNodes, c.workloadCounts)
+	return gauge
 }
 
 // check returns the findings about this server, its agents and the workloads of all replicas. It also updates the
 // gauges of nodes and workloads.
 func (c findingsCheck) check(ctx context.Context) ([]health.Finding, error) {
-	e, err := c.examination()
+	e, err := c.examiner.examination()
 	if err != nil {
 		return nil, err
 	}
 	e.Routine = true
 	var own []health.Finding
-	if doctor := c.settings.doctor; doctor != nil {
+	if doctor := e.Settings.Doctor; doctor != nil {
 		own = doctor(ctx, e).Findings
 	} else { // the server is embedded in another program
 		own = health.Judge(e.State)

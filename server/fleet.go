@@ -11,47 +11,43 @@ import (
 	"github.com/chancery-project/chancery/rotate/controller"
 )
 
-// openFleet opens both sides of a fleet of CAs: the service for the servers that follow this one, and the follower of
-// its parent.
-func (s *Server) openFleet(d *distribute.Distributor, rotation *controller.Manager) {
-	c := s.settings
-	parent := s.settings.parent.Followed()
-	env := fleet.Env{
-		Domain: c.domain, Authority: s.authority, StatusRecords: s.statusRecords, Distribution: d.Hierarchy(), Log: s.log,
-		RecordRead: s.reads.Record, Logger: s.logger, JWT: s.jwt, Rotation: rotation,
-		Machines: fleet.WatchMachines(s.rows), Global: c.mesh.GlobalNames(), Advice: c.AdviceSetup(),
-	}
-	follower := fleet.FollowerConfig{
-		Env: env, Pin: parent.Pin, LeafTTL: c.profile.MaxTTL(), Version: process.Version(),
-		Findings:   s.reportedFindings,
-		Federation: s.federation, DeclaresSiblings: func() bool { return s.current().Siblings != nil },
-	}
-	if follower.Pin != "" {
-		follower.Parent = s.parent.FollowedClient()
-		follower.Server = parent.Server
-		follower.Cluster = parent.Cluster
-		follower.Stolen = parent.Stolen
-		follower.Sealer = s.sealer
-	}
-	s.downstream = fleet.NewService(env)
-	s.follower = fleet.NewFollower(follower)
-	s.parent.SetFollower(s.follower)
-	env.Distribution.Follows(s.follower.CutOff)
+// fleetInputs are the components that the two sides of a fleet use, besides the replica's state.
+type fleetInputs struct {
+	distributor *distribute.Distributor
+	rotation    *controller.Manager
+	jwt         *jwtkeys.Controller
+	federation  *federation.Controller
+	findings    func() []document.ReportedFinding // of this replica, for its parent
 }
 
-// reportedFindings returns what `chancery status` would show for this replica, the most severe first.
-func (s *Server) reportedFindings() (out []document.ReportedFinding) {
-	s.reads.Record(document.ActorParent, "status")
-	state, err := s.healthState()
-	if err != nil {
-		return []document.ReportedFinding{
-			{ID: "unchecked", Subject: "the server", Problem: fmt.Sprintf("could not be checked: %v", err)},
-		}
+// openFleet opens both sides of a fleet of CAs: the service for the servers that follow this one, and the follower of
+// its parent.
+func openFleet(s *replicaState, in fleetInputs) (*fleet.Service, *fleet.Follower) {
+	c := s.settings
+	parent := c.Sources.followed()
+	env := fleet.Env{
+		Domain: s.domain, Authority: s.authority, StatusRecords: s.statusRecords, Log: s.log,
+		Distribution: in.distributor.Hierarchy(), RecordRead: s.reads.Record, Logger: s.logger, JWT: in.jwt,
+		Rotation: in.rotation, Machines: fleet.WatchMachines(s.rows), Global: c.Needs.FleetPeers,
+		Advice: c.Sources.AdviceSetup(),
 	}
-	for _, f := range health.Judge(state) {
-		out = append(out, document.ReportedFinding{
-			ID: f.ID, Critical: f.Severity == health.Critical, Subject: f.Subject, Problem: f.Problem,
-		})
+	config := fleet.FollowerConfig{
+		Env: env, Pin: parent.Pin, LeafTTL: c.profile.MaxTTL(), Version: process.Version(), Findings: in.findings,
+		Federation: in.federation, DeclaresSiblings: func() bool { return s.current.Load().Siblings != nil },
 	}
-	return out
+	if config.Pin != "" {
+		config.Parent = s.parent.FollowedClient()
+		config.Server = parent.Server
+		config.Cluster = parent.Cluster
+		config.Stolen = parent.Stolen
+		config.Sealer = s.sealer
+	}
+	downstream := fleet.NewService(env)
+	follower := fleet.NewFollower(config)
+	if config.Pin != "" {
+		s.parent.SetFollower(follower)
+	}
+	env.Distribution.Follows(follower.CutOff)
+	return downstream, follower
 }
+

@@ -7,7 +7,7 @@ import (
 )
 
 // openFollowing creates the controller that follows a SPIRE deployment.
-func (s *core) openFollowing(d *distribute.Distributor) *follow.Controller {
+func openFollowing(s *replicaState, d *distribute.Distributor) *follow.Controller {
 	return follow.New(follow.Env{
 		Authority: s.authority, Agents: d.Agents(), Log: s.log,
 		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger,

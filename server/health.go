@@ -7,22 +7,26 @@ import (
 	"github.com/chancery-project/chancery/server/adminapi"
 )
 
-// newReport returns the source of the server's status.
-func (s *Server) newReport() *adminapi.Reporter {
-	c := s.settings
-	s.declareLimits()
-	s.observeProxies()
-	return adminapi.NewReporter(adminapi.ReportConfig{
-		Domain: c.domain, MaxTTL: c.profile.MaxTTL(), Parented: c.parent != nil, Authority: s.authority,
-		Health: s.health, Recent: s.requests.Recent(), Log: s.log, AuditLog: c.AuditLog, Reads: s.reads,
-		Issuance: s.issuance, IssuanceLog: c.IssuanceLog, Server: s,
-	})
+
+// healthSources are the components whose state and findings the status reports, besides the authority's.
+type healthSources struct {
+	readiness   *readiness
+	own         func() *trust.Identity
+	distributor *distribute.Distributor
+	replicas    *adminapi.Replicas
+	logs        *retention.Manager
+	rotations   *adminapi.Rotations
+	federation  *federation.Controller
+	clusters    []*clusters.Cluster
+	metrics     *prometheus.Registry
+	extensions  []func(*health.State)
+	checks      []health.Check
 }
 
 // AddHealth adds the state and the findings of the server's components to a status report.
-func (s *Server) AddHealth(state *health.State) {
-	state.NotReady = health.ErrorText(s.ready())
-	state.WasReady = s.wasReady.Load()
+func (s *healthSources) AddHealth(state *health.State) {
+	state.NotReady = health.ErrorText(s.readiness.ready())
+	state.WasReady = s.readiness.wasReady.Load()
 	if own := s.own(); own != nil {
 		state.Certs = append(state.Certs, health.NewCertificate(health.KindServer, "active", true, own.Leaf(), state.Time))
 	}
@@ -32,34 +36,21 @@ func (s *Server) AddHealth(state *health.State) {
 	state.Storage = s.logs.Status()
 	state.CRLs = s.distributor.Status()
 	state.Rotation = status.RotationOf(s.rotations.Current())
-	state.Policies = s.policies.Status()
+	for _, add := range s.extensions {
+		add(state)
+	}
 	state.Federation, state.BundleEndpoint = s.federation.Report()
 	for _, k := range s.clusters {
 		state.Clusters = append(state.Clusters, health.Cluster{
 			Name: k.Name, NotReady: health.ErrorText(k.Ready()), WasReady: k.WasReady(), LacksSigningKey: k.LacksSigningKey(),
 		})
 	}
-	for _, u := range limits.ReadCapacity(s.registry) {
+	for _, u := range limits.ReadCapacity(s.metrics) {
 		state.Capacity = append(state.Capacity, health.Capacity{Name: u.Name, Used: u.Used, Limit: u.Limit})
 	}
 	state.AgentCapacity = status.CapacityOf(s.distributor.Agents().NearLimits())
-	for _, check := range s.checks() {
+	for _, check := range s.checks {
 		state.Add(check()...)
 	}
 }
 
-// checks lists every function that contributes findings to the status.
-func (s *Server) checks() []health.Check {
-	return []health.Check{
-		s.signer.Problems, s.publisher.Problems, s.policies.Problems, s.naming.Problems, s.mesh.Problems,
-		s.clusterProblems, s.downstream.Problems, s.follower.Problems, s.podIDProblems,
-		s.replicas.Problems, s.lag.problems, s.clockProblems, s.distributor.Problems, s.programProblems,
-		s.machineProblems,
-		s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
-		s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
-		s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,
-		s.configProblems, s.sharedConfig.problems, s.mirrorProblems, s.backupProblems,
-		health.TaskCheck(&s.tasks),
-		s.chainProblems, s.unsupportedAgents,
-	}
-}

@@ -43,7 +43,7 @@ func (s *Settings) LogDir() string { return cmp.Or(s.IssuanceLog, s.defaultLog) 
 
 // inheritDefaultLog gives a new replica the default issuance log, if the CA's other replicas have or had one.
 func (s *Settings) inheritDefaultLog(doc *document.Document) {
-	own := doc.Own(cmp.Or(s.stateStore.Replica(), "server"), "")
+	own := doc.Own(cmp.Or(s.Storage.store.Replica(), "server"), "")
 	hasLog := func(l document.LogState) bool { return l.Key != "" }
 	if (own == nil || own.DeclaredDead != nil) && slices.ContainsFunc(doc.Logs, hasLog) {
 		s.IssuanceLog = s.LogDir()
@@ -117,22 +117,22 @@ func FirstIssuanceLog(dir string, c authority.Config, doc *document.Document) (m
 }
 
 // attachIssuanceLog creates a log for an authority that was initialized without one, and lists it in the document.
-func (s *Settings) attachIssuanceLog(
-	ctx context.Context, st store.Store, sealer *keys.Sealer, doc *document.Document,
+func attachIssuanceLog(
+	ctx context.Context, s *Settings, st store.Store, sealer *keys.Sealer, doc *document.Document,
 ) (made bool, err error) {
-	c := replica.Config{Name: cmp.Or(s.stateStore.Replica(), "server"), Domain: s.domain, Store: st, Sealer: sealer}
+	c := replica.Config{Name: cmp.Or(s.Storage.store.Replica(), "server"), Domain: s.Storage.domain, Store: st, Sealer: sealer}
 	own := doc.Own(c.Name, "")
 	if s.IssuanceLog == "" || own == nil || own.Key != "" {
 		return false, nil
 	}
 	if doc.MigratedFrom != 0 { // the change then stores the migration, which is audited
-		c.Log, err = s.OpenAuditLog()
+		c.Log, err = s.Storage.OpenAuditLog()
 		if err != nil {
 			return false, err
 		}
 		defer c.Log.Close()
 	}
-	c.Issuance, err = CreateIssuanceLog(s.IssuanceLog, s.domain, own.ID)
+	c.Issuance, err = CreateIssuanceLog(s.IssuanceLog, s.Storage.domain, own.ID)
 	if err != nil {
 		return false, err
 	}

@@ -7,10 +7,10 @@ import (
 )
 
 // openJWT creates the controller of the keys that sign JWT-SVIDs.
-func (s *core) openJWT(d *distribute.Distributor) *jwtkeys.Controller {
-	parent := s.settings.parent.Followed()
+func openJWT(s *replicaState, d *distribute.Distributor) *jwtkeys.Controller {
+	parent := s.settings.Sources.followed()
 	return s.settings.jwt.Open(jwtkeys.Env{
-		Authority: s.authority, Agents: d.Agents(), Replicas: s.statusRecords, Sealer: s.sealer, Clock: s.clock,
+		Authority: s.authority, Agents: d.Agents(), Replicas: s.statusRecords, Sealer: s.sealer, Clock: s.clock.monitor,
 		BundleKey: d, Readers: s.settings.federation.Readers(),
 		Follows: parent.Pin != "", Cluster: parent.Cluster,
 		Log: s.log, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,

@@ -15,7 +15,7 @@ import (
 
 // openMachines creates the registry of enrolled machines. listen returns the address of the issuance API, which is
 // known only after Listen.
-func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (*machine.Registry, error) {
+func openMachines(s *replicaState, d *distribute.Distributor, listen func() net.Addr) (*machine.Registry, error) {
 	c := s.settings
 	return machine.Open(c.Machines, machine.Env{
 		Replica: s.authority.Replica, Rows: s.rows, StatusRecords: s.statusRecords, Profile: s.settings.profile,
@@ -23,13 +23,13 @@ func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (
 		Address:     func() string { return outsideAddress(listen().(*net.TCPAddr), c.ServerNames) },
 		Revocations: d,
 		Log:         s.log, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,
-		ContactsFile: c.stateStore.Beside("machine-contacts"),
+		ContactsFile: c.Storage.store.Beside("machine-contacts"),
 	})
 }
 
 // machineProblems reports the machines that this replica refuses because a restore has lost them.
-func (s *Server) machineProblems() []health.Finding {
-	why := s.machines.Unknown()
+func machineProblems(machines *machine.Registry) []health.Finding {
+	why := machines.Unknown()
 	if why == "" {
 		return nil
 	}

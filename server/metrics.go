@@ -29,17 +29,16 @@ var (
 		"How far the server's clock is ahead of an API server's, to within 1.5 s.", []string{"api_server"}, nil)
 )
 
-// registerMetrics adds the metrics that need the assembled server.
-func (s *Server) registerMetrics() {
-	s.registry.MustRegister(healthCollector{s}, s.downstream, health.Expiries{
-		Name: "chancery_ca_certificate_expiry_seconds", Read: s.expiries,
-		Help: "Seconds until a certificate of the authority, or the server's own, expires.",
-	})
-	s.exportFindings()
-}
 
 // healthCollector exports the facts that alerts need and that belong to no single component. It does not block.
-type healthCollector struct{ *Server }
+type healthCollector struct {
+	domain trust.Domain
+	authority *authority.Manager
+	own func() *trust.Identity
+	ready func() error
+	rotations *adminapi.Rotations
+	logger *slog.Logger
+}
 
 type sendGauge func(d *prometheus.Desc, value float64, labels ...string)
 
@@ -83,7 +82,7 @@ func (c healthCollector) collectCertificates(send sendGauge) {
 		chain = path[:max(1, len(path)-1)] // the root may sign directly
 		roots = i.Bundle().All()
 	}
-	inventory, err := health.Take(c.authority.Document(), c.settings.domain, chain, roots, false, time.Now())
+	inventory, err := health.Take(c.authority.Document(), c.domain, chain, roots, false, time.Now())
 	if err != nil {
 		c.logger.Warn("cannot export the lifetimes of the CA's certificates", "reason", err.Error())
 		return
@@ -98,4 +97,13 @@ func (c healthCollector) collectCertificates(send sendGauge) {
 			send(ratioDesc, x.ShareLeft, x.Kind, x.ID)
 		}
 	}
+}
+
+// expiries returns the expiry of each certificate that the server depends on.
+func (c healthCollector) expiries() map[string]time.Time {
+	out := c.authority.Signing.Expiries()
+	if own := c.own(); own != nil {
+		out["server"] = own.NotAfter()
+	}
+	return out
 }

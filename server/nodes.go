@@ -20,9 +20,9 @@ const maxNodesFile = 1 << 20
 
 // rememberNode adds this server's node to the list in its state directory, and returns that list. Each of those nodes
 // has had the sealing key.
-func (s *core) rememberNode() []string {
+func rememberNode(dir string, logger *slog.Logger) []string {
 	node := os.Getenv(nodeVariable)
-	path := filepath.Join(s.settings.State.Dir, "server-nodes")
+	path := filepath.Join(dir, "server-nodes")
 	data, err := infile.Read(path, maxNodesFile)
 	nodes := strings.Fields(string(data))
 	if node == "" || slices.Contains(nodes, node) {
@@ -33,7 +33,7 @@ func (s *core) rememberNode() []string {
 		err = durable.Replace(path, []byte(strings.Join(nodes, "\n")+"\n"), 0o600)
 	}
 	if err != nil {
-		s.logger.Warn("cannot record this server's node, so a later `revoke --node` may not mention it", "reason", err.Error())
+		logger.Warn("cannot record this server's node, so a later `revoke --node` may not mention it", "reason", err.Error())
 	}
 	return nodes
 }

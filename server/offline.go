@@ -19,7 +19,7 @@ import (
 // name one root of a rotation; see authority.Manager.Request.
 func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
 	err = t.eitherWay(ctx, sources.KeyTimeout, func() error {
-		return t.Settings.withAuthority(ctx, "RequestIssuer", func(ctx context.Context, c authority.Config) error {
+		return withAuthority(ctx, t.Settings, "RequestIssuer", func(ctx context.Context, c authority.Config) error {
 			der, err = authority.Request(ctx, c, process.OwnUser(), root, fresh)
 			return err
 		})
@@ -38,11 +38,11 @@ func ImportIssuer(
 	req := new(chanceryv1.ImportIssuerRequest)
 	req.Certificates = pki.DER(chain)
 	err = t.EitherWay(ctx, func() error {
-		return t.Settings.withAuthority(ctx, "ImportIssuer", func(ctx context.Context, c authority.Config) error {
+		return withAuthority(ctx, t.Settings, "ImportIssuer", func(ctx context.Context, c authority.Config) error {
 			if err := authority.Import(ctx, c, process.OwnUser(), chain); err != nil {
 				return err
 			}
-			state, err := t.Settings.loadState(ctx, c.Store)
+			state, err := t.Settings.Storage.loadState(ctx, c.Store)
 			if err == nil {
 				resp = &chanceryv1.ImportIssuerResponse{Rotation: adminapi.AwaitedBy(state.Document, chain[0])}
 			}
@@ -56,20 +56,20 @@ func ImportIssuer(
 }
 
 // withAuthority calls f with everything needed to change the authority document while no server is running.
-func (s *Settings) withAuthority(
-	ctx context.Context, action string, f func(context.Context, authority.Config) error,
+func withAuthority(
+	ctx context.Context, s *Settings, action string, f func(context.Context, authority.Config) error,
 ) error {
 	logger := slog.New(slog.DiscardHandler)
-	st, err := s.stateStore.Open(ctx, logger)
+	st, err := s.Storage.store.Open(ctx, logger)
 	if err != nil {
-		return s.explainStore(err)
+		return s.Storage.explainStore(err)
 	}
 	defer st.Close()
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
 	if err != nil {
 		return err
 	}
-	log, err := s.OpenAuditLog()
+	log, err := s.Storage.OpenAuditLog()
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (s *Settings) withAuthority(
 		defer issuanceLog.Close()
 		defer log.Close() // before the issuance log
 	}
-	keyStore, err := s.OpenKeys(ctx, sealer, logger)
+	keyStore, err := s.Sources.OpenKeys(ctx, sealer, logger)
 	if err != nil {
 		return s.configError(err)
 	}
@@ -90,13 +90,11 @@ func (s *Settings) withAuthority(
 		defer keyStore.Close()
 	}
 	c := authority.Config{
-		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.stateStore.Replica(),
-		MarkFile: s.stateStore.MarkFile(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
-		Profiles: s.Profiles(), Keys: keyStore, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
-		IssuerTTL: s.lifetimes.Issuer, IssuerKeyType: s.keys.IssuerType(),
+		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.Storage.store.Replica(),
+		MarkFile: s.Storage.store.MarkFile(), Plugged: pluggedFiles(s.Issuer), IssuanceLog: listed,
+		Profiles: s.Profiles(), Keys: keyStore, KeyType: s.Sources.keys.Type(), RootTTL: s.lifetimes.Root,
+		IssuerTTL: s.lifetimes.Issuer, IssuerKeyType: s.Sources.keys.IssuerType(),
 	}
 	return access.Perform(ctx, action, "", "", func(ctx context.Context) error { return f(ctx, c) })
 }
 
-// HasParent reports whether a parent CA renews the issuer.
-func (s *Settings) HasParent() bool { return s.parent != nil }

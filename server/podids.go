@@ -11,14 +11,17 @@ import (
 )
 
 // openPodIDs opens the registrations of pods. A cluster that has them is not ready before they are known.
-func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Controller, error) {
+func openPodIDs(
+	s *replicaState, all []*clusters.Cluster, byName map[string]csr.ClusterConfig, names *dnsnames.Guard,
+	admins *remote.SVIDs,
+) (*podids.Controller, error) {
 	c := s.settings
 	ids := podids.New(podids.Env{
-		Domain: c.domain, Federated: s.federated, Rows: s.rows, Profile: c.profile, Names: s.names,
-		Admins: s.access.svids, Authority: s.authority, ActorOf: access.ActorOf, RecordRead: s.reads.Record,
+		Domain: s.domain, Federated: s.federated, Rows: s.rows, Profile: c.profile, Names: names,
+		Admins: admins, Authority: s.authority, ActorOf: access.ActorOf, RecordRead: s.reads.Record,
 		TokenTTL: c.jwt.TokenTTL(), Logger: s.logger,
 	})
-	for i, cluster := range s.clusters {
+	for i, cluster := range all {
 		registrar, err := ids.Add(c.Clusters[i], cluster.Pods)
 		if err != nil {
 			return nil, err
@@ -32,6 +35,6 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 }
 
 // podIDProblems reports the ClusterSPIFFEIDs that cannot be applied in full.
-func (s *Server) podIDProblems() []health.Finding {
-	return health.Warn("pod.registration", "ClusterSPIFFEIDs", "are not fully in effect", s.podIDs.Problems()...)
+func podIDProblems(ids *podids.Controller) []health.Finding {
+	return health.Warn("pod.registration", "ClusterSPIFFEIDs", "are not fully in effect", ids.Problems()...)
 }

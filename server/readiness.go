@@ -11,15 +11,36 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// readiness decides whether the server can issue certificates, and tells gRPC's clients and the log.
+type readiness struct {
+	authority     *authority.Manager
+	parent        *sources.Renewer // nil without one
+	own           func() *trust.Identity
+	keyHealth     *keys.Health
+	statusRecords *statusrecord.Store
+	clusters      []*clusters.Cluster
+	needsCluster  []func(cluster string) error // see Hooks.NeedsCluster
+	// conditions are the further components that must work, in the order in which their errors are reported.
+	conditions []func() error
+	grpc       *csr.Server
+	logger     *slog.Logger
+
+	retired  atomic.Pointer[error] // why grpc was stopped early, or nil
+	wasReady atomic.Bool           // at least once since startup
+}
+
 // ready returns nil if certificates can be issued, else what is missing.
-func (s *Server) ready() error {
-	if why := s.retired.Load(); why != nil {
+func (r *readiness) ready() error {
+	if why := r.retired.Load(); why != nil {
 		return *why
 	}
-	if _, err := s.authority.Signing.Issuer(); err != nil {
-		return s.parent.Explain(err)
+	if _, err := r.authority.Issuer(); err != nil {
+		if r.parent != nil {
+			return r.parent.Explain(err)
+		}
+		return err
 	}
-	own := s.own()
+	own := r.own()
 	if own == nil {
 		return errors.New("the server has no certificate yet")
 	}
@@ -27,26 +48,75 @@ func (s *Server) ready() error {
 	if err != nil {
 		return err
 	}
-	err = cmp.Or(s.health.Err(s.authority.Signing.KeyName()), s.authority.Signing.SecondIssuerErr(),
-		s.health.Err(s.authority.Signing.SecondKey()), s.authority.Err(), s.statusRecords.Err())
+	err = cmp.Or(r.keyHealth.Err(r.authority.Signing.KeyName()), r.authority.Signing.SecondIssuerErr(),
+		r.keyHealth.Err(r.authority.Signing.SecondKey()), r.authority.Err(), r.statusRecords.Err())
 	if err != nil {
 		return err
 	}
-	if err := clusters.Blocking(s.clusters, s.policies.Needed); err != nil {
+	if err := clusters.Blocking(r.clusters, r.whyNeeded); err != nil {
 		return err
 	}
-	if s.issuance != nil && s.issuance.Err() != nil {
-		return s.issuance.Err()
+	for _, condition := range r.conditions {
+		if err := condition(); err != nil {
+			return err
+		}
 	}
-	return cmp.Or(s.log.Err(), s.logs.Err(), s.distributor.Ready(), s.handover.Err())
+	return nil
+}
+
+// whyNeeded returns why the server must wait for a cluster although another one is ready, or nil.
+func (r *readiness) whyNeeded(cluster string) error {
+	for _, needs := range r.needsCluster {
+		if why := needs(cluster); why != nil {
+			return why
+		}
+	}
+	return nil
 }
 
 // readyToServe returns nil if the server should get traffic: it is ready, and is not draining.
-func (s *Server) readyToServe() error {
-	if s.grpc.Stopping() && s.retired.Load() == nil {
+func (r *readiness) readyToServe() error {
+	if r.grpc.Stopping() && r.retired.Load() == nil {
 		return errors.New("the server is stopping")
 	}
-	return s.ready()
+	return r.ready()
+}
+
+
+
+
+
+// watch keeps gRPC health in step with readiness, and logs changes, until ctx is canceled. It polls often
+// during startup, and then every second.
+func (r *readiness) watch(ctx context.Context, listen, metrics net.Addr, started func()) {
+	interval := 100 * time.Millisecond
+	var previous error = errors.New("starting")
+	why := reasons{next: time.Now().Add(reasonInterval)}
+	_ = task.Loop{}.RunTimed(ctx, func(context.Context) (time.Duration, error) {
+		for _, k := range r.clusters {
+			k.LogHealth(r.logger)
+		}
+		err := r.ready()
+		r.grpc.SetReady(err == nil)
+		switch {
+		case err == nil && previous != nil:
+			r.wasReady.Store(true)
+			r.logger.Info("ready", "listen", listen.String(), "metrics", metrics.String())
+			interval = time.Second
+			if started != nil {
+				started()
+				started = nil
+			}
+		case err != nil && previous == nil:
+			why.logged(err, time.Now())
+			r.logger.Error("no longer ready", "reason", err.Error())
+		case err != nil && why.due(err, time.Now()): // /readyz gives the reason only on loopback
+			why.logged(err, time.Now())
+			r.logger.Warn("not ready", "reason", err.Error())
+		}
+		previous = err
+		return interval, nil
+	})
 }
 
 // reasonInterval is how long a server may take to become ready before the reason is logged.
@@ -67,37 +137,4 @@ func (r *reasons) due(err error, now time.Time) bool {
 func (r *reasons) logged(err error, now time.Time) {
 	r.last = err.Error()
 	r.next = now.Add(reasonInterval)
-}
-
-// watchReadiness keeps gRPC health in step with readiness, and logs changes, until ctx is canceled. It polls often
-// during startup, and then every second.
-func (s *Server) watchReadiness(ctx context.Context, started func()) {
-	interval := 100 * time.Millisecond
-	var previous error = errors.New("starting")
-	why := reasons{next: time.Now().Add(reasonInterval)}
-	_ = task.Loop{}.RunTimed(ctx, func(context.Context) (time.Duration, error) {
-		for _, k := range s.clusters {
-			k.LogHealth(s.logger)
-		}
-		err := s.ready()
-		s.grpc.SetReady(err == nil)
-		switch {
-		case err == nil && previous != nil:
-			s.wasReady.Store(true)
-			s.logger.Info("ready", "listen", s.listener.Addr().String(), "metrics", s.metrics.Addr().String())
-			interval = time.Second
-			if started != nil {
-				started()
-				started = nil
-			}
-		case err != nil && previous == nil:
-			why.logged(err, time.Now())
-			s.logger.Error("no longer ready", "reason", err.Error())
-		case err != nil && why.due(err, time.Now()): // /readyz gives the reason only on loopback
-			why.logged(err, time.Now())
-			s.logger.Warn("not ready", "reason", err.Error())
-		}
-		previous = err
-		return interval, nil
-	})
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // openRegistrations creates the registry of workload registrations, and exports its limit.
-func (s *core) openRegistrations(
-	names registrations.Names, teams registrations.Teams, d *distribute.Distributor,
+func openRegistrations(
+	s *replicaState, names registrations.Names, teams registrations.Teams, d *distribute.Distributor,
 ) *registrations.Registry {
 	r := registrations.New(registrations.Config{
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,

@@ -14,16 +14,16 @@ import (
 // closes its gRPC port. The process keeps running, because it may have the only good copy of the state.
 
 // serveUntilRetired serves gRPC until ctx is canceled, or until a recovery has retired this server.
-func (s *Server) serveUntilRetired(ctx context.Context) error {
+func (r *readiness) serveUntilRetired(ctx context.Context, l net.Listener, state backends.Config) error {
 	serving, stop := context.WithCancel(ctx)
 	defer stop()
-	if s.settings.State.Kubernetes == nil { // the chart restarts its servers, and needs them ready for that
+	if state.Kubernetes == nil { // the chart restarts its servers, and needs them ready for that
 		go func() {
 			defer stop()
-			s.awaitRetirement(serving)
+			r.awaitRetirement(serving, state.SealingKey)
 		}()
 	}
-	if err := s.grpc.Run(serving, s.listener); err != nil {
+	if err := r.grpc.Run(serving, l); err != nil {
 		return err
 	}
 	<-ctx.Done()
@@ -31,13 +31,13 @@ func (s *Server) serveUntilRetired(ctx context.Context) error {
 }
 
 // awaitRetirement returns when a recovery has superseded this server, or ctx is canceled. In the first case it stores
-// the reason in s.retired.
-func (s *Server) awaitRetirement(ctx context.Context) {
+// the reason in r.retired.
+func (r *readiness) awaitRetirement(ctx context.Context, sealingKey string) {
 	for range clock.Ticks(ctx, time.Second) {
-		if _, why := s.authority.Fresh(); errors.Is(why, replica.ErrSuperseded) {
-			s.retired.Store(new(fmt.Errorf("%w, so this server has closed its port; after a recovery, copy the "+
+		if _, why := r.authority.Fresh(); errors.Is(why, replica.ErrSuperseded) {
+			r.retired.Store(new(fmt.Errorf("%w, so this server has closed its port; after a recovery, copy the "+
 				"sealing key from a recovered server to %s, and restart this one", replica.ErrSuperseded,
-				s.settings.State.SealingKey)))
+				sealingKey)))
 			return
 		}
 	}

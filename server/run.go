@@ -14,38 +14,67 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// component runs from the server's start until its last request is answered. An error stops the server.
-type component func(context.Context) error
 
-// components lists everything that runs beside the issuance listeners. What is not configured returns at once.
-func (s *Server) components() []component {
-	all := []component{
-		// The state, the logs and the keys.
-		s.authority.Run, s.watchStore, s.statusRecords.Run, s.rows.Run, s.replicas.Run, s.formats.Run, s.watchClock,
-		s.logs.Run, s.retryAuditLog, s.health.Run, s.parent.Run, s.renewOwn, s.rootsFile().Run,
+// components lists everything that runs beside the issuance listeners.
+func (s *Server) components() []Component {
+	all := append(stateComponents(s.state), s.replicas.Run, s.formats.Run,
 		// Rotation.
 		s.rotation.Run, s.bundleKeys.Run, s.jwt.Run,
 		// Roots and CRLs, for agents and for other CAs.
-		s.distributor.Run, s.publisher.Run, s.federation.Run, s.following.Run, s.downstream.Run, s.follower.Run,
+		s.distributor.Run, s.federation.Run, s.following.Run, s.downstream.Run, s.follower.Run,
 		// Issuance.
-		s.machines.Run, s.names.Run, s.podIDs.Run, s.signer.Run, s.sampler.Run,
-		// The mesh.
-		s.naming.Run, s.policies.Run, s.mesh.Run, s.peers.Run,
+		s.machines.Run, s.names.Run, s.podIDs.Run, s.sampler.Run,
 		// Health and administration.
 		s.workloads.Run, s.agentHealth.Run, s.findings.Run, s.serveMetrics, s.serveLocalAdmins, s.serveRemoteAdmins,
-		s.reloadOnHangup,
+		s.Reloader.reloadOnHangup,
+	)
+	if s.publisher != nil {
+		all = append(all, s.publisher.Run)
 	}
+	if s.signer != nil {
+		all = append(all, s.signer.Run)
+	}
+	if s.naming != nil {
+		all = append(all, s.naming.Run)
+	}
+	all = append(all, s.services.Components...)
 	for _, cluster := range s.clusters {
 		all = append(all, cluster.Run)
 	}
 	for _, recorder := range s.events {
 		all = append(all, recorder.Run)
 	}
+	if s.state.settings.Storage.store.Shared() {
+		all = append(all, s.handover.Run, s.lag.Run, s.sharedConfig.Run)
+	}
+	return all
+}
+
+// stateComponents lists what maintains the state, the logs and the keys.
+func stateComponents(s *replicaState) []Component {
+	rootsFile := adminapi.RootsFile{ // a new replica lacks roots.pem, and a rotation changes it
+		Path: s.settings.Storage.RootsFile(), Logger: s.logger, Changed: s.authority.NextDocument,
+		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.domain) },
+		Pin:    func() string { return s.authority.Document().ServerPin(s.domain) },
+		Write:  func() error { return s.settings.Storage.WriteRoots(s.authority.Document()) },
+	}
+	all := []Component{
+		s.authority.Run,
+		func(ctx context.Context) error { return s.authority.Watch(ctx, s.statusRecords.Wake) },
+		s.statusRecords.Run, s.rows.Run, s.clock.Run, s.logs.Run,
+		func(ctx context.Context) error { return retryAuditLog(ctx, s.log, s.logger) },
+		s.health.Run,
+		func(ctx context.Context) error {
+			sources.AwaitIssuer(ctx, s.authority)
+			return s.certificate.Run(ctx)
+		},
+		rootsFile.Run,
+	}
+	if s.parent != nil {
+		all = append(all, s.parent.Run)
+	}
 	if s.issuance != nil {
 		all = append(all, s.issuance.Run)
-	}
-	if s.settings.stateStore.Shared() {
-		all = append(all, s.handover.Run, s.lag.Run, s.sharedConfig.Run)
 	}
 	return all
 }
@@ -57,30 +86,33 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	// stopCtx: its context is canceled only once the listeners have answered their last request.
 	background, stopBackground := context.WithCancel(notice.With(context.WithoutCancel(stopCtx), "", nil))
 	defer stopBackground()
-	if err := s.authority.Serve(background); err != nil {
+	if err := s.state.authority.Serve(background); err != nil {
 		return err
 	}
 	g, ctx := errgroup.WithContext(background)
 	serving, stop := context.WithCancel(ctx) // until told to stop, or until something else fails
 	defer stop()
 	defer context.AfterFunc(stopCtx, stop)()
-	context.AfterFunc(serving, s.peers.Drain)
 	for _, run := range s.components() {
 		g.Go(func() error { return run(s.tasks.In(ctx)) })
 	}
 	g.Go(func() error {
-		if err := s.writeAddrFile(); err != nil {
+		if err := s.listeners.writeAddrFile(); err != nil {
 			return err
 		}
-		s.watchReadiness(serving, started)
+		s.readiness.watch(serving, s.listeners.issuance.Addr(), s.listeners.metrics.Addr(), started)
 		return nil
 	})
 	g.Go(func() error {
 		defer stopBackground()
-		listeners, serving := errgroup.WithContext(serving)
-		listeners.Go(func() error { return s.serveUntilRetired(serving) })
-		listeners.Go(func() error { return s.proxies.Run(serving) })
-		return listeners.Wait()
+		frontends, serving := errgroup.WithContext(serving)
+		frontends.Go(func() error {
+			return s.readiness.serveUntilRetired(serving, s.listeners.issuance, s.state.settings.State)
+		})
+		for _, run := range s.services.Frontends {
+			frontends.Go(func() error { return run(serving) })
+		}
+		return frontends.Wait()
 	})
 	return g.Wait()
 }
@@ -88,22 +120,17 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 // serveMetrics serves the metrics and the health endpoints, and records when the metrics are read.
 func (s *Server) serveMetrics(ctx context.Context) error {
 	metrics := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		s.scraped.Store(time.Now().Unix())
-		return s.registry.Gather()
+		s.examiner.scraped.Store(time.Now().Unix())
+		return s.state.registry.Gather()
 	})
-	return process.HTTP{Metrics: metrics, Ready: s.readyToServe}.Run(ctx, s.metrics)
+	return process.HTTP{Metrics: metrics, Ready: s.readiness.readyToServe}.Run(ctx, s.listeners.metrics)
 }
 
 func (s *Server) serveLocalAdmins(ctx context.Context) error {
-	return access.Serve(ctx, s.admin, s.adminAPI, s.access.guard.Options()...)
+	return access.Serve(ctx, s.listeners.admin, s.adminAPI, s.access.guard.Options()...)
 }
 
-// writeAddrFile writes the addresses that the server listens on, if addrFile is set.
-func (s *Server) writeAddrFile() error {
-	var addrs string
-	for _, l := range s.listeners {
-		addrs += l.AddrLine()
-	}
-	addrs += fmt.Sprintf("listen=%s\nmetrics=%s\n", s.listener.Addr(), s.metrics.Addr())
-	return process.WriteAddrFile(s.settings.AddrFile, addrs)
+
+func (s *Server) serveRemoteAdmins(ctx context.Context) error {
+	return s.access.serve(ctx, s.adminAPI, s.onDemand.ForAdmin)
 }

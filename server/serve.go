@@ -19,7 +19,7 @@ const startTimeout = 30 * time.Second
 // Serve runs a server as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
 	// Open and Listen do for real what the rest of the check predicts.
-	if err := settings.check(ctx, new(config.Check), nil); err != nil {
+	if err := checkStart(ctx, settings, new(config.Check), nil); err != nil {
 		return err
 	}
 	s, err := Open(ctx, settings, logger)
@@ -31,14 +31,14 @@ func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
 		return err
 	}
 	tuneRuntime()
-	process.DeclareMemory(s.registry)
+	process.DeclareMemory(s.state.registry)
 	go process.BoundGarbage(ctx)
 	defer process.LogStopping(ctx, logger)()
 	go process.NotifyWhenReady(ctx, func() error {
-		if s.wasReady.Load() {
+		if s.readiness.wasReady.Load() {
 			return nil
 		}
-		return cmp.Or(s.ready(), errors.New("the server is starting"))
+		return cmp.Or(s.readiness.ready(), errors.New("the server is starting"))
 	}, startTimeout, logger)
 	return s.Run(ctx, nil)
 }

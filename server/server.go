@@ -44,211 +44,105 @@ import (
 )
 
 // Server is everything that `chancery server` runs. Call Open, Listen, Run and Close, in that order.
+//
+// It only connects components. The files assemble*.go open them, run.go lists what runs, and checks.go lists what
+// reports findings.
 type Server struct {
-	core
-	feeds
+	// Reloader reloads the config, as SIGHUP does.
+	Reloader *Reloader
 
+	state     *replicaState
+	hooks     Hooks    // of the extensions
+	services  Services // of the extensions
+	listeners listeners
+	readiness readiness
+	tasks     task.Registry // the failures of background work
+
+	// Opened by assemble.
 	clusters      []*clusters.Cluster
+	naming        *namingserver.Controller // nil if not configured
+	events        []*events.Recorder       // one for each cluster with API server access
 	distributor   *distribute.Distributor
-	publisher     *publish.Publisher  // publishes roots to Kubernetes; may be nil
-	signer        *signer.Service     // signs Kubernetes requests; may be nil
+	publisher     *publish.Publisher  // publishes roots to Kubernetes; nil if not configured
 	rotation      *controller.Manager // runs the rotations
-	rotations     *adminapi.Rotations // their admin RPCs
-	replicas      *adminapi.Replicas
-	federation    *federation.Controller
-	following     *follow.Controller // follows a SPIRE deployment
-	jwt           *jwtkeys.Controller
+	checker       *sources.Checker    // checks the sources of roots, issuers and keys
 	bundleKeys    *bundlekey.Controller
+	jwt           *jwtkeys.Controller
+	following     *follow.Controller // follows a SPIRE deployment
+	federation    *federation.Controller
+	downstream    *fleet.Service       // for the servers that follow this one
+	follower      *fleet.Follower      // of this server's parent
+	onDemand      *servercert.OnDemand // the server's additional certificates
+	access        *adminAccess
 	machines      *machine.Registry
-	refusals      inspection.Refusals
 	registrations *registrations.Registry
 	names         *dnsnames.Guard    // bounds the DNS names of workloads
 	podIDs        *podids.Controller // the registrations of pods
-	workloads     *agenthealth.Workloads
-	inspection    *inspection.Service
-	agentHealth   *agenthealth.Service
-	access        *adminAccess
-	requests      *csr.Metrics
-	checker       *sources.Checker     // checks the sources of roots, issuers and keys
-	onDemand      *servercert.OnDemand // the server's additional certificates
-	report        *adminapi.Reporter
-	downstream    *fleet.Service    // for the servers that follow this one
-	follower      *fleet.Follower   // of this server's parent
-	peers         *peers.Exchange   // exchanges global Services within a fleet
-	relay         *remote.Relay     // calls between replicas
+	rotations     *adminapi.Rotations
+	replicas      *adminapi.Replicas
 	handover      *handover.Watcher // sends agents to another replica while this one cannot publish
-	lag           *lagWatch
-	sharedConfig  *sharedConfig
-	findings      *health.Gauge
-	tasks         task.Registry // the failures of background work
-	sampler       *ca.Sampler
-	issuer        *csr.Service     // the issuance API
-	adminAPI      adminapi.Service // one for all listeners, so that they share its limits
-	grpc          *csr.Server
-	retired       atomic.Pointer[error] // why grpc was stopped early, or nil
+	workloads     *agenthealth.Workloads
+	agentHealth   *agenthealth.Service
+	inspection    *inspection.Service
 
-	listener  net.Listener // set by Listen
-	metrics   net.Listener // set by Listen
-	admin     net.Listener // set by Listen
-	listeners []listener   // the optional ones
+	// Opened by assembleIssuance.
+	sampler  *ca.Sampler
+	requests *csr.Metrics
+	issuer   *csr.Service    // the issuance API
+	signer   *signer.Service // signs Kubernetes requests; nil if not configured
 
-	wasReady atomic.Bool  // at least once since startup
-	scraped  atomic.Int64 // when the metrics were last read, in Unix seconds
-
-	reloading sync.Mutex            // held during a reload
-	reloadErr atomic.Pointer[error] // of the last reload
-}
-
-// listener is a component with an optional address. Its methods do nothing if that is not configured.
-type listener interface {
-	Listen() error
-	AddrLine() string // for the address file
-	Close()
+	// Opened by assembleAdmin.
+	relay        *remote.Relay // calls between replicas
+	formats      *formatController
+	lag          *lagWatch
+	sharedConfig *sharedConfig
+	report       *adminapi.Reporter
+	examiner     *examiner
+	findings     *health.Gauge
+	adminAPI     adminapi.Service // one for all listeners, so that they share its limits
 }
 
 // Open assembles a server. It reports missing dependencies before anything listens, and config errors before it touches
 // the state or the audit log.
 func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Server, err error) {
-	s := &Server{core: core{settings: settings, logger: logger, registry: process.NewRegistry()}}
+	s := &Server{
+		state:     &replicaState{settings: settings, logger: logger, registry: process.NewRegistry()},
+		services:  Services{Admin: map[*grpc.ServiceDesc]any{}, ScopeRules: map[string]scope.Rule{}},
+		listeners: listeners{addrFile: settings.AddrFile},
+	}
 	defer func() {
 		if err != nil {
 			s.Close()
 		}
 	}()
-	if settings.hasServed() { // a first start fails instead, which shows a mistake sooner
+	if settings.Storage.hasServed() { // a first start fails instead, which shows a mistake sooner
 		settings.clusters.SurviveFiles()
 	}
 	var byName map[string]csr.ClusterConfig
-	s.clusters, byName, err = settings.clusters.Open(logger, s.registry)
+	s.clusters, byName, err = settings.clusters.Open(logger, s.state.registry)
 	if err != nil {
 		return nil, settings.configError(err)
 	}
-	if err := s.open(ctx); err != nil {
+	if err := s.state.open(ctx); err != nil {
 		return nil, err
 	}
 	if err := s.assemble(byName); err != nil {
 		return nil, settings.configError(err)
 	}
-	if err := s.assembleIssuance(byName); err != nil {
+	more, err := s.assembleIssuance(byName)
+	if err != nil {
 		return nil, err
 	}
-	s.listeners = []listener{s.access, s.federation, s.policies.Webhook(), s.proxies, s.mesh.Injection(), s.jwt}
+	s.assembleAdmin()
+	relayed := s.relay.Desc(access.NewRelayed(s.access.guard, s.adminAPI))
+	s.connectReadiness(csr.NewServer(s.issuer, s.state.own, append(more, relayed)...))
+	s.listeners.optional = slices.Concat([]Listener{s.access, s.federation}, s.services.Listeners, []Listener{s.jwt})
 	s.registerMetrics()
 	return s, nil
 }
 
-// assemble opens the components that issuance depends on.
-func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
-	src, err := s.openFeeds(s.clusters)
-	if err != nil {
-		return err
-	}
-	d := s.openDistribution(src, s.clusters, byName)
-	publisher, err := s.openPublishing(d, s.clusters)
-	if err != nil {
-		return err
-	}
-	rotation := s.openRotation(d, publisher, byName, func(f func(string, []string, string)) {
-		s.registrations.Names(f) // all are opened below, before anything runs
-		s.names.Names(f)
-		s.podIDs.Names(f)
-	})
-	s.rotations = adminapi.OpenRotations(adminapi.RotationsConfig{
-		Manager: rotation, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Elsewhere: s.otherCANotes,
-		StatusRecords: s.statusRecords, ExternalRoot: s.hasExternalRoot,
-	})
-	jwt := s.openJWT(d)
-	followed := s.openFollowing(d)
-	s.feeds = src
-	s.distributor = d
-	s.publisher = publisher
-	s.rotation = rotation
-	s.jwt = jwt
-	s.following = followed
-	s.checker = s.newSourceChecker(rotation)
-	s.onDemand = s.certificate.OnDemand(d.Revoked)
-	s.registry.MustRegister(s.checker.OfferedRootGauge())
-
-	var federationErr, machinesErr, accessErr error
-	s.federation, federationErr = s.openFederation(d, jwt, followed)
-	s.machines, machinesErr = s.openMachines(d, func() net.Addr { return s.listener.Addr() })
-	s.access, accessErr = s.openAccess(d)
-	if err := errors.Join(federationErr, machinesErr, accessErr); err != nil {
-		return err
-	}
-	s.names, err = s.openDNSNames(byName)
-	if err != nil {
-		return err
-	}
-	s.podIDs, err = s.openPodIDs(byName)
-	if err != nil {
-		return err
-	}
-	s.openFleet(d, rotation)
-	s.peers = s.openPeers()
-	s.bundleKeys = s.openBundleKeys(d)
-	s.replicas = s.openReplicas()
-	s.handover = s.openHandover(d)
-	s.registrations = s.openRegistrations(s.names, s.access.scopes, d)
-	s.agentHealth = s.openAgentHealth(d, byName)
-	s.inspection = s.openInspection(d, byName, s.ready)
-	return nil
-}
-
-// assembleIssuance opens the services that sign for clients.
-func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
-	c := s.settings
-	d := s.distributor
-	s.sampler = s.openSampler()
-	s.requests = csr.NewMetrics(s.registry)
-	service, err := csr.NewService(csr.Config{
-		Authority: s.authority, Distributor: d, Agents: d.Agents(), Bundles: d.Bundles(), Aliases: c.aliases,
-		Profile: c.profile, Clusters: byName, Admission: c.admission,
-		Log: s.log, Sampler: s.sampler, Logger: s.logger, Metrics: s.requests,
-		MaxConnectionAge: c.connections.MaxAge, DrainDelay: c.connections.DrainDelay,
-		OldRoot: s.onDemand, MinTLSVersion: c.minTLS, Registrations: s.registrations, Machines: s.machines,
-		Observer: observers{s.inspection, s.agentHealth}, Names: s.names, DerivesNames: s.derivesNames,
-	})
-	if err != nil {
-		return err
-	}
-	s.signer, err = s.openSigner(d, s.sampler, byName)
-	if err != nil {
-		return c.configError(err)
-	}
-	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
-	s.authority.Signing.OnUse(s.certificate.Renew)
-	more, err := fleet.Services(service, c.domain, s.authority, c.grants, s.downstream)
-	if err != nil {
-		return c.configError(err)
-	}
-	more = append(more, s.ztunnelServices(service)...)
-	more = append(more, service.EnrollmentService(s.machines.Enroll), service.JWTService(s.jwt), d.SiblingService())
-	s.proxies, err = s.openLinkerd(service, s.policies)
-	if err != nil {
-		return c.configError(err)
-	}
-	s.issuer = service
-	s.grpc = csr.NewServer(service, s.own, append(more, s.peers.Desc(), s.assembleAdmin())...)
-	return nil
-}
-
-// assembleAdmin opens the admin API, and returns the service by which other replicas reach it.
-func (s *Server) assembleAdmin() *grpc.ServiceDesc {
-	s.relay = &remote.Relay{
-		Authority: s.authority, StatusRecords: s.statusRecords, Own: s.own, Endorse: s.distributor.Endorse,
-		Revocations: s.distributor.Revoked, Fleet: s.agentHealth, Sealer: s.sealer, Told: s.handover.Told,
-	}
-	s.lag = &lagWatch{core: &s.core}
-	s.sharedConfig = s.compareConfigs()
-	s.report = s.newReport()
-	s.adminAPI = s.service()
-	s.serveScopes(s.adminAPI)
-	return s.relay.Desc(access.NewRelayed(s.access.guard, s.adminAPI))
-}
-
 // Registry returns where the server's metrics are registered.
-func (s *Server) Registry() *prometheus.Registry { return s.registry }
+func (s *Server) Registry() *prometheus.Registry { return s.state.registry }
 
 // Bundle returns the roots that the server issues under.
 func (s *Server) Bundle() (*trust.Bundle, error) {
@@ -259,52 +153,23 @@ func (s *Server) Bundle() (*trust.Bundle, error) {
 	return issuer.Bundle(), nil
 }
 
-// expiries returns the expiry of each certificate that the server depends on.
-func (s *Server) expiries() map[string]time.Time {
-	out := s.authority.Signing.Expiries()
-	if own := s.own(); own != nil {
-		out["server"] = own.NotAfter()
-	}
-	return out
-}
 
 // Listen opens all addresses and the admin socket, so that one in use is an error before anything runs.
 func (s *Server) Listen() (listen, metrics net.Addr, err error) {
-	s.listener, err = process.Listen("listen", s.settings.Listen)
-	if err != nil {
-		return nil, nil, s.settings.configError(err)
-	}
-	if s.settings.stateStore.Shared() {
-		s.statusRecords.SetAddresses(remote.RelayAddresses(s.listener.Addr().(*net.TCPAddr)))
-		s.statusRecords.SetConfig(s.settings.sharedDigests())
-	}
-	s.metrics, err = process.Listen("metrics", s.settings.Metrics)
-	if err != nil {
-		return nil, nil, s.settings.configError(err)
-	}
-	s.admin, err = access.Listen(s.settings.AdminSocket())
-	if err != nil {
+	c := s.state.settings
+	if err := s.listeners.open(c); err != nil {
 		return nil, nil, err
 	}
-	var errs []error
-	for _, l := range s.listeners {
-		errs = append(errs, l.Listen())
+	listen = s.listeners.issuance.Addr()
+	if c.Storage.store.Shared() {
+		s.state.statusRecords.SetAddresses(remote.RelayAddresses(listen.(*net.TCPAddr)))
+		s.state.statusRecords.SetConfig(sharedDigests(c))
 	}
-	if err := errors.Join(errs...); err != nil {
-		return nil, nil, s.settings.configError(err)
-	}
-	return s.listener.Addr(), s.metrics.Addr(), nil
+	return listen, s.listeners.metrics.Addr(), nil
 }
 
 // Close releases what Open and Listen opened. It works on a partly opened server.
 func (s *Server) Close() {
-	for _, l := range []net.Listener{s.listener, s.metrics, s.admin} {
-		if l != nil {
-			l.Close()
-		}
-	}
-	for _, l := range s.listeners {
-		l.Close()
-	}
-	s.close()
+	s.listeners.close()
+	s.state.close()
 }

@@ -23,7 +23,7 @@ import (
 // the others' with its own. sharedDigests covers the keys that decide whom it trusts, and shared_rules.go the rest.
 
 // sharedDigests returns KEY=DIGEST for each key that decides whom a replica trusts.
-func (s *Settings) sharedDigests() []string {
+func sharedDigests(s *Settings) []string {
 	domains := collect.Map(s.federation.Domains(), trust.Domain.String)
 	return []string{
 		digestOf("admins", s.Admins), digestOf("viewers", s.Viewers), digestOf("scopes", s.Scopes),
@@ -56,7 +56,9 @@ func factsOf(n *statusrecord.Record) (f replicaFacts) {
 
 // sharedConfig compares this replica's config with those of the others.
 type sharedConfig struct {
-	*core
+	current func() *Settings // as of the last reload
+	backups BackupHistory
+	statusRecords *statusrecord.Store
 
 	mu       sync.Mutex // guards the rest
 	digested *Settings  // the settings that rules and facts were computed from
@@ -65,9 +67,9 @@ type sharedConfig struct {
 }
 
 // compareConfigs creates the comparison. On a shared store it publishes the facts at once.
-func (s *core) compareConfigs() *sharedConfig {
-	c := &sharedConfig{core: s}
-	if s.settings.stateStore.Shared() {
+func compareConfigs(s *replicaState) *sharedConfig {
+	c := &sharedConfig{current: s.current.Load, backups: s.settings.Backups, statusRecords: s.statusRecords}
+	if s.settings.Storage.store.Shared() {
 		c.publish() // in the first record
 	}
 	return c
@@ -81,7 +83,7 @@ func (c *sharedConfig) Run(ctx context.Context) error {
 // publish puts this replica's current facts into its status record.
 func (c *sharedConfig) publish() {
 	_, facts := c.own()
-	facts.Backup = c.settings.LastBackup("").Unix()
+	facts.Backup = c.backups.LastBackup("").Unix()
 	data, _ := json.Marshal(facts) // numbers and a string always encode
 	c.statusRecords.SetFacts(string(data))
 }
@@ -92,7 +94,7 @@ func (c *sharedConfig) own() (rules map[string]any, _ replicaFacts) {
 	defer c.mu.Unlock()
 	if current := c.current(); current != c.digested {
 		c.digested = current
-		c.rules = current.rules()
+		c.rules = sharedRules(current)
 		c.facts = replicaFacts{Changed: time.Now().Unix()}
 		for _, key := range slices.Sorted(maps.Keys(c.rules)) {
 			_, digest := ruleDigest(key, c.rules[key])
@@ -105,7 +107,7 @@ func (c *sharedConfig) own() (rules map[string]any, _ replicaFacts) {
 // problems names the running replicas whose config differs from this one's. The finding's age counts from the last
 // start or reload of any replica, because configs differ during a rollout.
 func (c *sharedConfig) problems() []health.Finding {
-	trusted := c.current().sharedDigests()
+	trusted := sharedDigests(c.current())
 	rules, facts := c.own()
 	changed := facts.Changed
 	var cases []string
@@ -121,7 +123,7 @@ func (c *sharedConfig) problems() []health.Finding {
 		}
 		other := factsOf(&n)
 		changed = max(changed, other.Changed)
-		for _, key := range differingRules(rules, strings.Fields(other.Rules)) {
+		for _, key := range differingRules(&c.current().Config, rules, strings.Fields(other.Rules)) {
 			if other.Rules != "" && !slices.Contains(cases, key+at) {
 				cases = append(cases, key+at)
 			}

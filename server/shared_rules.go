@@ -28,14 +28,13 @@ var (
 	optionalGroups = []string{"machines", "keys", "jwks"}
 )
 
-// rules returns the values that all replicas should share, by top-level key. An unset key is absent.
-func (s *Settings) rules() (all map[string]any) {
+// sharedRules returns the values that all replicas should share, by top-level key. An unset key is absent.
+func sharedRules(s *Settings) map[string]any {
 	c := s.Config
 	c.Profile.DefaultTTL = s.profile.DefaultTTL().String()
 	c.Profile.MaxTTL = s.profile.MaxTTL().String()
 	c.Lifetimes = LifetimesConfig{s.lifetimes.Root.String(), s.lifetimes.Issuer.String()}
-	data, _ := json.Marshal(c) // it was decoded from JSON
-	_ = json.Unmarshal(data, &all)
+	all := config.Tree(&c)
 	for _, key := range uncompared {
 		delete(all, key)
 	}
@@ -76,10 +75,9 @@ func ruleDigest(key string, value any) (name, digest string) {
 	return hash(key)[:3], hash(key)[:3] + hash(value)[:5]
 }
 
-// differingRules returns the keys in which the digests of another replica differ from the rules.
-func differingRules(rules map[string]any, digests []string) (keys []string) {
-	for field := range reflect.TypeFor[Config]().Fields() {
-		key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+// differingRules returns the keys of a config in which the digests of another replica differ from the rules.
+func differingRules(c *Config, rules map[string]any, digests []string) (keys []string) {
+	for _, key := range config.Keys(c) {
 		name, own := ruleDigest(key, rules[key])
 		setThere := slices.ContainsFunc(digests, func(d string) bool { return strings.HasPrefix(d, name) })
 		if (setThere || rules[key] != nil) && !slices.Contains(digests, own) {

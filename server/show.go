@@ -12,7 +12,7 @@ import (
 func Show(ctx context.Context, t Target, format string, out io.Writer) error {
 	var resp *chanceryv1.GetAuthoritiesResponse
 	err := t.EitherWay(ctx, func() error {
-		st, err := t.Settings.OpenState(ctx)
+		st, err := t.Settings.Storage.OpenState(ctx)
 		if err != nil {
 			return err
 		}

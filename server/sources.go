@@ -6,12 +6,12 @@ import (
 )
 
 // newSourceChecker creates the checker of the configured sources of roots, issuers and keys.
-func (s *core) newSourceChecker(rotation *controller.Manager) *sources.Checker {
+func newSourceChecker(s *replicaState, rotation *controller.Manager) *sources.Checker {
 	c := s.settings
 	return &sources.Checker{
-		Domain: c.domain, Authority: s.authority, Rotation: rotation, Keys: s.keys, Parent: s.parent,
-		ParentErr: s.parentErr, SVIDKeyType: c.keys.SVIDKeyType(),
+		Domain: s.domain, Authority: s.authority, Rotation: rotation, Keys: s.keys, Parent: s.parent,
+		ParentErr: s.parentErr, SVIDKeyType: c.Sources.keys.SVIDKeyType(),
 		HasIssuer: c.Issuer != nil, HasPreviousIssuer: c.Previous.Issuer != nil,
-		HasParent: c.Parent != nil, HasPreviousParent: c.previousParent != nil,
+		HasParent: c.Parent != nil, HasPreviousParent: c.Sources.previousParent != nil,
 	}
 }

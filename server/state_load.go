@@ -44,7 +44,7 @@ func FailedPart(err error) StatePart {
 }
 
 // loadState reads and authenticates the document of a store.
-func (s *Settings) loadState(ctx context.Context, st store.Document) (*State, error) {
+func (s *Storage) loadState(ctx context.Context, st store.Document) (*State, error) {
 	data, version, err := st.Load(ctx)
 	if err != nil {
 		return nil, err
@@ -53,8 +53,8 @@ func (s *Settings) loadState(ctx context.Context, st store.Document) (*State, er
 }
 
 // authenticate loads the sealing key, and verifies and decodes a stored document with it.
-func (s *Settings) authenticate(data []byte, version uint64) (*State, error) {
-	sealer, err := keys.LoadSealer(s.State.SealingKey)
+func (s *Storage) authenticate(data []byte, version uint64) (*State, error) {
+	sealer, err := keys.LoadSealer(s.sealingKey)
 	if err != nil {
 		return nil, partError{PartSealingKey, err}
 	}
@@ -67,8 +67,8 @@ func (s *Settings) authenticate(data []byte, version uint64) (*State, error) {
 
 // ReadState reads and authenticates the document and its rows, as a starting server does. It neither locks nor changes
 // the store. If only the rows fail, it returns the state together with the error.
-func (s *Settings) ReadState(ctx context.Context) (state *State, err error) {
-	err = s.stateStore.WithStore(ctx, func(st store.Document) (err error) {
+func (s *Storage) ReadState(ctx context.Context) (state *State, err error) {
+	err = s.store.WithStore(ctx, func(st store.Document) (err error) {
 		if state, err = s.loadState(ctx, st); err != nil {
 			return err
 		}
@@ -87,13 +87,13 @@ type Stored struct {
 }
 
 // OpenState opens the store, which the caller closes, and reads and authenticates the document.
-func (s *Settings) OpenState(ctx context.Context) (*Stored, error) {
+func (s *Storage) OpenState(ctx context.Context) (*Stored, error) {
 	return s.openStored(ctx, slog.New(slog.DiscardHandler))
 }
 
 // openStored is OpenState with a logger. It also switches the settings to the lineage's name; see InLine.
-func (s *Settings) openStored(ctx context.Context, logger *slog.Logger) (*Stored, error) {
-	st, err := s.stateStore.Open(ctx, logger)
+func (s *Storage) openStored(ctx context.Context, logger *slog.Logger) (*Stored, error) {
+	st, err := s.store.Open(ctx, logger)
 	if err != nil {
 		return nil, s.explainStore(err)
 	}
@@ -107,4 +107,19 @@ func (s *Settings) openStored(ctx context.Context, logger *slog.Logger) (*Stored
 	}
 	s.InLine(state.Document)
 	return &Stored{st, *state}, nil
+}
+
+// Direct opens the state and calls f with it and the audit log, while no server runs here.
+func (s *Storage) Direct(ctx context.Context, f func(*Stored, *audit.Log) error) error {
+	st, err := s.OpenState(ctx)
+	if err != nil {
+		return err
+	}
+	defer st.Store.Close()
+	log, err := s.OpenAuditLog()
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	return f(st, log)
 }

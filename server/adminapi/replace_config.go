@@ -48,7 +48,7 @@ type ReplaceConfig struct {
 
 // Paths returns the field that names a file, if any.
 func (c *ReplaceConfig) Paths() []*string {
-	if c == nil || !planner.IsRootFile(c.With) {
+	if !planner.IsRootFile(c.With) {
 		return nil
 	}
 	return []*string{&c.With}
@@ -56,9 +56,6 @@ func (c *ReplaceConfig) Paths() []*string {
 
 // Parse validates the group without reading a file. A nil group gives nil.
 func (c *ReplaceConfig) Parse() (*controller.Replacement, error) {
-	if c == nil {
-		return nil, nil
-	}
 	p := &controller.Replacement{
 		With: c.With, Reason: document.Reason(cmp.Or(c.Reason, string(document.ReasonRequested))), Paused: c.Paused,
 		Rollback: c.Rollback, Force: c.Force,

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -20,13 +22,12 @@ import (
 // itself, and delegates the others to the component that has the data.
 type Service struct {
 	chanceryv1.UnimplementedSealingServer
-	*distribute.Distributor // for Revoke, Restore, ListRevocations and ListServed
+	*distribute.Admin // for Revoke, Restore, ListRevocations and ListServed
 	*Rotations              // for PlanRotation, StartRotation, GetRotation and ChangeRotation
 	*Replicas               // for ListReplicas and ForgetReplica
 
 	Naming     *namingserver.Controller // nil if not configured
-	Policies   *policyserver.Controller // nil if not configured
-	Mesh       *control.Controller      // nil if not configured
+	Policies Policies // nil unless an extension serves them
 	Federation *federation.Controller
 	Authority  *authority.Manager
 	Log        *audit.Log
@@ -38,11 +39,17 @@ type Service struct {
 	More map[*grpc.ServiceDesc]any
 }
 
-// Register registers chancery.v1.Traffic and the services in More.
+// Policies answers the RPCs of chancery.v1.Admin that are about policies. The CA has none of its own.
+type Policies interface {
+	ListPolicies(context.Context, *chanceryv1.ListPoliciesRequest) (*chanceryv1.ListPoliciesResponse, error)
+	ExportPolicies(context.Context, *chanceryv1.ExportPoliciesRequest) (*chanceryv1.ExportPoliciesResponse, error)
+}
+
+var errNoPolicies = status.Error(codes.FailedPrecondition,
+	"policies are not enabled: the server's config has no `policy`")
+
+// Register registers the services in More.
 func (s Service) Register(r grpc.ServiceRegistrar) {
-	adminv1.RegisterTrafficServer(r, control.Traffic{
-		Controller: s.Mesh, Subscribe: s.Policies.Subscribe().Subscribe, Notices: s.Policies.Notifier(),
-	})
 	for desc, implementation := range s.More {
 		r.RegisterService(desc, implementation)
 	}
@@ -57,16 +64,20 @@ var (
 func (s Service) ShowNaming(
 	ctx context.Context, q *chanceryv1.ShowNamingRequest,
 ) (*chanceryv1.ShowNamingResponse, error) {
+	if s.Naming == nil {
+		return nil, namingserver.ErrNotConfigured
+	}
 	return s.Naming.ShowNaming(ctx, q)
 }
 
-// MeshServer returns the service chancery.v1.Mesh, which refuses calls if the mesh is not configured.
-func (s Service) MeshServer() chanceryv1.MeshServer { return control.Service{Controller: s.Mesh} }
 
 // ListPolicies returns the status of each policy.
 func (s Service) ListPolicies(
 	ctx context.Context, q *chanceryv1.ListPoliciesRequest,
 ) (*chanceryv1.ListPoliciesResponse, error) {
+	if s.Policies == nil {
+		return nil, errNoPolicies
+	}
 	return s.Policies.ListPolicies(ctx, q)
 }
 
@@ -74,8 +85,8 @@ func (s Service) ListPolicies(
 func (s Service) ExportPolicies(
 	ctx context.Context, q *chanceryv1.ExportPoliciesRequest,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
-	if q.GetWantCheckInput() {
-		return s.Policies.ExportCheckInput(ctx, s.Mesh.AddCheckInput)
+	if s.Policies == nil {
+		return nil, errNoPolicies
 	}
 	return s.Policies.ExportPolicies(ctx, q)
 }

@@ -49,6 +49,15 @@ func (f *Flags) AddSocket(cmd *cobra.Command) {
 	cmd.Flags().String(serverIDFlag, "", "for tls://, the server's SPIFFE ID, if it is in another trust domain")
 }
 
+// extensionsKey is the context key of the server's extensions.
+type extensionsKey struct{}
+
+// WithExtensions returns a context in which Flags read a config with the keys of these extensions. The root command
+// uses it, so that a command that only calls a server need not know them.
+func WithExtensions(ctx context.Context, extensions []server.Extension) context.Context {
+	return context.WithValue(ctx, extensionsKey{}, extensions)
+}
+
 // socketKey is the context key of a config file's admin socket.
 type socketKey struct{ config string }
 
@@ -115,11 +124,12 @@ func (f *Flags) Path(ctx context.Context) (string, error) {
 		if socket, known := ctx.Value(socketKey{f.Config}).(string); known {
 			return socket, nil
 		}
-		s, err := server.Load(f.Config)
+		extensions, _ := ctx.Value(extensionsKey{}).([]server.Extension)
+		s, err := server.Load(f.Config, extensions)
 		if err != nil {
 			return "", err
 		}
-		return s.AdminSocket(), nil
+		return s.Storage.AdminSocket(), nil
 	case f.Dev != "" && client.Probe(ctx, f.Dev) == nil:
 		// A command gets here only if a flag was given with an empty value. Otherwise the root command has set Socket.
 		if f.cmd != nil {

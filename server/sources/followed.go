@@ -17,7 +17,7 @@ import (
 // A server follows its parent if that is another Chancery whose CA pin is in the config. It then takes over the
 // parent's roots, taints, revocations and CRLs through a stream; see package fleet.
 
-// Followed describes the Chancery parent that a server follows. It is zero for any other parent, and without one.
+// Followed describes the Chancery parent that a server follows. It is zero for any other parent.
 type Followed struct {
 	Pin     string // the parent's CA pin
 	Stolen  string // an earlier pin whose key was stolen; may be empty
@@ -26,9 +26,9 @@ type Followed struct {
 	Joins   bool // with a join token
 }
 
-// Followed returns the parent that a server with these settings follows. p may be nil.
+// Followed returns the parent that a server with these settings follows.
 func (p *ParentSettings) Followed() Followed {
-	if p == nil || p.pin == "" {
+	if p.pin == "" {
 		return Followed{}
 	}
 	c := p.config.Chancery
@@ -38,9 +38,9 @@ func (p *ParentSettings) Followed() Followed {
 // FollowedClient returns the renewer's client of a followed parent.
 func (r *Renewer) FollowedClient() *client.Parent { return r.followed }
 
-// SetFollower tells the renewer, which may be nil, of the stream to a followed parent. Call it before anything runs.
+// SetFollower tells the renewer of the stream to a followed parent. Call it before anything runs.
 func (r *Renewer) SetFollower(f *fleet.Follower) {
-	if r != nil && r.stream != nil {
+	if r.stream != nil {
 		r.stream.Follower = f
 	}
 }

@@ -205,7 +205,7 @@ func (p *KeySettings) IssuerType() ca.KeyType { return p.issuer }
 func (p *KeySettings) SVIDKeyType() ca.KeyType { return p.svids }
 
 // InSecrets reports whether keys are in Kubernetes Secrets. p may be nil.
-func (p *KeySettings) InSecrets() bool { return p != nil && p.config.Secrets != nil }
+func (p *KeySettings) InSecrets() bool { return p.config.Secrets != nil }
 
 // Local reports whether new keys would be inaccessible to other servers.
 func (p *KeySettings) Local() bool { return p.config.Dir != "" }

@@ -34,7 +34,7 @@ type ParentEnv struct {
 	keys   keys.Store // nil without one
 }
 
-// Renewer renews a server's issuer. A nil Renewer, for a server without a parent, does nothing.
+// Renewer renews a server's issuer.
 type Renewer struct {
 	renewer  *renewal.Renewer
 	previous *renewal.Renewer    // only probes the previous parent; nil without one
@@ -43,15 +43,12 @@ type Renewer struct {
 	vaults   [2]*vaultCredential // of the current and the previous parent; nil for another kind
 }
 
-// OpenParents creates a server's renewer without contacting a parent. It returns nil without a parent. After an error
+// OpenParents creates a server's renewer without contacting a parent. previous may be nil. After an error
 // the renewer still works, because each request tries to create the parent's client again. The sealer and the store,
 // which may be nil, open the key with which a joined cluster authenticates.
 func OpenParents(
 	current, previous *ParentSettings, e ParentEnv, sealer *keys.Sealer, store keys.Store,
 ) (*Renewer, error) {
-	if current == nil {
-		return nil, nil
-	}
 	e.sealer = sealer
 	e.keys = store
 	parent := &parentClients{settings: current, env: e}
@@ -81,8 +78,8 @@ func OpenParents(
 	return r, err
 }
 
-// Wait blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
-func (*Renewer) Wait(ctx context.Context, a *authority.Manager) {
+// AwaitIssuer blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
+func AwaitIssuer(ctx context.Context, a *authority.Manager) {
 	for a.Signing.InUse() == nil {
 		if !clock.Sleep(ctx, 100*time.Millisecond) {
 			return
@@ -90,13 +87,6 @@ func (*Renewer) Wait(ctx context.Context, a *authority.Manager) {
 	}
 }
 
-// ForRotations returns the renewer as rotations use it, or nil.
-func (r *Renewer) ForRotations() planner.Parent {
-	if r == nil {
-		return nil
-	}
-	return r
-}
 
 // Roots returns the roots of the parent's last offer.
 func (r *Renewer) Roots() []*x509.Certificate { return r.renewer.Offer().Roots }
@@ -144,9 +134,6 @@ func (r *Renewer) Err() error {
 
 // Run renews the issuer, and maintains the credentials for Vault, until ctx is canceled.
 func (r *Renewer) Run(ctx context.Context) error {
-	if r == nil {
-		return nil
-	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for _, v := range r.vaults {
@@ -159,7 +146,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 
 // Explain adds the parent's failure, if any, to the reason why nothing can be issued.
 func (r *Renewer) Explain(err error) error {
-	if r == nil || r.renewer.Err() == nil {
+	if r.renewer.Err() == nil {
 		return err
 	}
 	return fmt.Errorf("%w: %s", err, renewal.Shorten(r.renewer.Err()))

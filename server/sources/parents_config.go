@@ -167,9 +167,6 @@ type CFSSLConfig struct {
 
 // Paths returns the file names of a config, to be made absolute.
 func (c *ParentConfig) Paths() []*string {
-	if c == nil {
-		return nil
-	}
 	var out []*string
 	if f := c.Files; f != nil {
 		out = append(out, &f.CACerts, &f.TLS)
@@ -198,16 +195,16 @@ func (c *ParentConfig) Paths() []*string {
 // Secrets returns the files that only their owner may read, keyed by a description.
 func (c *ParentConfig) Secrets() map[string]string {
 	out := map[string]string{}
-	if c != nil && c.Vault != nil && c.Vault.TokenFile != "" {
+	if c.Vault != nil && c.Vault.TokenFile != "" {
 		out["Vault token"] = c.Vault.TokenFile
 	}
-	if c != nil && c.Vault != nil && c.Vault.AppRole != nil {
+	if c.Vault != nil && c.Vault.AppRole != nil {
 		out["Vault secret ID"] = c.Vault.AppRole.SecretIDFile
 	}
-	if c != nil && c.Vault != nil && c.Vault.ClientKey != "" {
+	if c.Vault != nil && c.Vault.ClientKey != "" {
 		out["Vault client key"] = c.Vault.ClientKey
 	}
-	if c != nil && c.CFSSL != nil {
+	if c.CFSSL != nil {
 		out["cfssl auth key"] = c.CFSSL.AuthKeyFile
 	}
 	return out
@@ -225,9 +222,7 @@ type ParentSettings struct {
 
 // SetDomain sets the trust domain that the config names. p may be nil.
 func (p *ParentSettings) SetDomain(td trust.Domain) {
-	if p != nil {
-		p.domain = td
-	}
+	p.domain = td
 }
 
 // Kind returns which kind of parent it is, as the config spells it.
@@ -368,7 +363,7 @@ func required(fields map[string]string) error {
 
 // CheckRoots checks the roots given to `authority init` against the config: with a parent they are needed.
 func (p *ParentSettings) CheckRoots(roots []*x509.Certificate) error {
-	if p != nil && len(roots) == 0 {
+	if len(roots) == 0 {
 		return errors.New(
 			"a parent is configured, so the root is external: pass its certificate with --root FILE. It is " +
 				"pinned, and the parent's responses cannot change it")

@@ -54,6 +54,8 @@ type Config struct {
 	Clusters    map[string]csr.ClusterConfig
 	// Notices returns the policies that a pod's proxy does not enforce as written. Optional.
 	Notices  func(cluster, namespace, pod string) []enforcement.Notice
+	// Policies returns the generation of the policies that an agent has for a pod, and their problem. Optional.
+	Policies func(a hub.Agent, namespace, pod string) (generation uint64, problem string)
 	PodIDs   PodIDs
 	Log      IssuanceLog // optional
 	Refusals *Refusals

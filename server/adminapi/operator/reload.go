@@ -17,7 +17,7 @@ func (s *Service) ReloadConfig(
 	if err != nil {
 		return nil, err
 	}
-	result, err := s.config.Server.ReloadAs(actor)
+	result, err := s.config.Reload(actor)
 	s.config.RecordRead(actor, "request to reload the config") // in the reopened log
 	if err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "the server has changed nothing: %v", err)

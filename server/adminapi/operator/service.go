@@ -20,20 +20,13 @@ import (
 	"github.com/chancery-project/chancery/server/adminapi/inspection"
 )
 
-// Server is the running server. *server.Server implements it.
-type Server interface {
-	Describe() (*adminv1.ServerDescription, error)
-	Diagnose(context.Context) (*adminv1.Diagnosis, error)
-	// ReloadAs reloads the config, and audits the change.
-	ReloadAs(actor string) (*adminv1.ConfigReload, error)
-}
 
 // Formats raises the stored format, and audits the change.
 type Formats interface {
 	Change(context.Context, *adminv1.ChangeFormatRequest) (*adminv1.FormatChange, error)
 }
 
-// Backups is told of each export that a command gets as a backup. *server.Settings implements it.
+// Backups is told of each export that a command gets as a backup. server.BackupHistory implements it.
 type Backups interface {
 	RecordBackup(export []byte)
 }
@@ -44,9 +37,13 @@ type Config struct {
 	RecordRead access.RecordReadFunc
 	// Admin identifies and audits its callers itself.
 	Admin   chanceryv1.AdminServer
-	Server  Server
 	Formats Formats
 	Backups Backups
+
+	Describe func() (*adminv1.ServerDescription, error)
+	Diagnose func(context.Context) (*adminv1.Diagnosis, error)
+	// Reload reloads the config, and audits the change.
+	Reload func(actor string) (*adminv1.ConfigReload, error)
 
 	Inspection *inspection.Service
 	MaxTTL     time.Duration // of SVIDs
@@ -98,7 +95,7 @@ func (s *Service) DescribeServer(
 	if err := syncwire.Numbered(q.GetProtocol()).Check("command"); err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	return s.config.Server.Describe()
+	return s.config.Describe()
 }
 
 // Diagnose runs the checks of `chancery doctor` in the server.
@@ -106,7 +103,7 @@ func (s *Service) Diagnose(ctx context.Context, _ *adminv1.DiagnoseRequest) (*ad
 	if err := s.admit(ctx, "doctor"); err != nil {
 		return nil, err
 	}
-	return s.config.Server.Diagnose(ctx)
+	return s.config.Diagnose(ctx)
 }
 
 // ExportCheckedState exports the state, checks that the sealing key can restore it, and records it as a backup.

@@ -23,17 +23,14 @@ import (
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
-// Listener is the TLS listener of the admin API. A nil Listener does nothing.
+// Listener is the TLS listener of the admin API.
 type Listener struct {
 	listener net.Listener
 	endorse  endorsement.Func // may be nil
 }
 
-// Listen opens adminListen. It returns nil if remote administration is not configured.
+// Listen opens adminListen. The settings must have that address.
 func Listen(s *Settings, endorse endorsement.Func) (*Listener, error) {
-	if s.Listen == "" {
-		return nil, nil
-	}
 	l, err := process.Listen("adminListen", s.Listen)
 	if err != nil {
 		return nil, err
@@ -41,27 +38,19 @@ func Listen(s *Settings, endorse endorsement.Func) (*Listener, error) {
 	return &Listener{limits.RPCListener(l, nil), endorse}, nil
 }
 
-// Addr returns the address, or nil.
+// Addr returns the address.
 func (l *Listener) Addr() net.Addr {
-	if l == nil {
-		return nil
-	}
 	return l.listener.Addr()
 }
 
 // AddrLine returns the line for the address file.
 func (l *Listener) AddrLine() string {
-	if l == nil {
-		return ""
-	}
 	return fmt.Sprintf("admin=%s\n", l.Addr())
 }
 
 // Close closes the listener.
 func (l *Listener) Close() {
-	if l != nil {
-		l.listener.Close()
-	}
+	l.listener.Close()
 }
 
 // Serve serves the admin API until ctx is canceled. own returns the server's certificate for a client that expects the
@@ -69,9 +58,6 @@ func (l *Listener) Close() {
 func (l *Listener) Serve(
 	ctx context.Context, admin chanceryv1.AdminServer, guard *access.Guard, own func(trust.Domain) *trust.Identity,
 ) error {
-	if l == nil {
-		return nil
-	}
 	config := trust.ServerTLS(nil) // requests a client certificate, which the guard verifies on every call
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		if id := own(expectedDomain(hello)); id != nil {

@@ -28,8 +28,8 @@ import (
 // namespace is not the default one, so the client has to find it.
 const namespace = "ca"
 
-// world is a real API server with the chart's objects, and a kubelet that only forwards ports.
-type world struct {
+// chartCluster is a real API server with the chart's objects, and a kubelet that only forwards ports.
+type chartCluster struct {
 	*apiserver.Server
 	t       *testing.T
 	tools   string
@@ -39,7 +39,7 @@ type world struct {
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-func (w *world) run(stdin []byte, tool string, args ...string) []byte {
+func (w *chartCluster) run(stdin []byte, tool string, args ...string) []byte {
 	w.t.Helper()
 	cmd := exec.Command(filepath.Join(w.tools, tool), append(args, "--kubeconfig", w.AdminKubeconfig)...)
 	var stderr bytes.Buffer
@@ -52,10 +52,13 @@ func (w *world) run(stdin []byte, tool string, args ...string) []byte {
 	return out
 }
 
-func (w *world) kubectl(args string) { w.t.Helper(); w.run(nil, "kubectl", strings.Fields(args)...) }
+func (w *chartCluster) kubectl(args string) {
+	w.t.Helper()
+	w.run(nil, "kubectl", strings.Fields(args)...)
+}
 
 // install applies the chart's admin template and its StatefulSet, and stands in for the controllers.
-func (w *world) install(values string) {
+func (w *chartCluster) install(values string) {
 	ctx := w.t.Context()
 	core := w.Client.CoreV1()
 	must(core.Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{}))
@@ -81,12 +84,12 @@ func (w *world) install(values string) {
 	}
 }
 
-func (w *world) account(name string) {
+func (w *chartCluster) account(name string) {
 	must(w.Client.CoreV1().ServiceAccounts(namespace).Create(w.t.Context(),
 		&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}))
 }
 
-func (w *world) setReady(name string, ready bool) {
+func (w *chartCluster) setReady(name string, ready bool) {
 	condition := corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse}
 	if ready {
 		condition.Status = corev1.ConditionTrue
@@ -99,7 +102,7 @@ func (w *world) setReady(name string, ready bool) {
 }
 
 // forward serves the kubelet's /portForward/NAMESPACE/POD.
-func (w *world) forward(rw http.ResponseWriter, r *http.Request) {
+func (w *chartCluster) forward(rw http.ResponseWriter, r *http.Request) {
 	if _, err := httpstream.Handshake(r, rw, []string{portforward.PortForwardProtocolV1Name}); err != nil {
 		return
 	}

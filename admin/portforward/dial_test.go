@@ -80,9 +80,9 @@ func issue(parent *tls.Certificate, subject pkix.Name, id string) *tls.Certifica
 
 var serverID = trust.SystemID(must(trust.ParseDomain("example.org")), "server").String()
 
-// fixture adds servers and users to a world.
+// fixture adds servers and users to a chartCluster.
 type fixture struct {
-	*world
+	*chartCluster
 	auth     *kubeauth.Authenticator
 	guard    *access.Guard
 	ahead    atomic.Int64 // of the servers' clock
@@ -100,7 +100,7 @@ func start(t *testing.T) *fixture {
 	t.Setenv("KUBERNETES_SERVICE_HOST", "")
 	caFile := filepath.Join(dir, "clients.pem")
 	must(0, os.WriteFile(caFile, trust.EncodeCertificates(f.clientCA.Leaf), 0o600))
-	f.world = &world{t: t, tools: filepath.Join(process.Tool(t, "kubernetes"), "bin"), servers: map[string]string{}}
+	f.chartCluster = &chartCluster{t: t, tools: filepath.Join(process.Tool(t, "kubernetes"), "bin"), servers: map[string]string{}}
 	f.Server = must(apiserver.Launch(apiserver.Config{
 		Dir: dir, APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd"),
 		Args: []string{"--client-ca-file=" + caFile},

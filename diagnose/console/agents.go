@@ -24,27 +24,27 @@ func hasFingerprint(sorted []uint64, s string) bool {
 
 // joinAgents corrects each replica's survey with the fingerprints of all replicas, so that summaries lead to the same
 // findings as full surveys. For example, an expected agent is not missing if it is connected to any replica.
-func (f *fleet) joinAgents() {
-	for _, r := range f.Replicas {
+func (s *Survey) joinAgents() {
+	for _, r := range s.Replicas {
 		r.keys = r.answer.Agents.GetSummary().GetKeys()
 	}
-	for _, r := range f.Replicas {
+	for _, r := range s.Replicas {
 		survey := r.answer.Agents
 		if survey == nil {
 			continue
 		}
 		survey.Expected = slices.DeleteFunc(survey.Expected, func(e *adminv1.ExpectedAgent) bool {
-			return slices.ContainsFunc(f.Replicas, func(o *replica) bool { return hasFingerprint(o.keys, e.GetKey()) })
+			return slices.ContainsFunc(s.Replicas, func(o *replica) bool { return hasFingerprint(o.keys, e.GetKey()) })
 		})
 		survey.Absent = slices.DeleteFunc(survey.Absent, func(a *adminv1.SurveyedAgent) bool {
-			return f.connectedElsewhere(r, a.GetKey())
+			return s.connectedElsewhere(r, a.GetKey())
 		})
-		survey.Unreached = survey.Unreached && f.connectedAgents() == 0
+		survey.Unreached = survey.Unreached && s.connectedAgents() == 0
 		// A host whose agent was rejecting has recovered if any replica's summary lists it. A stand-in takes the place
 		// of the healthy agent that the summary leaves out.
 		for _, rejecting := range survey.Rejecting {
 			host := rejecting.GetHost()
-			if slices.ContainsFunc(f.Replicas, func(o *replica) bool {
+			if slices.ContainsFunc(s.Replicas, func(o *replica) bool {
 				return hasFingerprint(o.answer.Agents.GetSummary().GetHosts(), host)
 			}) {
 				r.recovered = append(r.recovered, &adminv1.SurveyedAgent{Key: "host " + host, Host: host})
@@ -56,8 +56,8 @@ func (f *fleet) joinAgents() {
 // connectedElsewhere reports whether an agent that is absent from one replica is connected to another. The key of an
 // absent pod is only a prefix of its agent's key, which no fingerprint can match. For a pod, it therefore searches the
 // other replicas' full keys.
-func (f *fleet) connectedElsewhere(absentFrom *replica, key string) bool {
-	return slices.ContainsFunc(f.Replicas, func(o *replica) bool {
+func (s *Survey) connectedElsewhere(absentFrom *replica, key string) bool {
+	return slices.ContainsFunc(s.Replicas, func(o *replica) bool {
 		if o == absentFrom || !strings.HasPrefix(key, "pod ") {
 			return hasFingerprint(o.keys, key)
 		}
@@ -71,17 +71,17 @@ func (f *fleet) connectedElsewhere(absentFrom *replica, key string) bool {
 func fetchWholeKeys(ctx context.Context, c *client.Conn) []string {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	survey, _ := status.FetchAgents(ctx, c, new(adminv1.SurveyAgentsRequest), largeResponse)
+	survey, _ := status.FetchAgents(ctx, c, new(adminv1.SurveyAgentsRequest), LargeResponse)
 	return collect.Distinct(collect.Map(survey.GetAgents(), (*adminv1.SurveyedAgent).GetKey))
 }
 
 // assess evaluates the health of the installation as if each replica's survey had only the agents that pick returns.
 // The counts of agents in the result are therefore not valid.
-func (f *fleet) assess(
+func (s *Survey) assess(
 	pick func(*replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent),
 ) *status.Installation {
 	var answers []*status.Answer
-	for _, r := range f.Replicas {
+	for _, r := range s.Replicas {
 		a := *r.answer
 		if all := a.Agents; all != nil {
 			agents, expected := pick(r)
@@ -91,13 +91,13 @@ func (f *fleet) assess(
 		}
 		answers = append(answers, &a)
 	}
-	return status.Assess(answers, f.failures)
+	return status.Assess(answers, s.failures)
 }
 
 // connectedAgents counts the agents of the replicas that answered.
-func (f *fleet) connectedAgents() (n int) {
+func (s *Survey) connectedAgents() (n int) {
 	var lists [][]uint64
-	for _, r := range f.Replicas {
+	for _, r := range s.Replicas {
 		lists = append(lists, r.keys)
 		if r.answer.Agents == nil && r.State.CRLs != nil { // without a survey, use the count in the replica's CRL status
 			n += int(r.State.CRLs.Agents)

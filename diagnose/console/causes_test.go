@@ -31,7 +31,7 @@ func manyWarnings() *chanceryv1.ListRevocationsResponse {
 }
 
 func TestWarningsAreGroupedByCause(t *testing.T) {
-	body := browse(t, (&fakeReplica{name: "a", replicas: "a", revocations: manyWarnings()}).serve(t))("revocations",
+	body := browse(t, (&fakeReplica{Name: "a", Live: "a", revocations: manyWarnings()}).serve(t))("revocations",
 		"40 agents", "and 35 more", "2 Workload API streams", "the agent refused the last update",
 		"&lt;b&gt;bad", "<code>chancery status</code>", "log b is missing")
 	for text, want := range map[string]int{"may ignore the CRLs": 1, `class="notice warning"`: 2, "`": 0} {
@@ -42,7 +42,7 @@ func TestWarningsAreGroupedByCause(t *testing.T) {
 }
 
 func TestGatesShowCommandsAsCode(t *testing.T) {
-	body := browse(t, (&fakeReplica{name: "b"}).serve(t))("rotation", "<code>chancery replica forget c</code>")
+	body := browse(t, (&fakeReplica{Name: "b"}).serve(t))("rotation", "<code>chancery replica forget c</code>")
 	if strings.Contains(body, "`") {
 		t.Errorf("the page has a backquote:\n%s", body)
 	}

@@ -12,7 +12,7 @@ import (
 
 // clusters is the data of the page that lists a parent CA's downstream clusters.
 type clusters struct {
-	listing[status.Cluster]
+	Listing[status.Cluster]
 	Search string
 	// own is true for the IDs of this CA's roots.
 	own map[string]bool
@@ -29,25 +29,25 @@ func (c *clusters) Style(state string) string {
 	}[state]
 }
 
-func loadClusters(_ context.Context, f *fleet, query url.Values) (any, error) {
-	f.judge()
-	for _, r := range f.Replicas {
+func loadClusters(_ context.Context, survey *Survey, query url.Values) (any, error) {
+	survey.judge()
+	for _, r := range survey.Replicas {
 		if err := r.answer.ClustersErr; err != nil {
-			f.addGap("Replica " + r.Name + " did not report its clusters: " + f.explain(err).Error())
+			survey.AddGap("Replica " + r.Name + " did not report its clusters: " + survey.explain(err).Error())
 		}
 	}
 	v := &clusters{Search: query.Get("q"), own: map[string]bool{}}
-	for _, c := range f.State().Certs {
+	for _, c := range survey.State().Certs {
 		v.own[c.ID] = v.own[c.ID] || c.Kind == health.KindRoot
 	}
-	rows := collect.Filter(f.Clusters, func(c status.Cluster) bool {
+	rows := collect.Filter(survey.Clusters, func(c status.Cluster) bool {
 		roots := strings.Join(c.Roots, " ")
 		details := strings.Join(c.Details(), " ")
-		return f.search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details)
+		return survey.Search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details)
 	})
-	v.listing = paginate(rows, "clusters", query)
+	v.Listing = Paginate(rows, "clusters", query)
 	return v, nil
 }
 
 // ClusterCounts returns how many downstream clusters are in each state.
-func (f *fleet) ClusterCounts() string { return status.CountClusters(f.Clusters) }
+func (s *Survey) ClusterCounts() string { return status.CountClusters(s.Clusters) }

@@ -46,7 +46,7 @@ func hundredClusters() (all []*adminv1.DownstreamCluster) {
 }
 
 func TestClustersArePagedWithProblemsFirst(t *testing.T) {
-	get := browse(t, (&fakeReplica{name: "a", replicas: "a", clusters: hundredClusters()}).serve(t))
+	get := browse(t, (&fakeReplica{Name: "a", Live: "a", clusters: hundredClusters()}).serve(t))
 	const counts = "1 critical, 1 silent, 1 warning, 1 unknown, 1 behind, 93 healthy, 1 not following, 1 forgotten"
 	get("", "100 downstream clusters", counts, "the health of cluster eu-central-96", "by cluster eu-central-95")
 	body := get("clusters", counts, "1–50 of 100", "&lt;b&gt;x", "and 6 more", "it is too long", ">expired<")
@@ -59,7 +59,7 @@ func TestClustersArePagedWithProblemsFirst(t *testing.T) {
 	get("clusters?page=2", "has not pinned the bundle key", "Refused since")
 	get("clusters?q=silent", "1–1 of 1", "eu-central-98")
 
-	alone := browse(t, (&fakeReplica{name: "a", replicas: "a"}).serve(t))
+	alone := browse(t, (&fakeReplica{Name: "a", Live: "a"}).serve(t))
 	if strings.Contains(alone(""), "./clusters") {
 		t.Error("a CA without downstream clusters links to their page")
 	}

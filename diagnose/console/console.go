@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"html/template"
 	"net"
 	"net/http"
 	"strconv"
 	"time"
 
+	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
@@ -35,28 +37,40 @@ type Config struct {
 	// Announce shows a sign-in URL to the user. It is called when a browser needs a URL and the previous one has been
 	// used or has expired.
 	Announce func(url string)
+	// Extensions add pages, and Checks add checks to the page Diagnosis.
+	Extensions []Extension
+	Checks     []why.Extension
 }
 
 // Console is a web console for one user.
 type Console struct {
-	listener net.Listener
-	port     string
-	session  *session
-	servers  *servers
-	mux      *http.ServeMux
+	listener  net.Listener
+	port      string
+	session   *session
+	servers   *servers
+	mux       *http.ServeMux
+	pages     []Page
+	templates *template.Template
 }
 
 // Listen opens the console's port.
 func Listen(c Config) (*Console, error) {
+	templates, err := parseTemplates(c.Extensions)
+	if err != nil {
+		return nil, err
+	}
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(int(c.Port))))
 	if err != nil {
 		return nil, fmt.Errorf("opening the console's port: %w", err)
 	}
 	port := strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
-	x := &Console{listener: l, port: port, session: newSession(port, c.Announce), servers: &servers{address: c.Admin},
-		mux: http.NewServeMux()}
+	x := &Console{listener: l, port: port, session: newSession(port, c.Announce, templates),
+		servers: &servers{address: c.Admin}, mux: http.NewServeMux(), pages: caPages(c.Checks), templates: templates}
+	for _, extension := range c.Extensions {
+		x.pages = append(x.pages, extension.Pages...)
+	}
 	x.mux.HandleFunc("/login", x.session.login)
-	x.mux.HandleFunc("/assets/{name}", serveAsset)
+	x.mux.HandleFunc("/assets/{name}", serveAssets(c.Extensions))
 	x.mux.Handle("/favicon.ico", http.NotFoundHandler())
 	x.mux.HandleFunc("/", x.servePage)
 	return x, nil

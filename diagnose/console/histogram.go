@@ -84,7 +84,7 @@ func newHistogram(counts *adminv1.IdentityCounts, now time.Time, query url.Value
 			b.Height = max(2, 100*b.Count/h.Most)
 		}
 		name := fmt.Sprintf("%s-%s", b.From, b.To)
-		b.Link = link("identities", query, "after", "", "before", "", "expires", name)
+		b.Link = Link("identities", query, "after", "", "before", "", "expires", name)
 		b.Selected = name == query.Get("expires")
 	}
 	return h

@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"slices"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/admin/client"
@@ -17,12 +16,9 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// largeResponse admits the longest lists that a server sends.
-var largeResponse = grpc.MaxCallRecvMsgSize(64 << 20)
-
 // identities is the data of the page that lists the certificates in use.
 type identities struct {
-	listing[*adminv1.IdentityInUse]
+	Listing[*adminv1.IdentityInUse]
 	Search, Sort  string
 	Node, Cluster string // the only node that is listed; empty for all
 	InUse         uint64
@@ -30,48 +26,49 @@ type identities struct {
 	Range         *bar             // the part of Expiry that is listed; nil for all
 	Unfiltered    string           // a link without Node and Range
 	Lookup        *lookup          // nil unless the search names a serial or an identity
-	Logged        listing[*logged] // the certificates that Lookup found in the logs
+	Logged        Listing[*logged] // the certificates that Lookup found in the logs
 }
 
-func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error) {
+func loadIdentities(ctx context.Context, survey *Survey, query url.Values) (any, error) {
 	v := &identities{Search: query.Get("q"), Sort: query.Get("sort"), Node: query.Get("node"),
 		Cluster: query.Get("cluster"), Range: rangeOf(query.Get("expires")),
-		Unfiltered: link("identities", nil, "q", query.Get("q"), "sort", query.Get("sort"))}
-	now := f.Now()
+		Unfiltered: Link("identities", nil, "q", query.Get("q"), "sort", query.Get("sort"))}
+	now := survey.Now()
 	q := &adminv1.IdentityQuery{Search: v.Search, Node: v.Node, Cluster: v.Cluster, ByExpiry: v.Sort == "expiry",
-		Limit: pageSize, ExpiryBounds: expiryBounds(now), Cursor: parseCursor(query.Get("after"))}
+		Limit: PageSize, ExpiryBounds: expiryBounds(now), Cursor: parseCursor(query.Get("after"))}
 	if before := parseCursor(query.Get("before")); before != nil {
 		q.Cursor = before
 		q.Backward = true
 	}
 	if s := subjectOf(v.Search); s != (subject{}) {
 		// The logs are searched too, because the replicas list only the newest certificate of each connected holder.
-		revoked, err := fetchRevocations(ctx, f)
+		revoked, err := fetchRevocations(ctx, survey)
 		if err != nil {
 			return nil, err
 		}
-		v.Lookup, err = lookUp(ctx, f, s, revoked.Revocations)
+		v.Lookup, err = lookUp(ctx, survey, s, revoked.Revocations)
 		if err != nil {
 			return nil, err
 		}
-		v.Logged = paginate(v.Lookup.Certificates, "identities", query)
+		v.Logged = Paginate(v.Lookup.Certificates, "identities", query)
 		q.Search = cmp.Or(s.Serial, v.Lookup.Path, s.ID)
 	}
 	if v.Range != nil {
 		q.ExpiresAfter, q.ExpiresBy = v.Range.bounds(now)
 	}
-	rows, counts, err := fetchIdentities(ctx, f, q)
+	rows, counts, err := fetchIdentities(ctx, survey, q)
 	if err == nil && len(rows) == 0 && counts.Matching > 0 { // the rows beyond the cursor are gone
 		q.Cursor = nil
 		q.Backward = false
-		rows, counts, err = fetchIdentities(ctx, f, q)
+		rows, counts, err = fetchIdentities(ctx, survey, q)
 	}
 	if err != nil {
 		return nil, err
 	}
-	f.judge()
-	if f.absent > 0 {
-		f.addGap(plural(f.absent, "machine is", "machines are") + " connected to no replica. The certificates of " +
+	survey.judge()
+	if survey.absent > 0 {
+		survey.AddGap(plural(survey.absent, "machine is",
+			"machines are") + " connected to no replica. The certificates of " +
 			"absent agents are not listed, and may expire sooner. `chancery status --verbose` names the machines.")
 	}
 	v.InUse = counts.InUse
@@ -86,7 +83,7 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 	v.Last = skipped + len(rows)
 	v.Total = int(counts.Matching)
 	if len(rows) > 0 {
-		v.linkByCursor(pageSize, "identities", query, cursorOf(rows[0]), cursorOf(rows[len(rows)-1]))
+		v.LinkByCursor(PageSize, "identities", query, cursorOf(rows[0]), cursorOf(rows[len(rows)-1]))
 	}
 	return v, nil
 }
@@ -114,17 +111,17 @@ type identitySource struct {
 
 func (s *identitySource) ask(ctx context.Context, q *adminv1.IdentityQuery) (err error) {
 	s.ListIdentitiesResponse, err = adminv1.NewInspectionClient(s.conn).ListIdentities(ctx,
-		&adminv1.ListIdentitiesRequest{Query: q}, largeResponse)
+		&adminv1.ListIdentitiesRequest{Query: q}, LargeResponse)
 	return err
 }
 
 // fetchIdentities returns a page of the certificates of all replicas. It counts each holder once, although two replicas
 // report one that has moved between them.
 func fetchIdentities(
-	ctx context.Context, f *fleet, q *adminv1.IdentityQuery,
+	ctx context.Context, survey *Survey, q *adminv1.IdentityQuery,
 ) ([]*adminv1.IdentityInUse, *adminv1.IdentityCounts, error) {
-	q.WantHolders = len(f.Replicas) > 1
-	sources, err := gather(f, func(c *client.Conn) (*identitySource, error) {
+	q.WantHolders = len(survey.Replicas) > 1
+	sources, err := Gather(survey, func(c *client.Conn) (*identitySource, error) {
 		s := &identitySource{conn: c}
 		return s, s.ask(ctx, q)
 	})
@@ -132,7 +129,7 @@ func fetchIdentities(
 		return nil, nil, err
 	}
 	if err := removeSuperseded(ctx, sources, q); err != nil {
-		return nil, nil, f.explain(err)
+		return nil, nil, survey.explain(err)
 	}
 	var rows []*adminv1.IdentityInUse
 	var omitted uint64
@@ -149,7 +146,7 @@ func fetchIdentities(
 		}
 	}
 	if omitted > 0 {
-		f.addGap(fmt.Sprintf("The list lacks %s, because there are too many.",
+		survey.AddGap(fmt.Sprintf("The list lacks %s, because there are too many.",
 			plural(omitted, "certificate", "certificates")))
 	}
 	slices.SortFunc(rows, paging.Compare(q))

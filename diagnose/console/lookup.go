@@ -66,10 +66,10 @@ type logged struct {
 }
 
 // lookUp returns the certificates that a revocation of the subject would affect, and the subject's expired ones.
-func lookUp(ctx context.Context, f *fleet, s subject, revocations []*chanceryv1.Revocation) (*lookup, error) {
-	lineage, err := client.FetchLineage(ctx, f.Replicas[0].conn)
+func lookUp(ctx context.Context, survey *Survey, s subject, revocations []*chanceryv1.Revocation) (*lookup, error) {
+	lineage, err := client.FetchLineage(ctx, survey.Replicas[0].conn)
 	if err != nil {
-		return nil, f.explain(err)
+		return nil, survey.explain(err)
 	}
 	l := &lookup{subject: s}
 	var ids []string
@@ -80,29 +80,29 @@ func lookUp(ctx context.Context, f *fleet, s subject, revocations []*chanceryv1.
 		ids = []string{s.ID}
 	}
 	predicates := revocation.NewPredicates(lineage, collect.Map(revocations, client.RevocationOf))
-	found, err := gather(f, func(c *client.Conn) ([]*logged, error) { return l.search(ctx, c, ids) })
+	found, err := Gather(survey, func(c *client.Conn) ([]*logged, error) { return l.search(ctx, c, ids) })
 	l.Certificates = slices.Concat(found...)
-	l.Complete = len(found) == len(f.Replicas) && len(f.Unasked) == 0
+	l.Complete = len(found) == len(survey.Replicas) && len(survey.Unasked) == 0
 	if err != nil {
-		f.addGap("The issuance log could not be searched: " + err.Error())
+		survey.AddGap("The issuance log could not be searched: " + err.Error())
 	}
-	for _, r := range f.State().Store.Replicas {
+	for _, r := range survey.State().Store.Replicas {
 		if r.DeclaredDead != nil {
 			l.Complete = false
-			f.addGap("The issuance log of replica " + r.Name + " was not searched, because it is declared dead.")
+			survey.AddGap("The issuance log of replica " + r.Name + " was not searched, because it is declared dead.")
 		}
 	}
 	// Revoking a serial also revokes the certificates that were renewed from it. To tell whether this serial is one of
 	// those, the history must include its ancestors, and be in the order of issuance.
 	history := l.Certificates
 	if s.Serial != "" && len(predicates.Serials) > 0 {
-		history = slices.Concat(fetchAncestors(ctx, f, l.Certificates, lineage), history)
+		history = slices.Concat(fetchAncestors(ctx, survey, l.Certificates, lineage), history)
 	}
 	slices.SortStableFunc(history, func(a, b *logged) int { return a.Time.Compare(b.Time) })
 	intents := collect.Map(history, func(c *logged) *audit.Record { return c.Record })
 	for i, covering := range predicates.Covering(intents) {
 		c := history[i]
-		c.Expired = !f.Now().Before(timeOf(c.NotAfter))
+		c.Expired = !survey.Now().Before(timeOf(c.NotAfter))
 		c.RevokedBy = collect.Map(covering, func(i int) *chanceryv1.Revocation { return revocations[i] })
 	}
 	slices.SortStableFunc(l.Certificates, func(a, b *logged) int { return b.Time.Compare(a.Time) })
@@ -140,15 +140,15 @@ func (l *lookup) search(ctx context.Context, c *client.Conn, ids []string) ([]*l
 
 // fetchAncestors returns all certificates of an identity if one of the given certificates is a renewal. The intent of a
 // renewal may not name all the certificates that it descends from.
-func fetchAncestors(ctx context.Context, f *fleet, of []*logged, lineage client.Lineage) []*logged {
+func fetchAncestors(ctx context.Context, survey *Survey, of []*logged, lineage client.Lineage) []*logged {
 	i := slices.IndexFunc(of, func(c *logged) bool { return len(ca.AncestorsOf(c.Record)) > 0 })
 	if i < 0 {
 		return nil
 	}
 	ids := lineage.NamesOf(document.IdentityPath(of[i].SPIFFEID))
-	found, err := gather(f, func(c *client.Conn) ([]*logged, error) { return searchIdentity(ctx, c, ids) })
+	found, err := Gather(survey, func(c *client.Conn) ([]*logged, error) { return searchIdentity(ctx, c, ids) })
 	if err != nil {
-		f.addGap("It is not known whether the certificate was renewed from a revoked one: " + err.Error())
+		survey.AddGap("It is not known whether the certificate was renewed from a revoked one: " + err.Error())
 	}
 	return slices.Concat(found...)
 }

@@ -41,7 +41,7 @@ func TestALogSearchOutlastsAPageButEnds(t *testing.T) {
 		c, _ := newConsole(t)
 		cookie := request(c, c.URL()).Result().Cookies()[0]
 		synctest.Test(t, func(t *testing.T) {
-			r := &fakeReplica{name: "a", replicas: "a", revocations: new(chanceryv1.ListRevocationsResponse)}
+			r := &fakeReplica{Name: "a", Live: "a", revocations: new(chanceryv1.ListRevocationsResponse)}
 			g := grpc.NewServer()
 			chanceryv1.RegisterAdminServer(g, r)
 			adminv1.RegisterJWTKeysServer(g, r)

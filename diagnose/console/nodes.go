@@ -47,7 +47,7 @@ type node struct {
 
 // nodes is the data of the page that lists nodes and machines.
 type nodes struct {
-	listing[*node]
+	Listing[*node]
 	Search string
 	// Complete is set if every replica reported its nodes, and knows which need an agent.
 	Complete        bool
@@ -70,26 +70,26 @@ func (t nodeTable) get(cluster, name string) *node {
 // loadNodes fetches all nodes, and selects the page here instead of at the servers. That is affordable because a
 // replica sends only one row for each node. It is necessary because no single replica can tell which agents are
 // missing.
-func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	f.judge()
+func loadNodes(ctx context.Context, survey *Survey, query url.Values) (any, error) {
+	survey.judge()
 	table := nodeTable{}
 	reported := 0
-	for _, r := range f.Replicas {
+	for _, r := range survey.Replicas {
 		if r.answer.Agents == nil {
-			f.addGap(fmt.Sprintf("Replica %s did not report its nodes: %v", r.Name, r.answer.AgentsErr))
+			survey.AddGap(fmt.Sprintf("Replica %s did not report its nodes: %v", r.Name, r.answer.AgentsErr))
 			continue
 		}
 		table.add(r)
 		reported++
 	}
-	table.addMachines(ctx, f)
+	table.addMachines(ctx, survey)
 	// The findings of an assessment without any agent are about the replicas, so they must not be shown for a node.
-	common := f.assess(func(*replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) { return nil, nil })
-	v := &nodes{Search: query.Get("q"), SeveralClusters: len(f.State().Clusters) > 1,
-		Complete: common.Agents.Complete && reported == len(f.Replicas) && len(f.failures) == 0}
+	common := survey.assess(func(*replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) { return nil, nil })
+	v := &nodes{Search: query.Get("q"), SeveralClusters: len(survey.State().Clusters) > 1,
+		Complete: common.Agents.Complete && reported == len(survey.Replicas) && len(survey.failures) == 0}
 	var rows []*node
 	for _, n := range table {
-		n.judge(f, common.Findings, common.Unknown, v.Complete)
+		n.judge(survey, common.Findings, common.Unknown, v.Complete)
 		if n.State == "offline" {
 			v.Offline++
 		}
@@ -99,26 +99,26 @@ func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 			n.Cluster = ""
 		}
 		replicas := strings.Join(n.Replicas, " ")
-		if f.search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, replicas, n.Releases.String()) {
+		if survey.Search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, replicas, n.Releases.String()) {
 			rows = append(rows, n)
 		}
 	}
-	for _, cluster := range f.unsyncedClusters() {
+	for _, cluster := range survey.unsyncedClusters() {
 		v.Complete = false
-		f.addGap("The pod watch of cluster " + cluster + " is not synced, so its nodes without an agent are missing.")
+		survey.AddGap("The pod watch of cluster " + cluster + " is not synced, so its nodes without an agent are missing.")
 	}
 	slices.SortFunc(rows, func(a, b *node) int {
 		return cmp.Or(slices.Index(nodeStates, a.State)-slices.Index(nodeStates, b.State),
 			strings.Compare(a.Name, b.Name), strings.Compare(a.Cluster, b.Cluster))
 	})
-	v.listing = paginate(rows, "nodes", query)
+	v.Listing = Paginate(rows, "nodes", query)
 	return v, nil
 }
 
 // unsyncedClusters returns the clusters whose pod watch is not synced at any replica, so that none knows their nodes.
-func (f *fleet) unsyncedClusters() (clusters []string) {
+func (s *Survey) unsyncedClusters() (clusters []string) {
 	first := true
-	for _, r := range f.Replicas {
+	for _, r := range s.Replicas {
 		if survey := r.answer.Agents; survey != nil {
 			if first {
 				clusters = slices.Clone(survey.UnsyncedClusters)
@@ -168,12 +168,12 @@ func (t nodeTable) add(r *replica) {
 
 // addMachines enters the enrolled machines, including those without a connected agent. It asks every replica, because a
 // replica knows exactly only when a machine last contacted that replica itself.
-func (t nodeTable) addMachines(ctx context.Context, f *fleet) {
-	answers, err := gather(f, func(c *client.Conn) (*adminv1.ListMachinesResponse, error) {
-		return adminv1.NewMachinesClient(c).ListMachines(ctx, new(adminv1.ListMachinesRequest), largeResponse)
+func (t nodeTable) addMachines(ctx context.Context, survey *Survey) {
+	answers, err := Gather(survey, func(c *client.Conn) (*adminv1.ListMachinesResponse, error) {
+		return adminv1.NewMachinesClient(c).ListMachines(ctx, new(adminv1.ListMachinesRequest), LargeResponse)
 	})
 	if err != nil {
-		f.addGap("Offline machines could not be listed: " + err.Error())
+		survey.AddGap("Offline machines could not be listed: " + err.Error())
 	}
 	for _, a := range answers {
 		for _, m := range a.GetMachines() {
@@ -195,7 +195,7 @@ func appendAt[T any](m map[*replica][]T, r *replica, values ...T) map[*replica][
 
 // judge sets the node's State and Notes. It applies the checks of `chancery status` to the node's agents alone, and
 // leaves out the common results, which are about the replicas. complete is nodes.Complete.
-func (n *node) judge(f *fleet, commonFindings []health.Finding, commonUnknown []string, complete bool) {
+func (n *node) judge(survey *Survey, commonFindings []health.Finding, commonUnknown []string, complete bool) {
 	n.Sidecars = countAgents(n.sidecars)
 	slices.Sort(n.Replicas)
 	state := len(nodeStates) - 1 // an index into nodeStates, which note can only make worse
@@ -204,7 +204,7 @@ func (n *node) judge(f *fleet, commonFindings []health.Finding, commonUnknown []
 		n.Notes = append(n.Notes, text)
 	}
 	if len(n.doubtful)+len(n.missing) > 0 {
-		in := f.assess(func(r *replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) {
+		in := survey.assess(func(r *replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) {
 			return n.doubtful[r], n.missing[r]
 		})
 		for _, x := range in.Findings {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/diagnose/console/consoletest"
 )
 
 func surveyOf(nodes ...*adminv1.SurveyedNode) *adminv1.SurveyAgentsResponse {
@@ -36,21 +37,21 @@ func fingerprints(keys ...string) (all []uint64) {
 }
 
 func TestNodesAreJoinedAcrossReplicas(t *testing.T) {
-	a := &fakeReplica{name: "a", replicas: "a b", survey: surveyOf(
+	a := &fakeReplica{Name: "a", Live: "a b", survey: surveyOf(
 		&adminv1.SurveyedNode{Name: "at-a", Agents: fingerprints("at-a"), Releases: map[string]uint32{"9.1.0": 1}},
 		&adminv1.SurveyedNode{Name: "shared", Sidecars: fingerprints("one", "moving"),
 			Releases: map[string]uint32{"9.1.0": 1, "devel": 1}},
 		&adminv1.SurveyedNode{Name: "<b>vm", Machine: true, Agents: fingerprints("vm")})}
 	a.survey.Agents = []*adminv1.SurveyedAgent{{Key: "vm", Name: "machine <b>vm", Failure: "<b>denied"}}
 	a.survey.Rejecting = []*adminv1.RejectingClient{{Host: "10.0.0.1", Count: 9, SinceLast: durationpb.New(time.Minute)}}
-	b := &fakeReplica{name: "b", replicas: "a b", survey: surveyOf(
+	b := &fakeReplica{Name: "b", Live: "a b", survey: surveyOf(
 		&adminv1.SurveyedNode{Name: "at-b", Agents: fingerprints("at-b"), Pending: 1},
 		&adminv1.SurveyedNode{Name: "shared", Sidecars: fingerprints("moving", "two")})}
 	check := func(body, want string) {
 		t.Helper()
 		var got []string
 		for _, row := range strings.Split(body, `<th scope="row"`)[1:] {
-			got = append(got, matches(`>([^<]+)</a>`, row)[0]+" "+matches(`class="badge[^>]*>(\w+)`, row)[0])
+			got = append(got, consoletest.Matches(`>([^<]+)</a>`, row)[0]+" "+consoletest.Matches(`class="badge[^>]*>(\w+)`, row)[0])
 		}
 		if strings.Join(got, ", ") != want || strings.Contains(body, "<b>") {
 			t.Errorf("the nodes are %q; want %s:\n%s", got, want, body)
@@ -69,7 +70,7 @@ func TestNodesAreJoinedAcrossReplicas(t *testing.T) {
 	// Without b's agents, none is known to be missing, and b may have more sidecars.
 	const partial = "<b>vm warning, at-b unknown, down unknown, shared unknown, at-a healthy"
 	check(browse(t, a.serve(t), "gone")("nodes", "missing: b."), partial)
-	failing := &fakeReplica{name: "b", replicas: "a b"}
+	failing := &fakeReplica{Name: "b", Live: "a b"}
 	check(browse(t, a.serve(t), failing.serve(t))("nodes", "Replica b did not report its nodes"), partial)
 	if body := browse(t, failing.serve(t))("nodes", "No node was reported"); strings.Contains(body, "healthy") {
 		t.Error(body)
@@ -86,9 +87,9 @@ func TestAMachineIsOfflineOnlyIfNoReplicaHasIt(t *testing.T) {
 	seen := func(age time.Duration) []*adminv1.EnrolledMachine {
 		return []*adminv1.EnrolledMachine{{Name: "off", LastSeen: timestamppb.New(time.Now().Add(-age))}, {Name: "on"}}
 	}
-	a := &fakeReplica{name: "a", replicas: "a b", machines: seen(3 * time.Hour), survey: surveyOf(
+	a := &fakeReplica{Name: "a", Live: "a b", machines: seen(3 * time.Hour), survey: surveyOf(
 		&adminv1.SurveyedNode{Cluster: csr.MachineCluster, Name: "on", Machine: true, Agents: fingerprints("on")})}
-	b := &fakeReplica{name: "b", replicas: "a b", machines: seen(20 * day), survey: surveyOf()}
+	b := &fakeReplica{Name: "b", Live: "a b", machines: seen(20 * day), survey: surveyOf()}
 	browse(t, a.serve(t), b.serve(t))("nodes?q=offline", "1–1 of 1", "1 machine is offline", "last seen 3 h")
 	if body := browse(t, b.serve(t), "gone")("nodes?q=machine", "1–2 of 2"); strings.Contains(body, "offline") {
 		t.Errorf("a machine is offline, although a replica was not asked:\n%s", body)

@@ -45,49 +45,49 @@ type reasonCount struct {
 }
 
 // loadOverview records each failure as a gap, because the problems must be shown even if the rest is unavailable.
-func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
+func loadOverview(ctx context.Context, survey *Survey, _ url.Values) (any, error) {
 	o := new(overview)
-	leader := f.Replicas[0]
+	leader := survey.Replicas[0]
 	var rootMaxAge *int64 // nil if it is not known, which the timeline then shows
 	server, err := client.DescribeServer(ctx, adminv1.NewOperatorClient(leader.conn))
 	if err == nil {
 		rootMaxAge = server.RootMaxAgeSeconds
 	}
 	o.Timeline = newTimeline(leader.State, leader.jwt.GetKeys(), rootMaxAge)
-	o.Issued = collect.Sum(f.Replicas, func(r *replica) uint64 { return r.State.Requests.Issued.Hour })
-	if f.State().Rotation != nil {
-		if r, err := fetchRotation(ctx, f); err != nil {
-			f.addGap("The rotation could not be read: " + err.Error())
+	o.Issued = collect.Sum(survey.Replicas, func(r *replica) uint64 { return r.State.Requests.Issued.Hour })
+	if survey.State().Rotation != nil {
+		if r, err := fetchRotation(ctx, survey); err != nil {
+			survey.AddGap("The rotation could not be read: " + err.Error())
 		} else if r.Current != nil {
 			o.Rotation = r.Current
 			o.Rotation.limitLaggards(overviewLaggards)
 		}
 	}
-	o.Reasons = f.commonReasons()
-	o.Period = f.Period()
-	if err := o.countIdentities(ctx, f, fetchRefusedPods(ctx, f)); err != nil {
-		f.addGap("The identities could not be listed: " + err.Error())
+	o.Reasons = survey.commonReasons()
+	o.Period = survey.Period()
+	if err := o.countIdentities(ctx, survey, fetchRefusedPods(ctx, survey)); err != nil {
+		survey.AddGap("The identities could not be listed: " + err.Error())
 	}
-	f.judge()
-	o.Agents = f.connectedAgents()
+	survey.judge()
+	o.Agents = survey.connectedAgents()
 	return o, nil
 }
 
 // Refused counts the requests that the replicas have refused in the last hour.
-func (f *fleet) Refused() uint64 {
-	return collect.Sum(f.Replicas, func(r *replica) uint64 { return r.State.Requests.Refused.Hour })
+func (s *Survey) Refused() uint64 {
+	return collect.Sum(s.Replicas, func(r *replica) uint64 { return r.State.Requests.Refused.Hour })
 }
 
 // Period names the time that the hourly counts cover.
-func (f *fleet) Period() string {
-	states := collect.Map(f.Replicas, func(r *replica) *health.State { return r.State })
+func (s *Survey) Period() string {
+	states := collect.Map(s.Replicas, func(r *replica) *health.State { return r.State })
 	return status.Period(states...)
 }
 
 // commonReasons returns the most frequent reasons for refusals in the last hour.
-func (f *fleet) commonReasons() (all []reasonCount) {
+func (s *Survey) commonReasons() (all []reasonCount) {
 	counts := map[string]uint64{}
-	for _, r := range f.Replicas {
+	for _, r := range s.Replicas {
 		for reason, n := range r.State.Requests.Reasons {
 			counts[reason] += n.Hour
 		}
@@ -102,17 +102,17 @@ func (f *fleet) commonReasons() (all []reasonCount) {
 }
 
 // fetchRefusedPods returns the latest refusal of each of the overviewPods pods that were refused most recently.
-func fetchRefusedPods(ctx context.Context, f *fleet) (pods []*adminv1.RecentRefusal) {
-	if f.Refused() == 0 {
+func fetchRefusedPods(ctx context.Context, survey *Survey) (pods []*adminv1.RecentRefusal) {
+	if survey.Refused() == 0 {
 		return nil
 	}
-	recent, _, err := fetchRefusals(ctx, f, &adminv1.ListRefusalsRequest{Limit: pageSize})
+	recent, _, err := fetchRefusals(ctx, survey, &adminv1.ListRefusalsRequest{Limit: PageSize})
 	if err != nil {
-		f.addGap("The refusals could not be listed: " + err.Error())
+		survey.AddGap("The refusals could not be listed: " + err.Error())
 	}
 	for _, r := range recent {
 		listed := slices.ContainsFunc(pods, func(p *adminv1.RecentRefusal) bool { return p.Pod == r.Pod })
-		if r.Pod != "" && !listed && len(pods) < overviewPods && f.Now().Sub(timeOf(r.Last)) <= stillRetrying {
+		if r.Pod != "" && !listed && len(pods) < overviewPods && survey.Now().Sub(timeOf(r.Last)) <= stillRetrying {
 			pods = append(pods, r.RecentRefusal)
 		}
 	}
@@ -122,16 +122,16 @@ func fetchRefusedPods(ctx context.Context, f *fleet) (pods []*adminv1.RecentRefu
 // countIdentities sets o.InUse, and sets o.Pods to the refused pods that have no usable certificate. Every query
 // returns the counts for InUse, so it makes an extra query only if no pod was refused. It names no pod unless all
 // replicas have answered, because any replica may have issued the pod's certificate.
-func (o *overview) countIdentities(ctx context.Context, f *fleet, refused []*adminv1.RecentRefusal) (err error) {
+func (o *overview) countIdentities(ctx context.Context, survey *Survey, refused []*adminv1.RecentRefusal) (err error) {
 	if len(refused) == 0 {
-		_, o.InUse, err = fetchIdentities(ctx, f, new(adminv1.IdentityQuery))
+		_, o.InUse, err = fetchIdentities(ctx, survey, new(adminv1.IdentityQuery))
 	}
 	type answer struct {
 		rows   []*adminv1.IdentityInUse
 		counts *adminv1.IdentityCounts
 	}
 	answers, errs := client.Each(refused, func(r *adminv1.RecentRefusal) (a answer, err error) {
-		a.rows, a.counts, err = fetchIdentities(ctx, f, &adminv1.IdentityQuery{Search: r.Pod, Limit: pageSize})
+		a.rows, a.counts, err = fetchIdentities(ctx, survey, &adminv1.IdentityQuery{Search: r.Pod, Limit: PageSize})
 		return a, err
 	})
 	if err = cmp.Or(err, cmp.Or(errs...)); err != nil {
@@ -140,7 +140,7 @@ func (o *overview) countIdentities(ctx context.Context, f *fleet, refused []*adm
 	for i, a := range answers {
 		o.InUse = a.counts
 		usable := func(x *adminv1.IdentityInUse) bool { return x.Pod == refused[i].Pod && !x.Revoked }
-		complete := len(f.Gaps)+len(f.Unasked) == 0 && a.counts.Matching == uint64(len(a.rows))
+		complete := len(survey.Gaps)+len(survey.Unasked) == 0 && a.counts.Matching == uint64(len(a.rows))
 		if complete && !slices.ContainsFunc(a.rows, usable) {
 			o.Pods = append(o.Pods, refused[i])
 		}

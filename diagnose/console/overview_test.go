@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/diagnose/console/consoletest"
 	"github.com/chancery-project/chancery/health"
 )
 
@@ -18,21 +19,21 @@ func TestRefusalsAreNotCalledHealthy(t *testing.T) {
 	refused := func(pod string, age time.Duration) *adminv1.RecentRefusal {
 		return &adminv1.RecentRefusal{Pod: pod, Reason: "DENIED", Last: timestamppb.New(time.Now().Add(-age))}
 	}
-	a := &fakeReplica{name: "a", replicas: "a b", survey: surveyOf(), refused: 57,
+	a := &fakeReplica{Name: "a", Live: "a b", survey: surveyOf(), Refused: 57,
 		identities: []*adminv1.IdentityInUse{inUse("x/web-10", 1, time.Hour)},
 		refusals: []*adminv1.RecentRefusal{
 			refused("x/web-1", 0), refused("x/served", time.Second),
 		}}
-	b := &fakeReplica{name: "b", replicas: "a b", survey: surveyOf(), refusals: a.refusals[:1],
+	b := &fakeReplica{Name: "b", Live: "a b", survey: surveyOf(), refusals: a.refusals[:1],
 		identities: []*adminv1.IdentityInUse{inUse("x/served", 2, time.Hour)}}
 	a.survey.Expected = nil
 	b.survey.Expected = nil
 	body := browse(t, a.serve(t), b.serve(t))("", `href="./refusals?q=DENIED">57 requests`)
-	got := matches(`>([^<]*)</a></strong> was refused`, body)
+	got := consoletest.Matches(`>([^<]*)</a></strong> was refused`, body)
 	if !slices.Equal(got, []string{"x/web-1"}) || strings.Contains(body, "No problems") {
 		t.Errorf("the pods without an identity are %q:\n%s", got, body)
 	}
-	old := &fakeReplica{name: "a", replicas: "a", refused: 1, identities: a.identities,
+	old := &fakeReplica{Name: "a", Live: "a", Refused: 1, identities: a.identities,
 		refusals: []*adminv1.RecentRefusal{refused("x/deleted", time.Hour)}}
 	if body := browse(t, old.serve(t))(""); strings.Contains(body, "no identity") {
 		t.Error("a pod that stopped asking long ago is said to have no identity")
@@ -93,16 +94,16 @@ func TestAdaptingToWidthChangesOnlyWhereLinesBreak(t *testing.T) {
 }
 
 func TestOnlyAgentsThatNoReplicaHasAreAbsent(t *testing.T) {
-	a := &fakeReplica{name: "a", replicas: "a b", survey: &adminv1.SurveyAgentsResponse{Unreached: true,
+	a := &fakeReplica{Name: "a", Live: "a b", survey: &adminv1.SurveyAgentsResponse{Unreached: true,
 		Absent: []*adminv1.SurveyedAgent{{Key: "pod 0a", Name: "pod x/moved"}, {Key: "pod 0b", Name: "pod x/gone"}}}}
-	b := &fakeReplica{name: "b", replicas: "a b", survey: &adminv1.SurveyAgentsResponse{
+	b := &fakeReplica{Name: "b", Live: "a b", survey: &adminv1.SurveyAgentsResponse{
 		Agents:  []*adminv1.SurveyedAgent{{Key: "pod 0a1b"}},
 		Summary: &adminv1.AgentSummary{Keys: []uint64{fingerprint("pod 0a1b")}}}}
 	body := browse(t, a.serve(t), b.serve(t))("", "no replica is connected to: pod x/gone", "Release 9.1.0")
 	if strings.Contains(body, "x/moved") || strings.Contains(body, "none has connected") {
 		t.Error(body)
 	}
-	a.replicas = "a"
+	a.Live = "a"
 	browse(t, a.serve(t))("", "none has connected since the last start")
 }
 
@@ -118,7 +119,7 @@ func TestLongTextsAreFoldedWithoutLoss(t *testing.T) {
 }
 
 func TestAFailedLookupDeniesNothing(t *testing.T) {
-	a := &fakeReplica{name: "a", replicas: "a", identities: []*adminv1.IdentityInUse{},
+	a := &fakeReplica{Name: "a", Live: "a", identities: []*adminv1.IdentityInUse{},
 		revocations: &chanceryv1.ListRevocationsResponse{Revocations: []*chanceryv1.Revocation{{Id: "1"}}}}
 	get := browse(t, a.serve(t))
 	for _, page := range []string{"identities", "revocations"} {

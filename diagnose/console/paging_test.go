@@ -2,9 +2,7 @@ package console
 
 import (
 	"fmt"
-	"html"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -14,46 +12,11 @@ import (
 
 	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/diagnose/console/consoletest"
 )
 
-// matches returns the first group of each match.
-func matches(pattern, body string) (all []string) {
-	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(body, -1) {
-		all = append(all, html.UnescapeString(m[1]))
-	}
-	return all
-}
-
-// walk follows the links to the last page and back, and checks that the pages hold exactly the wanted rows.
-func walk(t *testing.T, get func(string, ...string) string, page, rowPattern string, want []string) {
-	t.Helper()
-	pages := slices.Collect(slices.Chunk(want, pageSize))
-	for n, step := 0, 1; ; n += step {
-		body := get(page, fmt.Sprintf(">%d–%d of %d<", n*pageSize+1, n*pageSize+len(pages[n]), len(want)))
-		if got := matches(rowPattern, body); !slices.Equal(got, pages[n]) {
-			t.Fatalf("page %d has %q; want %q", n+1, got, pages[n])
-		}
-		next := matches(`rel="next" href="./(.*?)"`, body)
-		previous := matches(`rel="prev" href="./(.*?)"`, body)
-		if (next == nil) != (n == len(pages)-1) || (previous == nil) != (n == 0) {
-			t.Fatalf("page %d of %d links to %q and %q", n+1, len(pages), previous, next)
-		}
-		if next == nil {
-			step = -1
-		}
-		switch {
-		case step > 0:
-			page = next[0]
-		case previous == nil:
-			return
-		default:
-			page = previous[0]
-		}
-	}
-}
-
 func TestIdentitiesArePagedAcrossReplicas(t *testing.T) {
-	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c"}}
+	replicas := []*fakeReplica{{Name: "a"}, {Name: "b"}, {Name: "c"}}
 	var byName, onNode []string
 	for i := range 230 {
 		pod := fmt.Sprintf("x/web-%03d", i)
@@ -75,11 +38,11 @@ func TestIdentitiesArePagedAcrossReplicas(t *testing.T) {
 	const row = `cluster=">(.*?)</a>`
 	byExpiry := slices.Clone(byName)
 	slices.Reverse(byExpiry)
-	walk(t, get, "identities", row, byName)
-	walk(t, get, "identities?sort=expiry&expires=nonsense&after=nonsense", row, byExpiry)
-	walk(t, get, "identities?q=WEB-1+example", row, byName[100:200])
-	walk(t, get, "identities?node=n1", row, onNode)
-	walk(t, get, "identities?after="+cursorOf(inUse("x/z", 0, 0)), row, byName)
+	consoletest.Walk(t, get, "identities", row, byName)
+	consoletest.Walk(t, get, "identities?sort=expiry&expires=nonsense&after=nonsense", row, byExpiry)
+	consoletest.Walk(t, get, "identities?q=WEB-1+example", row, byName[100:200])
+	consoletest.Walk(t, get, "identities?node=n1", row, onNode)
+	consoletest.Walk(t, get, "identities?after="+cursorOf(inUse("x/z", 0, 0)), row, byName)
 	get("", `<a href="./identities">230</a>`)
 	get("identities?q=abff", "No certificate in use matches", "Show all 230")
 	get("identities?q=caf%E9", "No certificate in use matches") // not UTF-8
@@ -87,7 +50,7 @@ func TestIdentitiesArePagedAcrossReplicas(t *testing.T) {
 }
 
 func TestRefusalsArePagedAcrossReplicas(t *testing.T) {
-	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c"}}
+	replicas := []*fakeReplica{{Name: "a"}, {Name: "b"}, {Name: "c"}}
 	var all []string
 	now := time.Now()
 	for i := range 230 {
@@ -99,8 +62,8 @@ func TestRefusalsArePagedAcrossReplicas(t *testing.T) {
 		all = append(all, detail)
 	}
 	get := browse(t, replicas[0].serve(t), replicas[1].serve(t), replicas[2].serve(t))
-	walk(t, get, "refusals?page=-1", `(row-\d{3})`, all)
-	walk(t, get, "refusals?q=row-1", `(row-\d{3})`, all[100:200])
+	consoletest.Walk(t, get, "refusals?page=-1", `(row-\d{3})`, all)
+	consoletest.Walk(t, get, "refusals?q=row-1", `(row-\d{3})`, all[100:200])
 	get("refusals?page=9223372036854775807", "201–230 of 230")
 }
 
@@ -122,7 +85,7 @@ func TestEachBarListsWhatItCounts(t *testing.T) {
 		total := 0
 		for _, b := range newHistogram(count(&adminv1.IdentityQuery{ExpiryBounds: expiryBounds(now)}), now, nil).Bars {
 			q := new(adminv1.IdentityQuery)
-			q.ExpiresAfter, q.ExpiresBy = rangeOf(matches(`expires=(.*)`, b.Link)[0]).bounds(now)
+			q.ExpiresAfter, q.ExpiresBy = rangeOf(consoletest.Matches(`expires=(.*)`, b.Link)[0]).bounds(now)
 			if total += b.Count; int(count(q).Matching) != b.Count {
 				t.Errorf("up to %s: bar %s counts %d and lists %d", longest, b.End(), b.Count, count(q).Matching)
 			}
@@ -134,14 +97,11 @@ func TestEachBarListsWhatItCounts(t *testing.T) {
 }
 
 func TestAnOversizedSearchIsTheClientsError(t *testing.T) {
-	c, _ := newConsole(t)
-	replica := &fakeReplica{name: "a", identities: []*adminv1.IdentityInUse{inUse("x/one", 1, time.Hour)}}
-	c.servers.address = "replicas://" + replica.serve(t)
-	cookie := request(c, c.URL()).Result().Cookies()[0]
-	for _, page := range []string{"identities", "nodes", "access"} {
+	replica := &fakeReplica{Name: "a", identities: []*adminv1.IdentityInUse{inUse("x/one", 1, time.Hour)}}
+	browser := signIn(t, replica.serve(t))
+	for _, page := range []string{"identities", "nodes"} {
 		for size, want := range map[int]int{1024: http.StatusOK, 1025: http.StatusBadRequest} {
-			address := c.session.origin + cookie.Path + page + "?q=" + strings.Repeat("a", size)
-			if w := request(c, address, func(r *http.Request) { r.AddCookie(cookie) }); w.Code != want {
+			if w := browser.Get(page + "?q=" + strings.Repeat("a", size)); w.Code != want {
 				t.Errorf("%s, a search of %d bytes: status %d, want %d", page, size, w.Code, want)
 			}
 		}

@@ -21,12 +21,15 @@ type pod struct {
 	Invalid       string // why there is no report
 }
 
-// loadPod diagnoses the pod, machine or SPIFFE ID in the parameter "name". It shows errors on the page, beside the
+// podPage loads the page Diagnosis.
+type podPage struct{ checks []why.Extension }
+
+// load diagnoses the pod, machine or SPIFFE ID in the parameter "name". It shows errors on the page, beside the
 // form.
-func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
+func (p podPage) load(ctx context.Context, survey *Survey, query url.Values) (any, error) {
 	v := &pod{Name: query.Get("name"), Cluster: query.Get("cluster")}
 	if id := strings.TrimSpace(v.Name); client.IsID(id) {
-		if err := v.diagnoseIdentity(ctx, f, id); err != nil {
+		if err := v.diagnoseIdentity(ctx, survey, id, p.checks); err != nil {
 			v.Invalid = err.Error()
 		}
 		return v, nil
@@ -36,38 +39,38 @@ func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		v.Invalid = err.Error()
 		return v, nil
 	}
-	if clusters := f.State().Clusters; len(clusters) > 1 && q.GetPod() != "" {
+	if clusters := survey.State().Clusters; len(clusters) > 1 && q.GetPod() != "" {
 		v.Clusters = collect.Map(clusters, func(c health.Cluster) string { return c.Name })
 		if v.Cluster == "" {
 			v.Invalid = "choose the pod's cluster"
 			return v, nil
 		}
 	}
-	// This calls why.Diagnose, because why.Run would wait for an update that is on its way. The page reports such an
-	// update instead.
-	facts := why.Facts{Request: q, Unasked: f.Unasked}
-	facts.Answers, err = gather(f, func(c *client.Conn) (*adminv1.InspectWorkloadResponse, error) {
+	// This calls why.Diagnose, because why.Inspector would wait for an update that is on its way. The page reports such
+	// an update instead.
+	facts := why.Facts{Request: q, Unasked: survey.Unasked}
+	facts.Answers, err = Gather(survey, func(c *client.Conn) (*adminv1.InspectWorkloadResponse, error) {
 		return adminv1.NewInspectionClient(c).InspectWorkload(ctx, q)
 	})
 	if err != nil {
 		v.Invalid = err.Error() // often about the name, so the user needs the form to correct it
 		return v, nil
 	}
-	for _, r := range f.Replicas {
+	for _, r := range survey.Replicas {
 		answered := func(a *adminv1.InspectWorkloadResponse) bool { return a.GetReplica() == r.Name }
-		if len(facts.Answers) < len(f.Replicas) && !slices.ContainsFunc(facts.Answers, answered) {
+		if len(facts.Answers) < len(survey.Replicas) && !slices.ContainsFunc(facts.Answers, answered) {
 			facts.Unasked = append(slices.Clip(facts.Unasked), r.Name)
 		}
 	}
-	v.Report = why.Diagnose(facts)
+	v.Report = why.Diagnose(facts, p.checks)
 	return v, nil
 }
 
 // diagnoseIdentity sets the report for a SPIFFE ID or its path.
-func (v *pod) diagnoseIdentity(ctx context.Context, f *fleet, id string) (err error) {
+func (v *pod) diagnoseIdentity(ctx context.Context, survey *Survey, id string, checks []why.Extension) (err error) {
 	if err := client.CheckID(id); err != nil {
 		return err
 	}
-	v.Report, err = why.RunIdentity(ctx, f.Address, client.FullID(id, f.State().TrustDomain))
+	v.Report, err = why.RunIdentity(ctx, survey.Address, client.FullID(id, survey.State().TrustDomain), checks)
 	return err
 }

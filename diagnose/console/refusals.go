@@ -19,15 +19,15 @@ type refusal struct {
 
 // refusals is the data of the page that lists refused requests.
 type refusals struct {
-	listing[refusal]
+	Listing[refusal]
 	Search string
 	Since  time.Time // the latest start of a replica
 }
 
-func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) {
+func loadRefusals(ctx context.Context, survey *Survey, query url.Values) (any, error) {
 	// All rows up to the end of the page may come from one replica, so each replica is asked for that many.
-	request := &adminv1.ListRefusalsRequest{Search: query.Get("q"), Limit: uint32(pageOf(query) * pageSize)}
-	all, answers, err := fetchRefusals(ctx, f, request)
+	request := &adminv1.ListRefusalsRequest{Search: query.Get("q"), Limit: uint32(pageOf(query) * PageSize)}
+	all, answers, err := fetchRefusals(ctx, survey, request)
 	if err != nil {
 		return nil, err
 	}
@@ -37,16 +37,16 @@ func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) 
 		total += int(a.GetOmitted())
 		v.Since = clock.Later(v.Since, timeOf(a.GetSince()))
 	}
-	v.listing = paginateFirst(all, total, "refusals", query)
+	v.Listing = paginateFirst(all, total, "refusals", query)
 	return v, nil
 }
 
 // fetchRefusals returns the matching refusals of all replicas, the latest first, and the replicas' answers.
 func fetchRefusals(
-	ctx context.Context, f *fleet, request *adminv1.ListRefusalsRequest,
+	ctx context.Context, survey *Survey, request *adminv1.ListRefusalsRequest,
 ) (all []refusal, answers []*adminv1.ListRefusalsResponse, err error) {
-	answers, err = gather(f, func(c *client.Conn) (*adminv1.ListRefusalsResponse, error) {
-		return adminv1.NewInspectionClient(c).ListRefusals(ctx, request, largeResponse)
+	answers, err = Gather(survey, func(c *client.Conn) (*adminv1.ListRefusalsResponse, error) {
+		return adminv1.NewInspectionClient(c).ListRefusals(ctx, request, LargeResponse)
 	})
 	for _, a := range answers {
 		for _, r := range a.GetRefusals() {

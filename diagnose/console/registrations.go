@@ -9,17 +9,17 @@ import (
 
 // registrations is the data of the page that lists the workload registrations.
 type registrations struct {
-	listing[*adminv1.RegistrationInfo]
+	Listing[*adminv1.RegistrationInfo]
 	Search string
 }
 
-func loadRegistrations(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	resp, err := adminv1.NewRegistrationsClient(f.Replicas[0].conn).ListRegistrations(ctx,
+func loadRegistrations(ctx context.Context, survey *Survey, query url.Values) (any, error) {
+	resp, err := adminv1.NewRegistrationsClient(survey.Replicas[0].conn).ListRegistrations(ctx,
 		&adminv1.ListRegistrationsRequest{
-			Search: query.Get("q"), Skip: uint32((pageOf(query) - 1) * pageSize), Limit: pageSize,
-		}, largeResponse)
+			Search: query.Get("q"), Skip: uint32((pageOf(query) - 1) * PageSize), Limit: PageSize,
+		}, LargeResponse)
 	if err != nil {
-		return nil, f.explain(err)
+		return nil, survey.explain(err)
 	}
 	// paginateFirst needs all rows up to the page. Nil rows stand for those that the server skipped, and are not shown.
 	rows := append(make([]*adminv1.RegistrationInfo, resp.GetSkipped()), resp.GetRegistrations()...)

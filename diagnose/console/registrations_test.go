@@ -30,7 +30,7 @@ func (f fakeRegistrations) ListRegistrations(
 }
 
 func TestRegistrationPages(t *testing.T) {
-	get := browse(t, (&fakeReplica{name: "a", registrations: fakeRegistrations{}}).serve(t))
+	get := browse(t, (&fakeReplica{Name: "a", registrations: fakeRegistrations{}}).serve(t))
 	get("registrations", "1–50 of 121", "/web", "/db-048")
 	get("registrations?q=db&page=2", "51–100 of 120", "/db-050", "/db-099")
 	get("registrations?q=db&page=9", "101–120 of 120", "/db-100", "/db-119")

@@ -22,7 +22,7 @@ const ownersTimeout = pageTimeout / 3
 
 // revocations is the data of the page that lists the revocations.
 type revocations struct {
-	listing[*chanceryv1.Revocation]
+	Listing[*chanceryv1.Revocation]
 	Search string
 	Status *chanceryv1.ListRevocationsResponse
 	Owners map[string]string // the SPIFFE ID of each revoked serial that a log has
@@ -30,16 +30,16 @@ type revocations struct {
 }
 
 // loadRevocations fetches all revocations, and searches and pages them here, because the RPC cannot.
-func loadRevocations(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	resp, err := fetchRevocations(ctx, f)
+func loadRevocations(ctx context.Context, survey *Survey, query url.Values) (any, error) {
+	resp, err := fetchRevocations(ctx, survey)
 	if err != nil {
 		return nil, err
 	}
-	v := &revocations{Search: query.Get("q"), Status: resp, Owners: fetchOwners(ctx, f, resp.Revocations)}
+	v := &revocations{Search: query.Get("q"), Status: resp, Owners: fetchOwners(ctx, survey, resp.Revocations)}
 	var covering map[*chanceryv1.Revocation]bool
 	var path string
 	if s := subjectOf(v.Search); s != (subject{}) {
-		v.Lookup, err = lookUp(ctx, f, s, resp.Revocations)
+		v.Lookup, err = lookUp(ctx, survey, s, resp.Revocations)
 		if err != nil {
 			return nil, err
 		}
@@ -51,10 +51,10 @@ func loadRevocations(ctx context.Context, f *fleet, query url.Values) (any, erro
 		p := r.GetPredicate()
 		id := p.GetSpiffeId() + v.Owners[p.GetSerial()] // at most one of the two is set
 		named := (path != "" && document.IdentityPath(id) == path) || (serial != "" && p.GetSerial() == serial)
-		return covering[r] || named || f.search.Matches(r.Id, p.GetSerial(), id, p.GetNode(), r.Reason, r.Actor)
+		return covering[r] || named || survey.Search.Matches(r.Id, p.GetSerial(), id, p.GetNode(), r.Reason, r.Actor)
 	})
 	slices.SortStableFunc(rows, func(a, b *chanceryv1.Revocation) int { return timeOf(b.Time).Compare(timeOf(a.Time)) })
-	v.listing = paginate(rows, "revocations", query)
+	v.Listing = Paginate(rows, "revocations", query)
 	return v, nil
 }
 
@@ -63,9 +63,9 @@ func (v *revocations) Count(r *chanceryv1.Revocation) string {
 	return client.DescribeCount(r, v.Status.Revocations)
 }
 
-func fetchRevocations(ctx context.Context, f *fleet) (*chanceryv1.ListRevocationsResponse, error) {
-	answers, err := gather(f, func(c *client.Conn) (*chanceryv1.ListRevocationsResponse, error) {
-		return chanceryv1.NewAdminClient(c).ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest), largeResponse)
+func fetchRevocations(ctx context.Context, survey *Survey) (*chanceryv1.ListRevocationsResponse, error) {
+	answers, err := Gather(survey, func(c *client.Conn) (*chanceryv1.ListRevocationsResponse, error) {
+		return chanceryv1.NewAdminClient(c).ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest), LargeResponse)
 	})
 	if err != nil {
 		return nil, err
@@ -78,9 +78,9 @@ func fetchRevocations(ctx context.Context, f *fleet) (*chanceryv1.ListRevocation
 }
 
 // fetchOwners returns the identities of the revoked serials that it finds in time.
-func fetchOwners(ctx context.Context, f *fleet, all []*chanceryv1.Revocation) map[string]string {
+func fetchOwners(ctx context.Context, survey *Survey, all []*chanceryv1.Revocation) map[string]string {
 	q := new(adminv1.SearchLogRequest)
-	first := f.Now()
+	first := survey.Now()
 	for _, r := range all {
 		if serial := r.GetPredicate().GetSerial(); serial != "" {
 			q.Serials = append(q.Serials, serial)
@@ -92,11 +92,11 @@ func fetchOwners(ctx context.Context, f *fleet, all []*chanceryv1.Revocation) ma
 	}
 	// Search back one lifetime from the first revocation, and a further DefaultMaxTTL. An admin may revoke a
 	// certificate that has already expired, in order to revoke its renewals.
-	lifetime := time.Duration(f.State().MaxTTL) * time.Second
+	lifetime := time.Duration(survey.State().MaxTTL) * time.Second
 	q.Since = timestamppb.New(first.Add(-lifetime - ca.DefaultMaxTTL))
 	ctx, cancel := context.WithTimeout(ctx, ownersTimeout)
 	defer cancel()
-	found, _ := client.Each(f.Replicas, func(r *replica) ([]*logged, error) { return searchLog(ctx, r.conn, q) })
+	found, _ := client.Each(survey.Replicas, func(r *replica) ([]*logged, error) { return searchLog(ctx, r.conn, q) })
 	owners := map[string]string{}
 	for _, c := range slices.Concat(found...) {
 		owners[c.Serial] = c.SPIFFEID

@@ -51,35 +51,35 @@ var phasePurposes = map[string]string{
 	"retire":     "Remove the old root",
 }
 
-func loadRotation(ctx context.Context, f *fleet, _ url.Values) (any, error) {
-	all, err := fetchRotation(ctx, f)
+func loadRotation(ctx context.Context, survey *Survey, _ url.Values) (any, error) {
+	all, err := fetchRotation(ctx, survey)
 	if err == nil {
-		all.Consumers = fetchAssurance(ctx, f)
+		all.Consumers = fetchAssurance(ctx, survey)
 	}
 	return all, err
 }
 
-func fetchRotation(ctx context.Context, f *fleet) (*rotations, error) {
-	resp, err := f.admin().GetRotation(ctx, new(chanceryv1.GetRotationRequest))
+func fetchRotation(ctx context.Context, survey *Survey) (*rotations, error) {
+	resp, err := survey.admin().GetRotation(ctx, new(chanceryv1.GetRotationRequest))
 	if err != nil {
-		return nil, f.explain(err)
+		return nil, survey.explain(err)
 	}
 	all := &rotations{Former: resp.GetFormer(), Undo: resp.GetUndo()}
 	if r := resp.GetRotation(); r != nil {
 		all.Current = &rotation{Rotation: r, Time: resp.GetTime().AsTime(), GateWaits: map[string][]forecast.Wait{}}
-		all.Current.fetchWaits(ctx, f)
+		all.Current.fetchWaits(ctx, survey)
 	}
 	all.Past = collect.Map(resp.GetPast(), func(r *chanceryv1.Rotation) *rotation { return &rotation{Rotation: r} })
 	return all, nil
 }
 
 // fetchWaits lists what holds the rotation up. Among the consumers, pods come first.
-func (r *rotation) fetchWaits(ctx context.Context, f *fleet) {
-	answers, err := gather(f, func(c *client.Conn) (*adminv1.ListLaggingResponse, error) {
+func (r *rotation) fetchWaits(ctx context.Context, survey *Survey) {
+	answers, err := Gather(survey, func(c *client.Conn) (*adminv1.ListLaggingResponse, error) {
 		return adminv1.NewInspectionClient(c).ListLagging(ctx, &adminv1.ListLaggingRequest{Foresee: true})
 	})
 	if err != nil {
-		f.addGap("The consumers that the rotation waits for could not be listed: " + err.Error())
+		survey.AddGap("The consumers that the rotation waits for could not be listed: " + err.Error())
 	}
 	listed := forecast.Join(answers)
 	o := forecast.OfRotation(r.Rotation, listed, r.Time)
@@ -103,7 +103,7 @@ func (r *rotation) fetchWaits(ctx context.Context, f *fleet) {
 		return cmp.Compare(cmp.Or(a.Row.Pod, last), cmp.Or(b.Row.Pod, last))
 	})
 	r.MoreLaggards = int(listed.Omitted)
-	r.limitLaggards(pageSize)
+	r.limitLaggards(PageSize)
 }
 
 // limitLaggards keeps the first n laggards, and counts the others in MoreLaggards.

@@ -3,6 +3,7 @@ package console
 import (
 	"crypto/rand"
 	"crypto/subtle"
+	"html/template"
 	"net/http"
 	"strings"
 	"sync"
@@ -21,15 +22,16 @@ const cookieName = "chancery-console"
 type session struct {
 	origin, path, cookie string
 	announce             func(url string)
+	templates            *template.Template
 
 	mu      sync.Mutex
 	token   string // empty once it is used
 	expires time.Time
 }
 
-func newSession(port string, announce func(string)) *session {
+func newSession(port string, announce func(string), templates *template.Template) *session {
 	return &session{origin: "http://127.0.0.1:" + port, path: "/" + strings.ToLower(rand.Text()) + "/",
-		cookie: rand.Text(), announce: announce}
+		cookie: rand.Text(), announce: announce, templates: templates}
 }
 
 // url returns the current sign-in URL, and whether it had to create one.
@@ -89,7 +91,7 @@ func (s *session) refuse(w http.ResponseWriter, title string) {
 	if url, created := s.url(); created {
 		s.announce(url)
 	}
-	render(w, http.StatusForbidden, "signin", title)
+	render(w, s.templates, http.StatusForbidden, "signin", title)
 }
 
 func equal(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }

@@ -11,9 +11,9 @@ import (
 )
 
 // newConsole returns a console whose server is not running, and the URLs that it announces.
-func newConsole(t *testing.T) (*Console, *[]string) {
+func newConsole(t *testing.T, extensions ...Extension) (*Console, *[]string) {
 	announced := new([]string)
-	c, err := Listen(Config{Admin: filepath.Join(t.TempDir(), "admin.sock"),
+	c, err := Listen(Config{Admin: filepath.Join(t.TempDir(), "admin.sock"), Extensions: extensions,
 		Announce: func(url string) { *announced = append(*announced, url) }})
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestGuardsDoNotUseUpTheToken(t *testing.T) {
 }
 
 func TestPagesNeedTheCookieAndThePath(t *testing.T) {
-	c, announced := newConsole(t)
+	c, announced := newConsole(t, greeter)
 	login := request(c, c.URL()).Result()
 	cookie := login.Cookies()[0]
 	base := c.session.origin + login.Header.Get("Location")
@@ -74,7 +74,7 @@ func TestPagesNeedTheCookieAndThePath(t *testing.T) {
 	if w := request(c, c.session.origin+"/login?token="); w.Code != http.StatusForbidden {
 		t.Errorf("an empty token after the sign-in: status %d", w.Code)
 	}
-	for _, p := range pages {
+	for _, p := range c.pages {
 		for _, w := range []*httptest.ResponseRecorder{
 			request(c, base+p.Path), request(c, base+p.Path, forged), request(c, c.session.origin+"/"+p.Path, signedIn),
 		} {
@@ -98,7 +98,7 @@ func TestPagesNeedTheCookieAndThePath(t *testing.T) {
 
 func TestTokenExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSession("1", nil)
+		s := newSession("1", nil, nil)
 		url, _ := s.url()
 		time.Sleep(tokenLifetime)
 		if _, token, _ := strings.Cut(url, "token="); s.redeem(token) {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// askTimeout allows for a server that waits for its API server and for an agent.
-	askTimeout = 20 * time.Second
+	// AskTimeout allows for a server that waits for its API server and for an agent.
+	AskTimeout = 20 * time.Second
 	// settleTime is how long an update may take to reach an agent and its proxies.
 	settleTime = time.Second
 )
@@ -36,19 +36,42 @@ func ParseSubject(subject, cluster string) (*adminv1.InspectWorkloadRequest, err
 	return &adminv1.InspectWorkloadRequest{Machine: namespace}, nil
 }
 
-// Run asks the servers of an admin address and diagnoses their answers. If an update seems to be on its way, it asks
-// once more. dialErr is the error of client.DialAll, if any. Run returns an error only if no server answered, or if ctx
-// is canceled.
-func Run(
-	ctx context.Context, address string, conns []*client.Conn, dialErr error,
-	q *adminv1.InspectWorkloadRequest,
-) (Report, error) {
+// Inspector asks the servers of an admin address about pods and machines, and diagnoses their answers.
+type Inspector struct {
+	Address    string
+	Conns      []*client.Conn
+	DialErr    error // why other servers are not in Conns
+	Extensions []Extension
+}
+
+// Dial connects to all servers of an admin address. The caller must call Close.
+func Dial(ctx context.Context, address string, extensions []Extension) *Inspector {
+	conns, err := client.DialAll(ctx, address)
+	return &Inspector{Address: address, Conns: conns, DialErr: err, Extensions: extensions}
+}
+
+// inspectorOf returns an Inspector that borrows the connections to the replicas that were reached.
+func inspectorOf(all *client.Replicas, extensions []Extension) *Inspector {
+	conns := collect.Map(all.Reached, func(r *client.Replica) *client.Conn { return r.Conn })
+	return &Inspector{Address: all.Address, Conns: conns, DialErr: all.Failure, Extensions: extensions}
+}
+
+// Close closes the connections.
+func (s *Inspector) Close() {
+	for _, c := range s.Conns {
+		c.Close()
+	}
+}
+
+// Run diagnoses one pod or machine. If an update seems to be on its way, it asks once more. It returns an error only if
+// no server answered, or if ctx is canceled.
+func (s *Inspector) Run(ctx context.Context, q *adminv1.InspectWorkloadRequest) (Report, error) {
 	for last := false; ; last = true {
-		facts, err := ask(ctx, address, conns, dialErr, q)
+		facts, err := s.ask(ctx, q)
 		if err != nil {
 			return Report{}, err
 		}
-		if report := Diagnose(facts); last || !(report.Settling || report.agentAbsent) {
+		if report := Diagnose(facts, s.Extensions); last || !(report.Settling || report.agentAbsent) {
 			return report, nil
 		}
 		if !clock.Sleep(ctx, settleTime) {
@@ -64,34 +87,31 @@ type reply struct {
 }
 
 // ask collects the answers of all connected servers, and the names of the live replicas that gave none.
-func ask(
-	ctx context.Context, address string, conns []*client.Conn, dialErr error,
-	q *adminv1.InspectWorkloadRequest,
-) (Facts, error) {
-	limited, cancel := context.WithTimeout(ctx, askTimeout)
+func (s *Inspector) ask(ctx context.Context, q *adminv1.InspectWorkloadRequest) (Facts, error) {
+	limited, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
-	replies, errs := client.Each(conns, func(conn *client.Conn) (r reply, err error) {
+	replies, errs := client.Each(s.Conns, func(conn *client.Conn) (r reply, err error) {
 		r.replicas, err = chanceryv1.NewAdminClient(conn).ListReplicas(limited, &chanceryv1.ListReplicasRequest{})
 		if err == nil {
 			r.answer, err = adminv1.NewInspectionClient(conn).InspectWorkload(limited, q)
 		}
-		return r, client.Explain(address, err)
+		return r, client.Explain(s.Address, err)
 	})
 	f := Facts{Request: q}
 	answered := map[string]bool{}
-	if dialErr != nil {
-		f.Errors = append(f.Errors, dialErr.Error())
+	if s.DialErr != nil {
+		f.Errors = append(f.Errors, s.DialErr.Error())
 	}
 	for i, r := range replies {
 		if errs[i] != nil {
-			f.Errors = append(f.Errors, conns[i].Name+": "+errs[i].Error())
+			f.Errors = append(f.Errors, s.Conns[i].Name+": "+errs[i].Error())
 		} else if name := r.answer.GetReplica(); !answered[name] { // two addresses may reach one replica
 			answered[name] = true
 			f.Answers = append(f.Answers, r.answer)
 		}
 	}
 	if len(f.Answers) == 0 {
-		return f, cmp.Or(ctx.Err(), cmp.Or(errs...), dialErr, errors.New("no server to ask"))
+		return f, cmp.Or(ctx.Err(), cmp.Or(errs...), s.DialErr, errors.New("no server to ask"))
 	}
 	for i, r := range replies {
 		for _, x := range r.replicas.GetReplicas() {

@@ -77,7 +77,7 @@ func TestRunAsksEveryReplica(t *testing.T) {
 		"one lacks the RPC": {conns{serve(t), serve(t, a)}, nil, "too old for this command"},
 		"all are down":      {nil, errors.New("refused"), "error: refused"},
 	} {
-		report, err := Run(t.Context(), "tls://servers", c.conns, c.dialErr, s.Request)
+		report, err := (&Inspector{Address: "tls://servers", Conns: c.conns, DialErr: c.dialErr}).Run(t.Context(), s.Request)
 		if err != nil {
 			report.Summary = "error: " + err.Error()
 		}

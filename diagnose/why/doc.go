@@ -1,7 +1,9 @@
-// Package why explains why a pod or a machine has or lacks an identity, and whether server, agent and proxy
-// agree, and why a call from a pod to a service fails. Run and RunCall collect the facts from the replicas; Diagnose
-// and DiagnoseCall are pure functions of them. RunIdentity finds the pods and machines of a SPIFFE ID, and calls Run
-// for each. Whatever could not be checked is reported as unknown, never as agreement.
+// Package why explains why a pod or a machine has or lacks an identity, and whether server, agent and proxy agree.
+// An Inspector collects the facts from the replicas, and Diagnose is a pure function of them. RunIdentity finds the
+// pods and machines of a SPIFFE ID, and diagnoses each. Whatever could not be checked is reported as unknown, never as
+// agreement.
+//
+// An Extension adds checks of its own. Package mesh/meshwhy has those of the mesh, and explains why a call fails.
 //
 // # Results
 //
@@ -16,24 +18,6 @@
 //
 // After a restart, a server looks up earlier SVIDs in its issuance log. Without that log, they are `unknown` until
 // renewed.
-//
-// # Calls
-//
-// In `--from` and `--to`, a machine in the mesh is named by its WorkloadEntry.
-//
-// With `-n`, `--from` also takes `deployment/NAME`, and uses its first pod. `--to` also takes the host name that the
-// client uses, such as `cart.shop.svc.cluster.local`, or a Service's address. For a host or an address outside the
-// mesh, give `HOST:PORT`. The command then says whether a ServiceEntry, a Kuma permission or `mesh.passthrough` lets
-// the call leave.
-//
-// With `-o json`, `decisions` lists each policy and rule that decided the call, and `unchecked` lists what the server
-// cannot see.
-//
-// The command checks up to three of the service's pods, and the policies of up to 10 groups of endpoints with the same
-// labels.
-//
-// For an outside host, the command prints a ServiceEntry that would open it, and says why each entry that names the
-// host does not apply. It guesses the new entry's protocol from its port.
 //
 // # Limits
 //

@@ -39,27 +39,28 @@ func SubjectOf(text, namespace, cluster string) (Subject, error) {
 	return s, nil
 }
 
-// Diagnose diagnoses the pod or machine with the subject's name, as Run does. If there is none, it diagnoses each pod
-// of the Deployment or node with that name.
-func (s Subject) Diagnose(ctx context.Context, address string, conns []*client.Conn, dialErr error) (Report, error) {
+// Diagnose diagnoses the pod or machine with the subject's name, as Inspector.Run does. If there is none, it diagnoses
+// each pod of the Deployment or node with that name.
+func (s Subject) Diagnose(ctx context.Context, servers *Inspector) (Report, error) {
 	q, err := ParseSubject(s.Name, s.Cluster)
 	var report Report
 	if err == nil && !s.Deployment {
-		if report, err = Run(ctx, address, conns, dialErr, q); err == nil && !report.missing {
+		if report, err = servers.Run(ctx, q); err == nil && !report.missing {
 			return report, nil
 		}
 	}
-	group, members, listErr := s.Members(ctx, conns)
+	group, members, listErr := s.Members(ctx, servers.Conns)
 	if len(members) == 0 && s.Deployment {
-		return report, cmp.Or(client.Explain(address, listErr), dialErr, errors.New(group+" has no pods"))
+		return report, cmp.Or(client.Explain(servers.Address, listErr), servers.DialErr,
+			errors.New(group+" has no pods"))
 	} else if len(members) == 0 {
 		if report.missing && strings.HasPrefix(s.Name, "node/") {
 			report.Summary = plain(group + " does not exist, or has no pods. " + report.Summary)
 		}
 		return report, err
 	}
-	pods := collect.Map(members, func(m *adminv1.Member) holder { return holder{cluster: m.Cluster, name: m.Pod} })
-	reports, err := diagnoseEach(ctx, pods, func(h holder) Report { return h.diagnoseAt(ctx, address, conns, dialErr) })
+	pods := collect.Map(members, func(m *adminv1.Member) podOrMachine { return podOrMachine{m.Cluster, m.Pod} })
+	reports, err := servers.runEach(ctx, pods)
 	return diagnoseGroup(group, len(pods), reports), err
 }
 
@@ -75,7 +76,7 @@ func (s Subject) Members(
 		q = &adminv1.InspectWorkloadRequest{Cluster: s.Cluster, Machine: cmp.Or(name, namespace), Members: true}
 		group = "Node " + q.Machine
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
 	for _, conn := range conns {
 		var a *answer
@@ -89,21 +90,21 @@ func (s Subject) Members(
 // diagnoseGroup sums up the reports on the pods of a Deployment or a node. pods is their number, which may exceed that
 // of the reports.
 func diagnoseGroup(group string, pods int, reports []Report) Report {
-	d := &diagnosis{report: Report{Subject: strings.ToLower(group)}}
+	sum := Report{Subject: strings.ToLower(group)}
 	healthy := 0
 	for _, r := range reports {
 		if r.Verdict == Healthy {
 			healthy++
 		} else {
-			d.addPod(r)
+			sum.AddPod(r)
 		}
 	}
 	if healthy > 0 {
-		d.add("pods", OK, "", "no problem was found in %d of %s", healthy, text.Count(pods, "pod"))
+		sum.Add("pods", OK, "", "no problem was found in %d of %s", healthy, text.Count(pods, "pod"))
 	}
 	if n := pods - len(reports); n > 0 {
-		d.add("pods", Unknown, "ask about one by its name", "%s not checked", text.Phrase(n, "pod was", "pods were"))
+		sum.Add("pods", Unknown, "ask about one by its name", "%s not checked", text.Phrase(n, "pod was", "pods were"))
 	}
-	d.concludeWith(group, "has "+text.Count(pods, "pod")+", and no problem was found", partlyChecked)
-	return d.report
+	sum.Conclude(group, "has "+text.Count(pods, "pod")+", and no problem was found", partlyChecked)
+	return sum
 }

@@ -18,13 +18,13 @@ const (
 	maxListed = 1000
 )
 
-// holder is a pod or machine that has a certificate for an identity, or is meant to get one. A direct client whose pod
-// the server does not know has no name.
-type holder struct {
-	cluster, name string // NAMESPACE/POD or a machine
-	holds         bool   // it has a certificate
-	direct        bool   // without an agent
-	report        *Report
+// identityUser is a pod or machine that has a certificate for an identity, or is meant to get one. A direct client
+// whose pod the server does not know has no name.
+type identityUser struct {
+	podOrMachine
+	holds  bool // it has a certificate
+	direct bool // without an agent
+	report *Report
 }
 
 // identityFacts are the input of diagnoseIdentity.
@@ -32,52 +32,53 @@ type identityFacts struct {
 	id            string
 	revoked       bool
 	registrations []*adminv1.RegistrationInfo
-	holders       []*holder
-	byName        map[[2]string]*holder // by cluster and name
-	silent        []string              // the replicas that did not answer
+	users         []*identityUser
+	byName        map[podOrMachine]*identityUser
+	silent        []string // the replicas that did not answer
 }
 
 // RunIdentity finds the pods and machines that hold a SPIFFE ID or are registered for it, and diagnoses the first few.
-func RunIdentity(ctx context.Context, address, id string) (Report, error) {
+func RunIdentity(ctx context.Context, address, id string, extensions []Extension) (Report, error) {
 	all, err := client.DialReplicas(ctx, address)
 	if err != nil {
 		return Report{}, err
 	}
 	defer all.Close()
-	f := &identityFacts{id: id, byName: map[[2]string]*holder{}}
+	f := &identityFacts{id: id, byName: map[podOrMachine]*identityUser{}}
 	if err := f.findCertificates(ctx, all); err != nil {
 		return Report{}, err
 	}
 	if err := f.readState(ctx, all.Reached[0].Conn); err != nil {
 		return Report{}, client.Explain(address, err)
 	}
-	slices.SortFunc(f.holders, func(a, b *holder) int {
+	slices.SortFunc(f.users, func(a, b *identityUser) int {
 		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.cluster, b.cluster))
 	})
-	for _, h := range f.holders[:min(len(f.holders), maxDiagnosed)] {
-		if h.name != "" {
-			h.report = new(h.diagnose(ctx, all))
+	servers := inspectorOf(all, extensions)
+	for _, u := range f.users[:min(len(f.users), maxDiagnosed)] {
+		if u.name != "" {
+			u.report = new(servers.runOneOfMany(ctx, u.podOrMachine))
 		}
 	}
 	return diagnoseIdentity(f), ctx.Err()
 }
 
-// add returns the holder of that name, which it adds if it is new.
-func (f *identityFacts) add(cluster, name string) *holder {
-	key := [2]string{cluster, name}
-	h := f.byName[key]
-	if h == nil {
-		h = &holder{cluster: cluster, name: name}
-		f.byName[key] = h
-		f.holders = append(f.holders, h)
+// add returns the user of that name, which it adds if it is new.
+func (f *identityFacts) add(cluster, name string) *identityUser {
+	key := podOrMachine{cluster, name}
+	u := f.byName[key]
+	if u == nil {
+		u = &identityUser{podOrMachine: key}
+		f.byName[key] = u
+		f.users = append(f.users, u)
 	}
-	return h
+	return u
 }
 
 // findCertificates asks each replica which of its agents and clients have a certificate for the identity.
 func (f *identityFacts) findCertificates(ctx context.Context, all *client.Replicas) error {
 	q := &adminv1.ListIdentitiesRequest{Query: &adminv1.IdentityQuery{Search: f.id, Limit: maxListed}}
-	answers, silent, err := client.CallAll(ctx, all, askTimeout,
+	answers, silent, err := client.CallAll(ctx, all, AskTimeout,
 		func(ctx context.Context, r *client.Replica) (*adminv1.ListIdentitiesResponse, error) {
 			return adminv1.NewInspectionClient(r.Conn).ListIdentities(ctx, q)
 		})
@@ -88,12 +89,12 @@ func (f *identityFacts) findCertificates(ctx context.Context, all *client.Replic
 				continue
 			}
 			name := x.GetPod()
-			if x.GetVia() == kindMachine {
+			if x.GetVia() == KindMachine {
 				name = x.GetNode()
 			}
-			h := f.add(x.GetCluster(), name)
-			h.holds = true
-			h.direct = directClients[x.GetVia()] != ""
+			u := f.add(x.GetCluster(), name)
+			u.holds = true
+			u.direct = directClients[x.GetVia()] != ""
 		}
 	}
 	return err
@@ -101,7 +102,7 @@ func (f *identityFacts) findCertificates(ctx context.Context, all *client.Replic
 
 // readState reads what all replicas share: the identity's revocation, its registrations and their machines.
 func (f *identityFacts) readState(ctx context.Context, conn *client.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
 	revocations, err := chanceryv1.NewAdminClient(conn).ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest))
 	if err != nil {

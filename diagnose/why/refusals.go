@@ -61,65 +61,60 @@ func describeRefusal(r *adminv1.RecentRefusal) string {
 
 // checkRefusals reports the requests that the servers have refused. A recent refusal is a problem if nothing was issued
 // since, and if either it certainly came from the subject or the subject has no usable certificate.
-func (d *diagnosis) checkRefusals() {
+func checkRefusals(report *Report, in *inspection, usable bool) {
 	var all []*adminv1.RecentRefusal
-	for _, a := range d.Answers {
+	for _, a := range in.Answers {
 		all = append(all, a.GetRefusals()...)
 	}
 	all = slices.DeleteFunc(all, func(r *adminv1.RecentRefusal) bool {
-		return d.now.Sub(r.GetLast().AsTime()) > remembered || refusesAgent(r) // checkHolders reports those
+		return in.now.Sub(r.GetLast().AsTime()) > remembered || refusesAgent(r) // holderCheck reports those
 	})
 	slices.SortStableFunc(all, func(a, b *adminv1.RecentRefusal) int {
 		return b.GetLast().AsTime().Compare(a.GetLast().AsTime())
 	})
 	if len(all) == 0 {
-		d.add("refusals", OK, "", "the server remembers no refusal for it; it keeps them for an hour, or until it restarts")
+		report.Add("refusals", OK, "",
+			"the server remembers no refusal for it; it keeps them for an hour, or until it restarts")
 	}
 	for _, r := range all[:min(len(all), maxRefusals)] {
 		last := r.GetLast().AsTime()
 		who := r.GetCaller()
-		own := who != "" && (d.Request.GetMachine() != "" || "pod "+r.GetPod() == d.report.Subject)
+		own := who != "" && (in.Request.GetMachine() != "" || "pod "+r.GetPod() == report.Subject)
 		// An agent asks for a deleted registration until it learns of that.
 		own = own && r.GetReason() != "REGISTRATION_UNKNOWN"
 		who = cmp.Or(who, "an unauthenticated caller at "+r.GetRemote())
-		superseded := len(d.issued) > 0 && d.issued[0].GetIssued().AsTime().After(last)
+		superseded := len(in.issued) > 0 && in.issued[0].GetIssued().AsTime().After(last)
 		status := Note
 		fix := ""
-		if !superseded && d.now.Sub(last) < recent && (own || !d.usable) {
+		if !superseded && in.now.Sub(last) < recent && (own || !usable) {
 			status = Problem
 			fix = remedy(r.GetReason(), "see the server's audit log")
 		}
-		d.add("refusals", status, fix, "the server refused %s %s", who, describeRefusal(r))
+		report.Add("refusals", status, fix, "the server refused %s %s", who, describeRefusal(r))
 	}
 }
 
 // checkAttestation reports the callers that the agent has refused. That is a problem only while the agent serves no
 // other caller.
-func (d *diagnosis) checkAttestation(a *adminv1.InspectedAgent) {
-	report := a.GetReport()
-	served := slices.ContainsFunc(report.GetConsumers(), (*adminv1.AgentConsumer).GetConnected)
-	for _, r := range report.GetRefusals() {
-		age := report.GetTime().AsTime().Sub(r.GetLast().AsTime())
+func checkAttestation(report *Report, a *adminv1.InspectedAgent) {
+	seen := a.GetReport()
+	served := slices.ContainsFunc(seen.GetConsumers(), (*adminv1.AgentConsumer).GetConnected)
+	for _, r := range seen.GetRefusals() {
+		age := seen.GetTime().AsTime().Sub(r.GetLast().AsTime())
 		fix := remedy(r.GetReason(), fixAgentLog)
 		switch {
 		case age > remembered: // too old to mention
-		case a.GetKind() == kindNode && r.GetPod() == "":
+		case a.GetKind() == KindNode && r.GetPod() == "":
 			if !served {
-				d.add("attestation", Note, fix, "the agent refused a process that it could not attribute to any pod %s",
-					describeRefusal(r))
+				report.Add("attestation", Note, fix,
+					"the agent refused a process that it could not attribute to any pod %s", describeRefusal(r))
 			}
-		case a.GetKind() == kindMachine && age <= recent: // any user of a machine can cause a refusal
-			d.add("attestation", Note, fix, "the agent refused a process %s", describeRefusal(r))
+		case a.GetKind() == KindMachine && age <= recent: // any user of a machine can cause a refusal
+			report.Add("attestation", Note, fix, "the agent refused a process %s", describeRefusal(r))
 		case served || age > recent:
-			d.add("attestation", Note, "", "the agent refused a process %s", describeRefusal(r))
+			report.Add("attestation", Note, "", "the agent refused a process %s", describeRefusal(r))
 		default:
-			d.add("attestation", Problem, fix, "the agent refused a process %s", describeRefusal(r))
+			report.Add("attestation", Problem, fix, "the agent refused a process %s", describeRefusal(r))
 		}
 	}
-}
-
-// pathOf returns the path of a SPIFFE ID, which a migration keeps.
-func pathOf(id string) string {
-	_, path, _ := strings.Cut(strings.TrimPrefix(id, "spiffe://"), "/")
-	return path
 }

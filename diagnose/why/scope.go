@@ -13,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/syncwire"
-	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // maxInScope limits the machines and pods that one command diagnoses.
@@ -21,7 +20,9 @@ const maxInScope = 500
 
 // RunScope diagnoses the machines that the caller can see, and the pods that have a valid SVID. unknown describes what
 // it could not check.
-func RunScope(ctx context.Context, all *client.Replicas) (reports []Report, unknown []string, _ error) {
+func RunScope(
+	ctx context.Context, all *client.Replicas, extensions []Extension,
+) (reports []Report, unknown []string, _ error) {
 	svids, unknown, err := status.ListSVIDs(ctx, all)
 	if err != nil {
 		return nil, nil, err
@@ -30,58 +31,63 @@ func RunScope(ctx context.Context, all *client.Replicas) (reports []Report, unkn
 	if err != nil {
 		return nil, nil, client.Explain(all.Address, err)
 	}
-	var holders []holder
+	var subjects []podOrMachine
 	for _, m := range machines.GetMachines() {
-		holders = append(holders, holder{name: m.GetName()})
+		subjects = append(subjects, podOrMachine{name: m.GetName()})
 	}
 	for _, x := range svids {
 		if x.GetPod() != "" {
-			holders = append(holders, holder{cluster: x.GetCluster(), name: x.GetPod()})
+			subjects = append(subjects, podOrMachine{cluster: x.GetCluster(), name: x.GetPod()})
 		}
 	}
-	slices.SortFunc(holders, func(a, b holder) int { return cmp.Compare(a.cluster+" "+a.name, b.cluster+" "+b.name) })
-	if holders = slices.Compact(holders); len(holders) > maxInScope {
+	slices.SortFunc(subjects, func(a, b podOrMachine) int {
+		return cmp.Compare(a.cluster+" "+a.name,
+			b.cluster+" "+b.name)
+	})
+	if subjects = slices.Compact(subjects); len(subjects) > maxInScope {
 		unknown = append(unknown, fmt.Sprintf("%d more machines and pods; ask `chancery why NAME` about each",
-			len(holders)-maxInScope))
+			len(subjects)-maxInScope))
 	}
-	reports, err = diagnoseEach(ctx, holders, func(h holder) Report { return h.diagnose(ctx, all) })
+	reports, err = inspectorOf(all, extensions).runEach(ctx, subjects)
 	return reports, unknown, err
 }
 
-// diagnoseEach returns the reports on the first maxInScope holders, which it diagnoses in parallel.
-func diagnoseEach(ctx context.Context, holders []holder, diagnose func(holder) Report) ([]Report, error) {
-	reports := make([]Report, min(len(holders), maxInScope))
+// podOrMachine names one of several subjects that a command diagnoses.
+type podOrMachine struct {
+	cluster string
+	name    string // NAMESPACE/POD, or a machine's name
+}
+
+// runEach returns the reports on the first maxInScope subjects, which it diagnoses in parallel.
+func (s *Inspector) runEach(ctx context.Context, subjects []podOrMachine) ([]Report, error) {
+	reports := make([]Report, min(len(subjects), maxInScope))
 	var workers errgroup.Group
-	workers.SetLimit(syncwire.MaxQueries) // all holders may share one agent, which limits its queries
-	for i, h := range holders[:len(reports)] {
+	workers.SetLimit(syncwire.MaxQueries) // all subjects may share one agent, which limits its queries
+	for i, subject := range subjects[:len(reports)] {
 		workers.Go(func() error {
-			reports[i] = diagnose(h)
+			reports[i] = s.runOneOfMany(ctx, subject)
 			return ctx.Err()
 		})
 	}
 	return reports, workers.Wait()
 }
 
-// diagnose diagnoses one of several holders at the replicas that were reached.
-func (h holder) diagnose(ctx context.Context, all *client.Replicas) Report {
-	conns := collect.Map(all.Reached, func(r *client.Replica) *client.Conn { return r.Conn })
-	return h.diagnoseAt(ctx, all.Address, conns, all.Failure)
-}
-
-// diagnoseAt calls Run for the holder. It turns an error into an incomplete report, so that the other holders are still
-// diagnosed.
-func (h holder) diagnoseAt(ctx context.Context, address string, conns []*client.Conn, dialErr error) (report Report) {
-	q, err := ParseSubject(h.name, h.cluster)
+// runOneOfMany calls Run. It turns an error into an incomplete report, so that the other subjects are still diagnosed.
+func (s *Inspector) runOneOfMany(ctx context.Context, subject podOrMachine) (report Report) {
+	q, err := ParseSubject(subject.name, subject.cluster)
 	if err == nil {
-		report, err = Run(ctx, address, conns, dialErr, q)
+		report, err = s.Run(ctx, q)
 	}
-	if err != nil {
-		failure := Check{Name: "holder", Status: Unknown, Text: plain(err.Error())}
-		if lockedOut := strings.HasPrefix(failure.Text, "OUT_OF_SCOPE") && q.GetMachine() != ""; lockedOut {
-			failure.Status = Problem
-			failure.Fix = "ask an admin to remove the entries of others (docs/operate/admin.md#administration-by-teams)"
-		}
-		return Report{Subject: h.name, Verdict: Incomplete, Summary: h.name + ": " + failure.Text, Checks: []Check{failure}}
+	if err == nil {
+		return report
 	}
-	return report
+	failure := Check{Name: "holder", Status: Unknown, Text: plain(err.Error())}
+	if lockedOut := strings.HasPrefix(failure.Text, "OUT_OF_SCOPE") && q.GetMachine() != ""; lockedOut {
+		failure.Status = Problem
+		failure.Fix = "ask an admin to remove the entries of others (docs/operate/admin.md#administration-by-teams)"
+	}
+	return Report{
+		Subject: subject.name, Verdict: Incomplete, Summary: subject.name + ": " + failure.Text,
+		Checks: []Check{failure},
+	}
 }

@@ -18,24 +18,24 @@ var deliveryFixes = map[string]string{
 }
 
 // checkWorkloads applies the check of `chancery status` to the subject's workloads alone.
-func (d *diagnosis) checkWorkloads() {
+func checkWorkloads(report *Report, in *inspection) {
 	var answers []*status.WorkloadsAnswer
-	for _, a := range d.Answers {
+	for _, a := range in.Answers {
 		one := &status.WorkloadsAnswer{Replica: a.GetReplica(), Err: errors.New("it does not report them")}
 		if survey := new(adminv1.WorkloadSurvey); a.Workloads != nil && proto.Unmarshal(a.Workloads, survey) == nil {
 			one.Survey = survey
 		}
 		answers = append(answers, one)
 	}
-	r := status.CheckWorkloads(answers, !d.partial())
+	r := status.CheckWorkloads(answers, !in.partial())
 	for _, f := range r.Findings {
 		fix := cmp.Or(deliveryFixes[f.ID], "fix the stated cause, or restart what is named")
-		d.behind("delivery", fix, "%s %s", f.Subject, f.Problem)
+		report.AddBehind("delivery", fix, "%s %s", f.Subject, f.Problem)
 	}
 	switch {
 	case r.Workloads.Unknown > 0:
-		d.add("delivery", Unknown, "run `chancery status`", "%s", r.Unknown[len(r.Unknown)-1])
+		report.Add("delivery", Unknown, "run `chancery status`", "%s", r.Unknown[len(r.Unknown)-1])
 	case r.Current+r.Unobserved > 0 && len(r.Findings) == 0:
-		d.add("delivery", Note, "", "%s", strings.TrimSuffix(r.String(), "."))
+		report.Add("delivery", Note, "", "%s", strings.TrimSuffix(r.String(), "."))
 	}
 }

@@ -1,5 +1,5 @@
 // Package callpath defines what a server knows about the path from a pod to a service. Servers collect it, and
-// diagnose/why judges it. Fields may be added but never changed.
+// mesh/meshwhy judges it. Fields may be added but never changed.
 package callpath
 
 import (

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/diagnose/console"
+	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/server/adminflags"
 )
 
@@ -31,8 +32,9 @@ type flags struct {
 	noBrowser bool
 }
 
-// Command returns `chancery ui`. It uses the dev server's admin socket if no server is selected.
-func Command(devAdmin string) *cobra.Command {
+// Command returns `chancery ui`. It uses the dev server's admin socket if no server is selected. pages extend the
+// console, and checks its diagnosis of a pod or machine.
+func Command(devAdmin string, pages []console.Extension, checks []why.Extension) *cobra.Command {
 	f := &flags{server: adminflags.Flags{Dev: devAdmin}}
 	cmd := &cobra.Command{
 		Use: "ui [-c FILE|--admin ADDRESS] [--no-browser]", Short: "Open a read-only web console for a running server",
@@ -41,7 +43,8 @@ func Command(devAdmin string) *cobra.Command {
 			"problems, expiries, rotations, nodes, identities, revocations, policy coverage and who may call whom.\n" +
 			"It needs only the viewer role. Each printed URL signs in one browser, once.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return cli.Prefix("ui", f.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
+			config := console.Config{Extensions: pages, Checks: checks}
+			return cli.Prefix("ui", f.run(cmd.Context(), config, cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
 	}
 	f.server.Add(cmd)
@@ -50,7 +53,8 @@ func Command(devAdmin string) *cobra.Command {
 	return cmd
 }
 
-func (f *flags) run(ctx context.Context, stdout, stderr io.Writer) error {
+// run completes the config from the flags, and serves the console.
+func (f *flags) run(ctx context.Context, config console.Config, stdout, stderr io.Writer) error {
 	address, err := f.server.Path(ctx)
 	if err != nil {
 		return err
@@ -61,9 +65,12 @@ func (f *flags) run(ctx context.Context, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	c, err := console.Listen(console.Config{Admin: address, Port: f.port, Announce: func(url string) {
+	config.Admin = address
+	config.Port = f.port
+	config.Announce = func(url string) {
 		fmt.Fprintf(stdout, "A browser is not signed in. Use this new URL:\n  %s\n", url)
-	}})
+	}
+	c, err := console.Listen(config)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/mesh/meshwhy"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/explain"
 	"github.com/chancery-project/chancery/server/adminflags"
@@ -48,8 +49,8 @@ func (f *callFlags) given(cmd *cobra.Command) bool {
 }
 
 // call validates the flags, and returns the call's request and protocol. run adds its two ends.
-func (f *callFlags) call(cmd *cobra.Command) (why.Call, error) {
-	c := why.Call{Request: f.request}
+func (f *callFlags) call(cmd *cobra.Command) (meshwhy.Call, error) {
+	c := meshwhy.Call{Request: f.request}
 	switch http := slices.ContainsFunc(requestFlags, cmd.Flags().Changed); {
 	case f.from == "" || f.to == "":
 		return c, errors.New("a call needs both --from NAMESPACE/POD and --to SERVICE")
@@ -79,14 +80,16 @@ func (f *callFlags) call(cmd *cobra.Command) (why.Call, error) {
 
 // run asks every replica about the call, and prints the diagnosis. For a Deployment, it uses the first pod as the
 // client.
-func (f *callFlags) run(cmd *cobra.Command, server *adminflags.Flags, namespace, cluster, format string) error {
+func (f *callFlags) run(
+	cmd *cobra.Command, server *adminflags.Flags, namespace, cluster, format string, extensions []why.Extension,
+) error {
 	c, err := f.call(cmd)
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}
 	from, err := why.SubjectOf(f.from, namespace, cluster)
 	if err == nil {
-		c.Ends, err = why.ParseCall(from.Name, f.to, cluster)
+		c.Ends, err = meshwhy.ParseCall(from.Name, f.to, cluster)
 	}
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
@@ -97,18 +100,17 @@ func (f *callFlags) run(cmd *cobra.Command, server *adminflags.Flags, namespace,
 	if err != nil {
 		return err
 	}
-	conns, dialErr := client.DialAll(ctx, address)
-	for _, conn := range conns {
-		defer conn.Close()
-	}
+	servers := why.Dial(ctx, address, extensions)
+	defer servers.Close()
 	if from.Deployment {
-		group, pods, err := from.Members(ctx, conns)
+		group, pods, err := from.Members(ctx, servers.Conns)
 		if len(pods) == 0 {
-			return fmt.Errorf("why: %w", cmp.Or(client.Explain(address, err), dialErr, errors.New(group+" has no pods")))
+			err = cmp.Or(client.Explain(address, err), servers.DialErr, errors.New(group+" has no pods"))
+			return fmt.Errorf("why: %w", err)
 		}
 		c.Ends.Pod = path.Base(pods[0].GetPod())
 	}
-	report, err := why.RunCall(ctx, address, conns, dialErr, c)
+	report, err := meshwhy.RunCall(ctx, servers, c)
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}

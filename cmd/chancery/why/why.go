@@ -1,4 +1,4 @@
-// Package why implements `chancery why`. The findings come from diagnose/why.
+// Package why implements `chancery why`. The findings come from diagnose/why, and those of a call from mesh/meshwhy.
 package why
 
 import (
@@ -17,8 +17,8 @@ import (
 
 const exitIncomplete = 2
 
-// Command returns `chancery why`.
-func Command() *cobra.Command {
+// Command returns `chancery why`. The extensions add checks to the diagnosis of each pod and machine.
+func Command(extensions []why.Extension) *cobra.Command {
 	var o adminflags.Options
 	var call callFlags
 	var cluster, namespace string
@@ -46,14 +46,14 @@ func Command() *cobra.Command {
 			"but something could not be checked.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if call.given(cmd) {
-				return call.run(cmd, &o.Server, namespace, cluster, o.Format)
+				return call.run(cmd, &o.Server, namespace, cluster, o.Format, extensions)
 			}
 			var report why.Report
 			var err error
 			if client.IsID(args[0]) {
-				report, err = diagnoseIdentity(cmd.Context(), &o.Server, args[0], cluster)
+				report, err = diagnoseIdentity(cmd.Context(), &o.Server, args[0], cluster, extensions)
 			} else {
-				report, err = diagnoseWorkload(cmd.Context(), &o.Server, args[0], namespace, cluster)
+				report, err = diagnoseWorkload(cmd.Context(), &o.Server, args[0], namespace, cluster, extensions)
 			}
 			if err != nil {
 				return fmt.Errorf("why: %w", err)
@@ -67,8 +67,9 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-func diagnoseWorkload(ctx context.Context, server *adminflags.Flags, name, namespace,
-	cluster string) (why.Report, error) {
+func diagnoseWorkload(
+	ctx context.Context, server *adminflags.Flags, name, namespace, cluster string, extensions []why.Extension,
+) (why.Report, error) {
 	subject, err := why.SubjectOf(name, namespace, cluster)
 	if err == nil {
 		_, err = why.ParseSubject(subject.Name, cluster)
@@ -80,14 +81,14 @@ func diagnoseWorkload(ctx context.Context, server *adminflags.Flags, name, names
 	if err != nil {
 		return why.Report{}, err
 	}
-	conns, dialErr := client.DialAll(ctx, address)
-	for _, c := range conns {
-		defer c.Close()
-	}
-	return subject.Diagnose(ctx, address, conns, dialErr)
+	servers := why.Dial(ctx, address, extensions)
+	defer servers.Close()
+	return subject.Diagnose(ctx, servers)
 }
 
-func diagnoseIdentity(ctx context.Context, server *adminflags.Flags, subject, cluster string) (why.Report, error) {
+func diagnoseIdentity(
+	ctx context.Context, server *adminflags.Flags, subject, cluster string, extensions []why.Extension,
+) (why.Report, error) {
 	if cluster != "" {
 		return why.Report{}, errors.New("--cluster applies to a pod; a SPIFFE ID is looked up in all clusters")
 	}
@@ -99,7 +100,7 @@ func diagnoseIdentity(ctx context.Context, server *adminflags.Flags, subject, cl
 	if err != nil {
 		return why.Report{}, err
 	}
-	return why.RunIdentity(ctx, address, id)
+	return why.RunIdentity(ctx, address, id, extensions)
 }
 
 func show(out io.Writer, format string, report why.Report) error {

@@ -12,7 +12,7 @@ import (
 // The nodes of 150,000 pods on three replicas. Every replica knows every agent from an earlier stream, and the agents
 // answer before the listings arrive, so each replica must ask again and settle its third for both others.
 func TestCompromisedPhasesOfThreeReplicasWaitForNoTimer(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		const agents = 5000
 		w.store.maxRecord = 256 << 10 // as in Kubernetes
 		all := []*replica{w.start("a"), w.start("b"), w.start("c")}
@@ -20,8 +20,8 @@ func TestCompromisedPhasesOfThreeReplicasWaitForNoTimer(t *testing.T) {
 		for i := range streams {
 			for n := 1; n <= len(all); n++ {
 				r := all[(i+n)%len(all)]
-				streams[i] = r.open(i)
-				if r.report(streams[i], state(i, 1, i1)); n < len(all) {
+				streams[i] = r.openAgent(i)
+				if r.report(streams[i], reportOf(testAgent{number: i, generation: 1}, oldIssuer)); n < len(all) {
 					streams[i].Close()
 				}
 			}
@@ -32,10 +32,10 @@ func TestCompromisedPhasesOfThreeReplicasWaitForNoTimer(t *testing.T) {
 			goal       document.Goal
 			generation uint64
 			issuer     string
-		}{{trustNewBundle, 2, i1}, {leaveOldIssuer, 2, i2}, {document.Goal{Generation: 3}, 3, i2}} {
+		}{{trustNewBundle, 2, oldIssuer}, {leaveOldIssuer, 2, newIssuer}, {document.Goal{Generation: 3}, 3, newIssuer}} {
 			answer := func(replica int) {
 				for i := replica; i < agents; i += len(all) {
-					all[replica].report(streams[i], state(i, phase.generation, phase.issuer))
+					all[replica].report(streams[i], reportOf(testAgent{number: i, generation: phase.generation}, phase.issuer))
 				}
 			}
 			phase.goal.Compromised = true
@@ -77,13 +77,13 @@ func consumersGatePasses(records []statusrecord.Record, goal document.Goal) bool
 
 // An agent that keeps falling behind and catching up must not turn each change into a write.
 func TestCompromisedPhaseLimitsItsWrites(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		s := r.open(1)
+		s := r.openAgent(1)
 		r.acknowledge(5, document.Goal{Generation: 2, Compromised: true})
 		before := w.store.puts.Load()
 		for i := range uint64(600) {
-			r.report(s, state(1, 1+i%2, i1))
+			r.report(s, reportOf(testAgent{number: 1, generation: 1 + i%2}, oldIssuer))
 			sleep(100 * time.Millisecond)
 		}
 		if writes := w.store.puts.Load() - before; writes > 15 {
@@ -94,15 +94,15 @@ func TestCompromisedPhaseLimitsItsWrites(t *testing.T) {
 
 // A call that finishes, and the server's own renewal, change no consumer's entry.
 func TestCompromisedPhaseNoticesAFinishedCall(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		call := r.Calls(i1, 1)
+		call := r.Calls(oldIssuer, 1)
 		call.Enter()
-		r.acknowledge(5, document.Goal{Leave: []string{i1}, Compromised: true})
+		r.acknowledge(5, document.Goal{Leave: []string{oldIssuer}, Compromised: true})
 		sleep(100 * time.Millisecond)
-		r.expect("during the call", 1, 0)
+		r.expect("during the call", consumerCounts{behind: 1, settled: 0})
 		call.Leave()
 		sleep(100 * time.Millisecond)
-		r.expect("after the call", 0, 0)
+		r.expect("after the call", consumerCounts{behind: 0, settled: 0})
 	})
 }

@@ -21,18 +21,18 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 	podHash := bytes.Repeat([]byte{7}, 16)
 	agent := func(pod []byte, o evidence.Origin) func(*replica) {
 		return func(r *replica) {
-			r.ToAgentFrom(nameOf(1), agentID(1), pod, o, leaf(i1, 1, time.Hour))
-			s := r.open(1)
+			r.ToAgentFrom(identityOf(1), agentID(1), pod, o, leaf(oldIssuer, 1, time.Hour))
+			s := r.openAgent(1)
 			s.InPod(pod)
 			s.From(o)
-			r.report(s, state(1, 1, i1))
+			r.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
 			s.Close()
 		}
 	}
 	client := func(c evidence.Client) func(*replica) {
-		c.Identity = nameOf(1)
-		c.Caller = nameOf(1)
-		return func(r *replica) { r.ToClient(c, leaf(i1, 1, time.Hour)) }
+		c.Identity = identityOf(1)
+		c.Caller = identityOf(1)
+		return func(r *replica) { r.ToClient(c, leaf(oldIssuer, 1, time.Hour)) }
 	}
 	const silent, exited, forceDeleted, evicted, revoked, expired = "silent", "pod exited", "pod or node force-deleted",
 		"machine evicted", "identity revoked", "certificate expired"
@@ -61,7 +61,7 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 		for _, end := range []string{silent, exited, forceDeleted, evicted, revoked, expired, removed} {
 			t.Run(kind.name+"/"+end, func(t *testing.T) {
 				dir := t.TempDir()
-				inWorld(t, func(w *world) {
+				withReplicas(t, func(w *replicaSet) {
 					var ended atomic.Bool
 					start := func() *replica {
 						r := w.start("a", w.journaled(dir))
@@ -70,8 +70,8 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 							return ended.Load() && ((end == evicted && o.Machine != "") ||
 								(end == revoked && o.Machine == "" && !o.NodeAgent))
 						})
-						if r.SetRemoved([]string{i2}); ended.Load() && end == removed {
-							r.SetRemoved([]string{i1})
+						if r.SetRemoved([]string{newIssuer}); ended.Load() && end == removed {
+							r.SetRemoved([]string{oldIssuer})
 						}
 						return r
 					}
@@ -79,13 +79,13 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 					kind.start(r)
 					r.acknowledge(2, leaveOldIssuer)
 					sleep(15 * time.Second)
-					r.expect("before", 1, 0)
+					r.expect("before", consumerCounts{behind: 1, settled: 0})
 
 					switch ended.Store(true); end {
 					case exited:
 						r.PodTerminated(podHash, kind.hostPath)
 					case removed:
-						r.SetRemoved([]string{i1})
+						r.SetRemoved([]string{oldIssuer})
 					case expired:
 						sleep(time.Hour + time.Minute)
 					}
@@ -94,13 +94,13 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 						want = 0
 					}
 					sleep(30 * time.Second)
-					r.expect("after", want, 0)
+					r.expect("after", consumerCounts{behind: want, settled: 0})
 
 					r.kill()
 					r = start()
 					r.acknowledge(3, leaveOldIssuer)
 					sleep(15 * time.Second)
-					if e := r.expect("after a crash of the server", want, 0); !e.Lost.IsZero() {
+					if e := r.expect("after a crash of the server", consumerCounts{behind: want, settled: 0}); !e.Lost.IsZero() {
 						t.Errorf("unknown consumers count until %v", e.Lost)
 					}
 				})
@@ -111,28 +111,28 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 
 // Exited processes must not hide a live pod.
 func TestEveryLaggingConsumerIsNamed(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		m := state(1, 0, i1, i2)
+		m := reportOf(testAgent{number: 1, generation: 0}, oldIssuer, newIssuer)
 		for n := range 110 {
 			pod := fmt.Sprint("demo/dead-", n)
 			m.Details = append(m.Details, &chanceryv1.ReportedConsumer{
-				Name: "pod " + pod + ", pid 7", Pod: pod, Issuers: [][]byte{unhex(i1)}, Why: "not connected",
+				Name: "pod " + pod + ", pid 7", Pod: pod, Issuers: [][]byte{unhex(oldIssuer)}, Why: "not connected",
 			})
 		}
-		for pod, issuer := range map[string]string{"demo/live": i1, "demo/renewed": i2} {
+		for pod, issuer := range map[string]string{"demo/live": oldIssuer, "demo/renewed": newIssuer} {
 			m.Details = append(m.Details, &chanceryv1.ReportedConsumer{
 				Name: "pod " + pod + ", pid 8", Pod: pod, Generation: 2, Issuers: [][]byte{unhex(issuer)},
 				Connected: true,
 			})
 		}
-		s := r.open(1)
+		s := r.openAgent(1)
 		s.From(evidence.Origin{Cluster: "east", Node: "n2", NodeAgent: true})
 		r.report(s, m)
 		r.acknowledge(2, leaveOldIssuer)
 		sleep(15 * time.Second)
 
-		if e := r.expect("connected", 1, 0); !named(e, "node east/n2", "pod demo/live, pid 8: still has an SVID") ||
+		if e := r.expect("connected", consumerCounts{behind: 1, settled: 0}); !named(e, "node east/n2", "pod demo/live, pid 8: still has an SVID") ||
 			!named(e, "", " more") {
 			t.Errorf("the status record has %+v", e.Sample)
 		}
@@ -157,7 +157,7 @@ func TestEveryLaggingConsumerIsNamed(t *testing.T) {
 
 		// A sidecar agent cannot make the server remember as many.
 		m.Agent = agentID(2)
-		r.report(r.open(2), m)
+		r.report(r.openAgent(2), m)
 		if all, _ := r.Laggards(time.Now(), 1000); len(all) != 111+6 ||
 			!slices.ContainsFunc(all, func(l evidence.Laggard) bool { return l.Process == "up to 107 other consumers" }) {
 			t.Errorf("%d listed", len(all))

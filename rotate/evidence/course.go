@@ -2,17 +2,12 @@ package evidence
 
 import (
 	"cmp"
-	"maps"
-	"math"
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/health/delivered"
-	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // This file predicts how the wait for each consumer ends, which is its course: by a renewal, through its agent, by
@@ -22,85 +17,31 @@ import (
 // briefAbsence is how long a healthy agent is away when it reconnects, as each does after a root rotation.
 const briefAbsence = 3 * time.Second
 
-// renewal is when an agent renews its own SVIDs from one issuer, in seconds.
-type renewal struct {
-	issuer                uint64
-	first, last, interval uint32 // the earliest and the latest renewal, and half of the lifetime
-}
-
-func renewalsOf(m *chanceryv1.ConsumersState) (all []renewal) {
-	for _, h := range m.GetHeld() {
-		if own := h.GetOwn(); own != nil {
-			all = append(all, renewal{
-				issuer: delivered.IssuerKey(h.GetIssuer()), interval: uint32(own.GetLifetime().GetSeconds() / 2),
-				first: uint32(own.GetFirstRenewal().GetSeconds()), last: uint32(own.GetLastRenewal().GetSeconds()),
-			})
-		}
-	}
-	return all
-}
-
-// renewals returns the renewal times that the agent has reported. A report from a snapshot or from istiod has none, so
-// they are estimated as half of the default lifetime before expiry.
-func (x *report) renewals(lifetime time.Duration) (all []renewal) {
-	if x.remainder != nil {
-		return x.remainder.renewals
-	}
-	half := uint32(lifetime.Seconds() / 2)
-	for _, h := range x.held {
-		all = append(all, renewal{h.issuer, h.until - half, h.until - half, half})
-	}
-	return all
-}
-
-// noteRenewal sets remainder.renewed to the time of this report if an issuer of the agent's own SVIDs has disappeared
-// since an earlier report. Otherwise it keeps the earlier value.
-func (x *report) noteRenewal(earlier []report) {
-	if x.remainder == nil {
-		return
-	}
-	isDone := func(was renewal) bool {
-		return !slices.ContainsFunc(x.remainder.renewals, func(r renewal) bool { return r.issuer == was.issuer })
-	}
-	for _, o := range earlier {
-		switch {
-		case o.remainder == nil:
-		case slices.ContainsFunc(o.remainder.renewals, isDone):
-			x.remainder.renewed = time.UnixMilli(x.at)
-		default:
-			x.remainder.renewed = clock.Later(x.remainder.renewed, o.remainder.renewed)
-		}
-	}
-}
-
-// Course says how the wait for a laggard ends.
-func (l Laggard) Course() wait.Course { return *cmp.Or(l.course, new(wait.Course)) }
-
 // withCourse adds the course to the row of an entry. The row must have passed through locate.
-func (e *entry) withCourse(row Laggard, a *target) Laggard {
+func withCourse(e *entry, row Laggard, a *target) Laggard {
 	c := &wait.Course{Ends: wait.ByExpiry, Skip: wait.Consumer(row.Consumer)}
-	location := wait.Skip("machine " + e.origin.Machine)
-	if e.origin.NodeAgent && e.origin.Machine == "" {
+	location := wait.Skip("machine " + e.agent.origin.Machine)
+	if e.agent.origin.NodeAgent && e.agent.origin.Machine == "" {
 		location = wait.Skip("node " + row.Node)
 	}
-	if location.Valid() && !e.isStandIn {
+	if location.Valid() && !e.agent.isStandIn {
 		c.Skip = location
 	}
 	justLeft := func(x report) bool { return x.closed > a.now-briefAbsence.Milliseconds() }
 	switch {
 	case row.reason == wait.NeedsAction:
 		c.Ends = ""
-	case e.client != nil && len(e.issued) > 0:
+	case e.client.renewer != nil && len(e.issued) > 0:
 		last := e.issued[len(e.issued)-1]
 		c.Ends = wait.ByCalls
 		c.Interval = time.Unix(int64(last.until), 0).Sub(time.UnixMilli(last.at)) / 2
 		c.Renewals = []time.Time{time.UnixMilli(last.at).Add(c.Interval)}
-	case e.connected(), slices.ContainsFunc(e.reports, justLeft):
+	case e.agent.connected(), slices.ContainsFunc(e.agent.reports, justLeft):
 		c.Ends = wait.ByAgent
 	default:
-		c.Absent = e.agent || isCommand(e.holder)
+		c.Absent = e.isAgent || isCommand(e.client.caller)
 	}
-	for _, x := range e.reports {
+	for _, x := range e.agent.reports {
 		for _, r := range x.renewals(a.lifetime) {
 			if len(a.leave) == 0 || a.isLeaving(r.issuer) {
 				c.Renewals = append(c.Renewals, time.Unix(int64(r.first), 0), time.Unix(int64(r.last), 0))
@@ -112,7 +53,7 @@ func (e *entry) withCourse(row Laggard, a *target) Laggard {
 			c.Renewals = []time.Time{x.remainder.renewed} // its consumers are due to follow from then on
 		}
 	}
-	if e.isStandIn && !e.connected() {
+	if e.agent.isStandIn && !e.agent.connected() {
 		row.Why = "the agent stopped while it could not write its disk, so it has no record of them"
 		c.Remedy = "let their SVIDs expire"
 	}
@@ -120,8 +61,27 @@ func (e *entry) withCourse(row Laggard, a *target) Laggard {
 	return row
 }
 
+// laggardRows expands the row of an agent to one row for each lagging consumer that the agent has described. If there
+// is none, it returns the entry's own row.
+func laggardRows(e *entry, a *target, row Laggard) (out []Laggard) {
+	row = withCourse(e, locate(e, row), a)
+	if e.agent.isStandIn { // its report may name programs that have caught up since
+		return []Laggard{row}
+	}
+	for i := range e.agent.reports {
+		x := &e.agent.reports[i]
+		for _, d := range a.lagging(x) {
+			out = append(out, rowOf(x, d, row))
+		}
+	}
+	if out == nil {
+		return []Laggard{row}
+	}
+	return out
+}
+
 // rowOf returns the row of one consumer, given that of its agent.
-func (x *report) rowOf(d detail, agentRow Laggard) Laggard {
+func rowOf(x *report, d detail, agentRow Laggard) Laggard {
 	row := agentRow
 	row.Process = d.Name
 	row.Why = d.Why
@@ -154,52 +114,12 @@ func (x *report) rowOf(d detail, agentRow Laggard) Laggard {
 	return row
 }
 
-// Foresee lists whom a later phase may wait for: each agent, its consumers that will not follow it, and the clients. Of
-// the clients that renew, it lists the last one on each host. complete is false if there are more than limit.
-func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard, complete bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	a := target{
-		now: now.UnixMilli(), generation: math.MaxUint64, lifetime: l.config.Lifetime, skips: true, forecast: true,
-		awaitDelivered: newRoot && l.config.AwaitDelivered,
-	}
-	lastByHost := map[string]Laggard{}
-	l.eachClassified(a, func(consumer uint64, e *entry, v verdict) {
-		if !v.reason.Waits() || len(all) > limit {
-			return
-		}
-		row := e.withCourse(e.locate(Laggard{
-			Consumer: consumer, Name: e.displayName(), Until: time.Unix(int64(v.until), 0), Connected: e.connected(),
-		}), &a)
-		switch location := row.Node + " " + row.Machine; row.course.Ends {
-		case wait.ByCalls:
-			if a.awaitDelivered {
-				row.course.Ends = ""
-				row.Why = merelyDelivered
-			}
-			if row.Until.After(lastByHost[location].Until) {
-				lastByHost[location] = row
-			}
-		case wait.ByAgent:
-			all = append(all, row)
-			for i := 0; i < len(e.reports) && !e.isStandIn; i++ {
-				all = append(all, e.reports[i].notFollowing(row, &a)...)
-			}
-		default:
-			row.Why = cmp.Or(row.Why, e.judge(&a, true).why)
-			all = append(all, row)
-		}
-	})
-	all = slices.AppendSeq(all, maps.Values(lastByHost))
-	return all[:min(len(all), limit)], len(all) <= limit
-}
-
 // notFollowing returns the rows of the consumers that their agent cannot take through a phase.
-func (x *report) notFollowing(agentRow Laggard, a *target) (all []Laggard) {
+func notFollowing(x *report, agentRow Laggard, a *target) (all []Laggard) {
 	for _, p := range x.watched {
 		if p.failure != "" && (p.untested || p.stuck) {
 			d := detail{Name: p.name, Pod: p.pod, Why: statusrecord.NeedsAction + p.why, needsAction: true}
-			all = append(all, x.rowOf(d, agentRow))
+			all = append(all, rowOf(x, d, agentRow))
 		}
 	}
 	for _, d := range x.details {
@@ -217,25 +137,8 @@ func (x *report) notFollowing(agentRow Laggard, a *target) (all []Laggard) {
 		default:
 			continue
 		}
-		all = append(all, x.rowOf(d, agentRow))
+		all = append(all, rowOf(x, d, agentRow))
 	}
-	return all
-}
-
-// OneDomain returns up to limit connected consumers that ask for the validation context spiffe://TRUST_DOMAIN. Each
-// would hold a migration until it is corrected.
-func (l *Ledger) OneDomain(limit int) (all []Laggard) {
-	l.each(func(consumer uint64, e *entry) {
-		for i := 0; i < len(e.reports) && !e.isStandIn; i++ {
-			x := &e.reports[i]
-			for _, d := range x.details {
-				if d.oneDomain && x.stream != nil && len(all) < limit {
-					agentRow := e.locate(Laggard{Consumer: consumer, Name: e.displayName(), Connected: true})
-					all = append(all, needingAllRoots(x.rowOf(d, agentRow)))
-				}
-			}
-		}
-	})
 	return all
 }
 

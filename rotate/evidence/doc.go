@@ -29,6 +29,13 @@
 // first listing causes a request for reports. Bursts bound these writes, and the timers remain as a fallback. The gates
 // are the same either way.
 //
+// # Structure
+//
+// A table holds an entry for each consumer, and a journal and a snapshotFile keep the entries across restarts. Recorder
+// and Stream fill the table. A target compares an entry with the goal, and a classifier adds the skips and exemptions.
+// A scan applies the classifier to all entries, and Ledger writes the result to the status record. Lagging, Programs
+// and Inventory apply it to answer questions.
+//
 // # An agent whose disk fails
 //
 // An agent that cannot store its table of consumers has a server store the record, and only then delivers an SVID. If

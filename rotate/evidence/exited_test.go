@@ -20,18 +20,18 @@ func TestAReasonHasTheCodeOnlyIfAllLaggingProgramsHaveExited(t *testing.T) {
 		{"not connected; says a running proxy", []bool{true}, false},
 		{"not connected; its SVID expires", []bool{false, true}, false},
 	} {
-		inWorld(t, func(w *world) {
+		withReplicas(t, func(w *replicaSet) {
 			r := w.start("a")
-			m := state(1, 0, i1)
+			m := reportOf(testAgent{number: 1, generation: 0}, oldIssuer)
 			for i, connected := range c.connected {
 				m.Details = append(m.Details, &chanceryv1.ReportedConsumer{
-					Name: "pid " + string(rune('1'+i)), Issuers: [][]byte{unhex(i1)}, Why: c.why, Connected: connected,
+					Name: "pid " + string(rune('1'+i)), Issuers: [][]byte{unhex(oldIssuer)}, Why: c.why, Connected: connected,
 				})
 			}
-			r.report(r.open(1), m)
+			r.report(r.openAgent(1), m)
 			r.acknowledge(2, leaveOldIssuer)
 			sleep(15 * time.Second)
-			if e := r.expect("connected", 1, 0); (e.Sample[0].Cause() == wait.OnlyExited) != c.want {
+			if e := r.expect("connected", consumerCounts{behind: 1, settled: 0}); (e.Sample[0].Cause() == wait.OnlyExited) != c.want {
 				t.Errorf("%v: the status record has %+v", c.connected, e.Sample)
 			}
 		})

@@ -15,7 +15,7 @@ const notReloaded = syncwire.Delivered + ": its writer reloads no program"
 
 // withFiles returns the report of agent 1, whose unconfirmed files have an SVID of the first issuer.
 func withFiles(issuers ...string) *chanceryv1.ConsumersState {
-	m := state(1, 2, issuers...)
+	m := reportOf(testAgent{number: 1, generation: 2}, issuers...)
 	m.Details = []*chanceryv1.ReportedConsumer{{
 		Name: "a writer", Generation: 2, Connected: true, Assurance: notReloaded, WritesFiles: new(true),
 		Issuers: [][]byte{unhex(issuers[0])},
@@ -40,12 +40,12 @@ func TestWhichConsumersHaveUnconfirmedFiles(t *testing.T) {
 		{Assurance: syncwire.ProvenWithControl, WritesFiles: new(true)}:                  false,
 		{Assurance: syncwire.Delivered, WritesFiles: new(false), Name: "sds files in x"}: false,
 	} {
-		inWorld(t, func(w *world) {
+		withReplicas(t, func(w *replicaSet) {
 			r := w.start("a")
 			r.acknowledge(0, document.Goal{})
-			s := r.open(1)
+			s := r.openAgent(1)
 			for _, others := range []int{0, 10} { // the ledger keeps only five by name
-				m := state(1, 2, i1)
+				m := reportOf(testAgent{number: 1, generation: 2}, oldIssuer)
 				m.Details = append(slices.Repeat([]*consumer{{Assurance: syncwire.Delivered}}, others), c)
 				r.report(s, m)
 				if got := r.HasUnconfirmedFiles(time.Now()); got != want {
@@ -57,54 +57,54 @@ func TestWhichConsumersHaveUnconfirmedFiles(t *testing.T) {
 }
 
 func TestFilesFollowTheirAgentToAnotherReplica(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
-		s := a.open(1)
-		a.report(s, withFiles(i1))
+		s := a.openAgent(1)
+		a.report(s, withFiles(oldIssuer))
 		a.acknowledge(5, leaveOldIssuer)
 		b.acknowledge(5, leaveOldIssuer)
 		a.expectFiles("with an old SVID", "old pending present")
 		b.expectFiles("without consumers", "none")
 		s.Close()
 		a.expectFiles("while the agent is away", "pending present")
-		s = b.open(1)
-		b.report(s, withFiles(i2, i1))
+		s = b.openAgent(1)
+		b.report(s, withFiles(newIssuer, oldIssuer))
 		b.expectFiles("while only another consumer lags", "present")
-		b.report(s, withFiles(i2))
+		b.report(s, withFiles(newIssuer))
 		a.expectFiles("once another replica has settled the agent", "none")
 		b.expectFiles("at that replica", "present")
 	})
 }
 
 func TestFilesOutlastARestartOfTheReplica(t *testing.T) {
-	for before, want := range map[string]string{i1: "pending present", i2: "present", "": "none"} {
+	for before, want := range map[string]string{oldIssuer: "pending present", newIssuer: "present", "": "none"} {
 		eachRestart(t, func(r *replica, restart func() *replica) {
 			r.acknowledge(5, leaveOldIssuer)
-			m := state(1, 2, i2)
+			m := reportOf(testAgent{number: 1, generation: 2}, newIssuer)
 			if before != "" {
 				m = withFiles(before)
 			}
-			r.ToAgent(nameOf(1), agentID(1), leaf(i1, 2, time.Hour))
+			r.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 2, time.Hour))
 			sleep(time.Minute)
-			r.report(r.open(1), m)
+			r.report(r.openAgent(1), m)
 			sleep(30 * time.Second)
 			r = restart()
 			r.acknowledge(5, leaveOldIssuer)
 			r.expectFiles("before the agent returns", want)
-			r.report(r.open(1), state(1, 2, i2))
+			r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 2}, newIssuer))
 			r.expectFiles("when it has returned without files", "none")
 		})
 	}
 }
 
 func TestFilesThatLackNewRoots(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		r.acknowledge(5, trustNewBundle)
-		s := r.open(1)
+		s := r.openAgent(1)
 		for generation, want := range []string{"pending present", "old pending present", "present"} {
-			m := withFiles(i1)
+			m := withFiles(oldIssuer)
 			m.Generation = uint64(generation) // 0 for a writer that has just started
 			m.Details[0].Generation = m.Generation
 			r.report(s, m)

@@ -12,7 +12,7 @@ import (
 
 // No report causes a panic, and Report accepts every report that passes Check.
 func FuzzSay(f *testing.F) {
-	for _, m := range []*chanceryv1.ConsumersState{state(1, 1, i1, i2), {Agent: agentID(2)}, {}} {
+	for _, m := range []*chanceryv1.ConsumersState{reportOf(testAgent{number: 1, generation: 1}, oldIssuer, newIssuer), {Agent: agentID(2)}, {}} {
 		b, err := proto.Marshal(m)
 		if err != nil {
 			f.Fatal(err)
@@ -41,8 +41,8 @@ func FuzzSay(f *testing.F) {
 // BenchmarkRecordCertificate measures what the ledger adds to each issuance.
 func BenchmarkRecordCertificate(b *testing.B) {
 	l := evidence.New(evidence.Config{MaxLifetime: time.Hour})
-	calls := l.Calls(i1, 1)
-	x := leaf(i1, 1, time.Hour)
+	calls := l.Calls(oldIssuer, 1)
+	x := leaf(oldIssuer, 1, time.Hour)
 	var pods []evidence.Client
 	for i := range 1000 {
 		pods = append(pods, pod(i))

@@ -17,7 +17,7 @@ func eachRestart(t *testing.T, test func(r *replica, restart func() *replica)) {
 	for _, crash := range []bool{false, true} {
 		t.Run(fmt.Sprint("crash=", crash), func(t *testing.T) {
 			dir := t.TempDir()
-			inWorld(t, func(w *world) {
+			withReplicas(t, func(w *replicaSet) {
 				files := func(c *evidence.Config) {
 					c.File = filepath.Join(dir, "snapshot")
 					c.Journal = filepath.Join(dir, "journal")
@@ -40,7 +40,7 @@ func eachRestart(t *testing.T, test func(r *replica, restart func() *replica)) {
 func (r *replica) expectOnly(when string, names ...string) {
 	r.t.Helper()
 	sleep(time.Minute)
-	e := r.expect(when, len(names), 0)
+	e := r.expect(when, consumerCounts{behind: len(names), settled: 0})
 	for _, name := range names {
 		if !named(e, name, "") {
 			r.t.Errorf("%s: %s is not among %+v", when, name, e.Sample)
@@ -52,10 +52,10 @@ func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 	eachRestart(t, func(r *replica, restart func() *replica) {
 		connect := func(n int, node string) *evidence.Stream {
 			o := evidence.Origin{Cluster: "east", Node: node, NodeAgent: true}
-			r.ToAgentFrom(nameOf(n), agentID(n), nil, o, leaf(i1, 1, time.Hour))
-			s := r.open(n)
+			r.ToAgentFrom(identityOf(n), agentID(n), nil, o, leaf(oldIssuer, 1, time.Hour))
+			s := r.openAgent(n)
 			s.From(o)
-			r.report(s, state(n, 1, i1))
+			r.report(s, reportOf(testAgent{number: n, generation: 1}, oldIssuer))
 			return s
 		}
 		connect(1, "gone").Close()
@@ -63,9 +63,9 @@ func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 		connect(3, "silent").Close()
 		ztunnel := pod(4)
 		ztunnel.Location = "east/gone"
-		r.ToClient(ztunnel, leaf(i1, 1, time.Hour))
+		r.ToClient(ztunnel, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("at first", "node east/gone", "revoked", "silent", nameOf(4))
+		r.expectOnly("at first", "node east/gone", "revoked", "silent", identityOf(4))
 
 		revokedAt := time.Now()
 		r.WatchNodes(nodes{givenUp: func(node string) bool { return node == "gone" }, revokedAt: revokedAt})
@@ -81,7 +81,7 @@ func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 
 		r = restart()
 		r.acknowledge(3, leaveOldIssuer)
-		r.expectOnly("after a restart, with Nodes unknown", "revoked", "silent", nameOf(4))
+		r.expectOnly("after a restart, with Nodes unknown", "revoked", "silent", identityOf(4))
 	})
 }
 
@@ -118,22 +118,22 @@ func TestAReusedNodeNameBringsNoLostConsumerBack(t *testing.T) {
 			c.Pod = []byte(at.pod)
 			c.Location = "east/n1"
 			c.NodeKey = at.node
-			r.ToClient(c, leaf(i1, 1, time.Hour))
+			r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		}
 		o := evidence.Origin{Cluster: "east", Node: "n1", NodeAgent: true, NodeKey: old, PodName: "agents/b"}
 		for _, pod := range []string{"first pod", "second pod"} { // as after an upgrade of the DaemonSet
-			r.ToAgentFrom(nameOf(5), agentID(5), []byte(pod), o, leaf(i1, 1, time.Hour))
+			r.ToAgentFrom(identityOf(5), agentID(5), []byte(pod), o, leaf(oldIssuer, 1, time.Hour))
 		}
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("at first", nameOf(1), nameOf(2), nameOf(3), nameOf(4), "node east/n1")
+		r.expectOnly("at first", identityOf(1), identityOf(2), identityOf(3), identityOf(4), "node east/n1")
 
 		r = restart() // the Node is replaced meanwhile, so the name is never given up
 		r.WatchNodes(nodes{gone: old})
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("with a new Node", nameOf(2), nameOf(3), nameOf(4))
+		r.expectOnly("with a new Node", identityOf(2), identityOf(3), identityOf(4))
 		r = restart()
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("after a restart, with Nodes unknown", nameOf(2), nameOf(3), nameOf(4))
+		r.expectOnly("after a restart, with Nodes unknown", identityOf(2), identityOf(3), identityOf(4))
 	})
 }
 
@@ -147,46 +147,46 @@ func TestDirectClientsCountAgainWhenTheirNodeReturns(t *testing.T) {
 			c := pod(n + 1)
 			c.Pod = hashOf(n + 1)
 			c.Location = place
-			r.ToClient(c, leaf(i1, 1, time.Hour))
+			r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		}
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("at first", nameOf(1), nameOf(2), nameOf(3), nameOf(4))
+		r.expectOnly("at first", identityOf(1), identityOf(2), identityOf(3), identityOf(4))
 		givenUp.Store(true)
 		r.PodTerminated(hashOf(2), false)
-		r.expectOnly("given up", nameOf(3), nameOf(4))
+		r.expectOnly("given up", identityOf(3), identityOf(4))
 		if all, _ := r.Laggards(time.Now(), 10); len(all) != 2 {
 			r.t.Errorf("the laggards are %+v", all)
 		}
 		givenUp.Store(false)
-		r.expectOnly("the node is back", nameOf(1), nameOf(3), nameOf(4))
+		r.expectOnly("the node is back", identityOf(1), identityOf(3), identityOf(4))
 
 		givenUp.Store(true)
 		sleep(time.Minute)
 		r = restart()
 		r.watchNodes(&givenUp)
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("after a restart", nameOf(3), nameOf(4))
+		r.expectOnly("after a restart", identityOf(3), identityOf(4))
 		givenUp.Store(false)
-		r.expectOnly("the node is back after a restart", nameOf(1), nameOf(3), nameOf(4))
+		r.expectOnly("the node is back after a restart", identityOf(1), identityOf(3), identityOf(4))
 	})
 }
 
 func TestAGivenUpNodeReleasesAClientThatThePreviousProcessListed(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		c := pod(1)
 		c.Location = "east/n1"
 		r := w.start("a")
-		r.ToClient(c, leaf(i1, 1, time.Hour))
+		r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("at first", nameOf(1))
+		r.expectOnly("at first", identityOf(1))
 		r.stop()
 
 		r = w.start("a") // without a journal
 		var givenUp atomic.Bool
 		r.watchNodes(&givenUp)
-		r.ToClient(c, leaf(i1, 1, time.Hour))
+		r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("after a restart", nameOf(1))
+		r.expectOnly("after a restart", identityOf(1))
 		givenUp.Store(true)
 		r.expectOnly("given up")
 	})
@@ -199,7 +199,7 @@ func TestRecordedAdminsAreExcluded(t *testing.T) {
 			c := pod(n)
 			c.API = api
 			c.Certificate = hash
-			x := leaf(i1, 1, time.Hour)
+			x := leaf(oldIssuer, 1, time.Hour)
 			r.ToClient(c, x)
 			records = append(records, document.AdminCertificate{
 				Hash: "recorded", Path: document.IdentityPath(c.Identity), NotAfter: x.NotAfter.Add(-laterThanRecord),
@@ -213,17 +213,19 @@ func TestRecordedAdminsAreExcluded(t *testing.T) {
 		r = restart()
 		r.WatchAdmins(func() []document.AdminCertificate { return records })
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("with records", nameOf(2), nameOf(4), nameOf(5))
+		r.expectOnly("with records", identityOf(2), identityOf(4), identityOf(5))
 	})
 }
 
 func TestANewAgentHasTheRootsOfItsFirstSVID(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
-		issue := func(n int, generation uint64) { a.ToAgent(nameOf(n), agentID(n), leaf(i1, generation, time.Hour)) }
+		issue := func(n int, generation uint64) {
+			a.ToAgent(identityOf(n), agentID(n), leaf(oldIssuer, generation, time.Hour))
+		}
 		leave := func(r *replica, n int, m *chanceryv1.ConsumersState) {
-			s := r.open(n)
+			s := r.openAgent(n)
 			r.report(s, m)
 			s.Close()
 		}
@@ -235,17 +237,17 @@ func TestANewAgentHasTheRootsOfItsFirstSVID(t *testing.T) {
 		leave(a, 3, &chanceryv1.ConsumersState{Agent: agentID(3)})
 		issue(3, 1)
 		issue(3, 2)
-		leave(a, 4, state(4, 1, i1))
+		leave(a, 4, reportOf(testAgent{number: 4, generation: 1}, oldIssuer))
 		issue(4, 2)
-		leave(b, 5, state(5, 1, i1))
+		leave(b, 5, reportOf(testAgent{number: 5, generation: 1}, oldIssuer))
 		issue(5, 2)
 		// A report overrules the first SVID.
 		issue(6, 2)
-		leave(a, 6, state(6, 0, i1))
+		leave(a, 6, reportOf(testAgent{number: 6, generation: 0}, oldIssuer))
 
 		a.acknowledge(2, trustNewBundle)
 		b.acknowledge(2, trustNewBundle)
-		a.expectOnly("in distribute", nameOf(3), nameOf(4), nameOf(5), nameOf(6))
+		a.expectOnly("in distribute", identityOf(3), identityOf(4), identityOf(5), identityOf(6))
 		if e := a.stored(); named(e, "", "1970") {
 			t.Errorf("%+v", e.Sample)
 		}
@@ -254,15 +256,15 @@ func TestANewAgentHasTheRootsOfItsFirstSVID(t *testing.T) {
 
 func TestAnAgentIsAbsentAfterARestartUntilItReports(t *testing.T) {
 	eachRestart(t, func(r *replica, restart func() *replica) {
-		r.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
-		r.report(r.open(1), state(1, 1, i1))
+		r.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+		r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
 		sleep(time.Minute)
 		r = restart()
 		start := time.Now()
 		if !r.HasAgentAbsentSince(start, start) {
 			r.t.Error("no agent is absent")
 		}
-		r.report(r.open(1), state(1, 1, i1))
+		r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
 		if r.HasAgentAbsentSince(start, time.Now()) {
 			r.t.Error("a connected agent is absent")
 		}

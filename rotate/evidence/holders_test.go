@@ -42,7 +42,7 @@ func (r *replica) expectHolders(when, want string) {
 }
 
 func (r *replica) openNode(n int) *evidence.Stream {
-	s := r.open(n)
+	s := r.openAgent(n)
 	s.From(evidence.Origin{Cluster: "east", Node: "n1", NodeAgent: true})
 	return s
 }
@@ -52,8 +52,8 @@ func TestHoldersOutlastExpiryAndRestarts(t *testing.T) {
 		r.acknowledge(1, document.Goal{})
 		proxy := sidecar(2)
 		proxy.API = "linkerd"
-		r.ToClient(proxy, leaf(i1, 1, 35*time.Minute))
-		m := state(1, 1, i1)
+		r.ToClient(proxy, leaf(oldIssuer, 1, 35*time.Minute))
+		m := reportOf(testAgent{number: 1, generation: 1}, oldIssuer)
 		m.Workloads = &chanceryv1.WorkloadsState{Listed: []*chanceryv1.ReportedWorkload{
 			{PodUid: "a", Name: "volume", Why: "no driver", Invalid: true},
 			{PodUid: "b", Expires: time.Now().Add(55 * time.Minute).Unix()},
@@ -75,8 +75,8 @@ func TestHoldersOutlastExpiryAndRestarts(t *testing.T) {
 		r.expectHolders("after another restart", expired)
 
 		// The node's agent returns with a new table.
-		r.ToClient(proxy, leaf(i1, 1, 25*time.Minute))
-		m = state(3, 1, i1)
+		r.ToClient(proxy, leaf(oldIssuer, 1, 25*time.Minute))
+		m = reportOf(testAgent{number: 3, generation: 1}, oldIssuer)
 		m.Workloads = new(chanceryv1.WorkloadsState)
 		s := r.openNode(3)
 		r.report(s, m)
@@ -88,12 +88,12 @@ func TestHoldersOutlastExpiryAndRestarts(t *testing.T) {
 }
 
 func TestHoldersOfOversizedReports(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		m := state(1, 1, i1)
+		m := reportOf(testAgent{number: 1, generation: 1}, oldIssuer)
 		long := &chanceryv1.ReportedWorkload{Name: strings.Repeat("n", 1e4), Why: strings.Repeat("w", 1e4)}
 		m.Workloads = &chanceryv1.WorkloadsState{Listed: slices.Repeat([]*chanceryv1.ReportedWorkload{long}, 5000)}
-		r.report(r.open(2), m)
+		r.report(r.openAgent(2), m)
 		r.Holders(func(h *delivered.Holder) {
 			size := 0
 			for _, x := range h.Leases {

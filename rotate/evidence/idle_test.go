@@ -9,10 +9,10 @@ import (
 
 // Each enrollment makes a new version of the document.
 func TestVersionsBetweenRotationsCostNoPassOverConsumers(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		for version := range uint64(3) {
-			r.ToClient(pod(int(version)), leaf(i1, 1, time.Hour))
+			r.ToClient(pod(int(version)), leaf(oldIssuer, 1, time.Hour))
 			if err := r.Acknowledge(t.Context(), version+1, 0, document.Goal{}); err != nil {
 				t.Fatal(err)
 			}
@@ -22,6 +22,6 @@ func TestVersionsBetweenRotationsCostNoPassOverConsumers(t *testing.T) {
 		}
 		r.acknowledge(4, trustNewBundle)
 		sleep(2 * time.Second)
-		r.expect("when a rotation starts", 3, 0)
+		r.expect("when a rotation starts", consumerCounts{behind: 3, settled: 0})
 	})
 }

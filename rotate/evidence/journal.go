@@ -1,17 +1,7 @@
 package evidence
 
 import (
-	"bufio"
-	"bytes"
-	"encoding/hex"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,8 +9,6 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/health/delivered"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/durable"
-	"github.com/chancery-project/chancery/internal/infile"
 )
 
 const (
@@ -40,7 +28,7 @@ const (
 )
 
 // journal is the write-ahead log of the consumers that were issued a certificate. Each line is a MAC in hex, a space,
-// and a JSON array of records. A nil journal records nothing.
+// and a JSON array of records.
 type journal struct {
 	file    string
 	sealer  *keys.Sealer
@@ -89,6 +77,14 @@ type journalRecord struct {
 	Client   *Client     `json:",omitempty"`
 }
 
+// newJournalRecord returns the record of some certificates of a consumer.
+func newJournalRecord(consumer uint64, e *entry, given []leaf) journalRecord {
+	return journalRecord{
+		Consumer: consumer, Given: saveLeaves(given), Name: e.name, Pod: e.pod, Agent: e.isAgent, Identity: e.agent.identity,
+		Origin: e.agent.origin, Client: e.client.caller, StandIn: e.agent.isStandIn,
+	}
+}
+
 // add queues a record and returns its sequence number. The caller holds mu.
 func (j *journal) add(r journalRecord) uint64 {
 	j.pending = append(j.pending, r)
@@ -96,17 +92,17 @@ func (j *journal) add(r journalRecord) uint64 {
 	return j.sequence
 }
 
-// addCertificate returns the sequence number that must be synced before a certificate is delivered. The caller holds the
-// entry's shard.
+// addCertificate returns the sequence number that must be synced before a certificate is delivered. e is nil if the
+// ledger has no room for the consumer. The caller holds the consumer's shard.
 func (j *journal) addCertificate(consumer uint64, e *entry, x Leaf) uint64 {
-	if j == nil {
-		return 0
+	if e == nil {
+		return j.addUnlisted(x.NotAfter)
 	}
 	if e.journaled.issuer != x.key() || int64(e.journaled.until) < x.NotAfter.Unix() {
 		e.journaled = leaf{x.key(), uint32(x.NotAfter.Add(journalSlack).Unix()), time.Now().UnixMilli()}
 		j.mu.Lock()
 		defer j.mu.Unlock()
-		e.sequence = j.add(e.journalRecord(consumer, []leaf{e.journaled}))
+		e.sequence = j.add(newJournalRecord(consumer, e, []leaf{e.journaled}))
 	}
 	return e.sequence
 }
@@ -114,9 +110,6 @@ func (j *journal) addCertificate(consumer uint64, e *entry, x Leaf) uint64 {
 // addUnlisted records the expiry of a certificate whose consumer has no entry. It returns the sequence number that must
 // be synced before the certificate is delivered.
 func (j *journal) addUnlisted(notAfter time.Time) uint64 {
-	if j == nil {
-		return 0
-	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.covered.Unlisted.Before(notAfter) {
@@ -136,9 +129,6 @@ func (j *journal) addHolder(h *delivered.Holder) { j.queue(journalRecord{Holder:
 
 // queue adds a record that no caller waits for.
 func (j *journal) queue(r journalRecord) {
-	if j == nil {
-		return
-	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.add(r)
@@ -146,9 +136,6 @@ func (j *journal) queue(r journalRecord) {
 
 // cover records for which processes the journal is complete.
 func (j *journal) cover(c coverage) {
-	if j == nil {
-		return
-	}
 	j.mu.Lock()
 	c.Unlisted = clock.Later(c.Unlisted, j.covered.Unlisted)
 	j.covered = c
@@ -162,9 +149,6 @@ func (j *journal) cover(c coverage) {
 // failure does not stop issuance: the journal is removed, so that the next process waits for unknown consumers. sync
 // returns false if that failed too.
 func (j *journal) sync(sequence uint64) bool {
-	if j == nil {
-		return true
-	}
 	if j.synced.Load() < sequence {
 		j.writing.Lock()
 		defer j.writing.Unlock()
@@ -186,191 +170,7 @@ func (j *journal) flush() {
 		j.tail = append(j.tail, records...)
 	}
 	if len(records) > 0 && j.failed.IsZero() {
-		j.check(j.append(records))
+		j.recordResult(j.append(records))
 	}
 	j.synced.Store(sequence)
-}
-
-// append adds records to the end of the file, and syncs it.
-func (j *journal) append(records []journalRecord) error {
-	f, err := durable.OpenFile(j.file, os.O_WRONLY|os.O_APPEND, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if err := j.encode(records, f, &j.size); err != nil {
-		return err
-	}
-	return f.SyncData()
-}
-
-// maintain writes the records that no caller waits for, and compacts or repairs the file when that is due.
-func (j *journal) maintain() {
-	if j == nil {
-		return
-	}
-	j.writing.Lock()
-	defer j.writing.Unlock()
-	j.flush()
-	compactionDue := j.failed.IsZero() && j.size > 2*j.compacted+compactAbove
-	repairDue := !j.failed.IsZero() && time.Since(j.failed) >= repairEvery
-	if compactionDue || repairDue {
-		j.compact()
-	}
-}
-
-// compact replaces the file with the current consumers. Records that are added meanwhile follow them, and applying
-// those again is harmless. The caller holds writing, which is released while the bulk is written, so that issuance
-// goes on.
-func (j *journal) compact() {
-	j.compacting = true
-	j.writing.Unlock()
-	next, err := j.writeEntries()
-	j.writing.Lock()
-	j.mu.Lock()
-	tail := append(j.tail, journalRecord{Coverage: new(j.covered)})
-	j.mu.Unlock()
-	j.compacting = false
-	j.tail = nil
-	if err == nil {
-		err = errors.Join(j.write(next, tail), next.file.Close())
-	}
-	if err == nil {
-		err = durable.RenameFile(j.file+newSuffix, j.file)
-	}
-	if err == nil {
-		err = durable.SyncDirectory(filepath.Dir(j.file))
-	} else {
-		durable.RemoveFile(j.file + newSuffix)
-	}
-	j.size = next.size
-	j.compacted = next.size
-	j.check(err)
-}
-
-// replacement is the file that a compaction writes.
-type replacement struct {
-	file *durable.File
-	size int
-}
-
-// writeEntries writes the current consumers to a new file. It closes the file if that fails.
-func (j *journal) writeEntries() (*replacement, error) {
-	next := new(replacement)
-	err := durable.RemoveFile(j.file + newSuffix)
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		next.file, err = durable.OpenFile(j.file+newSuffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	}
-	if err != nil {
-		return next, err
-	}
-	var records []journalRecord
-	for shard := 0; shard < shards && err == nil; shard++ {
-		records = j.entries(records, shard)
-		if len(records) >= recordsPerLine || (shard == shards-1 && len(records) > 0) {
-			err = j.write(next, records)
-			records = records[:0]
-		}
-	}
-	if err != nil {
-		next.file.Close()
-	}
-	return next, err
-}
-
-func (j *journal) write(to *replacement, records []journalRecord) error {
-	if err := j.encode(records, to.file, &to.size); err != nil {
-		return err
-	}
-	return to.file.Sync()
-}
-
-// check records the result of a write. After a failure it removes the file, so that the next process does not take it
-// for complete. The caller holds writing.
-func (j *journal) check(err error) {
-	if err == nil {
-		j.failed = time.Time{}
-		j.stale.Store(false)
-		return
-	}
-	if j.failed.IsZero() {
-		j.logger.Warn("cannot write the consumer journal; after a crash, rotations wait until certificates expire",
-			"file", j.file, "reason", err.Error())
-	}
-	j.failed = time.Now()
-	err = durable.RemoveFile(j.file)
-	j.stale.Store(err != nil && !errors.Is(err, fs.ErrNotExist))
-}
-
-// encode writes at least one line, and adds their length to written. It reuses its buffers, because a fleet that
-// reconnects brings many records.
-func (j *journal) encode(records []journalRecord, to io.Writer, written *int) error {
-	var line []byte
-	var signed bytes.Buffer
-	encoder := json.NewEncoder(&signed)
-	for {
-		signed.Reset()
-		signed.WriteString(journalContext + "[")
-		for size := 0; len(records) > 0 && size < recordsPerLine; records = records[1:] {
-			if size > 0 {
-				signed.WriteByte(',')
-			}
-			size += 1 + weight(records[0].Holder)
-			if err := encoder.Encode(&records[0]); err != nil {
-				return err
-			}
-			signed.Truncate(signed.Len() - 1) // the encoder's newline
-		}
-		signed.WriteByte(']')
-		line = append(hex.AppendEncode(line[:0], j.sealer.MAC(signed.Bytes())), ' ')
-		line = append(append(line, signed.Bytes()[len(journalContext):]...), '\n')
-		*written += len(line)
-		if _, err := to.Write(line); err != nil || len(records) == 0 {
-			return err
-		}
-	}
-}
-
-// read passes the records of each line to apply. A crash can tear only the last line, whose certificates were not
-// delivered.
-func (j *journal) read(apply func([]journalRecord)) error {
-	info, err := os.Stat(j.file)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return err
-	case info.Size() > maxJournal:
-		return fmt.Errorf("it is larger than %d bytes", maxJournal)
-	}
-	f, err := infile.OpenRegular(j.file)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	lines := bufio.NewScanner(f)
-	lines.Buffer(make([]byte, min(info.Size()+1, maxJournalLine)), maxJournalLine)
-	lines.Split(func(data []byte, _ bool) (int, []byte, error) { // only complete lines
-		if line, _, complete := bytes.Cut(data, []byte("\n")); complete {
-			return len(line) + 1, line, nil
-		}
-		return 0, nil, nil
-	})
-	n := 1
-	for ; lines.Scan(); n++ {
-		encoded, body, _ := bytes.Cut(lines.Bytes(), []byte(" "))
-		mac, err := hex.AppendDecode(nil, encoded)
-		if err != nil || !j.sealer.CheckMAC(append([]byte(journalContext), body...), mac) {
-			return fmt.Errorf("line %d is damaged, or was written with another sealing key", n)
-		}
-		var records []journalRecord
-		if err := json.Unmarshal(body, &records); err != nil {
-			return fmt.Errorf("line %d: %w", n, err)
-		}
-		apply(records)
-	}
-	if err := lines.Err(); err != nil {
-		return fmt.Errorf("line %d: %w", n, err)
-	}
-	return nil
 }

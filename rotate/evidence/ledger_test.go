@@ -23,24 +23,24 @@ import (
 // An agent that was issued a certificate lags until it reports or the certificate expires. So do disconnected ones.
 // One that expires while lagging is logged.
 func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		given := r.open(1)
-		old := r.open(2)
-		gone := r.open(3)
+		given := r.openAgent(1)
+		old := r.openAgent(2)
+		gone := r.openAgent(3)
 		for i := 1; i <= 3; i++ {
-			r.ToAgent(nameOf(i), agentID(i), leaf(i1, 1, time.Hour))
+			r.ToAgent(identityOf(i), agentID(i), leaf(oldIssuer, 1, time.Hour))
 		}
-		r.report(old, state(2, 1, i1))
-		r.report(gone, state(3, 1, i1))
-		r.report(r.open(4), nil) // records nothing
+		r.report(old, reportOf(testAgent{number: 2, generation: 1}, oldIssuer))
+		r.report(gone, reportOf(testAgent{number: 3, generation: 1}, oldIssuer))
+		r.report(r.openAgent(4), nil) // records nothing
 		gone.Close()
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
-		e := r.expect("at first", 3, 0)
+		e := r.expect("at first", consumerCounts{behind: 3, settled: 0})
 		for who, why := range map[string]string{
-			nameOf(1): "it was issued a certificate", nameOf(2): "has not acknowledged bundle generation 2",
-			nameOf(3): "disconnected since",
+			identityOf(1): "it was issued a certificate", identityOf(2): "has not acknowledged bundle generation 2",
+			identityOf(3): "disconnected since",
 		} {
 			if !named(e, who, why) {
 				t.Errorf("nobody says of %s that %s: %+v", who, why, e.Sample)
@@ -55,19 +55,19 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 		if here != 1 || e.Total != 3 {
 			t.Errorf("%d of %d are here and say so", here, e.Total)
 		}
-		m := state(2, 1, i1)
+		m := reportOf(testAgent{number: 2, generation: 1}, oldIssuer)
 		m.Lagging = []*chanceryv1.LaggingConsumer{{Name: "envoy 17", Generation: 1, Why: "Failed to load trusted CA certificates"}}
 		r.report(old, m)
-		if sleep(12 * time.Second); !named(r.stored(), nameOf(2), "envoy 17: Failed to load trusted CA certificates") {
+		if sleep(12 * time.Second); !named(r.stored(), identityOf(2), "envoy 17: Failed to load trusted CA certificates") {
 			t.Errorf("a proxy's own words are lost: %+v", r.stored().Sample)
 		}
-		r.report(given, state(1, 2, i1))
-		r.report(old, state(2, 3, i1))
+		r.report(given, reportOf(testAgent{number: 1, generation: 2}, oldIssuer))
+		r.report(old, reportOf(testAgent{number: 2, generation: 3}, oldIssuer))
 		sleep(12 * time.Second)
-		r.expect("two have it", 1, 0)
+		r.expect("two have it", consumerCounts{behind: 1, settled: 0})
 		sleep(time.Hour)
-		e = r.expect("the one that is gone has no certificate any more", 0, 0)
-		if r.logs.count("no longer waiting for an agent") != 1 || r.logs.count(nameOf(3)) != 1 {
+		e = r.expect("the one that is gone has no certificate any more", consumerCounts{behind: 0, settled: 0})
+		if r.logs.count("no longer waiting for an agent") != 1 || r.logs.count(identityOf(3)) != 1 {
 			t.Errorf("left is %+v; logged was %q", e.Sample, r.logs.all)
 		}
 	})
@@ -76,36 +76,36 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 // A response counts once the client calls again, or its certificate expires. A call that comes too soon may be a retry
 // after a lost response. Each identity that a node agent requests counts separately.
 func TestD3ClientsCountByTheirNextCall(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		for i := 1; i <= 3; i++ {
-			r.ToClient(pod(i), leaf(i1, 1, time.Hour))
+			r.ToClient(pod(i), leaf(oldIssuer, 1, time.Hour))
 		}
-		node := evidence.Client{Cluster: "east", Pod: []byte("ztunnel"), Identity: nameOf(7), Caller: nameOf(0), Location: "east/n1"}
-		r.ToClient(node, leaf(i1, 1, time.Hour))
-		node.Identity = nameOf(8)
-		r.ToClient(node, leaf(i1, 1, time.Hour))
+		node := evidence.Client{Cluster: "east", Pod: []byte("ztunnel"), Identity: identityOf(7), Caller: identityOf(0), Location: "east/n1"}
+		r.ToClient(node, leaf(oldIssuer, 1, time.Hour))
+		node.Identity = identityOf(8)
+		r.ToClient(node, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
-		e := r.expect("at first", 5, 0)
-		if !named(e, nameOf(8)+" for "+nameOf(0)+" on east/n1", "has not called again since 2000-01-01T00:00:02Z; its certificate expires at 2000-01-01T01:00:02Z") {
+		e := r.expect("at first", consumerCounts{behind: 5, settled: 0})
+		if !named(e, identityOf(8)+" for "+identityOf(0)+" on east/n1", "has not called again since 2000-01-01T00:00:02Z; its certificate expires at 2000-01-01T01:00:02Z") {
 			t.Errorf("it says %+v", e.Sample)
 		}
-		r.ToClient(pod(9), leaf(i1, 2, time.Hour)) // a new client has this response or no certificate at all
-		r.ToClient(pod(1), leaf(i1, 2, time.Hour))
-		r.ToClient(pod(2), leaf(i1, 2, time.Hour))
+		r.ToClient(pod(9), leaf(oldIssuer, 2, time.Hour)) // a new client has this response or no certificate at all
+		r.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour))
+		r.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
 		sleep(time.Minute)
-		r.expect("two have called once", 5, 0)
-		r.ToClient(pod(1), leaf(i1, 2, time.Hour)) // too soon: the response may have been lost
+		r.expect("two have called once", consumerCounts{behind: 5, settled: 0})
+		r.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour)) // too soon: the response may have been lost
 		sleep(30 * time.Minute)
-		r.expect("one has called again at once", 5, 0)
-		r.ToClient(pod(1), leaf(i1, 2, time.Hour))
-		r.ToClient(pod(2), leaf(i1, 2, time.Hour))
+		r.expect("one has called again at once", consumerCounts{behind: 5, settled: 0})
+		r.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour))
+		r.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
 		sleep(12 * time.Second)
-		r.expect("two have called again", 3, 0)
+		r.expect("two have called again", consumerCounts{behind: 3, settled: 0})
 		sleep(30 * time.Minute)
 		// The new client's certificate has expired too.
-		if e := r.expect("the others' certificates have expired", 0, 0); e.Total != 2 {
+		if e := r.expect("the others' certificates have expired", consumerCounts{behind: 0, settled: 0}); e.Total != 2 {
 			t.Errorf("%d are known", e.Total)
 		}
 	})
@@ -114,37 +114,37 @@ func TestD3ClientsCountByTheirNextCall(t *testing.T) {
 // A client holds an old leaf until the call after its replacement, or until it presents the replacement, however soon.
 // Callers without a pod are distinguished by the certificate that they present.
 func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		vm := func(shown string) evidence.Client {
-			return evidence.Client{Cluster: "vms", Identity: nameOf(5), Caller: nameOf(5), Shown: shown}
+			return evidence.Client{Cluster: "vms", Identity: identityOf(5), Caller: identityOf(5), Shown: shown}
 		}
 		mtls := pod(2)
-		first := leaf(i1, 1, time.Hour)
-		second := leaf(i1, 1, time.Hour)
-		r.ToClient(pod(1), leaf(i1, 1, time.Hour))
-		r.ToClient(mtls, leaf(i1, 1, time.Hour))
+		first := leaf(oldIssuer, 1, time.Hour)
+		second := leaf(oldIssuer, 1, time.Hour)
+		r.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
+		r.ToClient(mtls, leaf(oldIssuer, 1, time.Hour))
 		r.ToClient(vm(""), first)
 		r.ToClient(vm(""), second) // another machine with the same name
 		r.acknowledge(5, leaveOldIssuer)
 		sleep(2 * time.Second)
-		r.expect("at first", 4, 0)
-		next := leaf(i2, 1, time.Hour)
-		own := leaf(i2, 1, time.Hour)
-		r.ToClient(pod(1), leaf(i2, 1, time.Hour))
+		r.expect("at first", consumerCounts{behind: 4, settled: 0})
+		next := leaf(newIssuer, 1, time.Hour)
+		own := leaf(newIssuer, 1, time.Hour)
+		r.ToClient(pod(1), leaf(newIssuer, 1, time.Hour))
 		r.ToClient(mtls, next)
 		r.ToClient(vm(first.Serial), own)
 		sleep(12 * time.Second)
-		r.expect("three have been answered", 4, 0)
+		r.expect("three have been answered", consumerCounts{behind: 4, settled: 0})
 		mtls.Shown = next.Serial
-		r.ToClient(mtls, leaf(i2, 1, time.Hour))
-		r.ToClient(vm(own.Serial), leaf(i2, 1, time.Hour))
+		r.ToClient(mtls, leaf(newIssuer, 1, time.Hour))
+		r.ToClient(vm(own.Serial), leaf(newIssuer, 1, time.Hour))
 		sleep(12 * time.Second)
-		r.expect("two have shown it", 2, 0)
+		r.expect("two have shown it", consumerCounts{behind: 2, settled: 0})
 		sleep(20 * time.Minute)
-		r.ToClient(pod(1), leaf(i2, 1, time.Hour))
+		r.ToClient(pod(1), leaf(newIssuer, 1, time.Hour))
 		sleep(12 * time.Second)
-		e := r.expect("and one has come again", 1, 0)
+		e := r.expect("and one has come again", consumerCounts{behind: 1, settled: 0})
 		if !e.Behind[0].Until.Equal(second.NotAfter.UTC()) {
 			t.Errorf("the other machine counts until %s, and its certificate expires at %s", e.Behind[0].Until, second.NotAfter)
 		}
@@ -154,37 +154,37 @@ func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
 // A certificate issued to an agent counts until a report covers it, and the ledger requests that report. Calls in
 // progress and the server's own certificate count too.
 func TestLeaveGoalOfAgents(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		var own atomic.Value
-		own.Store(i1)
+		own.Store(oldIssuer)
 		r := w.start("a", func(c *evidence.Config) {
 			c.Own = ownCertificate{&own}
 		})
-		s := r.open(1)
-		r.report(s, state(1, 1, i1))
-		r.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
-		r.report(s, state(1, 1, i2)) // may have been sent before the response arrived
-		call := r.Calls(i1, 2)
+		s := r.openAgent(1)
+		r.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
+		r.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+		r.report(s, reportOf(testAgent{number: 1, generation: 1}, newIssuer)) // may have been sent before the response arrived
+		call := r.Calls(oldIssuer, 2)
 		evidence.Enter(r.Ledger, func() (int, *evidence.Calls) { return 0, call })
 		r.acknowledge(5, leaveOldIssuer)
 		sleep(2 * time.Second)
-		e := r.expect("at first", 3, 0)
-		if !named(e, "replica a, certificates that are being signed", i1) || !named(e, "replica a, its own certificate", i1) {
+		e := r.expect("at first", consumerCounts{behind: 3, settled: 0})
+		if !named(e, "replica a, certificates that are being signed", oldIssuer) || !named(e, "replica a, its own certificate", oldIssuer) {
 			t.Errorf("it says %+v", e.Sample)
 		}
 		call.Leave()
-		own.Store(i2)
+		own.Store(newIssuer)
 		sleep(24 * time.Second) // the call is listed for two more seconds; a scan and a write can each take ten
-		r.expect("nothing is under way", 1, 0)
+		r.expect("nothing is under way", consumerCounts{behind: 1, settled: 0})
 		if r.asked.Load() == 0 || r.asked.Load() > 3 {
 			t.Errorf("it was asked %d times", r.asked.Load())
 		}
-		r.report(s, state(1, 1, i2))
+		r.report(s, reportOf(testAgent{number: 1, generation: 1}, newIssuer))
 		sleep(12 * time.Second)
-		r.expect("it has said so again", 0, 0)
-		r.report(s, state(1, 1, i1, i2))
+		r.expect("it has said so again", consumerCounts{behind: 0, settled: 0})
+		r.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer, newIssuer))
 		sleep(12 * time.Second)
-		if e := r.expect("it still has one", 1, 0); !named(e, nameOf(1), "has not replaced its certificates") {
+		if e := r.expect("it still has one", consumerCounts{behind: 1, settled: 0}); !named(e, identityOf(1), "has not replaced its certificates") {
 			t.Errorf("the sample is %+v", e.Sample)
 		}
 	})
@@ -192,37 +192,37 @@ func TestLeaveGoalOfAgents(t *testing.T) {
 
 // A superseded stream stops counting when it closes. Two agents with a copied table both count, each by its own report.
 func TestTwoWithOneTable(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		before := r.open(1)
-		r.report(before, state(1, 1))
+		before := r.openAgent(1)
+		r.report(before, reportOf(testAgent{number: 1, generation: 1}))
 		r.acknowledge(5, trustNewBundle)
 		sleep(time.Millisecond)
-		after := r.open(1)
-		r.report(after, state(1, 2))
+		after := r.openAgent(1)
+		r.report(after, reportOf(testAgent{number: 1, generation: 2}))
 		sleep(2 * time.Second)
-		r.expect("the connection may live", 1, 0)
+		r.expect("the connection may live", consumerCounts{behind: 1, settled: 0})
 		before.Close()
 		sleep(12 * time.Second)
-		r.expect("it was the old connection", 0, 0)
+		r.expect("it was the old connection", consumerCounts{behind: 0, settled: 0})
 		sleep(time.Millisecond)
-		copied := r.open(1)
-		r.report(copied, state(1, 1))
-		r.report(after, state(1, 2))
+		copied := r.openAgent(1)
+		r.report(copied, reportOf(testAgent{number: 1, generation: 1}))
+		r.report(after, reportOf(testAgent{number: 1, generation: 2}))
 		copied.Close()
-		r.report(after, state(1, 2))
+		r.report(after, reportOf(testAgent{number: 1, generation: 2}))
 		sleep(12 * time.Second)
-		r.expect("the copy is gone, and what it served is not", 1, 0)
+		r.expect("the copy is gone, and what it served is not", consumerCounts{behind: 1, settled: 0})
 		if r.logs.count("two agents share one consumer table") != 1 {
 			t.Errorf("logged was %q", r.logs.all)
 		}
 		sleep(time.Hour)
-		r.expect("it has ended", 0, 0)
+		r.expect("it has ended", consumerCounts{behind: 0, settled: 0})
 		var many []*evidence.Stream
 		var err error
 		for range 20 {
-			s := r.open(1)
-			if err = s.Report(state(1, 2)); err != nil {
+			s := r.openAgent(1)
+			if err = s.Report(reportOf(testAgent{number: 1, generation: 2})); err != nil {
 				break
 			}
 			many = append(many, s)
@@ -230,11 +230,11 @@ func TestTwoWithOneTable(t *testing.T) {
 		if err == nil || len(many) > 10 || !strings.Contains(err.Error(), "its own consumer table") {
 			t.Errorf("%d streams are one agent: %v", len(many), err)
 		}
-		stranger := r.Open(nameOf(2), "") // the same agent ID under another identity
-		r.report(stranger, state(1, 0))
+		stranger := r.Open(identityOf(2), "") // the same agent ID under another identity
+		r.report(stranger, reportOf(testAgent{number: 1, generation: 0}))
 		sleep(12 * time.Second)
-		e := r.expect("another identity is a separate consumer", 1, 0)
-		if !named(e, nameOf(2), "has not acknowledged bundle generation 2") {
+		e := r.expect("another identity is a separate consumer", consumerCounts{behind: 1, settled: 0})
+		if !named(e, identityOf(2), "has not acknowledged bundle generation 2") {
 			t.Errorf("it says %+v", e.Sample)
 		}
 	})
@@ -242,23 +242,23 @@ func TestTwoWithOneTable(t *testing.T) {
 
 // Consumers beyond the limit are waited for anonymously, until their certificates expire.
 func TestD2ConsumersBeyondTheBound(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		r.SetLimit(40_000)
 		last := time.Time{}
 		for i := range 40_100 {
-			x := leaf(i1, 1, time.Minute+time.Duration(i)*time.Millisecond)
+			x := leaf(oldIssuer, 1, time.Minute+time.Duration(i)*time.Millisecond)
 			r.ToClient(pod(i), x)
 			last = x.NotAfter
 		}
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
-		e := r.expect("at first", statusrecord.MaxBehind, 0)
+		e := r.expect("at first", consumerCounts{behind: statusrecord.MaxBehind, settled: 0})
 		if !e.Lost.Equal(last.UTC()) || e.Total != 40_000 || len(e.Sample) != statusrecord.MaxSample {
 			t.Errorf("lost until %s, want %s; %d known, %d named", e.Lost, last, e.Total, len(e.Sample))
 		}
 		sleep(2 * time.Minute)
-		if e = r.expect("all have ended", 0, 0); !e.Lost.IsZero() || e.Total != 0 {
+		if e = r.expect("all have ended", consumerCounts{behind: 0, settled: 0}); !e.Lost.IsZero() || e.Total != 0 {
 			t.Errorf("lost until %s, %d known", e.Lost, e.Total)
 		}
 	})
@@ -298,7 +298,7 @@ func TestInvalidAgentReportsAreRejected(t *testing.T) {
 			m.Lagging = []*chanceryv1.LaggingConsumer{{Why: strings.Repeat("x", 301)}}
 		}, "0 bytes and a reason of 301"},
 	} {
-		m := state(1, 1, i1)
+		m := reportOf(testAgent{number: 1, generation: 1}, oldIssuer)
 		if err := evidence.Check(m, now); err != nil {
 			t.Fatal(err)
 		}
@@ -328,11 +328,11 @@ func TestTwentyThousandConsumers(t *testing.T) {
 	l := evidence.New(evidence.Config{StatusRecords: b})
 	streams := make([]*evidence.Stream, 0, n)
 	for i := range n {
-		s := l.Open(nameOf(i), "192.0.2.1:1")
-		if err := s.Report(state(i, 1, i1)); err != nil {
+		s := l.Open(identityOf(i), "192.0.2.1:1")
+		if err := s.Report(reportOf(testAgent{number: i, generation: 1}, oldIssuer)); err != nil {
 			t.Fatal(err)
 		}
-		l.ToAgent(nameOf(i), agentID(i), leaf(i1, 1, time.Hour))
+		l.ToAgent(identityOf(i), agentID(i), leaf(oldIssuer, 1, time.Hour))
 		streams = append(streams, s)
 	}
 	each := (inUse() - before) / n
@@ -356,19 +356,19 @@ func TestTwentyThousandConsumers(t *testing.T) {
 // A call that began with an older bundle may finish long after the replica has acknowledged the new one. Its client
 // then has old roots, so the call itself must count. A call with the new bundle does not.
 func TestCallsInProgressWithAnOlderBundleCount(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		before := evidence.Enter(r.Ledger, func() (*evidence.Calls, *evidence.Calls) { c := r.Calls(i1, 1); return c, c })
-		now := evidence.Enter(r.Ledger, func() (*evidence.Calls, *evidence.Calls) { c := r.Calls(i1, 2); return c, c })
+		before := evidence.Enter(r.Ledger, func() (*evidence.Calls, *evidence.Calls) { c := r.Calls(oldIssuer, 1); return c, c })
+		now := evidence.Enter(r.Ledger, func() (*evidence.Calls, *evidence.Calls) { c := r.Calls(oldIssuer, 2); return c, c })
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
-		if e := r.expect("an answer with the old roots is under way", 1, 0); !named(e, "being signed", "generation 1") {
+		if e := r.expect("an answer with the old roots is under way", consumerCounts{behind: 1, settled: 0}); !named(e, "being signed", "generation 1") {
 			t.Errorf("it says %+v", e.Sample)
 		}
-		r.ToClient(pod(1), leaf(i1, 1, time.Hour))
+		r.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
 		before.Leave()
 		sleep(12 * time.Second)
-		if e := r.expect("it was issued", 1, 0); !named(e, nameOf(1), "has not called") {
+		if e := r.expect("it was issued", consumerCounts{behind: 1, settled: 0}); !named(e, identityOf(1), "has not called") {
 			t.Errorf("it says %+v", e.Sample)
 		}
 		now.Leave()
@@ -378,24 +378,24 @@ func TestCallsInProgressWithAnOlderBundleCount(t *testing.T) {
 // A client that requests an identity by name in both domains of a migration may use both certificates, so the old one
 // counts until it expires. A client whose domain the server chooses holds one at a time.
 func TestD3TwoNamesOfOneIdentity(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a", func(c *evidence.Config) { c.Lineage = td })
 		for i, exact := range []bool{false, true} {
 			c := pod(i + 1)
 			c.Exact = exact
 			moved := c
 			moved.Identity = strings.Replace(c.Identity, "cluster.local", "new.example", 1)
-			r.ToClient(c, leaf(i1, 1, 4*time.Hour))
+			r.ToClient(c, leaf(oldIssuer, 1, 4*time.Hour))
 			for range 3 {
-				r.ToClient(moved, leaf(i2, 1, time.Hour))
+				r.ToClient(moved, leaf(newIssuer, 1, time.Hour))
 				sleep(20 * time.Minute)
 			}
 		}
 		r.acknowledge(5, leaveOldIssuer)
 		sleep(12 * time.Second)
-		r.expect("the old name's certificate is valid still", 1, 0)
+		r.expect("the old name's certificate is valid still", consumerCounts{behind: 1, settled: 0})
 		sleep(4 * time.Hour)
-		r.expect("it has ended", 0, 0)
+		r.expect("it has ended", consumerCounts{behind: 0, settled: 0})
 	})
 }
 

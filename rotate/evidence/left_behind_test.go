@@ -28,18 +28,18 @@ func TestWhoIsAbsent(t *testing.T) {
 	// withConsumer reports an agent that has the new roots, and one consumer that lacks them.
 	withConsumer := func(c *chanceryv1.ReportedConsumer) func(*replica) {
 		return func(r *replica) {
-			m := state(1, 1, i1)
+			m := reportOf(testAgent{number: 1, generation: 1}, oldIssuer)
 			m.OwnGeneration = new(uint64(2))
 			c.Generation = 1
 			m.Details = []*chanceryv1.ReportedConsumer{c}
-			r.report(r.open(1), m)
+			r.report(r.openAgent(1), m)
 		}
 	}
 	client := func(change func(*evidence.Client)) func(*replica) {
 		return func(r *replica) {
 			c := pod(1)
 			change(&c)
-			r.ToClient(c, leaf(i1, 1, time.Hour))
+			r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		}
 	}
 	proxy := func(running, known bool) func(*replica) {
@@ -53,11 +53,11 @@ func TestWhoIsAbsent(t *testing.T) {
 		absent, clients bool
 	}{
 		"a disconnected agent": {add: func(r *replica) {
-			s := r.open(1)
-			r.report(s, state(1, 1, i1))
+			s := r.openAgent(1)
+			r.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
 			s.Close()
 		}, absent: true},
-		"a connected agent":          {add: func(r *replica) { r.report(r.open(1), state(1, 1, i1)) }},
+		"a connected agent":          {add: func(r *replica) { r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 1}, oldIssuer)) }},
 		"an exited process":          {add: withConsumer(&chanceryv1.ReportedConsumer{Exited: true}), absent: true},
 		"files without a writer":     {add: withConsumer(&chanceryv1.ReportedConsumer{WritesFiles: new(true)}), absent: true},
 		"a process that reconnects":  {add: withConsumer(&chanceryv1.ReportedConsumer{Recent: true})},
@@ -68,12 +68,12 @@ func TestWhoIsAbsent(t *testing.T) {
 		"a proxy that may run":       {add: proxy(false, false), clients: true},
 		"a proxy whose pod has gone": {add: proxy(false, true), absent: true, clients: true},
 	} {
-		inWorld(t, func(w *world) {
+		withReplicas(t, func(w *replicaSet) {
 			r := w.start("a")
 			c.add(r)
 			r.acknowledge(5, afterATheft)
 			sleep(10 * time.Minute)
-			r.expect(name+", before the skip", 1, 0)
+			r.expect(name+", before the skip", consumerCounts{behind: 1, settled: 0})
 			r.leaveAbsent()
 			e := r.stored()
 			if (len(e.Behind) == 0) != c.absent || (e.Clients != statusrecord.NoClients) != c.clients {
@@ -87,7 +87,7 @@ func TestWhoIsAbsent(t *testing.T) {
 func TestARestartMakesNoAgentAbsent(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		dir := t.TempDir()
-		inWorld(t, func(w *world) {
+		withReplicas(t, func(w *replicaSet) {
 			onDisk := func(c *evidence.Config) {
 				c.File = filepath.Join(dir, "consumers")
 				c.Journal = filepath.Join(dir, "journal")
@@ -95,14 +95,14 @@ func TestARestartMakesNoAgentAbsent(t *testing.T) {
 			}
 			a := w.start("a")
 			b := w.start("b", onDisk)
-			b.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
+			b.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
 			var s *evidence.Stream
 			for _, r := range []*replica{a, b} {
 				if s != nil {
 					s.Close()
 				}
-				s = r.open(1)
-				r.report(s, state(1, 1, i1))
+				s = r.openAgent(1)
+				r.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
 				r.acknowledge(5, afterATheft)
 			}
 			sleep(10 * time.Minute)
@@ -117,17 +117,17 @@ func TestARestartMakesNoAgentAbsent(t *testing.T) {
 			sleep(5 * time.Minute)
 			b = w.start("b", onDisk)
 			b.leaveAbsent()
-			a.expect("at the other replica", 0, 0)
-			b.expect("soon after the restart", 1, 0)
+			a.expect("at the other replica", consumerCounts{behind: 0, settled: 0})
+			b.expect("soon after the restart", consumerCounts{behind: 1, settled: 0})
 			sleep(time.Minute)
-			b.expect("once the agent has had time to return", 0, 0)
+			b.expect("once the agent has had time to return", consumerCounts{behind: 0, settled: 0})
 		})
 	}
 }
 
 func TestUnknownConsumersAreAbsentOnlyWithoutClusters(t *testing.T) {
 	for _, clusters := range []bool{false, true} {
-		inWorld(t, func(w *world) {
+		withReplicas(t, func(w *replicaSet) {
 			r := w.start("a", func(c *evidence.Config) {
 				c.Served = true
 				c.HasClusters = clusters
@@ -145,12 +145,12 @@ func TestUnknownConsumersAreAbsentOnlyWithoutClusters(t *testing.T) {
 }
 
 func TestFilesWithAReloadAreInUse(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		r.acknowledge(0, document.Goal{})
-		s := r.open(1)
+		s := r.openAgent(1)
 		for _, writes := range []bool{true, false} {
-			m := state(1, 2, i1)
+			m := reportOf(testAgent{number: 1, generation: 2}, oldIssuer)
 			m.Details = []*chanceryv1.ReportedConsumer{{Assurance: "acknowledged", WritesFiles: new(writes)}}
 			r.report(s, m)
 			sleep(30 * time.Second)

@@ -10,31 +10,31 @@ import (
 )
 
 func TestProxyWithUnknownRootsHoldsARootRotation(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		var shown atomic.Bool
 		r := w.start("a")
 		proxy := sidecar(1)
 		proxy.FixedRoots = true
 		proxy.PodName = "web-0"
 		r.WatchRoots(func(evidence.Client) bool { return shown.Load() })
-		r.ToClient(proxy, leaf(i1, 0, time.Hour))
+		r.ToClient(proxy, leaf(oldIssuer, 0, time.Hour))
 		r.acknowledge(2, document.Goal{Generation: 2})
 		sleep(time.Minute)
-		r.expect("in an issuer rotation", 0, 0)
+		r.expect("in an issuer rotation", consumerCounts{behind: 0, settled: 0})
 
 		r.acknowledge(3, document.Goal{Generation: 3, Live: true})
 		for range 3 {
 			sleep(40 * time.Minute)
-			r.ToClient(proxy, leaf(i1, 0, time.Hour))
+			r.ToClient(proxy, leaf(oldIssuer, 0, time.Hour))
 		}
 		sleep(time.Minute)
-		r.held("after renewals", "web-0", "cannot be read from its pod")
+		r.expectHeld("after renewals", "web-0", "cannot be read from its pod")
 
 		shown.Store(true)
 		sleep(time.Minute)
-		r.expect("once its pod shows its roots", 0, 0)
+		r.expect("once its pod shows its roots", consumerCounts{behind: 0, settled: 0})
 		r.acknowledge(4, reissuing)
 		sleep(time.Minute)
-		r.expect("with a certificate of the old issuer", 1, 0)
+		r.expect("with a certificate of the old issuer", consumerCounts{behind: 1, settled: 0})
 	})
 }

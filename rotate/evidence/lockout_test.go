@@ -14,10 +14,10 @@ import (
 )
 
 var (
-	reissuing = document.Goal{Leave: []string{i1}, Live: true}
+	reissuing = document.Goal{Leave: []string{oldIssuer}, Live: true}
 	retiring  = document.Goal{Generation: 2, Live: true}
-	switching = document.Goal{Leave: []string{i1}, Live: true, From: "cluster.local", PinnedOnly: true}
-	switched  = document.Goal{Leave: []string{i1}, Live: true, From: "cluster.local"}
+	switching = document.Goal{Leave: []string{oldIssuer}, Live: true, From: "cluster.local", PinnedOnly: true}
+	switched  = document.Goal{Leave: []string{oldIssuer}, Live: true, From: "cluster.local"}
 )
 
 // sidecar returns a renewing client with its own address.
@@ -32,15 +32,15 @@ func sidecar(n int) evidence.Client {
 func ztunnel(domain string) evidence.Client {
 	c := sidecar(9)
 	c.Exact = true
-	c.Identity = strings.Replace(nameOf(1), "cluster.local", domain, 1)
+	c.Identity = strings.Replace(identityOf(1), "cluster.local", domain, 1)
 	return c
 }
 
-// held checks that exactly one consumer lags, that it needs action, and that it counts for at least two more
+// expectHeld checks that exactly one consumer lags, that it needs action, and that it counts for at least two more
 // heartbeats.
-func (r *replica) held(when, who, why string) {
+func (r *replica) expectHeld(when, who, why string) {
 	r.t.Helper()
-	e := r.expect(when, 1, 0)
+	e := r.expect(when, consumerCounts{behind: 1, settled: 0})
 	if !named(e, who, statusrecord.NeedsAction) || !named(e, who, why) || time.Until(e.Behind[0].Until) < 2*statusrecord.HeartbeatInterval {
 		r.t.Errorf("%s: want %s held because of %q: %+v", when, who, why, e)
 	}
@@ -50,22 +50,22 @@ func TestRunningPodCountsBeyondExpiry(t *testing.T) {
 	for name, goal := range map[string]document.Goal{"reissue": reissuing, "retire": retiring} {
 		for _, end := range []string{"renews", "stops"} {
 			t.Run(name+"/"+end, func(t *testing.T) {
-				inWorld(t, func(w *world) {
+				withReplicas(t, func(w *replicaSet) {
 					var stopped atomic.Bool
 					r := w.start("a")
-					r.WatchPods(func(c evidence.Client) (bool, bool) { return c.Identity == nameOf(1) && !stopped.Load(), true })
-					r.ToClient(sidecar(1), leaf(i1, 1, time.Hour))
-					r.ToClient(sidecar(2), leaf(i1, 1, time.Hour)) // its pod is gone
+					r.WatchPods(func(c evidence.Client) (bool, bool) { return c.Identity == identityOf(1) && !stopped.Load(), true })
+					r.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
+					r.ToClient(sidecar(2), leaf(oldIssuer, 1, time.Hour)) // its pod is gone
 					r.acknowledge(2, goal)
 					sleep(3 * time.Hour)
-					r.held("after the expiry", nameOf(1), "its pod is running")
+					r.expectHeld("after the expiry", identityOf(1), "its pod is running")
 					if stopped.Store(end == "stops"); end == "renews" {
-						r.ToClient(sidecar(1), leaf(i2, 2, time.Hour))
+						r.ToClient(sidecar(1), leaf(newIssuer, 2, time.Hour))
 						sleep(30 * time.Minute)
-						r.ToClient(sidecar(1), leaf(i2, 2, time.Hour))
+						r.ToClient(sidecar(1), leaf(newIssuer, 2, time.Hour))
 					}
 					sleep(time.Minute)
-					r.expect("afterwards", 0, 0)
+					r.expect("afterwards", consumerCounts{behind: 0, settled: 0})
 				})
 			})
 		}
@@ -73,43 +73,43 @@ func TestRunningPodCountsBeyondExpiry(t *testing.T) {
 }
 
 func TestWhenRunningPodsAreNotWaitedFor(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
-		r.ToClient(sidecar(1), leaf(i1, 1, time.Hour))
+		r.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, leaveOldIssuer)
 		sleep(2 * time.Hour)
-		r.expect("rotation of the issuer", 0, 0)
+		r.expect("rotation of the issuer", consumerCounts{behind: 0, settled: 0})
 
-		r.ToClient(sidecar(1), leaf(i1, 1, time.Hour))
+		r.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
 		urgent := reissuing
 		urgent.Urgent = true
 		r.acknowledge(3, urgent)
 		sleep(2 * time.Hour)
-		r.expect("while a stolen root is trusted", 0, 0)
+		r.expect("while a stolen root is trusted", consumerCounts{behind: 0, settled: 0})
 		r.acknowledge(4, retiring)
 		sleep(time.Minute)
-		r.held("once the stolen root is gone", nameOf(1), "its pod is running")
+		r.expectHeld("once the stolen root is gone", identityOf(1), "its pod is running")
 	})
 }
 
 func TestClientThatExpiresBetweenPhasesIsRemembered(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
-		r.ToClient(sidecar(1), leaf(i2, 1, time.Hour))
+		r.ToClient(sidecar(1), leaf(newIssuer, 1, time.Hour))
 		r.acknowledge(2, reissuing)
 		sleep(2 * time.Hour)
-		r.expect("it has left the old issuer", 0, 0)
+		r.expect("it has left the old issuer", consumerCounts{behind: 0, settled: 0})
 		r.acknowledge(3, retiring)
 		sleep(time.Minute)
-		r.held("in the next phase", nameOf(1), "its pod is running")
+		r.expectHeld("in the next phase", identityOf(1), "its pod is running")
 	})
 }
 
 func TestFailingClientCountsWhileItRetries(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "consumers")
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		start := func() *replica {
 			return w.start("a", func(c *evidence.Config) {
 				c.File = file
@@ -117,8 +117,8 @@ func TestFailingClientCountsWhileItRetries(t *testing.T) {
 			})
 		}
 		r := start()
-		r.ToClient(sidecar(1), leaf(i1, 1, time.Hour))
-		r.ToClient(sidecar(2), leaf(i1, 1, time.Hour)) // silent
+		r.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
+		r.ToClient(sidecar(2), leaf(oldIssuer, 1, time.Hour)) // silent
 		r.acknowledge(2, retiring)
 		sleep(30 * time.Minute)
 		for range 30 {
@@ -126,73 +126,73 @@ func TestFailingClientCountsWhileItRetries(t *testing.T) {
 			r.Failed("192.0.2.77:5000", "from an address without clients")
 			sleep(3 * time.Minute)
 		}
-		r.held("while it retries", nameOf(1), "bad certificate")
+		r.expectHeld("while it retries", identityOf(1), "bad certificate")
 		r.stop()
 		r = start()
 		r.acknowledge(2, retiring)
 		sleep(15 * time.Second)
-		r.held("after a restart", nameOf(1), "bad certificate")
+		r.expectHeld("after a restart", identityOf(1), "bad certificate")
 		sleep(3 * time.Minute)
-		r.expect("after it gave up", 0, 0)
+		r.expect("after it gave up", consumerCounts{behind: 0, settled: 0})
 	})
 }
 
 func TestFailuresOfOthersAtAnAddress(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		machine := sidecar(1)
 		machine.Pod = nil // so each of its certificates is a consumer
-		r.ToClient(machine, leaf(i1, 1, time.Hour))
+		r.ToClient(machine, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, reissuing)
 		sleep(59 * time.Minute)
 		r.Failed(machine.Remote, "TOKEN_EXPIRED")
-		r.ToClient(machine, leaf(i2, 2, time.Hour))
+		r.ToClient(machine, leaf(newIssuer, 2, time.Hour))
 		sleep(2 * time.Minute)
-		r.expect("after it recovered", 0, 0)
+		r.expect("after it recovered", consumerCounts{behind: 0, settled: 0})
 	})
 }
 
 func TestMigrationWaitsForClientsThatAskByName(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
-		a.ToClient(sidecar(2), leaf(i1, 1, time.Hour)) // gets the new domain without asking
-		a.report(a.open(3), state(3, 1, i1))
-		a.ToClient(ztunnel("cluster.local"), leaf(i1, 1, time.Hour))
+		a.ToClient(sidecar(2), leaf(oldIssuer, 1, time.Hour)) // gets the new domain without asking
+		a.report(a.openAgent(3), reportOf(testAgent{number: 3, generation: 1}, oldIssuer))
+		a.ToClient(ztunnel("cluster.local"), leaf(oldIssuer, 1, time.Hour))
 		a.acknowledge(2, switching)
 		b.acknowledge(2, switching)
 		sleep(time.Minute)
-		a.held("before it moves", nameOf(1), "switch it to the new one")
+		a.expectHeld("before it moves", identityOf(1), "switch it to the new one")
 
-		b.ToClient(ztunnel("mesh.example"), leaf(i2, 1, time.Hour))
-		a.ToClient(ztunnel("cluster.local"), leaf(i1, 1, time.Hour)) // it keeps renewing the old name
+		b.ToClient(ztunnel("mesh.example"), leaf(newIssuer, 1, time.Hour))
+		a.ToClient(ztunnel("cluster.local"), leaf(oldIssuer, 1, time.Hour)) // it keeps renewing the old name
 		sleep(time.Minute)
-		behind := a.expect("moved elsewhere", 1, 0)
-		settled := b.expect("moved here", 0, 1)
+		behind := a.expect("moved elsewhere", consumerCounts{behind: 1, settled: 0})
+		settled := b.expect("moved here", consumerCounts{behind: 0, settled: 1})
 		if !t.Failed() &&
 			behind.Behind[0].Consumer != settled.Settled[0] {
 			t.Error("the replicas name the client differently")
 		}
-		a.ToClient(ztunnel("mesh.example"), leaf(i2, 1, time.Hour))
+		a.ToClient(ztunnel("mesh.example"), leaf(newIssuer, 1, time.Hour))
 		sleep(time.Minute)
-		a.expect("moved", 0, 0)
+		a.expect("moved", consumerCounts{behind: 0, settled: 0})
 	})
 }
 
 func TestRefusedClientCountsUntilItMoves(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
-		r.ToClient(ztunnel("cluster.local"), leaf(i1, 1, time.Minute))
+		r.ToClient(ztunnel("cluster.local"), leaf(oldIssuer, 1, time.Minute))
 		r.acknowledge(2, switched)
 		for range 5 {
 			r.RefusedDomain(ztunnel("cluster.local"))
 			sleep(2 * time.Minute)
 		}
-		r.held("while it is refused", nameOf(1), "it is refused")
-		r.ToClient(ztunnel("mesh.example"), leaf(i2, 1, time.Hour))
+		r.expectHeld("while it is refused", identityOf(1), "it is refused")
+		r.ToClient(ztunnel("mesh.example"), leaf(newIssuer, 1, time.Hour))
 		r.RefusedDomain(ztunnel("cluster.local"))
 		sleep(time.Minute)
-		r.expect("after it moved", 0, 0)
+		r.expect("after it moved", consumerCounts{behind: 0, settled: 0})
 	})
 }

@@ -3,19 +3,17 @@ package evidence
 import (
 	"time"
 
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/internal/limits"
 )
 
 // pinned finds the clients that depend on the trust domain that a migration leaves, because they ask for identities
 // by name. ztunnel does, and it keeps renewing an old name after it has moved. So a client has moved once it holds the
 // same path in the new domain, from any replica, whatever else it asks for.
 type pinned struct {
-	aim   *target         // the goal
-	old   map[uint64]pin  // the clients that ask for the old domain, by Client.nameKey
-	moved map[uint64]bool // the clients that hold an identity in another domain, by the same key
+	target *target         // the goal
+	old    map[uint64]pin  // the clients that ask for the old domain, by Client.nameKey
+	moved  map[uint64]bool // the clients that hold an identity in another domain, by the same key
 }
 
 // pin is a client that asks for the old trust domain by name. It counts as lagging until the Unix time until.
@@ -23,15 +21,6 @@ type pin struct {
 	client *Client
 	until  uint32
 	why    string
-}
-
-// nameKey identifies a client together with the path that it asks for, in any trust domain.
-func (c *Client) nameKey() uint64 {
-	holder := string(c.Pod)
-	if holder == "" {
-		holder = limits.Host(c.Remote)
-	}
-	return hash("name", c.Cluster, holder, document.IdentityPath(c.Identity))
 }
 
 // newPinned begins a scan with the clients that are being refused the old trust domain.
@@ -50,15 +39,15 @@ func newPinned(a *target, refused []*Client) *pinned {
 // add records a client that asks for its identity by name, and ignores other entries. until is when its last
 // certificate expires.
 func (p *pinned) add(e *entry, until uint32) {
-	if p.aim.from == "" || e.client == nil || !e.client.Exact || len(e.issued) == 0 || e.skipped {
+	if p.target.from == "" || e.client.renewer == nil || !e.client.renewer.Exact || len(e.issued) == 0 || e.skipped {
 		return
 	}
-	switch key := e.client.nameKey(); {
-	case !e.client.pins(p.aim.from):
+	switch key := e.client.renewer.nameKey(); {
+	case !e.client.renewer.pins(p.target.from):
 		p.moved[key] = true
-	case p.aim.pinnedOnly && until > p.old[key].until:
+	case p.target.pinnedOnly && until > p.old[key].until:
 		p.old[key] = pin{
-			e.client, until, "it asks for the old trust domain by name, and would be refused; switch it to the new one",
+			e.client.renewer, until, "it asks for the old trust domain by name, and would be refused; switch it to the new one",
 		}
 	}
 }
@@ -66,7 +55,7 @@ func (p *pinned) add(e *entry, until uint32) {
 // report lists the clients that have not moved, and settles the moved ones that other replicas wait for. It marks both
 // kinds in judged, so that they are not also inherited from the previous process.
 func (p *pinned) report(
-	out *scanResult, peerLagging map[uint64]time.Time, judged map[uint64]bool,
+	out *statusrecord.Evidence, peerLagging map[uint64]time.Time, judged map[uint64]bool,
 ) (sample []statusrecord.Laggard) {
 	for key := range p.moved {
 		if _, ok := peerLagging[key]; ok {

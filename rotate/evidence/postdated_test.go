@@ -11,7 +11,7 @@ import (
 // No rotation waits until the dates that a clock announced while it was ahead.
 func TestEvidenceFromTheFutureDelaysNothing(t *testing.T) {
 	for _, crash := range []bool{false, true} {
-		inWorld(t, func(w *world) {
+		withReplicas(t, func(w *replicaSet) {
 			wall := clocktest.New(w.t)
 			wall.Set(8 * 24 * time.Hour)
 			wall.Do(func() {
@@ -26,7 +26,7 @@ func TestEvidenceFromTheFutureDelaysNothing(t *testing.T) {
 				}
 				r.acknowledge(2, document.Goal{Leave: []string{"aa"}})
 				sleep(2 * time.Minute)
-				e := r.expect("after the correction", 0, 0)
+				e := r.expect("after the correction", consumerCounts{behind: 0, settled: 0})
 				limit := time.Now().Add(25 * time.Hour)
 				if e.MaxNotAfter.After(limit) || e.Lost.After(limit) {
 					w.t.Errorf("crash %t: certificates count until %s, and lost ones until %s", crash, e.MaxNotAfter, e.Lost)

@@ -12,18 +12,18 @@ import (
 )
 
 func TestTerminatedPodsAreReleased(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		hash := func(n int) []byte { return bytes.Repeat([]byte{byte(n)}, 16) }
 		agent := func(n, pod int) *evidence.Stream {
-			s := r.open(n)
+			s := r.openAgent(n)
 			s.InPod(hash(pod))
-			r.report(s, state(n, 1, i1))
+			r.report(s, reportOf(testAgent{number: n, generation: 1}, oldIssuer))
 			return s
 		}
 		client := pod(1)
 		client.Pod = hash(1)
-		r.ToClient(client, leaf(i1, 1, time.Hour))
+		r.ToClient(client, leaf(oldIssuer, 1, time.Hour))
 		agent(2, 2).Close()
 		agent(3, 3)          // still connected, so its token is used outside the pod
 		agent(4, 4).Close()  // has a hostPath volume
@@ -32,12 +32,12 @@ func TestTerminatedPodsAreReleased(t *testing.T) {
 		agent(6, 6).Close() // only silent
 		r.acknowledge(2, leaveOldIssuer)
 		sleep(time.Minute)
-		r.expect("before", 6, 0)
+		r.expect("before", consumerCounts{behind: 6, settled: 0})
 		for n := 1; n <= 5; n++ {
 			r.PodTerminated(hash(n), n == 4)
 		}
 		sleep(15 * time.Second)
-		if e := r.expect("after", 4, 0); named(e, nameOf(1), "") || named(e, nameOf(2), "") {
+		if e := r.expect("after", consumerCounts{behind: 4, settled: 0}); named(e, identityOf(1), "") || named(e, identityOf(2), "") {
 			t.Errorf("%+v", e.Sample)
 		}
 	})
@@ -47,7 +47,7 @@ func TestSnapshot(t *testing.T) {
 	for _, between := range []string{"nothing", "clean run", "crash", "crash and clean run", "stale file", "corrupt file"} {
 		t.Run(between, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "consumers")
-			inWorld(t, func(w *world) {
+			withReplicas(t, func(w *replicaSet) {
 				start := func() *replica {
 					return w.start("a", func(c *evidence.Config) {
 						c.File = file
@@ -55,8 +55,8 @@ func TestSnapshot(t *testing.T) {
 					})
 				}
 				r := start()
-				r.ToClient(pod(1), leaf(i1, 1, time.Hour))
-				r.report(r.open(2), state(2, 1, i1))
+				r.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
+				r.report(r.openAgent(2), reportOf(testAgent{number: 2, generation: 1}, oldIssuer))
 				r.stop()
 				saved := must(os.ReadFile(file))
 				if strings.Contains(between, "crash") {
@@ -83,10 +83,10 @@ func TestSnapshot(t *testing.T) {
 					if got := r.Holdings(time.Now()); len(got) != 1 || got[0].Client.Identity != pod(1).Identity {
 						t.Errorf("the restored clients are %v", got)
 					}
-					r.expect("restored", 2, 0)
-					r.report(r.open(2), state(2, 2, i1))
+					r.expect("restored", consumerCounts{behind: 2, settled: 0})
+					r.report(r.openAgent(2), reportOf(testAgent{number: 2, generation: 2}, oldIssuer))
 					sleep(15 * time.Second)
-					r.expect("the agent is back", 1, 0)
+					r.expect("the agent is back", consumerCounts{behind: 1, settled: 0})
 				}
 			})
 		})

@@ -32,34 +32,34 @@ func stillLagging(a, b statusrecord.Evidence) (n int) {
 // A consumer that got its certificate from one replica and then uses another lags until the second one settles it,
 // based on a confirmation that is newer than the first one's listing.
 func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
-		s := b.open(1)
-		b.report(s, state(1, 1, i1))
-		a.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
-		a.ToClient(pod(2), leaf(i1, 1, time.Hour))
-		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // b is ahead of a
+		s := b.openAgent(1)
+		b.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
+		a.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+		a.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
+		b.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // b is ahead of a
 		sleep(20 * time.Minute)
-		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // confirms the previous response, but it may have called a since
+		b.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // confirms the previous response, but it may have called a since
 		a.acknowledge(5, trustNewBundle)
 		b.acknowledge(5, trustNewBundle)
 		sleep(20 * time.Second)
-		if n := stillLagging(a.expect("at first, a", 2, 0), b.expect("at first, b", 1, 0)); n != 2 {
+		if n := stillLagging(a.expect("at first, a", consumerCounts{behind: 2, settled: 0}), b.expect("at first, b", consumerCounts{behind: 1, settled: 0})); n != 2 {
 			t.Errorf("%d are left", n)
 		}
-		b.report(s, state(1, 2, i1))
+		b.report(s, reportOf(testAgent{number: 1, generation: 2}, oldIssuer))
 		sleep(12 * time.Second)
-		if n := stillLagging(a.expect("the agent has it, a", 2, 0), b.expect("the agent has it, b", 0, 1)); n != 1 {
+		if n := stillLagging(a.expect("the agent has it, a", consumerCounts{behind: 2, settled: 0}), b.expect("the agent has it, b", consumerCounts{behind: 0, settled: 1})); n != 1 {
 			t.Errorf("%d are left", n)
 		}
 		sleep(20 * time.Minute)
-		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // confirms a response from before b saw a's listing
+		b.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // confirms a response from before b saw a's listing
 		sleep(20 * time.Minute)
-		b.ToClient(pod(2), leaf(i1, 2, time.Hour))
+		b.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
 		sleep(12 * time.Second)
 		// The certificates from a have expired.
-		if n := stillLagging(a.expect("the client has it, a", 0, 0), b.expect("the client has it, b", 0, 0)); n != 0 {
+		if n := stillLagging(a.expect("the client has it, a", consumerCounts{behind: 0, settled: 0}), b.expect("the client has it, b", consumerCounts{behind: 0, settled: 0})); n != 0 {
 			t.Errorf("%d are left", n)
 		}
 	})
@@ -67,38 +67,38 @@ func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
 
 // A report from before another replica listed the agent proves nothing, so a new report is requested.
 func TestD2SettledIsNewerThanBehind(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
-		s := b.open(1)
-		b.report(s, state(1, 1, i2))
+		s := b.openAgent(1)
+		b.report(s, reportOf(testAgent{number: 1, generation: 1}, newIssuer))
 		sleep(time.Minute)
-		a.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
+		a.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
 		b.acknowledge(5, leaveOldIssuer)
 		a.acknowledge(5, leaveOldIssuer)
 		sleep(20 * time.Second)
-		if n := stillLagging(a.expect("a", 1, 0), b.expect("b", 0, 0)); n != 1 || b.asked.Load() == 0 {
+		if n := stillLagging(a.expect("a", consumerCounts{behind: 1, settled: 0}), b.expect("b", consumerCounts{behind: 0, settled: 0})); n != 1 || b.asked.Load() == 0 {
 			t.Errorf("%d are left, and it was asked %d times", n, b.asked.Load())
 		}
-		b.report(s, state(1, 1, i1, i2))
+		b.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer, newIssuer))
 		sleep(12 * time.Second)
-		b.expect("it has that certificate", 1, 0)
-		b.report(s, state(1, 1, i2))
+		b.expect("it has that certificate", consumerCounts{behind: 1, settled: 0})
+		b.report(s, reportOf(testAgent{number: 1, generation: 1}, newIssuer))
 		sleep(12 * time.Second)
-		if n := stillLagging(a.expect("a", 1, 0), b.expect("it has replaced it", 0, 1)); n != 0 {
+		if n := stillLagging(a.expect("a", consumerCounts{behind: 1, settled: 0}), b.expect("it has replaced it", consumerCounts{behind: 0, settled: 1})); n != 0 {
 			t.Errorf("%d are left", n)
 		}
 		asked := b.asked.Load()
 		s.Close()
 		sleep(12 * time.Second)
-		b.expect("it has gone, and cannot go back", 0, 1)
+		b.expect("it has gone, and cannot go back", consumerCounts{behind: 0, settled: 1})
 		if sleep(time.Minute); b.asked.Load() != asked {
 			t.Error("it is asked, though it has answered")
 		}
-		again := a.open(1) // it reports differently to the other replica
-		a.report(again, state(1, 1, i1))
+		again := a.openAgent(1) // it reports differently to the other replica
+		a.report(again, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
 		sleep(12 * time.Second)
-		if n := stillLagging(a.expect("a", 1, 0), b.expect("b", 0, 1)); n != 1 {
+		if n := stillLagging(a.expect("a", consumerCounts{behind: 1, settled: 0}), b.expect("b", consumerCounts{behind: 0, settled: 1})); n != 1 {
 			t.Errorf("%d are left: what it says itself is newer", n)
 		}
 	})
@@ -108,15 +108,15 @@ func TestD2SettledIsNewerThanBehind(t *testing.T) {
 // unknown, and count until the announced maximum NotAfter. After a clean stop they count only until the last actual
 // expiry.
 func TestD2EvidenceDoesNotVanish(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		r.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
-		r.ToClient(pod(2), leaf(i1, 1, time.Hour))
-		s := r.open(3)
-		r.report(s, state(3, 2, i1))
+		r.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+		r.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
+		s := r.openAgent(3)
+		r.report(s, reportOf(testAgent{number: 3, generation: 2}, oldIssuer))
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
-		before := r.expect("at first", 2, 0)
+		before := r.expect("at first", consumerCounts{behind: 2, settled: 0})
 		r.kill()
 
 		r = w.start("a")
@@ -127,24 +127,24 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 			t.Fatal(err)
 		}
 		sleep(2 * time.Second)
-		e := r.expect("for the same goal", 2, 0)
+		e := r.expect("for the same goal", consumerCounts{behind: 2, settled: 0})
 		if !e.Lost.IsZero() || e.MaxNotAfter.Before(before.MaxNotAfter) || !named(e, "before this server's last start", "has not reported") {
 			t.Errorf("for the same goal: %+v", e)
 		}
-		r.report(r.open(1), state(1, 2, i1))
-		r.ToClient(pod(2), leaf(i1, 2, time.Hour)) // may not arrive
+		r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 2}, oldIssuer))
+		r.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // may not arrive
 		sleep(12 * time.Second)
-		r.expect("one has said it", 1, 0)
+		r.expect("one has said it", consumerCounts{behind: 1, settled: 0})
 		r.acknowledge(7, leaveOldIssuer)
 		sleep(2 * time.Second)
-		if e = r.expect("for another goal", 2, 0); !e.Lost.Equal(before.MaxNotAfter) {
+		if e = r.expect("for another goal", consumerCounts{behind: 2, settled: 0}); !e.Lost.Equal(before.MaxNotAfter) {
 			t.Errorf("for another goal, lost until %s; want %s", e.Lost, before.MaxNotAfter)
 		}
 		r.kill()
 		r = w.start("a")
 		r.acknowledge(7, leaveOldIssuer)
 		sleep(2 * time.Second)
-		if e = r.expect("killed once more", 2, 0); !e.Lost.Equal(before.MaxNotAfter) {
+		if e = r.expect("killed once more", consumerCounts{behind: 2, settled: 0}); !e.Lost.Equal(before.MaxNotAfter) {
 			t.Errorf("killed once more, lost until %s; want %s", e.Lost, before.MaxNotAfter)
 		}
 		r.acknowledge(8, document.Goal{})
@@ -152,10 +152,10 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 			t.Errorf("with no goal, lost until %s", r.stored().Lost)
 		}
 		sleep(4 * time.Hour)
-		if e = r.expect("all has ended", 0, 0); !e.Lost.IsZero() {
+		if e = r.expect("all has ended", consumerCounts{behind: 0, settled: 0}); !e.Lost.IsZero() {
 			t.Errorf("lost until %s", e.Lost)
 		}
-		x := leaf(i1, 2, time.Minute)
+		x := leaf(oldIssuer, 2, time.Minute)
 		r.ToClient(pod(2), x)
 		r.stop()
 		if _, err := r.Reserve(w.t.Context(), x.NotAfter); err == nil {
@@ -164,7 +164,7 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 		r = w.start("a")
 		r.acknowledge(9, trustNewBundle)
 		sleep(2 * time.Second)
-		if e = r.expect("after an orderly stop", 0, 0); !e.Lost.Equal(x.NotAfter.UTC()) {
+		if e = r.expect("after an orderly stop", consumerCounts{behind: 0, settled: 0}); !e.Lost.Equal(x.NotAfter.UTC()) {
 			t.Errorf("after an orderly stop, lost until %s; want %s", e.Lost, x.NotAfter)
 		}
 		r.kill()
@@ -191,7 +191,7 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 // A certificate with the default lifetime neither waits nor touches the store. A longer one waits once, until it is
 // announced. Without the store, few requests wait, and only briefly.
 func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a", func(c *evidence.Config) {
 			c.Lifetime = time.Hour
 			c.MaxLifetime = 24 * time.Hour
@@ -258,16 +258,16 @@ func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
 
 // 10,000 agents on two servers acknowledge each of two phases over half a minute.
 func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		const agents = 10_000
 		a := w.start("a")
 		b := w.start("b")
 		streams := make([]*evidence.Stream, agents)
 		for i := range streams {
 			r := []*replica{a, b}[i%2]
-			streams[i] = r.open(i)
-			r.report(streams[i], state(i, 1, i1))
-			a.ToAgent(nameOf(i), agentID(i), leaf(i1, 1, time.Hour))
+			streams[i] = r.openAgent(i)
+			r.report(streams[i], reportOf(testAgent{number: i, generation: 1}, oldIssuer))
+			a.ToAgent(identityOf(i), agentID(i), leaf(oldIssuer, 1, time.Hour))
 		}
 		sleep(2 * time.Minute)
 		begun := time.Now()
@@ -276,7 +276,7 @@ func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
 			goal       document.Goal
 			generation uint64
 			issuer     string
-		}{{trustNewBundle, 2, i1}, {leaveOldIssuer, 2, i2}} {
+		}{{trustNewBundle, 2, oldIssuer}, {leaveOldIssuer, 2, newIssuer}} {
 			a.acknowledge(uint64(5+version), phase.goal)
 			b.acknowledge(uint64(5+version), phase.goal)
 			sleep(15 * time.Second)
@@ -284,7 +284,7 @@ func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
 				t.Errorf("%d of %d are left at first", n, agents)
 			}
 			for i, s := range streams {
-				[]*replica{a, b}[i%2].report(s, state(i, phase.generation, phase.issuer))
+				[]*replica{a, b}[i%2].report(s, reportOf(testAgent{number: i, generation: phase.generation}, phase.issuer))
 				if i%(agents/300) == 0 {
 					sleep(100 * time.Millisecond)
 				}
@@ -306,21 +306,21 @@ func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
 // The phase issue of a migration may last for weeks, and every renewal changes the set of lagging consumers. No gate
 // waits for that set, so it is written rarely. The next phase is reported at once.
 func TestD2InformationalGoalCausesFewWrites(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		const agents = 600
 		r := w.start("a")
 		streams := make([]*evidence.Stream, agents)
 		for i := range streams {
-			streams[i] = r.open(i)
-			r.report(streams[i], state(i, 1, i1))
+			streams[i] = r.openAgent(i)
+			r.report(streams[i], reportOf(testAgent{number: i, generation: 1}, oldIssuer))
 		}
-		shown := document.Goal{Leave: []string{i1}, Shown: true}
+		shown := document.Goal{Leave: []string{oldIssuer}, Shown: true}
 		r.acknowledge(5, shown)
 		sleep(2 * time.Second)
-		r.expect("as issue begins", agents, 0)
+		r.expect("as issue begins", consumerCounts{behind: agents, settled: 0})
 		before := w.store.puts.Load()
 		for i, s := range streams { // one renews each second; half of them get the new trust domain
-			r.report(s, state(i, 1, []string{i1, i2}[i%2]))
+			r.report(s, reportOf(testAgent{number: i, generation: 1}, []string{oldIssuer, newIssuer}[i%2]))
 			sleep(time.Second)
 		}
 		writes := w.store.puts.Load() - before
@@ -329,20 +329,20 @@ func TestD2InformationalGoalCausesFewWrites(t *testing.T) {
 			t.Errorf("%d writes in %d minutes", writes, agents/60)
 		}
 		sleep(7 * time.Minute)
-		r.expect("later", agents/2, 0)
-		r.report(streams[0], state(0, 1, i2))
+		r.expect("later", consumerCounts{behind: agents / 2, settled: 0})
+		r.report(streams[0], reportOf(testAgent{number: 0, generation: 1}, newIssuer))
 		r.acknowledge(6, leaveOldIssuer)
 		sleep(2 * time.Second)
-		r.expect("as reissue begins", agents/2-1, 0)
-		r.report(streams[2], state(2, 1, i2))
+		r.expect("as reissue begins", consumerCounts{behind: agents/2 - 1, settled: 0})
+		r.report(streams[2], reportOf(testAgent{number: 2, generation: 1}, newIssuer))
 		sleep(12 * time.Second)
-		r.expect("in reissue", agents/2-2, 0)
+		r.expect("in reissue", consumerCounts{behind: agents/2 - 2, settled: 0})
 	})
 }
 
 // A recovery discards the status records. Agents get a moment to report, while they may hold earlier certificates.
 func TestAgentsHaveAMomentToReturnAfterARecovery(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		for ago, want := range map[time.Duration]bool{time.Minute: true, 2 * time.Hour: false} {
 			start := time.Now()
 			r := w.start(fmt.Sprint("a", ago), func(c *evidence.Config) {

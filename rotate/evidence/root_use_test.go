@@ -21,7 +21,7 @@ const (
 )
 
 func assured(n int, assurances ...string) *chanceryv1.ConsumersState {
-	m := state(n, 2)
+	m := reportOf(testAgent{number: n, generation: 2})
 	for i, a := range assurances {
 		m.Details = append(m.Details,
 			&chanceryv1.ReportedConsumer{Name: fmt.Sprint("program ", i), Generation: 2, Connected: true, Assurance: a})
@@ -30,7 +30,7 @@ func assured(n int, assurances ...string) *chanceryv1.ConsumersState {
 }
 
 func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
 		c := w.start("c")
@@ -42,7 +42,7 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 				now := time.Now()
 				for _, u := range []statusrecord.RootUse{r.RootUse(live, now), statusrecord.RootUseOf(live, r.statusRecords.All(), now)} {
 					got := fmt.Sprint(u.Stale.Count, u.Unverified.Count, u.Unknown)
-					if got != want || (u.Stale.Count > 0 && u.Stale.String() != "program 6, of agent "+nameOf(1)) {
+					if got != want || (u.Stale.Count > 0 && u.Stale.String() != "program 6, of agent "+identityOf(1)) {
 						t.Errorf("%s, at %s: got %s, %+v; want %s", when, r.statusRecords.Replica(), got, u, want)
 					}
 				}
@@ -53,19 +53,19 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 		}
 		// The last program is beyond those that the ledger keeps by name.
 		verified := slices.Repeat([]string{syncwire.ProvenWithControl, syncwire.AcknowledgedByProxy}, 3)
-		b.report(b.open(2), assured(2, syncwire.Acknowledged, syncwire.Delivered))
-		c.ToClient(pod(3), leaf(i1, 2, time.Hour))
+		b.report(b.openAgent(2), assured(2, syncwire.Acknowledged, syncwire.Delivered))
+		c.ToClient(pod(3), leaf(oldIssuer, 2, time.Hour))
 		for _, r := range all {
 			r.acknowledge(0, document.Goal{})
 		}
-		s := a.open(1)
+		s := a.openAgent(1)
 		a.report(s, assured(1, append(verified, stale)...))
 		sleep(30 * time.Second)
 		expect("between rotations", "1 4 []")
 		s.Close()
 		sleep(20 * time.Second)
 		expect("while its agent reconnects", "1 4 []")
-		s = c.open(1)
+		s = c.openAgent(1)
 		c.report(s, assured(1, append(verified, stale)...))
 		sleep(30 * time.Second)
 		if u := b.RootUse(live, time.Now()); u.Stale.Count != 1 {
@@ -84,13 +84,13 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 }
 
 func TestAProbeWithoutAControlVerifiesNothing(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		r.acknowledge(0, document.Goal{})
-		r.report(r.open(1), assured(1, syncwire.ProvenWithControl, syncwire.Proven))
+		r.report(r.openAgent(1), assured(1, syncwire.ProvenWithControl, syncwire.Proven))
 		u := r.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
 		got := u.Unverified.String()
-		want := "program 1, of agent " + nameOf(1)
+		want := "program 1, of agent " + identityOf(1)
 		if got != want {
 			t.Errorf("not verified: %s; want %s", got, want)
 		}
@@ -98,7 +98,7 @@ func TestAProbeWithoutAControlVerifiesNothing(t *testing.T) {
 }
 
 func TestAnAbsentAgentsProgramMayBeStaleUntilItsSVIDExpires(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
 		c := w.start("c")
@@ -106,7 +106,7 @@ func TestAnAbsentAgentsProgramMayBeStaleUntilItsSVIDExpires(t *testing.T) {
 		for _, r := range []*replica{a, b, c} {
 			r.acknowledge(0, document.Goal{})
 		}
-		s := a.open(1)
+		s := a.openAgent(1)
 		m := assured(1, stale)
 		a.report(s, m)
 		s.Close()
@@ -123,7 +123,7 @@ func TestAnAbsentAgentsProgramMayBeStaleUntilItsSVIDExpires(t *testing.T) {
 
 func TestRootUseIsUnknownUntilAgentsReportAfterARestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "consumers")
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		saving := func(c *evidence.Config) {
 			c.File = file
 			c.Sealer = w.sealer
@@ -131,14 +131,14 @@ func TestRootUseIsUnknownUntilAgentsReportAfterARestart(t *testing.T) {
 		r := w.start("a", saving)
 		live := []document.LogState{{Replica: "a"}}
 		r.acknowledge(0, document.Goal{})
-		r.report(r.open(1), assured(1, stale))
+		r.report(r.openAgent(1), assured(1, stale))
 		r.stop()
 		r = w.start("a", saving)
 		r.acknowledge(0, document.Goal{})
 		if u := r.RootUse(live, time.Now()); len(u.Unknown) != 1 {
 			t.Errorf("before the report: %+v", u)
 		}
-		r.report(r.open(1), assured(1, stale))
+		r.report(r.openAgent(1), assured(1, stale))
 		if u := r.RootUse(live, time.Now()); len(u.Unknown) != 0 || u.Stale.Count != 1 {
 			t.Errorf("after the report: %+v", u)
 		}
@@ -148,14 +148,14 @@ func TestRootUseIsUnknownUntilAgentsReportAfterARestart(t *testing.T) {
 func TestStaleReaderHoldsAGateOnlyOnRequestAndIsNoFailure(t *testing.T) {
 	for before, why := range map[int]string{0: syncwire.KeepsOldRoots, 5: "1 other consumer"} {
 		for _, await := range []bool{false, true} {
-			inWorld(t, func(w *world) {
+			withReplicas(t, func(w *replicaSet) {
 				r := w.start("a", func(c *evidence.Config) { c.AwaitDelivered = await })
-				r.report(r.open(1), assured(1, append(slices.Repeat([]string{syncwire.Proven}, before), stale)...))
+				r.report(r.openAgent(1), assured(1, append(slices.Repeat([]string{syncwire.Proven}, before), stale)...))
 				r.acknowledge(2, document.Goal{Generation: 2, Live: true, Planned: true, Switching: true})
 				sleep(time.Minute)
 				e := r.stored()
 				held := len(e.Behind) > 0
-				if held != await || named(e, nameOf(1), why) != await || e.Failure != "" ||
+				if held != await || named(e, identityOf(1), why) != await || e.Failure != "" ||
 					!strings.HasPrefix(e.Stale, "1\n") {
 					t.Errorf("with awaitDelivered %t: %+v", await, e)
 				}
@@ -166,17 +166,17 @@ func TestStaleReaderHoldsAGateOnlyOnRequestAndIsNoFailure(t *testing.T) {
 
 func TestAccessTimesAreAGuessAtEveryReplica(t *testing.T) {
 	for _, await := range []bool{false, true} {
-		inWorld(t, func(w *world) {
+		withReplicas(t, func(w *replicaSet) {
 			a := w.start("a", func(c *evidence.Config) { c.AwaitDelivered = await })
 			b := w.start("b")
-			a.report(a.open(1), assured(1, unread))
+			a.report(a.openAgent(1), assured(1, unread))
 			a.acknowledge(2, document.Goal{Generation: 2, Live: true, Planned: true, Switching: true})
 			sleep(time.Minute)
 			u := b.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
 			if u.MayBeStale || u.Unread().Count != 1 || !u.Suspected() {
 				t.Errorf("%+v", u)
 			}
-			if e := a.stored(); (len(e.Behind) > 0) != await || named(e, nameOf(1), "its old roots") != await {
+			if e := a.stored(); (len(e.Behind) > 0) != await || named(e, identityOf(1), "its old roots") != await {
 				t.Errorf("with awaitDelivered %t: %+v", await, e)
 			}
 		})

@@ -45,12 +45,12 @@ func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
 		clients = 200_000
 		room = 256 << 10
 	}
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		w.store.maxRecord = room
 		a := w.start("a")
 		b := w.start("b")
 		for i := range clients {
-			a.ToClient(pod(i), leaf(i1, 1, 20*time.Hour))
+			a.ToClient(pod(i), leaf(oldIssuer, 1, 20*time.Hour))
 		}
 		a.acknowledge(5, trustNewBundle)
 		b.acknowledge(5, trustNewBundle)
@@ -62,10 +62,10 @@ func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
 		renew := func(first, end int) { // the second call shows that the first response arrived
 			for i := first; i < end; i++ {
 				c := pod(i)
-				x := leaf(i1, 2, time.Hour)
+				x := leaf(oldIssuer, 2, time.Hour)
 				b.ToClient(c, x)
 				c.Shown = x.Serial
-				b.ToClient(c, leaf(i1, 2, time.Hour))
+				b.ToClient(c, leaf(oldIssuer, 2, time.Hour))
 			}
 		}
 		renew(1, clients)
@@ -74,7 +74,7 @@ func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
 				t.Fatalf("%d are listed; the gate waits: %v", len(a.stored().Behind), a.waits(b))
 			}
 		}
-		if e := a.stored(); !a.waits(b) || !e.Lost.IsZero() || !named(e, nameOf(0), "has not called") {
+		if e := a.stored(); !a.waits(b) || !e.Lost.IsZero() || !named(e, identityOf(0), "has not called") {
 			t.Errorf("with one client behind: %+v", e)
 		}
 		renew(0, 1)
@@ -91,7 +91,7 @@ func TestD2ManyClientsSurviveARestartAndACrash(t *testing.T) {
 	}
 	dir := t.TempDir()
 	defer durabletest.WithoutSyncs(dir)()
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		files := func(c *evidence.Config) {
 			c.File = filepath.Join(dir, "sealed")
 			c.Journal = filepath.Join(dir, "journal")
@@ -107,9 +107,9 @@ func TestD2ManyClientsSurviveARestartAndACrash(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		r := w.start("a", files)
 		const first = 1000 // the hashes of earlier pods are too short to be released
-		r.call(first, first+clients/2, i1, 1)
+		r.call(first, first+clients/2, oldIssuer, 1)
 		var rest sync.WaitGroup // beside the compaction that is due at the next tick
-		rest.Go(func() { time.Sleep(time.Second); r.call(first+clients/2, first+clients, i1, 1) })
+		rest.Go(func() { time.Sleep(time.Second); r.call(first+clients/2, first+clients, oldIssuer, 1) })
 		rest.Wait()
 		sleep(time.Second)
 		runtime.GC()

@@ -14,13 +14,13 @@ import (
 
 func lags(name string, exited bool) *chanceryv1.ReportedConsumer {
 	return &chanceryv1.ReportedConsumer{
-		Id: name, Name: name, Generation: 1, Issuers: [][]byte{unhex(i1)}, Exited: exited, Connected: !exited,
+		Id: name, Name: name, Generation: 1, Issuers: [][]byte{unhex(oldIssuer)}, Exited: exited, Connected: !exited,
 	}
 }
 
 // followed is the report of an agent that has followed a rotation without these consumers.
 func followed(all ...*chanceryv1.ReportedConsumer) *chanceryv1.ConsumersState {
-	m := state(1, 1, i1, i2)
+	m := reportOf(testAgent{number: 1, generation: 1}, oldIssuer, newIssuer)
 	m.OwnGeneration = new(uint64(2))
 	m.Held[1].Own = new(chanceryv1.OwnSVIDs)
 	m.Details = all
@@ -46,34 +46,34 @@ func TestSkippingExitedProgramsSkipsNobodyElse(t *testing.T) {
 		}, 1},
 	} {
 		for _, goal := range []document.Goal{trustNewBundle, leaveOldIssuer} {
-			inWorld(t, func(w *world) {
+			withReplicas(t, func(w *replicaSet) {
 				r := w.start("a")
 				m := followed(lags("job", true))
 				c.change(m)
-				r.report(r.open(1), m)
+				r.report(r.openAgent(1), m)
 				r.SetSkips([]wait.Skip{wait.Exited})
 				r.acknowledge(5, goal)
 				sleep(15 * time.Second)
-				r.expect(name, c.behind, 0)
+				r.expect(name, consumerCounts{behind: c.behind, settled: 0})
 				r.SetSkips(nil)
 				r.acknowledge(9, goal)
 				sleep(15 * time.Second)
-				r.expect(name+", in the next rotation", 1, 0)
+				r.expect(name+", in the next rotation", consumerCounts{behind: 1, settled: 0})
 			})
 		}
 	}
 }
 
 func TestEachOfferedSkipEndsOneWait(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		r.report(r.open(1), followed(lags("envoy", false), lags("nginx", false), lags("job", true)))
-		r.ToClient(pod(2), leaf(i1, 1, time.Hour))
+		r.report(r.openAgent(1), followed(lags("envoy", false), lags("nginx", false), lags("job", true)))
+		r.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
 		for i, o := range []evidence.Origin{
 			{Machine: "vm1"}, {Machine: "vm2"}, {Cluster: "east", Node: "x", NodeAgent: true},
 			{Cluster: "west", Node: "x", NodeAgent: true}, {Cluster: "a; b", Node: "x", NodeAgent: true},
 		} {
-			r.ToAgentFrom(nameOf(i+3), agentID(i+3), nil, o, leaf(i1, 1, time.Hour))
+			r.ToAgentFrom(identityOf(i+3), agentID(i+3), nil, o, leaf(oldIssuer, 1, time.Hour))
 		}
 		r.acknowledge(5, trustNewBundle)
 		var skips []wait.Skip
@@ -86,15 +86,15 @@ func TestEachOfferedSkipEndsOneWait(t *testing.T) {
 			r.SetSkips(skips)
 		}
 		sleep(25 * time.Second)
-		r.expect("all are skipped", 0, 0)
+		r.expect("all are skipped", consumerCounts{behind: 0, settled: 0})
 	})
 }
 
 func TestAnAgentThatReconnectsIsNotForeseenToExpire(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		s := r.open(1)
-		r.report(s, state(1, 1, i1))
+		s := r.openAgent(1)
+		r.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
 		r.acknowledge(5, trustNewBundle)
 		s.Close()
 		for _, want := range []string{wait.ByAgent, wait.ByExpiry} {
@@ -109,7 +109,7 @@ func TestAnAgentThatReconnectsIsNotForeseenToExpire(t *testing.T) {
 }
 
 func TestOnlyLastingStatesAreForeseen(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		m := followed(lags("arriving", false), lags("leaving", false), lags("failing", false), lags("job", true))
 		for i, d := range m.Details {
@@ -118,7 +118,7 @@ func TestOnlyLastingStatesAreForeseen(t *testing.T) {
 		}
 		m.Details[1].Connected = false
 		m.Programs = []*chanceryv1.ReportedProgram{{Name: "failing", Failure: "reload", Stuck: true}}
-		r.report(r.open(1), m)
+		r.report(r.openAgent(1), m)
 		courses := func(all []evidence.Laggard) (out []string) {
 			for _, l := range all {
 				out = append(out, l.Process+"="+l.Course().Ends)
@@ -159,24 +159,24 @@ func TestSkippingAnIdentitySkipsOnlyItsDisconnectedConsumers(t *testing.T) {
 		"a misleading name": {func(c *chanceryv1.ReportedConsumer) { c.Workload = "x as /job as /web" }, 1},
 	} {
 		for _, goal := range []document.Goal{trustNewBundle, leaveOldIssuer} {
-			inWorld(t, func(w *world) {
+			withReplicas(t, func(w *replicaSet) {
 				r := w.start("a")
 				m := followed(wrote("first", "/job"), wrote("second", "/job"))
 				c.change(m.Details[1])
-				r.report(r.open(1), m)
+				r.report(r.openAgent(1), m)
 				r.SetSkips([]wait.Skip{wait.Identity("/job")})
 				r.acknowledge(5, goal)
 				sleep(15 * time.Second)
-				r.expect(name, c.behind, 0)
+				r.expect(name, consumerCounts{behind: c.behind, settled: 0})
 			})
 		}
 	}
 }
 
 func TestAnIdentityIsOfferedOnlyForSeveralConsumers(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		r.report(r.open(1), followed(wrote("a", "/job"), wrote("b", "/job"), wrote("c", "/web")))
+		r.report(r.openAgent(1), followed(wrote("a", "/job"), wrote("b", "/job"), wrote("c", "/web")))
 		r.acknowledge(5, trustNewBundle)
 		all, _ := r.Laggards(time.Now(), 100)
 		if len(all) != 3 || all[0].Course().Skip != "id /job" || strings.HasPrefix(string(all[2].Course().Skip), "id ") {
@@ -187,12 +187,12 @@ func TestAnIdentityIsOfferedOnlyForSeveralConsumers(t *testing.T) {
 
 func TestAProxyWithOneDomainsRootsGetsNoSkipInAMigration(t *testing.T) {
 	for _, migrating := range []bool{false, true} {
-		inWorld(t, func(w *world) {
+		withReplicas(t, func(w *replicaSet) {
 			r := w.start("a")
 			m := followed(lags("by name", false), lags("ROOTCA", false))
 			m.Details[0].OneDomain = true
 			m.Details[0].Narrowed = migrating
-			r.report(r.open(1), m)
+			r.report(r.openAgent(1), m)
 			if all := r.OneDomain(10); len(all) != 1 || all[0].Process != "by name" {
 				t.Errorf("a plan names %v", all)
 			}
@@ -209,9 +209,9 @@ func TestAProxyWithOneDomainsRootsGetsNoSkipInAMigration(t *testing.T) {
 }
 
 func TestAConsumerIsDueFromItsAgentsRenewal(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		s := r.open(1)
+		s := r.openAgent(1)
 		before := followed(lags("nginx", false))
 		before.Held[0].Own = new(chanceryv1.OwnSVIDs)
 		r.report(s, before)

@@ -23,7 +23,7 @@ const (
 func partContext(i int) string { return fmt.Sprintf("consumers of a server, format 2, part %d", i) }
 
 // encodeParts encodes a snapshot without entries, and the ledger's entries.
-func (l *Ledger) encodeParts(head *snapshot, holders *shardHolders, now time.Time) ([]byte, error) {
+func (f *snapshotFile) encodeParts(head *snapshot, holders *shardHolders, now time.Time) ([]byte, error) {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		return nil, err
@@ -33,20 +33,20 @@ func (l *Ledger) encodeParts(head *snapshot, holders *shardHolders, now time.Tim
 		part := head
 		if i > 0 {
 			part = &snapshot{Instance: head.Instance, Entries: map[uint64]savedEntry{}}
-			l.saveShard(i-1, holders[i-1], part, now)
+			f.saveShard(i-1, holders[i-1], part, now)
 		}
 		data, err := json.Marshal(part)
 		if err != nil {
 			return nil, err
 		}
-		sealed := l.config.Sealer.Seal(encoder.EncodeAll(data, nil), partContext(i))
+		sealed := f.sealer.Seal(encoder.EncodeAll(data, nil), partContext(i))
 		out = append(binary.BigEndian.AppendUint32(out, uint32(len(sealed))), sealed...)
 	}
 	return out, nil
 }
 
 // decodeSnapshot reads either form. It returns the entries separately.
-func (l *Ledger) decodeSnapshot(file []byte) (head *snapshot, _ map[uint64]*entry, _ error) {
+func (f *snapshotFile) decodeSnapshot(file []byte) (head *snapshot, _ map[uint64]*entry, _ error) {
 	entries := map[uint64]*entry{}
 	add := func(data []byte) error {
 		part := new(snapshot)
@@ -67,7 +67,7 @@ func (l *Ledger) decodeSnapshot(file []byte) (head *snapshot, _ map[uint64]*entr
 	}
 	rest, inParts := bytes.CutPrefix(file, []byte(partsMagic))
 	if !inParts {
-		data, err := l.config.Sealer.Open(file, snapshotContext)
+		data, err := f.sealer.Open(file, snapshotContext)
 		if err == nil {
 			err = add(data)
 		}
@@ -83,7 +83,7 @@ func (l *Ledger) decodeSnapshot(file []byte) (head *snapshot, _ map[uint64]*entr
 			return nil, nil, errors.New("it is truncated")
 		}
 		end := 4 + int(binary.BigEndian.Uint32(rest))
-		data, err := l.config.Sealer.Open(rest[4:end], partContext(i))
+		data, err := f.sealer.Open(rest[4:end], partContext(i))
 		if err == nil {
 			data, err = decoder.DecodeAll(data, nil)
 		}

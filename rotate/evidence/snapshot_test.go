@@ -21,8 +21,8 @@ func TestStoredReportsOfUnsupportedAgentsHoldTheGates(t *testing.T) {
 		`"Kin":true`:                          time.Hour,
 		written + `,"Blind":true,"Life":7200`: 2 * time.Hour,
 	} {
-		for _, goal := range []document.Goal{{Generation: 2}, {Leave: []string{i1}}} {
-			inWorld(t, func(w *world) {
+		for _, goal := range []document.Goal{{Generation: 2}, {Leave: []string{oldIssuer}}} {
+			withReplicas(t, func(w *replicaSet) {
 				file := filepath.Join(t.TempDir(), "consumers")
 				saved := func(c *evidence.Config) {
 					c.File = file
@@ -30,8 +30,8 @@ func TestStoredReportsOfUnsupportedAgentsHoldTheGates(t *testing.T) {
 				}
 				r := w.start("a", saved)
 				r.acknowledge(1, document.Goal{})
-				r.report(r.open(1), state(1, 2, i2))
-				r.report(r.open(2), state(2, 2, i2))
+				r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 2}, newIssuer))
+				r.report(r.openAgent(2), reportOf(testAgent{number: 2, generation: 2}, newIssuer))
 				r.stop()
 				data := must(w.sealer.Open(must(os.ReadFile(file)), context))
 				if bytes.Count(data, []byte(written)) != 2 {
@@ -46,15 +46,15 @@ func TestStoredReportsOfUnsupportedAgentsHoldTheGates(t *testing.T) {
 				r.acknowledge(5, goal)
 				sleep(12 * time.Second)
 				if lagsFor == 0 {
-					r.expect(stored, 0, 0)
+					r.expect(stored, consumerCounts{behind: 0, settled: 0})
 					return
 				}
-				r.expect(stored, 2, 0)
-				r.report(r.open(1), state(1, 2, i2))
+				r.expect(stored, consumerCounts{behind: 2, settled: 0})
+				r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 2}, newIssuer))
 				sleep(lagsFor - time.Minute)
-				r.expect(stored+", after one was upgraded", 1, 0)
+				r.expect(stored+", after one was upgraded", consumerCounts{behind: 1, settled: 0})
 				sleep(2 * time.Minute)
-				r.expect(stored+", after the other's certificates have expired", 0, 0)
+				r.expect(stored+", after the other's certificates have expired", consumerCounts{behind: 0, settled: 0})
 			})
 		}
 	}

@@ -13,8 +13,8 @@ import (
 // and the stand-in counts until its certificates expire.
 
 // followStandIn updates the stand-in and returns once the journal has it, or releases it if the table is complete.
-func (s *Stream) followStandIn(m *chanceryv1.ConsumersState) error {
-	l := s.ledger
+// agent is the key of the agent's own entry.
+func (s *Stream) followStandIn(agent uint64, m *chanceryv1.ConsumersState) error {
 	key := s.standInKey(m)
 	if m.GetUnrecorded() == 0 {
 		s.release(key)
@@ -24,12 +24,12 @@ func (s *Stream) followStandIn(m *chanceryv1.ConsumersState) error {
 		s.standInStream = new(*s)
 		s.standInStream.key = 0
 	}
-	name := "unrecorded consumers of " + s.origin.AgentName(s.identity)
-	if err := s.standInStream.apply(key, name, m); err != nil {
+	name := "unrecorded consumers of " + s.conn.origin.AgentName(s.conn.identity)
+	if err := s.standInStream.apply(key, agent, name, m); err != nil {
 		return err
 	}
-	until := clock.Earlier(m.GetUntil().AsTime(), time.Now().Add(l.config.MaxLifetime))
-	l.record(key, Leaf{Issuer: "any", NotAfter: until}, func() string { return name }, func(*entry) {})
+	until := clock.Earlier(m.GetUntil().AsTime(), time.Now().Add(s.config.MaxLifetime))
+	s.table.record(key, Leaf{Issuer: "any", NotAfter: until}, func() string { return name }, func(*entry) {})
 	return nil
 }
 
@@ -38,27 +38,17 @@ func (s *Stream) standInKey(m *chanceryv1.ConsumersState) uint64 {
 	if len(m.GetStandIn()) == 0 {
 		return 0
 	}
-	return Agent(s.ledger.canonicalID(s.identity), m.GetStandIn())
+	return Agent(s.config.canonicalID(s.conn.identity), m.GetStandIn())
 }
 
 // release removes a stand-in, unless a later stream has reported for it.
 func (s *Stream) release(key uint64) {
-	sh := s.ledger.shard(key)
+	sh := s.table.shard(key)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	later := func(x report) bool { return x.opened > s.opened }
-	if e := sh.all[key]; e != nil && !slices.ContainsFunc(e.reports, later) {
-		s.ledger.forget(sh, key)
-		s.ledger.touch()
-	}
-}
-
-// settleStandIns settles the released stand-ins of an agent that has reached the goal. A stand-in is settled only by
-// the report that released it. The caller holds mu and the shard.
-func (l *Ledger) settleStandIns(out *scanResult, e *entry) {
-	for i := range e.reports {
-		if key := e.reports[i].releasedKey; key != 0 {
-			l.addIfSettled(out, key, &entry{agent: true, reports: e.reports[i : i+1]})
-		}
+	later := func(x report) bool { return x.opened > s.conn.opened }
+	if e := sh.all[key]; e != nil && !slices.ContainsFunc(e.agent.reports, later) {
+		s.table.forget(sh, key)
+		s.table.changes.touch()
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 // running returns the report of an agent with one consumer of each program.
 func running(n int, generation uint64, programs ...string) *chanceryv1.ConsumersState {
-	m := state(n, generation, i1)
+	m := reportOf(testAgent{number: n, generation: generation}, oldIssuer)
 	m.Verifier = "go/1.27"
 	for i, p := range programs {
 		m.Details = append(m.Details, &chanceryv1.ReportedConsumer{
@@ -42,7 +42,7 @@ func expectPrograms(t *testing.T, when string, all []statusrecord.VerifierCount,
 }
 
 func TestCensusOfPrograms(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		file := filepath.Join(t.TempDir(), "consumers")
 		saved := func(c *evidence.Config) {
 			c.File = file
@@ -53,8 +53,8 @@ func TestCensusOfPrograms(t *testing.T) {
 		a.acknowledge(1, document.Goal{})
 		m := running(1, 1, "envoy/1.36.4", "envoy/1.36.2", "envoy/1.38", "nginx/1.0")
 		m.Omitted = 2
-		a.report(a.open(1), m)
-		a.report(a.open(2), state(2, 1, i1)) // it names no program
+		a.report(a.openAgent(1), m)
+		a.report(a.openAgent(2), reportOf(testAgent{number: 2, generation: 1}, oldIssuer)) // it names no program
 		sidecar := pod(3)
 		ztunnel := pod(4)
 		linkerd := pod(5)
@@ -63,7 +63,7 @@ func TestCensusOfPrograms(t *testing.T) {
 		ztunnel.Exact = true
 		linkerd.FixedRoots = true
 		for _, c := range []evidence.Client{sidecar, ztunnel, linkerd, pod(6)} {
-			a.ToClient(c, leaf(i1, 1, time.Hour))
+			a.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		}
 		const want = "=5 envoy/1.36=2 envoy/1.37=1 istio=1 linkerd=1 ztunnel=1"
 		expectPrograms(t, "at once", a.Verifiers(time.Now()), want)
@@ -89,17 +89,17 @@ func TestCensusOfPrograms(t *testing.T) {
 
 // An agent that has moved counts as it last reported, until the replica that it moved to has heard from it.
 func TestCensusFollowsAnAgentToAnotherReplica(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
-		s := a.open(1)
+		s := a.openAgent(1)
 		a.report(s, running(1, 1, "envoy/1.36"))
 		s.Close()
 		a.acknowledge(2, trustNewBundle)
 		b.acknowledge(2, trustNewBundle)
 		sleep(30 * time.Second)
 		expectPrograms(t, "while it is away", a.stored().Verifiers, "envoy/1.36=1")
-		b.report(b.open(1), running(1, 2, "envoy/1.40"))
+		b.report(b.openAgent(1), running(1, 2, "envoy/1.40"))
 		sleep(time.Minute)
 		expectPrograms(t, "at its old replica", a.stored().Verifiers, "")
 		expectPrograms(t, "at its new replica", b.stored().Verifiers, "envoy/1.40=1")
@@ -108,12 +108,12 @@ func TestCensusFollowsAnAgentToAnotherReplica(t *testing.T) {
 
 // However many programs and lagging consumers there are, the record is written and counts every consumer.
 func TestCensusFitsBesideAFullSample(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
 		const agents = 2 * statusrecord.MaxSample
 		for n := range agents {
-			a.report(a.open(n), running(n, 1, fmt.Sprint("envoy/1.", 20+n), fmt.Sprint("go/1.", n), fmt.Sprint("openssl/3.", n),
+			a.report(a.openAgent(n), running(n, 1, fmt.Sprint("envoy/1.", 20+n), fmt.Sprint("go/1.", n), fmt.Sprint("openssl/3.", n),
 				"java-spiffe"))
 		}
 		a.acknowledge(2, trustNewBundle)

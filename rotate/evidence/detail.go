@@ -1,8 +1,6 @@
 package evidence
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -10,13 +8,9 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/document/wait"
-	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health/delivered"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/verifiers"
 )
-
-// This file keeps the consumers that an agent describes in its report, and says which of them lag and why.
 
 // detail is one consumer in an agent's report. It names what a gate waits for, and lets an admin skip it. Its
 // exported fields are stored in snapshots.
@@ -36,7 +30,7 @@ type detail struct {
 	exited, recent      bool
 	oneDomain, narrowed bool
 	until               time.Time // when its SVIDs expire, if it is disconnected and its agent has said
-	needsAction         bool      // only in a result of lagging
+	needsAction         bool      // only in a result of target.lagging
 	files               bool      // see hasUnconfirmedFiles
 }
 
@@ -86,45 +80,24 @@ func assuranceOf(c *chanceryv1.ReportedConsumer) (assurance, unconfirmed string)
 	return syncwire.Delivered, shortenCopy(why, maxWhy)
 }
 
-// shortenCopy is shorten for text that is kept: the result does not pin the memory of a longer s.
-func shortenCopy(s string, limit int) string {
-	if len(s) <= limit {
-		return s
-	}
-	return strings.Clone(shorten(s, limit))
+// isVerified reports whether a consumer is proven, or is a proxy that has acknowledged everything.
+func isVerified(c *chanceryv1.ReportedConsumer) bool {
+	a := c.GetAssurance()
+	return a == syncwire.ProvenWithControl || (a == syncwire.AcknowledgedByProxy && c.GetWhy() == "")
 }
 
-// lagging returns the consumers of a report that have not reached the goal, each with a reason. Connected ones come
-// first, because an override is sure to break them.
-func (x *report) lagging(a *target) (all []detail) {
-	const oldSVID = "still has an SVID from the old issuer"
-	holdsOld := a.oldExpiry(x.held) > 0
-	all = x.heldBy(a)
-	blocking := all
-	for _, d := range x.details {
-		switch {
-		case slices.ContainsFunc(blocking, func(o detail) bool { return o.Name == d.Name }):
-			continue
-		case d.Generation < a.generation:
-			d.Why = cmp.Or(d.Why, "its agent has not applied the new roots")
-		case holdsOld && slices.ContainsFunc(d.Issuers, a.isLeaving):
-			d.Why = cmp.Or(d.Why, oldSVID)
-		default:
-			continue
-		}
-		all = append(all, d)
-	}
-	for _, issuer := range a.leave { // the agent also holds SVIDs that no process has fetched
-		pod := x.pods[issuer]
-		if pod != "" && !slices.ContainsFunc(all, func(d detail) bool { return d.Pod == pod }) {
-			all = append(all, detail{Name: "pod " + pod, Pod: pod, Why: oldSVID})
-		}
-	}
-	slices.SortStableFunc(all, func(a, b detail) int { return cmp.Compare(a.rank(), b.rank()) })
-	if x.omitted > 0 && (holdsOld || x.generation < a.generation) {
-		all = append(all, detail{Name: "up to " + text.Count(x.omitted, "other consumer"), Why: "not listed by name"})
-	}
-	return all
+// hasUnconfirmedFiles reports whether a consumer writes files, and neither a probe nor a reload confirms their use.
+func hasUnconfirmedFiles(c *chanceryv1.ReportedConsumer) bool {
+	assurance, _, _ := strings.Cut(c.GetAssurance(), ": ")
+	confirmed := assurance == syncwire.Proven || assurance == syncwire.Acknowledged
+	return !confirmed && c.GetWritesFiles()
+}
+
+// mayOmitFiles reports whether a consumer that the ledger does not keep by name may have unconfirmed files. named is
+// how many consumers it keeps.
+func mayOmitFiles(m *chanceryv1.ConsumersState, named int) bool {
+	all := m.GetDetails()
+	return m.GetOmitted() > 0 || slices.ContainsFunc(all[min(named, len(all)):], hasUnconfirmedFiles)
 }
 
 // rank sorts connected consumers before disconnected ones.
@@ -135,41 +108,11 @@ func (d detail) rank() int {
 	return 0
 }
 
-// summary explains why an agent lags, in one line that fits a status record. It counts the consumers that do not fit.
-func (x *report) summary(a *target) (string, wait.Reason) {
-	var parts []string
-	if x.stream == nil {
-		parts = append(parts, fmt.Sprintf("disconnected since %s; its last reported certificate expires at %s",
-			formatMillis(max(x.at, x.closed)), formatSeconds(x.lastExpiry())))
+// identitySkip returns the skip of an identity that covers a consumer, or "". One that has only just left may be
+// reconnecting, so it is not covered yet.
+func (d detail) identitySkip() wait.Skip {
+	if !d.Disconnected || d.recent {
+		return ""
 	}
-	lagging := x.lagging(a)
-	reason := wait.Follows
-	mayRun := func(d detail) bool { return !d.Disconnected }
-	if len(parts) == 0 && !slices.ContainsFunc(lagging, mayRun) {
-		reason = wait.OnlyExited
-	}
-	if x.stream != nil && slices.ContainsFunc(lagging, func(d detail) bool { return d.needsAction }) {
-		reason = wait.NeedsAction
-	}
-	for _, d := range lagging {
-		if x.stream != nil {
-			d.Name += ": " + d.Why
-		}
-		parts = append(parts, d.Name)
-	}
-	if len(parts) == 0 {
-		if x.generation < a.generation {
-			return fmt.Sprintf("has not acknowledged bundle generation %d", a.generation), wait.Follows
-		}
-		return "has not replaced its certificates from the old issuer", wait.Follows
-	}
-	maxLength := statusrecord.MaxWhy - len("; and 1000 more")
-	line := shorten(parts[0], maxLength)
-	for i, p := range parts[1:] {
-		if len(line)+len("; ")+len(p) > maxLength {
-			return fmt.Sprintf("%s; and %d more", line, len(parts)-1-i), reason
-		}
-		line += "; " + p
-	}
-	return line, reason
+	return wait.IdentityOf(d.workload)
 }

@@ -33,13 +33,13 @@ var td = must(trust.ParseDomain("cluster.local"))
 
 // The IDs of the old and the new issuer.
 const (
-	i1 = "1111111111111111111111111111111111111111"
-	i2 = "2222222222222222222222222222222222222222"
+	oldIssuer = "1111111111111111111111111111111111111111"
+	newIssuer = "2222222222222222222222222222222222222222"
 )
 
 var (
 	trustNewBundle = document.Goal{Generation: 2}
-	leaveOldIssuer = document.Goal{Leave: []string{i1}}
+	leaveOldIssuer = document.Goal{Leave: []string{oldIssuer}}
 )
 
 // countingStore is a real store that counts its calls, and can be made unreachable.
@@ -97,8 +97,8 @@ func (w *logRecorder) count(part string) (n int) {
 	return n
 }
 
-// world is a store with its replicas.
-type world struct {
+// replicaSet is a store with its replicas.
+type replicaSet struct {
 	t      *testing.T
 	store  *countingStore
 	sealer *keys.Sealer
@@ -106,12 +106,12 @@ type world struct {
 	stops  []func()
 }
 
-// inWorld runs a test with a new store and a fake clock.
-func inWorld(t *testing.T, f func(w *world)) {
+// withReplicas runs a test with a new store and a fake clock.
+func withReplicas(t *testing.T, f func(w *replicaSet)) {
 	t.Helper()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, sealer: must(keys.CreateSealer(filepath.Join(dir, "k")))}
+		w := &replicaSet{t: t, sealer: must(keys.CreateSealer(filepath.Join(dir, "k")))}
 		w.store = &countingStore{SQLite: must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))}
 		defer func() {
 			for _, stop := range w.stops {
@@ -135,7 +135,7 @@ type replica struct {
 	asked         atomic.Int64
 }
 
-func (w *world) start(name string, change ...func(*evidence.Config)) *replica {
+func (w *replicaSet) start(name string, change ...func(*evidence.Config)) *replica {
 	w.t.Helper()
 	r := &replica{t: w.t, logs: &logRecorder{Handler: slog.DiscardHandler}}
 	r.statusRecords = statusrecord.Open(statusrecord.Config{Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
@@ -168,7 +168,7 @@ func (w *world) start(name string, change ...func(*evidence.Config)) *replica {
 }
 
 // cutOffStore prevents the final status record from being written.
-func (r *replica) cutOffStore(w *world) { w.store.down.Store(true) }
+func (r *replica) cutOffStore(w *replicaSet) { w.store.down.Store(true) }
 
 // sleep advances the fake clock, and waits for the background work.
 func sleep(d time.Duration) { time.Sleep(d); synctest.Wait() }
@@ -193,24 +193,33 @@ func (r *replica) stored() statusrecord.Evidence {
 	return statusrecord.Evidence{}
 }
 
+// consumerCounts is how many consumers a status record lists as behind and as settled.
+type consumerCounts struct{ behind, settled int }
+
 // expect checks the sizes of the stored sets.
-func (r *replica) expect(when string, behind, settled int) statusrecord.Evidence {
+func (r *replica) expect(when string, want consumerCounts) statusrecord.Evidence {
 	r.t.Helper()
 	e := r.stored()
-	if len(e.Behind) != behind || len(e.Settled) != settled {
-		r.t.Errorf("%s: %d behind and %d settled; want %d and %d: %+v", when, len(e.Behind), len(e.Settled), behind, settled, e)
+	if len(e.Behind) != want.behind || len(e.Settled) != want.settled {
+		r.t.Errorf("%s: %d behind and %d settled; want %+v: %+v", when, len(e.Behind), len(e.Settled), want, e)
 	}
 	return e
 }
 
 func agentID(n int) []byte { return fmt.Appendf(nil, "agent %010d", n) }
 
-func nameOf(n int) string { return fmt.Sprintf("spiffe://cluster.local/ns/foo/sa/a%d", n) }
+func identityOf(n int) string { return fmt.Sprintf("spiffe://cluster.local/ns/foo/sa/a%d", n) }
 
-// state returns an agent's report: its generation, and certificates from the issuers that expire in an hour.
-func state(n int, generation uint64, issuers ...string) *chanceryv1.ConsumersState {
+// testAgent is an agent, and the bundle generation that its consumers have.
+type testAgent struct {
+	number     int
+	generation uint64
+}
+
+// reportOf returns an agent's report. It has a certificate from each issuer, which expires in an hour.
+func reportOf(a testAgent, issuers ...string) *chanceryv1.ConsumersState {
 	end := timestamppb.New(time.Now().Add(time.Hour).Truncate(time.Second))
-	m := &chanceryv1.ConsumersState{Agent: agentID(n), Generation: generation, Until: end, Consumers: 1}
+	m := &chanceryv1.ConsumersState{Agent: agentID(a.number), Generation: a.generation, Until: end, Consumers: 1}
 	for _, i := range issuers {
 		m.Held = append(m.Held, &chanceryv1.HeldIssuer{Issuer: unhex(i), Until: end, Consumers: 1})
 	}
@@ -225,9 +234,9 @@ func unhex(s string) []byte {
 	return b
 }
 
-// open opens the stream of agent n.
-func (r *replica) open(n int) *evidence.Stream {
-	return r.Open(nameOf(n), fmt.Sprintf("192.0.2.1:%d", n))
+// openAgent opens the stream of agent n.
+func (r *replica) openAgent(n int) *evidence.Stream {
+	return r.Open(identityOf(n), fmt.Sprintf("192.0.2.1:%d", n))
 }
 
 func (r *replica) report(s *evidence.Stream, m *chanceryv1.ConsumersState) {
@@ -248,7 +257,7 @@ func leaf(issuer string, generation uint64, lifetime time.Duration) evidence.Lea
 }
 
 func pod(n int) evidence.Client {
-	return evidence.Client{Cluster: "east", Pod: fmt.Appendf(nil, "pod %d", n), Identity: nameOf(n), Caller: nameOf(n), Remote: fmt.Sprintf("192.0.2.2:%d", n)}
+	return evidence.Client{Cluster: "east", Pod: fmt.Appendf(nil, "pod %d", n), Identity: identityOf(n), Caller: identityOf(n), Remote: fmt.Sprintf("192.0.2.2:%d", n)}
 }
 
 // named reports whether the sample has a consumer whose name and reason contain the given texts.

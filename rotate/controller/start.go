@@ -44,12 +44,12 @@ func (m *Manager) start(
 		if err := m.CheckClusters(d, q.Root, q.Migrate, now); err != nil {
 			return err
 		}
-		addsRoot := q.Root != nil && d.State(c.Domain).Get(document.KindRoot, pki.ID(q.Root)) == nil
+		addsRoot := q.Root != nil && d.State(c.Domain).Authorities.Get(document.KindRoot, pki.ID(q.Root)) == nil
 		if err := phases.Start(d, c.Domain, q, now); err != nil {
 			return err
 		}
 		if addsRoot {
-			c.Authority.SetSVIDKeyType(d)
+			c.Authority.Generator.SetSVIDKeyType(d)
 		}
 		if also == nil {
 			return nil
@@ -132,6 +132,6 @@ func (m *Manager) keepingKeys(f func(*document.Document) error) func(*document.D
 		if err := f(next); err != nil {
 			return err
 		}
-		return m.config.Authority.SealSigningKeys(next)
+		return m.config.Authority.KeptKeys.Seal(next)
 	}
 }

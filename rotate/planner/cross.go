@@ -19,10 +19,10 @@ func (pl *Planner) ActiveCross(doc *document.Document, now time.Time) *document.
 		return nil
 	}
 	s := doc.Of(pl.config.Domain)
-	if second := s.Second(); second != nil && s.Servable(second.RootID(), now) != nil {
-		return s.Servable(second.RootID(), now) // the new root signs for a share
+	if second := s.Succession().Second(); second != nil && s.CrossSigning().Servable(second.RootID(), now) != nil {
+		return s.CrossSigning().Servable(second.RootID(), now) // the new root signs for a share
 	}
-	return s.Servable(root.ID, now)
+	return s.CrossSigning().Servable(root.ID, now)
 }
 
 // CrossRecords returns the records of the cross-certificates that SVIDs can carry. A root rotation may have two: first
@@ -31,7 +31,7 @@ func (pl *Planner) CrossRecords(doc *document.Document, now time.Time) []*docume
 	s := doc.Of(pl.config.Domain)
 	all := []*document.CrossSigned{pl.ActiveCross(doc, now)}
 	if r := s.Rotation; r != nil && r.Kind == document.KindRoot {
-		all = []*document.CrossSigned{s.NextCross(now), s.Servable(r.FromRoot, now)}
+		all = []*document.CrossSigned{s.CrossSigning().Next(now), s.CrossSigning().Servable(r.FromRoot, now)}
 	}
 	return slices.DeleteFunc(all, func(c *document.CrossSigned) bool { return c == nil })
 }
@@ -41,7 +41,7 @@ func (pl *Planner) checkCrossSign(doc *document.Document, q Request) error {
 	if q.NewRoot.String() != Generate {
 		return errors.New("it signs only a root that this server generates")
 	}
-	return pl.config.Authority.CheckCrossSign(doc, q.rotation())
+	return pl.config.Authority.CrossSigner.Check(doc, q.rotation())
 }
 
 // crossNotes says whom a root rotation's cross-certificate protects, and who loses the one that is served now.
@@ -81,7 +81,7 @@ func (pl *Planner) crossNotes(doc *document.Document, q Request, now time.Time) 
 // servingNotes says whom the cross-certificate of a planned rotation helps, and whom it breaks.
 func (pl *Planner) servingNotes(doc *document.Document, now time.Time) []string {
 	java := pl.crossRejecters(doc, now)
-	if !pl.config.Authority.ServesNewCross() {
+	if !pl.config.Authority.CrossSigner.ServesNew() {
 		note := "a program that keeps the old root will reject its peers. `chancery rotate cross-certificate resume` rescues it"
 		if len(java) > 0 {
 			note += fmt.Sprintf(". That %s%s", breaksJava, java)
@@ -99,5 +99,5 @@ func (pl *Planner) servingNotes(doc *document.Document, now time.Time) []string 
 
 // willServeCross reports whether the rotation of a request would create a cross-certificate and serve it at once.
 func (pl *Planner) willServeCross(doc *document.Document, q Request) bool {
-	return q.replacesRoot() && pl.config.Authority.ServesNewCross() && pl.checkCrossSign(doc, q) == nil
+	return q.replacesRoot() && pl.config.Authority.CrossSigner.ServesNew() && pl.checkCrossSign(doc, q) == nil
 }

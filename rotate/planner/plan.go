@@ -82,7 +82,7 @@ func (pl *Planner) planNewRoot(p *Plan, doc *document.Document, q Request, root 
 	p.NewRoot = q.NewRoot.String()
 	switch {
 	case p.NewRoot == Generate:
-		p.Notes = append(p.Notes, fmt.Sprintf("the new root gets a new key (%s)", pl.config.Authority.KeyLocation()))
+		p.Notes = append(p.Notes, fmt.Sprintf("the new root gets a new key (%s)", pl.config.Authority.Generator.KeyLocation()))
 		return nil
 	case root == nil:
 		p.Notes = append(p.Notes, fmt.Sprintf(
@@ -94,7 +94,7 @@ func (pl *Planner) planNewRoot(p *Plan, doc *document.Document, q Request, root 
 	}
 	p.Notes = append(p.Notes, pl.chainNotes(doc, root, now)...)
 	p.Breaks = append(pl.breaks(pl.knownPath(root)), pl.GapBreaks(root)...)
-	if doc.Of(pl.config.Domain).NeedsIntermediate(now) {
+	if doc.Of(pl.config.Domain).Hierarchy().NeedsIntermediate(now) {
 		p.Notes = append(p.Notes, "the new issuer also signs those of the downstream clusters, so it needs path length 1, "+
 			"and their chains have one more CA certificate than this CA's")
 	}

@@ -65,7 +65,7 @@ func (s Service) RequestIssuer(
 	if err != nil {
 		return nil, err
 	}
-	der, err := s.Authority.Request(ctx, actor, r.GetRoot(), r.GetFresh())
+	der, err := s.Authority.Requests.ForAdmin(ctx, actor, r.GetRoot(), r.GetFresh())
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
@@ -92,7 +92,7 @@ func (s Service) ImportIssuer(
 		}
 		chain = append(chain, cert)
 	}
-	err = s.Authority.Import(ctx, actor, chain)
+	err = s.Authority.Importer.Import(ctx, actor, chain)
 	if polling, waits := errors.AsType[authority.PollingError](err); waits {
 		return &chanceryv1.ImportIssuerResponse{SignsAfter: timestamppb.New(polling.Until)}, nil
 	} else if err != nil {
@@ -105,7 +105,7 @@ func (s Service) ImportIssuer(
 // must be prepared, and be either the rotation's new issuer or under its new root.
 func AwaitedBy(d *document.Document, issuer *x509.Certificate) string {
 	for _, state := range d.Domains {
-		x := state.Get(document.KindIssuer, pki.ID(issuer))
+		x := state.Authorities.Get(document.KindIssuer, pki.ID(issuer))
 		r := state.Rotation
 		if x != nil && r != nil && x.State == document.StatePrepared && (x.RootID() == r.ToRoot || x.ID == r.ToIssuer) {
 			return r.ID

@@ -28,7 +28,7 @@ func newRoot(t *testing.T, c Config) {
 	if err := w.Authority.Change(t.Context(), func(d *document.Document) error {
 		d.State(w.Domain).Rotation = &document.Rotation{
 			ID: "test", Kind: document.KindRoot, Reason: document.ReasonRequested, Phase: document.PhaseDistribute,
-			FromRoot: pki.ID(w.Root.Cert), FromIssuer: w.Authority.InUse().SKI(),
+			FromRoot: pki.ID(w.Root.Cert), FromIssuer: w.Authority.Signing.InUse().SKI(),
 		}
 		return d.AddSuccessors(w.Domain, nil, &document.Made{Certificate: root.Cert}, nil)
 	}); err != nil {
@@ -38,7 +38,7 @@ func newRoot(t *testing.T, c Config) {
 		t.Fatal(err)
 	}
 	state := w.Authority.Document().Of(w.Domain)
-	successor := state.Get(document.KindIssuer, state.Rotation.ToIssuer)
+	successor := state.Authorities.Get(document.KindIssuer, state.Rotation.ToIssuer)
 	var cert *x509.Certificate
 	if successor != nil {
 		cert, _ = successor.X509()

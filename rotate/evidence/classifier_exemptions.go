@@ -54,7 +54,8 @@ func (c *classifier) isAbsent(e *entry, now int64) bool {
 // leavesUnknown reports whether the rotation has also stopped waiting for those consumers of the previous process that
 // have no entry. It has if they were all agents, which have had time to return.
 func (c *classifier) leavesUnknown(now time.Time) bool {
-	return c.skips.leavesAbsent() && c.previous.onlyAgents && hadTimeToReturn(c.previous.start.UnixMilli(), now.UnixMilli())
+	hadTime := hadTimeToReturn(c.previous.start.UnixMilli(), now.UnixMilli())
+	return c.skips.leavesAbsent() && c.previous.onlyAgents && hadTime
 }
 
 // postdated reports whether all that is known of an absent consumer is dated more than a certificate's lifetime ahead.

@@ -96,7 +96,7 @@ func TestCompromisedPhaseLimitsItsWrites(t *testing.T) {
 func TestCompromisedPhaseNoticesAFinishedCall(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		call := r.Calls(oldIssuer, 1)
+		call := r.InFlight.Calls(oldIssuer, 1)
 		call.Enter()
 		r.acknowledge(5, document.Goal{Leave: []string{oldIssuer}, Compromised: true})
 		sleep(100 * time.Millisecond)

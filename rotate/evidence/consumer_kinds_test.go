@@ -21,7 +21,7 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 	podHash := bytes.Repeat([]byte{7}, 16)
 	agent := func(pod []byte, o evidence.Origin) func(*replica) {
 		return func(r *replica) {
-			r.ToAgentFrom(identityOf(1), agentID(1), pod, o, leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToAgentFrom(identityOf(1), agentID(1), pod, o, leaf(oldIssuer, 1, time.Hour))
 			s := r.openAgent(1)
 			s.InPod(pod)
 			s.From(o)
@@ -32,7 +32,7 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 	client := func(c evidence.Client) func(*replica) {
 		c.Identity = identityOf(1)
 		c.Caller = identityOf(1)
-		return func(r *replica) { r.ToClient(c, leaf(oldIssuer, 1, time.Hour)) }
+		return func(r *replica) { r.Recorder.ToClient(c, leaf(oldIssuer, 1, time.Hour)) }
 	}
 	const silent, exited, forceDeleted, evicted, revoked, expired = "silent", "pod exited", "pod or node force-deleted",
 		"machine evicted", "identity revoked", "certificate expired"
@@ -65,13 +65,13 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 					var ended atomic.Bool
 					start := func() *replica {
 						r := w.start("a", w.journaled(dir))
-						r.WatchPods(func(evidence.Client) (bool, bool) { return !ended.Load() || end == silent, true })
-						r.WatchExclusions(func(_ string, o evidence.Origin) bool { // as package csr does
+						r.Liveness.WatchPods(func(evidence.Client) (bool, bool) { return !ended.Load() || end == silent, true })
+						r.Exclusions.WatchExclusions(func(_ string, o evidence.Origin) bool { // as package csr does
 							return ended.Load() && ((end == evicted && o.Machine != "") ||
 								(end == revoked && o.Machine == "" && !o.NodeAgent))
 						})
-						if r.SetRemoved([]string{newIssuer}); ended.Load() && end == removed {
-							r.SetRemoved([]string{oldIssuer})
+						if r.Exclusions.SetRemoved([]string{newIssuer}); ended.Load() && end == removed {
+							r.Exclusions.SetRemoved([]string{oldIssuer})
 						}
 						return r
 					}
@@ -83,9 +83,9 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 
 					switch ended.Store(true); end {
 					case exited:
-						r.PodTerminated(podHash, kind.hostPath)
+						r.Liveness.PodTerminated(podHash, kind.hostPath)
 					case removed:
-						r.SetRemoved([]string{oldIssuer})
+						r.Exclusions.SetRemoved([]string{oldIssuer})
 					case expired:
 						sleep(time.Hour + time.Minute)
 					}
@@ -138,7 +138,7 @@ func TestEveryLaggingConsumerIsNamed(t *testing.T) {
 		}
 		check := func(why string) {
 			t.Helper()
-			all, omitted := r.Laggards(time.Now(), 1000)
+			all, omitted := r.Lagging.Laggards(time.Now(), 1000)
 			if len(all) != 111 || omitted != 0 || all[0].Pod != "demo/live" || all[0].Node != "east/n2" ||
 				!strings.Contains(all[0].Why, why) {
 				t.Errorf("%d listed and %d omitted, starting with %+v", len(all), omitted, all[0])
@@ -146,7 +146,7 @@ func TestEveryLaggingConsumerIsNamed(t *testing.T) {
 			for _, pod := range []string{"demo/live", all[110].Pod, "demo/absent"} {
 				inPod := func(l evidence.Laggard) bool { return l.Pod == pod }
 				want := slices.DeleteFunc(slices.Clone(all), func(l evidence.Laggard) bool { return !inPod(l) })
-				if got := r.LaggardsAt(time.Now(), inPod); !reflect.DeepEqual(got, want) && len(got)+len(want) > 0 {
+				if got := r.Lagging.LaggardsAt(time.Now(), inPod); !reflect.DeepEqual(got, want) && len(got)+len(want) > 0 {
 					t.Errorf("pod %s has %+v", pod, got)
 				}
 			}
@@ -158,7 +158,7 @@ func TestEveryLaggingConsumerIsNamed(t *testing.T) {
 		// A sidecar agent cannot make the server remember as many.
 		m.Agent = agentID(2)
 		r.report(r.openAgent(2), m)
-		if all, _ := r.Laggards(time.Now(), 1000); len(all) != 111+6 ||
+		if all, _ := r.Lagging.Laggards(time.Now(), 1000); len(all) != 111+6 ||
 			!slices.ContainsFunc(all, func(l evidence.Laggard) bool { return l.Process == "up to 107 other consumers" }) {
 			t.Errorf("%d listed", len(all))
 		}

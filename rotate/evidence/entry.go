@@ -86,7 +86,8 @@ func (e *entry) recordResponse(shown string, x Leaf, now int64) {
 		e.client.confirmedAt = e.client.respondedAt
 		e.issued = e.issued[max(0, len(e.issued)-1):]
 	}
-	if e.client.respondedAt == 0 || x.Generation < e.minGeneration { // if its first response is lost, it has no certificate
+	// If its first response is lost, it has no certificate.
+	if e.client.respondedAt == 0 || x.Generation < e.minGeneration {
 		e.minGeneration = x.Generation
 	}
 	e.client.responded(x, now)

@@ -48,7 +48,7 @@ func TestWhichConsumersHaveUnconfirmedFiles(t *testing.T) {
 				m := reportOf(testAgent{number: 1, generation: 2}, oldIssuer)
 				m.Details = append(slices.Repeat([]*consumer{{Assurance: syncwire.Delivered}}, others), c)
 				r.report(s, m)
-				if got := r.HasUnconfirmedFiles(time.Now()); got != want {
+				if got := r.Programs.HasUnconfirmedFiles(time.Now()); got != want {
 					t.Errorf("%v, after %d others: got %t", c, others, got)
 				}
 			}
@@ -85,7 +85,7 @@ func TestFilesOutlastARestartOfTheReplica(t *testing.T) {
 			if before != "" {
 				m = withFiles(before)
 			}
-			r.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 2, time.Hour))
+			r.Recorder.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 2, time.Hour))
 			sleep(time.Minute)
 			r.report(r.openAgent(1), m)
 			sleep(30 * time.Second)
@@ -110,7 +110,7 @@ func TestFilesThatLackNewRoots(t *testing.T) {
 			r.report(s, m)
 			r.expectFiles(fmt.Sprint("with generation ", generation), want)
 		}
-		if all, omitted := r.UnconfirmedFiles(time.Now(), 5); len(all) != 1 || all[0].Process != "a writer" || omitted != 0 {
+		if all, omitted := r.Programs.UnconfirmedFiles(time.Now(), 5); len(all) != 1 || all[0].Process != "a writer" || omitted != 0 {
 			t.Errorf("the files are %+v and %d more", all, omitted)
 		}
 	})

@@ -21,8 +21,8 @@ func FuzzSay(f *testing.F) {
 	}
 	l := evidence.New(evidence.Config{MaxLifetime: time.Hour})
 	f.Fuzz(func(t *testing.T, one, two []byte) {
-		a := l.Open("spiffe://cluster.local/ns/foo/sa/web", "192.0.2.1:1")
-		b := l.Open("spiffe://cluster.local/ns/foo/sa/web", "")
+		a := l.Recorder.Open("spiffe://cluster.local/ns/foo/sa/web", "192.0.2.1:1")
+		b := l.Recorder.Open("spiffe://cluster.local/ns/foo/sa/web", "")
 		for i, data := range [][]byte{one, two, one} {
 			m := new(chanceryv1.ConsumersState)
 			if proto.Unmarshal(data, m) != nil || evidence.Check(m, time.Now()) != nil {
@@ -41,7 +41,7 @@ func FuzzSay(f *testing.F) {
 // BenchmarkRecordCertificate measures what the ledger adds to each issuance.
 func BenchmarkRecordCertificate(b *testing.B) {
 	l := evidence.New(evidence.Config{MaxLifetime: time.Hour})
-	calls := l.Calls(oldIssuer, 1)
+	calls := l.InFlight.Calls(oldIssuer, 1)
 	x := leaf(oldIssuer, 1, time.Hour)
 	var pods []evidence.Client
 	for i := range 1000 {
@@ -50,11 +50,11 @@ func BenchmarkRecordCertificate(b *testing.B) {
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		for n := 0; pb.Next(); n++ {
-			c := evidence.Enter(l, func() (*evidence.Calls, *evidence.Calls) { return calls, calls })
+			c := evidence.Enter(l.InFlight, func() (*evidence.Calls, *evidence.Calls) { return calls, calls })
 			if _, err := l.Reserve(b.Context(), x.NotAfter); err != nil {
 				b.Fatal("refused")
 			}
-			l.ToClient(pods[n%len(pods)], x)
+			l.Recorder.ToClient(pods[n%len(pods)], x)
 			c.Leave()
 		}
 	})

@@ -52,7 +52,7 @@ func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 	eachRestart(t, func(r *replica, restart func() *replica) {
 		connect := func(n int, node string) *evidence.Stream {
 			o := evidence.Origin{Cluster: "east", Node: node, NodeAgent: true}
-			r.ToAgentFrom(identityOf(n), agentID(n), nil, o, leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToAgentFrom(identityOf(n), agentID(n), nil, o, leaf(oldIssuer, 1, time.Hour))
 			s := r.openAgent(n)
 			s.From(o)
 			r.report(s, reportOf(testAgent{number: n, generation: 1}, oldIssuer))
@@ -63,14 +63,14 @@ func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 		connect(3, "silent").Close()
 		ztunnel := pod(4)
 		ztunnel.Location = "east/gone"
-		r.ToClient(ztunnel, leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(ztunnel, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, trustNewBundle)
 		r.expectOnly("at first", "node east/gone", "revoked", "silent", identityOf(4))
 
 		revokedAt := time.Now()
-		r.WatchNodes(nodes{givenUp: func(node string) bool { return node == "gone" }, revokedAt: revokedAt})
+		r.Liveness.WatchNodes(nodes{givenUp: func(node string) bool { return node == "gone" }, revokedAt: revokedAt})
 		r.expectOnly("released", "silent")
-		if absent := r.AbsentAgents(time.Now()); len(absent) != 1 {
+		if absent := r.Inventory.AbsentAgents(time.Now()); len(absent) != 1 {
 			r.t.Errorf("the absent agents are %v", absent)
 		}
 		back := connect(1, "gone")
@@ -87,7 +87,7 @@ func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 
 // watchNodes gives up every node while the flag is set.
 func (r *replica) watchNodes(givenUp *atomic.Bool) {
-	r.WatchNodes(nodes{givenUp: func(string) bool { return givenUp.Load() }})
+	r.Liveness.WatchNodes(nodes{givenUp: func(string) bool { return givenUp.Load() }})
 }
 
 // nodes implements evidence.Nodes. Only the node "revoked" can be revoked.
@@ -118,17 +118,17 @@ func TestAReusedNodeNameBringsNoLostConsumerBack(t *testing.T) {
 			c.Pod = []byte(at.pod)
 			c.Location = "east/n1"
 			c.NodeKey = at.node
-			r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		}
 		o := evidence.Origin{Cluster: "east", Node: "n1", NodeAgent: true, NodeKey: old, PodName: "agents/b"}
 		for _, pod := range []string{"first pod", "second pod"} { // as after an upgrade of the DaemonSet
-			r.ToAgentFrom(identityOf(5), agentID(5), []byte(pod), o, leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToAgentFrom(identityOf(5), agentID(5), []byte(pod), o, leaf(oldIssuer, 1, time.Hour))
 		}
 		r.acknowledge(2, trustNewBundle)
 		r.expectOnly("at first", identityOf(1), identityOf(2), identityOf(3), identityOf(4), "node east/n1")
 
 		r = restart() // the Node is replaced meanwhile, so the name is never given up
-		r.WatchNodes(nodes{gone: old})
+		r.Liveness.WatchNodes(nodes{gone: old})
 		r.acknowledge(2, trustNewBundle)
 		r.expectOnly("with a new Node", identityOf(2), identityOf(3), identityOf(4))
 		r = restart()
@@ -147,14 +147,14 @@ func TestDirectClientsCountAgainWhenTheirNodeReturns(t *testing.T) {
 			c := pod(n + 1)
 			c.Pod = hashOf(n + 1)
 			c.Location = place
-			r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		}
 		r.acknowledge(2, trustNewBundle)
 		r.expectOnly("at first", identityOf(1), identityOf(2), identityOf(3), identityOf(4))
 		givenUp.Store(true)
-		r.PodTerminated(hashOf(2), false)
+		r.Liveness.PodTerminated(hashOf(2), false)
 		r.expectOnly("given up", identityOf(3), identityOf(4))
-		if all, _ := r.Laggards(time.Now(), 10); len(all) != 2 {
+		if all, _ := r.Lagging.Laggards(time.Now(), 10); len(all) != 2 {
 			r.t.Errorf("the laggards are %+v", all)
 		}
 		givenUp.Store(false)
@@ -176,7 +176,7 @@ func TestAGivenUpNodeReleasesAClientThatThePreviousProcessListed(t *testing.T) {
 		c := pod(1)
 		c.Location = "east/n1"
 		r := w.start("a")
-		r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, trustNewBundle)
 		r.expectOnly("at first", identityOf(1))
 		r.stop()
@@ -184,7 +184,7 @@ func TestAGivenUpNodeReleasesAClientThatThePreviousProcessListed(t *testing.T) {
 		r = w.start("a") // without a journal
 		var givenUp atomic.Bool
 		r.watchNodes(&givenUp)
-		r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, trustNewBundle)
 		r.expectOnly("after a restart", identityOf(1))
 		givenUp.Store(true)
@@ -200,7 +200,7 @@ func TestRecordedAdminsAreExcluded(t *testing.T) {
 			c.API = api
 			c.Certificate = hash
 			x := leaf(oldIssuer, 1, time.Hour)
-			r.ToClient(c, x)
+			r.Recorder.ToClient(c, x)
 			records = append(records, document.AdminCertificate{
 				Hash: "recorded", Path: document.IdentityPath(c.Identity), NotAfter: x.NotAfter.Add(-laterThanRecord),
 			})
@@ -211,7 +211,7 @@ func TestRecordedAdminsAreExcluded(t *testing.T) {
 		add(4, "admin-cert", "", time.Second)
 		add(5, "mint", "", 0)
 		r = restart()
-		r.WatchAdmins(func() []document.AdminCertificate { return records })
+		r.Exclusions.WatchAdmins(func() []document.AdminCertificate { return records })
 		r.acknowledge(2, trustNewBundle)
 		r.expectOnly("with records", identityOf(2), identityOf(4), identityOf(5))
 	})
@@ -222,7 +222,7 @@ func TestANewAgentHasTheRootsOfItsFirstSVID(t *testing.T) {
 		a := w.start("a")
 		b := w.start("b")
 		issue := func(n int, generation uint64) {
-			a.ToAgent(identityOf(n), agentID(n), leaf(oldIssuer, generation, time.Hour))
+			a.Recorder.ToAgent(identityOf(n), agentID(n), leaf(oldIssuer, generation, time.Hour))
 		}
 		leave := func(r *replica, n int, m *chanceryv1.ConsumersState) {
 			s := r.openAgent(n)
@@ -256,16 +256,16 @@ func TestANewAgentHasTheRootsOfItsFirstSVID(t *testing.T) {
 
 func TestAnAgentIsAbsentAfterARestartUntilItReports(t *testing.T) {
 	eachRestart(t, func(r *replica, restart func() *replica) {
-		r.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
 		r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
 		sleep(time.Minute)
 		r = restart()
 		start := time.Now()
-		if !r.HasAgentAbsentSince(start, start) {
+		if !r.Inventory.HasAgentAbsentSince(start, start) {
 			r.t.Error("no agent is absent")
 		}
 		r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
-		if r.HasAgentAbsentSince(start, time.Now()) {
+		if r.Inventory.HasAgentAbsentSince(start, time.Now()) {
 			r.t.Error("a connected agent is absent")
 		}
 	})

@@ -16,7 +16,7 @@ import (
 // holders describes each holder with the minutes until its leases expire.
 func (r *replica) holders() string {
 	var all []string
-	r.Holders(func(h *delivered.Holder) {
+	r.Inventory.Holders(func(h *delivered.Holder) {
 		line := string(h.Client)
 		if h.Agent != nil {
 			line = fmt.Sprintf("%s connected=%t unobserved=%d", h.Agent.Node, h.Connected, h.Unobserved)
@@ -52,7 +52,7 @@ func TestHoldersOutlastExpiryAndRestarts(t *testing.T) {
 		r.acknowledge(1, document.Goal{})
 		proxy := sidecar(2)
 		proxy.API = "linkerd"
-		r.ToClient(proxy, leaf(oldIssuer, 1, 35*time.Minute))
+		r.Recorder.ToClient(proxy, leaf(oldIssuer, 1, 35*time.Minute))
 		m := reportOf(testAgent{number: 1, generation: 1}, oldIssuer)
 		m.Workloads = &chanceryv1.WorkloadsState{Listed: []*chanceryv1.ReportedWorkload{
 			{PodUid: "a", Name: "volume", Why: "no driver", Invalid: true},
@@ -75,14 +75,14 @@ func TestHoldersOutlastExpiryAndRestarts(t *testing.T) {
 		r.expectHolders("after another restart", expired)
 
 		// The node's agent returns with a new table.
-		r.ToClient(proxy, leaf(oldIssuer, 1, 25*time.Minute))
+		r.Recorder.ToClient(proxy, leaf(oldIssuer, 1, 25*time.Minute))
 		m = reportOf(testAgent{number: 3, generation: 1}, oldIssuer)
 		m.Workloads = new(chanceryv1.WorkloadsState)
 		s := r.openNode(3)
 		r.report(s, m)
 		r.expectHolders("after the repair", "linkerd 20; n1 connected=true unobserved=0")
 		s.Close()
-		r.ForgetHolders(func(*delivered.Holder) bool { return true })
+		r.Inventory.ForgetHolders(func(*delivered.Holder) bool { return true })
 		r.expectHolders("after its node has gone", "linkerd 20")
 	})
 }
@@ -94,7 +94,7 @@ func TestHoldersOfOversizedReports(t *testing.T) {
 		long := &chanceryv1.ReportedWorkload{Name: strings.Repeat("n", 1e4), Why: strings.Repeat("w", 1e4)}
 		m.Workloads = &chanceryv1.WorkloadsState{Listed: slices.Repeat([]*chanceryv1.ReportedWorkload{long}, 5000)}
 		r.report(r.openAgent(2), m)
-		r.Holders(func(h *delivered.Holder) {
+		r.Inventory.Holders(func(h *delivered.Holder) {
 			size := 0
 			for _, x := range h.Leases {
 				size += len(x.Fault.Name) + len(x.Fault.Why)

@@ -12,7 +12,7 @@ func TestVersionsBetweenRotationsCostNoPassOverConsumers(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		for version := range uint64(3) {
-			r.ToClient(pod(int(version)), leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToClient(pod(int(version)), leaf(oldIssuer, 1, time.Hour))
 			if err := r.Acknowledge(t.Context(), version+1, 0, document.Goal{}); err != nil {
 				t.Fatal(err)
 			}

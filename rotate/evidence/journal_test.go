@@ -53,9 +53,9 @@ func TestJournalSurvivesACrash(t *testing.T) {
 			dir := t.TempDir()
 			withReplicas(t, func(w *replicaSet) {
 				r := w.start("a", w.journaled(dir))
-				r.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
-				r.ToAgent(identityOf(2), agentID(2), leaf(oldIssuer, 1, time.Hour))
-				r.ToAgent(identityOf(3), agentID(3), leaf(oldIssuer, 1, time.Minute))
+				r.Recorder.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
+				r.Recorder.ToAgent(identityOf(2), agentID(2), leaf(oldIssuer, 1, time.Hour))
+				r.Recorder.ToAgent(identityOf(3), agentID(3), leaf(oldIssuer, 1, time.Minute))
 				r.kill()
 				c.between(w, dir)
 				sleep(5 * time.Minute)
@@ -94,7 +94,7 @@ func TestJournalKeepsConcurrentIssuance(t *testing.T) {
 			for worker := range workers {
 				wg.Go(func() {
 					for n := worker * each; n < (worker+1)*each; n++ {
-						r.ToClient(pod(n), leaf(oldIssuer, 1, time.Hour))
+						r.Recorder.ToClient(pod(n), leaf(oldIssuer, 1, time.Hour))
 					}
 				})
 			}
@@ -131,7 +131,7 @@ func TestJournalThatCannotBeWritten(t *testing.T) {
 					}
 					return errors.New("injected")
 				})
-				r.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour))
+				r.Recorder.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour))
 				sleep(15 * time.Second)
 				restore()
 				sleep(c.repair)
@@ -152,8 +152,8 @@ func TestCrashDoesNotRestartAPhase(t *testing.T) {
 	dir := t.TempDir()
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a", w.journaled(dir))
-		r.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
-		r.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
+		r.Recorder.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
 		r.acknowledge(2, trustNewBundle)
 		sleep(15 * time.Second)
 		r.expect("before", consumerCounts{behind: 1, settled: 0})

@@ -29,7 +29,7 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 		old := r.openAgent(2)
 		gone := r.openAgent(3)
 		for i := 1; i <= 3; i++ {
-			r.ToAgent(identityOf(i), agentID(i), leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToAgent(identityOf(i), agentID(i), leaf(oldIssuer, 1, time.Hour))
 		}
 		r.report(old, reportOf(testAgent{number: 2, generation: 1}, oldIssuer))
 		r.report(gone, reportOf(testAgent{number: 3, generation: 1}, oldIssuer))
@@ -79,28 +79,28 @@ func TestD3ClientsCountByTheirNextCall(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		for i := 1; i <= 3; i++ {
-			r.ToClient(pod(i), leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToClient(pod(i), leaf(oldIssuer, 1, time.Hour))
 		}
 		node := evidence.Client{Cluster: "east", Pod: []byte("ztunnel"), Identity: identityOf(7), Caller: identityOf(0), Location: "east/n1"}
-		r.ToClient(node, leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(node, leaf(oldIssuer, 1, time.Hour))
 		node.Identity = identityOf(8)
-		r.ToClient(node, leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(node, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
 		e := r.expect("at first", consumerCounts{behind: 5, settled: 0})
 		if !named(e, identityOf(8)+" for "+identityOf(0)+" on east/n1", "has not called again since 2000-01-01T00:00:02Z; its certificate expires at 2000-01-01T01:00:02Z") {
 			t.Errorf("it says %+v", e.Sample)
 		}
-		r.ToClient(pod(9), leaf(oldIssuer, 2, time.Hour)) // a new client has this response or no certificate at all
-		r.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour))
-		r.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
+		r.Recorder.ToClient(pod(9), leaf(oldIssuer, 2, time.Hour)) // a new client has this response or no certificate at all
+		r.Recorder.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour))
+		r.Recorder.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
 		sleep(time.Minute)
 		r.expect("two have called once", consumerCounts{behind: 5, settled: 0})
-		r.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour)) // too soon: the response may have been lost
+		r.Recorder.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour)) // too soon: the response may have been lost
 		sleep(30 * time.Minute)
 		r.expect("one has called again at once", consumerCounts{behind: 5, settled: 0})
-		r.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour))
-		r.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
+		r.Recorder.ToClient(pod(1), leaf(oldIssuer, 2, time.Hour))
+		r.Recorder.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
 		sleep(12 * time.Second)
 		r.expect("two have called again", consumerCounts{behind: 3, settled: 0})
 		sleep(30 * time.Minute)
@@ -122,27 +122,27 @@ func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
 		mtls := pod(2)
 		first := leaf(oldIssuer, 1, time.Hour)
 		second := leaf(oldIssuer, 1, time.Hour)
-		r.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
-		r.ToClient(mtls, leaf(oldIssuer, 1, time.Hour))
-		r.ToClient(vm(""), first)
-		r.ToClient(vm(""), second) // another machine with the same name
+		r.Recorder.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(mtls, leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(vm(""), first)
+		r.Recorder.ToClient(vm(""), second) // another machine with the same name
 		r.acknowledge(5, leaveOldIssuer)
 		sleep(2 * time.Second)
 		r.expect("at first", consumerCounts{behind: 4, settled: 0})
 		next := leaf(newIssuer, 1, time.Hour)
 		own := leaf(newIssuer, 1, time.Hour)
-		r.ToClient(pod(1), leaf(newIssuer, 1, time.Hour))
-		r.ToClient(mtls, next)
-		r.ToClient(vm(first.Serial), own)
+		r.Recorder.ToClient(pod(1), leaf(newIssuer, 1, time.Hour))
+		r.Recorder.ToClient(mtls, next)
+		r.Recorder.ToClient(vm(first.Serial), own)
 		sleep(12 * time.Second)
 		r.expect("three have been answered", consumerCounts{behind: 4, settled: 0})
 		mtls.Shown = next.Serial
-		r.ToClient(mtls, leaf(newIssuer, 1, time.Hour))
-		r.ToClient(vm(own.Serial), leaf(newIssuer, 1, time.Hour))
+		r.Recorder.ToClient(mtls, leaf(newIssuer, 1, time.Hour))
+		r.Recorder.ToClient(vm(own.Serial), leaf(newIssuer, 1, time.Hour))
 		sleep(12 * time.Second)
 		r.expect("two have shown it", consumerCounts{behind: 2, settled: 0})
 		sleep(20 * time.Minute)
-		r.ToClient(pod(1), leaf(newIssuer, 1, time.Hour))
+		r.Recorder.ToClient(pod(1), leaf(newIssuer, 1, time.Hour))
 		sleep(12 * time.Second)
 		e := r.expect("and one has come again", consumerCounts{behind: 1, settled: 0})
 		if !e.Behind[0].Until.Equal(second.NotAfter.UTC()) {
@@ -162,10 +162,10 @@ func TestLeaveGoalOfAgents(t *testing.T) {
 		})
 		s := r.openAgent(1)
 		r.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
-		r.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
 		r.report(s, reportOf(testAgent{number: 1, generation: 1}, newIssuer)) // may have been sent before the response arrived
-		call := r.Calls(oldIssuer, 2)
-		evidence.Enter(r.Ledger, func() (int, *evidence.Calls) { return 0, call })
+		call := r.InFlight.Calls(oldIssuer, 2)
+		evidence.Enter(r.InFlight, func() (int, *evidence.Calls) { return 0, call })
 		r.acknowledge(5, leaveOldIssuer)
 		sleep(2 * time.Second)
 		e := r.expect("at first", consumerCounts{behind: 3, settled: 0})
@@ -230,7 +230,7 @@ func TestTwoWithOneTable(t *testing.T) {
 		if err == nil || len(many) > 10 || !strings.Contains(err.Error(), "its own consumer table") {
 			t.Errorf("%d streams are one agent: %v", len(many), err)
 		}
-		stranger := r.Open(identityOf(2), "") // the same agent ID under another identity
+		stranger := r.Recorder.Open(identityOf(2), "") // the same agent ID under another identity
 		r.report(stranger, reportOf(testAgent{number: 1, generation: 0}))
 		sleep(12 * time.Second)
 		e := r.expect("another identity is a separate consumer", consumerCounts{behind: 1, settled: 0})
@@ -248,7 +248,7 @@ func TestD2ConsumersBeyondTheBound(t *testing.T) {
 		last := time.Time{}
 		for i := range 40_100 {
 			x := leaf(oldIssuer, 1, time.Minute+time.Duration(i)*time.Millisecond)
-			r.ToClient(pod(i), x)
+			r.Recorder.ToClient(pod(i), x)
 			last = x.NotAfter
 		}
 		r.acknowledge(5, trustNewBundle)
@@ -328,11 +328,11 @@ func TestTwentyThousandConsumers(t *testing.T) {
 	l := evidence.New(evidence.Config{StatusRecords: b})
 	streams := make([]*evidence.Stream, 0, n)
 	for i := range n {
-		s := l.Open(identityOf(i), "192.0.2.1:1")
+		s := l.Recorder.Open(identityOf(i), "192.0.2.1:1")
 		if err := s.Report(reportOf(testAgent{number: i, generation: 1}, oldIssuer)); err != nil {
 			t.Fatal(err)
 		}
-		l.ToAgent(identityOf(i), agentID(i), leaf(oldIssuer, 1, time.Hour))
+		l.Recorder.ToAgent(identityOf(i), agentID(i), leaf(oldIssuer, 1, time.Hour))
 		streams = append(streams, s)
 	}
 	each := (inUse() - before) / n
@@ -358,14 +358,14 @@ func TestTwentyThousandConsumers(t *testing.T) {
 func TestCallsInProgressWithAnOlderBundleCount(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		before := evidence.Enter(r.Ledger, func() (*evidence.Calls, *evidence.Calls) { c := r.Calls(oldIssuer, 1); return c, c })
-		now := evidence.Enter(r.Ledger, func() (*evidence.Calls, *evidence.Calls) { c := r.Calls(oldIssuer, 2); return c, c })
+		before := evidence.Enter(r.InFlight, func() (*evidence.Calls, *evidence.Calls) { c := r.InFlight.Calls(oldIssuer, 1); return c, c })
+		now := evidence.Enter(r.InFlight, func() (*evidence.Calls, *evidence.Calls) { c := r.InFlight.Calls(oldIssuer, 2); return c, c })
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
 		if e := r.expect("an answer with the old roots is under way", consumerCounts{behind: 1, settled: 0}); !named(e, "being signed", "generation 1") {
 			t.Errorf("it says %+v", e.Sample)
 		}
-		r.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
 		before.Leave()
 		sleep(12 * time.Second)
 		if e := r.expect("it was issued", consumerCounts{behind: 1, settled: 0}); !named(e, identityOf(1), "has not called") {
@@ -385,9 +385,9 @@ func TestD3TwoNamesOfOneIdentity(t *testing.T) {
 			c.Exact = exact
 			moved := c
 			moved.Identity = strings.Replace(c.Identity, "cluster.local", "new.example", 1)
-			r.ToClient(c, leaf(oldIssuer, 1, 4*time.Hour))
+			r.Recorder.ToClient(c, leaf(oldIssuer, 1, 4*time.Hour))
 			for range 3 {
-				r.ToClient(moved, leaf(newIssuer, 1, time.Hour))
+				r.Recorder.ToClient(moved, leaf(newIssuer, 1, time.Hour))
 				sleep(20 * time.Minute)
 			}
 		}

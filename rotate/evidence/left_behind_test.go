@@ -39,12 +39,12 @@ func TestWhoIsAbsent(t *testing.T) {
 		return func(r *replica) {
 			c := pod(1)
 			change(&c)
-			r.ToClient(c, leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		}
 	}
 	proxy := func(running, known bool) func(*replica) {
 		return func(r *replica) {
-			r.WatchPods(func(evidence.Client) (bool, bool) { return running, known })
+			r.Liveness.WatchPods(func(evidence.Client) (bool, bool) { return running, known })
 			client(func(c *evidence.Client) { c.Renews = true })(r)
 		}
 	}
@@ -95,7 +95,7 @@ func TestARestartMakesNoAgentAbsent(t *testing.T) {
 			}
 			a := w.start("a")
 			b := w.start("b", onDisk)
-			b.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+			b.Recorder.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
 			var s *evidence.Stream
 			for _, r := range []*replica{a, b} {
 				if s != nil {
@@ -154,7 +154,7 @@ func TestFilesWithAReloadAreInUse(t *testing.T) {
 			m.Details = []*chanceryv1.ReportedConsumer{{Assurance: "acknowledged", WritesFiles: new(writes)}}
 			r.report(s, m)
 			sleep(30 * time.Second)
-			if e := r.stored(); r.HasFiles(time.Now()) != writes || e.HasFiles(wait.FilesConfirmed) != writes {
+			if e := r.stored(); r.Programs.HasFiles(time.Now()) != writes || e.HasFiles(wait.FilesConfirmed) != writes {
 				t.Errorf("a consumer writes files: %t, and the record has %q", writes, e.Files)
 			}
 		}

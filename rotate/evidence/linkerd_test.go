@@ -16,8 +16,8 @@ func TestProxyWithUnknownRootsHoldsARootRotation(t *testing.T) {
 		proxy := sidecar(1)
 		proxy.FixedRoots = true
 		proxy.PodName = "web-0"
-		r.WatchRoots(func(evidence.Client) bool { return shown.Load() })
-		r.ToClient(proxy, leaf(oldIssuer, 0, time.Hour))
+		r.Liveness.WatchRoots(func(evidence.Client) bool { return shown.Load() })
+		r.Recorder.ToClient(proxy, leaf(oldIssuer, 0, time.Hour))
 		r.acknowledge(2, document.Goal{Generation: 2})
 		sleep(time.Minute)
 		r.expect("in an issuer rotation", consumerCounts{behind: 0, settled: 0})
@@ -25,7 +25,7 @@ func TestProxyWithUnknownRootsHoldsARootRotation(t *testing.T) {
 		r.acknowledge(3, document.Goal{Generation: 3, Live: true})
 		for range 3 {
 			sleep(40 * time.Minute)
-			r.ToClient(proxy, leaf(oldIssuer, 0, time.Hour))
+			r.Recorder.ToClient(proxy, leaf(oldIssuer, 0, time.Hour))
 		}
 		sleep(time.Minute)
 		r.expectHeld("after renewals", "web-0", "cannot be read from its pod")

@@ -53,16 +53,16 @@ func TestRunningPodCountsBeyondExpiry(t *testing.T) {
 				withReplicas(t, func(w *replicaSet) {
 					var stopped atomic.Bool
 					r := w.start("a")
-					r.WatchPods(func(c evidence.Client) (bool, bool) { return c.Identity == identityOf(1) && !stopped.Load(), true })
-					r.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
-					r.ToClient(sidecar(2), leaf(oldIssuer, 1, time.Hour)) // its pod is gone
+					r.Liveness.WatchPods(func(c evidence.Client) (bool, bool) { return c.Identity == identityOf(1) && !stopped.Load(), true })
+					r.Recorder.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
+					r.Recorder.ToClient(sidecar(2), leaf(oldIssuer, 1, time.Hour)) // its pod is gone
 					r.acknowledge(2, goal)
 					sleep(3 * time.Hour)
 					r.expectHeld("after the expiry", identityOf(1), "its pod is running")
 					if stopped.Store(end == "stops"); end == "renews" {
-						r.ToClient(sidecar(1), leaf(newIssuer, 2, time.Hour))
+						r.Recorder.ToClient(sidecar(1), leaf(newIssuer, 2, time.Hour))
 						sleep(30 * time.Minute)
-						r.ToClient(sidecar(1), leaf(newIssuer, 2, time.Hour))
+						r.Recorder.ToClient(sidecar(1), leaf(newIssuer, 2, time.Hour))
 					}
 					sleep(time.Minute)
 					r.expect("afterwards", consumerCounts{behind: 0, settled: 0})
@@ -75,13 +75,13 @@ func TestRunningPodCountsBeyondExpiry(t *testing.T) {
 func TestWhenRunningPodsAreNotWaitedFor(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
-		r.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
+		r.Liveness.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
+		r.Recorder.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, leaveOldIssuer)
 		sleep(2 * time.Hour)
 		r.expect("rotation of the issuer", consumerCounts{behind: 0, settled: 0})
 
-		r.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
 		urgent := reissuing
 		urgent.Urgent = true
 		r.acknowledge(3, urgent)
@@ -96,8 +96,8 @@ func TestWhenRunningPodsAreNotWaitedFor(t *testing.T) {
 func TestClientThatExpiresBetweenPhasesIsRemembered(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
-		r.ToClient(sidecar(1), leaf(newIssuer, 1, time.Hour))
+		r.Liveness.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
+		r.Recorder.ToClient(sidecar(1), leaf(newIssuer, 1, time.Hour))
 		r.acknowledge(2, reissuing)
 		sleep(2 * time.Hour)
 		r.expect("it has left the old issuer", consumerCounts{behind: 0, settled: 0})
@@ -117,13 +117,13 @@ func TestFailingClientCountsWhileItRetries(t *testing.T) {
 			})
 		}
 		r := start()
-		r.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
-		r.ToClient(sidecar(2), leaf(oldIssuer, 1, time.Hour)) // silent
+		r.Recorder.ToClient(sidecar(1), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(sidecar(2), leaf(oldIssuer, 1, time.Hour)) // silent
 		r.acknowledge(2, retiring)
 		sleep(30 * time.Minute)
 		for range 30 {
-			r.Failed("192.0.2.1:5000", "bad certificate")
-			r.Failed("192.0.2.77:5000", "from an address without clients")
+			r.Lockouts.Failed("192.0.2.1:5000", "bad certificate")
+			r.Lockouts.Failed("192.0.2.77:5000", "from an address without clients")
 			sleep(3 * time.Minute)
 		}
 		r.expectHeld("while it retries", identityOf(1), "bad certificate")
@@ -142,11 +142,11 @@ func TestFailuresOfOthersAtAnAddress(t *testing.T) {
 		r := w.start("a")
 		machine := sidecar(1)
 		machine.Pod = nil // so each of its certificates is a consumer
-		r.ToClient(machine, leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(machine, leaf(oldIssuer, 1, time.Hour))
 		r.acknowledge(2, reissuing)
 		sleep(59 * time.Minute)
-		r.Failed(machine.Remote, "TOKEN_EXPIRED")
-		r.ToClient(machine, leaf(newIssuer, 2, time.Hour))
+		r.Lockouts.Failed(machine.Remote, "TOKEN_EXPIRED")
+		r.Recorder.ToClient(machine, leaf(newIssuer, 2, time.Hour))
 		sleep(2 * time.Minute)
 		r.expect("after it recovered", consumerCounts{behind: 0, settled: 0})
 	})
@@ -156,16 +156,16 @@ func TestMigrationWaitsForClientsThatAskByName(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		a := w.start("a")
 		b := w.start("b")
-		a.ToClient(sidecar(2), leaf(oldIssuer, 1, time.Hour)) // gets the new domain without asking
+		a.Recorder.ToClient(sidecar(2), leaf(oldIssuer, 1, time.Hour)) // gets the new domain without asking
 		a.report(a.openAgent(3), reportOf(testAgent{number: 3, generation: 1}, oldIssuer))
-		a.ToClient(ztunnel("cluster.local"), leaf(oldIssuer, 1, time.Hour))
+		a.Recorder.ToClient(ztunnel("cluster.local"), leaf(oldIssuer, 1, time.Hour))
 		a.acknowledge(2, switching)
 		b.acknowledge(2, switching)
 		sleep(time.Minute)
 		a.expectHeld("before it moves", identityOf(1), "switch it to the new one")
 
-		b.ToClient(ztunnel("mesh.example"), leaf(newIssuer, 1, time.Hour))
-		a.ToClient(ztunnel("cluster.local"), leaf(oldIssuer, 1, time.Hour)) // it keeps renewing the old name
+		b.Recorder.ToClient(ztunnel("mesh.example"), leaf(newIssuer, 1, time.Hour))
+		a.Recorder.ToClient(ztunnel("cluster.local"), leaf(oldIssuer, 1, time.Hour)) // it keeps renewing the old name
 		sleep(time.Minute)
 		behind := a.expect("moved elsewhere", consumerCounts{behind: 1, settled: 0})
 		settled := b.expect("moved here", consumerCounts{behind: 0, settled: 1})
@@ -173,7 +173,7 @@ func TestMigrationWaitsForClientsThatAskByName(t *testing.T) {
 			behind.Behind[0].Consumer != settled.Settled[0] {
 			t.Error("the replicas name the client differently")
 		}
-		a.ToClient(ztunnel("mesh.example"), leaf(newIssuer, 1, time.Hour))
+		a.Recorder.ToClient(ztunnel("mesh.example"), leaf(newIssuer, 1, time.Hour))
 		sleep(time.Minute)
 		a.expect("moved", consumerCounts{behind: 0, settled: 0})
 	})
@@ -182,16 +182,16 @@ func TestMigrationWaitsForClientsThatAskByName(t *testing.T) {
 func TestRefusedClientCountsUntilItMoves(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
-		r.ToClient(ztunnel("cluster.local"), leaf(oldIssuer, 1, time.Minute))
+		r.Liveness.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
+		r.Recorder.ToClient(ztunnel("cluster.local"), leaf(oldIssuer, 1, time.Minute))
 		r.acknowledge(2, switched)
 		for range 5 {
-			r.RefusedDomain(ztunnel("cluster.local"))
+			r.Lockouts.RefusedDomain(ztunnel("cluster.local"))
 			sleep(2 * time.Minute)
 		}
 		r.expectHeld("while it is refused", identityOf(1), "it is refused")
-		r.ToClient(ztunnel("mesh.example"), leaf(newIssuer, 1, time.Hour))
-		r.RefusedDomain(ztunnel("cluster.local"))
+		r.Recorder.ToClient(ztunnel("mesh.example"), leaf(newIssuer, 1, time.Hour))
+		r.Lockouts.RefusedDomain(ztunnel("cluster.local"))
 		sleep(time.Minute)
 		r.expect("after it moved", consumerCounts{behind: 0, settled: 0})
 	})

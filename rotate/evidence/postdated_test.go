@@ -17,7 +17,7 @@ func TestEvidenceFromTheFutureDelaysNothing(t *testing.T) {
 			wall.Do(func() {
 				r := w.start("a")
 				r.acknowledge(1, document.Goal{})
-				r.ToClient(pod(1), leaf("aa", 1, time.Hour))
+				r.Recorder.ToClient(pod(1), leaf("aa", 1, time.Hour))
 				if sleep(time.Minute); crash {
 					r.kill()
 				}

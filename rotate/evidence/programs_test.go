@@ -45,7 +45,7 @@ func TestProgramIsUntestedUntilItPassesOrFails(t *testing.T) {
 		} {
 			r.report(s, withProgram(reportOf(upToDate), c.program))
 			sleep(time.Minute)
-			if got := r.Untested(); len(got) != c.untested {
+			if got := r.Programs.Untested(); len(got) != c.untested {
 				t.Errorf("%v: %q", c.program, got)
 			}
 		}
@@ -76,7 +76,7 @@ func TestWhichRotationsProgramsHold(t *testing.T) {
 				r.report(s, withProgram(reportOf(upToDate), c.program))
 				r.acknowledge(phaseVersion, c.goal)
 				sleep(time.Minute)
-				if failures := r.Failures(); len(failures) != 1 || !strings.HasPrefix(failures[0].String(), "listener fails (") {
+				if failures := r.Programs.Failures(); len(failures) != 1 || !strings.HasPrefix(failures[0].String(), "listener fails (") {
 					t.Errorf("the failures are %v", failures)
 				}
 				if !c.holds {
@@ -128,7 +128,7 @@ func TestConsumersThatAreMerelyDeliveredTo(t *testing.T) {
 				m.Details = append(m.Details, &chanceryv1.ReportedConsumer{Name: a, Generation: 2, Connected: true, Assurance: a})
 			}
 			r.report(r.openAgent(upToDate.number), m)
-			proven, acknowledged, delivered, omitted := r.Assurance(time.Now(), 10)
+			proven, acknowledged, delivered, omitted := r.Programs.Assurance(time.Now(), 10)
 			if proven != 1 || acknowledged != 2 || len(delivered) != 1 || delivered[0].Process != "delivered" || omitted != 0 {
 				t.Errorf("%d proven, %d acknowledged, delivered to %v and %d more", proven, acknowledged, delivered, omitted)
 			}
@@ -153,7 +153,7 @@ func TestConsumersCountBeyondThoseThatAreKeptByName(t *testing.T) {
 			}
 		}
 		r.report(r.openAgent(upToDate.number), m)
-		proven, acknowledged, delivered, omitted := r.Assurance(time.Now(), 100)
+		proven, acknowledged, delivered, omitted := r.Programs.Assurance(time.Now(), 100)
 		if proven != 10 || acknowledged != 10 || len(delivered)+omitted != 10 || omitted == 0 {
 			t.Errorf("%d proven, %d acknowledged, delivered to %d and %d more", proven, acknowledged, len(delivered), omitted)
 		}
@@ -179,14 +179,14 @@ func TestAWriterWhoseReloadFailsIsUnconfirmed(t *testing.T) {
 				Name: "writer", Connected: true, WritesFiles: new(true), Assurance: syncwire.Acknowledged,
 				Generation: c.generation, Why: c.why, Recent: c.recent,
 			}))
-			if all := r.Assurances(func(evidence.Laggard) bool { return true }); len(all) != 1 || all[0].Why != c.want {
+			if all := r.Programs.Assurances(func(evidence.Laggard) bool { return true }); len(all) != 1 || all[0].Why != c.want {
 				t.Errorf("%s: got %v, want %q", name, all, c.want)
 			}
-			_, confirmed, unconfirmed, _ := r.Assurance(time.Now(), 10)
+			_, confirmed, unconfirmed, _ := r.Programs.Assurance(time.Now(), 10)
 			if confirmed+len(unconfirmed) != 1 || (confirmed == 0) != (c.why == failure) {
 				t.Errorf("%s: %d confirmed, and %v unconfirmed", name, confirmed, unconfirmed)
 			}
-			if r.HasUnconfirmedFiles(time.Now()) {
+			if r.Programs.HasUnconfirmedFiles(time.Now()) {
 				t.Errorf("%s: it counts as a program that polls its files", name)
 			}
 		})

@@ -23,7 +23,7 @@ func TestTerminatedPodsAreReleased(t *testing.T) {
 		}
 		client := pod(1)
 		client.Pod = hash(1)
-		r.ToClient(client, leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(client, leaf(oldIssuer, 1, time.Hour))
 		agent(2, 2).Close()
 		agent(3, 3)          // still connected, so its token is used outside the pod
 		agent(4, 4).Close()  // has a hostPath volume
@@ -34,7 +34,7 @@ func TestTerminatedPodsAreReleased(t *testing.T) {
 		sleep(time.Minute)
 		r.expect("before", consumerCounts{behind: 6, settled: 0})
 		for n := 1; n <= 5; n++ {
-			r.PodTerminated(hash(n), n == 4)
+			r.Liveness.PodTerminated(hash(n), n == 4)
 		}
 		sleep(15 * time.Second)
 		if e := r.expect("after", consumerCounts{behind: 4, settled: 0}); named(e, identityOf(1), "") || named(e, identityOf(2), "") {
@@ -55,7 +55,7 @@ func TestSnapshot(t *testing.T) {
 					})
 				}
 				r := start()
-				r.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
+				r.Recorder.ToClient(pod(1), leaf(oldIssuer, 1, time.Hour))
 				r.report(r.openAgent(2), reportOf(testAgent{number: 2, generation: 1}, oldIssuer))
 				r.stop()
 				saved := must(os.ReadFile(file))
@@ -80,7 +80,7 @@ func TestSnapshot(t *testing.T) {
 					t.Fatalf("unknown consumers count until %v", lost)
 				}
 				if complete {
-					if got := r.Holdings(time.Now()); len(got) != 1 || got[0].Client.Identity != pod(1).Identity {
+					if got := r.Inventory.Holdings(time.Now()); len(got) != 1 || got[0].Client.Identity != pod(1).Identity {
 						t.Errorf("the restored clients are %v", got)
 					}
 					r.expect("restored", consumerCounts{behind: 2, settled: 0})

@@ -236,7 +236,7 @@ func unhex(s string) []byte {
 
 // openAgent opens the stream of agent n.
 func (r *replica) openAgent(n int) *evidence.Stream {
-	return r.Open(identityOf(n), fmt.Sprintf("192.0.2.1:%d", n))
+	return r.Recorder.Open(identityOf(n), fmt.Sprintf("192.0.2.1:%d", n))
 }
 
 func (r *replica) report(s *evidence.Stream, m *chanceryv1.ConsumersState) {

@@ -37,11 +37,11 @@ func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
 		b := w.start("b")
 		s := b.openAgent(1)
 		b.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
-		a.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
-		a.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
-		b.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // b is ahead of a
+		a.Recorder.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+		a.Recorder.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
+		b.Recorder.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // b is ahead of a
 		sleep(20 * time.Minute)
-		b.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // confirms the previous response, but it may have called a since
+		b.Recorder.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // confirms the previous response, but it may have called a since
 		a.acknowledge(5, trustNewBundle)
 		b.acknowledge(5, trustNewBundle)
 		sleep(20 * time.Second)
@@ -54,9 +54,9 @@ func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
 			t.Errorf("%d are left", n)
 		}
 		sleep(20 * time.Minute)
-		b.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // confirms a response from before b saw a's listing
+		b.Recorder.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // confirms a response from before b saw a's listing
 		sleep(20 * time.Minute)
-		b.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
+		b.Recorder.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour))
 		sleep(12 * time.Second)
 		// The certificates from a have expired.
 		if n := stillLagging(a.expect("the client has it, a", consumerCounts{behind: 0, settled: 0}), b.expect("the client has it, b", consumerCounts{behind: 0, settled: 0})); n != 0 {
@@ -73,7 +73,7 @@ func TestD2SettledIsNewerThanBehind(t *testing.T) {
 		s := b.openAgent(1)
 		b.report(s, reportOf(testAgent{number: 1, generation: 1}, newIssuer))
 		sleep(time.Minute)
-		a.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+		a.Recorder.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
 		b.acknowledge(5, leaveOldIssuer)
 		a.acknowledge(5, leaveOldIssuer)
 		sleep(20 * time.Second)
@@ -110,8 +110,8 @@ func TestD2SettledIsNewerThanBehind(t *testing.T) {
 func TestD2EvidenceDoesNotVanish(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		r.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
-		r.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToAgent(identityOf(1), agentID(1), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
 		s := r.openAgent(3)
 		r.report(s, reportOf(testAgent{number: 3, generation: 2}, oldIssuer))
 		r.acknowledge(5, trustNewBundle)
@@ -132,7 +132,7 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 			t.Errorf("for the same goal: %+v", e)
 		}
 		r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 2}, oldIssuer))
-		r.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // may not arrive
+		r.Recorder.ToClient(pod(2), leaf(oldIssuer, 2, time.Hour)) // may not arrive
 		sleep(12 * time.Second)
 		r.expect("one has said it", consumerCounts{behind: 1, settled: 0})
 		r.acknowledge(7, leaveOldIssuer)
@@ -156,7 +156,7 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 			t.Errorf("lost until %s", e.Lost)
 		}
 		x := leaf(oldIssuer, 2, time.Minute)
-		r.ToClient(pod(2), x)
+		r.Recorder.ToClient(pod(2), x)
 		r.stop()
 		if _, err := r.Reserve(w.t.Context(), x.NotAfter); err == nil {
 			t.Error("a certificate is signed after the last note")
@@ -267,7 +267,7 @@ func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
 			r := []*replica{a, b}[i%2]
 			streams[i] = r.openAgent(i)
 			r.report(streams[i], reportOf(testAgent{number: i, generation: 1}, oldIssuer))
-			a.ToAgent(identityOf(i), agentID(i), leaf(oldIssuer, 1, time.Hour))
+			a.Recorder.ToAgent(identityOf(i), agentID(i), leaf(oldIssuer, 1, time.Hour))
 		}
 		sleep(2 * time.Minute)
 		begun := time.Now()

@@ -40,7 +40,7 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 			t.Helper()
 			for _, r := range all {
 				now := time.Now()
-				for _, u := range []statusrecord.RootUse{r.RootUse(live, now), statusrecord.RootUseOf(live, r.statusRecords.All(), now)} {
+				for _, u := range []statusrecord.RootUse{r.Programs.RootUse(live, now), statusrecord.RootUseOf(live, r.statusRecords.All(), now)} {
 					got := fmt.Sprint(u.Stale.Count, u.Unverified.Count, u.Unknown)
 					if got != want || (u.Stale.Count > 0 && u.Stale.String() != "program 6, of agent "+identityOf(1)) {
 						t.Errorf("%s, at %s: got %s, %+v; want %s", when, r.statusRecords.Replica(), got, u, want)
@@ -54,7 +54,7 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 		// The last program is beyond those that the ledger keeps by name.
 		verified := slices.Repeat([]string{syncwire.ProvenWithControl, syncwire.AcknowledgedByProxy}, 3)
 		b.report(b.openAgent(2), assured(2, syncwire.Acknowledged, syncwire.Delivered))
-		c.ToClient(pod(3), leaf(oldIssuer, 2, time.Hour))
+		c.Recorder.ToClient(pod(3), leaf(oldIssuer, 2, time.Hour))
 		for _, r := range all {
 			r.acknowledge(0, document.Goal{})
 		}
@@ -68,7 +68,7 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 		s = c.openAgent(1)
 		c.report(s, assured(1, append(verified, stale)...))
 		sleep(30 * time.Second)
-		if u := b.RootUse(live, time.Now()); u.Stale.Count != 1 {
+		if u := b.Programs.RootUse(live, time.Now()); u.Stale.Count != 1 {
 			t.Errorf("while two replicas count it: %+v", u)
 		}
 		sleep(time.Minute)
@@ -88,7 +88,7 @@ func TestAProbeWithoutAControlVerifiesNothing(t *testing.T) {
 		r := w.start("a")
 		r.acknowledge(0, document.Goal{})
 		r.report(r.openAgent(1), assured(1, syncwire.ProvenWithControl, syncwire.Proven))
-		u := r.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
+		u := r.Programs.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
 		got := u.Unverified.String()
 		want := "program 1, of agent " + identityOf(1)
 		if got != want {
@@ -111,11 +111,11 @@ func TestAnAbsentAgentsProgramMayBeStaleUntilItsSVIDExpires(t *testing.T) {
 		a.report(s, m)
 		s.Close()
 		sleep(time.Until(m.GetUntil().AsTime()) - time.Minute)
-		if u := b.RootUse(live, time.Now()); !u.MayBeStale || u.Stale.Count != 0 {
+		if u := b.Programs.RootUse(live, time.Now()); !u.MayBeStale || u.Stale.Count != 0 {
 			t.Errorf("before the expiry: %+v", u)
 		}
 		sleep(3 * time.Minute)
-		if u := b.RootUse(live, time.Now()); u.MayBeStale {
+		if u := b.Programs.RootUse(live, time.Now()); u.MayBeStale {
 			t.Errorf("after the expiry: %+v", u)
 		}
 	})
@@ -135,11 +135,11 @@ func TestRootUseIsUnknownUntilAgentsReportAfterARestart(t *testing.T) {
 		r.stop()
 		r = w.start("a", saving)
 		r.acknowledge(0, document.Goal{})
-		if u := r.RootUse(live, time.Now()); len(u.Unknown) != 1 {
+		if u := r.Programs.RootUse(live, time.Now()); len(u.Unknown) != 1 {
 			t.Errorf("before the report: %+v", u)
 		}
 		r.report(r.openAgent(1), assured(1, stale))
-		if u := r.RootUse(live, time.Now()); len(u.Unknown) != 0 || u.Stale.Count != 1 {
+		if u := r.Programs.RootUse(live, time.Now()); len(u.Unknown) != 0 || u.Stale.Count != 1 {
 			t.Errorf("after the report: %+v", u)
 		}
 	})
@@ -172,7 +172,7 @@ func TestAccessTimesAreAGuessAtEveryReplica(t *testing.T) {
 			a.report(a.openAgent(1), assured(1, unread))
 			a.acknowledge(2, document.Goal{Generation: 2, Live: true, Planned: true, Switching: true})
 			sleep(time.Minute)
-			u := b.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
+			u := b.Programs.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
 			if u.MayBeStale || u.Unread().Count != 1 || !u.Suspected() {
 				t.Errorf("%+v", u)
 			}

@@ -16,7 +16,7 @@ import (
 // call has the clients from first to end call a replica.
 func (r *replica) call(first, end int, issuer string, generation uint64) {
 	for i := first; i < end; i++ {
-		r.ToClient(pod(i), leaf(issuer, generation, time.Hour))
+		r.Recorder.ToClient(pod(i), leaf(issuer, generation, time.Hour))
 	}
 }
 
@@ -50,7 +50,7 @@ func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
 		a := w.start("a")
 		b := w.start("b")
 		for i := range clients {
-			a.ToClient(pod(i), leaf(oldIssuer, 1, 20*time.Hour))
+			a.Recorder.ToClient(pod(i), leaf(oldIssuer, 1, 20*time.Hour))
 		}
 		a.acknowledge(5, trustNewBundle)
 		b.acknowledge(5, trustNewBundle)
@@ -63,9 +63,9 @@ func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
 			for i := first; i < end; i++ {
 				c := pod(i)
 				x := leaf(oldIssuer, 2, time.Hour)
-				b.ToClient(c, x)
+				b.Recorder.ToClient(c, x)
 				c.Shown = x.Serial
-				b.ToClient(c, leaf(oldIssuer, 2, time.Hour))
+				b.Recorder.ToClient(c, leaf(oldIssuer, 2, time.Hour))
 			}
 		}
 		renew(1, clients)
@@ -129,11 +129,11 @@ func TestD2ManyClientsSurviveARestartAndACrash(t *testing.T) {
 		r = w.start("a", files)
 		known("after a restart", r)
 		r.acknowledge(5, trustNewBundle)
-		if all, _ := r.Laggards(time.Now(), 1); len(all) != 1 || all[0].Name == "" {
+		if all, _ := r.Lagging.Laggards(time.Now(), 1); len(all) != 1 || all[0].Name == "" {
 			t.Errorf("laggards: %v", all)
 		}
 		for i := range clients {
-			r.PodTerminated(pod(first+i).Pod, false)
+			r.Liveness.PodTerminated(pod(first+i).Pod, false)
 		}
 		sleep(30 * time.Second)
 		if e := r.stored(); len(e.Behind) > 0 || !e.Lost.IsZero() {

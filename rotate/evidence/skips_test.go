@@ -68,17 +68,17 @@ func TestEachOfferedSkipEndsOneWait(t *testing.T) {
 	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		r.report(r.openAgent(1), followed(lags("envoy", false), lags("nginx", false), lags("job", true)))
-		r.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
+		r.Recorder.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
 		for i, o := range []evidence.Origin{
 			{Machine: "vm1"}, {Machine: "vm2"}, {Cluster: "east", Node: "x", NodeAgent: true},
 			{Cluster: "west", Node: "x", NodeAgent: true}, {Cluster: "a; b", Node: "x", NodeAgent: true},
 		} {
-			r.ToAgentFrom(identityOf(i+3), agentID(i+3), nil, o, leaf(oldIssuer, 1, time.Hour))
+			r.Recorder.ToAgentFrom(identityOf(i+3), agentID(i+3), nil, o, leaf(oldIssuer, 1, time.Hour))
 		}
 		r.acknowledge(5, trustNewBundle)
 		var skips []wait.Skip
 		for left := 9; left > 0; left-- {
-			all, _ := r.Laggards(time.Now(), 100)
+			all, _ := r.Lagging.Laggards(time.Now(), 100)
 			if len(all) != left || !all[0].Course().Skip.Valid() {
 				t.Fatalf("after %q, want %d waits with commands: %v", skips, left, all)
 			}
@@ -99,8 +99,8 @@ func TestAnAgentThatReconnectsIsNotForeseenToExpire(t *testing.T) {
 		s.Close()
 		for _, want := range []string{wait.ByAgent, wait.ByExpiry} {
 			sleep(2 * time.Second)
-			later, _ := r.Foresee(time.Now(), 100, true)
-			now, _ := r.Laggards(time.Now(), 100)
+			later, _ := r.Lagging.Foresee(time.Now(), 100, true)
+			now, _ := r.Lagging.Laggards(time.Now(), 100)
 			if len(later) != 1 || len(now) != 1 || later[0].Course().Ends != want || now[0].Course().Ends != want {
 				t.Errorf("the plan waits for %v, and the phase for %v; want both to end by %s", later, now, want)
 			}
@@ -125,12 +125,12 @@ func TestOnlyLastingStatesAreForeseen(t *testing.T) {
 			}
 			return out
 		}
-		later, whole := r.Foresee(time.Now(), 100, true)
+		later, whole := r.Lagging.Foresee(time.Now(), 100, true)
 		if got := courses(later); !whole || !slices.Equal(got, []string{"=agent", "failing=", "job=expiry"}) {
 			t.Errorf("a plan waits for %q", got)
 		}
 		r.acknowledge(5, trustNewBundle)
-		now, _ := r.Laggards(time.Now(), 100)
+		now, _ := r.Lagging.Laggards(time.Now(), 100)
 		if got := courses(now); !slices.Equal(got, []string{"arriving=at once", "failing=", "leaving=at once", "job=expiry"}) {
 			t.Errorf("the phase waits for %q", got)
 		}
@@ -178,7 +178,7 @@ func TestAnIdentityIsOfferedOnlyForSeveralConsumers(t *testing.T) {
 		r := w.start("a")
 		r.report(r.openAgent(1), followed(wrote("a", "/job"), wrote("b", "/job"), wrote("c", "/web")))
 		r.acknowledge(5, trustNewBundle)
-		all, _ := r.Laggards(time.Now(), 100)
+		all, _ := r.Lagging.Laggards(time.Now(), 100)
 		if len(all) != 3 || all[0].Course().Skip != "id /job" || strings.HasPrefix(string(all[2].Course().Skip), "id ") {
 			t.Errorf("got %v", all)
 		}
@@ -193,11 +193,11 @@ func TestAProxyWithOneDomainsRootsGetsNoSkipInAMigration(t *testing.T) {
 			m.Details[0].OneDomain = true
 			m.Details[0].Narrowed = migrating
 			r.report(r.openAgent(1), m)
-			if all := r.OneDomain(10); len(all) != 1 || all[0].Process != "by name" {
+			if all := r.Programs.OneDomain(10); len(all) != 1 || all[0].Process != "by name" {
 				t.Errorf("a plan names %v", all)
 			}
 			r.acknowledge(5, trustNewBundle)
-			all, _ := r.Laggards(time.Now(), 100)
+			all, _ := r.Lagging.Laggards(time.Now(), 100)
 			for _, l := range all {
 				isCertain := migrating && l.Process == "by name"
 				if c := l.Course(); c.Skip.Valid() == isCertain || (c.Remedy != "") != isCertain {
@@ -220,7 +220,7 @@ func TestAConsumerIsDueFromItsAgentsRenewal(t *testing.T) {
 		renewed := time.Now()
 		for range 2 { // a later report does not move that time
 			r.report(s, followed(lags("nginx", false)))
-			all, _ := r.Laggards(time.Now(), 100)
+			all, _ := r.Lagging.Laggards(time.Now(), 100)
 			if len(all) != 1 || !slices.EqualFunc(all[0].Course().Renewals, []time.Time{renewed}, time.Time.Equal) {
 				t.Fatalf("got %v, which renews at %v; want %v", all, all[0].Course().Renewals, renewed)
 			}

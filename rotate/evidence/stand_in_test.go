@@ -104,7 +104,7 @@ func TestAStandInIsOneRow(t *testing.T) {
 		r.report(r.openAgent(1), reportOf(testAgent{number: 1, generation: 2}))
 		r.acknowledge(2, trustNewBundle)
 		sleep(15 * time.Second)
-		all, _ := r.Laggards(time.Now(), 100)
+		all, _ := r.Lagging.Laggards(time.Now(), 100)
 		if len(all) != 1 || all[0].Process != "" || !strings.Contains(all[0].Why, "disk") {
 			t.Errorf("it waits for %v", all)
 		}

@@ -63,17 +63,17 @@ func TestCensusOfPrograms(t *testing.T) {
 		ztunnel.Exact = true
 		linkerd.FixedRoots = true
 		for _, c := range []evidence.Client{sidecar, ztunnel, linkerd, pod(6)} {
-			a.ToClient(c, leaf(oldIssuer, 1, time.Hour))
+			a.Recorder.ToClient(c, leaf(oldIssuer, 1, time.Hour))
 		}
 		const want = "=5 envoy/1.36=2 envoy/1.37=1 istio=1 linkerd=1 ztunnel=1"
-		expectPrograms(t, "at once", a.Verifiers(time.Now()), want)
+		expectPrograms(t, "at once", a.Programs.Verifiers(time.Now()), want)
 		sleep(30 * time.Second)
 		seen := b.statusRecords.Others()[0].Evidence
 		expectPrograms(t, "at another replica", seen.Verifiers, want)
 		if names := seen.Verifiers[1].Names; !slices.Equal(names, []string{"pod foo/p1-0, pid 1"}) || seen.Sample != nil {
 			t.Errorf("Envoy 1.36 is named as %q, and the sample is %+v", names, seen.Sample)
 		}
-		unfit, _ := a.Unfit(verifiers.RSAPSS, time.Now(), 100)
+		unfit, _ := a.Programs.Unfit(verifiers.RSAPSS, time.Now(), 100)
 		if text := fmt.Sprint(unfit); len(unfit) != 5 || !strings.Contains(text, "Linkerd's proxy rejects RSA-PSS") ||
 			!strings.Contains(text, "p1-3, pid 1: an unknown program is not known to accept RSA-PSS") {
 			t.Errorf("not known to accept RSA-PSS: %s", text)
@@ -81,9 +81,9 @@ func TestCensusOfPrograms(t *testing.T) {
 
 		a.stop()
 		a = w.start("a", saved)
-		expectPrograms(t, "after a restart", a.Verifiers(time.Now()), want)
+		expectPrograms(t, "after a restart", a.Programs.Verifiers(time.Now()), want)
 		sleep(time.Hour)
-		expectPrograms(t, "after their certificates have expired", a.Verifiers(time.Now()), "")
+		expectPrograms(t, "after their certificates have expired", a.Programs.Verifiers(time.Now()), "")
 	})
 }
 

@@ -34,7 +34,7 @@ func (c *ChainCache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 	if r := c.p.Load(); r != nil && r.issuer == i {
 		return r
 	}
-	r := &Chains{issuer: i, ski: i.SKI(), calls: l.Calls(i.SKI(), i.Bundle().Generation()),
+	r := &Chains{issuer: i, ski: i.SKI(), calls: l.InFlight.Calls(i.SKI(), i.Bundle().Generation()),
 		bundle: EncodeRoots(i.Bundle())}
 	r.der = pki.DER(i.Chain())
 	chain, roots := i.ChainAndRoots()

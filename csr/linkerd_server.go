@@ -49,12 +49,12 @@ func NewLinkerdServer(s *Service, own func() *trust.Identity, c LinkerdConfig) (
 	if !ok {
 		return nil, fmt.Errorf("cluster %q cannot verify the tokens of Linkerd proxies", c.Cluster)
 	}
-	s.ledger.WatchRoots(func(client evidence.Client) bool { return tokens.ShowsRoots(client.Pod) })
+	s.ledger.Liveness.WatchRoots(func(client evidence.Client) bool { return tokens.ShowsRoots(client.Pod) })
 	config := s.tlsConfig(own)
 	config.MinVersion = tls.VersionTLS13
 	config.NextProtos = []string{"h2"}
 	creds := observed{
-		optionalALPN{credentials.NewTLS(config), config, s}, s.ledger.Failed,
+		optionalALPN{credentials.NewTLS(config), config, s}, s.ledger.Lockouts.Failed,
 		"restart its pod with the current roots",
 	}
 	g := s.newGRPC(creds, linkerdLimits, grpc.UnaryInterceptor(s.recoverUnary),

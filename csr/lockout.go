@@ -111,14 +111,14 @@ func (s *Service) recordRefusal(c caller, asked string, d *Denial) {
 	}
 	switch d.Reason {
 	case ReasonDomain:
-		s.ledger.RefusedDomain(c.client(asked, true))
+		s.ledger.Lockouts.RefusedDomain(c.client(asked, true))
 	case ReasonRevoked, ReasonSVIDRevoked, ReasonPodGone, ReasonAccountGone, ReasonNotOnNode, ReasonNoCredential,
 		ReasonRegistration, ReasonMachineUnknown, ReasonAudience, ReasonJWTDisabled, reasonChoice:
 	// Any final refusal with another reason may be a lockout.
 	default:
 		switch d.Code {
 		case codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.FailedPrecondition:
-			s.ledger.Failed(c.remote, "a request from its address was refused with "+d.Reason)
+			s.ledger.Lockouts.Failed(c.remote, "a request from its address was refused with "+d.Reason)
 		}
 	}
 }

@@ -38,7 +38,7 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 // bundle that the client is taken to have.
 func (s *Service) recordIssued(ctx context.Context, c caller, g grant, r certRequest, leaf evidence.Leaf) {
 	if len(r.agent) > 0 {
-		s.ledger.ToAgentFrom(c.ID.String(), r.agent, c.attestation.PodHash, s.origin(c, r.pod != ""), leaf)
+		s.ledger.Recorder.ToAgentFrom(c.ID.String(), r.agent, c.attestation.PodHash, s.origin(c, r.pod != ""), leaf)
 		s.observeIssued(c, g, r, leaf)
 		return
 	}
@@ -59,5 +59,5 @@ func (s *Service) recordIssued(ctx context.Context, c caller, g grant, r certReq
 	if c.shown != nil {
 		who.Shown = hex.EncodeToString(c.shown.SerialNumber.Bytes())
 	}
-	s.ledger.ToClient(who, leaf)
+	s.ledger.Recorder.ToClient(who, leaf)
 }

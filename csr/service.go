@@ -144,8 +144,8 @@ func NewService(c Config) (*Service, error) {
 		s.machineProfile = c.Profile.ForMachines()
 	}
 	s.agents.SetAdmissionRate(c.Admission.Global.PerSecond)
-	s.ledger.WatchPods(s.running)
-	s.ledger.WatchExclusions(s.excluded)
-	s.ledger.WatchNodes(nodes{s})
+	s.ledger.Liveness.WatchPods(s.running)
+	s.ledger.Exclusions.WatchExclusions(s.excluded)
+	s.ledger.Liveness.WatchNodes(nodes{s})
 	return s, nil
 }

@@ -27,10 +27,10 @@ const closeDelay = time.Second
 // credentials returns the TLS credentials of the main listener. They report each client that rejects the server's
 // certificate to the ledger, and to the observer if that is a HandshakeObserver.
 func (s *Service) credentials(own func() *trust.Identity) credentials.TransportCredentials {
-	failed := s.ledger.Failed
+	failed := s.ledger.Lockouts.Failed
 	if o, ok := s.observer.(HandshakeObserver); ok {
 		failed = func(remote, reason string) {
-			s.ledger.Failed(remote, reason)
+			s.ledger.Lockouts.Failed(remote, reason)
 			if strings.Contains(reason, "certificate") { // crypto/tls exposes a received alert only as text
 				o.CertificateRejected(remote)
 			}

@@ -104,7 +104,7 @@ func TestOnlyAnUnrecordedAdminHoldsARotation(t *testing.T) {
 			s.issueOver(s.dial(s.valid(id)))
 			must(admin.StartRotation(t.Context(), &chanceryv1.StartRotationRequest{Kind: "root"}))
 			s.await("the rotation waits for the unrecorded certificate alone", func() bool {
-				all, _ := s.distributor.Consumers().Laggards(time.Now(), 10)
+				all, _ := s.distributor.Consumers().Lagging.Laggards(time.Now(), 10)
 				return len(all) == 1 && strings.Contains(all[0].Name, "admin-cert directory")
 			})
 		})

@@ -116,7 +116,7 @@ func startTeams(t *testing.T) *teamWorld {
 		caller := csr.Caller{ID: id, Cluster: csr.MachineCluster, Node: c[1], Machine: c[1]}
 		w.inspection.IssuedToAgent(csr.AgentCertificate{Caller: caller, ID: id, Leaf: leaf})
 		w.inspection.Refused(csr.RefusedRequest{Caller: caller, Requested: id.String(), Denial: new(csr.Denial)})
-		w.distributor.Consumers().ToClient(evidence.Client{
+		w.distributor.Consumers().Recorder.ToClient(evidence.Client{
 			Cluster: csr.MachineCluster, Location: csr.MachineCluster + "/" + c[1], Identity: id.String(), API: "native",
 		}, leaf)
 	}

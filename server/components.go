@@ -81,7 +81,7 @@ func (s *core) openDistribution(
 		d.Siblings().Set().Adopt(file)
 	}
 	for _, cluster := range all {
-		cluster.OnTerminated(d.Consumers().PodTerminated)
+		cluster.OnTerminated(d.Consumers().Liveness.PodTerminated)
 	}
 	s.connectAgents(src, d.Agents())
 	return d

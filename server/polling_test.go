@@ -22,7 +22,7 @@ func TestAProgramThatPollsItsRootsIsAFindingOnlyAfterTheRotationsWait(t *testing
 		m := newCA(w, "ca", 1, "rotation: {readers: 5m}")
 		m.create()
 		m.startReplicas()
-		stream := m.servers[0].distributor.Agents().Ledger().Open("spiffe://cluster.local/ns/foo/sa/web", "192.0.2.1:1")
+		stream := m.servers[0].distributor.Agents().Ledger().Recorder.Open("spiffe://cluster.local/ns/foo/sa/web", "192.0.2.1:1")
 		report := func(why string) {
 			m.Check(stream.Report(&chanceryv1.ConsumersState{
 				Agent: []byte("agent 0123456789"), Generation: 1, Consumers: 1, Until: timestamppb.New(time.Now().Add(time.Hour)),

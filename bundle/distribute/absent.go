@@ -56,7 +56,7 @@ func (v *delivery) hasAbsent(l *evidence.Ledger, since, now time.Time) bool {
 	if now.Sub(v.absentAt) < time.Second {
 		return true
 	}
-	if !l.HasAgentAbsentSince(since, now) {
+	if !l.Inventory.HasAgentAbsentSince(since, now) {
 		return false
 	}
 	v.absentAt = now
@@ -162,10 +162,10 @@ func (d *Distributor) AbsentAgents(state *document.DomainState, maxTTL time.Dura
 	if !revoking && !newJWTKey && !stolenRoot {
 		return nil
 	}
-	return d.ledger.AbsentAgents(now)
+	return d.ledger.Inventory.AbsentAgents(now)
 }
 
 // RecordedAgents returns the agents that are not connected here and may still serve SVIDs.
 func (d *Distributor) RecordedAgents() []evidence.AbsentAgent {
-	return d.ledger.AbsentAgents(time.Now())
+	return d.ledger.Inventory.AbsentAgents(time.Now())
 }

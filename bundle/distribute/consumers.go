@@ -56,7 +56,7 @@ func (d *Distributor) acknowledge(ctx context.Context, doc *document.Document) e
 	}
 	d.auditSkipped(state)
 	d.ledger.SetSkips(state.Rotation.Skips())
-	d.ledger.SetRemoved(removedIssuers(state))
+	d.ledger.Exclusions.SetRemoved(removedIssuers(state))
 	return d.ledger.Acknowledge(ctx, doc.Version, since, state.Succession().Goal())
 }
 

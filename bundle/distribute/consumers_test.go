@@ -101,7 +101,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	}
 	id := []byte("sixteen bytes ID")
 	consumer := evidence.Agent("spiffe://cluster.local/ns/foo/sa/web", id)
-	a.Consumers().ToAgent("spiffe://cluster.local/ns/foo/sa/web", id, evidence.Leaf{Issuer: "aa", NotAfter: time.Now().Add(time.Hour)})
+	a.Consumers().Recorder.ToAgent("spiffe://cluster.local/ns/foo/sa/web", id, evidence.Leaf{Issuer: "aa", NotAfter: time.Now().Add(time.Hour)})
 	record("the first note", func(n statusrecord.Record) bool { return n.Acknowledged > 0 })
 	rotate(t, a, document.PhaseDistribute, document.ReasonRequested)
 	version := a.authority.Document().Version

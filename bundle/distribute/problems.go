@@ -40,7 +40,7 @@ func (d *Distributor) Problems() (out []health.Finding) {
 func (d *Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Finding {
 	var failing, loading, gaps, disks, sockets, undelivered, unserved []string
 	expired := false
-	for _, f := range d.ledger.Failures() {
+	for _, f := range d.ledger.Programs.Failures() {
 		switch f.Kind {
 		case syncwire.FailedRenewal: // its agent has a finding
 		case syncwire.FailedCRL:
@@ -78,5 +78,5 @@ func (d *Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Findi
 			"do not get their SVIDs", slices.Concat(unserved, undelivered)...),
 		health.List("agent.undelivered", health.Critical, "some agents", "have lost their sockets", sockets...),
 		health.Warn("agent.disk", "some agents", "cannot use their disks", disks...),
-		health.List("", health.Unknown, "", "whether some programs have the newest roots", d.ledger.Untested()...))
+		health.List("", health.Unknown, "", "whether some programs have the newest roots", d.ledger.Programs.Untested()...))
 }

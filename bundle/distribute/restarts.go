@@ -30,7 +30,7 @@ func enforcerOf(c *evidence.Client) dataplane.Enforcer {
 // restarts names the pods whose certificates pass a test, in one line for each kind of client.
 func (d *Distributor) restarts(revoked func(evidence.Holding) bool) (lines []string) {
 	pods := map[dataplane.Enforcer]map[string]bool{}
-	for _, h := range d.ledger.LiveHoldings(time.Now()) {
+	for _, h := range d.ledger.Inventory.LiveHoldings(time.Now()) {
 		if !revoked(h) {
 			continue
 		}
@@ -104,7 +104,7 @@ func (d *Distributor) revocationProblems() (out []health.Finding) {
 	sidecars := false
 	setups := map[string]enforcement.Setup{}
 	seen := map[[2]string]bool{}
-	for _, h := range d.ledger.LiveHoldings(time.Now()) {
+	for _, h := range d.ledger.Inventory.LiveHoldings(time.Now()) {
 		c := h.Client
 		e := enforcerOf(h.Client)
 		if _, known := setups[c.Cluster]; !known {

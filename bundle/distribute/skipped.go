@@ -49,10 +49,10 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 	var all []evidence.Laggard
 	var omitted int
 	if previous.skipped(state, phases.GateConsumers) {
-		all, omitted = d.ledger.Laggards(time.Now(), maxSkipped)
+		all, omitted = d.ledger.Lagging.Laggards(time.Now(), maxSkipped)
 	}
 	if added != 0 && previous.skipped(state, phases.GateVerifiers) {
-		unfit, more := d.ledger.Unfit(added, time.Now(), maxSkipped)
+		unfit, more := d.ledger.Programs.Unfit(added, time.Now(), maxSkipped)
 		all = append(all, unfit...)
 		omitted += more
 	}
@@ -72,7 +72,7 @@ func (d *Distributor) auditAbsent(previous *acknowledgedPhase, current *document
 	if before || !previous.absent || current.ID != previous.rotation {
 		return
 	}
-	all, _ := d.ledger.Laggards(time.Now(), maxSkipped)
+	all, _ := d.ledger.Lagging.Laggards(time.Now(), maxSkipped)
 	absent := collect.Filter(all, func(l evidence.Laggard) bool { return l.Course().Absent })
 	d.auditConsumers(previous, "goes on in phase "+string(previous.phase), absent, 0)
 }

@@ -41,7 +41,7 @@ func (p *Settings) openIstio(e Env, crls *CRLSource) *Istio {
 	d := &istiod{env: e, config: p.istio, profile: ca.IstiodProfile(lifetime), name: "istiod", crls: crls}
 	sum := sha256.Sum256([]byte(p.cluster.Name + "/" + p.istio.Namespace))
 	d.id = sum[:evidence.AgentID]
-	d.stream = e.Distributor.Consumers().Open(d.name, "namespace "+p.istio.Namespace)
+	d.stream = e.Distributor.Consumers().Recorder.Open(d.name, "namespace "+p.istio.Namespace)
 	return &Istio{
 		Namespace: p.istio.Namespace, ZtunnelNamespace: p.istio.ZtunnelNamespace, DNSNames: p.istio.DNSNames,
 		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.Current,
@@ -81,7 +81,7 @@ func (d *istiod) issue(ctx context.Context, key crypto.PublicKey) ([]*x509.Certi
 	if err != nil {
 		return nil, err
 	}
-	d.env.Distributor.Consumers().ToAgent(d.name, d.id, evidence.Leaf{Issuer: issuer.SKI(), Serial: cert.Serial,
+	d.env.Distributor.Consumers().Recorder.ToAgent(d.name, d.id, evidence.Leaf{Issuer: issuer.SKI(), Serial: cert.Serial,
 		NotAfter: cert.NotAfter})
 	leaf, err := x509.ParseCertificate(cert.DER)
 	if err != nil {

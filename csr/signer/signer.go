@@ -176,7 +176,7 @@ func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate,
 	s.config.Sampler.Offer(cert)
 	name := id.String()
 	s.config.Agents.Issued(API, name, cert.NotAfter)
-	s.config.Agents.Ledger().ToClient(evidence.Client{
+	s.config.Agents.Ledger().Recorder.ToClient(evidence.Client{
 		Cluster: s.config.Cluster, Identity: name, Caller: name, Location: o.node, Remote: o.requester.CredentialID,
 	}, shared.Leaf(cert))
 }

@@ -31,7 +31,7 @@ func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
 	type holders struct{ any, ignoresCRLs, sidecar bool }
 	byID := map[string]holders{}
 	setups := map[string]enforcement.Setup{}
-	for _, holding := range h.Ledger().Holdings(now) {
+	for _, holding := range h.Ledger().Inventory.Holdings(now) {
 		c := holding.Client
 		if c.API != Istio {
 			continue

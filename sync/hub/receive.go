@@ -38,7 +38,7 @@ type receiver struct {
 // startReceiving handles the agent's requests until the stream closes, at the latest after Serve returns.
 func (h *Hub) startReceiving(s *stream, g grpc.ServerStream, cancel context.CancelCauseFunc) {
 	r := &receiver{
-		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Open(s.id, s.remote), cancel: cancel,
+		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Recorder.Open(s.id, s.remote), cancel: cancel,
 		reports:    rate.NewLimiter(messageRate, messageBurst),
 		amendments: rate.NewLimiter(amendmentRate, AmendmentBurst),
 	}

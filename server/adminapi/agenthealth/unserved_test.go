@@ -19,7 +19,7 @@ var onNode = evidence.Origin{Cluster: "k", Node: "n1", NodeAgent: true}
 
 // reportState opens the stream of the node's agent.
 func (s *site) reportState(w *chanceryv1.WorkloadsState) *evidence.Stream {
-	stream := s.config.Ledger.Open(webID, "")
+	stream := s.config.Ledger.Recorder.Open(webID, "")
 	stream.From(onNode)
 	pkitest.Must(0, stream.Report(&chanceryv1.ConsumersState{Agent: make([]byte, 16), Workloads: w}))
 	return stream

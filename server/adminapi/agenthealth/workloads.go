@@ -107,7 +107,7 @@ const forgetInterval = 10 * time.Second
 // Run drops the holders that are gone for good, until ctx is canceled.
 func (w *Workloads) Run(ctx context.Context) error {
 	for range clock.Ticks(ctx, forgetInterval) {
-		w.config.Ledger.ForgetHolders(w.newPass().isGone)
+		w.config.Ledger.Inventory.ForgetHolders(w.newPass().isGone)
 	}
 	return nil
 }
@@ -154,7 +154,7 @@ func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
 	out := new(adminv1.WorkloadSurvey)
 	// Certificates from before this time may be missing from the survey: this replica has no record of them, or a
 	// replica that was declared dead has issued them.
-	unrecorded := v.config.Ledger.Unrecorded(v.now)
+	unrecorded := v.config.Ledger.Inventory.Unrecorded(v.now)
 	for _, l := range v.config.Document().Logs {
 		if l.DeclaredDead != nil {
 			unrecorded = clock.Later(unrecorded, *l.DeclaredDead)
@@ -183,7 +183,7 @@ func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
 		}
 		out.Holders = append(out.Holders, t.out)
 	}
-	v.config.Ledger.Holders(add)
+	v.config.Ledger.Inventory.Holders(add)
 	for _, n := range unserved {
 		// No agent of that node is known here. If another replica knows one, its holder takes precedence.
 		if !n.hasAgent {

@@ -83,14 +83,14 @@ func inSite(t *testing.T, test func(*site)) {
 
 // call records a certificate for an hour.
 func (s *site) call(api, caller string) {
-	s.config.Ledger.ToClient(evidence.Client{
+	s.config.Ledger.Recorder.ToClient(evidence.Client{
 		Cluster: "k", Pod: webHash[:], Identity: webID, Caller: caller, API: api, Renews: true,
 	}, evidence.Leaf{Issuer: "bb", NotAfter: time.Now().Add(time.Hour)})
 }
 
 // report opens the stream of an agent, whose one workload has an SVID for an hour.
 func (s *site) report(o evidence.Origin) *evidence.Stream {
-	stream := s.config.Ledger.Open(webID, "")
+	stream := s.config.Ledger.Recorder.Open(webID, "")
 	stream.From(o)
 	pkitest.Must(0, stream.Report(&chanceryv1.ConsumersState{
 		Agent: make([]byte, 16), Workloads: &chanceryv1.WorkloadsState{Listed: []*chanceryv1.ReportedWorkload{{
@@ -161,7 +161,7 @@ func TestAPodsSVIDIsJudgedByItsAgeAndItsIssuer(t *testing.T) {
 			s.expect("after a restart", "OVERDUE")
 			s.started = time.Now().Add(-time.Hour)
 			time.Sleep(48 * time.Hour)
-			s.config.Ledger.ForgetHolders(s.newPass().isGone)
+			s.config.Ledger.Inventory.ForgetHolders(s.newPass().isGone)
 			if got := s.expect("long expired", "INVALID"); !strings.HasSuffix(got, "restart "+restart) {
 				t.Errorf("the example is %q", got)
 			}
@@ -184,7 +184,7 @@ func TestExpiredSVIDsThatAreNoFinding(t *testing.T) {
 				start(s)
 				time.Sleep(2 * time.Hour)
 				c.change(s)
-				s.config.Ledger.ForgetHolders(s.newPass().isGone)
+				s.config.Ledger.Inventory.ForgetHolders(s.newPass().isGone)
 				s.expect(name+", "+restart, c.want)
 			})
 		}
@@ -229,7 +229,7 @@ func TestTheWorkloadsOfAMachine(t *testing.T) {
 		time.Sleep(time.Hour)
 		s.expect("its agent hangs", "INVALID")
 		stream.Close()
-		s.config.Ledger.ToAgentFrom(webID, make([]byte, 16), nil, origin,
+		s.config.Ledger.Recorder.ToAgentFrom(webID, make([]byte, 16), nil, origin,
 			evidence.Leaf{Issuer: "bb", NotAfter: time.Now().Add(time.Hour)})
 		s.expect("its agent renews without a stream", "UNKNOWN")
 		time.Sleep(time.Hour)
@@ -250,7 +250,7 @@ func TestAnAgentThatIsCutOffJustAfterARenewal(t *testing.T) {
 		origin := evidence.Origin{Cluster: "machines", Node: "vm1", Machine: "vm1", MachineUID: "1"}
 		stream := s.report(origin)
 		time.Sleep(30 * time.Minute)
-		s.config.Ledger.ToAgentFrom(webID, make([]byte, 16), nil, origin,
+		s.config.Ledger.Recorder.ToAgentFrom(webID, make([]byte, 16), nil, origin,
 			evidence.Leaf{Issuer: "bb", NotAfter: time.Now().Add(time.Hour)})
 		stream.Close()
 		time.Sleep(40 * time.Minute)

@@ -100,7 +100,7 @@ func (s *Service) eachIdentity(
 			}
 		}
 	}
-	for _, h := range s.config.Agents.Ledger().Holdings(now) {
+	for _, h := range s.config.Agents.Ledger().Inventory.Holdings(now) {
 		s.describeClient(row, h)
 		once()
 	}
@@ -195,11 +195,11 @@ func (s *Service) ListLagging(
 	var assurance *adminv1.ListLaggingResponse_Assurance
 	switch ledger := s.config.Agents.Ledger(); {
 	case q.GetFiles():
-		all, omitted = ledger.UnconfirmedFiles(time.Now(), int(limit))
+		all, omitted = ledger.Programs.UnconfirmedFiles(time.Now(), int(limit))
 	case q.GetAssurance():
 		var proven, acknowledged int
-		proven, acknowledged, all, omitted = ledger.Assurance(time.Now(), int(limit))
-		use := ledger.RootUse(s.config.Authority.Document().Live(), time.Now())
+		proven, acknowledged, all, omitted = ledger.Programs.Assurance(time.Now(), int(limit))
+		use := ledger.Programs.RootUse(s.config.Authority.Document().Live(), time.Now())
 		assurance = &adminv1.ListLaggingResponse_Assurance{
 			Proven: uint64(proven), Acknowledged: uint64(acknowledged),
 			RootUse: &adminv1.ListLaggingResponse_RootUse{
@@ -207,9 +207,9 @@ func (s *Service) ListLagging(
 			},
 		}
 	case q.GetVerifiers():
-		all, omitted = ledger.Unfit(phases.Added(s.config.Authority.Document().Of(s.config.Domain)), time.Now(), int(limit))
+		all, omitted = ledger.Programs.Unfit(phases.Added(s.config.Authority.Document().Of(s.config.Domain)), time.Now(), int(limit))
 	default:
-		all, omitted = ledger.Laggards(time.Now(), int(limit))
+		all, omitted = ledger.Lagging.Laggards(time.Now(), int(limit))
 	}
 	resp := &adminv1.ListLaggingResponse{Replica: s.config.Replica, Omitted: uint64(omitted), Assurance: assurance}
 	if len(all) == 0 && assurance == nil && !q.GetForesee() {
@@ -236,10 +236,10 @@ func (s *Service) ListLagging(
 	}
 	resp.Laggards = collect.Map(all, describe)
 	if q.GetForesee() {
-		later, complete := s.config.Agents.Ledger().Foresee(time.Now(), maxLaggards, q.GetNewRoot())
+		later, complete := s.config.Agents.Ledger().Lagging.Foresee(time.Now(), maxLaggards, q.GetNewRoot())
 		resp.Later = collect.Map(later, describe)
 		resp.Foreseen = complete
-		resp.OneDomain = collect.Map(s.config.Agents.Ledger().OneDomain(defaultLaggards), describe)
+		resp.OneDomain = collect.Map(s.config.Agents.Ledger().Programs.OneDomain(defaultLaggards), describe)
 	}
 	slices.SortFunc(resp.Laggards, func(a, b *adminv1.Laggard) int {
 		return cmp.Or(cmp.Compare(a.Pod, b.Pod), cmp.Compare(a.Consumer, b.Consumer))

@@ -121,7 +121,7 @@ func TestRefusalsNameOnlyWhatTheCallerMayName(t *testing.T) {
 
 func issueToClient(s *Service, pod int, serial string, lifetime time.Duration) {
 	id := fmt.Sprint("spiffe://example.org/ns/foo/sa/web-", pod)
-	s.config.Agents.Ledger().ToClient(evidence.Client{
+	s.config.Agents.Ledger().Recorder.ToClient(evidence.Client{
 		Cluster: "east", Pod: hashOf(pod), Identity: id, Caller: id, Location: "east/n1", API: hub.Istio, Renews: true,
 	}, evidence.Leaf{Issuer: "0a0b", Serial: serial, Generation: 1, NotAfter: time.Now().Add(lifetime)})
 }
@@ -186,7 +186,7 @@ func TestZtunnelIsAClientOnlyOfThePodsThatItServes(t *testing.T) {
 	s := newService(0)
 	const ztunnel = "spiffe://example.org/ns/istio-system/sa/ztunnel"
 	w := &subject{cluster: "east", node: "n1", hash: string(hashOf(1)), id: callerOf(t, "web").ID}
-	s.config.Agents.Ledger().ToClient(evidence.Client{
+	s.config.Agents.Ledger().Recorder.ToClient(evidence.Client{
 		Cluster: "east", Pod: hashOf(2), Identity: w.id.String(), Caller: ztunnel, Location: "east/n1", API: hub.Istio,
 	}, evidence.Leaf{Issuer: "0a0b", Serial: "01", Generation: 1, NotAfter: time.Now().Add(time.Hour)})
 	for account, want := range map[string]int{"istio-system/ztunnel": 1, "chancery/agent": 0} {

@@ -29,7 +29,7 @@ func (s *Service) describePrograms(w *subject, resp *adminv1.InspectWorkloadResp
 		resp.Workloads, _ = proto.MarshalOptions{}.MarshalAppend([]byte{}, w.survey(check)) // its texts are valid
 	}
 	ledger := s.config.Agents.Ledger()
-	for _, f := range ledger.Failures() {
+	for _, f := range ledger.Programs.Failures() {
 		// A failure of the node's agent itself concerns every pod on the node.
 		ofNodeAgent := f.Pod == "" && f.PodKey == 0 && f.Node == w.cluster+"/"+w.node
 		concerns := w.owns(f.Laggard) || (ofNodeAgent && f.Process == syncwire.TheAgent)
@@ -37,7 +37,7 @@ func (s *Service) describePrograms(w *subject, resp *adminv1.InspectWorkloadResp
 			resp.ProgramFailures = append(resp.ProgramFailures, f.Process+" "+f.Why)
 		}
 	}
-	for _, p := range ledger.Assurances(w.owns) {
+	for _, p := range ledger.Programs.Assurances(w.owns) {
 		resp.Assurances = append(resp.Assurances, p.Process+": "+inWords(p.Why))
 	}
 	slices.Sort(resp.Assurances)
@@ -47,7 +47,7 @@ func (s *Service) describePrograms(w *subject, resp *adminv1.InspectWorkloadResp
 	if state == nil || state.Rotation == nil || state.Succession().Goal().Shown {
 		return
 	}
-	for _, l := range ledger.LaggardsAt(time.Now(), w.owns) {
+	for _, l := range ledger.Lagging.LaggardsAt(time.Now(), w.owns) {
 		if len(resp.Holds) < maxWorkloadPrograms {
 			r := state.Rotation
 			resp.Rotation = fmt.Sprintf("rotation %s of the %s, in phase %s", r.ID, r.Kind, r.Phase)

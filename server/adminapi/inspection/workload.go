@@ -212,7 +212,7 @@ func (s *Service) describeIdentity(w *subject, resp *adminv1.InspectWorkloadResp
 // clientsOf returns the pod's direct clients, and the ztunnel of its node if that serves the pod and holds its
 // identity. It may hold the identity for another pod.
 func (s *Service) clientsOf(w *subject) []evidence.Holding {
-	return slices.DeleteFunc(s.config.Agents.Ledger().Holdings(time.Now()), func(h evidence.Holding) bool {
+	return slices.DeleteFunc(s.config.Agents.Ledger().Inventory.Holdings(time.Now()), func(h evidence.Holding) bool {
 		c := h.Client
 		switch {
 		case c.Cluster != w.cluster:

@@ -118,7 +118,7 @@ func (m *Minter) certificate(ctx context.Context, r ca.Request) (_ *adminv1.Mint
 	issuer := evidence.Enter(c.Ledger, func() (issuer *ca.Issuer, _ *evidence.Calls) {
 		issuer, r.ID, err = c.Authority.Signing.IssuerFor(r.ID)
 		if err == nil {
-			calls = c.Ledger.Calls(issuer.SKI(), issuer.Bundle().Generation())
+			calls = c.Ledger.InFlight.Calls(issuer.SKI(), issuer.Bundle().Generation())
 		}
 		return issuer, calls
 	})
@@ -134,7 +134,7 @@ func (m *Minter) certificate(ctx context.Context, r ca.Request) (_ *adminv1.Mint
 		return nil, err
 	}
 	id := r.ID.String()
-	c.Ledger.ToClient(evidence.Client{
+	c.Ledger.Recorder.ToClient(evidence.Client{
 		Identity: id, Caller: id, API: "mint", Remote: r.Requester.User + ", who has minted it for a test",
 	}, evidence.Leaf{
 		Issuer: issuer.SKI(), Serial: hex.EncodeToString(leaf.SerialNumber.Bytes()),

@@ -77,7 +77,7 @@ func NewService(c ServiceConfig) (*Service, error) {
 	}
 	refreshes := limits.NewSeparateRate[string](rate.Every(time.Minute), refreshBurst, maxPeople)
 	mints := limits.NewSeparateRate[string](1, mintBurst, maxPeople)
-	c.Ledger.WatchAdmins(c.SVIDs.lasting)
+	c.Ledger.Exclusions.WatchAdmins(c.SVIDs.lasting)
 	return &Service{config: c, profile: profile.ForMachines(), refreshes: refreshes, mints: mints}, nil
 }
 
@@ -336,7 +336,7 @@ func (s *Service) record(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate,
 	if shown {
 		holder.Shown = serial
 	}
-	s.config.Ledger.ToClient(holder, evidence.Leaf{
+	s.config.Ledger.Recorder.ToClient(holder, evidence.Leaf{
 		Issuer: issuer.SKI(), Serial: serial, Generation: issuer.Bundle().Generation(), NotAfter: leaf.NotAfter,
 	})
 }

@@ -99,7 +99,7 @@ func startTeams(t *testing.T) *teamWorld {
 	w := &teamWorld{remoteServer: startRemote(t, teamScopes+fmt.Sprintf("mesh: {files: [%q]}\npolicy: {files: [%[1]q]}\n", file))}
 	w.populate()
 	key := must(ca.GenerateKey(ca.P256))
-	issuer := must(w.authority.Issuer())
+	issuer := must(w.authority.Signing.Issuer())
 	for _, c := range [][2]string{
 		{"/team/web", "team-1"}, {"/team/db", "team-2"}, {"/team/db", "team2-secret"}, {"/team2/web", "team2-1"},
 		{"/team2/secret", "team-former"}, {"/team2/secret", "team-lent"}, {"/admin/alice", ""},
@@ -116,7 +116,7 @@ func startTeams(t *testing.T) *teamWorld {
 		caller := csr.Caller{ID: id, Cluster: csr.MachineCluster, Node: c[1], Machine: c[1]}
 		w.inspection.IssuedToAgent(csr.AgentCertificate{Caller: caller, ID: id, Leaf: leaf})
 		w.inspection.Refused(csr.RefusedRequest{Caller: caller, Requested: id.String(), Denial: new(csr.Denial)})
-		w.distributor.Consumers().ToClient(evidence.Client{
+		w.distributor.Consumers().Recorder.ToClient(evidence.Client{
 			Cluster: csr.MachineCluster, Location: csr.MachineCluster + "/" + c[1], Identity: id.String(), API: "native",
 		}, leaf)
 	}

@@ -197,7 +197,7 @@ func (s *Service) describeIdentity(w *subject, resp *adminv1.InspectWorkloadResp
 		return
 	}
 	id := w.id
-	if pair, err := s.config.Authority.Issuers(); err == nil { // otherwise the replica is not ready, and says so
+	if pair, err := s.config.Authority.Signing.Issuers(); err == nil { // otherwise the replica is not ready, and says so
 		if _, id, err = pair.For(id); err != nil {
 			resp.IdentityError = err.Error()
 		}
@@ -212,7 +212,7 @@ func (s *Service) describeIdentity(w *subject, resp *adminv1.InspectWorkloadResp
 // clientsOf returns the pod's direct clients, and the ztunnel of its node if that serves the pod and holds its
 // identity. It may hold the identity for another pod.
 func (s *Service) clientsOf(w *subject) []evidence.Holding {
-	return slices.DeleteFunc(s.config.Agents.Ledger().Holdings(time.Now()), func(h evidence.Holding) bool {
+	return slices.DeleteFunc(s.config.Agents.Ledger().Inventory.Holdings(time.Now()), func(h evidence.Holding) bool {
 		c := h.Client
 		switch {
 		case c.Cluster != w.cluster:

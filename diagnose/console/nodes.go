@@ -99,13 +99,15 @@ func loadNodes(ctx context.Context, survey *Survey, query url.Values) (any, erro
 			n.Cluster = ""
 		}
 		replicas := strings.Join(n.Replicas, " ")
-		if survey.Search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, replicas, n.Releases.String()) {
+		releases := n.Releases.String()
+		if survey.Search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, replicas, releases) {
 			rows = append(rows, n)
 		}
 	}
 	for _, cluster := range survey.unsyncedClusters() {
 		v.Complete = false
-		survey.AddGap("The pod watch of cluster " + cluster + " is not synced, so its nodes without an agent are missing.")
+		survey.AddGap("The pod watch of cluster " + cluster + " is not synced, so its nodes without an " +
+			"agent are missing.")
 	}
 	slices.SortFunc(rows, func(a, b *node) int {
 		return cmp.Or(slices.Index(nodeStates, a.State)-slices.Index(nodeStates, b.State),

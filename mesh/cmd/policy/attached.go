@@ -11,26 +11,25 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// attached finds the policies of a World that apply to each workload. It indexes them once. Workloads that no policy
+// attached finds the policies of an Input that apply to each workload. It indexes them once. Workloads that no policy
 // can tell apart form a class, and share one policy.Effective.
 type attached struct {
-	own       *attach.Fixed   // the world's objects
+	own       *attach.Fixed   // the input's objects
 	inherited *attach.Fixed   // the objects of all clusters; nil unless the workloads inherit from them
 	portNames map[string]bool // the port names that Linkerd's Servers select
 	annotated map[string]bool // the namespaces whose Namespace object the server exported
 	byClass   map[string]*policy.Effective
 }
 
-// attach indexes the world's objects as they are now.
-func (w *World) attach() *attached {
+func newAttached(settings *meshSettings, policies *policyObjects) *attached {
 	a := &attached{
-		own:       attach.NewFixed(w.Parser().Resolver(), w.Mesh, w.Objects),
+		own:       attach.NewFixed(settings.Parser().Resolver(), settings.Mesh, policies.objects),
 		portNames: map[string]bool{}, annotated: map[string]bool{}, byClass: map[string]*policy.Effective{},
 	}
-	if w.all != nil {
-		a.inherited = attach.NewFixed(w.Parser().Resolver(), w.Mesh, w.all)
+	if policies.inherited != nil {
+		a.inherited = attach.NewFixed(settings.Parser().Resolver(), settings.Mesh, policies.inherited)
 	}
-	for _, o := range w.Objects {
+	for _, o := range policies.objects {
 		if s, ok := o.Spec.(*linkerd.Server); ok {
 			a.portNames[s.PortName] = true
 		}
@@ -73,14 +72,8 @@ func (a *attached) class(w policy.Workload) (key string, ok bool) {
 	return key + inherited, ok
 }
 
-// Effective returns the policies that apply to one workload.
-func (w *World) Effective(one *workloads.Workload) (*policy.Effective, error) {
-	return w.attach().effective(one)
-}
-
-// Effectives returns the policies that apply to each workload, and the status of each object.
-func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []policy.Status, error) {
-	a := w.attach()
+// effectives returns the policies that apply to each workload, and the status of each object.
+func (a *attached) effectives(of []*workloads.Workload) ([]*policy.Effective, []policy.Status, error) {
 	all := make([]*policy.Effective, len(of))
 	for i, one := range of {
 		e, err := a.effective(one)

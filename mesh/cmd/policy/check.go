@@ -38,10 +38,10 @@ func checkCommand() *cobra.Command {
 				}
 			}
 			f.Files = append(f.Files, args...)
-			w, err := f.Load(cmd.Context())
+			in, err := f.Load(cmd.Context())
 			var r *report
 			if err == nil {
-				r, err = check(w, ztunnel, ignore)
+				r, err = check(in, ztunnel, ignore)
 			}
 			if err != nil {
 				return fmt.Errorf("policy check: %w", err)
@@ -115,17 +115,17 @@ type problemJSON struct {
 	Message string      `json:"message"`
 }
 
-// check collects the errors in a world's objects, and lints the valid ones. ignore lists the lints to skip.
-func check(w *World, ztunnel bool, ignore []string) (*report, error) {
-	r := &report{Objects: len(w.Objects), Workloads: len(w.Workloads), Notes: w.Notes, ignore: ignore,
-		Errors: []problemJSON{}, Warnings: []problemJSON{},
-		PassedOver: w.Passed[:min(len(w.Passed), maxListed)], PassedOverCount: len(w.Passed)}
-	if len(w.Workloads) == 0 && len(w.Objects) > 0 {
+// check collects the errors in an input's objects, and lints the valid ones. ignore lists the lints to skip.
+func check(in *Input, ztunnel bool, ignore []string) (*report, error) {
+	r := &report{Objects: len(in.policies.objects), Workloads: len(in.workloads.all), Notes: in.remarks.notes,
+		ignore: ignore, Errors: []problemJSON{}, Warnings: []problemJSON{},
+		PassedOver: in.Passed[:min(len(in.Passed), maxListed)], PassedOverCount: len(in.Passed)}
+	if len(in.workloads.all) == 0 && len(in.policies.objects) > 0 {
 		r.Notes = append(r.Notes,
 			"no workloads were loaded: lints that need them were skipped (docs/traffic/policy.md#lints)")
 	}
-	settings := w.Parser().LinkerdSettings()
-	for _, one := range w.Workloads {
+	settings := in.settings.Parser().LinkerdSettings()
+	for _, one := range in.workloads.all {
 		if edge := gateway.Of(one.Labels, one.IsIngress()); edge.Gateway {
 			r.Notes = append(r.Notes, fmt.Sprintf("workload %s is a gateway: %s", one, edge.Describe()))
 		}
@@ -134,21 +134,21 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 				Message: fmt.Sprintf("workload %s: %s", one, why)})
 		}
 	}
-	for _, one := range w.Wrong {
+	for _, one := range in.Wrong {
 		r.fault(problemJSON{Source: one.At, Message: one.Message})
 	}
-	for _, o := range w.Objects {
+	for _, o := range in.policies.objects {
 		r.faults(o.Source, &o.Ref, o.Errors)
 	}
-	r.checkKuma(w)
-	r.checkRegistry(w)
-	r.checkServer(w)
-	effective, statuses, err := w.Effectives(w.Workloads)
+	r.checkKuma(in)
+	r.checkRegistry(in)
+	r.checkServer(in)
+	effective, statuses, err := in.attach().effectives(in.workloads.all)
 	if err != nil {
 		return nil, err
 	}
-	found := lint.Run(lint.Input{Mesh: w.Mesh, Objects: w.Objects, Workloads: w.Workloads, Effectives: effective,
-		Statuses: statuses, Ztunnel: ztunnel})
+	found := lint.Run(lint.Input{Mesh: in.settings.Mesh, Objects: in.policies.objects, Workloads: in.workloads.all,
+		Effectives: effective, Statuses: statuses, Ztunnel: ztunnel})
 	for _, f := range found {
 		r.warn(problemJSON{f.ID, f.Source, &f.Ref, f.Field, f.Message})
 	}

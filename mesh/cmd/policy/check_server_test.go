@@ -25,12 +25,12 @@ func TestAServersWorkloadsGetTheWarningsOfFiles(t *testing.T) {
   ports: [{containerPort: 8080}, {containerPort: 9090}, {containerPort: 5000, name: db}]}]}`) +
 		manifest("v1", "Service", "name: a", `spec: {selector: {app: a}, ports: [{port: 80, targetPort: 8080},
   {port: 70, targetPort: 7000}, {name: tcp, port: 50, targetPort: db}]}`)
-	warnings := func(w *World) []string {
+	warnings := func(w *Input) []string {
 		return collect.Map(pkitest.Must(check(w, false, nil)).Warnings, func(p problemJSON) string {
 			return p.Lint + " " + p.Object.Name
 		})
 	}
-	load := func(text string) *World {
+	load := func(text string) *Input {
 		return pkitest.Must((&SourceFlags{Files: []string{write(t, t.TempDir(), "a.yaml", text)}, checking: true}).Load(t.Context()))
 	}
 	want := warnings(load(policies + objects))
@@ -53,10 +53,11 @@ func TestAServersWorkloadsGetTheWarningsOfFiles(t *testing.T) {
 		want      []string
 	}{{sent, subscribed, want}, {sent, nil, want}, {[]byte("{}"), subscribed, nil}} {
 		w := load(policies)
-		err := errors.Join(json.Unmarshal(c.input, &w.ofServer), w.export(&chanceryv1.ExportPoliciesResponse{Workloads: c.workloads}))
+		e := &export{ExportPoliciesResponse: &chanceryv1.ExportPoliciesResponse{Workloads: c.workloads}}
+		err := errors.Join(json.Unmarshal(c.input, &e.checkInput), w.addExport(e))
 		w.resolve(nil)
-		if got := warnings(w); err != nil || len(w.Workloads) != 1 || fmt.Sprint(got) != fmt.Sprint(c.want) {
-			t.Errorf("%s and %s: %d workloads get %q, %v; want %q", c.input, c.workloads, len(w.Workloads), got, err, c.want)
+		if got := warnings(w); err != nil || len(w.workloads.all) != 1 || fmt.Sprint(got) != fmt.Sprint(c.want) {
+			t.Errorf("%s and %s: %d workloads get %q, %v; want %q", c.input, c.workloads, len(w.workloads.all), got, err, c.want)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func (c *compileFlags) compile(ctx context.Context, notes Printer) ([]byte, erro
 	if err := c.check(); err != nil {
 		return nil, err
 	}
-	w, err := c.keys.load(ctx, &c.source)
+	in, err := c.keys.load(ctx, &c.source)
 	if err != nil {
 		return nil, err
 	}
@@ -94,11 +94,11 @@ func (c *compileFlags) compile(ctx context.Context, notes Printer) ([]byte, erro
 			return nil, fmt.Errorf("--for: %w", err)
 		}
 	}
-	one, err := c.chosen.Find(w, name)
+	one, err := c.chosen.Find(in, name)
 	if err != nil {
 		return nil, err
 	}
-	e, err := w.Effective(one)
+	e, err := in.attach().effective(one)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +107,8 @@ func (c *compileFlags) compile(ctx context.Context, notes Printer) ([]byte, erro
 		return nil, flagError(err)
 	}
 	if c.service == "" && len(e.Set().Services()) > 0 {
-		w.Notes = append(w.Notes, "without --service, the policies of this waypoint's Services can only deny")
+		in.remarks.notes = append(in.remarks.notes,
+			"without --service, the policies of this waypoint's Services can only deny")
 	}
 	e = e.ForService(c.service)
 	var text []byte
@@ -123,7 +124,7 @@ func (c *compileFlags) compile(ctx context.Context, notes Printer) ([]byte, erro
 	for _, p := range append(problems, keyless(e.Set(), c.kind)...) {
 		notes.Line("note: %s", p)
 	}
-	for _, n := range w.Notes {
+	for _, n := range in.remarks.notes {
 		notes.Line("note: %s", n)
 	}
 	if c.out == "yaml" && c.kind == "envoy" {

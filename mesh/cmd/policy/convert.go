@@ -42,23 +42,23 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	if err := process.CheckFormat(format, "yaml", "json"); err != nil {
 		return err
 	}
-	w, err := f.loadValid(cmd.Context())
+	in, err := f.loadValid(cmd.Context())
 	if err != nil {
 		return err
 	}
-	all := w.Parser().LinkerdSettings().Convert(w.Objects)
+	all := in.settings.Parser().LinkerdSettings().Convert(in.policies.objects)
 	if len(all) == 0 && !f.AllowEmpty {
 		return errors.New("no ServerAuthorization found; use --allow-empty to accept that")
 	}
 	stderr := Printer{Out: cmd.ErrOrStderr()}
 	manifests := []linkerd.Manifest{}
 	left := 0 // objects that were not converted
-	for _, note := range w.Notes {
+	for _, note := range in.remarks.notes {
 		stderr.Line("note: %s", note)
 	}
 	// Even a server's defaults may be wrong, because Linkerd's proxies keep the networks of their own installation.
 	defaults := linkerd.Defaults().ClusterNetworks
-	hasDefaultNetworks := w.Linkerd == nil || slices.Equal(w.Linkerd.ClusterNetworks, defaults)
+	hasDefaultNetworks := in.settings.Linkerd == nil || slices.Equal(in.settings.Linkerd.ClusterNetworks, defaults)
 	for _, c := range all {
 		manifests = append(manifests, c.Manifests...)
 		if c.Err != nil {

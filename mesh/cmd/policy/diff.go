@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// This file implements `policy diff`. Each side, OLD and NEW, is loaded as a World. Throughout, before and after are
-// the two arguments, and was and is are their Worlds.
+// This file implements `policy diff`. Each side, OLD and NEW, is loaded as an Input. Throughout, before and after are
+// the two arguments, and was and is are their Inputs.
 
 // diffFlags holds the flags of diff.
 type diffFlags struct {
@@ -84,7 +84,7 @@ func (d *diffFlags) verdict(r *diffJSON) error {
 			"fewer changes at once", text.Count(len(r.Incomplete), "workload"))
 	case d.exitCode && r.changed() > 0:
 		return cli.Exitf(failed, "policy diff: the decision differs for %s", text.Count(r.changed(), "request"))
-	case d.exitCode && r.External.changed() > 0:
+	case d.exitCode && r.External != nil && r.External.changed() > 0:
 		return cli.Exitf(failed, "policy diff: %s of access to external services",
 			text.Count(r.External.changed(), "change"))
 	}
@@ -150,21 +150,22 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	if err != nil {
 		return nil, err
 	}
-	all := workloads.Join(slices.Concat(was.Workloads, is.Workloads))
+	all := workloads.Join(slices.Concat(was.workloads.all, is.workloads.all))
 	external, err := diffKuma(was, is, all, before, after)
 	if err != nil {
 		return nil, err
 	}
 	if len(all) == 0 && (external == nil || external.Workloads == 0) {
-		return nil, is.missingWorkload("", fmt.Errorf(
+		return nil, is.workloads.explainMissing("", fmt.Errorf(
 			"no workloads were loaded; give files with Pods, Deployments or Workloads with -f, or use "+
 				"--kubeconfig or a running server"))
 	}
-	own, err := is.Own()
+	own, err := is.settings.ownDomain()
 	if err != nil {
 		return nil, err
 	}
-	o := compare.Options{Own: own, MaxSteps: d.maxSteps, Peers: slices.Concat(was.Peers(own), is.Peers(own))}
+	o := compare.Options{Own: own, MaxSteps: d.maxSteps, Peers: slices.Concat(was.workloads.peers(own),
+		is.workloads.peers(own))}
 	if d.ztunnel {
 		o.Capability = policy.Ztunnel
 	} else if d.linkerd {
@@ -183,7 +184,7 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 		NewlyDenied: countJSON(r.Changed[policy.Denied]), NewlyAllowed: countJSON(r.Changed[policy.Allowed]),
 		NowAsked: countJSON(r.Changed[policy.NeedsExternal])}
 	noted := map[string]bool{}
-	for _, n := range slices.Concat(was.Notes, is.Notes) {
+	for _, n := range slices.Concat(was.remarks.notes, is.remarks.notes) {
 		if !noted[n] {
 			noted[n] = true
 			out.Notes = append(out.Notes, n)
@@ -221,7 +222,7 @@ func changeOf(c *compare.Change) changeJSON {
 }
 
 // both loads both sides, a running server first, so that files are read with its mesh settings.
-func (d *diffFlags) both(ctx context.Context, before, after string) (was, is *World, err error) {
+func (d *diffFlags) both(ctx context.Context, before, after string) (was, is *Input, err error) {
 	if after == running {
 		is, was, err = d.both(ctx, after, before)
 		return was, is, err
@@ -230,14 +231,14 @@ func (d *diffFlags) both(ctx context.Context, before, after string) (was, is *Wo
 		return nil, nil, err
 	}
 	if before == running {
-		d.source.Base = &was.Mesh
+		d.source.Base = &was.settings.Mesh
 	}
 	is, err = d.load(ctx, after)
 	return was, is, err
 }
 
 // load reads one side's policies, plus the files of -f.
-func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
+func (d *diffFlags) load(ctx context.Context, name string) (*Input, error) {
 	f := d.source
 	switch {
 	case name == cluster && f.Kubeconfig == "":
@@ -258,21 +259,21 @@ func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 		f.Server.Config = ""
 		f.Server.Socket = ""
 	}
-	w, err := f.loadValid(ctx)
+	in, err := f.loadValid(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	return w, nil
+	return in, nil
 }
 
 // versionsOf returns each workload as OLD and as NEW have it, in two parallel lists. The versions differ only if edits
 // is set and each side has exactly one workload of that name. The new version then also gets the ports that only the
 // old one has, so that those are compared too.
-func versionsOf(was, is *World, all []*workloads.Workload, edits bool) (olds, news []*workloads.Workload) {
+func versionsOf(was, is *Input, all []*workloads.Workload, edits bool) (olds, news []*workloads.Workload) {
 	var named [2]map[string][]*workloads.Workload
-	for side, w := range []*World{was, is} {
+	for side, in := range []*Input{was, is} {
 		named[side] = map[string][]*workloads.Workload{}
-		for _, one := range w.Workloads {
+		for _, one := range in.workloads.all {
 			named[side][one.String()] = append(named[side][one.String()], one)
 		}
 	}
@@ -295,13 +296,13 @@ func versionsOf(was, is *World, all []*workloads.Workload, edits bool) (olds, ne
 }
 
 // pairsOf returns the policy sets to compare, and the policies that select no workload.
-func pairsOf(was, is *World, all []*workloads.Workload, edits bool) ([]compare.Pair, []string, error) {
+func pairsOf(was, is *Input, all []*workloads.Workload, edits bool) ([]compare.Pair, []string, error) {
 	olds, news := versionsOf(was, is, all, edits)
-	before, old, err := was.Effectives(olds)
+	before, old, err := was.attach().effectives(olds)
 	if err != nil {
 		return nil, nil, err
 	}
-	after, now, err := is.Effectives(news)
+	after, now, err := is.attach().effectives(news)
 	if err != nil {
 		return nil, nil, err
 	}

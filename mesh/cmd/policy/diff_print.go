@@ -87,9 +87,13 @@ func (r *diffJSON) print(out io.Writer) {
 		p.Line("note: %s selects no known workload, so it was not compared", r.Unattached[i])
 	})
 	p.Notes(r.Notes)
-	r.External.print(p)
+	externalChanged := false
+	if r.External != nil {
+		r.External.print(p)
+		externalChanged = r.External.changed() > 0
+	}
 	// Print no summary if only external services have changed, or if no workload was compared.
-	if (r.Unchanged == r.Workloads && r.External.changed() > 0) || r.Workloads == 0 {
+	if (r.Unchanged == r.Workloads && externalChanged) || r.Workloads == 0 {
 		return
 	}
 	if r.Unchanged == r.Workloads {

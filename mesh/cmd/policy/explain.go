@@ -94,19 +94,20 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 	if err := q.check(cmd.Flags().Changed); err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
-	w, err := q.keys.load(cmd.Context(), &q.source)
+	in, err := q.keys.load(cmd.Context(), &q.source)
 	if err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
-	question, err := q.question(w, cmd.InOrStdin())
+	question, err := q.question(in, cmd.InOrStdin())
 	if err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
 	if q.call.Linkerd && q.source.Kubeconfig != "" && q.source.LinkerdConfig == "" {
-		w.Notes = append(w.Notes, "Linkerd's own default policy and networks were not read; ask the server instead, "+
-			"or give them in --linkerd-config")
+		in.remarks.notes = append(in.remarks.notes,
+			"Linkerd's own default policy and networks were not read; ask the server instead, "+
+				"or give them in --linkerd-config")
 	}
-	question.Notes = w.Notes
+	question.Notes = in.remarks.notes
 	x := explain.Decision(*question)
 	return cli.Print(cmd.OutOrStdout(), q.format, x, func(out io.Writer) { printExplanation(out, x) })
 }
@@ -171,8 +172,8 @@ func (q *explainFlags) check(given func(string) bool) error {
 }
 
 // question returns what the flags ask, with its token verified.
-func (q *explainFlags) question(w *World, stdin io.Reader) (*explain.Question, error) {
-	own, err := w.Own()
+func (q *explainFlags) question(in *Input, stdin io.Reader) (*explain.Question, error) {
+	own, err := in.settings.ownDomain()
 	if err != nil {
 		return nil, err
 	}
@@ -180,11 +181,11 @@ func (q *explainFlags) question(w *World, stdin io.Reader) (*explain.Question, e
 	if err != nil {
 		return nil, fmt.Errorf("--to: %w", err)
 	}
-	one, err := q.chosen.Find(w, name)
+	one, err := q.chosen.Find(in, name)
 	if err != nil {
 		return nil, err
 	}
-	e, err := w.Effective(one)
+	e, err := in.attach().effective(one)
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +208,7 @@ func (q *explainFlags) question(w *World, stdin io.Reader) (*explain.Question, e
 		return nil, fmt.Errorf("--jwt: %w", err)
 	}
 	return &explain.Question{To: q.to, Workload: one, Policies: e, Query: query,
-		Token: q.jwt != "" || len(q.claims) > 0, AnyProtocol: !q.request, Parser: w.Parser()}, nil
+		Token: q.jwt != "" || len(q.claims) > 0, AnyProtocol: !q.request, Parser: in.settings.Parser()}, nil
 }
 
 // flagError replaces the assertion field in an error with the flag of the same name.

@@ -109,7 +109,7 @@ func TestWorkloadsShareOnlyEqualPolicies(t *testing.T) {
 	}
 	pkitest.Must(0, os.WriteFile("mesh.yaml", []byte(text), 0o600))
 	w := pkitest.Must(forTest(&assert.Test{File: "mesh.yaml"}, nil))
-	all, _, err := w.Effectives(w.Workloads)
+	all, _, err := w.attach().effectives(w.workloads.all)
 	got := collect.Map(all, func(e *policy.Effective) string {
 		return fmt.Sprint(e.Set().Workload.Name, ":", len(e.Set().Authorizations))
 	})

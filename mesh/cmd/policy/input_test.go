@@ -132,15 +132,15 @@ func TestInput(t *testing.T) {
 // TestExport checks that a server's objects get its default namespace, and that its source errors are shown.
 func TestExport(t *testing.T) {
 	object := []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"a"}}`)
-	w := &World{DefaultNamespace: "flag"}
-	err := w.export(&chanceryv1.ExportPoliciesResponse{
+	w := &Input{settings: meshSettings{DefaultNamespace: "flag"}}
+	err := w.addExport(&export{ExportPoliciesResponse: &chanceryv1.ExportPoliciesResponse{
 		Objects: [][]byte{object, object}, DefaultNamespace: "dev", SourceErrors: []string{"a.yaml: unreadable"},
-	})
+	}})
 	want := policy.Ref{Kind: "AuthorizationPolicy", Namespace: "dev", Name: "a"}
-	if err != nil || len(w.Objects) != 1 || w.Objects[0].Ref != want {
-		t.Errorf("got %+v, %v", w.Objects, err)
+	if err != nil || len(w.policies.objects) != 1 || w.policies.objects[0].Ref != want {
+		t.Errorf("got %+v, %v", w.policies.objects, err)
 	}
-	if len(w.Notes) != 2 || !strings.Contains(w.Notes[1], "a.yaml: unreadable") {
-		t.Errorf("notes: %q", w.Notes)
+	if len(w.remarks.notes) != 2 || !strings.Contains(w.remarks.notes[1], "a.yaml: unreadable") {
+		t.Errorf("notes: %q", w.remarks.notes)
 	}
 }

@@ -30,8 +30,8 @@ func (k *Keys) Add(cmd *cobra.Command) {
 }
 
 // load loads valid policies, and puts the keys into them.
-func (k *Keys) load(ctx context.Context, source *SourceFlags) (*World, error) {
-	w, err := source.loadValid(ctx)
+func (k *Keys) load(ctx context.Context, source *SourceFlags) (*Input, error) {
+	in, err := source.loadValid(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -49,11 +49,11 @@ func (k *Keys) load(ctx context.Context, source *SourceFlags) (*World, error) {
 		}
 		files[issuer] = file
 	}
-	return w, cli.Prefix("--jwks", w.keys(files))
+	return in, cli.Prefix("--jwks", in.policies.setKeys(files))
 }
 
-// keys loads key set files, by issuer, into the rules whose keys a server would fetch.
-func (w *World) keys(files map[string]string) error {
+// setKeys loads key set files, by issuer, into the rules whose keys a server would fetch.
+func (set *policyObjects) setKeys(files map[string]string) error {
 	if len(files) > maxKeyIssuers {
 		return fmt.Errorf("there are %d issuers; at most %d are allowed", len(files), maxKeyIssuers)
 	}
@@ -62,7 +62,7 @@ func (w *World) keys(files map[string]string) error {
 		if err != nil {
 			return fmt.Errorf("%q: %w", issuer, err)
 		}
-		if err := w.give(issuer, keys); err != nil {
+		if err := set.give(issuer, keys); err != nil {
 			return err
 		}
 	}
@@ -86,11 +86,11 @@ func readKeys(file string) (string, error) {
 }
 
 // give sets the keys of an issuer's rules that have none. It is an error if there is no such rule.
-func (w *World) give(issuer, keys string) error {
+func (set *policyObjects) give(issuer, keys string) error {
 	var given, own bool // a rule got the keys; a rule has inline keys
 	var known []string  // the other issuers that need fetched keys, for the error
 	var objects []*policy.Object
-	for _, list := range [][]policy.Object{w.Objects, w.all} {
+	for _, list := range [][]policy.Object{set.objects, set.inherited} {
 		for i := range list {
 			objects = append(objects, &list[i])
 		}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/yamldoc"
@@ -17,13 +16,8 @@ import (
 	"github.com/chancery-project/chancery/mesh/unenforced"
 	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/istio/meshconfig"
-	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
-
-// This file lets `policy check` validate the mesh objects that are not policies, such as DestinationRules,
-// ServiceEntries and Gateways, and warn about what Chancery does not enforce.
 
 // registryObjects holds the objects of the service registry, other than Kuma's, that check validates.
 type registryObjects struct {
@@ -50,14 +44,13 @@ func (r *registryObjects) reported() bool {
 // invalid; kumaDocument takes the others first.
 var checkedKinds = append(unenforced.MeshKinds(), wds.Gateways, registry.Sidecars)
 
-// registryDocument adds a document if it is of a checked kind, and reports whether it counts as a policy. Only a
+// add adds a document if it is of a checked kind, and reports whether it counts as a policy. Only a
 // DestinationRule does.
-func (w *World) registryDocument(d yamldoc.Document, source string) bool {
+func (r *registryObjects) add(d yamldoc.Document, source, namespace string) bool {
 	d = registry.Typed(d)
-	r := &w.registry
 	kind := registry.KindOf(checkedKinds, d)
 	if r.wanted && d.Kind == registry.Services.Kind && d.Group() == "" {
-		service := registry.Decode("", registry.Services, d.JSON, w.namespace())
+		service := registry.Decode("", registry.Services, d.JSON, namespace)
 		service.Source = source
 		r.services = append(r.services, service)
 	}
@@ -71,7 +64,7 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	if source == sourceCluster {
 		cluster = ""
 	}
-	o := registry.DecodeDocument(cluster, kind, d, w.namespace())
+	o := registry.DecodeDocument(cluster, kind, d, namespace)
 	o.Source = source
 	switch key := (registry.Key{Kind: kind, Name: o.Name}); {
 	case r.first[key] == "":
@@ -90,9 +83,9 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	return true
 }
 
-// registryOfCluster adds the registry's objects from a cluster's objects in JSON, and warns of the restrictions among
+// addCluster adds the registry's objects from a cluster's objects in JSON, and warns of the restrictions among
 // them that are not enforced.
-func (w *World) registryOfCluster(objects [][]byte) {
+func (r *registryObjects) addCluster(objects [][]byte, namespace string, said *remarks) {
 	for _, data := range objects {
 		var head struct {
 			APIVersion, Kind string
@@ -100,10 +93,10 @@ func (w *World) registryOfCluster(objects [][]byte) {
 		}
 		if json.Unmarshal(data, &head) == nil {
 			d := yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind, JSON: data}
-			w.registryDocument(d, sourceCluster)
+			r.add(d, sourceCluster, namespace)
 			if why := unenforced.Why(d); why != "" && d.Group() != "" && unenforced.MayRestrict(d) {
 				d.Name = head.Metadata.String()
-				w.skipped(sourceCluster, unenforced.Describe(d, why))
+				said.skipped(sourceCluster, unenforced.Describe(d, why))
 			}
 		}
 	}
@@ -116,100 +109,25 @@ type template struct {
 }
 
 // reviewPod records what the injection webhook would say about the metadata of a workload's pods.
-func (w *World) reviewPod(d yamldoc.Document, source string) {
+func reviewPod(d yamldoc.Document, source string, said *remarks) {
 	t := new(template)
-	if !w.registry.wanted || json.Unmarshal(d.JSON, t) != nil {
+	if !said.checking || json.Unmarshal(d.JSON, t) != nil {
 		return
 	}
 	for t.Spec.Template != nil || t.Spec.JobTemplate != nil {
 		t = cmp.Or(t.Spec.Template, t.Spec.JobTemplate)
 	}
 	for _, message := range inject.Review(t.Metadata.Labels, t.Metadata.Annotations) {
-		w.skipped(source, about(d)+message)
+		said.skipped(source, about(d)+message)
 	}
 }
 
 // reviewVolumes records the mistakes in a workload's use of the CSI driver's volumes.
-func (w *World) reviewVolumes(d yamldoc.Document, one *workloads.Workload) {
-	if !w.registry.wanted {
+func (r *registryObjects) reviewVolumes(d yamldoc.Document, one *workloads.Workload) {
+	if !r.wanted {
 		return
 	}
 	for _, mistake := range volumes.CheckObject(d.JSON) {
-		w.registry.volumes = append(w.registry.volumes, Wrong{one.Source, fmt.Sprintf("workload %s: %s", one, mistake)})
-	}
-}
-
-// skipped records something that is not enforced. It is a warning of check, and a note of other commands.
-func (w *World) skipped(source, message string) {
-	if w.registry.wanted {
-		w.unenforced = append(w.unenforced, Wrong{source, message})
-	} else if !strings.HasSuffix(message, meshconfig.RegistryOnlyOff) {
-		w.Notes = append(w.Notes, source+": "+message)
-	}
-}
-
-// checkRegistry reports the errors and warnings of the registry's objects, the mistakes in volumes, and everything that
-// is not enforced.
-func (r *report) checkRegistry(w *World) {
-	if w.registry.config.EnforcesRegistryOnly() { // the config may be read after the files
-		w.unenforced = slices.DeleteFunc(w.unenforced, func(x Wrong) bool {
-			return strings.HasSuffix(x.Message, meshconfig.RegistryOnlyOff)
-		})
-	}
-	r.Objects += w.registry.rules
-	for _, o := range w.registry.objects {
-		r.object(o, control.RefOf(o.Key))
-	}
-	r.checkEgress(w)
-	said := map[Wrong]bool{} // the pods of one workload have the same mistakes
-	for _, one := range w.registry.volumes {
-		if !said[one] {
-			said[one] = true
-			r.warn(problemJSON{Lint: lint.Reading, Source: one.At, Message: one.Message})
-		}
-	}
-	for _, one := range w.unenforced {
-		r.warn(problemJSON{Lint: lint.Ignored, Source: one.At, Message: one.Message})
-	}
-}
-
-// checkEgress reports what a server would make of the ServiceEntries, Sidecars and DestinationRules together. Without
-// the server's config, it first assumes that mesh.egressNamespaces lists every namespace. It then reviews them again
-// with the default config, and notes the objects that would have no effect.
-func (r *report) checkEgress(w *World) {
-	objects := slices.Concat(w.registry.objects, w.registry.services)
-	closedBy := w.ofServer.ClosedBy
-	if w.Mesh.RegistryOnly {
-		closedBy = control.ClosedByMeshConfig
-	}
-	assumed := control.Config{RootNamespace: w.Mesh.RootNamespace, EgressNamespaces: []string{"*"}}
-	note := func(x control.Remark, condition string) {
-		r.Notes = append(r.Notes, fmt.Sprintf("%s: %s %s: %s%s", x.Source, x.Kind.Kind, x.Name, condition, x.Message))
-	}
-	said := map[control.Remark]bool{}
-	for _, x := range control.Review(*cmp.Or(w.registry.config, &assumed), closedBy, objects) {
-		said[x] = true
-		if x.Note {
-			note(x, "")
-		} else {
-			r.warn(problemJSON{Lint: lint.Ignored, Source: x.Source, Object: control.RefOf(x.Key), Message: x.Message})
-		}
-	}
-	if w.registry.config != nil {
-		return
-	}
-	assumed.EgressNamespaces = nil
-	for _, x := range control.Review(assumed, closedBy, objects) {
-		if x.Harmful && !said[x] {
-			note(x, "with the default config, ")
-		}
-	}
-}
-
-// object reports the errors of a registry object, and the fields that are not enforced.
-func (r *report) object(o *registry.Object, ref *policy.Ref) {
-	r.faults(o.Source, ref, o.Errors)
-	for _, p := range o.Warnings {
-		r.warn(problemJSON{lint.Reading, o.Source, ref, p.Field, p.Message})
+		r.volumes = append(r.volumes, Wrong{one.Source, fmt.Sprintf("workload %s: %s", one, mistake)})
 	}
 }

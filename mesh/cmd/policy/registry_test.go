@@ -151,7 +151,7 @@ func TestCheckNamesFieldsThatAreNotEnforced(t *testing.T) {
 		Value: new(destinationrule.Spec),
 	}
 	var r report
-	r.checkRegistry(&World{registry: registryObjects{objects: []*registry.Object{o}}})
+	r.checkRegistry(&Input{registry: registryObjects{objects: []*registry.Object{o}}})
 	var out bytes.Buffer
 	if err := r.finish(&out, "text", true); err == nil || !strings.Contains(out.String(), "spec.a: warning reading") {
 		t.Errorf("got %v:\n%s", err, &out)

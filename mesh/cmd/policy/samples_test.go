@@ -17,22 +17,22 @@ import (
 const samples = "../../../deploy/samples"
 
 // sampleTests returns the PolicyTests of all samples, each with the policies and workloads that it applies to.
-func sampleTests(t *testing.T) map[*assert.Test]*World {
+func sampleTests(t *testing.T) map[*assert.Test]*Input {
 	t.Helper()
-	w := &World{}
+	w := &Input{}
 	if err := w.Read(samples, OnlyTests); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.Invalid(); err != nil {
 		t.Fatal(err)
 	}
-	out := map[*assert.Test]*World{}
+	out := map[*assert.Test]*Input{}
 	for _, one := range w.Tests {
-		world, err := forTest(one, nil)
+		input, err := forTest(one, nil)
 		if err != nil {
 			t.Fatalf("%s: %v", one.Source, err)
 		}
-		out[one] = world
+		out[one] = input
 	}
 	return out
 }
@@ -88,7 +88,7 @@ func TestSamples(t *testing.T) {
 func decisions(t *testing.T, f func(one *assert.Test, d Decision)) {
 	t.Helper()
 	for one, w := range sampleTests(t) {
-		all, err := (&subject{world: w, policies: w.attach()}).decide(one, time.Now())
+		all, err := (&subject{input: w, policies: w.attach()}).decide(one, time.Now())
 		if err != nil {
 			t.Fatalf("%s: %v", one.Source, err)
 		}

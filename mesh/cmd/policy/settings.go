@@ -18,27 +18,55 @@ import (
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/istio/meshconfig"
 	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/trust"
 )
 
+// meshSettings decide how policies and workloads are read, and how requests are matched.
+type meshSettings struct {
+	Mesh policy.Mesh
+	// DefaultNamespace is that of objects that name none; empty means "default".
+	DefaultNamespace string
+	// Linkerd is nil for the default settings.
+	Linkerd *linkerd.Settings
+}
+
+// Parser returns the parser for these settings.
+func (s *meshSettings) Parser() parse.Parser {
+	return parse.Parser{DefaultNamespace: s.DefaultNamespace, RootNamespace: s.Mesh.RootNamespace, Linkerd: s.Linkerd}
+}
+
+// namespace returns that of the objects that name none.
+func (s *meshSettings) namespace() string {
+	return cmp.Or(s.DefaultNamespace, "default")
+}
+
+// ownDomain returns the local trust domain.
+func (s *meshSettings) ownDomain() (trust.Domain, error) {
+	if len(s.Mesh.TrustDomains) == 0 {
+		return trust.Domain{}, fmt.Errorf("the trust domain is unknown; set --trust-domain")
+	}
+	return trust.ParseDomain(s.Mesh.TrustDomains[0])
+}
+
 // setNamespace sets the default namespace, unless name is empty.
-func (w *World) setNamespace(name string) error {
+func (s *meshSettings) setNamespace(name string) error {
 	if name != "" && len(validation.IsDNS1123Label(name)) > 0 {
 		return fmt.Errorf("default namespace %q is not a valid namespace name", name)
 	}
-	w.DefaultNamespace = cmp.Or(name, w.DefaultNamespace)
+	s.DefaultNamespace = cmp.Or(name, s.DefaultNamespace)
 	return nil
 }
 
 // setLinkerd takes Linkerd's settings from the JSON of a linkerd.Config.
-func (w *World) setLinkerd(text []byte) error {
+func (s *meshSettings) setLinkerd(text []byte) error {
 	var c linkerd.Config
 	if err := (yamldoc.Document{JSON: text}).Decode(&c); err != nil {
 		return err
 	}
-	s, err := c.Settings()
-	w.Linkerd = &s
+	parsed, err := c.Settings()
+	s.Linkerd = &parsed
 	return err
 }
 
@@ -51,10 +79,10 @@ func readYAML(file string) ([]byte, error) {
 }
 
 // linkerdConfig reads the file of --linkerd-config.
-func (w *World) linkerdConfig(file string) error {
+func (s *meshSettings) linkerdConfig(file string) error {
 	text, err := readYAML(file)
 	if err == nil {
-		err = w.setLinkerd(text)
+		err = s.setLinkerd(text)
 	}
 	if err != nil {
 		return fmt.Errorf("--linkerd-config %s: %w", file, err)
@@ -94,8 +122,9 @@ func (s *shared) serverConfig(ctx context.Context) (*serverConfig, error) {
 	return s.config, nil
 }
 
-// serverConfig takes the settings that decide how objects are read from a server's config.
-func (w *World) serverConfig(config *serverConfig) error {
+// serverConfig takes the settings that decide how objects are read from a server's config. It returns the config's
+// group mesh, or nil if it has none.
+func (s *meshSettings) serverConfig(config *serverConfig) (*control.Config, error) {
 	var c struct {
 		Policy struct {
 			DefaultNamespace string `json:"defaultNamespace"`
@@ -105,23 +134,20 @@ func (w *World) serverConfig(config *serverConfig) error {
 		Mesh    *control.Config `json:"mesh"`
 	}
 	if err := (yamldoc.Document{JSON: config.text}).DecodePart(&c); err != nil {
-		return fmt.Errorf("config %s: %w", config.name, err)
+		return nil, fmt.Errorf("config %s: %w", config.name, err)
 	}
-	if c.Mesh != nil {
-		w.registry.config = c.Mesh
-	}
-	s, err := c.Linkerd.Settings()
+	parsed, err := c.Linkerd.Settings()
 	if err != nil {
-		return fmt.Errorf("config %s: linkerd.%w", config.name, err)
+		return nil, fmt.Errorf("config %s: linkerd.%w", config.name, err)
 	}
-	w.Linkerd = &s
-	w.Mesh.RootNamespace = cmp.Or(w.Mesh.RootNamespace, c.Policy.RootNamespace)
-	return w.setNamespace(c.Policy.DefaultNamespace)
+	s.Linkerd = &parsed
+	s.Mesh.RootNamespace = cmp.Or(s.Mesh.RootNamespace, c.Policy.RootNamespace)
+	return c.Mesh, s.setNamespace(c.Policy.DefaultNamespace)
 }
 
 // meshConfig replaces the mesh settings with those of Istio's mesh config. It keeps what only a server knows: the trust
 // domains, their lineage, the federated ones, and the compatibility mode.
-func (w *World) meshConfig(file string) error {
+func (s *meshSettings) meshConfig(file string, said *remarks) error {
 	data, err := infile.Read(file, yamldoc.MaxFile)
 	if err != nil {
 		return fmt.Errorf("reading the mesh config: %w", err)
@@ -136,43 +162,43 @@ func (w *World) meshConfig(file string) error {
 		return fmt.Errorf("mesh config %s: %w", file, err)
 	}
 	m := c.Mesh()
-	if len(w.Mesh.TrustDomains) > 0 {
-		m.TrustDomains = slices.Clone(w.Mesh.TrustDomains)
-		m.Lineage = w.Mesh.Lineage
+	if len(s.Mesh.TrustDomains) > 0 {
+		m.TrustDomains = slices.Clone(s.Mesh.TrustDomains)
+		m.Lineage = s.Mesh.Lineage
 	}
-	m.Federated = w.Mesh.Federated
-	m.Compat = w.Mesh.Compat
-	if w.Mesh.RootNamespace != "" && !bytes.Contains(data, []byte("rootNamespace")) {
-		m.RootNamespace = w.Mesh.RootNamespace // the server's, rather than Istio's default
+	m.Federated = s.Mesh.Federated
+	m.Compat = s.Mesh.Compat
+	if s.Mesh.RootNamespace != "" && !bytes.Contains(data, []byte("rootNamespace")) {
+		m.RootNamespace = s.Mesh.RootNamespace // the server's, rather than Istio's default
 	}
-	w.Mesh = m
-	for _, s := range c.Warnings {
-		w.Notes = append(w.Notes, fmt.Sprintf("mesh config %s: %s", file, s))
+	s.Mesh = m
+	for _, warning := range c.Warnings {
+		said.notes = append(said.notes, fmt.Sprintf("mesh config %s: %s", file, warning))
 	}
-	if w.registry.wanted && (c.TLS.Only13() || len(c.TLS.CipherSuites) > 0) {
-		w.Notes = append(w.Notes, "mesh config "+file+": proxies refuse the peers that cannot meet meshMTLS")
+	if said.checking && (c.TLS.Only13() || len(c.TLS.CipherSuites) > 0) {
+		said.notes = append(said.notes, "mesh config "+file+": proxies refuse the peers that cannot meet meshMTLS")
 	}
 	for _, p := range c.Unenforced {
-		w.skipped(file, p.String())
+		said.skipped(file, p.String())
 	}
 	return nil
 }
 
 // completeMesh applies overrides and defaults to the mesh settings.
-func (w *World) completeMesh(domain string, aliases []string, root, compat string) error {
+func (s *meshSettings) completeMesh(domain string, aliases []string, root, compat string) error {
 	switch {
-	case domain != "" && len(w.Mesh.TrustDomains) > 0:
-		if domain != w.Mesh.TrustDomains[0] {
-			w.Mesh.Lineage = nil // it is that of the server's trust domain
+	case domain != "" && len(s.Mesh.TrustDomains) > 0:
+		if domain != s.Mesh.TrustDomains[0] {
+			s.Mesh.Lineage = nil // it is that of the server's trust domain
 		}
-		w.Mesh.TrustDomains[0] = domain
+		s.Mesh.TrustDomains[0] = domain
 	case domain != "":
-		w.Mesh.TrustDomains = []string{domain}
-	case len(w.Mesh.TrustDomains) == 0:
-		w.Mesh.TrustDomains = []string{defaultDomain}
+		s.Mesh.TrustDomains = []string{domain}
+	case len(s.Mesh.TrustDomains) == 0:
+		s.Mesh.TrustDomains = []string{defaultDomain}
 	}
-	w.Mesh.TrustDomains = append(w.Mesh.TrustDomains, aliases...)
-	for _, d := range w.Mesh.TrustDomains {
+	s.Mesh.TrustDomains = append(s.Mesh.TrustDomains, aliases...)
+	for _, d := range s.Mesh.TrustDomains {
 		if _, err := trust.ParseDomain(d); err != nil {
 			return err
 		}
@@ -182,13 +208,13 @@ func (w *World) completeMesh(domain string, aliases []string, root, compat strin
 			return fmt.Errorf("root namespace %q is not a valid namespace name, such as %s",
 				root, istio.DefaultRootNamespace)
 		}
-		w.Mesh.RootNamespace = root
+		s.Mesh.RootNamespace = root
 	}
-	w.Mesh.RootNamespace = cmp.Or(w.Mesh.RootNamespace, istio.DefaultRootNamespace)
+	s.Mesh.RootNamespace = cmp.Or(s.Mesh.RootNamespace, istio.DefaultRootNamespace)
 	if compat != "" && compat != policy.CompatIstio {
 		return fmt.Errorf("invalid --compat %q; the only value is istio", compat)
 	}
-	w.Mesh.Compat = cmp.Or(compat, w.Mesh.Compat)
-	w.Mesh.Paths = cmp.Or(w.Mesh.Paths, policy.PathBase)
+	s.Mesh.Compat = cmp.Or(compat, s.Mesh.Compat)
+	s.Mesh.Paths = cmp.Or(s.Mesh.Paths, policy.PathBase)
 	return nil
 }

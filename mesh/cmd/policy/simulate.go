@@ -131,7 +131,7 @@ const (
 // replayer holds the state of one run.
 type replayer struct {
 	*simulateFlags
-	world    *World
+	input    *Input
 	policies *attached
 	own      trust.Domain
 	peers    []trust.ID
@@ -164,33 +164,33 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 	if s.log == "" {
 		return nil, errors.New("--access-log is required; give a file with Envoy's access log")
 	}
-	w, err := s.source.loadValid(ctx)
+	in, err := s.source.loadValid(ctx)
 	if err != nil {
 		return nil, err
 	}
-	in := stdin
+	log := stdin
 	if s.log != "-" {
 		f, err := infile.Open(s.log)
 		if err != nil {
 			return nil, fmt.Errorf("--access-log: %w", err)
 		}
 		defer f.Close()
-		in = f
+		log = f
 	}
-	own, err := w.Own()
+	own, err := in.settings.ownDomain()
 	if err != nil {
 		return nil, err
 	}
-	r := &replayer{simulateFlags: s, world: w, own: own, peers: w.Peers(own), judges: map[string]*judged{},
-		policies: w.attach(), shared: map[*policy.Effective]*replay.Judge{},
+	r := &replayer{simulateFlags: s, input: in, own: own, peers: in.workloads.peers(own), judges: map[string]*judged{},
+		policies: in.attach(), shared: map[*policy.Effective]*replay.Judge{},
 		groups: map[string]*replayGroup{}, problems: map[string]*problem{}, kept: map[string]int{},
-		out: &simulation{Notes: w.Notes}}
+		out: &simulation{Notes: in.remarks.notes}}
 	if s.to != "" {
 		if j := r.judge(s.to); j.err != nil {
 			return nil, fmt.Errorf("--for: %w", j.err)
 		}
 	}
-	if err := r.read(ctx, in); err != nil {
+	if err := r.read(ctx, log); err != nil {
 		return nil, err
 	}
 	if r.out.Lines == 0 && !s.source.AllowEmpty {
@@ -230,7 +230,7 @@ func (r *replayer) judge(name string) *judged {
 		return j
 	}
 	j := &judged{}
-	j.workload, j.err = r.chosen.Find(r.world, name)
+	j.workload, j.err = r.chosen.Find(r.input, name)
 	var e *policy.Effective
 	if j.err == nil {
 		e, j.err = r.policies.effective(j.workload)
@@ -241,7 +241,7 @@ func (r *replayer) judge(name string) *judged {
 			j.judge = replay.NewJudge(e, r.own, r.peers)
 		}
 	}
-	if len(r.judges) < maxGroups+len(r.world.Workloads) { // a log may name any number of workloads
+	if len(r.judges) < maxGroups+len(r.input.workloads.all) { // a log may name any number of workloads
 		r.judges[name] = j
 		r.shared[e] = j.judge
 	}

@@ -1,13 +1,9 @@
 package policy
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -15,19 +11,18 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/mesh/workloadlist"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/parse"
-	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/server/adminflags"
 )
 
 // fetchFromReplicas returns one replica's policies with the workloads of all, because a workload other than a watched
 // pod, such as a VM, is known only to the replica of its agent.
-func (w *World) fetchFromReplicas(
-	ctx context.Context, server *adminflags.Flags, cluster string,
-) (*chanceryv1.ExportPoliciesResponse, error) {
+func fetchFromReplicas(
+	ctx context.Context, server *adminflags.Flags, cluster string, said *remarks,
+) (*export, error) {
 	replicas, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return nil, err
@@ -41,17 +36,16 @@ func (w *World) fetchFromReplicas(
 		return nil, err
 	}
 	first := answers[0].Value
-	w.allExported = first.inherited
 	for _, a := range answers[1:] {
 		first.Workloads = withNewWorkloads(first.Workloads, a.Value.GetWorkloads())
 	}
 	for _, replica := range silent.All() {
-		w.Notes = append(w.Notes, "workloads that only their agents report are missing for "+replica)
+		said.notes = append(said.notes, "workloads that only their agents report are missing for "+replica)
 	}
-	if w.registry.wanted {
-		err = w.fetchCheckInput(ctx, answers[0].Replica, cluster)
+	if said.checking {
+		first.checkInput, err = fetchCheckInput(ctx, answers[0].Replica, cluster, said)
 	}
-	return first.ExportPoliciesResponse, err
+	return &first, err
 }
 
 // withNewWorkloads returns all, followed by the workloads in more that are not in it. Each is in JSON.
@@ -74,7 +68,8 @@ func withNewWorkloads(all, more [][]byte) [][]byte {
 // export is a server's export, with the objects that its cluster inherits from.
 type export struct {
 	*chanceryv1.ExportPoliciesResponse
-	inherited [][]byte
+	inherited  [][]byte
+	checkInput policyserver.CheckInput // only check asks for it
 }
 
 // fetchExport returns the server's export of a cluster or, with "", of all.
@@ -82,68 +77,41 @@ func fetchExport(ctx context.Context, c chanceryv1.AdminClient, cluster string) 
 	q := new(chanceryv1.ExportPoliciesRequest)
 	if cluster == "" {
 		all, err := c.ExportPolicies(ctx, q)
-		return export{all, nil}, err
+		return export{ExportPoliciesResponse: all}, err
 	}
 	var header metadata.MD
 	ofCluster := metadata.AppendToOutgoingContext(ctx, parse.ClusterHeader, cluster)
 	own, err := c.ExportPolicies(ofCluster, q, grpc.Header(&header))
 	if err != nil || len(header.Get(parse.InheritsHeader)) == 0 {
-		return export{own, nil}, err
+		return export{ExportPoliciesResponse: own}, err
 	}
 	all, err := c.ExportPolicies(ctx, q)
-	return export{own, all.GetObjects()}, err
+	return export{ExportPoliciesResponse: own, inherited: all.GetObjects()}, err
 }
 
-// inheritFrom sets w.all to the objects of all of the server's clusters, from which one cluster's workloads inherit
-// restrictions. The objects that the world has read so far come first, and override them.
-func (w *World) inheritFrom(p parse.Parser) {
-	if len(w.allExported) == 0 {
-		return
+// fetchCheckInput asks one replica for what check needs besides the policies.
+func fetchCheckInput(
+	ctx context.Context, replica *client.Replica, cluster string, said *remarks,
+) (input policyserver.CheckInput, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+	defer cancel()
+	if cluster != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, parse.ClusterHeader, cluster)
 	}
-	w.all = slices.Clone(w.Objects)
-	for _, data := range w.allExported {
-		w.mentions(data)
-		w.all = append(w.all, p.ParseJSON(data, sourceServer))
-	}
-}
-
-// export adds the policies and workloads that a server has exported, and notes what that server could not read.
-func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
-	p := w.Parser()
-	p.DefaultNamespace = cmp.Or(e.GetDefaultNamespace(), p.DefaultNamespace)
-	w.inheritFrom(p)
-	for _, o := range e.GetObjects() {
-		w.object(p, o, sourceServer)
-	}
-	for _, message := range e.GetSourceErrors() {
-		if names, is := strings.CutPrefix(message, parse.ClustersDiffer); is {
-			w.gaps = append(w.gaps, "the server's clusters have different policies; give --cluster with one of "+names)
-			continue
-		}
-		w.Notes = append(w.Notes, "the server's policies may be missing or out of date: "+message)
-	}
-	pods, err := w.serverPods()
+	resp, err := chanceryv1.NewAdminClient(replica.Conn).ExportPolicies(ctx,
+		&chanceryv1.ExportPoliciesRequest{WantCheckInput: true})
 	if err != nil {
-		return err
+		return input, fmt.Errorf("reading the server's pods and mesh objects: %w", err)
 	}
-	exported := map[registry.Name]bool{}
-	for i, data := range e.GetWorkloads() {
-		var one policy.Workload
-		if err := json.Unmarshal(data, &one); err != nil {
-			return fmt.Errorf("server response: workloads[%d]: %w", i, err)
-		}
-		name := registry.Name{Namespace: one.Namespace, Name: one.Name}
-		exported[name] = true
-		workload := workloads.OfPod(one, sourceServer)
-		for _, pod := range pods[name] {
-			workload.TakePorts(pod)
-		}
-		w.Workloads = append(w.Workloads, workload)
+	if len(resp.GetCheckInput()) == 0 {
+		said.notes = append(said.notes,
+			"the server is too old to export ports and mesh objects, so they were not checked; "+
+				"add --kubeconfig")
+		return input, nil
 	}
-	for _, name := range slices.SortedFunc(maps.Keys(pods), registry.Name.Compare) {
-		if !exported[name] {
-			w.Workloads = append(w.Workloads, pods[name]...)
-		}
+	if err := json.Unmarshal(resp.GetCheckInput(), &input); err != nil {
+		return input, fmt.Errorf("server response: check input: %w", err)
 	}
-	return nil
+	said.notes = append(said.notes, input.Notes...)
+	return input, nil
 }

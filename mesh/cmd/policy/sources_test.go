@@ -44,7 +44,7 @@ func TestDirectory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(w.Objects) != 1 || len(w.Workloads) != 2 || len(w.Tests) != 1 || len(w.Wrong) != 0 || len(w.Passed) != 1 || !strings.Contains(w.Passed[0], "Service s is neither a policy nor a workload") {
+	if len(w.policies.objects) != 1 || len(w.workloads.all) != 2 || len(w.Tests) != 1 || len(w.Wrong) != 0 || len(w.Passed) != 1 || !strings.Contains(w.Passed[0], "Service s is neither a policy nor a workload") {
 		t.Errorf("%+v", w)
 	}
 	if err := w.Invalid(); err != nil {
@@ -103,12 +103,12 @@ func TestMesh(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := w.Mesh
+		m := w.settings.Mesh
 		if got := fmt.Sprintf("%v %s %s %s", m.TrustDomains, m.RootNamespace, m.Paths, m.Compat); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
-		if named := strings.Contains(strings.Join(w.Notes, "\n"), "unknown"); named != (f.MeshConfig != "") {
-			t.Errorf("%s: notes %q", want, w.Notes)
+		if named := strings.Contains(strings.Join(w.remarks.notes, "\n"), "unknown"); named != (f.MeshConfig != "") {
+			t.Errorf("%s: notes %q", want, w.remarks.notes)
 		}
 	}
 	bad := write(t, dir, "mesh/bad.yaml", "rootNamespace: [1]\n")
@@ -132,11 +132,11 @@ func TestForTest(t *testing.T) {
 	write(t, dir, "p/policies.yaml", allow)
 	named := write(t, dir, "tests/t.yaml", strings.Replace(test, "assertions:", "files: [../p, ../own.yaml]\nassertions:", 1))
 	for path, want := range map[string]string{own: "", named: "duplicate AuthorizationPolicy shop/a, first defined at"} {
-		w := &World{}
+		w := &Input{}
 		if err := w.Read(path, OnlyTests); err != nil {
 			t.Fatal(err)
 		}
-		if len(w.Tests) != 1 || len(w.Objects) != 0 {
+		if len(w.Tests) != 1 || len(w.policies.objects) != 0 {
 			t.Fatalf("%s: %+v", path, w)
 		}
 		about, err := forTest(w.Tests[0], nil)
@@ -146,7 +146,7 @@ func TestForTest(t *testing.T) {
 			}
 			continue
 		}
-		if err != nil || len(about.Objects) != 1 || len(about.Workloads) != 1 || len(about.Tests) != 0 {
+		if err != nil || len(about.policies.objects) != 1 || len(about.workloads.all) != 1 || len(about.Tests) != 0 {
 			t.Errorf("%s: %+v, %v", path, about, err)
 		}
 	}
@@ -158,29 +158,29 @@ func TestForTest(t *testing.T) {
 // TestClusterObjects checks that an object from a file overrides the cluster's object of the same name, and that
 // terminated pods are not workloads.
 func TestClusterObjects(t *testing.T) {
-	w := &World{}
-	if err := w.completeMesh("", nil, "", ""); err != nil {
+	w := &Input{}
+	if err := w.settings.completeMesh("", nil, "", ""); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.Read(write(t, t.TempDir(), "a.yaml", allow), Everything); err != nil {
 		t.Fatal(err)
 	}
-	w.object(w.Parser(), []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"a","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster")
-	w.object(w.Parser(), []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"b","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster")
-	if len(w.Objects) != 2 || w.Objects[0].Authorization.Action != policy.Allow || len(w.Notes) != 1 || !strings.Contains(w.Notes[0], "overrides the one from the cluster") {
-		t.Errorf("%+v, %q", w.Objects, w.Notes)
+	w.policies.addExisting(w.settings.Parser(), []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"a","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster", &w.remarks)
+	w.policies.addExisting(w.settings.Parser(), []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"b","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster", &w.remarks)
+	if len(w.policies.objects) != 2 || w.policies.objects[0].Authorization.Action != policy.Allow || len(w.remarks.notes) != 1 || !strings.Contains(w.remarks.notes[0], "overrides the one from the cluster") {
+		t.Errorf("%+v, %q", w.policies.objects, w.remarks.notes)
 	}
 	for _, phase := range []string{"Running", "Pending", "Succeeded", "Failed"} {
-		w.pod([]byte(`{"kind":"Pod","metadata":{"name":"` + strings.ToLower(phase) + `","namespace":"shop"},"spec":{"serviceAccountName":"sa"},"status":{"phase":"` + phase + `"}}`))
+		w.addPod([]byte(`{"kind":"Pod","metadata":{"name":"` + strings.ToLower(phase) + `","namespace":"shop"},"spec":{"serviceAccountName":"sa"},"status":{"phase":"` + phase + `"}}`))
 	}
-	if len(w.Workloads) != 2 {
-		t.Errorf("%v", w.Workloads)
+	if len(w.workloads.all) != 2 {
+		t.Errorf("%v", w.workloads.all)
 	}
-	own, err := w.Own()
+	own, err := w.settings.ownDomain()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if peers := w.Peers(own); len(peers) != 1 || peers[0].String() != "spiffe://cluster.local/ns/shop/sa/sa" {
+	if peers := w.workloads.peers(own); len(peers) != 1 || peers[0].String() != "spiffe://cluster.local/ns/shop/sa/sa" {
 		t.Errorf("%v", peers)
 	}
 }
@@ -190,16 +190,16 @@ func TestClusterObjects(t *testing.T) {
 func TestInvalidElsewhere(t *testing.T) {
 	bad := []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"bad","namespace":"shop"},"spec":{"rules":[{"tu":[]}]}}`)
 	for _, from := range []string{sourceServer, sourceCluster} {
-		w := &World{Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}}}
-		w.object(w.Parser(), bad, from)
+		w := &Input{settings: meshSettings{Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}}}}
+		w.policies.addExisting(w.settings.Parser(), bad, from, &w.remarks)
 		if err := w.Invalid(); err != nil {
 			t.Fatalf("of %s: %v", from, err)
 		}
-		if len(w.Notes) != 1 || !strings.Contains(w.Notes[0], "shop/bad from "+from+" is invalid and denies all traffic to its target: spec.rules[0].tu") {
-			t.Errorf("notes of %s: %q", from, w.Notes)
+		if len(w.remarks.notes) != 1 || !strings.Contains(w.remarks.notes[0], "shop/bad from "+from+" is invalid and denies all traffic to its target: spec.rules[0].tu") {
+			t.Errorf("notes of %s: %q", from, w.remarks.notes)
 		}
 		for ns, denied := range map[string]bool{"shop": true, "other": false} {
-			e, err := w.Effective(&workloads.Workload{Workload: policy.Workload{Namespace: ns, Name: "cart"}})
+			e, err := w.attach().effective(&workloads.Workload{Workload: policy.Workload{Namespace: ns, Name: "cart"}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -208,8 +208,8 @@ func TestInvalidElsewhere(t *testing.T) {
 			}
 		}
 	}
-	w := &World{}
-	w.object(w.Parser(), bad, "a.yaml:1")
+	w := &Input{}
+	w.policies.addExisting(w.settings.Parser(), bad, "a.yaml:1", &w.remarks)
 	if err := w.Invalid(); err == nil || !strings.Contains(err.Error(), "a.yaml:1: AuthorizationPolicy shop/bad: spec.rules[0].tu") {
 		t.Errorf("of a file: %v", err)
 	}

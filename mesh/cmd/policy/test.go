@@ -32,7 +32,7 @@ func testCommand() *cobra.Command {
 			if len(args) == 0 {
 				return fmt.Errorf("policy test: missing argument; usage: chancery policy test FILE|DIR... [-v]")
 			}
-			r, err := runTests(args, &input{cmd: cmd}, empty, time.Now())
+			r, err := runTests(args, &standardInput{cmd: cmd}, empty, time.Now())
 			if err != nil {
 				return fmt.Errorf("policy test: %w", err)
 			}
@@ -78,23 +78,23 @@ type resultJSON struct {
 }
 
 // runTests reads the tests in args and evaluates them. empty accepts tests whose files have no policy.
-func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSON, error) {
-	w := &World{stdin: stdin}
+func runTests(args []string, stdin *standardInput, empty bool, now time.Time) (*testsJSON, error) {
+	in := newInput(stdin, false)
 	for _, name := range args {
-		if err := w.Read(name, OnlyTests); err != nil {
+		if err := in.Read(name, OnlyTests); err != nil {
 			return nil, err
 		}
 	}
-	if err := w.Invalid(); err != nil {
+	if err := in.Invalid(); err != nil {
 		return nil, err
 	}
-	if len(w.Tests) == 0 {
+	if len(in.Tests) == 0 {
 		return nil, fmt.Errorf("no %s document found in %s; see docs/traffic/policy.md#assertions for the format",
 			assert.Kind, strings.Join(args[:min(len(args), 5)], ", "))
 	}
 	all := &testsJSON{Tests: []*testJSON{}}
 	var last *subject // reused, because consecutive tests usually name the same files
-	for _, t := range w.Tests {
+	for _, t := range in.Tests {
 		if last == nil || !last.serves(t) {
 			last = loadSubject(t, stdin, empty)
 		}
@@ -111,19 +111,19 @@ func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSO
 // subject is the policies and workloads that tests name.
 type subject struct {
 	of       *assert.Test // the test that it was loaded for
-	world    *World
+	input    *Input
 	policies *attached
 	err      error // of loading them
 }
 
-func loadSubject(t *assert.Test, stdin *input, allowEmpty bool) *subject {
+func loadSubject(t *assert.Test, stdin *standardInput, allowEmpty bool) *subject {
 	s := &subject{of: t}
-	s.world, s.err = forTest(t, stdin)
+	s.input, s.err = forTest(t, stdin)
 	if s.err == nil && !allowEmpty {
-		s.err = s.world.Empty(FilesOf(t))
+		s.err = s.input.Empty(FilesOf(t))
 	}
 	if s.err == nil {
-		s.policies = s.world.attach()
+		s.policies = s.input.attach()
 	}
 	return s
 }
@@ -145,7 +145,7 @@ func (r *testsJSON) run(j *testJSON, t *assert.Test, s *subject, now time.Time) 
 	if s.err != nil {
 		return s.err
 	}
-	j.Notes = s.world.Notes
+	j.Notes = s.input.remarks.notes
 	decided, err := s.decide(t, now)
 	if err != nil {
 		return err
@@ -181,11 +181,11 @@ type Decision struct {
 
 // decide evaluates each request of a test.
 func (s *subject) decide(t *assert.Test, now time.Time) ([]Decision, error) {
-	own, err := s.world.Own()
+	own, err := s.input.settings.ownDomain()
 	if err != nil {
 		return nil, err
 	}
-	cases, err := t.Cases(own, s.world.index())
+	cases, err := t.Cases(own, s.input.workloads.index())
 	if err != nil {
 		return nil, err
 	}
@@ -274,41 +274,41 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 }
 
 // forTest loads the settings, policies, workloads and keys that a test names.
-func forTest(t *assert.Test, stdin *input) (*World, error) {
-	w := &World{stdin: stdin}
+func forTest(t *assert.Test, stdin *standardInput) (*Input, error) {
+	in := newInput(stdin, false)
 	if t.MeshConfig != "" {
-		if err := w.meshConfig(beside(t.File, t.MeshConfig)); err != nil {
+		if err := in.settings.meshConfig(beside(t.File, t.MeshConfig), &in.remarks); err != nil {
 			return nil, err
 		}
 	}
-	if err := w.setNamespace(t.DefaultNamespace); err != nil {
+	if err := in.settings.setNamespace(t.DefaultNamespace); err != nil {
 		return nil, err
 	}
 	if t.Linkerd != nil {
-		if err := w.setLinkerd(t.Linkerd); err != nil {
+		if err := in.settings.setLinkerd(t.Linkerd); err != nil {
 			return nil, fmt.Errorf("linkerd: %w", err)
 		}
 	}
-	if err := w.completeMesh(t.TrustDomain, t.TrustDomainAliases, t.RootNamespace, ""); err != nil {
+	if err := in.settings.completeMesh(t.TrustDomain, t.TrustDomainAliases, t.RootNamespace, ""); err != nil {
 		return nil, err
 	}
 	for _, f := range FilesOf(t) {
-		if err := w.Read(f, AllButTests); err != nil {
+		if err := in.Read(f, AllButTests); err != nil {
 			return nil, err
 		}
 	}
-	w.resolve(w.volatile)
-	if err := w.Invalid(); err != nil {
+	in.resolve(in.policies.volatile)
+	if err := in.Invalid(); err != nil {
 		return nil, err
 	}
 	keys := map[string]string{}
 	for issuer, file := range t.JWKS {
 		keys[issuer] = beside(t.File, file)
 	}
-	if err := w.keys(keys); err != nil {
+	if err := in.policies.setKeys(keys); err != nil {
 		return nil, fmt.Errorf("jwks: %w", err)
 	}
-	return w, nil
+	return in, nil
 }
 
 // FilesOf returns the files and directories with a test's policies and workloads.

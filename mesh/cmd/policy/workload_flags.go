@@ -24,7 +24,7 @@ func (c *Chosen) Add(cmd *cobra.Command) {
 }
 
 // Find returns the workload named NAMESPACE/NAME.
-func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
+func (c *Chosen) Find(in *Input, name string) (*workloads.Workload, error) {
 	namespace, short, ok := strings.Cut(name, "/")
 	if !ok || namespace == "" || short == "" {
 		return nil, fmt.Errorf("workload %q should be NAMESPACE/NAME, such as shop/cart", name)
@@ -33,16 +33,16 @@ func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
 		if c.account != "" {
 			return nil, fmt.Errorf("--service-account requires --labels")
 		}
-		one, err := w.index().Find(name)
-		if len(w.Workloads) == 0 {
+		one, err := in.workloads.index().Find(name)
+		if len(in.workloads.all) == 0 {
 			err = fmt.Errorf("%w, or use --labels", err)
 		}
-		return one, w.missingWorkload(name, err)
+		return one, in.workloads.explainMissing(name, err)
 	}
 	one := &workloads.Workload{Source: "--labels", Workload: policy.Workload{
 		Namespace: namespace, Name: short, Labels: c.labels, ServiceAccount: c.account,
 		Gateway: policy.GatewayOf(c.labels),
 	}}
-	w.services.Apply([]*workloads.Workload{one})
+	in.workloads.services.Apply([]*workloads.Workload{one})
 	return one, nil
 }

@@ -52,11 +52,8 @@ type EndpointConfig struct {
 // Paths are the fields that name files.
 func (c *RelationshipConfig) Paths() []*string { return []*string{&c.Roots, &c.Bootstrap} }
 
-// Paths are the fields that name files. c may be nil.
+// Paths are the fields that name files.
 func (c *EndpointConfig) Paths() []*string {
-	if c == nil {
-		return nil
-	}
 	return []*string{&c.Certificate, &c.Key}
 }
 
@@ -199,11 +196,8 @@ func (p *Settings) Domains() []trust.Domain {
 	return collect.Map(p.relations, func(r configuredRelationship) trust.Domain { return r.Domain })
 }
 
-// RefreshInterval returns how often peers fetch from an endpoint, or 0 if c is nil. Parse reports an invalid value.
+// RefreshInterval returns how often peers fetch from an endpoint. Parse reports an invalid value.
 func (c *EndpointConfig) RefreshInterval() time.Duration {
-	if c == nil {
-		return 0
-	}
 	hint, _ := config.Duration("", c.RefreshHint)
 	return cmp.Or(hint, defaultHint)
 }

@@ -132,9 +132,9 @@ func (d *Controller) AddrLine() string {
 	return fmt.Sprintf("bundleEndpoint=%s\n", d.listener.Addr())
 }
 
-// Close closes the listener. It works on a nil Controller.
+// Close closes the listener.
 func (d *Controller) Close() {
-	if d != nil && d.listener != nil {
+	if d.listener != nil {
 		d.listener.Close()
 	}
 }

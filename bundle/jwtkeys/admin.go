@@ -1,16 +1,13 @@
 package jwtkeys
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -18,10 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/rpc"
-	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
@@ -52,7 +46,7 @@ func (s service) ListJWTKeys(ctx context.Context, q *adminv1.ListJWTKeysRequest)
 	}
 	list := s.Status()
 	if q.GetDiscovery() {
-		documents, err := s.documents()
+		documents, err := s.Discovery.documents()
 		if err != nil {
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
 		}
@@ -70,7 +64,7 @@ func (s service) RotateJWTKey(ctx context.Context, _ *adminv1.RotateJWTKeyReques
 	if s.settings == nil {
 		return nil, status.Error(codes.FailedPrecondition, csr.ErrJWTDisabled.Error())
 	}
-	fresh, err := s.generate()
+	fresh, err := s.keys.generate()
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
@@ -80,7 +74,7 @@ func (s service) RotateJWTKey(ctx context.Context, _ *adminv1.RotateJWTKeyReques
 	}
 	var id string
 	if err := s.env.Authority.Change(ctx, func(next *document.Document) error {
-		state := s.stateOf(next)
+		state := stateOf(s.env.Authority, next)
 		if k := state.JWTKeys.In(document.JWTPrepared); k != nil {
 			id = k.ID
 			return replica.ErrUnchanged
@@ -105,7 +99,7 @@ func (s service) TaintJWTKey(ctx context.Context, q *adminv1.TaintJWTKeyRequest)
 		return nil, err
 	}
 	if err := s.env.Authority.Change(ctx, func(next *document.Document) error {
-		return taintKey(s.stateOf(next), q.GetId())
+		return taintKey(stateOf(s.env.Authority, next), q.GetId())
 	}); err != nil {
 		return nil, access.ChangeError(err, listCommand)
 	}
@@ -134,7 +128,7 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 	ctx, cancel := context.WithTimeout(ctx, taintWait)
 	defer cancel()
 	for {
-		sent := c.published.Load().version >= version
+		sent := c.publisher.published.Load().version >= version
 		list := c.Status()
 		records := c.env.Replicas.Others()
 		for _, l := range c.env.Authority.Document().Live() {
@@ -148,7 +142,7 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 				list.ReplicasBehind = append(list.ReplicasBehind, l.Replica)
 			}
 		}
-		list.FleetBehind = unawareOfTaint(c.state(), id, time.Now())
+		list.FleetBehind = unawareOfTaint(currentState(c.env.Authority), id, time.Now())
 		confirmed := list.AgentsBehind == 0 && len(list.ReplicasBehind) == 0 && len(list.FleetBehind) == 0
 		if ctx.Err() != nil || (list.Error == "" && confirmed) {
 			return list
@@ -156,58 +150,3 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 		clock.Sleep(ctx, pollUrgent)
 	}
 }
-
-// Status describes the keys and their problems, as ListJWTKeys does, but without an audit record.
-func (c *Controller) Status() *adminv1.JWTKeyList {
-	doc := c.env.Authority.Document()
-	s := c.stateOf(doc)
-	now := time.Now()
-	failure := health.ErrorText(c.failure.Err())
-	list := &adminv1.JWTKeyList{Enabled: c.settings != nil, AgentsBehind: uint32(c.agentsBehind()), Stalled: failure}
-	for _, k := range s.JWTKeys {
-		info := &adminv1.JWTKeyInfo{
-			Id: k.ID, State: string(k.State), Algorithm: string(algorithmOf(&k)), Created: timestamppb.New(k.Created),
-			Since: timestamppb.New(k.Since), WaitingFor: unconfirmed(doc, &k),
-		}
-		if k.State == document.JWTActive && c.settings != nil {
-			k.Until = k.Since.Add(c.settings.keyLifetime)
-		}
-		info.Until = rpc.Timestamp(k.Until)
-		if len(info.WaitingFor) > 0 && time.Since(k.Since) >= stalledAfter {
-			list.Stalled = cmp.Or(list.Stalled, fmt.Sprintf("%s key %s waits for replica %s",
-				k.State, k.ID, strings.Join(info.WaitingFor, ", ")))
-		}
-		if awaitsSPIRE(s, &k, now) {
-			info.Until = nil
-			if time.Since(k.Since) >= stalledAfter {
-				list.Stalled = cmp.Or(list.Stalled,
-					fmt.Sprintf("prepared key %s waits for SPIRE to have it; run `chancery spire share "+
-						"--spire-socket PATH`", k.ID))
-			}
-		}
-		if c.awaitsFleet(s, &k, now) {
-			info.Until = nil
-			info.WaitingForFleet = lacking(s, &k, now)
-			if names := info.WaitingForFleet; len(names) > 0 && now.Sub(k.Since) >= arrivalTime {
-				list.Stalled = cmp.Or(list.Stalled, fmt.Sprintf("prepared key %s waits for %s, at most until %s",
-					k.ID, text.Shorten(strings.Join(names, ", "), 200), text.Time(c.expiry(s, &k))))
-			}
-		}
-		list.Keys = append(list.Keys, info)
-	}
-	for _, k := range s.Hierarchy().FleetJWTKeys() {
-		list.FleetKeys = append(list.FleetKeys,
-			&adminv1.FleetJWTKey{Id: k.ID, Cluster: k.Cluster, Added: timestamppb.New(k.Added)})
-	}
-	if _, err := c.Active(); err != nil && list.Enabled {
-		list.Error = err.Error()
-		list.Stalled = ""
-		if failure != "" {
-			list.Error += ": " + failure
-		}
-	}
-	return list
-}
-
-// agentsBehind counts this server's agents that have not acknowledged the current keys.
-func (c *Controller) agentsBehind() int { return c.env.Agents.JWTBehind(c.published.Load().since) }

@@ -19,11 +19,11 @@ import (
 // discovery all name the algorithm.
 func expectAlgorithm(t *testing.T, c *Controller, want jose.SignatureAlgorithm) {
 	t.Helper()
-	active := must(c.Active())
+	active := must(c.Signer.Active())
 	claims := fmt.Appendf(nil, `{"sub":"%s/web","aud":"a","exp":%d}`, td.URI(), time.Now().Add(time.Minute).Unix())
 	token := must(must(active.Signer.Sign(claims)).CompactSerialize())
 	must(jose.ParseSignedCompact(token, []jose.SignatureAlgorithm{want}))
-	keys := encodeSet(must(c.discovered()))
+	keys := encodeSet(must(c.Discovery.keys()))
 	bundle := must(jwtbundle.Parse(spiffeid.RequireTrustDomainFromString(td.String()), keys))
 	must(jwtsvid.ParseAndValidate(token, bundle, []string{"a"}))
 	var set jose.JSONWebKeySet

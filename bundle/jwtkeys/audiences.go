@@ -1,7 +1,6 @@
 package jwtkeys
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 )
@@ -36,27 +35,11 @@ func parseAudiences(all []AudienceConfig) (map[string]time.Duration, error) {
 	return lifetimes, nil
 }
 
-// LongestTTL returns the longest lifetime of any token, or 0 if JWT-SVIDs are not enabled. Whatever waits for tokens to
-// expire must use it.
+// LongestTTL returns the longest lifetime of any token. Whatever waits for tokens to expire must use it.
 func (s *Settings) LongestTTL() time.Duration {
-	if s == nil {
-		return 0
-	}
 	longest := s.TokenTTL()
 	for _, ttl := range s.audiences {
 		longest = max(longest, ttl)
 	}
 	return longest
-}
-
-// Lifetime returns the lifetime of a token for these audiences. It is the shortest of theirs, so that a caller cannot
-// get a longer token for one audience by adding another. chosen is a registration's lifetime, or 0. It replaces the
-// default. JWT-SVIDs must be enabled.
-func (c *Controller) Lifetime(audiences []string, chosen time.Duration) time.Duration {
-	unlisted := min(cmp.Or(chosen, c.settings.ttl), c.settings.TokenTTL())
-	shortest := c.settings.LongestTTL()
-	for _, a := range audiences {
-		shortest = min(shortest, cmp.Or(c.settings.audiences[a], unlisted))
-	}
-	return shortest
 }

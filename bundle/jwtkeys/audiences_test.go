@@ -10,12 +10,12 @@ import (
 var withAudiences = &Config{Audiences: []AudienceConfig{{"cloud", "1h"}, {"batch", "20m"}, {"bank", "30s"}}}
 
 func TestATokenGetsTheShortestLifetimeOfItsAudiences(t *testing.T) {
-	c := must(Parse(withAudiences)).Open(Env{})
+	c := Open(must(Parse(withAudiences)), Env{})
 	for audiences, want := range map[string]time.Duration{
 		"other": 5 * time.Minute, "Cloud": 5 * time.Minute, "cloud": time.Hour, "bank": 30 * time.Second,
 		"cloud batch": 20 * time.Minute, "cloud other": 5 * time.Minute, "bank cloud": 30 * time.Second,
 	} {
-		if got := c.Lifetime(strings.Fields(audiences), 0); got != want {
+		if got := c.Signer.Lifetime(strings.Fields(audiences), 0); got != want {
 			t.Errorf("%s: got %s, want %s", audiences, got, want)
 		}
 	}
@@ -34,7 +34,7 @@ func TestAChosenLifetimeCountsUpToMaxTTL(t *testing.T) {
 		{"2h", "bank", time.Hour, 30 * time.Second},
 	} {
 		s := must(Parse(&Config{MaxTTL: c.maxTTL, Audiences: withAudiences.Audiences}))
-		if got := s.Open(Env{}).Lifetime([]string{c.audience}, c.chosen); got != c.want || got > s.LongestTTL() {
+		if got := Open(s, Env{}).Signer.Lifetime([]string{c.audience}, c.chosen); got != c.want || got > s.LongestTTL() {
 			t.Errorf("%v: got %s, with keys for %s", c, got, s.LongestTTL())
 		}
 	}
@@ -61,11 +61,11 @@ func TestAKeyOutlivesTheTokensOfEveryAudience(t *testing.T) {
 		a := f.add("a", &Config{})
 		f.after(0)
 		f.restart(a, withAudiences)
-		if ttl := must(a.c.Active()).TTL; ttl != 5*time.Minute {
+		if ttl := must(a.c.Signer.Active()).TTL; ttl != 5*time.Minute {
 			t.Fatalf("a lifetime of %s is allowed before the document has it", ttl)
 		}
 		f.after(0)
-		if ttl := must(a.c.Active()).TTL; ttl != time.Hour {
+		if ttl := must(a.c.Signer.Active()).TTL; ttl != time.Hour {
 			t.Fatalf("the longest lifetime is %s", ttl)
 		}
 		f.restart(a, &Config{})

@@ -94,7 +94,7 @@ func TestBundlesFollowMigrationAndFederation(t *testing.T) {
 
 func TestDiscoveryResponses(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
-		h := f.add("a", &Config{Issuer: "https://id.example/a/b/"}).c.WithDiscovery(http.NotFoundHandler())
+		h := f.add("a", &Config{Issuer: "https://id.example/a/b/"}).c.Discovery.Wrap(http.NotFoundHandler())
 		expect := func(method, path string, code int, parts ...string) {
 			t.Helper()
 			w := httptest.NewRecorder()

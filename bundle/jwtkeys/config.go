@@ -145,10 +145,5 @@ func parseIssuer(issuer string) (string, error) {
 	return p, nil
 }
 
-// TokenTTL returns the longest lifetime that a registration may choose, or 0 if JWT-SVIDs are not enabled.
-func (s *Settings) TokenTTL() time.Duration {
-	if s == nil {
-		return 0
-	}
-	return max(s.ttl, s.maxTTL)
-}
+// TokenTTL returns the longest lifetime that a registration may choose.
+func (s *Settings) TokenTTL() time.Duration { return max(s.ttl, s.maxTTL) }

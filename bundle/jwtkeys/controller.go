@@ -4,17 +4,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
-	"net/http"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/admin/access"
-	"github.com/chancery-project/chancery/bundle/endpoint"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -76,23 +72,16 @@ type Env struct {
 // Controller manages the JWT keys. It also runs on a server that does not sign tokens, which still delivers the keys
 // of other replicas and of federated trust domains.
 type Controller struct {
+	Signer    *Signer
+	Discovery *Discovery
+
 	settings  *Settings // nil if not enabled
 	env       Env
-	listener  net.Listener // of discovery; nil for none
-	active    atomic.Pointer[activeKey]
-	published atomic.Pointer[published]
+	keys      *keyMaker
+	publisher *publisher
+	confirmer *confirmer
+	leader    *leader
 	failure   *task.Failure // the error of the last pass
-
-	// Run owns the rest.
-	leading  time.Time // since when this replica is the leader; zero if it is not
-	prepared sighting
-}
-
-// sighting says when this replica first sent a prepared key to its agents, and in which version.
-type sighting struct {
-	id      string
-	version uint64
-	at      time.Time
 }
 
 const (
@@ -104,30 +93,44 @@ const (
 	storeTime = 30 * time.Second
 )
 
-// Open returns a Controller. s may be nil.
-func (s *Settings) Open(env Env) *Controller {
+// Open returns a Controller. s is nil on a server that signs no tokens.
+func Open(s *Settings, env Env) *Controller {
 	c := &Controller{settings: s, env: env}
-	c.published.Store(new(published))
-	c.failure = &task.Failure{Logger: c.env.Logger, Message: "cannot update the JWT keys; retrying", EachReason: true}
+	c.keys = &keyMaker{settings: s, authority: env.Authority, sealer: env.Sealer}
+	c.Signer = &Signer{settings: s, authority: env.Authority, keys: c.keys}
+	c.Discovery = &Discovery{settings: s, authority: env.Authority, logger: env.Logger}
+	c.publisher = &publisher{authority: env.Authority, agents: env.Agents, bundleKey: env.BundleKey, logger: env.Logger}
+	c.publisher.published.Store(new(published))
+	c.confirmer = &confirmer{
+		authority: env.Authority, agents: env.Agents, clock: env.Clock, keys: c.keys, publisher: c.publisher,
+		cacheTime: cacheTime(s, env.Readers),
+	}
+	if s != nil {
+		c.confirmer.longestTTL = s.LongestTTL()
+	}
+	c.leader = &leader{
+		settings: s, authority: env.Authority, keys: c.keys, clock: env.Clock, follows: env.Follows, cluster: env.Cluster,
+		log: env.Log, logger: env.Logger,
+	}
+	c.failure = &task.Failure{Logger: env.Logger, Message: "cannot update the JWT keys; retrying", EachReason: true}
 	if env.Metrics != nil {
 		env.Metrics.MustRegister(metrics{c})
 	}
 	return c
 }
 
-func (c *Controller) state() *document.DomainState { return c.stateOf(c.env.Authority.Document()) }
-
-func (c *Controller) stateOf(doc *document.Document) *document.DomainState {
-	return doc.OrEmpty(c.env.Authority.Domain())
+// stateOf returns a document's state for the CA, never nil.
+func stateOf(a Authority, doc *document.Document) *document.DomainState {
+	return doc.OrEmpty(a.Domain())
 }
+
+// currentState returns the CA's state in the newest document, never nil.
+func currentState(a Authority) *document.DomainState { return stateOf(a, a.Document()) }
 
 // Run manages the keys and serves discovery until ctx is canceled.
 func (c *Controller) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	if c.listener != nil {
-		h := c.WithDiscovery(http.NotFoundHandler())
-		g.Go(func() error { return endpoint.ServePlain(ctx, c.listener, h, c.env.Logger) })
-	}
+	g.Go(func() error { return c.Discovery.serve(ctx) })
 	loop := task.Loop{
 		Changed: task.Signals{c.env.Authority.NextDocument}, Failure: c.failure,
 		Retry: backoff.Backoff{Initial: pollEvery, Max: 30 * time.Second}, // each attempt is audited
@@ -139,7 +142,7 @@ func (c *Controller) Run(ctx context.Context) error {
 // step runs one pass, and returns the time until the next.
 func (c *Controller) step(ctx context.Context) (time.Duration, error) {
 	err := c.reconcile(ctx)
-	s := c.state()
+	s := currentState(c.env.Authority)
 	prepared := s.JWTKeys.In(document.JWTPrepared)
 	unconfirmedHere := prepared != nil && !slices.Contains(prepared.Replicas, c.env.Authority.ReplicaName())
 	lacksActiveKey := c.settings != nil && s.JWTKeys.In(document.JWTActive) == nil
@@ -155,13 +158,13 @@ func (c *Controller) reconcile(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	doc := c.env.Authority.Document()
-	err := c.publish(doc)
+	err := c.publisher.publish(doc)
 	if err == nil {
-		err = c.confirm(ctx, doc)
-	} else if c.settings == nil && len(c.stateOf(doc).JWTKeys) == 0 {
+		err = c.confirmer.confirm(ctx, doc)
+	} else if c.settings == nil && len(stateOf(c.env.Authority, doc).JWTKeys) == 0 {
 		err = nil // there is no bundle key, which is reported elsewhere
 	}
-	if leadErr := c.lead(ctx); !errors.Is(leadErr, replica.ErrNotLeader) {
+	if leadErr := c.leader.lead(ctx); !errors.Is(leadErr, replica.ErrNotLeader) {
 		err = errors.Join(err, leadErr)
 	}
 	return err

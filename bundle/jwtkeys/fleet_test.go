@@ -86,7 +86,7 @@ func (f *fleet) add(name string, config *Config) *member {
 // restart gives a replica a new controller.
 func (f *fleet) restart(m *member, config *Config) {
 	signer := trust.NewBundleSigner(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
-	m.c = must(Parse(config)).Open(Env{
+	m.c = Open(must(Parse(config)), Env{
 		Authority: m, Agents: m, Replicas: m, Sealer: f.sealer, Log: f.log, Logger: slog.New(slog.DiscardHandler),
 		BundleKey: fixedKey{signer},
 		ActorOf:   func(context.Context) (string, error) { return "admin", nil }, RecordRead: func(_, _ string) {},
@@ -110,7 +110,7 @@ func (f *fleet) after(d time.Duration) {
 func (f *fleet) expect(when, want string) {
 	f.t.Helper()
 	var states []string
-	for _, k := range f.members[0].c.state().JWTKeys {
+	for _, k := range currentState(f.members[0].c.env.Authority).JWTKeys {
 		states = append(states, string(k.State))
 	}
 	if got := strings.Join(states, " "); got != want {
@@ -124,7 +124,7 @@ func (m *member) rotate(t *testing.T) string {
 
 // signsWith returns the ID of the replica's signing key, or the error.
 func (m *member) signsWith() string {
-	k, err := m.c.Active()
+	k, err := m.c.Signer.Active()
 	if err != nil {
 		return err.Error()
 	}

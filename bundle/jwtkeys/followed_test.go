@@ -14,7 +14,7 @@ func TestAKeyWaitsUntilSPIREHasIt(t *testing.T) {
 		a := f.add("a", &Config{})
 		f.after(0)
 		first := a.signsWith()
-		jwk := must(publicJWK(&a.c.state().JWTKeys[0]))
+		jwk := must(publicJWK(&currentState(a.c.env.Authority).JWTKeys[0]))
 		jwk.KeyID = "SPIRE"
 		jwk.Use = spiffebundle.UseJWT
 		follow := func(ours map[string]time.Time) {

@@ -3,6 +3,7 @@ package jwtkeys
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -21,6 +22,20 @@ const (
 	// maxKeys limits the published keys. Verifiers limit the size of a key set.
 	maxKeys = 16
 )
+
+// leader moves the keys through their states, while this replica is the leader. Only Controller.Run uses it.
+type leader struct {
+	settings  *Settings // nil if not enabled
+	authority Authority
+	keys      *keyMaker
+	clock     *clock.Monitor
+	follows   bool   // see Env.Follows
+	cluster   string // see Env.Cluster
+	log       *audit.Log
+	logger    *slog.Logger
+
+	since time.Time // when this replica became the leader; zero if it is not
+}
 
 // action is a change that the leader makes.
 type action string
@@ -43,17 +58,25 @@ type step struct {
 	key    string
 }
 
+// lead returns how long a key waits after its arrival, for other CAs' agents and the readers of the parent's endpoints.
+func lead(s *document.DomainState) time.Duration {
+	if s.Parent == nil {
+		return agentWait
+	}
+	return max(agentWait, s.Parent.JWTLead)
+}
+
 // nextStep returns the change that is due in a document.
-func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
-	s := c.stateOf(doc)
+func (l *leader) nextStep(doc *document.Document, now time.Time) step {
+	s := stateOf(l.authority, doc)
 	active := s.JWTKeys.In(document.JWTActive)
 	prepared := s.JWTKeys.In(document.JWTPrepared)
 	published := s.JWTKeys.Published()
-	disabled := c.settings == nil && now.Sub(c.leading) >= disableAfter
+	disabled := l.settings == nil && now.Sub(l.since) >= disableAfter
 	if i := slices.IndexFunc(published, func(k document.JWTKey) bool { return clock.Future(k.Since, now) }); i >= 0 {
 		return step{redate, published[i].ID}
 	}
-	if t := c.fleetStep(s, now); t != (step{}) {
+	if t := l.fleetStep(s, now); t != (step{}) {
 		return t
 	}
 	unused := len(published) == 0 && len(s.Hierarchy().FleetJWTKeys()) == 0
@@ -64,16 +87,40 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 		return step{retire, active.ID}
 	case disabled && unused && s.JWTChanges > 0 && s.Rotation == nil:
 		return step{action: clearAll}
-	case prepared != nil && c.mayActivate(doc, prepared, now):
+	case prepared != nil && l.mayActivate(doc, prepared, now):
 		return step{activate, prepared.ID}
 	}
 	for _, k := range published {
-		if k.State == document.JWTRetiring && isDue(doc, &k, now) && !c.env.Clock.Earliest(now).Before(k.Until) {
+		if k.State == document.JWTRetiring && isDue(doc, &k, now) && !l.clock.Earliest(now).Before(k.Until) {
 			return step{remove, k.ID}
 		}
 	}
-	if prepared == nil && c.needsNewKey(doc, active, len(published), now) {
+	if prepared == nil && l.needsNewKey(doc, active, len(published), now) {
 		return step{action: create}
+	}
+	return step{}
+}
+
+// fleetStep returns the change that the state of the fleet calls for.
+func (l *leader) fleetStep(s *document.DomainState, now time.Time) step {
+	for _, k := range s.JWTKeys.Published() {
+		// The parent sends a tainted key without its JWK. The taint applies only if the parent records the key as this
+		// cluster's: another cluster may have reported the same key before the parent had it.
+		shared := fromParent(s, k.ID)
+		taintedThere := shared != nil && shared.JWK == nil
+		if taintedThere && (l.cluster == "" || shared.Cluster == l.cluster) {
+			return step{taint, k.ID}
+		}
+	}
+	if x := lapsed(s, l.clock.Earliest(now)); x != nil {
+		return step{withdraw, x.JWT.Published()[0]}
+	}
+	k := s.JWTKeys.In(document.JWTPrepared)
+	if k == nil || !k.Arrived.IsZero() || s.JWTKeys.In(document.JWTActive) == nil {
+		return step{}
+	}
+	if shares(s, now) && len(lacking(s, k, now)) == 0 {
+		return step{arrive, k.ID}
 	}
 	return step{}
 }
@@ -84,26 +131,36 @@ func isDue(doc *document.Document, k *document.JWTKey, now time.Time) bool {
 }
 
 // mayActivate reports whether a prepared key may start to sign. While no key signs, it waits at most urgentWait.
-func (c *Controller) mayActivate(doc *document.Document, k *document.JWTKey, now time.Time) bool {
-	s := c.stateOf(doc)
+func (l *leader) mayActivate(doc *document.Document, k *document.JWTKey, now time.Time) bool {
+	s := stateOf(l.authority, doc)
 	if s.JWTKeys.In(document.JWTActive) != nil {
-		return isDue(doc, k, now) && !awaitsSPIRE(s, k, now) && !c.awaitsFleet(s, k, now)
+		return isDue(doc, k, now) && !awaitsSPIRE(s, k, now) && !awaitsFleet(l.settings, s, k, now)
 	}
-	delivered := len(unconfirmed(doc, k)) == 0 && !c.mayArrive(s, k, now)
+	delivered := len(unconfirmed(doc, k)) == 0 && !l.mayArrive(s, k, now)
 	return delivered || now.Sub(k.Since) >= urgentWait
 }
 
+// mayArrive reports whether a prepared key is worth a moment's wait while no key is active. A cluster may then have no
+// key in the parent's state that would show whether it is included.
+func (l *leader) mayArrive(s *document.DomainState, k *document.JWTKey, now time.Time) bool {
+	if s.Parent == nil && l.follows {
+		return true
+	}
+	distributes := s.Parent == nil || len(s.Parent.JWTKeys) > 0 || s.Parent.JWTLead > 0
+	return distributes && len(lacking(s, k, now)) > 0
+}
+
 // needsNewKey reports whether the config calls for a first key, or for a successor of the active one, which may be nil.
-func (c *Controller) needsNewKey(doc *document.Document, active *document.JWTKey, published int, now time.Time) bool {
+func (l *leader) needsNewKey(doc *document.Document, active *document.JWTKey, published int, now time.Time) bool {
 	switch {
-	case c.settings == nil:
+	case l.settings == nil:
 		return false
 	case active == nil:
 		return true
 	case published >= maxKeys:
 		return false
 	}
-	return now.Sub(active.Since) >= c.settings.keyLifetime || algorithmOf(active) != c.nextAlgorithm(doc)
+	return now.Sub(active.Since) >= l.settings.keyLifetime || algorithmOf(active) != l.keys.nextAlgorithm(doc)
 }
 
 // apply makes the change. fresh is the key to create.
@@ -137,23 +194,22 @@ func (t step) apply(s *document.DomainState, fresh document.JWTKey, now time.Tim
 }
 
 // lead audits and makes the change that is due, if this replica is the leader.
-func (c *Controller) lead(ctx context.Context) (err error) {
-	a := c.env.Authority
-	if !a.IsLeader() {
-		c.leading = time.Time{}
+func (l *leader) lead(ctx context.Context) (err error) {
+	if !l.authority.IsLeader() {
+		l.since = time.Time{}
 		return nil
 	}
-	if c.leading.IsZero() {
-		c.leading = time.Now()
+	if l.since.IsZero() {
+		l.since = time.Now()
 	}
-	t := c.nextStep(a.Document(), time.Now())
+	t := l.nextStep(l.authority.Document(), time.Now())
 	id := t.key
 	var fresh document.JWTKey
 	switch t.action {
 	case "":
 		return nil
 	case create:
-		if fresh, err = c.generate(); err != nil {
+		if fresh, err = l.keys.generate(); err != nil {
 			return err
 		}
 		id = fresh.ID
@@ -161,21 +217,21 @@ func (c *Controller) lead(ctx context.Context) (err error) {
 		id = "history"
 	}
 	detail := fmt.Sprintf("jwt: %s key %s", t.action, id)
-	record := audit.Record{Event: audit.Admin, Actor: audit.ServerActor(a.ReplicaName()), Detail: detail}
-	if err := c.env.Log.Append(record); err != nil {
+	record := audit.Record{Event: audit.Admin, Actor: audit.ServerActor(l.authority.ReplicaName()), Detail: detail}
+	if err := l.log.Append(record); err != nil {
 		return err
 	}
 	changed := false
-	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
+	err = l.authority.ChangeAsLeader(ctx, func(next *document.Document) error {
 		now := time.Now()
-		if changed = c.nextStep(next, now) == t; !changed {
+		if changed = l.nextStep(next, now) == t; !changed {
 			return replica.ErrUnchanged
 		}
-		t.apply(c.stateOf(next), fresh, now)
+		t.apply(stateOf(l.authority, next), fresh, now)
 		return nil
 	})
 	if err == nil && changed {
-		c.env.Logger.Info("JWT keys changed", "action", string(t.action), "key", id)
+		l.logger.Info("JWT keys changed", "action", string(t.action), "key", id)
 	}
 	return err
 }

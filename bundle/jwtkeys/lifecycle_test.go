@@ -27,7 +27,7 @@ func TestKeysAreStoredOnlyWhenEnabled(t *testing.T) {
 		version := a.Document().Version
 		f.after(0)
 		f.after(time.Hour)
-		if err := a.c.Await(t.Context()); !errors.Is(err, csr.ErrJWTDisabled) || a.Document().Version != version {
+		if err := a.c.Signer.Await(t.Context()); !errors.Is(err, csr.ErrJWTDisabled) || a.Document().Version != version {
 			t.Fatalf("without the group: %v, and the version went from %d to %d", err, version, a.Document().Version)
 		}
 		f.restart(a, &Config{})
@@ -59,7 +59,7 @@ func TestAKeyIsPublishedBeforeItSigns(t *testing.T) {
 		b.down = false
 		f.after(0)
 		f.after(agentWait - time.Second)
-		if k := a.c.state().JWTKeys.Get(next); slices.Contains(k.Replicas, "b") {
+		if k := currentState(a.c.env.Authority).JWTKeys.Get(next); slices.Contains(k.Replicas, "b") {
 			t.Fatal("b did not wait for its agent")
 		}
 		f.after(time.Second)
@@ -70,7 +70,7 @@ func TestAKeyIsPublishedBeforeItSigns(t *testing.T) {
 		}
 		f.after(time.Second)
 		f.expect("after that", "retiring active")
-		if a.signsWith() != next || b.signsWith() != next || a.c.state().JWTKeys[0].Key != nil {
+		if a.signsWith() != next || b.signsWith() != next || currentState(a.c.env.Authority).JWTKeys[0].Key != nil {
 			t.Errorf("they sign with %s and %s, or the old private key was kept", a.signsWith(), b.signsWith())
 		}
 	})
@@ -83,11 +83,11 @@ func TestAKeyOutlivesItsTokens(t *testing.T) {
 		f.after(0)
 		first := a.signsWith()
 		f.restart(b, &Config{TTL: "1h"})
-		if ttl := must(b.c.Active()).TTL; ttl != 5*time.Minute {
+		if ttl := must(b.c.Signer.Active()).TTL; ttl != 5*time.Minute {
 			t.Fatalf("a TTL of %s is used before the document has it", ttl)
 		}
 		f.after(0)
-		if ttl := must(b.c.Active()).TTL; ttl != time.Hour {
+		if ttl := must(b.c.Signer.Active()).TTL; ttl != time.Hour {
 			t.Fatalf("the TTL is %s", ttl)
 		}
 		f.restart(b, &Config{TTL: "1m"})
@@ -116,7 +116,7 @@ func TestRotationByAgeAndType(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		a := f.add("a", &Config{})
 		f.after(0)
-		sequence := a.c.state().Sequence()
+		sequence := currentState(a.c.env.Authority).Sequence()
 		f.after(day - time.Second)
 		f.expect("on the first day", "active")
 		f.after(time.Second)
@@ -124,16 +124,16 @@ func TestRotationByAgeAndType(t *testing.T) {
 		f.restart(a, &Config{KeyType: "RS256"})
 		f.after(0)
 		f.expect("after a change of type", "retiring retiring active")
-		token := must(must(must(a.c.Active()).Signer.Sign([]byte("{}"))).CompactSerialize())
+		token := must(must(must(a.c.Signer.Active()).Signer.Sign([]byte("{}"))).CompactSerialize())
 		signed := must(jose.ParseSignedCompact(token, []jose.SignatureAlgorithm{jose.RS256}))
 		var set jose.JSONWebKeySet
-		if err := json.Unmarshal(encodeSet(must(a.c.discovered())), &set); err != nil {
+		if err := json.Unmarshal(encodeSet(must(a.c.Discovery.keys())), &set); err != nil {
 			t.Fatal(err)
 		}
 		must(signed.Verify(set))
 		f.after(6 * time.Minute)
 		f.expect("after the TTL", "active")
-		if got := a.c.state().Sequence(); got != sequence+4 {
+		if got := currentState(a.c.env.Authority).Sequence(); got != sequence+4 {
 			t.Errorf("two keys came and two went, and the sequence went from %d to %d", sequence, got)
 		}
 		for range maxKeys - 1 {
@@ -164,7 +164,7 @@ func TestTaint(t *testing.T) {
 		if err := b.CheckHighWaterMark(a.HighWaterMark()); err != nil { // as an agent that moves from a to b
 			t.Fatal(err)
 		}
-		if _, err := b.c.Active(); !errors.Is(err, replica.ErrTainted) {
+		if _, err := b.c.Signer.Active(); !errors.Is(err, replica.ErrTainted) {
 			t.Errorf("the stale replica: %v", err)
 		}
 		f.after(0)
@@ -194,7 +194,7 @@ func TestACompromisedAuthorityTaintsAllKeys(t *testing.T) {
 
 		restored := must(exported.Reissue(a.Document().Version))
 		document.KeepExport(restored, a.Document())
-		if s := restored.Of(td); len(s.JWTKeys.Published()) != 0 || s.Sequence() <= a.c.state().Sequence() {
+		if s := restored.Of(td); len(s.JWTKeys.Published()) != 0 || s.Sequence() <= currentState(a.c.env.Authority).Sequence() {
 			t.Errorf("a restore has %d keys, and the sequence %d", len(s.JWTKeys.Published()), s.Sequence())
 		}
 	})
@@ -210,7 +210,7 @@ func TestDisablingRemovesTheKeys(t *testing.T) {
 		f.expect("during a rolling update", "active")
 		f.after(time.Second)
 		f.expect("later", "retiring")
-		sequence := a.c.state().Sequence()
+		sequence := currentState(a.c.env.Authority).Sequence()
 		f.after(6 * time.Minute)
 		f.expect("after the TTL", "")
 		if d := a.Document(); d.Of(td).Sequence() <= sequence || !a.sent.Empty {
@@ -224,10 +224,10 @@ func TestRunActivatesTheFirstKeyForAWaitingRequest(t *testing.T) {
 		a := f.add("a", &Config{})
 		start := time.Now()
 		go a.c.Run(t.Context())
-		if err := a.c.Await(t.Context()); err != nil {
+		if err := a.c.Signer.Await(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := a.c.Active(); err != nil || time.Since(start) > pollUrgent {
+		if _, err := a.c.Signer.Active(); err != nil || time.Since(start) > pollUrgent {
 			t.Errorf("after %s: %v", time.Since(start), err)
 		}
 		synctest.Wait()

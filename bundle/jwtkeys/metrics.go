@@ -27,7 +27,7 @@ func (metrics) Describe(ch chan<- *prometheus.Desc) {
 }
 
 func (m metrics) Collect(ch chan<- prometheus.Metric) {
-	s := m.c.state()
+	s := currentState(m.c.env.Authority)
 	if m.c.settings == nil && len(s.JWTKeys) == 0 {
 		return
 	}
@@ -43,5 +43,5 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	if k := s.JWTKeys.In(document.JWTActive); k != nil {
 		ch <- prometheus.MustNewConstMetric(ageDesc, prometheus.GaugeValue, time.Since(k.Since).Seconds())
 	}
-	ch <- prometheus.MustNewConstMetric(behindDesc, prometheus.GaugeValue, float64(m.c.agentsBehind()))
+	ch <- prometheus.MustNewConstMetric(behindDesc, prometheus.GaugeValue, float64(m.c.publisher.agentsBehind()))
 }

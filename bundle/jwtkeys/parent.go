@@ -145,7 +145,7 @@ func (c *Controller) Distribute(p *document.Parent, s *document.DomainState, rep
 	if !s.Hierarchy().DistributesJWTKeys() {
 		return nil
 	}
-	p.JWTLead = c.cacheTime()
+	p.JWTLead = cacheTime(c.settings, c.env.Readers)
 	if c.settings != nil {
 		p.JWTIssuer = c.settings.issuer
 	}

@@ -154,9 +154,9 @@ func TestAnOlderFleetSharesNothing(t *testing.T) {
 // discoveredIDs returns the keys that an OIDC verifier gets.
 func discoveredIDs(t *testing.T, m *member) (ids []string) {
 	w := httptest.NewRecorder()
-	m.c.WithDiscovery(nil).ServeHTTP(w, httptest.NewRequest("GET", keysPath, nil))
+	m.c.Discovery.Wrap(nil).ServeHTTP(w, httptest.NewRequest("GET", keysPath, nil))
 	var set jose.JSONWebKeySet
-	static := string(must(m.c.documents()).GetJwks())
+	static := string(must(m.c.Discovery.documents()).GetJwks())
 	if err := json.Unmarshal(w.Body.Bytes(), &set); err != nil || static != w.Body.String() {
 		t.Fatalf("the key set is invalid, or differs from the static file: %v", err)
 	}
@@ -218,8 +218,8 @@ func TestAClusterWithItsOwnIssuerServesOnlyItsOwnKeys(t *testing.T) {
 					JWTIssuer: issuer, JWTKeys: []document.SharedJWTKey{{ID: other.ID, JWK: must(encodeReported(other))}},
 				}
 			})
-			if ids := discoveredIDs(t, a); len(ids) != want || must(a.c.Active()).Issuer != "https://east.example" {
-				t.Errorf("under %s, it serves %q as %s", issuer, ids, must(a.c.Active()).Issuer)
+			if ids := discoveredIDs(t, a); len(ids) != want || must(a.c.Signer.Active()).Issuer != "https://east.example" {
+				t.Errorf("under %s, it serves %q as %s", issuer, ids, must(a.c.Signer.Active()).Issuer)
 			}
 		}
 	})

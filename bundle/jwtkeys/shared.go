@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
@@ -67,61 +66,19 @@ func lacking(s *document.DomainState, k *document.JWTKey, now time.Time) []strin
 	return nil
 }
 
-// lead returns how long a key waits after its arrival, for other CAs' agents and the readers of the parent's endpoints.
-func lead(s *document.DomainState) time.Duration {
-	if s.Parent == nil {
-		return agentWait
-	}
-	return max(agentWait, s.Parent.JWTLead)
-}
-
-// expiry returns when the active key stops signing, even if its successor has not arrived.
-func (c *Controller) expiry(s *document.DomainState, prepared *document.JWTKey) time.Time {
+// expiry returns when the active key stops signing, even if its successor has not arrived. settings may be nil.
+func expiry(settings *Settings, s *document.DomainState, prepared *document.JWTKey) time.Time {
 	at := prepared.Since.Add(arrivalTime + lead(s))
-	if active := s.JWTKeys.In(document.JWTActive); active != nil && c.settings != nil {
-		at = clock.Later(at, active.Since.Add(2*c.settings.keyLifetime))
+	if active := s.JWTKeys.In(document.JWTActive); active != nil && settings != nil {
+		at = clock.Later(at, active.Since.Add(2*settings.keyLifetime))
 	}
 	return at
 }
 
 // awaitsFleet reports whether a prepared key must not replace the active one yet, because other CAs may lack it.
-func (c *Controller) awaitsFleet(s *document.DomainState, k *document.JWTKey, now time.Time) bool {
-	mayWait := k.State == document.JWTPrepared && shares(s, now) && now.Before(c.expiry(s, k))
+func awaitsFleet(settings *Settings, s *document.DomainState, k *document.JWTKey, now time.Time) bool {
+	mayWait := k.State == document.JWTPrepared && shares(s, now) && now.Before(expiry(settings, s, k))
 	return mayWait && (k.Arrived.IsZero() || len(lacking(s, k, now)) > 0)
-}
-
-// mayArrive reports whether a prepared key is worth a moment's wait while no key is active. A cluster may then have no
-// key in the parent's state that would show whether it is included.
-func (c *Controller) mayArrive(s *document.DomainState, k *document.JWTKey, now time.Time) bool {
-	if s.Parent == nil && c.env.Follows {
-		return true
-	}
-	distributes := s.Parent == nil || len(s.Parent.JWTKeys) > 0 || s.Parent.JWTLead > 0
-	return distributes && len(lacking(s, k, now)) > 0
-}
-
-// fleetStep returns the change that the state of the fleet calls for.
-func (c *Controller) fleetStep(s *document.DomainState, now time.Time) step {
-	for _, k := range s.JWTKeys.Published() {
-		// The parent sends a tainted key without its JWK. The taint applies only if the parent records the key as this
-		// cluster's: another cluster may have reported the same key before the parent had it.
-		shared := fromParent(s, k.ID)
-		taintedThere := shared != nil && shared.JWK == nil
-		if taintedThere && (c.env.Cluster == "" || shared.Cluster == c.env.Cluster) {
-			return step{taint, k.ID}
-		}
-	}
-	if x := lapsed(s, c.env.Clock.Earliest(now)); x != nil {
-		return step{withdraw, x.JWT.Published()[0]}
-	}
-	k := s.JWTKeys.In(document.JWTPrepared)
-	if k == nil || !k.Arrived.IsZero() || s.JWTKeys.In(document.JWTActive) == nil {
-		return step{}
-	}
-	if shares(s, now) && len(lacking(s, k, now)) == 0 {
-		return step{arrive, k.ID}
-	}
-	return step{}
 }
 
 // unawareOfTaint names the CAs of the fleet that may still accept a tainted key.
@@ -145,30 +102,4 @@ func unawareOfTaint(s *document.DomainState, id string, now time.Time) []string 
 		names = append(names, owner)
 	}
 	return names
-}
-
-// issuer returns the claim iss: this CA's own, or else its parent's.
-func (c *Controller) issuer(s *document.DomainState) string {
-	if c.settings.issuer == "" && s.Parent != nil {
-		return s.Parent.JWTIssuer
-	}
-	return c.settings.issuer
-}
-
-// Problems returns the findings about the keys of a fleet.
-func (c *Controller) Problems() []health.Finding {
-	out := c.algorithmProblems()
-	s := c.state()
-	for i := range s.Downstream {
-		if x := &s.Downstream[i]; x.JWT.Refused != "" {
-			out = append(out, health.Found("jwt.refused", health.Warning, "cluster "+s.Downstream.Name(x),
-				"has a JWT key that the fleet does not accept: %s", x.JWT.Refused))
-		}
-	}
-	served := c.env.Readers > 0 || c.discoversFleet(s)
-	if n := len(s.JWTKeys.Published()) + len(s.Hierarchy().FleetJWTKeys()); served && n > cloudKeys {
-		out = append(out, health.Found("jwt.too-many-keys", health.Warning, "the JWT key set",
-			"has %d keys, but AWS and Azure accept only %d", n, cloudKeys))
-	}
-	return out
 }

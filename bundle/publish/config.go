@@ -87,12 +87,9 @@ type Settings struct {
 	hint     time.Duration // kubeletSync, which is also the refresh hint of the published bundle
 }
 
-// Floor is how long readers take to get published roots: twice the kubelet's sync period plus their reload time, or 0
-// without publishing. It excludes the canary's lead, which is over by then.
+// Floor is how long readers take to get published roots: twice the kubelet's sync period plus their reload time.
+// It excludes the canary's lead, which is over by then.
 func (p *Settings) Floor() time.Duration {
-	if p == nil {
-		return 0
-	}
 	return p.floor
 }
 

@@ -49,7 +49,10 @@ func TestParse(t *testing.T) {
 		if (err == nil) != (tc.error == "") || (err != nil && !strings.Contains(err.Error(), tc.error)) {
 			t.Errorf("%s: %v, want %q", name, err, tc.error)
 		}
-		if err == nil && p.Floor() != tc.floor {
+		if err == nil && (p == nil) != (tc.in == nil) {
+			t.Errorf("%s: the settings are %v", name, p)
+		}
+		if err == nil && p != nil && p.Floor() != tc.floor {
 			t.Errorf("%s: floor %s, want %s", name, p.Floor(), tc.floor)
 		}
 	}

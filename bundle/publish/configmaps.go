@@ -60,7 +60,7 @@ type object struct {
 // configMaps publishes in each namespace that is selected.
 type configMaps struct {
 	p       *Writer
-	mesh    *mesh // nil unless istiod's CA is replaced
+	istio   *istioWriter // nil unless istiod's CA is replaced
 	watches []*kube.Watch
 	wake    chan struct{}
 
@@ -91,8 +91,8 @@ func newMaps(p *Writer) *configMaps {
 		})
 	}
 	if p.config.Istio != nil {
-		m.mesh = newMesh(p)
-		m.mesh.secret = newSecret(p, m)
+		m.istio = newIstioWriter(p)
+		m.istio.secret = newSecret(p, m)
 	}
 	return m
 }
@@ -383,13 +383,13 @@ func (m *configMaps) watchErr() error {
 func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) (again bool) {
 	want := m.p.want.Load()
 	m.mu.Lock()
-	if want == nil || !m.selects(at) || m.mesh.yields(at.name) {
+	if want == nil || !m.selects(at) || m.yieldsToIstiod(at.name) {
 		m.mu.Unlock()
 		return false
 	}
 	data := m.wanted(*want, at)
 	// A ConfigMap from istiod or from a former manager is written even if its data is right, to take over its keys.
-	leftByIstiod := !o.ours && m.mesh.manages(at.name)
+	leftByIstiod := !o.ours && m.isIstios(at.name)
 	if maps.Equal(o.data, data) && !leftByIstiod && !o.unclaimed() {
 		o.err = nil
 		o.tries = 0
@@ -405,7 +405,7 @@ func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) 
 	other := o.other
 	events := o.events
 	// An inherited object is taken over as if it were ours, without publishing.force.
-	inherited := o.unclaimed() || (!o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want))
+	inherited := o.unclaimed() || (leftByIstiod && other != "" && m.istio.inherits(at.name, o.data, *want))
 	force, err := o.contest.force(at.name, ownership{o.ours || inherited, other, o.former}, m.p.config.Force, now)
 	managers := []string{m.p.config.Manager}
 	if len(data) < len(o.data) { // a key stays until each of its managers omits it
@@ -483,8 +483,8 @@ func (m *configMaps) failed(at objectKey, o *object, other string, err error) {
 
 // wanted returns the values that the published keys of a ConfigMap should have.
 func (m *configMaps) wanted(c Contents, at objectKey) map[string]string {
-	if m.mesh != nil && at.name == istioCRLs {
-		return map[string]string{istioCRLsKey: m.mesh.crls(at.namespace)}
+	if m.istio != nil && at.name == istioCRLs {
+		return map[string]string{istioCRLsKey: m.istio.crls(at.namespace)}
 	}
 	data := map[string]string{}
 	for _, k := range m.p.config.ConfigMaps[at.name] {
@@ -505,7 +505,7 @@ func (m *configMaps) eachState(want Contents, each func(at objectKey, o *object,
 		case !m.selects(at):
 		case maps.Equal(o.data, m.wanted(want, at)):
 			each(at, o, "current")
-		case m.mesh.yields(at.name):
+		case m.yieldsToIstiod(at.name):
 			each(at, o, "waiting")
 		case o.contest.held != "":
 			each(at, o, "left")
@@ -584,4 +584,14 @@ func (m *configMaps) failure() error {
 			g.effect, first[g]))
 	}
 	return errors.Join(errs...)
+}
+
+// isIstios reports whether a ConfigMap is one of Istio's, and istiod's CA is replaced.
+func (m *configMaps) isIstios(name string) bool {
+	return m.istio != nil && (name == istioRoots || name == istioCRLs)
+}
+
+// yieldsToIstiod reports whether a ConfigMap must not be written now.
+func (m *configMaps) yieldsToIstiod(name string) bool {
+	return m.isIstios(name) && m.istio.yields(name)
 }

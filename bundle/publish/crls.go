@@ -29,7 +29,8 @@ const (
 	maxGaps  = 3 // that are named
 )
 
-// CRLSource computes the contents of istio-ca-crl, and tracks whether sidecars have them. It is safe for concurrent use.
+// CRLSource computes the contents of istio-ca-crl, and tracks whether sidecars have them. It is safe for concurrent
+// use.
 //
 // pilot-agent hands that file to Envoy without only_verify_leaf_cert_crl. Envoy then rejects every peer unless each CA
 // in its chain, the root included, has a current CRL, so sidecars get a complete set or an empty one. ztunnel accepts

@@ -33,7 +33,7 @@ func (m *configMaps) effect(at objectKey, o *object, state string, want Contents
 		return true, "holds the gate readers, because Chancery's agents or commands depend on it"
 	case state == "waiting", state == "failing" && !m.withoutReaders(at, o):
 		return true, "holds the gate readers"
-	case m.mesh.manages(at.name) && state == "left":
+	case m.isIstios(at.name) && state == "left":
 		return false, "holds the gate consumers" // Istio counts as a consumer; see staleForIstio
 	}
 	return false, "does not hold the gate readers"

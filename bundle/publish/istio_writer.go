@@ -78,9 +78,9 @@ type meshState struct {
 	sidecar   string // a pod with a sidecar in ztunnel's namespace
 }
 
-// mesh is the part of a leader's work that is specific to Istio. It watches the pods of istiod and ztunnel, decides
-// whether Istio's ConfigMaps may be written, and reports what Istio's pods have loaded.
-type mesh struct {
+// istioWriter is the part of a leader's work that is specific to Istio. It watches the pods of istiod and ztunnel,
+// decides whether Istio's ConfigMaps may be written, and reports what Istio's pods have loaded.
+type istioWriter struct {
 	p       *Writer
 	config  *Istio
 	watches []*kube.Watch
@@ -102,8 +102,10 @@ type mesh struct {
 // version identifies the contents of Istio's ConfigMaps.
 type version struct{ generation, epoch uint64 }
 
-func newMesh(p *Writer) *mesh {
-	x := &mesh{p: p, config: p.config.Istio, cas: map[objectKey]bool{}, sidecars: map[objectKey]bool{}, began: time.Now()}
+func newIstioWriter(p *Writer) *istioWriter {
+	x := &istioWriter{
+		p: p, config: p.config.Istio, cas: map[objectKey]bool{}, sidecars: map[objectKey]bool{}, began: time.Now(),
+	}
 	for _, ns := range slices.Compact([]string{x.config.Namespace, x.config.ZtunnelNamespace}) {
 		x.watches = append(x.watches, &kube.Watch{
 			Client: p.core, Scheme: p.scheme, Resource: "pods", Namespace: ns, Logger: p.config.Logger,
@@ -159,14 +161,14 @@ func hasSidecar(p *corev1.Pod) bool {
 	})
 }
 
-func (x *mesh) update(change func()) {
+func (x *istioWriter) update(change func()) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	change()
 }
 
 // pod records whether a pod runs a CA or has a sidecar. The caller holds mu.
-func (x *mesh) pod(o runtime.Object, exists bool) {
+func (x *istioWriter) pod(o runtime.Object, exists bool) {
 	p, ok := o.(*corev1.Pod)
 	if !ok {
 		return
@@ -185,7 +187,7 @@ func (x *mesh) pod(o runtime.Object, exists bool) {
 	}
 }
 
-func (x *mesh) replace(ns string, all []runtime.Object) {
+func (x *istioWriter) replace(ns string, all []runtime.Object) {
 	inside := func(at objectKey, _ bool) bool { return at.namespace == ns }
 	maps.DeleteFunc(x.cas, inside)
 	maps.DeleteFunc(x.sidecars, inside)
@@ -205,7 +207,7 @@ func firstOf(pods map[objectKey]bool) (first string) {
 }
 
 // refresh updates the state and reports whether it changed.
-func (x *mesh) refresh() bool {
+func (x *istioWriter) refresh() bool {
 	var next meshState
 	if crls := x.config.CRLs(); crls != nil {
 		next.crls = *crls
@@ -232,22 +234,14 @@ func (x *mesh) refresh() bool {
 
 const notListed = "Istio's pods are not listed yet"
 
-// manages reports whether a ConfigMap is one of Istio's. A nil mesh manages none.
-func (x *mesh) manages(name string) bool {
-	return x != nil && (name == istioRoots || name == istioCRLs)
-}
-
-// yields reports whether a ConfigMap must not be written now.
-func (x *mesh) yields(name string) bool {
-	if !x.manages(name) {
-		return false
-	}
+// yields reports whether one of Istio's ConfigMaps must not be written now.
+func (x *istioWriter) yields(name string) bool {
 	s := x.state.Load()
 	return s.yield != "" || (name == istioCRLs && !s.crlsKnown)
 }
 
 // crls returns the CRLs for a namespace. ztunnel tolerates an incomplete set, but a sidecar beside it does not.
-func (x *mesh) crls(namespace string) string {
+func (x *istioWriter) crls(namespace string) string {
 	s := x.state.Load()
 	switch {
 	case namespace != x.config.ZtunnelNamespace:
@@ -260,10 +254,7 @@ func (x *mesh) crls(namespace string) string {
 
 // inherits reports whether a ConfigMap that istiod wrote may be taken over. The roots may be only if no unexpired one
 // would be removed: a mesh under another CA would lose its trust in istiod.
-func (x *mesh) inherits(name string, data map[string]string, want Contents) bool {
-	if !x.manages(name) {
-		return false
-	}
+func (x *istioWriter) inherits(name string, data map[string]string, want Contents) bool {
 	if name == istioCRLs {
 		return true
 	}
@@ -278,7 +269,7 @@ func (x *mesh) inherits(name string, data map[string]string, want Contents) bool
 
 // report passes on what Istio's pods have loaded. A new leader is silent for Propagation, because it does not know
 // what its predecessor replaced just before; the predecessor's last report applies until then.
-func (x *mesh) report(m *configMaps, now time.Time) {
+func (x *istioWriter) report(m *configMaps, now time.Time) {
 	want := x.p.want.Load()
 	s := x.state.Load()
 	if want == nil {
@@ -326,7 +317,7 @@ func (m *configMaps) staleForIstio(want Contents) string {
 	defer m.mu.Unlock()
 	var stale []string
 	m.eachState(want, func(at objectKey, o *object, state string) {
-		if !m.mesh.manages(at.name) || state == "current" {
+		if !m.isIstios(at.name) || state == "current" {
 			return
 		}
 		// No pod has mounted a ConfigMap that is only about to be created.
@@ -342,7 +333,7 @@ func (m *configMaps) staleForIstio(want Contents) string {
 }
 
 // problems returns what an operator should know.
-func (x *mesh) problems() []error {
+func (x *istioWriter) problems() []error {
 	errs := []error{x.secret.problem()}
 	for _, w := range x.watches {
 		errs = append(errs, w.Err())

@@ -20,11 +20,8 @@ const managerPrefix = "chancery-"
 func defaultManager(td trust.Domain) string { return fmt.Sprintf("%.128s", managerPrefix+td.String()) }
 
 // SetCA lets the publishers recognize the objects that the CA wrote under another trust domain, and the ConfigMap that
-// kubectl chancery reads in the cluster of kubernetesAdmins. Call it before Open. p and admins may be nil.
+// kubectl chancery reads in the cluster of kubernetesAdmins. Call it before Open. admins may be nil.
 func (p *Settings) SetCA(doc func() *document.Document, admins *clusters.Config) {
-	if p == nil {
-		return
-	}
 	p.admins = admins
 	if !p.domain.IsZero() {
 		p.isFormer = func(manager string, data map[string]string) bool { return wrote(doc(), p.domain, manager, data) }

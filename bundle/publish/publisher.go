@@ -33,7 +33,7 @@ type Env struct {
 	KeyType          ca.KeyType    // of istiod's certificate
 }
 
-// Publisher publishes roots. A nil Publisher does nothing.
+// Publisher publishes roots.
 type Publisher struct {
 	publisher *Writer
 	others    []other
@@ -47,11 +47,8 @@ type other struct {
 	*Writer
 }
 
-// Open creates the publisher without contacting the API server. A nil Settings returns nil.
+// Open creates the publisher without contacting the API server.
 func (p *Settings) Open(e Env) (*Publisher, error) {
-	if p == nil {
-		return nil, nil
-	}
 	c := WriterConfig{
 		Authority: e.Authority, Manager: p.manager, Force: p.force,
 		Signer: p.signer, Lead: p.lead, Pin: e.Distributor,
@@ -126,9 +123,6 @@ func (p *Settings) openOther(e Env, c WriterConfig, cluster clusters.Config) (*W
 
 // Run publishes until ctx is canceled.
 func (p *Publisher) Run(ctx context.Context) error {
-	if p == nil {
-		return nil
-	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return p.publisher.Run(ctx) })
 	for _, o := range p.others {
@@ -139,9 +133,6 @@ func (p *Publisher) Run(ctx context.Context) error {
 
 // Unpublished lists the objects that lack the newest roots. A rotation waits for them.
 func (p *Publisher) Unpublished() []string {
-	if p == nil {
-		return nil
-	}
 	all := p.publisher.Unpublished()
 	for _, o := range p.others {
 		for _, line := range o.Unpublished() {
@@ -151,20 +142,17 @@ func (p *Publisher) Unpublished() []string {
 	return all
 }
 
-// IstioCRLs reports which of a cluster's Istio proxies get CRLs. p may be nil.
+// IstioCRLs reports which of a cluster's Istio proxies get CRLs.
 func (p *Publisher) IstioCRLs(cluster string) (ztunnel, sidecars bool) {
-	if p == nil || p.crls == nil || p.cluster != cluster {
+	if p.crls == nil || p.cluster != cluster {
 		return false, false
 	}
 	crls := p.crls.Current()
 	return crls != nil && crls.Ztunnel != "", crls != nil && (crls.Sidecars != "" || crls.SidecarsOnRevocation)
 }
 
-// Problems is the health check of publishing. p may be nil.
+// Problems is the health check of publishing.
 func (p *Publisher) Problems() []health.Finding {
-	if p == nil {
-		return nil
-	}
 	var all []string
 	if err := p.publisher.Err(); err != nil {
 		all = append(all, err.Error())

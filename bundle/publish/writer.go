@@ -161,9 +161,9 @@ func (p *Writer) lead(ctx context.Context) {
 		m = newMaps(p)
 		g.Go(func() { m.run(ctx) })
 	}
-	var x *mesh
+	var x *istioWriter
 	if p.config.Istio != nil {
-		x = m.mesh
+		x = m.istio
 		defer x.config.Report(nil)
 		for _, w := range append(slices.Clip(x.watches), x.secret.watch) {
 			g.Go(func() { w.Run(ctx) })
@@ -257,8 +257,8 @@ func (p *Writer) Err() error {
 	if m != nil {
 		errs = append(errs, m.failure())
 	}
-	if m != nil && m.mesh != nil {
-		errs = append(errs, m.mesh.problems()...)
+	if m != nil && m.istio != nil {
+		errs = append(errs, m.istio.problems()...)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -27,7 +27,7 @@ func CheckAdoption(file string, ca NewCA, now time.Time) error {
 	lists, err := loadAdopted(file, nil)
 	if err != nil {
 		return fmt.Errorf("%s cannot be used, so its revocations would not be enforced: %w", file, err)
-	} else if !lists.revokes() {
+	} else if lists == nil || !lists.revokes() {
 		return nil
 	}
 	s := new(Set)

@@ -140,11 +140,8 @@ func (l *Lists) signers() []*x509.Certificate {
 	})
 }
 
-// revokes reports whether a CRL has an entry. l may be nil.
+// revokes reports whether a CRL has an entry.
 func (l *Lists) revokes() bool {
-	if l == nil {
-		return false
-	}
 	crls, _ := collect.TryMap(l.CRLs, pki.ParseAnyCRL)
 	return slices.ContainsFunc(crls, func(c *x509.RevocationList) bool { return len(c.RevokedCertificateEntries) > 0 })
 }

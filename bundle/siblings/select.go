@@ -117,7 +117,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 		out.Revoking = out.Revoking || len(crl.RevokedCertificateEntries) > 0
 	}
 	if len(own.CRLs) == 0 {
-		if s.adopted != nil && s.adopted.state.Load().good.revokes() {
+		if s.adopted != nil && s.adopted.state.Load().revokes() {
 			out.adoption.unenforced = []string{"proxies get none of its CRLs while this CA signs none; see crl.off"}
 		}
 		return out
@@ -217,7 +217,7 @@ func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) 
 	s.Lost = append(s.Lost, Lost{src.Name, why, st.expired(now)})
 	// A Chancery's CRL outlasts the certificates on it. Another CA's may not.
 	mayOutlastCRL := src.Server == "" && !st.expired(now)
-	s.Revoking = s.Revoking || (mayOutlastCRL && st.good.revokes())
+	s.Revoking = s.Revoking || (mayOutlastCRL && st.revokes())
 	return nil
 }
 

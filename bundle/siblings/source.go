@@ -95,6 +95,9 @@ type state struct {
 	former  []*Lists            // earlier values of good that had entries and an issuer since dropped, newest first
 }
 
+// revokes reports whether the last good CRLs, if there are any, have an entry.
+func (st *state) revokes() bool { return st.good != nil && st.good.revokes() }
+
 func newState(good *Lists) *state {
 	if good == nil {
 		return new(state)
@@ -225,7 +228,7 @@ func (s *source) poll(ctx context.Context) bool {
 	next.since = last.since
 	next.former = last.former
 	left := func(c *x509.Certificate) bool { return !slices.ContainsFunc(next.signers, c.Equal) }
-	if slices.ContainsFunc(last.signers, left) && last.good.revokes() {
+	if slices.ContainsFunc(last.signers, left) && last.revokes() {
 		next.former = append([]*Lists{last.good}, last.former[:min(len(last.former), maxFormer-1)]...)
 	}
 	if err != nil && last.err == nil {

@@ -76,7 +76,7 @@ func (k *SavedKeys) save() {
 	ids := ""
 	for _, x := range c.worthSaving(k.replica.Document()) {
 		dir, plugged := k.dirs.Load(x.ID)
-		if key := k.cache.heldKey(x); key != nil && plugged && c.Plugged.savesFrom(dir.(string)) {
+		if key := k.cache.heldKey(x); key != nil && plugged && savesFrom(c.Plugged, dir.(string)) {
 			toSave = append(toSave, savedKey{Dir: dir.(string), signer: key})
 			ids = ids + x.ID + dir.(string)
 		}
@@ -125,11 +125,13 @@ func (c Config) savedKeysContext() string { return "plugged-in keys of " + c.Dom
 
 // savesFrom reports whether p, or the previous files that it names, have the directory dir and let the server save its
 // key. p may be nil.
-func (p *Plugged) savesFrom(dir string) bool {
-	if p == nil || p.ForgetKey {
-		return false
+func savesFrom(p *Plugged, dir string) bool {
+	for ; p != nil && !p.ForgetKey; p = p.Previous {
+		if p.Dir == dir {
+			return true
+		}
 	}
-	return p.Dir == dir || p.Previous.savesFrom(dir)
+	return false
 }
 
 // worthSaving returns the plugged-in issuers that may sign. It omits a tainted one: if the rotation that replaces it
@@ -169,7 +171,7 @@ func (c Config) usableSavedKeys(doc *document.Document) (map[*document.Authority
 	}
 	usable := map[*document.Authority]savedKey{}
 	for _, key := range saved {
-		if !c.Plugged.savesFrom(key.Dir) {
+		if !savesFrom(c.Plugged, key.Dir) {
 			continue
 		}
 		key.signer, err = trust.ParseKey([]byte(key.Key))

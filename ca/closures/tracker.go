@@ -24,8 +24,7 @@ const (
 	stolenFor = 24 * time.Hour
 )
 
-// Tracker follows the updates of servers. The zero Tracker has an empty list. It is safe for concurrent use, and a nil
-// one ignores updates.
+// Tracker follows the updates of servers. The zero Tracker has an empty list. It is safe for concurrent use.
 type Tracker struct {
 	mu       sync.Mutex // guards all below
 	list     *List
@@ -42,9 +41,6 @@ var none = new(List)
 
 // Current returns the list, and a channel that is closed when it changes.
 func (t *Tracker) Current() (*List, <-chan struct{}) {
-	if t == nil {
-		return none, nil
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.current(), t.changed.Next()
@@ -55,9 +51,6 @@ func (t *Tracker) current() *List { return cmp.Or(t.list, none) }
 // Take updates the list from a verified update and its bundle, which has the roots and CRLs. The flag applied says
 // whether all proxies were given that bundle.
 func (t *Tracker) Take(u *chanceryv1.SyncUpdate, b *trust.Bundle, applied bool) {
-	if t == nil {
-		return
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	last := t.current()

@@ -77,7 +77,9 @@ func (s *DomainState) CrossSigning() CrossSigning {
 }
 
 // Hierarchy returns the CA's place in a fleet.
-func (s *DomainState) Hierarchy() Hierarchy { return Hierarchy{s.Parent, s.Downstream, s.Fleet, s.JWTKeys} }
+func (s *DomainState) Hierarchy() Hierarchy {
+	return Hierarchy{s.Parent, s.Downstream, s.Fleet, s.JWTKeys}
+}
 
 // Revision returns the last document version that downstream servers must acknowledge: one that began a phase, added a
 // revocation, or changed the CRL of a downstream server or the fleet's JWT keys.

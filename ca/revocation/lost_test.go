@@ -236,7 +236,7 @@ func TestD16CertificateOfALogThatIsBehind(t *testing.T) {
 	must(a.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: now, Actor: "x"}))
 	_ = a.manager.Refresh(t.Context())
 	check("its node", true)
-	if revoked, sure := (*Set)(nil).Certificate(own); revoked || !sure {
+	if revoked, sure := NewSet(nil, nil, true).Certificate(own); revoked || !sure {
 		t.Error("the nil set is not empty")
 	}
 }

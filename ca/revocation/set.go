@@ -19,7 +19,7 @@ type Source interface {
 	Revoked() *Set
 }
 
-// Set is a snapshot of what is revoked, for the request path. It is immutable. A nil Set is empty.
+// Set is a snapshot of what is revoked, for the request path. It is immutable.
 type Set struct {
 	version    uint64                       // of the document
 	identities map[string]bool              // by path, which is the same in every trust domain of a lineage
@@ -33,10 +33,7 @@ type Set struct {
 
 // Including returns a set in which Certificate also finds what other CAs under the same roots have revoked.
 func (s *Set) Including(revoked func(*x509.Certificate) bool) *Set {
-	out := Set{complete: true}
-	if s != nil {
-		out = *s
-	}
+	out := *s
 	out.others = revoked
 	return &out
 }
@@ -67,12 +64,12 @@ func (s *Set) use(p *Predicates) {
 
 // Identity reports whether an identity is revoked, in any of the CA's trust domains.
 func (s *Set) Identity(id string) bool {
-	return s != nil && len(s.identities) > 0 && s.identities[document.IdentityPath(id)]
+	return len(s.identities) > 0 && s.identities[document.IdentityPath(id)]
 }
 
 // Restored returns when an identity was last restored, or zero.
 func (s *Set) Restored(id trust.ID) (last time.Time) {
-	if s == nil || s.predicates == nil {
+	if s.predicates == nil {
 		return last
 	}
 	for _, i := range s.predicates.ids[id.Path()] {
@@ -83,7 +80,7 @@ func (s *Set) Restored(id trust.ID) (last time.Time) {
 
 // Node reports whether every SVID is revoked that was issued on a node up to a time.
 func (s *Set) Node(cluster, node string, issued time.Time) bool {
-	if s == nil || s.predicates == nil {
+	if s.predicates == nil {
 		return false
 	}
 	covers := func(r *document.Revocation) bool { return r.Covers(issued) && !clock.Future(r.Cutoff(), time.Now()) }
@@ -92,9 +89,6 @@ func (s *Set) Node(cluster, node string, issued time.Time) bool {
 
 // Serial reports whether a certificate is revoked. sure is false until the log has been searched.
 func (s *Set) Serial(serial *big.Int) (is, sure bool) {
-	if s == nil {
-		return false, true
-	}
 	text := hex.EncodeToString(serial.Bytes())
 	if s.predicates != nil {
 		_, is = s.predicates.Serials[text]
@@ -108,11 +102,11 @@ func (s *Set) Serial(serial *big.Int) (is, sure bool) {
 // While the log is searched, it is sure of certificates that no predicate can match. It recognizes the renewals of a
 // revoked serial by their ancestry, before any replica has found them.
 func (s *Set) Certificate(c *x509.Certificate) (is, sure bool) {
-	if s != nil && s.others != nil && s.others(c) {
+	if s.others != nil && s.others(c) {
 		return true, true
 	}
 	is, sure = s.Serial(c.SerialNumber)
-	if is || s == nil || s.predicates == nil || len(c.URIs) != 1 {
+	if is || s.predicates == nil || len(c.URIs) != 1 {
 		return is, sure
 	}
 	if s.renewedFromRevoked(c) {

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/mesh/meshsync"
+	"github.com/chancery-project/chancery/mesh/meshwhy"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -122,19 +123,19 @@ func (m *fileMesh) explainCall(from, to string) (why.Verdict, string) {
 	return r.Verdict, r.Summary
 }
 
-func (m *fileMesh) diagnoseCall(from, to string) why.CallReport {
-	q, err := why.ParseCall(from, to, "")
+func (m *fileMesh) diagnoseCall(from, to string) meshwhy.CallReport {
+	q, err := meshwhy.ParseCall(from, to, "")
 	if err != nil {
 		m.Fatal(err)
 	}
 	follow := func(w policy.Workload) meshsync.PolicySubscription { return m.policies.Subscribe(w) }
 	resp, err := Traffic{Controller: m.Controller, Subscribe: follow}.DescribeCall(m.Context(), q)
 	if err != nil {
-		return why.CallReport{Summary: err.Error()}
+		return meshwhy.CallReport{Summary: err.Error()}
 	}
 	var facts callpath.Facts
 	if err := json.Unmarshal(resp.GetFacts(), &facts); err != nil {
 		m.Fatal(err)
 	}
-	return why.DiagnoseCall(why.Call{Ends: q, Request: policy.Request{Method: "GET", Path: "/"}}, &facts)
+	return meshwhy.DiagnoseCall(meshwhy.Call{Ends: q, Request: policy.Request{Method: "GET", Path: "/"}}, &facts)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/mesh/global"
 	"github.com/chancery-project/chancery/mesh/meshsync"
+	"github.com/chancery-project/chancery/mesh/meshwhy"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -183,7 +184,7 @@ func TestCallsToOtherClustersAreExplained(t *testing.T) {
 			if err := json.Unmarshal(pkitest.Must(traffic.DescribeCall(t.Context(), ends)).Facts, &facts); err != nil {
 				t.Fatal(err)
 			}
-			r := why.DiagnoseCall(why.Call{Ends: ends, Request: policy.Request{Method: "GET", Path: "/"}}, &facts)
+			r := meshwhy.DiagnoseCall(meshwhy.Call{Ends: ends, Request: policy.Request{Method: "GET", Path: "/"}}, &facts)
 			if r.Verdict != x.verdict || !strings.Contains(fmt.Sprint(r), x.want) {
 				t.Errorf("want %s with %q, got %v", x.verdict, x.want, r)
 			}

@@ -9,7 +9,7 @@ import (
 // openJWT creates the controller of the keys that sign JWT-SVIDs.
 func (s *core) openJWT(d *distribute.Distributor) *jwtkeys.Controller {
 	parent := s.settings.parent.Followed()
-	return s.settings.jwt.Open(jwtkeys.Env{
+	return jwtkeys.Open(s.settings.jwt, jwtkeys.Env{
 		Authority: s.authority, Agents: d.Agents(), Replicas: s.statusRecords, Sealer: s.sealer, Clock: s.clock,
 		BundleKey: d, Readers: s.settings.federation.Readers(),
 		Follows: parent.Pin != "", Cluster: parent.Cluster,

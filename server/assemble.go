@@ -67,7 +67,7 @@ func (s *Server) assembleDistribution(byName map[string]csr.ClusterConfig) (err 
 		Certificate: state.certificate, Clusters: s.clusters, Authenticators: byName, Naming: s.naming,
 		RecordRead: state.reads.Record, Logger: state.logger, Metrics: state.registry,
 	}
-	for _, x := range c.extended {
+	for _, x := range c.Extended {
 		if err := x.Open(env, &s.hooks); err != nil {
 			return err
 		}

@@ -59,7 +59,7 @@ func (s *Server) adminServices() adminapi.Service {
 		&adminv1.Fleet_ServiceDesc:         s.agentHealth,
 		&adminv1.Relay_ServiceDesc:         s.relay,
 		&adminv1.Mint_ServiceDesc: &remote.Minter{
-			Access: s.access.service, Registrations: s.registrations, Issuance: s.issuer, JWTKeys: s.jwt,
+			Access: s.access.service, Registrations: s.registrations, Issuance: s.issuer, JWTKeys: s.jwt.Signer,
 			DerivesNames: state.derivesNames,
 			Privileged:   func() map[string]string { return state.current.Load().admins.unmintable },
 		},

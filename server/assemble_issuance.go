@@ -35,7 +35,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) (more []*
 	if err != nil {
 		return nil, c.configError(err)
 	}
-	more = append(more, s.issuer.EnrollmentService(s.machines.Enroller.Enroll), s.issuer.JWTService(s.jwt),
+	more = append(more, s.issuer.EnrollmentService(s.machines.Enroller.Enroll), s.issuer.JWTService(s.jwt.Signer),
 		d.SiblingService())
 	for _, serve := range s.hooks.Serve {
 		if err := serve(ServeEnv{Issuance: s.issuer, Endorse: d.Endorse}, &s.services); err != nil {

@@ -101,7 +101,7 @@ func checkStart(ctx context.Context, s *Settings, c *config.Check, running *runn
 	if s.AddrFile != "" {
 		c.Host("addrFile", func() error { return config.CanReplace(s.AddrFile) })
 	}
-	for _, x := range s.extended {
+	for _, x := range s.Extended {
 		x.Check(c)
 	}
 	if s.Sources.parent != nil {

@@ -9,8 +9,8 @@ import (
 // openJWT creates the controller of the keys that sign JWT-SVIDs.
 func openJWT(s *replicaState, d *distribute.Distributor) *jwtkeys.Controller {
 	parent := s.settings.Sources.followed()
-	return s.settings.jwt.Open(jwtkeys.Env{
-		Authority: s.authority, Agents: d.Agents(), Replicas: s.statusRecords, Sealer: s.sealer, Clock: s.clock.monitor,
+	return jwtkeys.Open(s.settings.jwt, jwtkeys.Env{
+		Authority: s.authority, Agents: d.Agents().JWT, Replicas: s.statusRecords, Sealer: s.sealer, Clock: s.clock.monitor,
 		BundleKey: d, Readers: s.settings.federation.Readers(),
 		Follows: parent.Pin != "", Cluster: parent.Cluster,
 		Log: s.log, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,

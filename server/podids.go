@@ -19,7 +19,7 @@ func openPodIDs(
 	ids := podids.New(podids.Env{
 		Domain: s.domain, Federated: s.federated, Rows: s.rows, Profile: c.profile, Names: names,
 		Admins: admins, Authority: s.authority, ActorOf: access.ActorOf, RecordRead: s.reads.Record,
-		TokenTTL: c.jwt.TokenTTL(), Logger: s.logger,
+		TokenTTL: c.tokenTTL(), Logger: s.logger,
 	})
 	for i, cluster := range all {
 		registrar, err := ids.Add(c.Clusters[i], cluster.Pods)

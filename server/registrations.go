@@ -14,7 +14,7 @@ func openRegistrations(
 	r := registrations.New(registrations.Config{
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
 		ActorOf: access.ActorOf, RecordRead: s.reads.Record,
-		Teams: teams, Names: names, Authority: s.authority, JWTTTL: s.settings.jwt.TokenTTL(), Revocations: d,
+		Teams: teams, Names: names, Authority: s.authority.Signing, JWTTTL: s.settings.tokenTTL(), Revocations: d,
 	})
 	limits.DeclareCapacity(s.registry, "registrations_per_target", r.Usage)
 	return r

@@ -29,7 +29,7 @@ func openRotation(s *replicaState, in rotationInputs) *controller.Manager {
 		Webhooks: c.Needs.Webhooks, KeyType: c.Sources.keys.Type(),
 		Follows: c.Sources.followed().Pin != "", FollowRoots: c.Parent != nil && c.Parent.FollowRoots,
 		Siblings: d.Siblings().Set(), Distributor: d,
-		Consumers: d.Consumers(), Linkerd: in.linkerd, Server: in.migration, Names: in.names,
+		Consumers: d.Consumers().Programs, Linkerd: in.linkerd, Server: in.migration, Names: in.names,
 		DerivesNames: s.derivesNames, FileCRLs: d.FileCRLs(), HasClusters: len(c.Clusters) > 0,
 	}
 	if c.jwt != nil {

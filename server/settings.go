@@ -44,7 +44,8 @@ type Settings struct {
 	Storage *Storage
 	Sources *Sources
 	Backups BackupHistory
-	// Needs is what the extensions ask for.
+	// Extended has the settings of each extension, and Needs what they ask for.
+	Extended []ExtensionSettings
 	Needs Needs
 	// Doctor enables remote diagnosis. Its checks are in a package that this one cannot import. Optional.
 	Doctor Doctor
@@ -53,7 +54,6 @@ type Settings struct {
 	source     []byte      // the contents of the file, if it can be read again
 	blanks     []string    // describe the keys without a value
 	extensions []Extension // for reloads
-	extended   []ExtensionSettings
 
 	aliases     []trust.Domain // trustDomainAliases
 	profile     *ca.Profile
@@ -157,4 +157,12 @@ func (s *Settings) HasSavedKey(doc *document.Document) bool {
 	line, _ := doc.LineageKey(s.Storage.domain)
 	c := authority.Config{Domain: line, Sealer: sealer, Plugged: s.Sources.plugged(), SavedKeys: s.Storage.SavedKeys()}
 	return err == nil && c.HasSavedKey(doc)
+}
+
+// tokenTTL is the default lifetime of JWT-SVIDs, or 0 if they are not enabled.
+func (s *Settings) tokenTTL() time.Duration {
+	if s.jwt == nil {
+		return 0
+	}
+	return s.jwt.TokenTTL()
 }

@@ -51,7 +51,7 @@ type InvalidFile struct {
 func (s *Settings) InvalidFiles() ([]InvalidFile, error) {
 	methods, err := machine.BrokenMethodsOf(s.Machines)
 	var ofExtensions []InvalidFile
-	for _, x := range s.extended {
+	for _, x := range s.Extended {
 		ofExtensions = append(ofExtensions, x.InvalidFiles()...)
 	}
 	return invalidFiles(methods, ofExtensions, s.Parent), err

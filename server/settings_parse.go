@@ -158,7 +158,7 @@ func (s *Settings) parseExtensions() error {
 		if err != nil {
 			return err
 		}
-		s.extended = append(s.extended, parsed)
+		s.Extended = append(s.Extended, parsed)
 	}
 	return nil
 }

@@ -90,7 +90,9 @@ func (s *Service) inspectAgent(ctx context.Context, w *subject, a hub.Agent) *ad
 	if out.Unlisted {
 		return out
 	}
-	out.PolicyGeneration, out.PolicyError = a.Policies(w.namespace, w.name)
+	if s.config.Policies != nil {
+		out.PolicyGeneration, out.PolicyError = s.config.Policies(a, w.namespace, w.name)
+	}
 	var err error
 	out.Report, err = query(ctx, a, w.uid)
 	if err == nil {

@@ -19,6 +19,18 @@ type Enforcer struct {
 	Domain trust.Domain // any name of the CA
 	// Plan is Operator.PlanRevocation, which limits the searches of the issuance log.
 	Plan func(context.Context, *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error)
+	// Rules has the further RPCs that the scoped role may call, by full method name. Optional.
+	Rules map[string]Rule
+}
+
+// Rule runs an RPC of an extension through handle. It confines the request and the response to the caller's scope.
+type Rule func(ctx context.Context, team Team, request any, handle grpc.UnaryHandler) (any, error)
+
+// Team is the scope of a caller, as a Rule sees it.
+type Team interface {
+	HasNamespace(name string) bool
+	HasID(id string) bool
+	Paths() []string
 }
 
 // call is one call that needs the caller's scopes.
@@ -29,7 +41,7 @@ type call struct {
 	handle grpc.UnaryHandler
 }
 
-// rules has the RPCs that the scoped role may call. One that is missing here is refused.
+// rules has the CA's RPCs that the scoped role may call. One that is missing here and in Enforcer.Rules is refused.
 var rules = map[string]func(call, context.Context, any) (any, error){
 	// They concern only the caller, or are public.
 	"/chancery.v1.Access/WhoAmI":                  call.pass,
@@ -62,18 +74,21 @@ var rules = map[string]func(call, context.Context, any) (any, error){
 
 	"/chancery.v1.Admin/ListReplicas":         call.listReplicas,
 	"/chancery.v1.Inspection/InspectWorkload": call.inspectWorkload,
-	"/chancery.v1.Admin/ListPolicies":         call.listPolicies,
-	"/chancery.v1.Traffic/DescribeCall":       call.describeCall,
 }
 
 // Covers reports whether the scoped role may call an RPC.
-func (*Enforcer) Covers(method string) bool { return rules[method] != nil }
+func (e *Enforcer) Covers(method string) bool { return rules[method] != nil || e.Rules[method] != nil }
 
 // Call runs an RPC for which Covers is true through its rule. The context carries the caller's scope as a rows.Limit.
 func (e *Enforcer) Call(ctx context.Context, method string, request any, handle grpc.UnaryHandler) (any, error) {
 	caller, _ := access.CallerOf(ctx)
 	s := e.Set().ofCaller(caller.Scopes)
-	return rules[method](call{e, s, caller, handle}, rows.WithLimit(ctx, s), request)
+	c := call{e, s, caller, handle}
+	ctx = rows.WithLimit(ctx, s)
+	if rule := rules[method]; rule != nil {
+		return rule(c, ctx, request)
+	}
+	return e.Rules[method](ctx, c, request, handle)
 }
 
 // pass is the rule for an RPC whose request and response need no further check.

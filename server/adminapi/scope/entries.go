@@ -19,28 +19,28 @@ import (
 // ReasonOutOfScope is that of every rejection by a scope.
 const ReasonOutOfScope = "OUT_OF_SCOPE"
 
-func reject(format string, args ...any) *access.Rejection {
+func Reject(format string, args ...any) *access.Rejection {
 	message := fmt.Sprintf(format, args...)
 	return &access.Rejection{Code: codes.PermissionDenied, Reason: ReasonOutOfScope, Message: message}
 }
 
-// outside rejects a value unless the scope has it. The message does not depend on what others have stored.
-func outside(has bool, what, value string, allowed any) *access.Rejection {
+// Outside rejects a value unless the scope has it. The message does not depend on what others have stored.
+func Outside(has bool, what, value string, allowed any) *access.Rejection {
 	if has {
 		return nil
 	}
-	return reject("%s %.260q is outside your scope, which has %v", what, value, allowed)
+	return Reject("%s %.260q is outside your scope, which has %v", what, value, allowed)
 }
 
 // checkPath rejects the path of an ID unless the scope has it. The scope must also have each namespace and account for
 // which policies would take the path: /shop/ns/pay/sa/db would pass as the account db of namespace pay.
 func (s *scope) checkPath(path string) *access.Rejection {
-	if refused := outside(s.hasPath(path), "the path", path, s.paths); refused != nil {
+	if refused := Outside(s.hasPath(path), "the path", path, s.paths); refused != nil {
 		return refused
 	}
 	for o := range idpath.Owners(path) {
 		if !s.mayStandFor(o) {
-			return reject("policies take the path %.260q for %.300s, which is outside your scope; add no "+
+			return Reject("policies take the path %.260q for %.300s, which is outside your scope; add no "+
 				"further segment ns or sa to %v", path, o, s.paths)
 		}
 	}
@@ -48,11 +48,11 @@ func (s *scope) checkPath(path string) *access.Rejection {
 }
 
 func (s *scope) checkName(name string) *access.Rejection {
-	return outside(s.HasMachine(name), "the machine name", name, s.machines)
+	return Outside(s.HasMachine(name), "the machine name", name, s.machines)
 }
 
 func (s *scope) checkGroup(group string) *access.Rejection {
-	return outside(group == "" || s.HasGroup(group), "the group", group, s.groups)
+	return Outside(group == "" || s.HasGroup(group), "the group", group, s.groups)
 }
 
 // checkEntry rejects an entry unless all its values are within the scope.
@@ -64,7 +64,7 @@ func (s *scope) checkEntry(name string, entry any) *access.Rejection {
 		return cmp.Or(s.checkName(e.Name), s.checkGroup(e.Group), s.checkPath(e.Path))
 	case *document.Eviction:
 		if e.Subject != "" {
-			return reject("only an admin may block a subject, because machines outside your scope may share it")
+			return Reject("only an admin may block a subject, because machines outside your scope may share it")
 		}
 		return s.checkName(name)
 	case *document.Registration:
@@ -73,12 +73,12 @@ func (s *scope) checkEntry(name string, entry any) *access.Rejection {
 			refused = cmp.Or(refused, s.checkName(e.Machine))
 		}
 		for _, dns := range e.DNSNames {
-			refused = cmp.Or(refused, outside(s.hasDNSName(dns), "the DNS name", dns, s.suffixes))
+			refused = cmp.Or(refused, Outside(s.hasDNSName(dns), "the DNS name", dns, s.suffixes))
 		}
 		hasCommonName := e.CommonName == "" || s.hasCommonName(e.CommonName)
-		return cmp.Or(refused, outside(hasCommonName, "the common name", e.CommonName, s.commonNames))
+		return cmp.Or(refused, Outside(hasCommonName, "the common name", e.CommonName, s.commonNames))
 	}
-	return reject("only an admin may make this change")
+	return Reject("only an admin may make this change")
 }
 
 var _ registrations.Scope = (*scope)(nil)
@@ -91,7 +91,7 @@ func (s *scope) CheckRegistration(r *document.Registration) *access.Rejection {
 		return refused
 	}
 	if minted := r.Machine == "" && r.Group == ""; minted && !s.mintable.Shows("", r) {
-		return reject("the path %.260q or a requested name belongs to a scope that may not mint; ask an admin to mint "+
+		return Reject("the path %.260q or a requested name belongs to a scope that may not mint; ask an admin to mint "+
 			"the SVID, or to set scopes[].mint to true in the servers' config", r.Path)
 	}
 	return nil
@@ -112,7 +112,7 @@ func (s *scope) Check(all rows.Reader, writes []rows.Write) error {
 }
 
 // targets finds the machine names and groups of a scope that are closed to it. A name or group is closed while an entry
-// outside the scope uses it too, because the scope's admin could then obtain or block that entry's identity.
+// Outside the scope uses it too, because the scope's admin could then obtain or block that entry's identity.
 type targets struct {
 	*scope
 	all        rows.Reader
@@ -149,7 +149,7 @@ func (t targets) checkWrite(w rows.Write) *access.Rejection {
 		members := hasOutOfScope(t, rows.Machines, rows.InGroup(e.Group))
 		return cmp.Or(t.checkGrants(e.Group), closed(members, "group", e.Group))
 	case *document.Machine:
-		return reject("only an enrollment may store a machine")
+		return Reject("only an enrollment may store a machine")
 	}
 	switch w.Before.(type) {
 	case *document.Machine, *document.Eviction:
@@ -191,5 +191,5 @@ func closed(outOfScope bool, what, name string) *access.Rejection {
 	if !outOfScope {
 		return nil
 	}
-	return reject("%s %s is also used outside your scope, so only an admin may change or diagnose it", what, name)
+	return Reject("%s %s is also used outside your scope, so only an admin may change or diagnose it", what, name)
 }

@@ -31,8 +31,8 @@ func ShowsSVID(ctx context.Context, x *adminv1.IdentityInUse) bool {
 // listIdentities refuses the search for an ID outside the scope, which would look as if it were unused.
 func (c call) listIdentities(ctx context.Context, request any) (any, error) {
 	id := request.(*adminv1.ListIdentitiesRequest).GetQuery().GetSearch()
-	if strings.HasPrefix(id, "spiffe://") && !c.hasID(id) {
-		return nil, outside(false, "the SPIFFE ID", id, c.paths).Status()
+	if strings.HasPrefix(id, "spiffe://") && !c.HasID(id) {
+		return nil, Outside(false, "the SPIFFE ID", id, c.paths).Status()
 	}
 	return c.handle(ctx, request)
 }
@@ -55,12 +55,12 @@ func (c call) inspectWorkload(ctx context.Context, request any) (any, error) {
 	q := request.(*adminv1.InspectWorkloadRequest)
 	isPod := q.GetMachine() == ""
 	pod := q.GetNamespace() + "/" + q.GetPod()
-	refused := outside(c.mayStandFor(idpath.Owner{Namespace: q.GetNamespace()}), "the pod", pod, c.paths)
+	refused := Outside(c.mayStandFor(idpath.Owner{Namespace: q.GetNamespace()}), "the pod", pod, c.paths)
 	if !isPod {
 		refused = c.targets(c.Rows).checkMachine(q.GetMachine())
 	}
 	if q.GetMembers() { // a node also has the pods of others
-		refused = outside(isPod && c.hasNamespace(q.GetNamespace()), "the workload", pod+q.GetMachine(), c.paths)
+		refused = Outside(isPod && c.HasNamespace(q.GetNamespace()), "the workload", pod+q.GetMachine(), c.paths)
 	}
 	if refused != nil {
 		return nil, refused.Status()
@@ -71,11 +71,11 @@ func (c call) inspectWorkload(ctx context.Context, request any) (any, error) {
 	}
 	r := response.(*adminv1.InspectWorkloadResponse)
 	// The scope has only some accounts of this namespace, and only the response tells which one the pod uses.
-	if isPod && !c.hasNamespace(q.GetNamespace()) && !c.hasID(r.SpiffeId) {
-		return nil, outside(false, "the pod", pod, c.paths).Status()
+	if isPod && !c.HasNamespace(q.GetNamespace()) && !c.HasID(r.SpiffeId) {
+		return nil, Outside(false, "the pod", pod, c.paths).Status()
 	}
 	if r.NotReady != "" {
-		r.NotReady = "it has a problem" + askViewer
+		r.NotReady = "it has a problem" + AskViewer
 	}
 	// A node agent also serves other pods, and a machine may have had other identities.
 	ofOthers := func(x *adminv1.RecentRefusal) bool {
@@ -83,12 +83,12 @@ func (c call) inspectWorkload(ctx context.Context, request any) (any, error) {
 			return x.Pod != pod
 		}
 		return slices.ContainsFunc([]string{x.Caller, x.Requested}, func(id string) bool {
-			return strings.HasPrefix(id, "spiffe:") && !c.hasID(id)
+			return strings.HasPrefix(id, "spiffe:") && !c.HasID(id)
 		})
 	}
 	r.Refusals = slices.DeleteFunc(r.Refusals, ofOthers)
 	r.Issued = slices.DeleteFunc(r.Issued, func(x *adminv1.InspectedCertificate) bool {
-		return !isPod && !c.hasID(x.SpiffeId)
+		return !isPod && !c.HasID(x.SpiffeId)
 	})
 	for _, a := range r.Agents {
 		if a.Report != nil && a.Kind == "node" {

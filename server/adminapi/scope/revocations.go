@@ -38,7 +38,7 @@ func (c call) revoke(ctx context.Context, request any) (any, error) {
 		return nil, refused.Status()
 	}
 	if c.stored() >= maxRevocations {
-		return nil, reject("your scope has %d revocations, which is its limit; ask an admin", maxRevocations).Status()
+		return nil, Reject("your scope has %d revocations, which is its limit; ask an admin", maxRevocations).Status()
 	}
 	response, err := c.handle(ctx, q)
 	if err != nil {
@@ -67,7 +67,7 @@ func (c call) plan(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv
 	case isMachine:
 		refused = c.targets(c.Rows).checkMachine(machine)
 	case p.GetSerial() == "":
-		refused = reject("only an admin may revoke by time alone, or a node of a cluster; name a SPIFFE ID, a serial "+
+		refused = Reject("only an admin may revoke by time alone, or a node of a cluster; name a SPIFFE ID, a serial "+
 			"or --node %sNAME", machineNode)
 	}
 	if refused != nil {
@@ -75,17 +75,17 @@ func (c call) plan(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv
 	}
 	plan, err := c.Plan(ctx, q)
 	outOfScope := slices.ContainsFunc(plan.GetCertificates(),
-		func(x *chanceryv1.RevokedCertificate) bool { return !c.hasID(x.GetSpiffeId()) })
+		func(x *chanceryv1.RevokedCertificate) bool { return !c.HasID(x.GetSpiffeId()) })
 	switch {
 	case err != nil:
 		return nil, err
 	case p.GetSerial() != "" && (outOfScope || plan.GetCount() == 0):
-		return nil, reject("this replica's log has no unexpired certificate of your scope with that serial; revoke " +
+		return nil, Reject("this replica's log has no unexpired certificate of your scope with that serial; revoke " +
 			"its SPIFFE ID, or add the replica that issued it to the address").Status()
 	case outOfScope:
 		return nil, closed(true, "machine", machine).Status()
 	case isMachine && plan.GetCount() > uint64(len(plan.GetCertificates())):
-		return nil, reject("machine %s has too many certificates to check; revoke their SPIFFE IDs, or ask an admin",
+		return nil, Reject("machine %s has too many certificates to check; revoke their SPIFFE IDs, or ask an admin",
 			machine).Status()
 	}
 	return plan, nil
@@ -100,7 +100,7 @@ func (c call) restore(ctx context.Context, request any) (any, error) {
 	}
 	id, _ := trust.ParseID(text) // checkIdentity has parsed it
 	if err := document.CheckScopedRestore(c.Rows.Document().Revocations(c.Domain), id); err != nil {
-		return nil, reject("%v", err).Status()
+		return nil, Reject("%v", err).Status()
 	}
 	return c.handle(ctx, request)
 }
@@ -108,8 +108,8 @@ func (c call) restore(ctx context.Context, request any) (any, error) {
 // checkIdentity rejects a SPIFFE ID outside the scope. It also rejects the ID of a machine that is closed to the scope,
 // because revoking that ID stops all of the machine's registrations.
 func (c call) checkIdentity(id string) *access.Rejection {
-	if !c.hasID(id) {
-		return outside(false, "the SPIFFE ID", id, c.paths)
+	if !c.HasID(id) {
+		return Outside(false, "the SPIFFE ID", id, c.paths)
 	}
 	path := document.IdentityPath(id)
 	t := c.targets(c.Rows)
@@ -121,8 +121,8 @@ func (c call) checkIdentity(id string) *access.Rejection {
 	return nil
 }
 
-// hasID reports whether a SPIFFE ID is in one of the CA's trust domains, and has a path of the scope.
-func (c call) hasID(text string) bool {
+// HasID reports whether a SPIFFE ID is in one of the CA's trust domains, and has a path of the scope.
+func (c call) HasID(text string) bool {
 	id, err := trust.ParseID(text)
 	return err == nil && slices.Contains(c.Rows.Document().Names(c.Domain), id.Domain()) && c.hasPath(id.Path())
 }
@@ -138,7 +138,7 @@ func (c call) hasNode(node string) bool {
 func (c call) stored() (n int) {
 	now := time.Now()
 	for _, r := range c.Rows.Document().Revocations(c.Domain) {
-		own := r.Author() == c.caller.Name || c.hasID(r.SPIFFEID) || c.hasNode(r.Cluster+"/"+r.Node)
+		own := r.Author() == c.caller.Name || c.HasID(r.SPIFFEID) || c.hasNode(r.Cluster+"/"+r.Node)
 		if own && (r.Until == nil || now.Before(*r.Until)) {
 			n++
 		}
@@ -161,7 +161,7 @@ func (c call) listRevocations(ctx context.Context, request any) (any, error) {
 		byCaller := r.Actor == c.caller.Name
 		onMachine := c.hasNode(p.GetNode()) && t.checkMachine(strings.TrimPrefix(p.GetNode(), machineNode)) == nil
 		ownSerial := p.GetSerial() != "" && byCaller
-		if c.hasID(p.GetSpiffeId()) || onMachine || ownSerial {
+		if c.HasID(p.GetSpiffeId()) || onMachine || ownSerial {
 			own = append(own, r)
 		}
 		if !byCaller {
@@ -171,7 +171,7 @@ func (c call) listRevocations(ctx context.Context, request any) (any, error) {
 	waited := len(own) > 0 && request.(*chanceryv1.ListRevocationsRequest).GetWait().AsDuration() > 0
 	return &chanceryv1.ListRevocationsResponse{
 		Revocations: own, Unconfirmed: all.Unconfirmed, Published: published(all.Published),
-		MissingLogs: gaps(all.MissingLogs), NotEnforcing: summary(all.NotEnforcing, someConsumers),
+		MissingLogs: gaps(all.MissingLogs), NotEnforcing: Summary(all.NotEnforcing, someConsumers),
 		Delayed: delayed(all.Delayed, waited && all.Acknowledged < all.Agents),
 	}, nil
 }
@@ -185,14 +185,14 @@ func (c call) revoked(r *chanceryv1.RevokeResponse, waited bool) *chanceryv1.Rev
 	out := &chanceryv1.RevokeResponse{
 		Count: r.Count, Revocation: r.Revocation, Unconfirmed: r.Unconfirmed, Confirmed: r.Confirmed,
 		Downstream: r.Downstream, Published: published(r.Published), MissingLogs: gaps(r.MissingLogs),
-		NotEnforcing: summary(r.NotEnforcing, someConsumers), Warnings: summary(r.Warnings, someWarnings),
+		NotEnforcing: Summary(r.NotEnforcing, someConsumers), Warnings: Summary(r.Warnings, someWarnings),
 		Delayed: delayed(r.Delayed, waited && r.Acknowledged < r.Agents),
 	}
 	for _, x := range r.Certificates {
 		if !c.hasNode(x.Node) {
 			x.Node = ""
 		}
-		if c.hasID(x.SpiffeId) {
+		if c.HasID(x.SpiffeId) {
 			out.Certificates = append(out.Certificates, x)
 		}
 	}
@@ -202,16 +202,16 @@ func (c call) revoked(r *chanceryv1.RevokeResponse, waited bool) *chanceryv1.Rev
 // The server's own reports name consumers and revocations of the whole CA. These texts keep only their verdicts, so
 // that an incomplete revocation is still reported as one.
 const (
-	askViewer     = "; a viewer or an admin can see the details"
-	someConsumers = "some consumers" + askViewer
-	someWarnings  = "this has side effects, such as programs that must restart" + askViewer
-	someGaps      = "a log was not searched, or a CRL is incomplete" + askViewer
+	AskViewer     = "; a viewer or an admin can see the details"
+	someConsumers = "some consumers" + AskViewer
+	someWarnings  = "this has side effects, such as programs that must restart" + AskViewer
+	someGaps      = "a log was not searched, or a CRL is incomplete" + AskViewer
 	// otherLog marks the line with which a dry run names another replica's log, which the command then searches.
 	otherLog = ": a dry run searches only the log"
 )
 
-// summary replaces any lines, which may name the objects of others, with one text.
-func summary(lines []string, text string) []string {
+// Summary replaces any lines, which may name the objects of others, with one text.
+func Summary(lines []string, text string) []string {
 	if len(lines) == 0 {
 		return nil
 	}
@@ -241,9 +241,9 @@ func published(p *chanceryv1.PublishedCRLs) *chanceryv1.PublishedCRLs {
 func delayed(why string, agentsLag bool) string {
 	switch {
 	case why != "":
-		return "the CRLs are not up to date" + askViewer
+		return "the CRLs are not up to date" + AskViewer
 	case agentsLag:
-		return "not every agent has confirmed the latest CRLs" + askViewer
+		return "not every agent has confirmed the latest CRLs" + AskViewer
 	}
 	return ""
 }

@@ -78,3 +78,9 @@ func (s *scope) hasCommonName(name string) bool {
 	return slices.Contains(s.commonNames, pattern(name)) ||
 		(!strings.ContainsAny(name, ".@") && matchesAny(s.commonNames, name))
 }
+
+// HasNamespace reports whether the scope has all of a namespace's accounts.
+func (s *scope) HasNamespace(name string) bool { return s.hasPath("/ns/" + name) }
+
+// Paths returns the paths of the scope's IDs.
+func (s *scope) Paths() []string { return s.paths }

@@ -1,4 +1,4 @@
-package scope
+package meshserver
 
 import (
 	"context"
@@ -16,32 +16,31 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// hasNamespace reports whether the scope has all of a namespace's accounts.
-func (s *scope) hasNamespace(name string) bool { return s.hasPath("/ns/" + name) }
 
-// foreignPod reports whether NAMESPACE/NAME is outside the scope.
-func (s *scope) foreignPod(name string) bool {
-	namespace, _, _ := strings.Cut(name, "/")
-	return !s.hasNamespace(namespace)
+// scopeRules has the mesh's RPCs that scoped admins may call.
+var scopeRules = map[string]scope.Rule{
+	"/chancery.v1.Admin/ListPolicies":   listScopedPolicies,
+	"/chancery.v1.Traffic/DescribeCall": describeScopedCall,
 }
 
-// describeCall answers for a call from one of the scope's namespaces, to one of them or to an outside host.
-func (c call) describeCall(ctx context.Context, request any) (any, error) {
+// describeScopedCall answers for a call from one of the scope's namespaces, to one of them or to an outside host.
+func describeScopedCall(ctx context.Context, team scope.Team, request any, handle grpc.UnaryHandler) (any, error) {
 	q := request.(*adminv1.DescribeCallRequest)
-	refused := reject("both ends of the call must be in a namespace of your scope, which has %v", c.paths).Status()
-	foreignService := !c.hasNamespace(q.GetServiceNamespace())
-	if !c.hasNamespace(q.GetPodNamespace()) || (foreignService && q.GetHost() == "") {
+	refused := scope.Reject("both ends of the call must be in a namespace of your scope, which has %v",
+		team.Paths()).Status()
+	foreignService := !team.HasNamespace(q.GetServiceNamespace())
+	if !team.HasNamespace(q.GetPodNamespace()) || (foreignService && q.GetHost() == "") {
 		return nil, refused
 	}
 	if foreignService { // a name such as example.org
 		q.ServiceNamespace = ""
 		q.Service = ""
 	}
-	response, err := c.handle(ctx, q)
+	response, err := handle(ctx, q)
 	if status.Code(err) == codes.InvalidArgument && q.GetHost() != "" { // the message may say whose address that is
 		return nil, refused
 	} else if status.Code(err) == codes.FailedPrecondition {
-		return nil, status.Error(codes.FailedPrecondition, "the mesh is not enabled, or not synced yet"+askViewer)
+		return nil, status.Error(codes.FailedPrecondition, "the mesh is not enabled, or not synced yet"+scope.AskViewer)
 	} else if err != nil {
 		return nil, err
 	}
@@ -54,18 +53,18 @@ func (c call) describeCall(ctx context.Context, request any) (any, error) {
 	for _, w := range f.Waypoints {
 		ends = append(ends, w.Backends, callpath.Backends{Workload: w.Workload, Policies: w.AtZtunnel})
 	}
-	foreign := func(b callpath.Backends) bool { return !c.hasNamespace(b.Namespace) }
-	if (f.Namespace != "" && !c.hasNamespace(f.Namespace)) || slices.ContainsFunc(ends, foreign) {
+	foreign := func(b callpath.Backends) bool { return !team.HasNamespace(b.Namespace) }
+	if (f.Namespace != "" && !team.HasNamespace(f.Namespace)) || slices.ContainsFunc(ends, foreign) {
 		return nil, refused
 	}
 	for _, b := range ends {
-		c.hideRevoked(b.Policies)
+		hideRevoked(team, b.Policies)
 	}
 	f.Scoped = true
-	f.SourceErrors = summary(f.SourceErrors, "a source cannot be read"+askViewer)
-	f.Closures = summary(f.Closures, "an object is invalid"+askViewer)
+	f.SourceErrors = scope.Summary(f.SourceErrors, "a source cannot be read"+scope.AskViewer)
+	f.Closures = scope.Summary(f.Closures, "an object is invalid"+scope.AskViewer)
 	if x := f.Outside; x != nil {
-		x.Misses = summary(x.Misses, "Some entries name the host but do not open it"+askViewer)
+		x.Misses = scope.Summary(x.Misses, "Some entries name the host but do not open it"+scope.AskViewer)
 	}
 	facts, err := json.Marshal(f)
 	return &adminv1.DescribeCallResponse{Facts: facts}, err
@@ -73,7 +72,7 @@ func (c call) describeCall(ctx context.Context, request any) (any, error) {
 
 // hideRevoked removes the identities of others from the policy that denies revoked ones. The rest of a set is what
 // the namespace or the mesh's admins have written for the team's pod.
-func (c call) hideRevoked(set *policy.Set) {
+func hideRevoked(team scope.Team, set *policy.Set) {
 	if set == nil {
 		return
 	}
@@ -82,19 +81,24 @@ func (c call) hideRevoked(set *policy.Set) {
 			return false
 		}
 		m := &a.Rules[0].From[0][0]
-		m.Values = slices.DeleteFunc(m.Values, func(v policy.Value) bool { return !c.hasID("spiffe://" + v.Text) })
+		m.Values = slices.DeleteFunc(m.Values, func(v policy.Value) bool { return !team.HasID("spiffe://" + v.Text) })
 		return len(m.Values) == 0
 	})
 }
 
-// listPolicies returns only the objects of the scope's namespaces, and among those only the ones whose examples name no
-// pod of others.
-func (c call) listPolicies(ctx context.Context, request any) (any, error) {
+// listScopedPolicies returns only the objects of the scope's namespaces, and among those only the ones whose examples
+// name no pod of others.
+func listScopedPolicies(ctx context.Context, team scope.Team, request any, handle grpc.UnaryHandler) (any, error) {
+	foreignPod := func(name string) bool { // NAMESPACE/NAME
+		namespace, _, _ := strings.Cut(name, "/")
+		return !team.HasNamespace(namespace)
+	}
 	namespace := request.(*chanceryv1.ListPoliciesRequest).GetNamespace()
-	if refused := outside(namespace == "" || c.hasNamespace(namespace), "the namespace", namespace, c.paths); refused != nil {
+	own := namespace == "" || team.HasNamespace(namespace)
+	if refused := scope.Outside(own, "the namespace", namespace, team.Paths()); refused != nil {
 		return nil, refused.Status()
 	}
-	response, err := c.handle(ctx, request)
+	response, err := handle(ctx, request)
 	if err != nil {
 		return nil, err
 	}
@@ -105,16 +109,16 @@ func (c call) listPolicies(ctx context.Context, request any) (any, error) {
 	} else if all.Omitted > 0 {
 		out.Warnings = []string{"the list may be incomplete; name a namespace"}
 	}
-	out.Trouble = summary(all.Trouble, "the server's policies may be out of date"+askViewer)
+	out.Trouble = scope.Summary(all.Trouble, "the server's policies may be out of date"+scope.AskViewer)
 	for _, p := range all.Policies {
 		var s policy.Status
 		readable := json.Unmarshal(p.Status, &s) == nil
-		if readable && c.hasNamespace(s.Ref.Namespace) && !slices.ContainsFunc(s.Examples, c.foreignPod) {
+		if readable && team.HasNamespace(s.Ref.Namespace) && !slices.ContainsFunc(s.Examples, foreignPod) {
 			out.Policies = append(out.Policies, p)
 		}
 	}
 	for _, cohort := range all.GetCohorts().GetAll() { // the objects refer to them by index
-		cohort.Workloads = slices.DeleteFunc(slices.Clone(cohort.Workloads), c.foreignPod)
+		cohort.Workloads = slices.DeleteFunc(slices.Clone(cohort.Workloads), foreignPod)
 	}
 	return out, nil
 }

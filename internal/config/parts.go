@@ -76,7 +76,10 @@ func Tree(config any) (tree map[string]any) {
 func unmarshal(doc []byte, into any) error {
 	strict := json.RejectUnknownMembers(true)
 	dec := jsontext.NewDecoder(bytes.NewReader(doc))
-	if len(allParts(into)) == 0 || dec.PeekKind() != '{' {
+	switch hasParts := len(allParts(into)) > 0; {
+	case hasParts && dec.PeekKind() == 'n': // decoding an empty file would drop the parts
+		return nil
+	case !hasParts || dec.PeekKind() != '{':
 		return json.Unmarshal(doc, into, strict)
 	}
 	if _, err := dec.ReadToken(); err != nil {

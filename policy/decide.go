@@ -26,7 +26,7 @@ func (e *Effective) Decide(q Query) Decision {
 	if q.Capability == Linkerd {
 		return e.decideLinkerd(&q)
 	}
-	v := e.ready(q.Capability)
+	v := e.ruleIndex(q.Capability)
 	mode, from := e.Mode(q.Destination.Port())
 	if d, denied := e.transport(&q, mode, from); denied {
 		return d

@@ -152,8 +152,8 @@ func TestD26_BrokenDenies(t *testing.T) {
 				if d.Outcome != policy.Denied || d.Policy.Name != "b" || d.Rule != -1 || !strings.Contains(d.Why, "unknown field") {
 					t.Errorf("%s, %s: %+v", c, action, d)
 				}
-				views, _ := effective(t, s).For(c)
-				if v := views[0]; v.Action != policy.Deny || v.DryRun || len(v.Rules) != 1 || v.Instead == "" {
+				projections, _ := effective(t, s).For(c)
+				if v := projections[0]; v.Action != policy.Deny || v.DryRun || len(v.Rules) != 1 || v.Instead == "" {
 					t.Errorf("%s, %s: compilers see %+v", c, action, v)
 				}
 			}

@@ -19,23 +19,23 @@ type Effective struct {
 	aliases trust.Aliases
 	edge    gateway.Edge
 	// expanded are the set's authorizations with their aliases expanded, in its order.
-	expanded []*Authorization
-	views    [len(capabilities)]lazyView
-	ports    []portView // of set.Ports
-	services serviceViews
-	required []PlacedRule // the JWT rules that require their token
+	expanded    []*Authorization
+	projections [len(capabilities)]lazyProjection
+	ports       []preparedPort // of set.Ports
+	services    serviceCache
+	required    []PlacedRule // the JWT rules that require their token
 }
 
-// capabilities, in the order of Effective.views.
+// capabilities, in the order of Effective.projections.
 var capabilities = [...]Capability{HTTP, TCP, Ztunnel}
 
-// lazyView holds the policies as one kind of enforcer sees them: view for compiling, and ready for deciding. Most
+// lazyProjection holds the policies as one kind of enforcer sees them: projection for compiling, and ruleIndex for deciding. Most
 // workloads have one kind of enforcer, and most callers need only one of the two, so each is built on first use.
-type lazyView struct {
-	once  sync.Once // guards view
-	view  *view
-	ruled sync.Once // guards ready
-	ready *ready
+type lazyProjection struct {
+	once       sync.Once // guards projection
+	projection *projection
+	ruled      sync.Once // guards ruleIndex
+	ruleIndex  *ruleIndex
 }
 
 // NewEffective prepares a set. It fails if the set contains something that no parser produces.
@@ -51,7 +51,7 @@ func NewEffective(s *Set) (*Effective, error) {
 	e.edge = s.Workload.Edge()
 	e.required = RequiredRules(s.Requests)
 	e.services.limited = s.Services()
-	e.ports = make([]portView, len(s.Ports))
+	e.ports = make([]preparedPort, len(s.Ports))
 	for i := range s.Ports {
 		e.ports[i].PortPolicy = &s.Ports[i]
 	}
@@ -82,28 +82,28 @@ func (p *PeerModes) At(port uint16) (Mode, *Ref) {
 	return p.Mode, p.From
 }
 
-// lazy returns the lazyView of a capability, and the capability that it is for. Any capability without a view of its
+// lazy returns the lazyProjection of a capability, and the capability that it is for. Any capability without a projection of its
 // own gets that of TCP.
-func (e *Effective) lazy(c Capability) (*lazyView, Capability) {
+func (e *Effective) lazy(c Capability) (*lazyProjection, Capability) {
 	i := slices.Index(capabilities[:], c)
 	if i < 0 {
 		i = slices.Index(capabilities[:], TCP) // sees less than HTTP, so it denies more
 	}
-	return &e.views[i], capabilities[i]
+	return &e.projections[i], capabilities[i]
 }
 
-// view returns what an enforcer sees.
-func (e *Effective) view(c Capability) *view {
+// projection returns what an enforcer sees.
+func (e *Effective) projection(c Capability) *projection {
 	l, c := e.lazy(c)
-	l.once.Do(func() { l.view = newView(e, c) })
-	return l.view
+	l.once.Do(func() { l.projection = newProjection(e, c) })
+	return l.projection
 }
 
-// ready returns an enforcer's view, indexed for deciding.
-func (e *Effective) ready(c Capability) *ready {
+// ruleIndex returns an enforcer's projection, indexed for deciding.
+func (e *Effective) ruleIndex(c Capability) *ruleIndex {
 	l, c := e.lazy(c)
-	l.ruled.Do(func() { l.ready = newReady(e.view(c)) })
-	return l.ready
+	l.ruled.Do(func() { l.ruleIndex = newRuleIndex(e.projection(c)) })
+	return l.ruleIndex
 }
 
 // aliases returns the trust domains that are treated as local; none if the mesh names none.

@@ -63,8 +63,8 @@ func (e *Effective) Explain(q Query) Trace {
 		t.Why = e.portReason(t.Decision)
 		return t
 	}
-	v := e.ready(q.Capability)
-	t.Problems = e.view(q.Capability).problems
+	v := e.ruleIndex(q.Capability)
+	t.Problems = e.projection(q.Capability).problems
 	validPath := f.Read(&q, e.world(&q, t.Mode))
 	if q.Request != nil && f.Path() != q.Request.Path {
 		t.Path = f.Path()
@@ -86,11 +86,11 @@ func (e *Effective) Why(q Query) (Decision, string) {
 	if q.Capability == Linkerd {
 		return d, e.portReason(d)
 	}
-	return d, e.reason(d, &q, e.ready(q.Capability))
+	return d, e.reason(d, &q, e.ruleIndex(q.Capability))
 }
 
 // try evaluates every rule, and adds its result to t.Tried.
-func (t *Trace) try(v *ready, f *Facts) {
+func (t *Trace) try(v *ruleIndex, f *Facts) {
 	for _, action := range []Action{Custom, Audit, Deny, Allow} {
 		for i, p := range v.policies {
 			if p.Action != action {
@@ -152,7 +152,7 @@ func (e *Effective) dryRun(q Query) *Decision {
 }
 
 // reason explains the decision in one sentence.
-func (e *Effective) reason(d Decision, q *Query, v *ready) string {
+func (e *Effective) reason(d Decision, q *Query, v *ruleIndex) string {
 	if why := e.portReason(d); why != "" {
 		return why
 	}

@@ -59,8 +59,8 @@ func (s Scope) String() string {
 	return strings.Join(pairs, ",")
 }
 
-// portView is a port policy prepared for deciding.
-type portView struct {
+// preparedPort is a port policy prepared for deciding.
+type preparedPort struct {
 	*PortPolicy
 	once           sync.Once  // guards the rest
 	envoy, linkerd []Selector // the routes' selectors, as each of the two proxies evaluates them
@@ -72,8 +72,8 @@ type portView struct {
 	scanned []int
 }
 
-// prepare fills in the view on its first use, and returns it.
-func (v *portView) prepare(m *Mesh) *portView {
+// prepare fills in the port on its first use, and returns it.
+func (v *preparedPort) prepare(m *Mesh) *preparedPort {
 	v.once.Do(func() {
 		v.linkerd = selectors(v.Routes)
 		v.patterns = patterns{}
@@ -97,7 +97,7 @@ func (v *portView) prepare(m *Mesh) *portView {
 }
 
 // index fills in named and scanned.
-func (v *portView) index(m *Mesh) {
+func (v *preparedPort) index(m *Mesh) {
 	v.named = map[string][]int{}
 	for i, g := range v.Grants {
 		keys := slices.Clone(g.Names)
@@ -123,7 +123,7 @@ func (e *Effective) PortCost(port uint16) int {
 }
 
 // first returns the first grant that admits the client: of the route, of the port, or localhost.
-func (v *portView) first(route []*Grant, f *Facts) *Grant {
+func (v *preparedPort) first(route []*Grant, f *Facts) *Grant {
 	admits := func(g *Grant) bool { return g.Covers(f.source) && v.authenticates(g, f) }
 	if i := slices.IndexFunc(route, admits); i >= 0 {
 		return route[i]
@@ -147,14 +147,14 @@ func (v *portView) first(route []*Grant, f *Facts) *Grant {
 	return nil
 }
 
-var openView = &portView{PortPolicy: openPort}
+var preparedOpenPort = &preparedPort{PortPolicy: openPort}
 
 // port returns the prepared policy of a port.
-func (e *Effective) port(port uint16) *portView {
+func (e *Effective) port(port uint16) *preparedPort {
 	if i := e.set.portIndex(port); i >= 0 {
 		return e.ports[i].prepare(&e.set.Mesh)
 	}
-	return openView.prepare(&Mesh{})
+	return preparedOpenPort.prepare(&Mesh{})
 }
 
 // Selectors returns the ways in which Envoy matches the routes of a port. The first that matches wins.
@@ -188,7 +188,7 @@ func (r *Route) EnvoyProblems() (out []string) {
 }
 
 // decide applies the port policy alone.
-func (v *portView) decide(f *Facts) Decision {
+func (v *preparedPort) decide(f *Facts) Decision {
 	d := Decision{Outcome: Denied, Policy: &v.Ref, Rule: -1, Why: whyNoGrant}
 	d.Scope = Scope{Server: &v.Ref, Port: f.query.Destination.Port()}
 	var own []*Grant
@@ -218,7 +218,7 @@ func (v *portView) decide(f *Facts) Decision {
 }
 
 // route returns the most specific selector that matches a request, or nil.
-func (v *portView) route(f *Facts) *Selector {
+func (v *preparedPort) route(f *Facts) *Selector {
 	all := v.envoy
 	if f.query.Capability == Linkerd {
 		all = v.linkerd
@@ -232,7 +232,7 @@ func (v *portView) route(f *Facts) *Selector {
 }
 
 // authenticates reports whether the client has the authentication that a grant requires. It ignores the networks.
-func (v *portView) authenticates(g *Grant, f *Facts) bool {
+func (v *preparedPort) authenticates(g *Grant, f *Facts) bool {
 	switch g.Clients {
 	case ClientsAll:
 		return true
@@ -285,7 +285,7 @@ func (e *Effective) portReason(d Decision) string {
 }
 
 // tryGrants evaluates every grant of the decision's route and port.
-func (t *Trace) tryGrants(v *portView, f *Facts) {
+func (t *Trace) tryGrants(v *preparedPort, f *Facts) {
 	s := t.Decision.Scope
 	if s.Server == nil || s.NoRoute {
 		return

@@ -168,13 +168,13 @@ func (s *Set) closed() *Set {
 	return &out
 }
 
-// serviceViews holds the prepared policies of each Service.
-type serviceViews struct {
-	limited []string // Set.Services
-	views   sync.Map // *Effective by Service, or by one of the keys below
+// serviceCache holds the prepared policies of each Service.
+type serviceCache struct {
+	limited     []string // Set.Services
+	projections sync.Map // *Effective by Service, or by one of the keys below
 }
 
-// Keys of the views that Services share, so that callers cannot grow the cache.
+// Keys of the projections that Services share, so that callers cannot grow the cache.
 const (
 	anyServed   = "*"
 	anyUnserved = "!"
@@ -185,7 +185,7 @@ const (
 func (e *Effective) ForService(service string) *Effective {
 	key := service
 	switch _, limited := slices.BinarySearch(e.services.limited, service); {
-	case limited: // the Service has policies of its own, and so its own view
+	case limited: // the Service has policies of its own, and so its own projection
 	case service != "" && !e.set.Workload.Serves(service):
 		key = anyUnserved
 	case len(e.services.limited) == 0: // the same policies apply to all traffic
@@ -193,15 +193,15 @@ func (e *Effective) ForService(service string) *Effective {
 	case service != "":
 		key = anyServed
 	}
-	view, ok := e.services.views.Load(key)
+	projection, ok := e.services.projections.Load(key)
 	if !ok {
 		x, err := NewEffective(e.set.ForService(service))
 		if err != nil {
 			panic("policy: " + err.Error()) // a part of a valid set is valid
 		}
-		view, _ = e.services.views.LoadOrStore(key, x)
+		projection, _ = e.services.projections.LoadOrStore(key, x)
 	}
-	return view.(*Effective)
+	return projection.(*Effective)
 }
 
 // explainService explains a query by its Service's policies x.

@@ -10,7 +10,7 @@ import (
 
 // A client chooses how to spell a request, and an application reads many spellings alike. So whatever restricts also
 // matches the other spellings: the decoded forms of the path, the method in any case, and the host in any case, with any
-// port and with a final dot. What grants matches a request as it is sent. This file applies that rule to the view of an
+// port and with a final dot. What grants matches a request as it is sent. This file applies that rule to the projection of an
 // HTTP enforcer, from which Decide, the compilers and the commands all work.
 
 // Spellings says which spellings a workload's restrictions match. They always ignore the case of a method and a host.

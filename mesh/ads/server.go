@@ -105,6 +105,7 @@ func New(cfg Config) *Server {
 		cfg.Topics = noTopics{}
 	}
 	cfg.KeepUnused = cmp.Or(cfg.KeepUnused, defaultKeepUnused)
+	cfg.Closures = cmp.Or(cfg.Closures, new(closures.Tracker))
 	s := &Server{
 		cfg: cfg, needed: make(chan struct{}), starting: make(chan struct{}, concurrentStarts),
 		guards:  limits.NewRate[string](time.Second, guardBurst),

@@ -207,7 +207,7 @@ func TestARootSidecarBindsTheTenantsOfItsCluster(t *testing.T) {
 	for view, want := range map[string]string{"east": "[]", "west": "[west]", "": "[west]"} {
 		c := &Controller{settings: settings, registry: r, cluster: view}
 		if view != "" {
-			c.registry = r.View(view)
+			c.registry = r.SeenFrom(view)
 		}
 		c.derived.rules.Store(c.indexRules(nil))
 		x := c.deriveOutside(c.registry.List, ClosedByMeshConfig, nil, map[string]*mesh.Resource{})

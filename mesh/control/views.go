@@ -27,7 +27,7 @@ func (c *Controller) openViews() {
 		return
 	}
 	for _, one := range all {
-		v := &Controller{env: c.env, settings: c.settings, top: c, cluster: one.Name, registry: c.registry.View(one.Name)}
+		v := &Controller{env: c.env, settings: c.settings, top: c, cluster: one.Name, registry: c.registry.SeenFrom(one.Name)}
 		v.watch = v.registry.Watch()
 		v.derived.addresses = newAddressOwners(v.registry)
 		v.entries.changed = c.entries.changed

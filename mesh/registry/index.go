@@ -129,8 +129,8 @@ func (r *Registry) ServicesAt(a netip.Addr) (all []*Object) {
 	return all
 }
 
-// Addresses returns the addresses that have Holders, in no order. Some may repeat. On a View, the result may include
-// addresses whose holders are all outside the view.
+// Addresses returns the addresses that have Holders, in no order. Some may repeat. After SeenFrom, the result may
+// include addresses whose holders are all in other clusters.
 func (r *Registry) Addresses() []netip.Addr {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -61,7 +61,7 @@ func (c *Cluster) Failures(long time.Duration) (all []string) {
 func (c *Cluster) QuotaUsage() (used, limit int64) {
 	most := c.registry.podUsage(c.name)
 	for _, f := range c.feeds {
-		most = max(most, f.gate.usage())
+		most = max(most, f.filter.usage())
 	}
 	return int64(most), 100
 }

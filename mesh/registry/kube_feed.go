@@ -18,21 +18,21 @@ import (
 // refillPause is the shortest time between two lists of a namespace that was over its quota.
 const refillPause = time.Second
 
-// kindFeed watches one kind in one cluster, and passes its objects through a gate to the registry.
+// kindFeed watches one kind in one cluster, and passes its objects through a quotaFilter to the registry.
 type kindFeed struct {
 	part
-	gate   *gate
+	filter *quotaFilter
 	watch  kube.KindWatch
 	log    *slog.Logger
 	listed atomic.Bool
 }
 
-func newKindFeed(r *Registry, p part, view *kube.API, log *slog.Logger) *kindFeed {
+func newKindFeed(r *Registry, p part, api *kube.API, log *slog.Logger) *kindFeed {
 	f := &kindFeed{part: p, log: log.With("cluster", p.cluster, "resource", p.kind.Resource)}
-	f.gate = &gate{registry: r, part: p, limit: limitOf(p.kind), excess: maxExcess}
+	f.filter = &quotaFilter{registry: r, part: p, limit: limitOf(p.kind), excess: maxExcess}
 	f.watch = kube.KindWatch{OnAbsent: f.absent, WrapRun: f.follow, Logger: f.log}
 	asJSON := kube.JSONKind[item](p.kind.Group, p.kind.Kind, p.kind.Resource, p.kind.Versions...)
-	view.WatchKind(cmp.Or(typedKinds[p.kind.Resource], asJSON), &f.watch, f.newWatch)
+	api.WatchKind(cmp.Or(typedKinds[p.kind.Resource], asJSON), &f.watch, f.newWatch)
 	return f
 }
 
@@ -42,20 +42,20 @@ func (f *kindFeed) newWatch() *kube.Watch {
 		Logger:   f.log,
 		Trim:     func(o runtime.Object) runtime.Object { return f.decode(o) },
 		ListTrim: f.startList,
-		Put:      func(o runtime.Object) { f.gate.put(o.(*decoded).Object) },
-		Drop:     func(o runtime.Object) { f.gate.drop(o.(*decoded).Name) },
+		Put:      func(o runtime.Object) { f.filter.put(o.(*decoded).Object) },
+		Drop:     func(o runtime.Object) { f.filter.drop(o.(*decoded).Name) },
 		Replace:  f.replace,
 	}
 }
 
 // startList returns the function that decodes the objects of one list, and applies the quota as they arrive.
 func (f *kindFeed) startList() func(runtime.Object) runtime.Object {
-	l := f.gate.listing()
+	l := f.filter.listing()
 	return func(o runtime.Object) runtime.Object { return l.add(f.decode(o)) }
 }
 
 func (f *kindFeed) replace(list []runtime.Object) {
-	f.gate.replace(collect.Map(list, func(o runtime.Object) *decoded { return o.(*decoded) }))
+	f.filter.replace(collect.Map(list, func(o runtime.Object) *decoded { return o.(*decoded) }))
 	f.listed.Store(true)
 }
 
@@ -79,7 +79,7 @@ func (f *kindFeed) follow(ctx context.Context, w *kube.Watch) {
 func (f *kindFeed) refill(ctx context.Context, w *kube.Watch) {
 	task.Loop{Every: refillPause, Delayed: true}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		began := time.Now()
-		for _, namespace := range f.gate.stale() {
+		for _, namespace := range f.filter.stale() {
 			f.refillNamespace(ctx, w, namespace)
 		}
 		// Pause ten times as long as the lists took, so that no tenant can keep a processor busy.
@@ -92,7 +92,7 @@ func (f *kindFeed) refillNamespace(ctx context.Context, w *kube.Watch, namespace
 		_, err := w.Each(ctx, namespace, func(o runtime.Object) { visit(f.decode(o).Object) })
 		return err
 	}
-	if err := f.gate.refill(namespace, list); err != nil { // the watch reports a lasting failure
+	if err := f.filter.refill(namespace, list); err != nil { // the watch reports a lasting failure
 		f.log.Debug("cannot list a namespace again; retrying", "namespace", namespace, "reason", err.Error())
 	}
 }

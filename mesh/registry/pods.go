@@ -26,7 +26,7 @@ type podSet struct {
 	at       multimap[hash, *podwatch.Pod] // those within their quota, by address
 }
 
-// podSpace applies the quota to one namespace. Unlike a ledger it forgets nothing, because the watch holds every record
+// podSpace applies the quota to one namespace. Unlike an allowance it forgets nothing, because the watch holds every record
 // anyway.
 type podSpace struct {
 	quota.Admission[podwatch.Pod]

@@ -20,7 +20,7 @@ import (
 //
 // Forgotten: of any further objects, nothing is kept. A single stand-in object fails closed for all of them.
 //
-// The contents of closed and forgotten objects are gone. When such an object may fit again, the namespace's ledger
+// The contents of closed and forgotten objects are gone. When such an object may fit again, the namespace's allowance
 // becomes stale, and a refill lists the namespace from the API server again.
 
 // maxExcess is how many objects over a quota are closed one by one. One stand-in closes for all further ones.
@@ -68,14 +68,14 @@ func percentOf[T any](l *quota.Admission[T]) int {
 // standInName is not a valid name in Kubernetes, so no object has it.
 const standInName = "(over quota)"
 
-// sink receives the decisions of a ledger. A Registry is one.
+// sink receives the decisions of an allowance. A Registry is one.
 type sink interface {
 	Put(*Object)
 	Drop(Key)
 }
 
-// ledger applies a quota to the objects of one kind in one namespace. Its entries are the admitted and closed objects.
-type ledger struct {
+// allowance applies a quota to the objects of one kind in one namespace. Its entries are the admitted and closed objects.
+type allowance struct {
 	quota.Admission[Object]
 	part
 	namespace string
@@ -102,7 +102,7 @@ func costOf(o *Object) quota.Cost { return quota.Cost{Count: 1, Bytes: o.size} }
 
 // put adds or updates an object, and passes the consequences to the sink: o itself may be closed or forgotten, and so
 // may newer objects that it pushes out.
-func (l *ledger) put(o *Object, to sink) {
+func (l *allowance) put(o *Object, to sink) {
 	name := o.Name.Name
 	if previous := l.byName[name]; previous != nil && l.forgot && byAge(previous, o) != 0 {
 		l.stale = true // it was created anew, so a forgotten object may be older now
@@ -123,17 +123,17 @@ func (l *ledger) put(o *Object, to sink) {
 	l.stale = l.stale || (l.refill == nil && l.hasRoom())
 }
 
-// drop removes a deleted object. If objects were forgotten, the ledger becomes stale, because there may now be room for
+// drop removes a deleted object. If objects were forgotten, the allowance becomes stale, because there may now be room for
 // one, or the deleted object may have been the last of them.
-func (l *ledger) drop(name string, to sink) {
+func (l *allowance) drop(name string, to sink) {
 	l.set(name, nil, to)
 	l.stale = l.stale || l.forgot
 	to.Drop(Key{l.cluster, l.kind, Name{l.namespace, name}})
 }
 
 // set stores an entry, or removes it if o is nil, and closes the other entries that no longer fit. If a closed entry
-// now fits, the ledger becomes stale, because that object must be read again.
-func (l *ledger) set(name string, o *Object, to sink) {
+// now fits, the allowance becomes stale, because that object must be read again.
+func (l *allowance) set(name string, o *Object, to sink) {
 	previous := l.byName[name]
 	delete(l.byName, name)
 	if o != nil {
@@ -153,7 +153,7 @@ func (l *ledger) set(name string, o *Object, to sink) {
 }
 
 // close replaces an entry with its closed form, unless it is closed already, and returns that form.
-func (l *ledger) close(o *Object, to sink) *Object {
+func (l *allowance) close(o *Object, to sink) *Object {
 	if !o.overQuota {
 		o = o.shrunk(o.data, exceeded(l.namespace, l.kind, l.Limit))
 		o.overQuota = true
@@ -163,7 +163,7 @@ func (l *ledger) close(o *Object, to sink) *Object {
 }
 
 // forget records that an object is being forgotten. The first time, it puts the stand-in into effect.
-func (l *ledger) forget(to sink) {
+func (l *allowance) forget(to sink) {
 	if l.refill != nil {
 		l.refill.forgot = true
 	}
@@ -178,13 +178,13 @@ func (l *ledger) forget(to sink) {
 	to.Put(o)
 }
 
-func (l *ledger) standIn() Key { return Key{l.cluster, l.kind, Name{l.namespace, standInName}} }
+func (l *allowance) standIn() Key { return Key{l.cluster, l.kind, Name{l.namespace, standInName}} }
 
 // incomplete reports whether a refill would recover an object: a forgotten one for which there is room, or a closed one
 // that now fits the quota.
-func (l *ledger) incomplete() bool {
+func (l *allowance) incomplete() bool {
 	return l.hasRoom() || slices.ContainsFunc(l.Admitted(), func(o *Object) bool { return o.overQuota })
 }
 
 // hasRoom reports whether a forgotten object could be an entry again.
-func (l *ledger) hasRoom() bool { return l.forgot && len(l.Refused()) < l.excess }
+func (l *allowance) hasRoom() bool { return l.forgot && len(l.Refused()) < l.excess }

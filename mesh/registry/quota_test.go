@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/internal/quota"
 )
 
-// list passes objects through a gate as a watch's list does.
-func list(g *gate, all ...*Object) {
+// list passes objects through a quotaFilter as a watch's list does.
+func list(g *quotaFilter, all ...*Object) {
 	l := g.listing()
 	var cells []*decoded
 	for _, o := range all {
@@ -21,14 +21,14 @@ func list(g *gate, all ...*Object) {
 	g.replace(cells)
 }
 
-func newGate(limit quota.Cost, excess int) *gate {
-	g := &gate{registry: New([]string{"c"}, rules), part: part{"c", rules}, limit: limit, excess: excess}
+func newFilter(limit quota.Cost, excess int) *quotaFilter {
+	g := &quotaFilter{registry: New([]string{"c"}, rules), part: part{"c", rules}, limit: limit, excess: excess}
 	list(g)
 	return g
 }
 
 func TestOverQuotaClosesAndRecovers(t *testing.T) {
-	g := newGate(quota.Cost{Count: 2, Bytes: 1 << 20}, 1)
+	g := newFilter(quota.Cost{Count: 2, Bytes: 1 << 20}, 1)
 	g.registry.Exempt("root")
 	for i, name := range []string{"a", "b", "c", "d"} {
 		g.put(rule("n", name, i, ""))
@@ -59,7 +59,7 @@ func TestOverQuotaClosesAndRecovers(t *testing.T) {
 
 // TestLastValidVersionsCountAgainstTheQuota uses the real quota.
 func TestLastValidVersionsCountAgainstTheQuota(t *testing.T) {
-	g := newGate(limitOf(rules), maxExcess)
+	g := newFilter(limitOf(rules), maxExcess)
 	for i := range 8 {
 		g.put(rule("n", fmt.Sprint(i), i, padding(1<<20)))
 		g.put(rule("n", fmt.Sprint(i), i, `, "bad": true`))
@@ -72,7 +72,7 @@ func TestLastValidVersionsCountAgainstTheQuota(t *testing.T) {
 
 func TestListIsBoundedWhileItIsRead(t *testing.T) {
 	q := limitOf(rules)
-	l := newGate(q, maxExcess).listing()
+	l := newFilter(q, maxExcess).listing()
 	var cells []*decoded
 	for i := q.Count + maxExcess + 100; i > 0; i-- {
 		cells = append(cells, l.add(&decoded{Object: rule("n", fmt.Sprintf("%05d", i), 0, "")}))
@@ -99,7 +99,7 @@ func TestQuotaDoesNotDependOnOrder(t *testing.T) {
 	type version struct{ second, pad int }
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		g := newGate(q, excess)
+		g := newFilter(q, excess)
 		cluster := map[string]version{}
 		current := func() (all []*Object) {
 			for _, name := range slices.Sorted(maps.Keys(cluster)) {
@@ -128,7 +128,7 @@ func TestQuotaDoesNotDependOnOrder(t *testing.T) {
 					t.Fatalf("seed %d, step %d: still stale, error %v", seed, step, err)
 				}
 			}
-			listed := newGate(q, excess)
+			listed := newFilter(q, excess)
 			list(listed, current()...)
 			if want := withinQuota(q, excess, current()); values(g.registry) != want || values(listed.registry) != want {
 				t.Fatalf("seed %d, step %d:\nwatched %s\nlisted  %s\nwant    %s",

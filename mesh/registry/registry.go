@@ -28,7 +28,7 @@ type Registry struct {
 	*store
 }
 
-// store is what a Registry shares with its views.
+// store is what a Registry shares with the results of SeenFrom.
 type store struct {
 	kinds  []*Kind
 	naming func(cluster string) *naming.Cluster // may be nil
@@ -64,14 +64,14 @@ func New(clusters []string, kinds ...*Kind) *Registry {
 	}}
 }
 
-// View returns the part of the registry that a cluster's clients use: its own objects and those of the files. It is for
+// SeenFrom returns the part of the registry that a cluster's clients use: its own objects and those of the files. It is for
 // reading and watching only.
-func (r *Registry) View(cluster string) *Registry {
+func (r *Registry) SeenFrom(cluster string) *Registry {
 	other := func(name string) bool { return name != cluster && name != Files }
 	return &Registry{slices.DeleteFunc(slices.Clone(r.clusters), other), r.store}
 }
 
-// has reports whether an object is in one of the clusters that this registry or view covers.
+// has reports whether an object is in one of the clusters that this registry covers.
 func (r *Registry) has(o *Object) bool { return slices.Contains(r.clusters, o.Cluster) }
 
 // Exempt frees namespaces from the quota: those whose objects configure the whole mesh. Call it before the sources

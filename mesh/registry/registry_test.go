@@ -104,7 +104,7 @@ func TestServiceJoinsSlicesAndPods(t *testing.T) {
 		t.Errorf("endpoint: %+v", e)
 	}
 
-	full := &gate{registry: r, part: part{"c", Services}, excess: 1}
+	full := &quotaFilter{registry: r, part: part{"c", Services}, excess: 1}
 	list(full, in.Object)
 	if in := r.Service(web)[0]; !in.Closed || len(in.Addresses) != 1 || len(in.Ports) != 1 || len(in.Endpoints) != 0 {
 		t.Errorf("a closed Service must keep its address and lose its endpoints: %+v", in)

@@ -32,7 +32,7 @@ type EnforcedRule struct {
 // express so that nothing changes silently. Decide and every compiler use it, which keeps them in agreement. Callers
 // must not change the result.
 func (e *Effective) For(c Capability) ([]*Enforced, []Problem) {
-	v := e.ForService("").view(c)
+	v := e.ForService("").projection(c)
 	return v.policies, v.problems
 }
 
@@ -178,15 +178,15 @@ func (m *Mesh) providers(policies []*Authorization, c Capability) map[string]str
 	return bad
 }
 
-// view is what one kind of enforcer sees of a set.
-type view struct {
+// projection is what one kind of enforcer sees of a set.
+type projection struct {
 	policies []*Enforced
 	problems []Problem
 }
 
-// newView works out what an enforcer sees of a set. A CUSTOM policy whose provider is unusable becomes a DENY.
-func newView(e *Effective, c Capability) *view {
-	v := &view{}
+// newProjection works out what an enforcer sees of a set. A CUSTOM policy whose provider is unusable becomes a DENY.
+func newProjection(e *Effective, c Capability) *projection {
+	v := &projection{}
 	bad := e.set.Mesh.providers(e.set.Authorizations, c)
 	policies := e.expanded
 	switch c {
@@ -216,8 +216,8 @@ func newView(e *Effective, c Capability) *view {
 	return v
 }
 
-// ready holds a view's rules, compiled and indexed by action for deciding.
-type ready struct {
+// ruleIndex holds a projection's rules, compiled and indexed by action for deciding.
+type ruleIndex struct {
 	policies []*Enforced
 	custom   RuleLayer
 	unasked  RuleLayer // Custom rules whose provider is unusable; they deny
@@ -228,8 +228,8 @@ type ready struct {
 	compiled [][]CompiledRules
 }
 
-func newReady(v *view) *ready {
-	r := &ready{policies: v.policies}
+func newRuleIndex(v *projection) *ruleIndex {
+	r := &ruleIndex{policies: v.policies}
 	for i := range v.policies {
 		r.add(i)
 	}
@@ -241,7 +241,7 @@ func newReady(v *view) *ready {
 }
 
 // add adds a policy to the layer of its action. Dry-run policies decide nothing.
-func (r *ready) add(i int) {
+func (r *ruleIndex) add(i int) {
 	p := r.policies[i]
 	compiled := make([]CompiledRules, len(p.Rules))
 	for j, x := range p.Rules {

@@ -8,25 +8,25 @@ import (
 	"github.com/chancery-project/chancery/internal/quota"
 )
 
-// This file sits between the watch of a kind and the registry. It sends each object through the ledger of its
+// This file sits between the watch of a kind and the registry. It sends each object through the allowance of its
 // namespace, which decides whether the object fits the quota. quota.go defines the terms: closed, forgotten, stand-in,
 // stale and refill.
 
-// gate passes the objects of one kind in one cluster to the registry, within each namespace's quota.
-type gate struct {
+// quotaFilter passes the objects of one kind in one cluster to the registry, within each namespace's quota.
+type quotaFilter struct {
 	registry *Registry
 	part
 	limit  quota.Cost
 	excess int // see maxExcess
 
-	mu      sync.Mutex // held while the registry is changed, to keep changes in order
-	ledgers map[string]*ledger
+	mu         sync.Mutex // held while the registry is changed, to keep changes in order
+	allowances map[string]*allowance
 }
 
-// ledger returns a namespace's ledger among all, and creates it if necessary.
-func (g *gate) ledger(all map[string]*ledger, namespace string) *ledger {
+// allowance returns a namespace's allowance among all, and creates it if necessary.
+func (g *quotaFilter) allowance(all map[string]*allowance, namespace string) *allowance {
 	if all[namespace] == nil {
-		all[namespace] = &ledger{
+		all[namespace] = &allowance{
 			Admission: quota.Admission[Object]{Limit: g.registry.limitIn(namespace, g.limit), ByAge: byAge, Cost: costOf},
 			part:      g.part, namespace: namespace, excess: g.excess, byName: map[string]*Object{},
 		}
@@ -36,7 +36,7 @@ func (g *gate) ledger(all map[string]*ledger, namespace string) *ledger {
 
 // charged returns o. If o is invalid, it first adds the size of the last valid version to o's size, because the
 // registry then keeps both.
-func (g *gate) charged(o *Object) *Object {
+func (g *quotaFilter) charged(o *Object) *Object {
 	if len(o.Errors) > 0 {
 		g.registry.mu.RLock()
 		defer g.registry.mu.RUnlock()
@@ -47,41 +47,47 @@ func (g *gate) charged(o *Object) *Object {
 	return o
 }
 
-func (g *gate) put(o *Object) { g.change(o.Name, func(l *ledger) { l.put(g.charged(o), g.registry) }) }
+func (g *quotaFilter) put(o *Object) {
+	g.change(o.Name, func(l *allowance) { l.put(g.charged(o), g.registry) })
+}
 
-func (g *gate) drop(name Name) { g.change(name, func(l *ledger) { l.drop(name.Name, g.registry) }) }
+func (g *quotaFilter) drop(name Name) {
+	g.change(name, func(l *allowance) { l.drop(name.Name, g.registry) })
+}
 
-// change runs apply on the ledger of an object's namespace, for an event of the watch. It tells a running refill to
-// skip that object, and deletes the ledger once that has nothing left to track.
-func (g *gate) change(name Name, apply func(*ledger)) {
+// change runs apply on the allowance of an object's namespace, for an event of the watch. It tells a running refill to
+// skip that object, and deletes the allowance once that has nothing left to track.
+func (g *quotaFilter) change(name Name, apply func(*allowance)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	l := g.ledger(g.ledgers, name.Namespace)
+	l := g.allowance(g.allowances, name.Namespace)
 	if l.refill != nil {
 		l.refill.changed[name.Name] = true
 	}
 	apply(l)
 	if len(l.All()) == 0 && !l.forgot && l.refill == nil {
-		delete(g.ledgers, name.Namespace)
+		delete(g.allowances, name.Namespace)
 	}
 }
 
 // listing applies the quota while a list is read, so that the list is never in memory in full. It is the sink of its
-// own temporary ledgers.
+// own temporary allowances.
 type listing struct {
-	gate    *gate
-	ledgers map[string]*ledger
-	// cells are the values that the watch collects for gate.replace. An older object later in the list may push an
+	filter     *quotaFilter
+	allowances map[string]*allowance
+	// cells are the values that the watch collects for quotaFilter.replace. An older object later in the list may push an
 	// object out of the quota; its cell is then changed in place.
 	cells map[Name]*decoded
 }
 
-func (g *gate) listing() *listing { return &listing{g, map[string]*ledger{}, map[Name]*decoded{}} }
+func (g *quotaFilter) listing() *listing {
+	return &listing{g, map[string]*allowance{}, map[Name]*decoded{}}
+}
 
-// add accounts for a listed object, and returns its cell.
+// add allowances for a listed object, and returns its cell.
 func (l *listing) add(d *decoded) *decoded {
 	l.cells[d.Name] = d
-	l.gate.ledger(l.ledgers, d.Namespace).put(l.gate.charged(d.Object), l)
+	l.filter.allowance(l.allowances, d.Namespace).put(l.filter.charged(d.Object), l)
 	return d
 }
 
@@ -106,47 +112,47 @@ type collection map[Name]*Object
 func (c collection) Put(o *Object) { c[o.Name] = o }
 func (c collection) Drop(key Key)  { delete(c, key.Name) }
 
-// replace sets all objects, from the cells of a complete listing. It builds new ledgers, and adds the objects oldest
+// replace sets all objects, from the cells of a complete listing. It builds new allowances, and adds the objects oldest
 // first, so that none is admitted and then pushed out.
-func (g *gate) replace(all []*decoded) {
-	ledgers := map[string]*ledger{}
+func (g *quotaFilter) replace(all []*decoded) {
+	allowances := map[string]*allowance{}
 	objects := collection{}
 	var known []*Object
 	for _, d := range all {
 		if d.Object == nil {
-			g.ledger(ledgers, d.forgottenIn).forget(objects)
+			g.allowance(allowances, d.forgottenIn).forget(objects)
 		} else {
 			known = append(known, d.Object)
 		}
 	}
 	slices.SortFunc(known, byAge)
 	for _, o := range known {
-		g.ledger(ledgers, o.Namespace).put(o, objects)
+		g.allowance(allowances, o.Namespace).put(o, objects)
 	}
-	for _, l := range ledgers {
+	for _, l := range allowances {
 		l.stale = l.incomplete() // a streaming list may have deleted objects again
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.ledgers = ledgers
+	g.allowances = allowances
 	g.registry.Replace(g.cluster, g.kind, slices.Collect(maps.Values(objects)))
 }
 
 // usage returns the percentage of its quota that the fullest namespace takes.
-func (g *gate) usage() (most int) {
+func (g *quotaFilter) usage() (most int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, l := range g.ledgers {
+	for _, l := range g.allowances {
 		most = max(most, percentOf(&l.Admission))
 	}
 	return most
 }
 
 // stale returns the namespaces that need a refill.
-func (g *gate) stale() (namespaces []string) {
+func (g *quotaFilter) stale() (namespaces []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for namespace, l := range g.ledgers {
+	for namespace, l := range g.allowances {
 		if l.stale {
 			namespaces = append(namespaces, namespace)
 		}
@@ -155,12 +161,12 @@ func (g *gate) stale() (namespaces []string) {
 }
 
 // refill lists a stale namespace again, to recover the objects that were closed or forgotten and now fit. The watch
-// continues meanwhile, and takes precedence. A full list may replace the ledger meanwhile; the refill then no longer
+// continues meanwhile, and takes precedence. A full list may replace the allowance meanwhile; the refill then no longer
 // changes the registry.
-func (g *gate) refill(namespace string, list func(visit func(*Object)) error) error {
+func (g *quotaFilter) refill(namespace string, list func(visit func(*Object)) error) error {
 	r := &refill{changed: map[string]bool{}}
 	g.mu.Lock()
-	l := g.ledgers[namespace]
+	l := g.allowances[namespace]
 	if l != nil {
 		l.refill = r
 		l.stale = false
@@ -172,7 +178,7 @@ func (g *gate) refill(namespace string, list func(visit func(*Object)) error) er
 	err := list(func(o *Object) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.ledgers[namespace] == l && !r.changed[o.Name.Name] {
+		if g.allowances[namespace] == l && !r.changed[o.Name.Name] {
 			l.put(g.charged(o), g.registry)
 		}
 	})
@@ -180,7 +186,7 @@ func (g *gate) refill(namespace string, list func(visit func(*Object)) error) er
 	defer g.mu.Unlock()
 	l.refill = nil
 	// If the whole namespace was listed and no object had to be forgotten again, the stand-in is no longer needed.
-	if err == nil && g.ledgers[namespace] == l && l.forgot && !r.forgot {
+	if err == nil && g.allowances[namespace] == l && l.forgot && !r.forgot {
 		l.forgot = false
 		g.registry.Drop(l.standIn())
 	}

@@ -10,12 +10,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
-	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/rotate/planner"
 )
-
-// This file applies admin commands to the rotation in progress.
 
 // Change is an admin command for the rotation in progress.
 type Change struct {
@@ -36,28 +33,39 @@ type Change struct {
 	Force bool
 }
 
+// ReadmitTerms is what an admin confirms by readmitting a root.
+const ReadmitTerms = "the thief has neither the root's key nor another certificate under it"
+
+// Commands applies admin commands to the rotation in progress. It is safe for concurrent use.
+type Commands struct {
+	config    *Config
+	planner   *planner.Planner
+	rollbacks *Rollbacks
+	writer    *auditedWriter
+}
+
 // Change tries an admin command on a copy of the document, audits it, and then stores it. It can be called on any
 // replica.
-func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
-	td := m.config.Domain
+func (cm *Commands) Change(ctx context.Context, actor string, c Change) error {
+	td := cm.config.Domain
 	now := time.Now()
-	m.config.Authority.Refresh(ctx) // validate against the newest document
-	doc := m.config.Authority.Document()
+	cm.config.Authority.Refresh(ctx) // validate against the newest document
+	doc := cm.config.Authority.Document()
 	r := doc.Rotating(td)
 	late := lateRollback(doc.Of(td), c.Rotation)
 	// These commands need no rotation in progress, and have their own functions. An undo while the old root is still
 	// trusted is the same as a rollback.
 	switch {
 	case c.What == "commit":
-		return m.commit(ctx, actor)
+		return cm.rollbacks.commit(ctx, actor)
 	case c.What == "readmit":
-		return m.readmit(ctx, actor, c)
+		return cm.readmit(ctx, actor, c)
 	case c.What == "stop-cross-certificate" || c.What == "resume-cross-certificate":
-		return m.serveCross(ctx, actor, c.What == "stop-cross-certificate", c.Force)
+		return cm.serveCross(ctx, actor, c.What == "stop-cross-certificate", c.Force)
 	case c.What == "rollback" && late != nil:
-		return m.rollBackLate(ctx, actor, doc.Of(td), late)
+		return cm.rollbacks.rollBackLate(ctx, actor, doc.Of(td), late)
 	case c.What == "undo" && !canTurn(r):
-		return m.undo(ctx, actor, c.Rotation)
+		return cm.rollbacks.undo(ctx, actor, c.Rotation)
 	case c.What == "undo" && (r.Back || r.Reason == document.ReasonUndo):
 		return fmt.Errorf("rotation %s is already returning to root %s", r.ID, r.ToRoot)
 	case c.What == "undo":
@@ -71,14 +79,14 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		if c.Rotation != "" && c.Rotation != r.ID {
 			return fmt.Errorf("rotation %.40q is not in progress; the current one is %s", c.Rotation, r.ID)
 		}
-		if err := m.checkLocalChange(r, c.What); err != nil {
+		if err := cm.checkLocalChange(r, c.What); err != nil {
 			return err
 		}
 		switch c.What {
 		case "pause":
 			return phases.Pause(d, td, actor, now)
 		case "resume":
-			return phases.ResumeDespite(d, td, actor, phases.Evidence{StatusRecords: m.config.StatusRecords.All()},
+			return phases.ResumeDespite(d, td, actor, phases.Evidence{StatusRecords: cm.config.StatusRecords.All()},
 				c.IgnoreFailures, now)
 		case "abort":
 			return phases.Abort(d, td, actor, now)
@@ -106,12 +114,40 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		return err
 	}
 	if c.What == "abort" || c.What == "rollback" {
-		if err := m.CheckGoingBack(doc, now); err != nil {
+		if err := cm.planner.Checker.CheckGoingBack(doc, now); err != nil {
 			return err
 		}
 	}
 	c.Rotation = doc.Rotating(td).ID // apply it only to the rotation that is audited
-	return m.store(ctx, actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td)), apply)
+	return cm.writer.store(ctx, actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td)), apply)
+}
+
+// checkLocalChange refuses the commands that would take a followed rotation out of step. Pause and override affect only
+// this cluster's gates, and retire is for a parent that cannot be reached.
+func (cm *Commands) checkLocalChange(r *document.Rotation, what string) error {
+	leavesStep := slices.Contains([]string{"abort", "rollback", "deadline", "issue"}, what)
+	if leavesStep && cm.config.Follows && r.Kind == document.KindRoot {
+		return planner.ErrFollows
+	}
+	return nil
+}
+
+// readmit lifts the bar on a root whose stolen issuer has expired. It changes no trust: only a rotation does that.
+func (cm *Commands) readmit(ctx context.Context, actor string, c Change) error {
+	if cm.config.Follows {
+		return planner.ErrFollows
+	}
+	a := cm.config.Authority
+	now := a.Clock().Earliest(time.Now())
+	do := func(d *document.Document) error {
+		return d.Of(cm.config.Domain).Taints().Readmit(c.Root, c.Stolen, now)
+	}
+	if err := do(a.Document().Clone()); err != nil {
+		return err
+	}
+	detail := fmt.Sprintf("rotate readmit: root %s, because %q; the admin confirms that %s",
+		c.Root, c.Because, ReadmitTerms)
+	return cm.writer.store(ctx, actor, detail, do)
 }
 
 // hurry makes a rotation continue as if it had started with --now.
@@ -123,18 +159,6 @@ func hurry(r *document.Rotation) error {
 		return fmt.Errorf("rotation %s follows the plugged-in files, so it keeps its pace", r.ID)
 	}
 	r.Reason = document.ReasonNow
-	return nil
-}
-
-// store audits an admin's change, and then stores it.
-func (m *Manager) store(ctx context.Context, actor, detail string, do func(*document.Document) error) error {
-	if err := m.audit(ctx, actor, detail); err != nil {
-		return err
-	}
-	if err := m.config.Authority.Change(ctx, do); err != nil {
-		return err
-	}
-	notify.Wake(m.wake)
 	return nil
 }
 
@@ -159,32 +183,4 @@ func (c Change) auditDetail(before, after *document.Rotation) string {
 		return fmt.Sprintf("%s issue: %s", command, phases.Describe(after))
 	}
 	return fmt.Sprintf("%s %s: rotation %s", command, c.What, c.Rotation)
-}
-
-// checkLocalChange refuses the commands that would take a followed rotation out of step. Pause and override affect only
-// this cluster's gates, and retire is for a parent that cannot be reached.
-func (m *Manager) checkLocalChange(r *document.Rotation, what string) error {
-	leavesStep := slices.Contains([]string{"abort", "rollback", "deadline", "issue"}, what)
-	if leavesStep && m.config.Follows && r.Kind == document.KindRoot {
-		return planner.ErrFollows
-	}
-	return nil
-}
-
-// ReadmitTerms is what an admin confirms by readmitting a root.
-const ReadmitTerms = "the thief has neither the root's key nor another certificate under it"
-
-// readmit lifts the bar on a root whose stolen issuer has expired. It changes no trust: only a rotation does that.
-func (m *Manager) readmit(ctx context.Context, actor string, c Change) error {
-	if m.config.Follows {
-		return planner.ErrFollows
-	}
-	a := m.config.Authority
-	now := a.Clock().Earliest(time.Now())
-	do := func(d *document.Document) error { return d.Of(m.config.Domain).Taints().Readmit(c.Root, c.Stolen, now) }
-	if err := do(a.Document().Clone()); err != nil {
-		return err
-	}
-	detail := fmt.Sprintf("rotate readmit: root %s, because %q; the admin confirms that %s", c.Root, c.Because, ReadmitTerms)
-	return m.store(ctx, actor, detail, do)
 }

@@ -12,13 +12,21 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file protects rotations from a clock that was wrong. The gates wait for stored times, so a time from a clock
-// that was a year ahead would block the rotation for a year.
+// maxWindow is the furthest that a leader sets Rotation.NotBefore ahead.
+const maxWindow = time.Hour
+
+// clockGuard protects rotations from a clock that was wrong. The gates wait for stored times, so a time from a clock
+// that was a year ahead would block the rotation for a year. Only Manager.Run uses it.
+type clockGuard struct {
+	config *Config
+
+	redated time.Time // when redateRotation last succeeded
+}
 
 // checkClock returns an error while a rotation must wait for the clock to be confirmed. By a clock that is ahead, every
 // lagging consumer seems to have expired. A compromised root is replaced regardless.
-func (m *Manager) checkClock(r *document.Rotation) error {
-	skew := m.config.Authority.Clock().Doubt()
+func (g *clockGuard) checkClock(r *document.Rotation) error {
+	skew := g.config.Authority.Clock().Doubt()
 	if skew.Ahead == 0 || r == nil || r.Kind != document.KindRoot || r.Reason == document.ReasonCompromised {
 		return nil
 	}
@@ -26,10 +34,10 @@ func (m *Manager) checkClock(r *document.Rotation) error {
 }
 
 // redateRotation restarts the timed waits of a rotation after a clock was corrected.
-func (m *Manager) redateRotation(ctx context.Context, now time.Time) error {
-	a := m.config.Authority
-	td := m.config.Domain
-	jumped := !m.redated.IsZero() && clock.Jumped(m.redated, now)
+func (g *clockGuard) redateRotation(ctx context.Context, now time.Time) error {
+	a := g.config.Authority
+	td := g.config.Domain
+	jumped := !g.redated.IsZero() && clock.Jumped(g.redated, now)
 	if doc := a.Document(); doc.Rotating(td) != nil && (jumped || isPostdated(doc, td, now)) {
 		if err := a.ChangeAsLeader(ctx, func(next *document.Document) error {
 			if next.Rotating(td) == nil {
@@ -40,14 +48,11 @@ func (m *Manager) redateRotation(ctx context.Context, now time.Time) error {
 		}); err != nil {
 			return err
 		}
-		m.config.Logger.Warn("a clock has jumped; the rotation's timed waits start again")
+		g.config.Logger.Warn("a clock has jumped; the rotation's timed waits start again")
 	}
-	m.redated = now
+	g.redated = now
 	return nil
 }
-
-// maxWindow is the furthest that a leader sets Rotation.NotBefore ahead.
-const maxWindow = time.Hour
 
 // isPostdated reports whether a time that the gates wait for was stored by a clock that was ahead.
 func isPostdated(doc *document.Document, td trust.Domain, now time.Time) bool {

@@ -29,7 +29,7 @@ func bubble(t *testing.T, f func(t *testing.T)) {
 // and the remaining keys.
 func TestRootRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", nil)
+		w := newReplicaSet(t, "a b", nil)
 		a := w.makeLeader("a")
 		b := w.all["b"]
 		before := w.state()
@@ -40,11 +40,11 @@ func TestRootRotation(t *testing.T) {
 			t.Fatal("something began by itself")
 		}
 		// A replica that is not the leader accepts the command.
-		if err := b.m.Start(t.Context(), "uid 0", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := b.m.Starter.Start(t.Context(), "uid 0", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		b.audited(t, `"actor":"uid 0"`, "rotate start: rotation", "of the root, reason asked")
-		if err := b.m.Start(t.Context(), "uid 0", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "in progress") {
+		if err := b.m.Starter.Start(t.Context(), "uid 0", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "in progress") {
 			t.Errorf("a second one: %v", err)
 		}
 
@@ -142,8 +142,8 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 			}
 			t.Run(fmt.Sprint(made, " ", n), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {
-					w := newWorld(t, "a b", nil)
-					if err := w.makeLeader("b").m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+					w := newReplicaSet(t, "a b", nil)
+					if err := w.makeLeader("b").m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 						t.Fatal(err)
 					}
 					id := w.state().Rotation.ID
@@ -194,8 +194,8 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 // The lease alternates between two managers, and the one that has just lost it still runs a pass.
 func TestLeaseMovesAtEachStep(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", nil)
-		if err := w.all["b"].m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		w := newReplicaSet(t, "a b", nil)
+		if err := w.all["b"].m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		var seen []document.Phase
@@ -229,14 +229,14 @@ func TestD6Compromise(t *testing.T) {
 	for _, kind := range []document.AuthorityKind{document.KindRoot, document.KindIssuer} {
 		t.Run(string(kind), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				w := newWorld(t, "a b", nil)
+				w := newReplicaSet(t, "a b", nil)
 				a := w.makeLeader("a")
-				plan, err := a.m.Plan(planner.Request{Kind: kind, Reason: document.ReasonCompromised})
+				plan, err := a.m.Planner.Plan(planner.Request{Kind: kind, Reason: document.ReasonCompromised})
 				if err != nil || plan.FromRoot == "" || len(plan.Phases) != 5 || !strings.Contains(strings.Join(plan.Notes, "\n"), "tainted immediately") ||
 					(kind == document.KindIssuer) != strings.Contains(strings.Join(plan.Notes, "\n"), "X509_V_FLAG_CRL_CHECK_ALL") || !strings.Contains(strings.Join(plan.Notes, "\n"), "gets a new key") {
 					t.Errorf("plan: %+v, %v", plan, err)
 				}
-				if err := a.m.Start(t.Context(), "test", planner.Request{Kind: kind, Reason: document.ReasonCompromised}); err != nil {
+				if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: kind, Reason: document.ReasonCompromised}); err != nil {
 					t.Fatal(err)
 				}
 				a.audited(t, "rotate start", "reason compromised")
@@ -248,7 +248,7 @@ func TestD6Compromise(t *testing.T) {
 					w.runUntil("a", phase)
 					version := a.k.Document().Version
 					for _, what := range []string{"abort", "rollback"} {
-						if err := a.m.Change(t.Context(), "test", Change{What: what}); err == nil || a.k.Document().Version != version {
+						if err := a.m.Commands.Change(t.Context(), "test", Change{What: what}); err == nil || a.k.Document().Version != version {
 							t.Errorf("%s in %s: %v", what, phase, err)
 						}
 					}
@@ -274,14 +274,14 @@ func TestRollbackInEachPhase(t *testing.T) {
 			}
 			t.Run(fmt.Sprint(kind, " ", phase), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {
-					w := newWorld(t, "a b", nil)
+					w := newReplicaSet(t, "a b", nil)
 					a := w.makeLeader("a")
-					if err := a.m.Start(t.Context(), "test", planner.Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
+					if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
 						t.Fatal(err)
 					}
 					r := w.state().Rotation
 					w.runUntil("a", phase)
-					err := w.all["b"].m.Change(t.Context(), "uid 7", Change{What: "rollback", Rotation: r.ID})
+					err := w.all["b"].m.Commands.Change(t.Context(), "uid 7", Change{What: "rollback", Rotation: r.ID})
 					if phase == document.PhaseRetire {
 						if err == nil || !strings.Contains(err.Error(), "another rotation") {
 							t.Errorf("once the old root is gone: %v", err)
@@ -321,13 +321,13 @@ func TestRollbackInEachPhase(t *testing.T) {
 // changes.
 func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", nil)
+		w := newReplicaSet(t, "a b", nil)
 		a := w.makeLeader("a")
 		b := w.all["b"]
-		if err := b.m.Change(t.Context(), "test", Change{What: "pause"}); err == nil || !strings.Contains(err.Error(), "no rotation") {
+		if err := b.m.Commands.Change(t.Context(), "test", Change{What: "pause"}); err == nil || !strings.Contains(err.Error(), "no rotation") {
 			t.Errorf("without a rotation: %v", err)
 		}
-		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", document.PhaseDistribute)
@@ -337,11 +337,11 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 			"another rotation": {What: "pause", Rotation: "ff"}, "no such change": {What: "stop"}, "no such gate": {What: "override", Gate: "door", Because: "x"},
 			"no reason": {What: "override", Gate: phases.GateReplicas}, "not paused": {What: "resume"},
 		} {
-			if err := b.m.Change(t.Context(), "test", c); err == nil {
+			if err := b.m.Commands.Change(t.Context(), "test", c); err == nil {
 				t.Errorf("%s: no error", name)
 			}
 		}
-		if err := b.m.Change(t.Context(), "uid 1", Change{What: "pause", Rotation: id}); err != nil {
+		if err := b.m.Commands.Change(t.Context(), "uid 1", Change{What: "pause", Rotation: id}); err != nil {
 			t.Fatal(err)
 		}
 		b.stalled = false
@@ -354,7 +354,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 			t.Errorf("while paused it went on to %s:\n%s", w.phase(), a.log)
 		}
 		b.stalled = true
-		if err := a.m.Change(t.Context(), "uid 2", Change{What: "resume"}); err != nil {
+		if err := a.m.Commands.Change(t.Context(), "uid 2", Change{What: "resume"}); err != nil {
 			t.Fatal(err)
 		}
 		delete(w.records, "b") // as if it had never reported
@@ -367,7 +367,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 			t.Errorf("%d warnings in two hours say who is waited for:\n%s", n, a.log)
 		}
 		for _, gate := range []string{phases.GateReplicas, phases.GateConsumers} {
-			if err := a.m.Change(t.Context(), "uid 3", Change{What: "override", Gate: gate, Because: "b burnt down"}); err != nil {
+			if err := a.m.Commands.Change(t.Context(), "uid 3", Change{What: "override", Gate: gate, Because: "b burnt down"}); err != nil {
 				t.Fatal(err)
 			}
 			a.audited(t, `"actor":"uid 3"`, "gate "+gate, "b burnt down")
@@ -382,7 +382,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 		// Without an audit log nothing happens.
 		version := a.k.Document().Version
 		a.m.config.Log.Close()
-		if err := a.m.Change(t.Context(), "test", Change{What: "pause"}); err == nil {
+		if err := a.m.Commands.Change(t.Context(), "test", Change{What: "pause"}); err == nil {
 			t.Error("it was paused without a line in the audit log")
 		}
 		w.acknowledge("a", "b")
@@ -397,9 +397,9 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 
 func TestAbortDuringTheLeadersPass(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", nil)
+		w := newReplicaSet(t, "a b", nil)
 		a := w.makeLeader("a")
-		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", document.PhaseDistribute)
@@ -408,7 +408,7 @@ func TestAbortDuringTheLeadersPass(t *testing.T) {
 		records := a.m.config.StatusRecords
 		a.m.config.StatusRecords = statusRecords{all: func() []statusrecord.Record {
 			a.m.config.StatusRecords = records
-			if err := a.m.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
+			if err := a.m.Commands.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
 				t.Error(err)
 			}
 			return records.All()
@@ -425,7 +425,7 @@ func TestAbortDuringTheLeadersPass(t *testing.T) {
 // An issuer is rotated at half of its lifetime. A root is rotated only at an age that an admin has set.
 func TestD11Policy(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", nil)
+		w := newReplicaSet(t, "a b", nil)
 		first := w.issues(w.makeLeader("a"))
 		for range 45 { // hours; the issuer lasts 100
 			w.acknowledge("a", "b")
@@ -447,7 +447,7 @@ func TestD11Policy(t *testing.T) {
 			t.Error("the authority prepares another one beside it")
 		}
 		// After an abort, the policy waits for its cooldown and then starts again.
-		if err := w.all["a"].m.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
+		if err := w.all["a"].m.Commands.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
 			t.Fatal(err)
 		}
 		for _, later := range []time.Duration{0, 30 * time.Minute, 31 * time.Minute} {
@@ -486,29 +486,29 @@ func TestD11Policy(t *testing.T) {
 func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind document.AuthorityKind
-		hold func(w *world, a *server)
-		want func(w *world, r *document.Rotation, signs string) bool
+		hold func(w *replicaSet, a *server)
+		want func(w *replicaSet, r *document.Rotation, signs string) bool
 	}{
-		"gates": {document.KindIssuer, func(w *world, a *server) { w.all["b"].stalled = true }, func(w *world, r *document.Rotation, signs string) bool {
+		"gates": {document.KindIssuer, func(w *replicaSet, a *server) { w.all["b"].stalled = true }, func(w *replicaSet, r *document.Rotation, signs string) bool {
 			return signs == r.ToIssuer && r.FromIssuer != signs // through the policy's override
 		}},
-		"pause": {document.KindIssuer, func(w *world, a *server) {
-			if err := a.m.Change(w.t.Context(), "test", Change{What: "pause"}); err != nil {
+		"pause": {document.KindIssuer, func(w *replicaSet, a *server) {
+			if err := a.m.Commands.Change(w.t.Context(), "test", Change{What: "pause"}); err != nil {
 				w.t.Fatal(err)
 			}
-		}, func(w *world, r *document.Rotation, signs string) bool {
+		}, func(w *replicaSet, r *document.Rotation, signs string) bool {
 			return signs == r.FromIssuer
 		}},
-		"root": {document.KindRoot, func(w *world, a *server) { w.all["b"].stalled = true }, func(w *world, r *document.Rotation, signs string) bool {
+		"root": {document.KindRoot, func(w *replicaSet, a *server) { w.all["b"].stalled = true }, func(w *replicaSet, r *document.Rotation, signs string) bool {
 			return w.state().Authorities.Get(document.KindIssuer, signs).RootID() == r.FromRoot && r.FromIssuer == signs && r.Phase == document.PhaseDistribute
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				w := newWorld(t, "a b", func(c *authority.Config) { c.IssuerTTL = 10 * time.Hour })
+				w := newReplicaSet(t, "a b", func(c *authority.Config) { c.IssuerTTL = 10 * time.Hour })
 				a := w.makeLeader("a")
 				first := w.issues(a)
-				if err := a.m.Start(t.Context(), "test", planner.Request{Kind: c.kind, Reason: document.ReasonRequested}); err != nil {
+				if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: c.kind, Reason: document.ReasonRequested}); err != nil {
 					t.Fatal(err)
 				}
 				w.runUntil("a", document.PhaseDistribute)
@@ -526,7 +526,7 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 				// The rotation can still finish.
 				w.all["b"].stalled = false
 				if name == "pause" {
-					if err := a.m.Change(t.Context(), "test", Change{What: "resume"}); err != nil {
+					if err := a.m.Commands.Change(t.Context(), "test", Change{What: "resume"}); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -542,17 +542,17 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 // A failing key store is reported once and retried with backoff, and another server can then finish the rotation.
 func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", nil)
+		w := newReplicaSet(t, "a b", nil)
 		a := w.makeLeader("a")
-		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		w.keys.fail(fmt.Errorf("the token is gone"))
 		tries := 0
 		for range 600 {
-			before := a.m.successorRetry.wait
+			before := a.m.stepper.successorRetry.wait
 			a.m.reconcile(t.Context(), time.Now())
-			if a.m.successorRetry.wait != before {
+			if a.m.stepper.successorRetry.wait != before {
 				tries++
 			}
 			time.Sleep(time.Second)
@@ -576,20 +576,20 @@ func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 // With a parent CA, Start and Plan fail with an error that names the remedy, and change nothing.
 func TestUnsupportedRotationsNameTheRemedy(t *testing.T) {
 	made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: must(newLog(t))}))
-	w := newWorld(t, "a", func(c *authority.Config) {
+	w := newReplicaSet(t, "a", func(c *authority.Config) {
 		c.Roots = append(c.Roots, made.Root)
 		c.Parented = true
 	})
 	a := w.makeLeader("a")
 	for kind, want := range map[document.AuthorityKind]string{document.KindRoot: "`--new-root FILE`", "key": `"root" or "issuer"`} {
-		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
+		if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", kind, err)
 		}
-		if _, err := a.m.Plan(planner.Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := a.m.Planner.Plan(planner.Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("plan %s: %v", kind, err)
 		}
 	}
-	if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonPolicy}); err == nil {
+	if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonPolicy}); err == nil {
 		t.Error("somebody starts what only a policy does")
 	}
 	if a.m.reconcile(t.Context(), time.Now()); a.m.Status().Rotation != nil || a.m.Status().Failure != "" || bytes.Contains(a.log.Bytes(), []byte("rotation")) {

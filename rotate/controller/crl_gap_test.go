@@ -45,7 +45,7 @@ func TestARootWithoutACRLNeedsForceWhileFilesAreInUse(t *testing.T) {
 	} {
 		for _, byConfig := range []bool{false, true} {
 			bubble(t, func(t *testing.T) {
-				a := newWorld(t, "a", nil).makeLeader("a")
+				a := newReplicaSet(t, "a", nil).makeLeader("a")
 				root := pkitest.New(t, "corp", nil)
 				crls := new(fileCRLs)
 				if c.crl != 0 {
@@ -56,7 +56,7 @@ func TestARootWithoutACRLNeedsForceWhileFilesAreInUse(t *testing.T) {
 				q := planner.Request{Kind: document.KindRoot, Reason: c.reason, Force: c.force}
 				q.NewRoot.Certificate = root.Cert
 				opensGap := !c.noFiles && c.crl <= 0
-				for what, lines := range map[string][]string{"plan": must(a.m.Plan(q)).Breaks, "start": a.m.StartNotes(q)} {
+				for what, lines := range map[string][]string{"plan": must(a.m.Planner.Plan(q)).Breaks, "start": a.m.Planner.Notes.StartNotes(q)} {
 					if strings.Contains(strings.Join(lines, "\n"), `crl.pem would lack the CRL of "CN=corp`) != opensGap {
 						t.Errorf("%s: the %s says %q", name, what, lines)
 					}
@@ -67,10 +67,10 @@ func TestARootWithoutACRLNeedsForceWhileFilesAreInUse(t *testing.T) {
 					file := filepath.Join(t.TempDir(), "root.pem")
 					must(0, os.WriteFile(file, []byte(pkitest.PEM(root)), 0o600))
 					old := must(a.k.Document().Active(td, document.KindRoot)).ID
-					err = a.m.startReplacement(t.Context(), &Replacement{Root: old, With: file, Reason: c.reason, Force: c.force})
+					err = replacerOf(a.m).startReplacement(t.Context(), &Replacement{Root: old, With: file, Reason: c.reason, Force: c.force})
 					remedy = "rotation.replace.force"
 				} else {
-					err = a.m.Start(t.Context(), "admin", q)
+					err = a.m.Starter.Start(t.Context(), "admin", q)
 				}
 				started := a.k.Document().Rotating(td) != nil
 				if started == c.refused || (c.refused && !strings.Contains(err.Error(), remedy)) {
@@ -85,7 +85,7 @@ func TestARootWithoutACRLNeedsForceWhileFilesAreInUse(t *testing.T) {
 func TestTheWaitForACRLEnds(t *testing.T) {
 	for _, end := range []string{"CRL", "force", "expiry"} {
 		bubble(t, func(t *testing.T) {
-			w := newWorld(t, "a", nil)
+			w := newReplicaSet(t, "a", nil)
 			a := w.makeLeader("a")
 			root := pkitest.New(t, "corp", nil)
 			file := filepath.Join(t.TempDir(), "root.pem")
@@ -94,13 +94,13 @@ func TestTheWaitForACRLEnds(t *testing.T) {
 			a.m.config.FileCRLs = crls
 			old := must(a.k.Document().Active(td, document.KindRoot))
 			p := &Replacement{Root: old.ID, With: file, Reason: document.ReasonRequested}
-			must(0, a.m.startReplacement(t.Context(), p))
+			must(0, replacerOf(a.m).startReplacement(t.Context(), p))
 			w.runUntil("a", document.PhaseDistribute)
 			w.acknowledge("a")
 			record := w.records["a"]
 			record.Evidence.Files = wait.FilesConfirmed
 			w.records["a"] = record
-			if !a.m.awaitsChain(w.state().Rotation) {
+			if !replacerOf(a.m).awaitsChain(w.state().Rotation) {
 				t.Fatalf("the gates are %+v", a.m.Status().Gates)
 			}
 			switch end {
@@ -108,11 +108,11 @@ func TestTheWaitForACRLEnds(t *testing.T) {
 				crls.supply(root, time.Hour)
 			case "force":
 				p.Force = true
-				must(0, w.makeLeader("a").m.steerReplacement(t.Context(), p))
+				must(0, replacerOf(w.makeLeader("a").m).steerReplacement(t.Context(), p))
 			case "expiry": // of the generated root, under which the server renews the old issuer
 				time.Sleep(time.Until(must(old.X509()).NotAfter) - 2*a.m.config.LeafTTL)
 			}
-			if a.m.awaitsChain(w.state().Rotation) {
+			if replacerOf(a.m).awaitsChain(w.state().Rotation) {
 				t.Errorf("after the %s, the gates are %+v", end, a.m.Status().Gates)
 			}
 		})

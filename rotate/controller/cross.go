@@ -13,14 +13,14 @@ import (
 
 // serveCross stops serving the cross-certificates if stop is set, and otherwise resumes. force skips the check for
 // programs that still need them.
-func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool) error {
-	if m.config.Follows {
+func (cm *Commands) serveCross(ctx context.Context, actor string, stop, force bool) error {
+	if cm.config.Follows {
 		return errors.New("the parent CA decides that for the whole fleet; run the command there")
 	}
 	now := time.Now()
-	doc := m.config.Authority.Document()
-	records := m.CrossRecords(doc, now)
-	canServe := m.ActiveCross(doc, now) != nil || doc.Of(m.config.Domain).CrossSigning().Next(now) != nil
+	doc := cm.config.Authority.Document()
+	records := cm.planner.Cross.CrossRecords(doc, now)
+	canServe := cm.planner.Cross.ActiveCross(doc, now) != nil || doc.Of(cm.config.Domain).CrossSigning().Next(now) != nil
 	if len(records) == 0 || (!stop && !canServe) {
 		return errors.New("the active root has no cross-certificate from a rotation, or it has expired or is " +
 			"compromised. A rotation creates one only if the server has both roots' keys. To rescue a program that " +
@@ -29,7 +29,7 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool
 	}
 	// The second record is for the root that the rotation leaves. No gate checks that chain, so a resume applies to it
 	// only if it was stopped during this rotation.
-	if !stop && len(records) == 2 && records[1].Changed.Before(doc.Rotating(m.config.Domain).Started) {
+	if !stop && len(records) == 2 && records[1].Changed.Before(doc.Rotating(cm.config.Domain).Started) {
 		records = records[:1]
 	}
 	verb := "resume"
@@ -38,7 +38,7 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool
 		verb = "stop --force"
 	} else if stop {
 		verb = "stop"
-		check = m.CheckStop
+		check = cm.planner.Linkerd.CheckStop
 	}
 	if err := check(doc, now); err != nil {
 		return err
@@ -48,11 +48,11 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool
 		names = append(names, fmt.Sprintf("that of root %s, signed by root %s", c.Root, c.Signer))
 	}
 	detail := fmt.Sprintf("rotate cross-certificate %s: %s", verb, strings.Join(names, "; "))
-	return m.store(ctx, actor, detail, func(d *document.Document) error {
+	return cm.writer.store(ctx, actor, detail, func(d *document.Document) error {
 		if err := check(d, now); err != nil { // the new root may have begun to sign meanwhile
 			return err
 		}
-		all := d.Of(m.config.Domain).CrossSigned
+		all := d.Of(cm.config.Domain).CrossSigned
 		for _, c := range records {
 			i := slices.IndexFunc(all, func(x document.CrossSigned) bool { return x.Root == c.Root })
 			if i < 0 {

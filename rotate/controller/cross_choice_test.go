@@ -13,8 +13,8 @@ import (
 )
 
 // newDefaultWorld is a new installation whose config has no rotation.crossSign.
-func newDefaultWorld(t *testing.T) crossWorld {
-	w := newCrossWorld(t, func(c *authority.Config) { c.CrossSign = nil })
+func newDefaultWorld(t *testing.T) crossSigningReplicas {
+	w := newCrossSigningReplicas(t, func(c *authority.Config) { c.CrossSign = nil })
 	must(0, w.a.k.Change(t.Context(), func(d *document.Document) error {
 		d.CrossSigns = true
 		return nil
@@ -22,13 +22,13 @@ func newDefaultWorld(t *testing.T) crossWorld {
 	return w
 }
 
-func (w crossWorld) reportProgram(verifier string) {
+func (w crossSigningReplicas) reportProgram(verifier string) {
 	w.programs = []statusrecord.VerifierCount{{Count: 1}, {Verifier: verifier, Count: 1, Names: []string{"ledger"}}}
 	w.acknowledge(w.names()...)
 }
 
 // expectHeld checks that the rotation stays in a phase for a time, and what its gates say then.
-func (w crossWorld) expectHeld(phase document.Phase, d time.Duration, words ...string) {
+func (w crossSigningReplicas) expectHeld(phase document.Phase, d time.Duration, words ...string) {
 	w.t.Helper()
 	for range 10 {
 		time.Sleep(d / 10)
@@ -41,9 +41,9 @@ func (w crossWorld) expectHeld(phase document.Phase, d time.Duration, words ...s
 	expectText(w.t, fmt.Sprint(w.a.m.Status().Gates), words...)
 }
 
-func (w crossWorld) expectNoHarm() {
+func (w crossSigningReplicas) expectNoHarm() {
 	w.t.Helper()
-	if harm, _ := w.a.m.CrossHarm(); harm != "" {
+	if harm, _ := w.a.m.Planner.CrossAdvice.CrossHarm(); harm != "" {
 		w.t.Error("the cross-certificate", harm)
 	}
 }
@@ -67,11 +67,11 @@ func TestInvariant14OnlyAResumeServesTheCrossCertificate(t *testing.T) {
 }
 
 func TestAResumeInDistributeIsForTheNewRoot(t *testing.T) {
-	for _, newWorld := range []func(*testing.T) crossWorld{
-		newDefaultWorld, func(t *testing.T) crossWorld { return newCrossWorld(t) },
+	for _, newReplicaSet := range []func(*testing.T) crossSigningReplicas{
+		newDefaultWorld, func(t *testing.T) crossSigningReplicas { return newCrossSigningReplicas(t) },
 	} {
 		bubble(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newReplicaSet(t)
 			w.rotate(plannedRoot, "")
 			must(0, w.change("stop-cross-certificate"))
 			time.Sleep(time.Minute)
@@ -95,7 +95,7 @@ func TestAStopReachesTheSVIDsUnderTheLeavingRoot(t *testing.T) {
 			must(0, w.change("resume-cross-certificate"))
 			time.Sleep(2 * time.Hour)
 			w.rotate(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}, phase)
-			if _, seen := w.a.m.CrossHarm(); !seen {
+			if _, seen := w.a.m.Planner.CrossAdvice.CrossHarm(); !seen {
 				t.Errorf("%s: no finding", phase)
 			}
 			must(0, w.change("stop-cross-certificate"))
@@ -118,11 +118,11 @@ func TestACertificateThatWasNeverServedDelaysNothing(t *testing.T) {
 		w.a.m.config.RootMaxAge = 10 * time.Hour
 		time.Sleep(11 * time.Hour)
 		w.reportStale("billing")
-		if w.a.m.ReportForParent().NeedsCross {
+		if w.a.m.Planner.Hierarchy.ReportForParent().NeedsCross {
 			t.Error("a cluster would delay its parent")
 		}
 		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
-		if _, ending, _ := w.a.m.CrossProblems(); w.phase() == "" || ending != "" {
+		if _, ending, _ := w.a.m.Planner.CrossAdvice.CrossProblems(); w.phase() == "" || ending != "" {
 			t.Errorf("the phase is %q, and the finding %q", w.phase(), ending)
 		}
 	})
@@ -130,7 +130,7 @@ func TestACertificateThatWasNeverServedDelaysNothing(t *testing.T) {
 
 func TestDeclaredJavaHoldsTheGateUntilAStop(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		w.rotate(plannedRoot, "")
 		w.reportProgram("java-spiffe")
 		expectText(t, w.plan(plannedRoot), "gate verifiers would wait", "ledger")
@@ -146,7 +146,7 @@ func TestDeclaredJavaHoldsTheGateUntilAStop(t *testing.T) {
 
 func TestLateJavaKeepsTheOldRootUntilSVIDsAreReplaced(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		w.rotate(plannedRoot, document.PhaseReissue)
 		w.reportProgram("java-spiffe")
 		w.expectHeld(document.PhaseReissue, 5*time.Hour, "cross-certificate stop")
@@ -158,13 +158,13 @@ func TestLateJavaKeepsTheOldRootUntilSVIDsAreReplaced(t *testing.T) {
 
 func TestGuessedJavaOnlyWarns(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		w.reportProgram("grpc-java")
 		expectText(t, w.plan(plannedRoot), "probably java-spiffe", "ledger", "remove the key")
-		must(0, w.a.m.Start(t.Context(), "admin", plannedRoot))
+		must(0, w.a.m.Starter.Start(t.Context(), "admin", plannedRoot))
 		for _, phase := range []document.Phase{document.PhaseDistribute, ""} {
 			w.runUntil("a", phase)
-			harm, seen := w.a.m.CrossHarm()
+			harm, seen := w.a.m.Planner.CrossAdvice.CrossHarm()
 			expectText(t, harm, "ledger", "cross-certificate stop")
 			if !seen {
 				t.Errorf("no finding in the phase %q", phase)
@@ -175,7 +175,7 @@ func TestGuessedJavaOnlyWarns(t *testing.T) {
 
 func TestAccessTimesOnlyWarn(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		reportUnread := func() {
 			w.reportStale()
 			n := w.records["c"]
@@ -184,15 +184,15 @@ func TestAccessTimesOnlyWarn(t *testing.T) {
 		}
 		w.rotate(plannedRoot, "")
 		reportUnread()
-		expectText(t, w.a.m.UnreadRoots(), "billing")
+		expectText(t, w.a.m.Planner.Dependents.UnreadRoots(), "billing")
 		expectText(t, w.plan(plannedRoot), "Not seen to open the current roots: billing")
 
 		doc := w.a.k.Document().Clone()
 		for subject, known := range map[string]bool{syncwire.UnreadSubject: false, "some programs": true} {
 			report := &document.Report{Findings: []document.ReportedFinding{{ID: "program.stale-roots", Subject: subject}}}
 			doc.Of(td).Downstream = []document.DownstreamServer{{Cluster: "east", Until: time.Now().Add(time.Hour), Report: report}}
-			expectText(t, w.a.m.Dependents(doc, time.Now()), "programs in cluster east")
-			if waits := w.a.m.AwaitsDependents(doc, time.Now()); waits != known {
+			expectText(t, w.a.m.Planner.Dependents.Describe(doc, time.Now()), "programs in cluster east")
+			if waits := w.a.m.Planner.Dependents.AwaitsDependents(doc, time.Now()); waits != known {
 				t.Errorf("rootMaxAge waits for %s of a cluster: %t", subject, waits)
 			}
 		}
@@ -200,7 +200,7 @@ func TestAccessTimesOnlyWarn(t *testing.T) {
 		w.rotate(plannedRoot, "")
 		w.rotate(stolenIssuer, "")
 		reportUnread()
-		_, _, exposed := w.a.m.CrossProblems()
+		_, _, exposed := w.a.m.Planner.CrossAdvice.CrossProblems()
 		expectText(t, exposed, "accepts the thief", "billing")
 	})
 }

@@ -14,16 +14,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// linkerdWorld has Linkerd's ConfigMap, which follows the bundle, and two pods. Of these, control reads the ConfigMap.
-type linkerdWorld struct {
-	crossWorld
+// linkerdCluster has Linkerd's ConfigMap, which follows the bundle, and two pods. Of these, control reads the ConfigMap.
+type linkerdCluster struct {
+	crossSigningReplicas
 	web, published   []string
 	changed, control time.Time
 	err              error
 }
 
-func newLinkerdWorld(w crossWorld) *linkerdWorld {
-	l := &linkerdWorld{crossWorld: w}
+func newLinkerdCluster(w crossSigningReplicas) *linkerdCluster {
+	l := &linkerdCluster{crossSigningReplicas: w}
 	for _, s := range w.all {
 		s.m.config.Linkerd = l
 	}
@@ -32,7 +32,7 @@ func newLinkerdWorld(w crossWorld) *linkerdWorld {
 	return l
 }
 
-func (l *linkerdWorld) LinkerdHolders() ([]phases.Holder, error) {
+func (l *linkerdCluster) LinkerdHolders() ([]phases.LinkerdTrust, error) {
 	var roots []string
 	for _, a := range l.state().Authorities {
 		if a.Kind == document.KindRoot {
@@ -43,7 +43,7 @@ func (l *linkerdWorld) LinkerdHolders() ([]phases.Holder, error) {
 		l.published = roots
 		l.changed = time.Now()
 	}
-	return []phases.Holder{
+	return []phases.LinkerdTrust{
 		{Namespace: "linkerd", Name: names.LinkerdConfigMap, ConfigMap: true, Roots: roots},
 		{Namespace: "linkerd", Name: "control", Roots: roots, Started: l.control, Stale: l.control.Before(l.changed)},
 		{Namespace: "shop", Name: "web", Roots: l.web},
@@ -51,7 +51,7 @@ func (l *linkerdWorld) LinkerdHolders() ([]phases.Holder, error) {
 	}, l.err
 }
 
-func (l *linkerdWorld) restart() {
+func (l *linkerdCluster) restart() {
 	l.LinkerdHolders()
 	time.Sleep(time.Minute)
 	l.web = l.published
@@ -61,15 +61,15 @@ func (l *linkerdWorld) restart() {
 
 const bothPods = "linkerd/control, shop/web"
 
-func (l *linkerdWorld) expectQuiet() {
+func (l *linkerdCluster) expectQuiet() {
 	l.t.Helper()
-	if stale, ending, compromised := l.a.m.CrossProblems(); stale+ending+compromised != "" {
+	if stale, ending, compromised := l.a.m.Planner.CrossAdvice.CrossProblems(); stale+ending+compromised != "" {
 		l.t.Errorf("findings: %q, %q and %q", stale, ending, compromised)
 	}
 }
 
 // expectRestarts takes a rotation from distribute to its end, and checks that it waits for both pods twice.
-func (l *linkerdWorld) expectRestarts() {
+func (l *linkerdCluster) expectRestarts() {
 	l.t.Helper()
 	l.expectHeld(document.PhaseDistribute, time.Hour, "pod shop/web", "pod linkerd/control")
 	l.restart()
@@ -79,17 +79,19 @@ func (l *linkerdWorld) expectRestarts() {
 	l.runUntil("a", "")
 }
 
-func (l *linkerdWorld) foreseen(q planner.Request) string { return fmt.Sprint(l.a.m.Prospect(q).Later) }
+func (l *linkerdCluster) foreseen(q planner.Request) string {
+	return fmt.Sprint(l.a.m.Planner.Prospects.Prospect(q).Later)
+}
 
 func TestACrossCertificateSparesLinkerdTheRestarts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		l := newLinkerdWorld(newDefaultWorld(t))
+		l := newLinkerdCluster(newDefaultWorld(t))
 		expectText(t, l.foreseen(plannedRoot), "restart twice", "cross-certificate resume")
 		l.rotate(plannedRoot, document.PhaseDistribute)
 		l.expectHeld(document.PhaseDistribute, time.Hour, "lacks the new root")
 		must(0, l.change("resume-cross-certificate"))
 		status := l.a.m.Status()
-		if later := fmt.Sprint(l.a.m.Remaining(&status).Later); strings.Contains(later, "restart") {
+		if later := fmt.Sprint(l.a.m.Planner.Prospects.Remaining(&status).Later); strings.Contains(later, "restart") {
 			t.Error("after the resume, it foresees", later)
 		}
 		l.runUntil("b", "")
@@ -99,18 +101,18 @@ func TestACrossCertificateSparesLinkerdTheRestarts(t *testing.T) {
 		l.acknowledge(l.names()...)
 		l.expectQuiet()
 		for _, s := range l.all {
-			expectText(t, fmt.Sprint(s.m.RestartNotes()), "before the next root rotation", bothPods)
-			err := s.m.Change(t.Context(), "admin", Change{What: "stop-cross-certificate"})
+			expectText(t, fmt.Sprint(s.m.Planner.Linkerd.RestartNotes()), "before the next root rotation", bothPods)
+			err := s.m.Commands.Change(t.Context(), "admin", Change{What: "stop-cross-certificate"})
 			expectText(t, fmt.Sprint(err), "--force", bothPods)
 		}
 
 		l.restart()
-		if notes := l.a.m.RestartNotes(); notes != nil {
+		if notes := l.a.m.Planner.Linkerd.RestartNotes(); notes != nil {
 			t.Error(notes)
 		}
 		l.rotate(plannedRoot, document.PhaseDistribute) // that restart is the only one
 		must(0, l.change("resume-cross-certificate"))
-		if notes := l.a.m.RestartNotes(); notes != nil {
+		if notes := l.a.m.Planner.Linkerd.RestartNotes(); notes != nil {
 			t.Error("during the next rotation:", notes)
 		}
 		l.runUntil("a", "")
@@ -123,7 +125,7 @@ func TestACrossCertificateSparesLinkerdTheRestarts(t *testing.T) {
 func TestTheNextRotationWaitsForPodsWithTheOldRoot(t *testing.T) {
 	for _, between := range []int{0, document.MaxPast + 1} { // so many that the root rotation is forgotten
 		bubble(t, func(t *testing.T) {
-			l := newLinkerdWorld(newCrossWorld(t))
+			l := newLinkerdCluster(newCrossSigningReplicas(t))
 			first := l.root()
 			l.rotate(plannedRoot, "")
 			must(0, l.change("commit"))
@@ -144,7 +146,7 @@ func TestTheNextRotationWaitsForPodsWithTheOldRoot(t *testing.T) {
 
 func TestAnAutomaticRotationWaitsForPodsWithTheOldRoot(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		l := newLinkerdWorld(newCrossWorld(t))
+		l := newLinkerdCluster(newCrossSigningReplicas(t))
 		l.rotate(plannedRoot, "")
 		l.a.m.config.RootMaxAge = 10 * time.Hour
 		starts := func() bool {
@@ -156,7 +158,7 @@ func TestAnAutomaticRotationWaitsForPodsWithTheOldRoot(t *testing.T) {
 		if starts() {
 			t.Fatal("it has started")
 		}
-		_, ending, _ := l.a.m.CrossProblems()
+		_, ending, _ := l.a.m.Planner.CrossAdvice.CrossProblems()
 		expectText(t, ending, "rootMaxAge waits", bothPods)
 		l.restart()
 		if !starts() {
@@ -167,18 +169,18 @@ func TestAnAutomaticRotationWaitsForPodsWithTheOldRoot(t *testing.T) {
 
 func TestAForcedStopIsReportedUntilThePodsRestart(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		l := newLinkerdWorld(newCrossWorld(t))
+		l := newLinkerdCluster(newCrossSigningReplicas(t))
 		l.rotate(plannedRoot, document.PhaseReissue)
 		expectText(t, fmt.Sprint(l.change("stop-cross-certificate")), bothPods)
 		l.runUntil("a", "")
 		l.err = errors.New("no watch")
 		expectText(t, fmt.Sprint(l.change("stop-cross-certificate")), "no watch")
-		must(0, l.a.m.Change(t.Context(), "admin", Change{What: "stop-cross-certificate", Force: true}))
+		must(0, l.a.m.Commands.Change(t.Context(), "admin", Change{What: "stop-cross-certificate", Force: true}))
 		l.a.audited(t, "stop --force")
 		l.expectCross("after a forced stop", nil)
 		l.expectQuiet()
 		l.err = nil
-		_, ending, _ := l.a.m.CrossProblems()
+		_, ending, _ := l.a.m.Planner.CrossAdvice.CrossProblems()
 		expectText(t, ending, "no longer served", bothPods)
 		l.restart()
 		l.expectQuiet()
@@ -187,14 +189,14 @@ func TestAForcedStopIsReportedUntilThePodsRestart(t *testing.T) {
 
 func TestAFindingPrecedesTheExpiryForLinkerd(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		l := newLinkerdWorld(newCrossWorld(t))
+		l := newLinkerdCluster(newCrossSigningReplicas(t))
 		l.rotate(plannedRoot, "")
 		for left, want := range map[time.Duration]string{30 * 24 * time.Hour / 2: "leaves new SVIDs", -1: "no longer"} {
 			must(0, l.a.k.Change(t.Context(), func(d *document.Document) error {
 				d.Of(td).CrossSigned[0].Until = time.Now().Add(left)
 				return nil
 			}))
-			_, ending, _ := l.a.m.CrossProblems()
+			_, ending, _ := l.a.m.Planner.CrossAdvice.CrossProblems()
 			expectText(t, ending, want, bothPods)
 		}
 	})
@@ -208,7 +210,7 @@ func TestOtherRotationsKeepLinkerdsRestarts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				l := newLinkerdWorld(newCrossWorld(t))
+				l := newLinkerdCluster(newCrossSigningReplicas(t))
 				if text := l.foreseen(q); !strings.Contains(text, "restart twice") || strings.Contains(text, "resume") {
 					t.Error(text)
 				}
@@ -220,7 +222,7 @@ func TestOtherRotationsKeepLinkerdsRestarts(t *testing.T) {
 	}
 	t.Run("a compromise during the rotation", func(t *testing.T) {
 		bubble(t, func(t *testing.T) {
-			l := newLinkerdWorld(newCrossWorld(t))
+			l := newLinkerdCluster(newCrossSigningReplicas(t))
 			l.rotate(plannedRoot, document.PhaseReissue)
 			l.rotate(planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}, document.PhaseDistribute)
 			l.expectRestarts()
@@ -228,7 +230,7 @@ func TestOtherRotationsKeepLinkerdsRestarts(t *testing.T) {
 	})
 	t.Run("a stop in distribute", func(t *testing.T) {
 		bubble(t, func(t *testing.T) {
-			l := newLinkerdWorld(newCrossWorld(t))
+			l := newLinkerdCluster(newCrossSigningReplicas(t))
 			l.rotate(plannedRoot, document.PhaseDistribute)
 			must(0, l.change("stop-cross-certificate"))
 			l.expectRestarts()

@@ -20,14 +20,14 @@ var (
 	stolenIssuer = planner.Request{Kind: document.KindIssuer, Reason: document.ReasonCompromised}
 )
 
-// crossWorld has three replicas that cross-sign, of which a leads.
-type crossWorld struct {
-	*world
+// crossSigningReplicas has three replicas that cross-sign, of which a leads.
+type crossSigningReplicas struct {
+	*replicaSet
 	a *server
 }
 
-func newCrossWorld(t *testing.T, change ...func(*authority.Config)) crossWorld {
-	w := newWorld(t, "a b c", func(c *authority.Config) {
+func newCrossSigningReplicas(t *testing.T, change ...func(*authority.Config)) crossSigningReplicas {
+	w := newReplicaSet(t, "a b c", func(c *authority.Config) {
 		c.CrossSign = new(true)
 		for _, f := range change {
 			f(c)
@@ -35,29 +35,29 @@ func newCrossWorld(t *testing.T, change ...func(*authority.Config)) crossWorld {
 	})
 	a := w.makeLeader("a")
 	a.m.config.UndoFor = 24 * time.Hour
-	return crossWorld{w, a}
+	return crossSigningReplicas{w, a}
 }
 
-func (w crossWorld) root() *x509.Certificate {
+func (w crossSigningReplicas) root() *x509.Certificate {
 	return must(must(w.a.k.Document().Active(td, document.KindRoot)).X509())
 }
 
-func (w crossWorld) rotate(q planner.Request, until document.Phase) {
+func (w crossSigningReplicas) rotate(q planner.Request, until document.Phase) {
 	w.t.Helper()
-	must(0, w.a.m.Start(w.t.Context(), "admin", q))
+	must(0, w.a.m.Starter.Start(w.t.Context(), "admin", q))
 	w.runUntil("a", until)
 }
 
-func (w crossWorld) change(what string) error {
-	return w.a.m.Change(w.t.Context(), "admin", Change{What: what})
+func (w crossSigningReplicas) change(what string) error {
+	return w.a.m.Commands.Change(w.t.Context(), "admin", Change{What: what})
 }
 
-func (w crossWorld) plan(q planner.Request) string {
-	return strings.Join(must(w.a.m.Plan(q)).Notes, "\n")
+func (w crossSigningReplicas) plan(q planner.Request) string {
+	return strings.Join(must(w.a.m.Planner.Plan(q)).Notes, "\n")
 }
 
 // expectCross checks that every replica serves exactly one cross-certificate from a root, or none if that is nil.
-func (w crossWorld) expectCross(when string, signer *x509.Certificate) {
+func (w crossSigningReplicas) expectCross(when string, signer *x509.Certificate) {
 	w.t.Helper()
 	for _, s := range w.all {
 		s.k.Refresh(w.t.Context())
@@ -69,7 +69,7 @@ func (w crossWorld) expectCross(when string, signer *x509.Certificate) {
 }
 
 // reportStale makes replica c report these programs, and the others none.
-func (w crossWorld) reportStale(names ...string) {
+func (w crossSigningReplicas) reportStale(names ...string) {
 	w.acknowledge(w.names()...)
 	for name, n := range w.records {
 		var stale statusrecord.Tally
@@ -96,7 +96,7 @@ func expectText(t *testing.T, text string, words ...string) {
 
 func TestSVIDsCarryOneCrossCertificate(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		first := w.root()
 		expectText(t, w.plan(plannedRoot), "the old root cross-signs", "demands a CRL")
 		w.rotate(plannedRoot, document.PhaseDistribute)
@@ -141,7 +141,7 @@ func TestThePlanSaysWhyARotationIsNotCrossSigned(t *testing.T) {
 		"a key is compromised": {stolenIssuer, asIs},
 	} {
 		bubble(t, func(t *testing.T) {
-			w := newCrossWorld(t, c.change)
+			w := newCrossSigningReplicas(t, c.change)
 			w.acknowledge(w.names()...)
 			expectText(t, w.plan(c.q), why, "will reject its peers")
 			if w.rotate(c.q, document.PhaseDistribute); len(w.state().CrossSigned) > 0 {
@@ -153,7 +153,7 @@ func TestThePlanSaysWhyARotationIsNotCrossSigned(t *testing.T) {
 
 func TestALostRootKeyHoldsTheRotationUntilItIsForced(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		must(0, w.keys.Delete(t.Context(), w.state().Authorities.Get(document.KindRoot, pki.ID(w.root())).KeyRef))
 		w.rotate(plannedRoot, document.PhasePrepare)
 		w.a.m.reconcile(t.Context(), time.Now())
@@ -171,7 +171,7 @@ func TestALostRootKeyHoldsTheRotationUntilItIsForced(t *testing.T) {
 
 func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		w.rotate(plannedRoot, "")
 		w.a.m.config.RootMaxAge = 10 * time.Hour
 		time.Sleep(11 * time.Hour)
@@ -181,7 +181,7 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 				t.Fatal("rootMaxAge did not wait")
 			}
 		}
-		_, ending, _ := w.a.m.CrossProblems()
+		_, ending, _ := w.a.m.Planner.CrossAdvice.CrossProblems()
 		expectText(t, ending, "rootMaxAge waits", "billing")
 		expectText(t, w.plan(plannedRoot), "no longer carry", "billing")
 
@@ -192,7 +192,7 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 		if w.a.m.reconcile(t.Context(), time.Now()); w.phase() != "" {
 			t.Fatal("rootMaxAge did not wait for an absent agent's program")
 		}
-		_, ending, _ = w.a.m.CrossProblems()
+		_, ending, _ = w.a.m.Planner.CrossAdvice.CrossProblems()
 		expectText(t, ending, "rootMaxAge waits", "has left its replica")
 
 		w.reportStale()
@@ -200,22 +200,22 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 			t.Error("rootMaxAge still waits")
 		}
 		w.reportStale("billing")
-		_, ending, _ = w.a.m.CrossProblems()
+		_, ending, _ = w.a.m.Planner.CrossAdvice.CrossProblems()
 		expectText(t, ending, "ends with rotation", "billing")
 	})
 }
 
 func TestARotationThatCutsOffAKnownProgramIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
-		breaks := func(q planner.Request) string { return strings.Join(must(w.a.m.Plan(q)).Breaks, "\n") }
+		w := newCrossSigningReplicas(t)
+		breaks := func(q planner.Request) string { return strings.Join(must(w.a.m.Planner.Plan(q)).Breaks, "\n") }
 		w.rotate(plannedRoot, "")
 		w.reportStale("billing")
-		stale, _, _ := w.a.m.CrossProblems()
+		stale, _, _ := w.a.m.Planner.CrossAdvice.CrossProblems()
 		expectText(t, stale, "billing")
 		for _, q := range []planner.Request{plannedRoot, migrationRequest(100)} {
 			expectText(t, breaks(q), "lose the cross-certificate", "billing")
-			expectText(t, fmt.Sprint(w.a.m.Start(t.Context(), "admin", q)), "billing", "--force")
+			expectText(t, fmt.Sprint(w.a.m.Starter.Start(t.Context(), "admin", q)), "billing", "--force")
 		}
 		if got := breaks(planner.Request{Kind: document.KindIssuer, Reason: document.ReasonNow}); got != "" {
 			t.Errorf("an issuer rotation keeps the cross-certificate, but breaks: %s", got)
@@ -227,16 +227,16 @@ func TestARotationThatCutsOffAKnownProgramIsRefused(t *testing.T) {
 
 func TestACrossCertificateExpiresBeforeItsSigner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t, func(c *authority.Config) { c.IssuerTTL = c.RootTTL })
+		w := newCrossSigningReplicas(t, func(c *authority.Config) { c.IssuerTTL = c.RootTTL })
 		old := w.root()
 		time.Sleep(100 * time.Hour)
 		w.rotate(plannedRoot, "")
-		if _, ending, _ := w.a.m.CrossProblems(); ending != "" {
+		if _, ending, _ := w.a.m.Planner.CrossAdvice.CrossProblems(); ending != "" {
 			t.Error("too early:", ending)
 		}
 		time.Sleep(time.Until(old.NotAfter) - ca.DefaultMaxTTL - time.Minute)
 		w.reportStale("billing")
-		_, ending, _ := w.a.m.CrossProblems()
+		_, ending, _ := w.a.m.Planner.CrossAdvice.CrossProblems()
 		expectText(t, ending, "leaves new SVIDs at", "billing")
 		w.expectCross("while SVIDs expire first", old)
 		time.Sleep(2 * time.Minute)
@@ -246,7 +246,7 @@ func TestACrossCertificateExpiresBeforeItsSigner(t *testing.T) {
 
 func TestACompromiseReachesEverySigner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		first := w.root()
 		backup := w.a.k.Document().Clone()
 		w.rotate(plannedRoot, "")
@@ -259,7 +259,7 @@ func TestACompromiseReachesEverySigner(t *testing.T) {
 		w.expectCross("from the start", nil)
 		w.runUntil("a", "")
 		w.reportStale("billing")
-		_, _, exposed := w.a.m.CrossProblems()
+		_, _, exposed := w.a.m.Planner.CrossAdvice.CrossProblems()
 		expectText(t, exposed, pki.ID(first), "billing")
 		expectText(t, w.change("rollback").Error(), "tainted")
 
@@ -272,7 +272,7 @@ func TestACompromiseReachesEverySigner(t *testing.T) {
 
 func TestACompromiseCannotEndOnACrossSigner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		var signers []*x509.Certificate
 		for range 3 {
 			signers = append(signers, w.root())
@@ -291,12 +291,12 @@ func TestACompromiseCannotEndOnACrossSigner(t *testing.T) {
 
 func TestACrossSignersExposureOutlastsLaterDeclarationsAndAborts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		first := pki.ID(w.root())
 		expectExposed := func() {
 			t.Helper()
 			w.reportStale("billing")
-			_, _, exposed := w.a.m.CrossProblems()
+			_, _, exposed := w.a.m.Planner.CrossAdvice.CrossProblems()
 			expectText(t, exposed, first, "billing")
 		}
 		w.rotate(plannedRoot, "")
@@ -314,27 +314,27 @@ func TestACrossSignersExposureOutlastsLaterDeclarationsAndAborts(t *testing.T) {
 
 func TestRootMaxAgeWaitsForAClustersPrograms(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		w.rotate(plannedRoot, "")
 		w.reportStale("billing")
-		report := w.a.m.ReportForParent() // as a cluster's, whose findings do not all fit
+		report := w.a.m.Planner.Hierarchy.ReportForParent() // as a cluster's, whose findings do not all fit
 		w.reportStale()
-		if !report.NeedsCross || w.a.m.ReportForParent().NeedsCross {
+		if !report.NeedsCross || w.a.m.Planner.Hierarchy.ReportForParent().NeedsCross {
 			t.Fatal("the report does not follow the programs")
 		}
 		doc := w.a.k.Document().Clone()
 		doc.Of(td).Downstream = []document.DownstreamServer{{Cluster: "east", Until: time.Now().Add(time.Hour), Report: &report}}
-		if !w.a.m.AwaitsDependents(doc, time.Now()) {
+		if !w.a.m.Planner.Dependents.AwaitsDependents(doc, time.Now()) {
 			t.Error("rootMaxAge does not wait")
 		}
-		expectText(t, w.a.m.Dependents(doc, time.Now()), "programs in cluster east")
+		expectText(t, w.a.m.Planner.Dependents.Describe(doc, time.Now()), "programs in cluster east")
 	})
 }
 
 func TestAnAbandonedIssuerKeepsItsCRLAndSharesItsTaint(t *testing.T) {
 	for _, phase := range []document.Phase{document.PhaseReissue, document.PhaseRetire, ""} {
 		bubble(t, func(t *testing.T) {
-			w := newCrossWorld(t)
+			w := newCrossSigningReplicas(t)
 			old := w.root()
 			w.rotate(plannedRoot, phase)
 			abandoned := w.issues(w.a)
@@ -356,7 +356,7 @@ func TestAnAbandonedIssuerKeepsItsCRLAndSharesItsTaint(t *testing.T) {
 func TestRollbackReversesAMigration(t *testing.T) {
 	for _, phase := range []document.Phase{document.PhaseDistribute, document.PhaseReissue, document.PhaseRetire, ""} {
 		bubble(t, func(t *testing.T) {
-			w := newCrossWorld(t)
+			w := newCrossSigningReplicas(t)
 			w.acknowledge(w.names()...)
 			w.rotate(migrationRequest(100), phase)
 			must(0, w.change("rollback"))
@@ -373,7 +373,7 @@ func TestRollbackReversesAMigration(t *testing.T) {
 
 func TestIstiosChainNeverHasACrossCertificateWithItsSigner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newCrossWorld(t)
+		w := newCrossSigningReplicas(t)
 		expect := func(chainLength, rootCount int) {
 			t.Helper()
 			chain, roots := must(w.a.k.Signing.Issuer()).ChainAndRoots()

@@ -20,13 +20,13 @@ func TestThePlanWarnsOfARootThatRemovesDerivedNames(t *testing.T) {
 	}{[]subtree{{base}}}))
 	for _, derives := range []bool{false, true} {
 		bubble(t, func(t *testing.T) {
-			a := newWorld(t, "a", nil).makeLeader("a")
+			a := newReplicaSet(t, "a", nil).makeLeader("a")
 			a.m.config.DerivesNames = func() bool { return derives }
 			q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}
 			q.NewRoot.Certificate = pkitest.New(t, "corp", nil, func(s *pkitest.Spec) {
 				s.ExtraExtensions = []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 30}, Value: constraints}}
 			}).Cert
-			breaks := strings.Join(must(a.m.Plan(q)).Breaks, "\n")
+			breaks := strings.Join(must(a.m.Planner.Plan(q)).Breaks, "\n")
 			if strings.Contains(breaks, "would lose their derived") != derives {
 				t.Errorf("derived names are %t, and the plan says %q", derives, breaks)
 			}

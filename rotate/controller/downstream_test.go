@@ -14,7 +14,7 @@ import (
 // overrides them. An issuer rotation does not wait.
 func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a", nil)
+		w := newReplicaSet(t, "a", nil)
 		a := w.makeLeader("a")
 		root := must(a.k.Document().Active(td, document.KindRoot)).ID
 		begun := time.Now()
@@ -25,7 +25,7 @@ func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		plan := must(a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}))
+		plan := must(a.m.Planner.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}))
 		if notes := strings.Join(plan.Notes, "\n"); !strings.Contains(notes, "downstream server spiffe://cluster.local/ns/chancery/sa/east has an issuer") || strings.Contains(notes, "server x") {
 			t.Errorf("the plan says %s", notes)
 		}
@@ -43,7 +43,7 @@ func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 		if w.phase() != document.PhaseDistribute || !allPassedExcept(gates, phases.GateIssuers) || last.Passed || len(last.Waiting) != 1 || !strings.Contains(last.Waiting[0], "east") {
 			t.Fatalf("phase %s with gates %+v", w.phase(), gates)
 		}
-		if err := a.m.Change(t.Context(), "uid 0", Change{What: "override", Gate: phases.GateIssuers, Because: "it has both roots"}); err != nil {
+		if err := a.m.Commands.Change(t.Context(), "uid 0", Change{What: "override", Gate: phases.GateIssuers, Because: "it has both roots"}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", document.PhaseReissue)
@@ -55,9 +55,9 @@ func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 	})
 }
 
-func (w *world) begin(t *testing.T, name string, kind document.AuthorityKind) {
+func (w *replicaSet) begin(t *testing.T, name string, kind document.AuthorityKind) {
 	t.Helper()
-	if err := w.makeLeader(name).m.Start(t.Context(), "uid 0", planner.Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
+	if err := w.makeLeader(name).m.Starter.Start(t.Context(), "uid 0", planner.Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
 		t.Fatal(err)
 	}
 }

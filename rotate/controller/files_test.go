@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"bytes"
 	"crypto/x509"
 	"os"
 	"path/filepath"
@@ -32,18 +31,18 @@ func writeFiles(t *testing.T, dir string, made *ca.Created, roots ...*x509.Certi
 	}
 }
 
-// pluggedWorld is a world in which each server has its own plugged-in files.
-type pluggedWorld struct {
-	*world
+// pluggedReplicas is a replicaSet in which each server has its own plugged-in files.
+type pluggedReplicas struct {
+	*replicaSet
 	dirs     map[string]string
 	log      *audit.Log
 	old, new *ca.Created
 	refused  map[string]error // each server's result of loading its last files
 }
 
-func newPluggedWorld(t *testing.T, names string) *pluggedWorld {
+func newPluggedReplicas(t *testing.T, names string) *pluggedReplicas {
 	t.Helper()
-	p := &pluggedWorld{dirs: map[string]string{}, log: must(newLog(t)), refused: map[string]error{}}
+	p := &pluggedReplicas{dirs: map[string]string{}, log: must(newLog(t)), refused: map[string]error{}}
 	made := func() *ca.Created {
 		return must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: p.log, RootTTL: 5000 * time.Hour, IssuerTTL: 4000 * time.Hour}))
 	}
@@ -53,26 +52,21 @@ func newPluggedWorld(t *testing.T, names string) *pluggedWorld {
 		p.dirs[name] = t.TempDir()
 		writeFiles(t, p.dirs[name], p.old, p.old.Root)
 	}
-	p.world = newWorld(t, "", func(c *authority.Config) { c.Keys = nil })
-	for i, name := range strings.Fields(names) {
-		p.config.Plugged = &authority.Plugged{Dir: p.dirs[name], Layout: plugged.CACerts}
-		if i == 0 {
-			c, _ := p.configOf(name, new(bytes.Buffer))
-			must(authority.Init(t.Context(), c, "test"))
-		}
-		p.world.start(name, p.store)
+	p.replicaSet = newReplicaSet(t, "", func(c *authority.Config) { c.Keys = nil })
+	for _, name := range strings.Fields(names) {
+		p.restart(name)
 	}
 	return p
 }
 
 // restart restarts a server with its current files.
-func (p *pluggedWorld) restart(name string) *server {
-	p.config.Plugged = &authority.Plugged{Dir: p.dirs[name], Layout: plugged.CACerts}
-	return p.world.start(name, p.store)
+func (p *pluggedReplicas) restart(name string) *server {
+	p.ca.Plugged = &authority.Plugged{Dir: p.dirs[name], Layout: plugged.CACerts}
+	return p.replicaSet.start(name, p.store)
 }
 
 // change rewrites the files of the named servers, and has them load the files.
-func (p *pluggedWorld) change(names string, made *ca.Created, roots ...*x509.Certificate) {
+func (p *pluggedReplicas) change(names string, made *ca.Created, roots ...*x509.Certificate) {
 	p.t.Helper()
 	for _, name := range strings.Fields(names) {
 		writeFiles(p.t, p.dirs[name], made, roots...)
@@ -81,7 +75,7 @@ func (p *pluggedWorld) change(names string, made *ca.Created, roots ...*x509.Cer
 }
 
 // advance runs the leader, and has all servers acknowledge, once a minute.
-func (p *pluggedWorld) advance(leader string, minutes int) {
+func (p *pluggedReplicas) advance(leader string, minutes int) {
 	p.t.Helper()
 	for range minutes {
 		s := p.makeLeader(leader)
@@ -92,7 +86,7 @@ func (p *pluggedWorld) advance(leader string, minutes int) {
 	}
 }
 
-func (p *pluggedWorld) expect(when string, phase document.Phase, signs *ca.Created, roots int) {
+func (p *pluggedReplicas) expect(when string, phase document.Phase, signs *ca.Created, roots int) {
 	p.t.Helper()
 	if got := p.phase(); got != phase {
 		p.t.Errorf("%s: phase %q, want %q; %+v", when, got, phase, p.all["a"].m.Status().Gates)
@@ -110,7 +104,7 @@ func (p *pluggedWorld) expect(when string, phase document.Phase, signs *ca.Creat
 }
 
 // waits returns the text of the waiting gates.
-func (p *pluggedWorld) waits() string {
+func (p *pluggedReplicas) waits() string {
 	var all []string
 	for _, g := range p.all["a"].m.Status().Gates {
 		if !g.Passed {
@@ -124,12 +118,12 @@ func (p *pluggedWorld) waits() string {
 // and issuance never stops.
 func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		p := newPluggedWorld(t, "a b")
+		p := newPluggedReplicas(t, "a b")
 		a := p.makeLeader("a")
 		b := p.all["b"]
 		p.advance("a", 2)
 		p.expect("at first", "", p.old, 1)
-		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "name the new root") {
+		if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "name the new root") {
 			t.Errorf("by command: %v", err)
 		}
 
@@ -148,7 +142,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		if w := p.waits(); !strings.Contains(w, "replace the certificate and key in the plugged-in files") {
 			t.Errorf("it waits for %s", w)
 		}
-		if err := a.m.Change(t.Context(), "test", Change{What: "rollback", Rotation: "ff"}); err == nil {
+		if err := a.m.Commands.Change(t.Context(), "test", Change{What: "rollback", Rotation: "ff"}); err == nil {
 			t.Error("another rotation was rolled back")
 		}
 
@@ -228,7 +222,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 // never had it do not withdraw it.
 func TestD7AddedRootCanBeWithdrawn(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		p := newPluggedWorld(t, "a b")
+		p := newPluggedReplicas(t, "a b")
 		p.makeLeader("a")
 		p.change("a", p.old, p.old.Root, p.new.Root)
 		p.advance("a", 3)
@@ -245,7 +239,7 @@ func TestD7AddedRootCanBeWithdrawn(t *testing.T) {
 		p.change("a", p.old, p.old.Root, p.new.Root)
 		p.advance("a", 3)
 		p.expect("added again", document.PhaseDistribute, p.old, 2)
-		if err := p.all["b"].m.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
+		if err := p.all["b"].m.Commands.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
 			t.Fatal(err)
 		}
 		p.advance("a", 3)
@@ -267,7 +261,7 @@ func TestD7AddedRootCanBeWithdrawn(t *testing.T) {
 // rotation is activated as usual, and the rotation continues with it.
 func TestD7IssuerUnderTheSameRootDuringASwap(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		p := newPluggedWorld(t, "a")
+		p := newPluggedReplicas(t, "a")
 		p.makeLeader("a")
 		p.change("a", p.old, p.old.Root, p.new.Root)
 		p.advance("a", 3)

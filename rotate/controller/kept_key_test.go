@@ -12,7 +12,7 @@ import (
 // before it stored that key, the leader would take the key for lost, and skip the gates.
 func TestAReplicaKeepsTheOldKeyBeforeItAcknowledges(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		p := newPluggedWorld(t, "a b")
+		p := newPluggedReplicas(t, "a b")
 		writeFiles(t, p.dirs["a"], p.new, p.new.Root)
 		p.restart("a")
 		a := p.makeLeader("a")

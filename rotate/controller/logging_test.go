@@ -28,7 +28,7 @@ func (f *fullStore) Replace(ctx context.Context, old, next uint64, data []byte) 
 
 func (s *server) auditCount(t *testing.T, substring string) int {
 	t.Helper()
-	data, err := os.ReadFile(s.audit)
+	data, err := os.ReadFile(s.replica.AuditFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func (s *server) auditCount(t *testing.T, substring string) int {
 // store has room.
 func TestFullStoreDoesNotFillTheAuditLog(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a", nil)
+		w := newReplicaSet(t, "a", nil)
 		f := &fullStore{Store: w.store}
 		w.store = f
 		a := w.start("a", f)
@@ -77,13 +77,13 @@ func TestFullStoreDoesNotFillTheAuditLog(t *testing.T) {
 // A gate that flaps every second is logged once an hour.
 func TestGatesThatFlapDoNotFillTheLog(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a", nil)
+		w := newReplicaSet(t, "a", nil)
 		a := w.all["a"]
 		w.begin(t, "a", document.KindRoot)
 		w.runUntil("a", document.PhaseDistribute)
 		a.m.reconcile(t.Context(), time.Now())
 		for i := range 7200 {
-			a.m.logPassedGates([]phases.Gate{{Name: phases.GateConsumers, Passed: i%2 == 0}}, a.k.Document().Rotating(td), time.Now())
+			a.m.progress.logPassedGates([]phases.Gate{{Name: phases.GateConsumers, Passed: i%2 == 0}}, a.k.Document().Rotating(td), time.Now())
 			time.Sleep(time.Second)
 		}
 		if n := strings.Count(a.log.String(), "gate=consumers"); n != 2 {

@@ -4,71 +4,62 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/rotate/planner"
 )
 
-// Config configures a Manager.
-type Config struct {
-	planner.Config
-	Replacement *Replacement // the root rotation that the config asks for; may be nil
-	Log         *audit.Log
-	Logger      *slog.Logger
-	Metrics     prometheus.Registerer // may be nil
-}
-
-// Manager runs the rotations of one CA, as its Planner advises.
+// Manager runs the rotations of one CA, as its Planner advises. Admins start and change them through its other exported
+// fields.
 type Manager struct {
-	*planner.Planner
-	config Config
-	wake   chan struct{}
+	Planner   *planner.Planner
+	Starter   *Starter
+	Commands  *Commands
+	Rollbacks *Rollbacks
+
+	config      *Config
+	wake        chan struct{}
+	stepFailure task.Failure
+	replacer    *replacer // nil without Config.Replacement
 
 	// These fields are used only by Run's goroutine.
-	logged         logState
-	successorRetry retry
-	startRetry     retry
-	configRetry    retry
-	leadingSince   time.Time       // zero while this replica is not the leader
-	redated        time.Time       // when redateRotation last succeeded
-	audited        map[string]bool // audited events of a step that is not stored yet
-
-	finished *prometheus.CounterVec
-
-	stepFailure   task.Failure
-	configFailure task.Failure // of applying Config.Replacement
+	progress     *progressLog
+	clock        *clockGuard
+	auto         *autoStarter
+	files        *filesFollower
+	stepper      *stepper
+	leadingSince time.Time // zero while this replica is not the leader
 }
 
 // New returns a manager. From then on, the authority leaves the renewal of locally signed issuers to it.
 func New(c Config) *Manager {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
-	m := &Manager{config: c, wake: make(chan struct{}, 1), audited: map[string]bool{}}
-	m.Planner = planner.New(&m.config.Config)
+	m := &Manager{Planner: planner.New(&c.Config), config: &c, wake: make(chan struct{}, 1)}
 	m.stepFailure = task.Failure{
 		Logger: c.Logger, Message: "rotation step failed; retrying", Recovered: "the rotation's steps succeed again",
 		Severe: true, EachReason: true,
 	}
-	m.configFailure = task.Failure{Logger: c.Logger, Message: "cannot apply rotation.replace; retrying", EachReason: true}
-	m.finished = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "chancery_ca_rotations_ended_total",
-		Help: "Root and issuer rotations that finished since the server started, by kind and outcome.",
-	}, []string{"kind", "outcome"})
-	if c.Metrics != nil {
-		c.Metrics.MustRegister(m.finished, collector{m})
+	m.progress = newProgressLog(&c, m.Planner)
+	writer := &auditedWriter{config: &c, wake: m.wake}
+	m.Starter = &Starter{config: &c, planner: m.Planner, writer: writer}
+	m.Rollbacks = &Rollbacks{config: &c, planner: m.Planner, starter: m.Starter, writer: writer}
+	m.Commands = &Commands{config: &c, planner: m.Planner, rollbacks: m.Rollbacks, writer: writer}
+	m.clock = &clockGuard{config: &c}
+	m.auto = &autoStarter{config: &c, planner: m.Planner, progress: m.progress, starter: m.Starter}
+	m.files = &filesFollower{config: &c, planner: m.Planner, progress: m.progress, writer: writer}
+	m.stepper = &stepper{config: &c, progress: m.progress, writer: writer, audited: map[string]bool{}}
+	if c.Replacement != nil {
+		m.replacer = newReplacer(&c, m.Planner, m.Starter, m.Commands, m.Rollbacks)
 	}
-	m.logged.init(c.Authority.Document(), c.Domain)
+	if c.Metrics != nil {
+		c.Metrics.MustRegister(m.progress.finished, collector{m.Status})
+	}
 	c.Authority.Renewer.Staged()
-	c.Authority.Activator.Vet(m.Planner)
+	c.Authority.Activator.Vet(m.Planner.Issuers)
 	return m
 }
 
@@ -77,10 +68,6 @@ const (
 	tick = time.Second
 	// maxSteps bounds the steps of one pass.
 	maxSteps = 10
-	// firstRetry and maxRetry bound the backoff for creating a successor and for starting a rotation. Each attempt
-	// generates keys or writes an audit record.
-	firstRetry = 2 * time.Second
-	maxRetry   = time.Minute
 )
 
 // Run logs the progress of rotations, and advances them while this replica is the leader, until ctx is canceled.
@@ -92,11 +79,13 @@ func (m *Manager) Run(ctx context.Context) error {
 // reconcile runs one pass of the rotation loop.
 func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 	a := m.config.Authority
-	m.logChanges(a.Document(), now)
-	m.followConfig(ctx, now)
+	m.progress.logChanges(a.Document(), now)
+	if m.replacer != nil {
+		m.replacer.followConfig(ctx, now)
+	}
 	if !a.IsLeader() {
 		m.leadingSince = time.Time{}
-		_, err := m.startFromFiles(ctx, now)
+		_, err := m.auto.startFromFiles(ctx, now)
 		m.stepFailure.Record(ctx, cmp.Or(err, task.ErrIdle))
 		return
 	}
@@ -106,120 +95,53 @@ func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 		return
 	}
 	m.stepFailure.Record(ctx, err)
-	m.logChanges(a.Document(), now)
-	m.warnIfStalled(a.Document(), now)
+	m.progress.logChanges(a.Document(), now)
+	m.progress.warnIfStalled(a.Document(), now)
 }
 
 // lead starts a rotation that is due, and advances the current one until a gate waits.
 func (m *Manager) lead(ctx context.Context, now time.Time) error {
-	if err := cmp.Or(m.redateRotation(ctx, now), m.expireUndo(ctx, now)); err != nil {
+	if err := cmp.Or(m.clock.redateRotation(ctx, now), m.Rollbacks.expireUndo(ctx, now)); err != nil {
 		return err
 	}
 	for range maxSteps {
 		doc := m.config.Authority.Document()
-		if doc.Rotating(m.config.Domain) == nil || m.RootToFollow() != nil {
-			if err := m.startIfDue(ctx, doc, now); err != nil || m.config.Authority.Document() == doc {
+		if doc.Rotating(m.config.Domain) == nil || m.Planner.Policy.RootToFollow() != nil {
+			if err := m.auto.startIfDue(ctx, doc, now); err != nil || m.config.Authority.Document() == doc {
 				return err
 			}
 			continue
 		}
-		if err := m.checkClock(doc.Rotating(m.config.Domain)); err != nil {
+		if err := m.clock.checkClock(doc.Rotating(m.config.Domain)); err != nil {
 			return err
 		}
-		if err := m.followFiles(ctx, now); err != nil {
+		if err := m.files.followFiles(ctx, now); err != nil {
 			return err
 		}
-		e := m.CurrentEvidence(doc.Rotating(m.config.Domain), now)
+		e := m.Planner.Gatherer.CurrentEvidence(doc.Rotating(m.config.Domain), now)
 		e.NewLeader = now.Sub(m.leadingSince) < phases.ReturnTime
-		moved, err := m.advance(ctx, e, now)
+		moved, err := m.stepper.advance(ctx, e, now)
 		if err != nil || !moved {
 			return err
 		}
-		m.logChanges(m.config.Authority.Document(), now)
+		m.progress.logChanges(m.config.Authority.Document(), now)
 	}
 	return nil
 }
 
-// errConcurrentChange means that the document changed after the step was audited.
-var errConcurrentChange = errors.New("the authority document changed concurrently")
-
-// advance takes the next step, if there is one. The step is audited before it is stored, and only once, however often
-// storing fails. It is computed again from the newest document, and dropped if that gives an event that was not
-// audited.
-func (m *Manager) advance(ctx context.Context, e phases.Evidence, now time.Time) (moved bool, _ error) {
-	a := m.config.Authority
-	td := m.config.Domain
-	doc := a.Document()
-	if doc.Rotating(td) == nil { // an admin or followFiles has just aborted it
-		return true, nil
+// Status returns the state of rotations, with the failure of this replica's last step.
+func (m *Manager) Status() planner.Status {
+	s := m.Planner.Status()
+	if err := m.stepFailure.Err(); err != nil {
+		s.Failure = err.Error()
 	}
-	// A successor is also replaced if it has waited until close to its expiry.
-	if id := doc.Rotating(td).ID; a.Successors.Lacking(id, now) {
-		if !m.successorRetry.isDue(now) {
-			return false, m.successorRetry.last
-		}
-		return true, m.successorRetry.record(a.Successors.Make(ctx, id), now)
-	}
-	m.logPassedGates(phases.Gates(doc, td, e, now), doc.Rotating(td), now)
-	unaudited := func(act phases.Action) bool { return act.Event != "" && !m.audited[act.Event] }
-	next, actions := phases.Next(doc, td, e, now)
-	for _, act := range actions {
-		if unaudited(act) {
-			if err := m.audit(ctx, audit.ServerActor(a.ReplicaName()), act.Event); err != nil {
-				return false, fmt.Errorf("writing the rotation step to the audit log: %w", err)
-			}
-			m.audited[act.Event] = true
-		}
-	}
-	if next == doc {
-		return false, nil
-	}
-	err := a.ChangeAsLeader(ctx, func(n *document.Document) error {
-		if r := n.Rotating(td); r != nil && r.ID != doc.Rotating(td).ID {
-			return errConcurrentChange
-		}
-		next, actions := phases.Next(n, td, e, now)
-		if next == n || a.Successors.Lacking(n.Rotating(td).ID, now) {
-			return replica.ErrUnchanged
-		}
-		if slices.ContainsFunc(actions, unaudited) {
-			return errConcurrentChange
-		}
-		*n = *next
-		return nil
-	})
-	if errors.Is(err, errConcurrentChange) {
-		return true, nil
-	}
-	if err == nil {
-		clear(m.audited)
-		for _, act := range actions {
-			m.config.Logger.Info(act.Event)
-		}
-	}
-	return a.Document().Version > doc.Version, err
+	return s
 }
 
-// retry is the exponential backoff of a failing operation.
-type retry struct {
-	next time.Time
-	wait time.Duration
-	last error
-}
-
-func (r *retry) isDue(now time.Time) bool { return !now.Before(r.next) }
-
-func (r *retry) record(err error, now time.Time) error {
-	if err == nil {
-		*r = retry{}
+// ReplacementError returns why the configured replacement is not applied, or nil.
+func (m *Manager) ReplacementError() error {
+	if m.replacer == nil {
 		return nil
 	}
-	r.wait = min(max(2*r.wait, firstRetry), maxRetry)
-	r.next = now.Add(r.wait)
-	r.last = err
-	return err
-}
-
-func (m *Manager) audit(ctx context.Context, actor, detail string) error {
-	return m.config.Log.Announce(ctx, audit.Record{Actor: actor, Detail: detail})
+	return m.replacer.err()
 }

@@ -10,18 +10,18 @@ import (
 
 func TestMigrationThatChangesDecisionsNeedsForce(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a", nil)
+		w := newReplicaSet(t, "a", nil)
 		m := w.makeLeader("a").m
 		q := migrationRequest(0)
 		w.acknowledge("a")
 		m.config.Server = components{breaks: []string{"policy p", "policy p"}}
-		if got := fmt.Sprint(must(m.Plan(q)).Breaks); got != "[policy p]" {
+		if got := fmt.Sprint(must(m.Planner.Plan(q)).Breaks); got != "[policy p]" {
 			t.Errorf("the plan has %s", got)
 		}
 		root := must(m.config.Authority.Document().Active(td, document.KindRoot))
 		for by, err := range map[string]error{
-			"an admin": m.Start(t.Context(), "uid 0", q),
-			"the config": m.startReplacement(t.Context(),
+			"an admin": m.Starter.Start(t.Context(), "uid 0", q),
+			"the config": replacerOf(m).startReplacement(t.Context(),
 				&Replacement{Root: root.ID, Reason: q.Reason, Migrate: q.Migrate}),
 		} {
 			if !strings.Contains(fmt.Sprint(err), "policy p") || w.phase() != "" {
@@ -29,7 +29,7 @@ func TestMigrationThatChangesDecisionsNeedsForce(t *testing.T) {
 			}
 		}
 		q.Force = true
-		if err := m.Start(t.Context(), "uid 0", q); err != nil {
+		if err := m.Starter.Start(t.Context(), "uid 0", q); err != nil {
 			t.Error(err)
 		}
 	})

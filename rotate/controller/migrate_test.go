@@ -24,16 +24,16 @@ func migrationRequest(share int, namespaces ...string) planner.Request {
 // and the remaining keys.
 func TestMigration(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", nil)
+		w := newReplicaSet(t, "a b", nil)
 		a := w.makeLeader("a")
 		b := w.all["b"]
 		w.acknowledge("a", "b")
-		p, err := b.m.Plan(migrationRequest(0))
+		p, err := b.m.Planner.Plan(migrationRequest(0))
 		if err != nil || len(p.Phases) != 6 || p.Phases[2].Phase != document.PhaseIssue || !strings.Contains(fmt.Sprint(p.Notes), "spiffe://new.example/") ||
 			!strings.Contains(fmt.Sprint(p.Notes), "include_federated_domains") {
 			t.Fatalf("%v: %+v", err, p)
 		}
-		if err := b.m.Start(t.Context(), "uid 0", migrationRequest(0, "a")); err != nil {
+		if err := b.m.Starter.Start(t.Context(), "uid 0", migrationRequest(0, "a")); err != nil {
 			t.Fatal(err)
 		}
 		b.audited(t, `"actor":"uid 0"`, "trust migrate start: migration", "from cluster.local to new.example, issuing to identities of the namespace a")
@@ -55,7 +55,7 @@ func TestMigration(t *testing.T) {
 			t.Fatalf("phase %s: %+v", w.phase(), st.Former)
 		}
 		w.behind = nil
-		if err := b.m.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(phases.All)}); err != nil {
+		if err := b.m.Commands.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(phases.All)}); err != nil {
 			t.Fatal(err)
 		}
 		b.audited(t, `"actor":"uid 0"`, "trust migrate issue: migration", "issuing to all identities")
@@ -73,12 +73,12 @@ func TestMigration(t *testing.T) {
 		// Back, with a rollback on the way.
 		home := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Migrate: &phases.Target{Domain: td, Share: phases.All}}
 		for _, outcome := range []string{document.OutcomeRolledBack, document.OutcomeDone} {
-			if err := a.m.Start(t.Context(), "uid 0", home); err != nil {
+			if err := a.m.Starter.Start(t.Context(), "uid 0", home); err != nil {
 				t.Fatal(err)
 			}
 			if outcome == document.OutcomeRolledBack {
 				w.runUntil("a", document.PhaseReissue)
-				if err := a.m.Change(t.Context(), "uid 0", Change{What: "rollback"}); err != nil {
+				if err := a.m.Commands.Change(t.Context(), "uid 0", Change{What: "rollback"}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -100,15 +100,15 @@ func TestMigration(t *testing.T) {
 // A migration is refused, and does not start, unless every replica supports it and the server's config allows it.
 func TestD24MigrationNeedsAllServers(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", nil)
+		w := newReplicaSet(t, "a b", nil)
 		a := w.makeLeader("a")
 		refused := func(want string) {
 			t.Helper()
-			if err := a.m.Start(t.Context(), "uid 0", migrationRequest(0)); err == nil ||
+			if err := a.m.Starter.Start(t.Context(), "uid 0", migrationRequest(0)); err == nil ||
 				!strings.Contains(err.Error(), want) {
 				t.Errorf("start: %v; want %q", err, want)
 			}
-			if _, err := a.m.Plan(migrationRequest(0)); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := a.m.Planner.Plan(migrationRequest(0)); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("plan: %v; want %q", err, want)
 			}
 			if w.phase() != "" {
@@ -128,7 +128,7 @@ func TestD24MigrationNeedsAllServers(t *testing.T) {
 		refused("federated")
 		to := migrationRequest(0)
 		to.Migrate.Domain = must(trust.ParseDomain("third.example"))
-		p, err := a.m.Plan(to)
+		p, err := a.m.Planner.Plan(to)
 		if err != nil || !slices.ContainsFunc(p.Notes, func(n string) bool { return strings.HasPrefix(n, "new.example federates: ") }) {
 			t.Errorf("%v: %q", err, p.Notes)
 		}

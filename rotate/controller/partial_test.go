@@ -13,7 +13,7 @@ import (
 )
 
 // expectRoots checks under which root each server signs for the namespaces canary and shop, and for the servers.
-func (w *world) expectRoots(canary, shop, servers string) {
+func (w *replicaSet) expectRoots(canary, shop, servers string) {
 	w.t.Helper()
 	for _, s := range w.all {
 		s.k.Refresh(w.t.Context())
@@ -32,14 +32,14 @@ func (w *world) expectRoots(canary, shop, servers string) {
 	}
 }
 
-func startPartial(t *testing.T) (w *world, old, next string) {
-	w = newWorld(t, "a b", nil)
+func startPartial(t *testing.T) (w *replicaSet, old, next string) {
+	w = newReplicaSet(t, "a b", nil)
 	q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Partial: &document.Portion{Namespaces: []string{"canary"}}}
 	w.acknowledge("a", "b")
-	if p, err := w.all["b"].m.Plan(q); err != nil || p.Phases[2].Phase != document.PhaseIssue {
+	if p, err := w.all["b"].m.Planner.Plan(q); err != nil || p.Phases[2].Phase != document.PhaseIssue {
 		t.Fatalf("%v: %+v", err, p)
 	}
-	if err := w.all["b"].m.Start(t.Context(), "uid 0", q); err != nil {
+	if err := w.all["b"].m.Starter.Start(t.Context(), "uid 0", q); err != nil {
 		t.Fatal(err)
 	}
 	w.runUntil("a", document.PhaseIssue)
@@ -62,11 +62,11 @@ func TestPartialRotationOutlastsItsIssuersAndRestarts(t *testing.T) {
 		}
 		b := w.start("b", w.store)
 		w.expectRoots(next, old, old)
-		if err := b.m.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(99), Namespaces: []string{"shop"}}); err != nil {
+		if err := b.m.Commands.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(99), Namespaces: []string{"shop"}}); err != nil {
 			t.Fatal(err)
 		}
 		w.expectRoots(next, next, old)
-		if err := b.m.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(phases.All)}); err != nil {
+		if err := b.m.Commands.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(phases.All)}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", "")
@@ -80,7 +80,7 @@ func TestPartialRotationOutlastsItsIssuersAndRestarts(t *testing.T) {
 func TestPartialRotationIsRolledBack(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w, old, next := startPartial(t)
-		change := func(what string) error { return w.all["a"].m.Change(t.Context(), "uid 0", Change{What: what}) }
+		change := func(what string) error { return w.all["a"].m.Commands.Change(t.Context(), "uid 0", Change{What: what}) }
 		if err := change("abort"); err == nil {
 			t.Error("a successor that has signed was dropped")
 		}
@@ -103,11 +103,11 @@ func TestCompromisePreemptsAPartialRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w, old, next := startPartial(t)
 		q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, Partial: &document.Portion{Share: 5}}
-		if err := w.all["a"].m.Start(t.Context(), "uid 0", q); err == nil {
+		if err := w.all["a"].m.Starter.Start(t.Context(), "uid 0", q); err == nil {
 			t.Fatal("a compromised root keeps a share")
 		}
 		q.Partial = nil
-		if err := w.all["a"].m.Start(t.Context(), "uid 0", q); err != nil {
+		if err := w.all["a"].m.Starter.Start(t.Context(), "uid 0", q); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", "")

@@ -13,34 +13,20 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file rolls back a rotation or migration that has already removed its old root, by starting a new one in the
-// other direction. That is a late rollback. An earlier one turns the rotation around, with phases.Rollback.
-
-// canTurn reports whether a root rotation is in progress that still has its old root. r may be nil.
-func canTurn(r *document.Rotation) bool {
-	return r != nil && r.Kind == document.KindRoot && r.Phase != document.PhaseRetire
-}
-
-// lateRollback returns the rotation with the given ID if it is in the phase retire or has finished, and otherwise nil.
-// An empty ID selects the rotation in progress, or else the last one that was not an automatic renewal of the issuer.
-func lateRollback(s *document.DomainState, id string) *document.PastRotation {
-	if r := s.Rotation; r != nil && (id == "" || id == r.ID) {
-		if r.Phase != document.PhaseRetire {
-			return nil
-		}
-		return &document.PastRotation{Rotation: *r, Outcome: document.OutcomeDone}
-	}
-	for _, p := range s.Past {
-		routine := p.Kind == document.KindIssuer && p.Reason == document.ReasonPolicy && p.Outcome == document.OutcomeDone
-		if p.ID == id || (id == "" && !routine) {
-			return &p
-		}
-	}
-	return nil
+// Rollbacks takes back a rotation or migration that has already removed its old root, by starting a new one in the
+// other direction. That is a late rollback. An earlier one turns the rotation around, with phases.Rollback. It is safe
+// for concurrent use.
+type Rollbacks struct {
+	config  *Config
+	planner *planner.Planner
+	starter *Starter
+	writer  *auditedWriter
 }
 
 // rollBackLate starts the rotation or migration that reverses an earlier one.
-func (m *Manager) rollBackLate(ctx context.Context, actor string, s *document.DomainState, p *document.PastRotation) error {
+func (rb *Rollbacks) rollBackLate(
+	ctx context.Context, actor string, s *document.DomainState, p *document.PastRotation,
+) error {
 	refuse := func(why string) error {
 		if u := s.Undo; u != nil {
 			why += fmt.Sprintf(". `chancery rotate rollback --rotation %s` returns to the root that an earlier "+
@@ -58,55 +44,48 @@ func (m *Manager) rollBackLate(ctx context.Context, actor string, s *document.Do
 	case p.Kind == document.KindIssuer:
 		return refuse("it has finished, and has changed only the issuer")
 	case p.Migration != nil:
-		return m.migrateBack(ctx, actor, p)
+		return rb.migrateBack(ctx, actor, p)
 	}
-	return m.undo(ctx, actor, p.ID)
+	return rb.undo(ctx, actor, p.ID)
 }
 
-// reverseID returns the ID of the migration that takes another one back. The stored formats have no field for that link.
-func reverseID(id string) string { return document.Hash([]byte("reverse of " + id))[:16] }
-
-// isReverse reports whether p was started to take back an earlier migration.
-func isReverse(s *document.DomainState, p *document.PastRotation) bool {
-	return slices.ContainsFunc(s.Past, func(earlier document.PastRotation) bool { return reverseID(earlier.ID) == p.ID })
-}
-
-// migrateBack starts the reverse of a migration. The earlier trust domain gets a new root, because its keys are deleted.
-func (m *Manager) migrateBack(ctx context.Context, actor string, p *document.PastRotation) error {
+// migrateBack starts the reverse of a migration. The earlier trust domain gets a new root, because its keys are
+// deleted.
+func (rb *Rollbacks) migrateBack(ctx context.Context, actor string, p *document.PastRotation) error {
 	from, err := trust.ParseDomain(p.Migration.From)
 	if err != nil {
 		return err
 	}
 	byHand := "run `chancery trust migrate start --to " + p.Migration.From
-	until := p.Ended.Add(m.config.UndoFor)
+	until := p.Ended.Add(rb.config.UndoFor)
 	switch {
-	case m.config.Follows:
+	case rb.config.Follows:
 		return planner.ErrFollows
-	case lateRollback(m.config.Authority.Document().Of(m.config.Domain), reverseID(p.ID)) != nil:
+	case lateRollback(rb.config.Authority.Document().Of(rb.config.Domain), reverseID(p.ID)) != nil:
 		return fmt.Errorf("a rollback of migration %s was started before; %s`", p.ID, byHand)
-	case m.config.Authority.CurrentDomain().String() != p.Migration.To:
+	case rb.config.Authority.CurrentDomain().String() != p.Migration.To:
 		return fmt.Errorf("the trust domain has changed again since migration %s; %s`", p.ID, byHand)
 	case !p.Ended.IsZero() && !time.Now().Before(until):
 		return fmt.Errorf("the time to roll back migration %s ended at %s; %s`", p.ID, text.Time(until), byHand)
-	case !m.config.Authority.Sources.HoldsRootKey():
+	case !rb.config.Authority.Sources.HoldsRootKey():
 		return fmt.Errorf("the root's key is kept elsewhere, so you must name a root for %s; %s --new-root FILE`",
 			from, byHand)
 	}
-	return m.start(ctx, m.config.Authority.Change, phases.Request{
+	return rb.starter.start(ctx, rb.config.Authority.Change, phases.Request{
 		Kind: document.KindRoot, Reason: document.ReasonNow, Actor: actor, ID: reverseID(p.ID), Reverses: p.ID,
 		Migrate: &phases.Target{Domain: from, Share: phases.All},
 	}, nil)
 }
 
-// RollbackNotes says where a rollback of a rotation leads, and whom it may cut off. Call it before Change.
-func (m *Manager) RollbackNotes(ctx context.Context, id string) []string {
-	m.config.Authority.Refresh(ctx)
-	doc := m.config.Authority.Document()
-	s := doc.Of(m.config.Domain)
+// RollbackNotes says where a rollback of a rotation leads, and whom it may cut off. Call it before Commands.Change.
+func (rb *Rollbacks) RollbackNotes(ctx context.Context, id string) []string {
+	rb.config.Authority.Refresh(ctx)
+	doc := rb.config.Authority.Document()
+	s := doc.Of(rb.config.Domain)
 	r := s.Rotation
 	if lateRollback(s, id) != nil || r == nil {
 		return []string{"a program that has read its roots only once, since the old root was removed, will reject its " +
-			"peers until you restart it. " + m.Dependents(doc, time.Now())}
+			"peers until you restart it. " + rb.planner.Dependents.Describe(doc, time.Now())}
 	}
 	isWayBack := r.Reason == document.ReasonUndo || isReverse(s, &document.PastRotation{Rotation: *r})
 	// Before the new issuer has signed, a rollback only cancels the rotation. That needs a note only if the rotation
@@ -135,4 +114,36 @@ func (m *Manager) RollbackNotes(ctx context.Context, id string) []string {
 			"changed to accept nothing but the new root or IDs")
 	}
 	return notes
+}
+
+// canTurn reports whether a root rotation is in progress that still has its old root. r may be nil.
+func canTurn(r *document.Rotation) bool {
+	return r != nil && r.Kind == document.KindRoot && r.Phase != document.PhaseRetire
+}
+
+// lateRollback returns the rotation with the given ID if it is in the phase retire or has finished, and otherwise nil.
+// An empty ID selects the rotation in progress, or else the last one that was not an automatic renewal of the issuer.
+func lateRollback(s *document.DomainState, id string) *document.PastRotation {
+	if r := s.Rotation; r != nil && (id == "" || id == r.ID) {
+		if r.Phase != document.PhaseRetire {
+			return nil
+		}
+		return &document.PastRotation{Rotation: *r, Outcome: document.OutcomeDone}
+	}
+	for _, p := range s.Past {
+		routine := p.Kind == document.KindIssuer && p.Reason == document.ReasonPolicy && p.Outcome == document.OutcomeDone
+		if p.ID == id || (id == "" && !routine) {
+			return &p
+		}
+	}
+	return nil
+}
+
+// reverseID returns the ID of the migration that takes another one back. The stored formats have no field for that
+// link.
+func reverseID(id string) string { return document.Hash([]byte("reverse of " + id))[:16] }
+
+// isReverse reports whether p was started to take back an earlier migration.
+func isReverse(s *document.DomainState, p *document.PastRotation) bool {
+	return slices.ContainsFunc(s.Past, func(earlier document.PastRotation) bool { return reverseID(earlier.ID) == p.ID })
 }

@@ -23,12 +23,12 @@ func TestARollbackPromisesOnlyWhatWorks(t *testing.T) {
 		{migrationRequest(100), "", []string{"will reject its peers", "run `chancery trust migrate start --to cluster.local`"}},
 	} {
 		bubble(t, func(t *testing.T) {
-			w := newCrossWorld(t)
+			w := newCrossSigningReplicas(t)
 			w.acknowledge(w.names()...)
 			w.rotate(c.q, c.phase)
 			var notes string
 			for _, want := range c.notes {
-				notes = strings.Join(w.a.m.RollbackNotes(t.Context(), ""), "\n")
+				notes = strings.Join(w.a.m.Rollbacks.RollbackNotes(t.Context(), ""), "\n")
 				must(0, w.change("rollback"))
 				promisesMore := strings.Contains(notes, second) != (want == second) || strings.Contains(notes, forward) != (want == forward)
 				if !strings.Contains(notes, want) || promisesMore {
@@ -36,7 +36,7 @@ func TestARollbackPromisesOnlyWhatWorks(t *testing.T) {
 				}
 			}
 			if _, id, advised := strings.Cut(notes, "--rotation "); advised {
-				must(0, w.a.m.Change(t.Context(), "uid 0", Change{What: "rollback", Rotation: strings.TrimSuffix(id, "`")}))
+				must(0, w.a.m.Commands.Change(t.Context(), "uid 0", Change{What: "rollback", Rotation: strings.TrimSuffix(id, "`")}))
 			}
 		})
 	}

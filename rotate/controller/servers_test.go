@@ -28,10 +28,10 @@ type runningServer struct {
 }
 
 // run starts a runningServer.
-func (w *world) run(name string) *runningServer {
+func (w *replicaSet) run(name string) *runningServer {
 	w.t.Helper()
 	s := w.start(name, w.store)
-	b := statusrecord.Open(statusrecord.Config{Store: w.store, Sealer: w.config.Sealer, Domain: td, Replica: name, Logger: s.m.config.Logger})
+	b := s.replica.StatusRecords
 	s.m.config.StatusRecords = statusRecords{store: b, all: func() []statusrecord.Record {
 		if r := s.k.Document().Rotating(td); r != nil && w.held != nil && w.held(r.Phase) {
 			return nil
@@ -48,23 +48,12 @@ func (w *world) run(name string) *runningServer {
 			return nil
 		},
 	})
-	ctx, cancel := context.WithCancel(w.t.Context())
-	var wg sync.WaitGroup
-	watch := func(ctx context.Context) error {
-		return w.store.Watch(ctx, func() { s.k.Wake(); b.Wake() })
-	}
-	for _, f := range []func(context.Context) error{s.k.Run, b.Run, r.Run, s.m.Run, watch} {
-		wg.Go(func() {
-			if err := f(ctx); err != nil {
-				w.t.Error(err)
-			}
-		})
-	}
-	return &runningServer{s, b, func() { cancel(); wg.Wait() }}
+	s.replica.Run(r.Run, s.m.Run)
+	return &runningServer{s, b, s.replica.Stop}
 }
 
 // failOver restarts the leader, once there is one.
-func (w *world) failOver(all map[string]*runningServer) {
+func (w *replicaSet) failOver(all map[string]*runningServer) {
 	w.t.Helper()
 	for range 600 {
 		for name, s := range all {
@@ -83,7 +72,7 @@ func (w *world) failOver(all map[string]*runningServer) {
 // through an issuer rotation started by policy.
 func TestServersRotateByThemselves(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", func(c *authority.Config) {
+		w := newReplicaSet(t, "a b", func(c *authority.Config) {
 			c.Profiles = []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, MaxTTL: "5m", DefaultTTL: "5m"}))}
 			c.IssuerTTL = 3 * time.Hour
 		})
@@ -102,7 +91,7 @@ func TestServersRotateByThemselves(t *testing.T) {
 
 		// Each phase is held until its leader is lost: prepare by the key store, the others by missing status records.
 		w.keys.fail(errors.New("the key store is down"))
-		if err := all["a"].m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := all["a"].m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		begun := time.Now()
@@ -151,7 +140,7 @@ func TestServersRotateByThemselves(t *testing.T) {
 // the issuer rotations.
 func TestShortIssuerLifetimes(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", func(c *authority.Config) {
+		w := newReplicaSet(t, "a b", func(c *authority.Config) {
 			c.Profiles = []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, MaxTTL: "10s", DefaultTTL: "10s"}))}
 			c.IssuerTTL = 20 * time.Second
 			c.RootTTL = time.Hour
@@ -167,7 +156,7 @@ func TestShortIssuerLifetimes(t *testing.T) {
 			if second < 60 || asked {
 				continue
 			}
-			err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested})
+			err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested})
 			if asked = err == nil; err != nil && !strings.Contains(err.Error(), "is in progress") {
 				t.Fatal(err)
 			}
@@ -200,7 +189,7 @@ func TestShortIssuerLifetimes(t *testing.T) {
 // A plan reflects the current state, and changes nothing.
 func TestPlan(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a b", nil)
+		w := newReplicaSet(t, "a b", nil)
 		a := w.makeLeader("a")
 		w.acknowledge("a", "b")
 		a.m.config.Floor = 10 * time.Minute
@@ -211,11 +200,11 @@ func TestPlan(t *testing.T) {
 		n.Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: time.Now().Add(40 * time.Minute)}}
 		w.records["b"] = n
 		version := a.k.Document().Version
-		root, err := a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested})
+		root, err := a.m.Planner.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested})
 		if err != nil {
 			t.Fatal(err)
 		}
-		issuer, err := a.m.Plan(planner.Request{Kind: document.KindIssuer, Reason: document.ReasonRequested})
+		issuer, err := a.m.Planner.Plan(planner.Request{Kind: document.KindIssuer, Reason: document.ReasonRequested})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -238,7 +227,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("with certificates that count for 40 minutes: %s to %s, %s to %s", d.Least, d.Most, r.Least, r.Most)
 		}
 		notes := strings.Join(root.Notes, "\n")
-		stolen := must(a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
+		stolen := must(a.m.Planner.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
 		if !strings.Contains(strings.Join(stolen.Notes, "\n"), "is removed: envoy 7; spiffe-helper; c; d; e; and others") {
 			t.Errorf("the plan for a stolen key does not name who ignores CRLs: %q", stolen.Notes)
 		}
@@ -258,10 +247,10 @@ func TestPlan(t *testing.T) {
 		if a.k.Document().Version != version || a.m.Status().Rotation != nil {
 			t.Error("a plan changed something")
 		}
-		if err := a.m.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
+		if err := a.m.Starter.Start(t.Context(), "test", planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
-		if p, err := a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil || !strings.Contains(p.Notes[0], "is in progress") {
+		if p, err := a.m.Planner.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil || !strings.Contains(p.Notes[0], "is in progress") {
 			t.Errorf("during another: %+v, %v", p.Notes, err)
 		}
 		want := "# HELP chancery_ca_rotation_phase 1 for the current phase of the rotation; absent if none is in progress.\n# TYPE chancery_ca_rotation_phase gauge\n" +

@@ -14,34 +14,39 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// This file starts rotations.
+// changer stores a document change, either as the leader or from any replica.
+type changer func(ctx context.Context, f func(next *document.Document) error) error
+
+// Starter starts rotations. It is safe for concurrent use.
+type Starter struct {
+	config  *Config
+	planner *planner.Planner
+	writer  *auditedWriter
+}
 
 // Start starts a rotation at an admin's request. It can be called on any replica.
-func (m *Manager) Start(ctx context.Context, actor string, q planner.Request) error {
-	m.config.Authority.Refresh(ctx) // validate against the newest document
-	checked, err := m.Check(ctx, q)
+func (s *Starter) Start(ctx context.Context, actor string, q planner.Request) error {
+	s.config.Authority.Refresh(ctx) // validate against the newest document
+	checked, err := s.planner.Checker.Check(ctx, q)
 	if err != nil {
 		return err
 	}
 	checked.Actor = actor
-	return m.start(ctx, m.config.Authority.Change, checked, nil)
+	return s.start(ctx, s.config.Authority.Change, checked, nil)
 }
-
-// changer stores a document change, either as the leader or from any replica.
-type changer func(ctx context.Context, f func(next *document.Document) error) error
 
 // start tries the request on a copy of the document, audits it, and then stores it. If also is not nil, it runs as part
 // of the same change.
-func (m *Manager) start(
+func (s *Starter) start(
 	ctx context.Context, change changer, q phases.Request, also func(next *document.Document) error,
 ) error {
-	c := m.config
+	c := s.config
 	now := time.Now()
 	if q.ID == "" {
 		q.ID = newRotationID()
 	}
 	apply := func(d *document.Document) error {
-		if err := m.CheckClusters(d, q.Root, q.Migrate, now); err != nil {
+		if err := s.planner.Hierarchy.CheckClusters(d, q.Root, q.Migrate, now); err != nil {
 			return err
 		}
 		addsRoot := q.Root != nil && d.State(c.Domain).Authorities.Get(document.KindRoot, pki.ID(q.Root)) == nil
@@ -56,7 +61,8 @@ func (m *Manager) start(
 		}
 		return also(d)
 	}
-	if err := m.CheckSupported(planner.Request{Kind: q.Kind, Reason: q.Reason, Migrate: q.Migrate}); err != nil {
+	asked := planner.Request{Kind: q.Kind, Reason: q.Reason, Migrate: q.Migrate}
+	if err := s.planner.Checker.CheckSupported(asked); err != nil {
 		return err
 	}
 	trial := c.Authority.Document().Clone()
@@ -71,7 +77,7 @@ func (m *Manager) start(
 		detail += ", preempting rotation " + r.ID
 	}
 	if q.Migrate != nil {
-		if err := m.CheckConfig(q.Migrate.Domain); err != nil {
+		if err := s.planner.Migrations.CheckConfig(q.Migrate.Domain); err != nil {
 			return err
 		}
 		detail = "trust migrate start: " + phases.Describe(trial.Rotating(c.Domain))
@@ -85,13 +91,13 @@ func (m *Manager) start(
 	if q.Force {
 		detail += ", with --force"
 	}
-	if err := m.audit(ctx, q.Actor, detail); err != nil {
+	if err := s.writer.audit(ctx, q.Actor, detail); err != nil {
 		return err
 	}
-	if err := change(ctx, m.keepingKeys(apply)); err != nil {
+	if err := change(ctx, s.writer.keepingKeys(apply)); err != nil {
 		return err
 	}
-	notify.Wake(m.wake)
+	notify.Wake(s.writer.wake)
 	return nil
 }
 
@@ -99,39 +105,4 @@ func newRotationID() string {
 	var id [8]byte
 	rand.Read(id[:])
 	return hex.EncodeToString(id[:])
-}
-
-// startIfDue starts a rotation if the plugged-in files, the parent or the policy call for one.
-func (m *Manager) startIfDue(ctx context.Context, doc *document.Document, now time.Time) error {
-	if asked, err := m.startFromFiles(ctx, now); asked {
-		return err
-	}
-	kind, why := m.DueByPolicy(doc, now)
-	q := phases.Request{Kind: kind, Reason: document.ReasonPolicy, Actor: "policy", Root: m.RootToFollow()}
-	if q.Root != nil {
-		q.Kind = document.KindRoot
-		q.Actor = "the parent's new root"
-		why = "the parent CA signs under root " + pki.ID(q.Root)
-	}
-	if why == "" {
-		return nil
-	}
-	if !m.startRetry.isDue(now) {
-		return m.startRetry.last
-	}
-	err := m.startRetry.record(m.start(ctx, m.config.Authority.ChangeAsLeader, q, nil), now)
-	if err == nil {
-		m.config.Logger.Info("rotation started by policy", "kind", string(q.Kind), "reason", why)
-	}
-	return err
-}
-
-// keepingKeys extends a change, so that it also stores the plugged-in keys that the rotation needs afterwards.
-func (m *Manager) keepingKeys(f func(*document.Document) error) func(*document.Document) error {
-	return func(next *document.Document) error {
-		if err := f(next); err != nil {
-			return err
-		}
-		return m.config.Authority.KeptKeys.Seal(next)
-	}
 }

@@ -16,12 +16,12 @@ import (
 
 // undo starts the rotation back to the kept root. rotation is empty, or the ID of the rotation in progress or of the
 // one that removed that root.
-func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
-	if m.config.Follows {
+func (rb *Rollbacks) undo(ctx context.Context, actor, rotation string) error {
+	if rb.config.Follows {
 		return planner.ErrFollows
 	}
-	a := m.config.Authority
-	td := m.config.Domain
+	a := rb.config.Authority
+	td := rb.config.Domain
 	id := newRotationID()
 	now := time.Now()
 	u, err := phases.Undoable(a.Document(), td, now)
@@ -35,13 +35,13 @@ func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 	}
 	// If the trial fails, store returns the same error below.
 	if trial := a.Document().Clone(); phases.Undo(trial, td, actor, id, now) == nil {
-		if err := m.CheckUndone(trial, now); err != nil {
+		if err := rb.planner.Hierarchy.CheckUndone(trial, now); err != nil {
 			return err
 		}
 	}
 	detail := fmt.Sprintf("rotate undo: rotation %s returns to root %s, which rotation %s removed",
 		id, u.Root, u.Rotation)
-	return m.store(ctx, actor, detail, m.keepingKeys(func(d *document.Document) error {
+	return rb.writer.store(ctx, actor, detail, rb.writer.keepingKeys(func(d *document.Document) error {
 		if kept := d.Of(td).Undo; kept != nil && kept.Rotation != u.Rotation {
 			return errConcurrentChange
 		}
@@ -50,26 +50,26 @@ func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 }
 
 // commit deletes the kept root before its time.
-func (m *Manager) commit(ctx context.Context, actor string) error {
-	a := m.config.Authority
-	td := m.config.Domain
+func (rb *Rollbacks) commit(ctx context.Context, actor string) error {
+	a := rb.config.Authority
+	td := rb.config.Domain
 	if err := phases.Commit(a.Document().Clone(), td); err != nil {
 		return err
 	}
 	detail := "rotate commit: deleting the keys of root " + a.Document().Of(td).Undo.Root
-	return m.store(ctx, actor, detail, func(d *document.Document) error { return phases.Commit(d, td) })
+	return rb.writer.store(ctx, actor, detail, func(d *document.Document) error { return phases.Commit(d, td) })
 }
 
 // expireUndo deletes the kept root when its time is up. Only the leader calls it.
-func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
-	a := m.config.Authority
-	td := m.config.Domain
+func (rb *Rollbacks) expireUndo(ctx context.Context, now time.Time) error {
+	a := rb.config.Authority
+	td := rb.config.Domain
 	due := func(d *document.Document) bool {
 		s := d.Of(td)
 		if s == nil || s.Undo == nil || s.Authorities.Get(document.KindRoot, s.Undo.Root) != nil {
 			return false
 		}
-		return !now.Before(s.Undo.Until) || m.config.UndoFor <= 0
+		return !now.Before(s.Undo.Until) || rb.config.UndoFor <= 0
 	}
 	// A clock that may be ahead must not delete the keys early.
 	if !due(a.Document()) || a.Clock().Doubt().Ahead != 0 {
@@ -80,7 +80,7 @@ func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
 			return replica.ErrUnchanged
 		}
 		detail := "the time for an undo is over: deleting the keys of root " + next.Of(td).Undo.Root
-		if err := m.audit(ctx, "policy", detail); err != nil {
+		if err := rb.writer.audit(ctx, "policy", detail); err != nil {
 			return err
 		}
 		return phases.Commit(next, td)

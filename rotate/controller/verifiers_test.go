@@ -25,7 +25,7 @@ func (s *server) serves(program string) {
 
 func TestPlanNamesAChangeOfAlgorithms(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, "a", nil)
+		w := newReplicaSet(t, "a", nil)
 		a := w.makeLeader("a")
 		w.acknowledge("a")
 		a.serves("envoy/1.36")
@@ -37,7 +37,7 @@ func TestPlanNamesAChangeOfAlgorithms(t *testing.T) {
 		} {
 			a.m.config.KeyType = kt
 			var got []string
-			for _, note := range must(a.m.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested})).Notes {
+			for _, note := range must(a.m.Planner.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested})).Notes {
 				aboutGates := strings.HasPrefix(note, "gate verifiers") || strings.HasPrefix(note, "no gate checks")
 				if aboutGates || strings.HasPrefix(note, "the algorithms") {
 					got = append(got, note)
@@ -54,7 +54,7 @@ func TestPlanNamesAChangeOfAlgorithms(t *testing.T) {
 func TestImportedIssuerWaitsForAConsumerThatRejectsIt(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		root := pkitest.New(t, "root", nil)
-		w := newWorld(t, "a", func(c *authority.Config) {
+		w := newReplicaSet(t, "a", func(c *authority.Config) {
 			c.Roots = []*x509.Certificate{root.Cert}
 			c.Parented = true
 		})
@@ -74,12 +74,12 @@ func TestImportedIssuerWaitsForAConsumerThatRejectsIt(t *testing.T) {
 		const why = "ztunnel rejects URI name constraints: pod shop/web"
 		time.Sleep(100 * 24 * time.Hour)
 		w.makeLeader("a").k.Reconcile(t.Context())
-		if !strings.Contains(fmt.Sprint(err), why) || w.issues(a) != first || fmt.Sprint(a.m.Rejected()[next]) != why {
-			t.Errorf("import: %v; reported: %v", err, a.m.Rejected())
+		if !strings.Contains(fmt.Sprint(err), why) || w.issues(a) != first || fmt.Sprint(a.m.Planner.Issuers.Rejected()[next]) != why {
+			t.Errorf("import: %v; reported: %v", err, a.m.Planner.Issuers.Rejected())
 		}
 		a.serves("")
-		if a.k.Reconcile(t.Context()); w.issues(a) != next || len(a.m.Rejected()) > 0 {
-			t.Errorf("it still waits: %v\n%s", a.m.Rejected(), a.log)
+		if a.k.Reconcile(t.Context()); w.issues(a) != next || len(a.m.Planner.Issuers.Rejected()) > 0 {
+			t.Errorf("it still waits: %v\n%s", a.m.Planner.Issuers.Rejected(), a.log)
 		}
 	})
 }

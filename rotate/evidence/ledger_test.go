@@ -3,7 +3,6 @@ package evidence_test
 import (
 	"crypto/x509"
 	"log/slog"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -13,10 +12,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
@@ -323,8 +322,7 @@ func TestTwentyThousandConsumers(t *testing.T) {
 	}
 	const n = 20_000
 	before := inUse()
-	b := statusrecord.Open(statusrecord.Config{Replica: "a", Store: must(store.CreateSQLite(t.Context(), filepath.Join(t.TempDir(), "state.db"))), Logger: slog.New(slog.DiscardHandler),
-		Domain: td, Sealer: must(keys.CreateSealer(filepath.Join(t.TempDir(), "k")))})
+	b := catest.New(t, func(c *authority.Config) { c.Logger = slog.New(slog.DiscardHandler) }).StatusRecords("a")
 	l := evidence.New(evidence.Config{StatusRecords: b})
 	streams := make([]*evidence.Stream, 0, n)
 	for i := range n {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -18,18 +17,18 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/rotate/evidence"
-	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-var td = must(trust.ParseDomain("cluster.local"))
+var td = catest.Domain
 
 // The IDs of the old and the new issuer.
 const (
@@ -100,6 +99,7 @@ func (w *logRecorder) count(part string) (n int) {
 // replicaSet is a store with its replicas.
 type replicaSet struct {
 	t      *testing.T
+	ca     *catest.CA
 	store  *countingStore
 	sealer *keys.Sealer
 	wg     sync.WaitGroup
@@ -109,16 +109,16 @@ type replicaSet struct {
 // withReplicas runs a test with a new store and a fake clock.
 func withReplicas(t *testing.T, f func(w *replicaSet)) {
 	t.Helper()
-	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		w := &replicaSet{t: t, sealer: must(keys.CreateSealer(filepath.Join(dir, "k")))}
-		w.store = &countingStore{SQLite: must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))}
+		w := &replicaSet{t: t, ca: catest.New(t)}
+		w.sealer = w.ca.Sealer
+		w.store = &countingStore{SQLite: w.ca.SQLite}
+		w.ca.Store = w.store
 		defer func() {
 			for _, stop := range w.stops {
 				stop()
 			}
 			w.wg.Wait()
-			w.store.Close()
 		}()
 		f(w)
 	})
@@ -138,7 +138,7 @@ type replica struct {
 func (w *replicaSet) start(name string, change ...func(*evidence.Config)) *replica {
 	w.t.Helper()
 	r := &replica{t: w.t, logs: &logRecorder{Handler: slog.DiscardHandler}}
-	r.statusRecords = statusrecord.Open(statusrecord.Config{Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
+	r.statusRecords = w.ca.StatusRecords(name)
 	c := evidence.Config{StatusRecords: r.statusRecords, Lifetime: time.Hour, MaxLifetime: 24 * time.Hour, Logger: slog.New(r.logs)}
 	for _, f := range change {
 		f(&c)

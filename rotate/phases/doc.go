@@ -62,7 +62,7 @@
 //	stragglers  consumers known only to a dead replica: its certificates have expired
 //	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots;
 //	            programs that poll files: Evidence.Polling has passed since the last unconfirmed files had them
-//	restarts    Linkerd proxies: their pods started with the new root (Evidence.Holders), or with the old one
+//	restarts    Linkerd proxies: their pods started with the new root (Evidence.LinkerdTrust), or with the old one
 //	            while the new root's cross-certificate is served
 //	issuers     workloads of downstream servers: each has reported that its own gates pass, or its issuers have expired
 //	spire       SPIRE's workloads: its bundle, as recorded in the document, has had the new root for long enough

@@ -28,8 +28,8 @@ type Evidence struct {
 	LeafTTL time.Duration
 	// Files holds the IDs of the roots in the plugged-in files, if the rotation follows those.
 	Files []string
-	// Holders returns the roots of Linkerd proxies, or an error if they are not known. Nil if no proxies are served.
-	Holders func() ([]Holder, error)
+	// LinkerdTrust returns the roots of Linkerd proxies, or an error if they are not known. Nil if no proxies are served.
+	LinkerdTrust func() ([]LinkerdTrust, error)
 	// Siblings returns the gate of that name, from the reports of the other CAs under the same roots, and whether it
 	// waits for one that answers and may finish within seconds. It may be nil.
 	Siblings func(*document.DomainState, time.Time) (_ Gate, responding bool)

@@ -13,8 +13,8 @@ import (
 // This file has the gate restarts. A Linkerd proxy reads its roots only at start, so its pod must restart to get
 // others.
 
-// Holder is a pod whose Linkerd proxy read its roots at start, or the ConfigMap that new pods get them from.
-type Holder struct {
+// LinkerdTrust has the roots that a Linkerd proxy read at start, or those in the ConfigMap that new pods get them from.
+type LinkerdTrust struct {
 	Namespace, Name string
 	ConfigMap       bool
 	Roots           []string // key IDs in hex, as the authority document names roots
@@ -30,11 +30,11 @@ type Holder struct {
 //
 // While SVIDs under the new root carry its cross-certificate, a proxy needs only one of the two roots.
 func (v *view) restarts() Gate {
-	if v.e.Holders == nil || v.r.Kind != document.KindRoot || v.goal.Shown {
+	if v.e.LinkerdTrust == nil || v.r.Kind != document.KindRoot || v.goal.Shown {
 		return Gate{}
 	}
 	g := Gate{Name: GateRestarts}
-	holders, err := v.e.Holders()
+	holders, err := v.e.LinkerdTrust()
 	if err != nil {
 		g.Waiting = []string{"cannot tell which roots Linkerd proxies have: " + err.Error()}
 		return g
@@ -66,7 +66,7 @@ func (v *view) restarts() Gate {
 
 // rootsProblem describes why a holder's roots do not satisfy the phase, or returns "". removed has the IDs of removed
 // roots, and crosses is the result of crossesToOldRoot.
-func (v *view) rootsProblem(h Holder, removed map[string]bool, crosses bool) string {
+func (v *view) rootsProblem(h LinkerdTrust, removed map[string]bool, crosses bool) string {
 	earlier := func(id string) bool { return removed[id] && id != v.r.FromRoot }
 	mayHaveEarlier := h.Stale && h.Started.Before(v.s.CrossSigning().RequiredSince(v.r.FromRoot))
 	switch crossed := crosses && !h.ConfigMap; {

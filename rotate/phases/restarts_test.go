@@ -9,11 +9,11 @@ import (
 )
 
 func TestRestartsGate(t *testing.T) {
-	pod := func(roots ...string) Holder { return Holder{Namespace: "a", Name: "b", Roots: roots} }
+	pod := func(roots ...string) LinkerdTrust { return LinkerdTrust{Namespace: "a", Name: "b", Roots: roots} }
 	const distribute, reissue, retire = document.PhaseDistribute, document.PhaseReissue, document.PhaseRetire
 	for _, c := range []struct {
 		phase  document.Phase
-		holder Holder
+		holder LinkerdTrust
 		err    error
 		want   string // empty if the gate passes
 	}{
@@ -21,8 +21,8 @@ func TestRestartsGate(t *testing.T) {
 		{distribute, pod("old", "new"), nil, ""},
 		{distribute, pod("another mesh"), nil, ""},
 		{distribute, pod("old", "new"), errors.New("no watch"), "no watch"},
-		{distribute, Holder{ConfigMap: true, Roots: []string{"old"}}, nil, "update it"},
-		{distribute, Holder{Stale: true, Roots: []string{"old", "new"}}, nil, "started before"},
+		{distribute, LinkerdTrust{ConfigMap: true, Roots: []string{"old"}}, nil, "update it"},
+		{distribute, LinkerdTrust{Stale: true, Roots: []string{"old", "new"}}, nil, "started before"},
 		{reissue, pod("old"), nil, "lacks the new root"},
 		{retire, pod("old"), nil, "lacks the new root"},
 		{retire, pod("old", "new"), nil, "still trusts"},
@@ -38,7 +38,7 @@ func TestRestartsGate(t *testing.T) {
 			s.Authorities = append(s.Authorities, document.Authority{ID: "old"})
 		}
 		v := &view{r: r, s: s}
-		v.e.Holders = func() ([]Holder, error) { return []Holder{c.holder}, c.err }
+		v.e.LinkerdTrust = func() ([]LinkerdTrust, error) { return []LinkerdTrust{c.holder}, c.err }
 		if g := v.restarts(); g.Passed != (c.want == "") || !strings.Contains(strings.Join(g.Waiting, "\n"), c.want) {
 			t.Errorf("%s, %+v: got %+v, want %q", c.phase, c.holder, g, c.want)
 		}

@@ -10,24 +10,30 @@ import (
 	"github.com/chancery-project/chancery/rotate/phases"
 )
 
-// This file names the pods that a cross-certificate has spared a restart. Linkerd's proxy reads its roots only once.
-
 // maxPods is how many pods a message names.
 const maxPods = 20
+
+// LinkerdPods names the pods that a cross-certificate has spared a restart. Linkerd's proxy reads its roots only once.
+type LinkerdPods struct {
+	config *Config
+	cross  *CrossSigning
+}
 
 // oldRootPods describes the pods whose Linkerd proxies still trust the signer of a cross-certificate, or returns "". If
 // lacking is set, it leaves out those that are known to have the new root too. listed is false if the pods could not be
 // listed. c may be nil.
-func (pl *Planner) oldRootPods(s *document.DomainState, c *document.CrossSigned, lacking bool) (_ string, listed bool) {
+func (lp *LinkerdPods) oldRootPods(
+	s *document.DomainState, c *document.CrossSigned, lacking bool,
+) (_ string, listed bool) {
 	// On a downstream server, the gate restarts never relies on a cross-certificate.
-	if pl.config.Linkerd == nil || c == nil || c.NeverServed() || pl.config.Follows {
+	if lp.config.Linkerd == nil || c == nil || c.NeverServed() || lp.config.Follows {
 		return "", true
 	}
 	isNew := s.Rotation != nil && s.Rotation.Kind == document.KindRoot && s.Rotation.ToRoot == c.Root
 	if isNew && !s.Rotation.HasSigned() {
 		return "", true
 	}
-	holders, err := pl.config.Linkerd.LinkerdHolders()
+	holders, err := lp.config.Linkerd.LinkerdHolders()
 	if err != nil {
 		return "possibly any, because they cannot be listed: " + err.Error(), false
 	}
@@ -48,18 +54,18 @@ func (pl *Planner) oldRootPods(s *document.DomainState, c *document.CrossSigned,
 
 // sparedPods describes the pods that depend on a cross-certificate which is being served, or returns "". While its
 // signer is in the bundle, new pods trust the signer too, so only the pods without the new root are listed.
-func (pl *Planner) sparedPods(s *document.DomainState, c *document.CrossSigned) string {
+func (lp *LinkerdPods) sparedPods(s *document.DomainState, c *document.CrossSigned) string {
 	if c == nil || c.Stopped {
 		return ""
 	}
-	pods, _ := pl.oldRootPods(s, c, s.Authorities.Get(document.KindRoot, c.Signer) != nil)
+	pods, _ := lp.oldRootPods(s, c, s.Authorities.Get(document.KindRoot, c.Signer) != nil)
 	return pods
 }
 
 // CheckStop refuses to stop a cross-certificate that Linkerd proxies may depend on.
-func (pl *Planner) CheckStop(doc *document.Document, now time.Time) error {
-	for _, c := range pl.CrossRecords(doc, now) {
-		if pods := pl.sparedPods(doc.Of(pl.config.Domain), c); pods != "" {
+func (lp *LinkerdPods) CheckStop(doc *document.Document, now time.Time) error {
+	for _, c := range lp.cross.CrossRecords(doc, now) {
+		if pods := lp.sparedPods(doc.Of(lp.config.Domain), c); pods != "" {
 			return fmt.Errorf("some Linkerd proxies still trust root %s, and any without root %s would lose all its "+
 				"traffic. Restart their pods, or pass --force: %s", c.Signer, c.Root, pods)
 		}
@@ -68,10 +74,10 @@ func (pl *Planner) CheckStop(doc *document.Document, now time.Time) error {
 }
 
 // RestartNotes names the pods that have to restart before the next root rotation.
-func (pl *Planner) RestartNotes() []string {
-	doc := pl.config.Authority.Document()
-	c := pl.ActiveCross(doc, time.Now())
-	pods := pl.sparedPods(doc.Of(pl.config.Domain), c)
+func (lp *LinkerdPods) RestartNotes() []string {
+	doc := lp.config.Authority.Document()
+	c := lp.cross.ActiveCross(doc, time.Now())
+	pods := lp.sparedPods(doc.Of(lp.config.Domain), c)
 	if pods == "" {
 		return nil
 	}
@@ -81,9 +87,9 @@ func (pl *Planner) RestartNotes() []string {
 
 // strandedPods completes a sentence about the active root's cross-certificate, if that is stopped or has expired while
 // Linkerd proxies need it. Otherwise it returns "".
-func (pl *Planner) strandedPods(doc *document.Document, now time.Time) string {
-	s := doc.Of(pl.config.Domain)
-	root, err := doc.Active(pl.config.Domain, document.KindRoot)
+func (lp *LinkerdPods) strandedPods(doc *document.Document, now time.Time) string {
+	s := doc.Of(lp.config.Domain)
+	root, err := doc.Active(lp.config.Domain, document.KindRoot)
 	if err != nil || (s.Rotation != nil && s.Rotation.Kind == document.KindRoot) { // the gate restarts names them
 		return ""
 	}
@@ -91,7 +97,7 @@ func (pl *Planner) strandedPods(doc *document.Document, now time.Time) string {
 		if c.Root != root.ID || (!c.Stopped && now.Before(c.Until)) {
 			continue
 		}
-		if pods, listed := pl.oldRootPods(s, &c, true); listed && pods != "" {
+		if pods, listed := lp.oldRootPods(s, &c, true); listed && pods != "" {
 			return fmt.Sprintf("from root %s is no longer served. Restart the pods whose Linkerd proxies may "+
 				"have only that root: %s", c.Signer, pods)
 		}
@@ -100,10 +106,10 @@ func (pl *Planner) strandedPods(doc *document.Document, now time.Time) string {
 }
 
 // restartWaits returns the wait of a root rotation for Linkerd proxies.
-func (pl *Planner) restartWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
-	s := doc.Of(pl.config.Domain)
-	canCross := pl.checkCrossSign(doc, q) == nil
-	crosses := pl.willServeCross(doc, q)
+func (lp *LinkerdPods) restartWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
+	s := doc.Of(lp.config.Domain)
+	canCross := lp.cross.checkCrossSign(doc, q) == nil
+	crosses := lp.cross.willServeCross(doc, q)
 	if r := s.Rotation; r != nil && r.Phase != document.PhasePrepare && r.Reason == q.Reason {
 		c := s.CrossSigning().Next(now)
 		canCross = c != nil && c.Signer == r.FromRoot
@@ -112,13 +118,13 @@ func (pl *Planner) restartWaits(doc *document.Document, q Request, now time.Time
 	const twice = "every pod with a Linkerd proxy must restart twice, in distribute and in retire; gate restarts " +
 		"names the pods and waits for them"
 	switch {
-	case !canCross || pl.config.Follows:
+	case !canCross || lp.config.Follows:
 		f.add(document.PhaseRetire, phases.GateRestarts, twice)
 	case !crosses:
 		f.add(document.PhaseRetire, phases.GateRestarts,
 			twice+". `chancery rotate cross-certificate resume` in distribute spares them both")
 	case s.Rotation == nil:
-		if pods, _ := pl.oldRootPods(s, pl.ActiveCross(doc, now), false); pods != "" {
+		if pods, _ := lp.oldRootPods(s, lp.cross.ActiveCross(doc, now), false); pods != "" {
 			f.add(document.PhaseDistribute, phases.GateRestarts, "pods with an earlier root must restart: %s", pods)
 		}
 	}

@@ -1,82 +1,61 @@
 package planner
 
 import (
+	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file has what changes for rotations in a parent CA, and in a downstream server that follows it.
-
-// ErrFollows refuses a command that only the parent may decide.
-var ErrFollows = errors.New("this server follows its parent (parent.chancery.bundleKey), which replaces the root in " +
-	"every cluster; run the command there. That includes the theft of this cluster's issuer key")
+// Hierarchy has what changes for rotations in a parent CA, and in a downstream server that follows it.
+type Hierarchy struct {
+	config        *Config
+	gatherer      *Gatherer
+	dependents    *Dependents
+	roots         *NewRoots
+	intermediates *intermediateCheck
+}
 
 // ReportForParent returns this CA's evidence for the rotations of its parent.
-func (pl *Planner) ReportForParent() document.Report {
-	doc := pl.config.Authority.Document()
-	e := pl.evidence()
+func (hi *Hierarchy) ReportForParent() document.Report {
+	doc := hi.config.Authority.Document()
+	e := hi.gatherer.evidence()
 	now := time.Now()
-	if r := doc.Rotating(pl.config.Domain); r != nil {
-		e = pl.CurrentEvidence(r, now)
+	if r := doc.Rotating(hi.config.Domain); r != nil {
+		e = hi.gatherer.CurrentEvidence(r, now)
 	}
-	report := phases.ReportOf(doc, pl.config.Domain, e, now)
-	report.NeedsCross = pl.AwaitsDependents(doc, now)
+	report := phases.ReportOf(doc, hi.config.Domain, e, now)
+	report.NeedsCross = hi.dependents.AwaitsDependents(doc, now)
 	return report
 }
 
-// downstreamWaits tells an admin which clusters a root rotation includes. absentUntil may be zero.
-func downstreamWaits(s *document.DomainState, absentUntil, now time.Time) (f foreseen) {
-	following := 0
-	for i := range s.Downstream {
-		x := &s.Downstream[i]
-		if !x.Counts(now) {
-			continue
-		}
-		following++
-		if now.Sub(x.Contact) > document.SilentAfter && len(f) < maxNamed {
-			until := phases.ClusterAwaitedUntil(x, absentUntil)
-			w := f.add(document.PhaseDistribute, phases.GateIssuers, "cluster %s is silent; gate issuers waits for it until %s",
-				s.Downstream.Name(x), text.Time(until))
-			w.Who = "cluster " + s.Downstream.Name(x)
-			w.Until = until
-			w.Remedy = "start its servers, or let them reach this CA"
-			w.Risk("chancery downstream forget "+s.Downstream.Name(x), "its workloads may lose their connections")
-		}
-	}
-	if following > 0 {
-		f.add(document.PhaseRetire, phases.GateIssuers, "this includes %s; gate issuers waits for the gates of each",
-			text.Count(following, "downstream cluster"))
-	}
-	return f
-}
-
 // hasClusters reports whether a rotation to a root, which is nil if it is generated, needs an intermediate.
-func (pl *Planner) hasClusters(doc *document.Document, root *x509.Certificate, now time.Time) bool {
-	return root != nil && doc.Of(pl.config.Domain).Hierarchy().NeedsIntermediate(now)
+func (hi *Hierarchy) hasClusters(doc *document.Document, root *x509.Certificate, now time.Time) bool {
+	return root != nil && doc.Of(hi.config.Domain).Hierarchy().NeedsIntermediate(now)
 }
 
 // CheckClusters refuses a new root under which the downstream clusters would get no issuers. root is nil if it is
 // generated. migrate is nil unless the rotation is a migration.
-func (pl *Planner) CheckClusters(
+func (hi *Hierarchy) CheckClusters(
 	doc *document.Document, root *x509.Certificate, migrate *phases.Target, now time.Time,
 ) error {
-	return pl.checkFollowed(doc, root, pl.newDomain(migrate), now)
+	return hi.checkFollowed(doc, root, hi.roots.newDomain(migrate), now)
 }
 
 // checkFollowed refuses an external root for the trust domain td, if this CA has clusters and could get no intermediate
 // under that root.
-func (pl *Planner) checkFollowed(doc *document.Document, root *x509.Certificate, td trust.Domain, now time.Time) error {
-	if !pl.hasClusters(doc, root, now) {
+func (hi *Hierarchy) checkFollowed(
+	doc *document.Document, root *x509.Certificate, td trust.Domain, now time.Time,
+) error {
+	if !hi.hasClusters(doc, root, now) {
 		return nil
 	}
-	err := pl.checkIntermediate(doc, root, td)
+	err := hi.intermediates.verify(doc, root, td)
 	if errors.Is(err, errUnderChancery) {
 		err = fmt.Errorf("%w. Once each cluster follows that parent, run `chancery downstream forget NAME` here", err)
 	}
@@ -88,8 +67,8 @@ func (pl *Planner) checkFollowed(doc *document.Document, root *x509.Certificate,
 
 // CheckUndone refuses an undo if the downstream clusters would get no issuers under the kept root. doc must have the
 // undo as its rotation.
-func (pl *Planner) CheckUndone(doc *document.Document, now time.Time) error {
-	state := doc.Of(pl.config.Domain)
+func (hi *Hierarchy) CheckUndone(doc *document.Document, now time.Time) error {
+	state := doc.Of(hi.config.Domain)
 	if state.Rotation == nil {
 		return nil
 	}
@@ -101,5 +80,54 @@ func (pl *Planner) CheckUndone(doc *document.Document, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	return pl.checkFollowed(doc, cert, root.DomainOf(doc.CurrentDomain(pl.config.Domain)), now)
+	return hi.checkFollowed(doc, cert, root.DomainOf(doc.CurrentDomain(hi.config.Domain)), now)
+}
+
+// CheckSignsIssuers returns an error, with the remedy, unless this CA can sign the issuers of a further cluster, or
+// will get an intermediate for that by itself. If ask is set, it may ask its parent CA.
+func (hi *Hierarchy) CheckSignsIssuers(ctx context.Context, ask bool) error {
+	doc := hi.config.Authority.Document()
+	roots, err := hi.rootsOfNewCluster(doc)
+	if err != nil {
+		return err
+	}
+	for _, root := range roots {
+		if root == nil || root.HasKey() { // this CA signs the intermediate itself
+			continue
+		}
+		cert, err := root.X509()
+		if err != nil {
+			return err
+		}
+		domain := root.DomainOf(doc.CurrentDomain(hi.config.Domain))
+		if _, lacksIntermediate := doc.ClusterSigner(hi.config.Domain, root); lacksIntermediate != nil && ask {
+			err = hi.intermediates.probe(ctx, cert, domain)
+		}
+		if err == nil {
+			err = hi.intermediates.verify(doc, cert, domain)
+		}
+		if err != nil {
+			return fmt.Errorf("this CA cannot sign issuers for other servers under root %q: %w", cert.Subject, err)
+		}
+	}
+	return nil
+}
+
+// rootsOfNewCluster returns the roots under which a cluster that joins now needs issuers. One that does not exist yet
+// is nil.
+func (hi *Hierarchy) rootsOfNewCluster(doc *document.Document) ([]*document.Authority, error) {
+	active, err := doc.Active(hi.config.Domain, document.KindRoot)
+	if err != nil {
+		return nil, err
+	}
+	state := doc.Of(hi.config.Domain)
+	r := state.Rotation
+	if r == nil || r.ToRoot == active.ID {
+		return []*document.Authority{active}, nil
+	}
+	next := state.Authorities.Get(document.KindRoot, r.ToRoot)
+	if r.Reason == document.ReasonCompromised {
+		return []*document.Authority{next}, nil
+	}
+	return []*document.Authority{active, next}, nil
 }

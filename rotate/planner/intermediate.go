@@ -12,9 +12,6 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// This file finds out beforehand whether a CA can sign the issuers of downstream clusters under an external root. It
-// then needs an intermediate: an issuer whose path length allows one more CA below it.
-
 // probeTime limits the wait for a parent CA's answer. One that needs an approval is judged by its earlier answers.
 const probeTime = 5 * time.Second
 
@@ -22,60 +19,17 @@ var errUnderChancery = errors.New("the issuers under that root come from a paren
 	"levels. Run `chancery downstream add NAME --server HOST:PORT` at that parent instead, and give the " +
 	"cluster those values")
 
-// CheckSignsIssuers returns an error, with the remedy, unless this CA can sign the issuers of a further cluster, or
-// will get an intermediate for that by itself. If ask is set, it may ask its parent CA.
-func (pl *Planner) CheckSignsIssuers(ctx context.Context, ask bool) error {
-	doc := pl.config.Authority.Document()
-	roots, err := pl.rootsOfNewCluster(doc)
-	if err != nil {
-		return err
-	}
-	for _, root := range roots {
-		if root == nil || root.HasKey() { // this CA signs the intermediate itself
-			continue
-		}
-		cert, err := root.X509()
-		if err != nil {
-			return err
-		}
-		domain := root.DomainOf(doc.CurrentDomain(pl.config.Domain))
-		if _, lacksIntermediate := doc.ClusterSigner(pl.config.Domain, root); lacksIntermediate != nil && ask {
-			err = pl.probeIntermediate(ctx, cert, domain)
-		}
-		if err == nil {
-			err = pl.checkIntermediate(doc, cert, domain)
-		}
-		if err != nil {
-			return fmt.Errorf("this CA cannot sign issuers for other servers under root %q: %w", cert.Subject, err)
-		}
-	}
-	return nil
+// intermediateCheck finds out beforehand whether a CA can sign the issuers of downstream clusters under an external
+// root. It then needs an intermediate: an issuer whose path length allows one more CA below it.
+type intermediateCheck struct {
+	config *Config
 }
 
-// rootsOfNewCluster returns the roots under which a cluster that joins now needs issuers. One that does not exist yet
-// is nil.
-func (pl *Planner) rootsOfNewCluster(doc *document.Document) ([]*document.Authority, error) {
-	active, err := doc.Active(pl.config.Domain, document.KindRoot)
-	if err != nil {
-		return nil, err
-	}
-	state := doc.Of(pl.config.Domain)
-	r := state.Rotation
-	if r == nil || r.ToRoot == active.ID {
-		return []*document.Authority{active}, nil
-	}
-	next := state.Authorities.Get(document.KindRoot, r.ToRoot)
-	if r.Reason == document.ReasonCompromised {
-		return []*document.Authority{next}, nil
-	}
-	return []*document.Authority{active, next}, nil
-}
-
-// probeIntermediate asks the parent CA for an intermediate, if it supplies the issuers under a root. It returns the
+// probe asks the parent CA for an intermediate, if it supplies the issuers under a root. It returns the
 // parent's refusal.
-func (pl *Planner) probeIntermediate(ctx context.Context, root *x509.Certificate, td trust.Domain) error {
-	parent := pl.config.Parent
-	if parent == nil || parent.IsChancery() || pl.config.Authority.Files.Path(root) != nil {
+func (im *intermediateCheck) probe(ctx context.Context, root *x509.Certificate, td trust.Domain) error {
+	parent := im.config.Parent
+	if parent == nil || parent.IsChancery() || im.config.Authority.Files.Path(root) != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
@@ -86,21 +40,21 @@ func (pl *Planner) probeIntermediate(ctx context.Context, root *x509.Certificate
 	return nil
 }
 
-// checkIntermediate returns an error unless this CA has an intermediate under an external root, or may get one. It
+// verify returns an error unless this CA has an intermediate under an external root, or may get one. It
 // judges by the best source that is known: the plugged-in files, the issuer in the state, the parent's last answer, or
 // else the root alone.
-func (pl *Planner) checkIntermediate(doc *document.Document, root *x509.Certificate, td trust.Domain) error {
-	if pl.config.Follows {
+func (im *intermediateCheck) verify(doc *document.Document, root *x509.Certificate, td trust.Domain) error {
+	if im.config.Follows {
 		return errUnderChancery
 	}
-	if path := pl.config.Authority.Files.Path(root); path != nil {
+	if path := im.config.Authority.Files.Path(root); path != nil {
 		return withRemedy(checkIsIntermediate(path, td), ", and put it into the issuer's files")
 	}
-	answer := pl.lastAnswer(root, td)
+	answer := im.lastAnswer(root, td)
 	if answer.fromChancery {
 		return errUnderChancery
 	}
-	state := doc.Of(pl.config.Domain)
+	state := doc.Of(im.config.Domain)
 	issuer := state.Succession().IssuerUnder(pki.ID(root))
 	var path []*x509.Certificate // from that issuer to the root
 	if issuer != nil {
@@ -108,7 +62,7 @@ func (pl *Planner) checkIntermediate(doc *document.Document, root *x509.Certific
 		if path, err = state.Authorities.PathToRoot(issuer); err != nil {
 			return err
 		}
-		if doc.CheckIntermediate(pl.config.Domain, issuer) == nil {
+		if doc.CheckIntermediate(im.config.Domain, issuer) == nil {
 			return nil
 		}
 	}
@@ -118,11 +72,25 @@ func (pl *Planner) checkIntermediate(doc *document.Document, root *x509.Certific
 			". That is the parent CA's last answer; `downstream add` and `rotate start` ask it again")
 	case issuer == nil:
 		return checkSignsIntermediate([]*x509.Certificate{root}, td)
-	case pl.config.Parent != nil && len(path) > 1: // the CA that signed the issuer will be asked
+	case im.config.Parent != nil && len(path) > 1: // the CA that signed the issuer will be asked
 		return checkSignsIntermediate(path[1:], td)
 	}
 	return withRemedy(checkIsIntermediate(path, td),
 		". Have the request of `chancery authority csr` signed so, and run `chancery authority import CHAIN.pem`")
+}
+
+// lastAnswer interprets the parent CA's last answer for a root. It sends no request.
+func (im *intermediateCheck) lastAnswer(root *x509.Certificate, td trust.Domain) (a parentAnswer) {
+	if im.config.Parent == nil {
+		return a
+	}
+	chain, requested, _ := im.config.Parent.Intermediate(context.Background(), td, false)
+	if pki.Leads(chain, root) {
+		a.path = pki.Paths(chain, []*x509.Certificate{root})[0]
+	}
+	a.forIntermediate = requested
+	a.fromChancery = im.config.Parent.IsChancery() && (chain == nil || a.path != nil)
+	return a
 }
 
 // parentAnswer is what the parent CA's last answer shows about one root.
@@ -130,20 +98,6 @@ type parentAnswer struct {
 	path            []*x509.Certificate // from the signed issuer to the root; nil if the answer is not under that root
 	forIntermediate bool                // the request was for an intermediate
 	fromChancery    bool                // the parent is a Chancery, and is not known to have another root
-}
-
-// lastAnswer interprets the parent CA's last answer for a root. It sends no request.
-func (pl *Planner) lastAnswer(root *x509.Certificate, td trust.Domain) (a parentAnswer) {
-	if pl.config.Parent == nil {
-		return a
-	}
-	chain, requested, _ := pl.config.Parent.Intermediate(context.Background(), td, false)
-	if pki.Leads(chain, root) {
-		a.path = pki.Paths(chain, []*x509.Certificate{root})[0]
-	}
-	a.forIntermediate = requested
-	a.fromChancery = pl.config.Parent.IsChancery() && (chain == nil || a.path != nil)
-	return a
 }
 
 // check checks that the answer is an intermediate, if one was requested, and otherwise that its signer could issue one.

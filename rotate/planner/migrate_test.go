@@ -17,7 +17,7 @@ func TestPlanSaysThatDownstreamPoliciesAreUnchecked(t *testing.T) {
 	doc := document.New()
 	for clusters := range 2 {
 		doc.State(from).Downstream = make([]document.DownstreamServer, clusters)
-		notes := fmt.Sprint(pl.migrationNotes(doc, to))
+		notes := fmt.Sprint(pl.Migrations.notes(doc, to))
 		if says := strings.Contains(notes, "has not checked the policies"); says != (clusters > 0) {
 			t.Errorf("with %d clusters: %s", clusters, notes)
 		}

@@ -12,14 +12,18 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// This file says when a rotation is due without an admin.
-
 // lapseWait is how long the policy leaves a root alone after an issuer was replaced only once it had expired.
 const lapseWait = ca.DefaultIssuerTTL
 
+// Policy says when a rotation is due without an admin.
+type Policy struct {
+	config     *Config
+	dependents *Dependents
+}
+
 // DueByPolicy returns the kind of authority that is due for rotation, and the reason. Both are empty if none is.
-func (pl *Planner) DueByPolicy(doc *document.Document, now time.Time) (document.AuthorityKind, string) {
-	c := pl.config
+func (po *Policy) DueByPolicy(doc *document.Document, now time.Time) (document.AuthorityKind, string) {
+	c := po.config
 	if c.Authority.Sources.Rotatable(document.KindIssuer) != nil {
 		return "", ""
 	}
@@ -27,7 +31,7 @@ func (pl *Planner) DueByPolicy(doc *document.Document, now time.Time) (document.
 	if err != nil || !root.HasKey() { // package renewal asks the parent
 		return "", ""
 	}
-	if pl.rootIsDue(doc, now) && !pl.AwaitsDependents(doc, now) {
+	if po.rootIsDue(doc, now) && !po.dependents.AwaitsDependents(doc, now) {
 		return document.KindRoot, fmt.Sprintf("root %s is older than %s", root.ID, text.Duration(c.RootMaxAge))
 	}
 	issuer, err := doc.Active(c.Domain, document.KindIssuer)
@@ -36,37 +40,37 @@ func (pl *Planner) DueByPolicy(doc *document.Document, now time.Time) (document.
 	}
 	begin, lifetime, err := issuer.Lifetime()
 	if err == nil && now.Sub(begin) > lifetime/2 &&
-		!pl.inCooldown(doc, document.KindIssuer, now, min(time.Hour, lifetime/8)) {
+		!po.inCooldown(doc, document.KindIssuer, now, min(time.Hour, lifetime/8)) {
 		return document.KindIssuer, fmt.Sprintf("issuer %s is past half of its lifetime", issuer.ID)
 	}
 	return "", ""
 }
 
 // rootIsDue reports whether a generated root has reached Config.RootMaxAge.
-func (pl *Planner) rootIsDue(doc *document.Document, now time.Time) bool {
-	root, err := doc.Active(pl.config.Domain, document.KindRoot)
-	if err != nil || !root.HasKey() || pl.config.RootMaxAge <= 0 {
+func (po *Policy) rootIsDue(doc *document.Document, now time.Time) bool {
+	root, err := doc.Active(po.config.Domain, document.KindRoot)
+	if err != nil || !root.HasKey() || po.config.RootMaxAge <= 0 {
 		return false
 	}
 	cert, err := root.X509()
-	isOld := err == nil && now.Sub(cert.NotBefore) >= pl.config.RootMaxAge
-	return isOld && !pl.inCooldown(doc, document.KindRoot, now, 24*time.Hour) && pl.rootAgeIsCertain(doc, now)
+	isOld := err == nil && now.Sub(cert.NotBefore) >= po.config.RootMaxAge
+	return isOld && !po.inCooldown(doc, document.KindRoot, now, 24*time.Hour) && po.rootAgeIsCertain(doc, now)
 }
 
 // rootAgeIsCertain reports whether the clock may be believed about a root's age. A root that is created by a clock that
 // is ahead would be unusable after the correction. An issuer's lapse shows such a jump even after a restart.
-func (pl *Planner) rootAgeIsCertain(doc *document.Document, now time.Time) bool {
-	issuer, err := doc.Active(pl.config.Domain, document.KindIssuer)
+func (po *Policy) rootAgeIsCertain(doc *document.Document, now time.Time) bool {
+	issuer, err := doc.Active(po.config.Domain, document.KindIssuer)
 	return err == nil && !issuer.Expired(now) && !issuer.Postdated(now) &&
-		!doc.Of(pl.config.Domain).Authorities.Lapsed(now.Add(-lapseWait)) && pl.config.Authority.Clock().Doubt().Ahead == 0
+		!doc.Of(po.config.Domain).Authorities.Lapsed(now.Add(-lapseWait)) && po.config.Authority.Clock().Doubt().Ahead == 0
 }
 
 // inCooldown reports whether a rotation of this kind was recently aborted, rolled back, undone or preempted. The
 // policy then gives the admin time before it starts another.
-func (pl *Planner) inCooldown(
+func (po *Policy) inCooldown(
 	doc *document.Document, kind document.AuthorityKind, now time.Time, cooldown time.Duration,
 ) bool {
-	for _, p := range doc.Of(pl.config.Domain).Past {
+	for _, p := range doc.Of(po.config.Domain).Past {
 		wentBack := p.Outcome != document.OutcomeDone || p.Reason == document.ReasonUndo
 		if p.Kind == kind && wentBack && now.Sub(p.Ended).Abs() < cooldown {
 			return true
@@ -75,22 +79,22 @@ func (pl *Planner) inCooldown(
 	return false
 }
 
-// RootToFollow returns the root of the parent CA that needs no admin's approval, or nil. That is a renewal of the active
-// root with another key identifier, which only the holder of its key can make, or with Config.FollowRoots any new root.
-// A root of an earlier rotation is not followed, because an admin may have turned away from it.
-func (pl *Planner) RootToFollow() *x509.Certificate {
-	a := pl.config.Authority
-	state := a.Document().Of(pl.config.Domain)
+// RootToFollow returns the root of the parent CA that needs no admin's approval, or nil. That is a renewal of the
+// active root with another key identifier, which only the holder of its key can make, or with Config.FollowRoots any
+// new root. A root of an earlier rotation is not followed, because an admin may have turned away from it.
+func (po *Policy) RootToFollow() *x509.Certificate {
+	a := po.config.Authority
+	state := a.Document().Of(po.config.Domain)
 	inUse := a.Sources.ExternalRoots()
-	if pl.config.Parent == nil || pl.config.Follows || len(inUse) == 0 || !state.Succession().AllowsRootRotation() {
+	if po.config.Parent == nil || po.config.Follows || len(inUse) == 0 || !state.Succession().AllowsRootRotation() {
 		return nil
 	}
 	active := inUse[len(inUse)-1].Certificate
-	for _, root := range pl.config.Parent.Roots() {
+	for _, root := range po.config.Parent.Roots() {
 		id := pki.ID(root)
 		involves := func(p document.PastRotation) bool { return p.ToRoot == id || p.FromRoot == id }
 		tried := slices.ContainsFunc(state.Past, involves)
-		allowed := pl.config.FollowRoots || pki.Renews(root, active, time.Now())
+		allowed := po.config.FollowRoots || pki.Renews(root, active, time.Now())
 		if allowed && !tried && a.Sources.IsNewRoot(root) {
 			return root
 		}

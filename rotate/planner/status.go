@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -39,7 +38,7 @@ func (pl *Planner) Status() Status {
 		out.Rotation = state.Rotation
 		out.Past = state.Past
 		out.Undo, _ = phases.Undoable(doc, pl.config.Domain, now)
-		out.Cross = pl.ActiveCross(doc, now)
+		out.Cross = pl.Cross.ActiveCross(doc, now)
 	}
 	if out.Rotation != nil {
 		pl.addProgress(&out, doc, now)
@@ -49,7 +48,7 @@ func (pl *Planner) Status() Status {
 
 // addProgress completes the status of a rotation in progress.
 func (pl *Planner) addProgress(out *Status, doc *document.Document, now time.Time) {
-	e := pl.CurrentEvidence(out.Rotation, now)
+	e := pl.Gatherer.CurrentEvidence(out.Rotation, now)
 	out.Gates = phases.Gates(doc, pl.config.Domain, e, now)
 	out.RemovedBy = phases.RootRemovedBy(doc.Of(pl.config.Domain), e, now)
 	// No deadline skips the gate successor. Only in prepare does the server pass it by itself.
@@ -59,13 +58,13 @@ func (pl *Planner) addProgress(out *Status, doc *document.Document, now time.Tim
 		out.RemovedBy = time.Time{}
 	}
 	if out.Rotation.Migration != nil {
-		out.Former = pl.formerDomainUses(doc, now)
+		out.Former = pl.Migrations.formerDomainUses(doc, now)
 	}
 	q := requestOf(out.Rotation)
-	if p, err := pl.outline(doc, q, now); err == nil { // the estimates are optional
+	if p, err := pl.outliner.outline(doc, q, now); err == nil { // the estimates are optional
 		out.Phases = p.Phases
-		out.SilenceLimit = pl.limitPhases(out.Phases, doc, q, now)
-		lost := limited(pl.lostUntil(), pl.silenceLimit(doc, q, now))
+		out.SilenceLimit = pl.absent.limitPhases(out.Phases, doc, q, now)
+		lost := limited(pl.lifetimes.lostUntil(), pl.absent.silenceLimit(doc, q, now))
 		extendPhase(out.Phases, out.Rotation.Phase, out.Rotation.Since, fixedWait(out.Gates, lost))
 		extendPrepare(out.Phases, out.Rotation, lost)
 	}
@@ -85,50 +84,4 @@ func (pl *Planner) filesBehind(r *document.Rotation, now time.Time) string {
 		return step.Hint
 	}
 	return ""
-}
-
-// The estimate of a phase comes from the lifetimes of certificates in use. Some gates wait for a fixed time that can be
-// much later, as after the loss of a replica, and the estimate must not promise less than they do.
-
-// extendPhase makes the estimate of a phase that begins at since reach until.
-func extendPhase(phases []PlannedPhase, phase document.Phase, since, until time.Time) {
-	for i := range phases {
-		if p := &phases[i]; p.Phase == phase && until.After(since) {
-			p.Most = max(p.Most, until.Sub(since).Round(time.Second))
-		}
-	}
-}
-
-// lostUntil returns until when consumers count that a replica has lost track of.
-func (pl *Planner) lostUntil() (until time.Time) {
-	for _, n := range pl.config.StatusRecords.All() {
-		until = clock.Later(until, n.Evidence.Lost)
-	}
-	return until
-}
-
-// extendPrepare completes the estimates of a rotation that has no gate for consumers yet.
-func extendPrepare(phases []PlannedPhase, r *document.Rotation, lost time.Time) {
-	if r.Phase != document.PhasePrepare {
-		return
-	}
-	extendPhase(phases, document.PhaseDistribute, r.Since, lost)
-	if r.Reason == document.ReasonCompromised { // the command that starts it reports a bound
-		extendPhase(phases, document.PhasePrepare, r.Since, r.Since.Add(propagationEstimate))
-	}
-}
-
-// fixedWait returns the latest fixed time that a gate waits for. The deadlines of lagging consumers are not fixed: they
-// move with each renewal, and a phase that they hold up is overdue.
-func fixedWait(gates []phases.Gate, lost time.Time) (until time.Time) {
-	for _, g := range gates {
-		at := g.Until
-		if g.Name == phases.GateConsumers {
-			at = lost
-		}
-		if !g.Passed && at.After(until) {
-			until = at
-		}
-	}
-	return until
 }

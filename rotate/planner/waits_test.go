@@ -45,20 +45,20 @@ func TestCompromiseAfterALostStoreSaysHowLongItWaits(t *testing.T) {
 	records := fixedRecords{{Replica: "a", Seen: now, Evidence: statusrecord.Evidence{Lost: now.Add(24 * time.Hour)}}}
 	pl := New(&Config{StatusRecords: records})
 	q := Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}
-	if waits := pl.replicaWaits(doc, q, now); len(waits) != 1 || !strings.Contains(waits[0].Why, "--deadline") {
+	if waits := pl.Prospects.replicaWaits(doc, q, now); len(waits) != 1 || !strings.Contains(waits[0].Why, "--deadline") {
 		t.Errorf("the plan's waits: %v", waits)
 	}
 	records[0].Evidence.Clients = statusrecord.NoClients
 	limit := now.Add(phases.AbsentWait + phases.AbsentMargin)
-	if waits := pl.replicaWaits(doc, q, now); len(waits) != 1 || !waits[0].Until.Equal(limit) {
+	if waits := pl.Prospects.replicaWaits(doc, q, now); len(waits) != 1 || !waits[0].Until.Equal(limit) {
 		t.Errorf("if only agents are unknown: %v", waits)
 	}
 	q.Deadline = time.Minute
-	if waits := pl.replicaWaits(doc, q, now); len(waits) > 0 {
+	if waits := pl.Prospects.replicaWaits(doc, q, now); len(waits) > 0 {
 		t.Errorf("with a deadline: %v", waits)
 	}
 	phases := []PlannedPhase{{Phase: document.PhasePrepare}, {Phase: document.PhaseDistribute, Most: time.Hour}}
-	extendPrepare(phases, &document.Rotation{Reason: q.Reason, Phase: document.PhasePrepare, Since: now}, pl.lostUntil())
+	extendPrepare(phases, &document.Rotation{Reason: q.Reason, Phase: document.PhasePrepare, Since: now}, pl.lifetimes.lostUntil())
 	if phases[0].Most == 0 || phases[1].Most != 24*time.Hour {
 		t.Errorf("the estimates at the start: %+v", phases)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -34,7 +35,7 @@ import (
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-var td = must(trust.ParseDomain("cluster.local"))
+var td = catest.Domain
 
 const leafTTL = time.Hour
 
@@ -111,13 +112,13 @@ func (f *failingStore) Replace(ctx context.Context, old, next uint64, data []byt
 	return f.Store.Replace(ctx, old, next, data)
 }
 
-// world is a set of servers that share a store and their status records.
-type world struct {
+// replicaSet is a set of servers that share a store and their status records.
+type replicaSet struct {
 	programs []statusrecord.VerifierCount // that every replica reports
 
 	t       *testing.T
 	store   store.Store
-	config  authority.Config // common to all servers; see configOf
+	ca      *catest.CA
 	keys    *trackingKeyStore
 	records map[string]statusrecord.Record
 	behind  []statusrecord.Behind // reported by every server that acknowledges
@@ -129,83 +130,64 @@ type world struct {
 	held func(document.Phase) bool
 }
 
+// server is one replica with its rotation manager.
 type server struct {
 	name    string
 	k       *authority.Manager
 	m       *Manager
 	log     *bytes.Buffer
-	audit   string
+	replica *catest.Replica
 	stalled bool // it does not acknowledge new documents
 	reg     *prometheus.Registry
 }
 
-// newWorld creates the CA and starts the named servers. If change is not nil, it edits the config first.
-func newWorld(t *testing.T, names string, change func(*authority.Config)) *world {
+// newReplicaSet creates the CA and starts the named servers. If change is not nil, it edits the config first.
+func newReplicaSet(t *testing.T, names string, change func(*authority.Config)) *replicaSet {
 	t.Helper()
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	w := &world{t: t, leaf: leafTTL, store: st, records: map[string]statusrecord.Record{}, all: map[string]*server{}, keys: &trackingKeyStore{Store: memkeys.New(), refs: map[string]bool{}}}
-	w.config = authority.Config{
-		Domain: td, Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "key"))), Keys: w.keys, KeyType: ca.P256,
-		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, MaxTTL: leafTTL.String()}))},
-		RootTTL:  1000 * time.Hour, IssuerTTL: 100 * time.Hour,
-	}
-	if change != nil {
-		change(&w.config)
-	}
-	for i, name := range strings.Fields(names) {
-		if i == 0 {
-			c, _ := w.configOf(name, &bytes.Buffer{})
-			must(authority.Init(t.Context(), c, "test"))
-			c.Log.Close()
+	w := &replicaSet{t: t, leaf: leafTTL, records: map[string]statusrecord.Record{}, all: map[string]*server{}}
+	w.keys = &trackingKeyStore{Store: memkeys.New(), refs: map[string]bool{}}
+	w.ca = catest.New(t, func(c *authority.Config) {
+		c.Keys = w.keys
+		c.KeyType = ca.P256
+		c.Profiles = []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, MaxTTL: leafTTL.String()}))}
+		c.RootTTL = 1000 * time.Hour
+		c.IssuerTTL = 100 * time.Hour
+		if change != nil {
+			change(c)
 		}
-		w.start(name, st)
+	})
+	w.store = w.ca.Store
+	for _, name := range strings.Fields(names) {
+		w.start(name, w.store)
 	}
 	return w
 }
 
-// configOf returns a server's config, with its own logs.
-func (w *world) configOf(name string, log *bytes.Buffer) (_ authority.Config, auditLog string) {
-	w.t.Helper()
-	dir := filepath.Join(w.t.TempDir(), name)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		w.t.Fatal(err)
-	}
-	c := w.config
-	auditLog = filepath.Join(dir, "audit.jsonl")
-	c.Replica = name
-	c.Log = must(audit.Open(auditLog))
-	w.t.Cleanup(func() { c.Log.Close() })
-	c.Logger = slog.New(slog.NewTextHandler(log, nil))
-	return c, auditLog
-}
-
 // start starts a server, replacing any of the same name.
-func (w *world) start(name string, st store.Store) *server {
+func (w *replicaSet) start(name string, st store.Store) *server {
 	w.t.Helper()
 	s := &server{name: name, log: &bytes.Buffer{}, reg: prometheus.NewRegistry()}
-	var c authority.Config
-	c, s.audit = w.configOf(name, s.log)
-	c.Store = st
-	k, err := authority.Open(w.t.Context(), c)
-	if err != nil {
-		w.t.Fatalf("starting %s: %v", name, err)
+	if previous := w.all[name]; previous != nil {
+		previous.replica.Close()
 	}
-	s.k = k
+	s.replica = w.ca.Open(name, func(c *authority.Config) {
+		c.Store = st
+		c.Logger = slog.New(slog.NewTextHandler(s.log, nil))
+	})
+	s.k = s.replica.Authority
 	s.m = New(Config{
 		Config: planner.Config{
-			Domain: td, Authority: k, LeafTTL: w.leaf, RootMaxAge: w.age,
+			Domain: td, Authority: s.k, LeafTTL: w.leaf, RootMaxAge: w.age,
 			StatusRecords: statusRecords{all: func() []statusrecord.Record { return slices.Collect(maps.Values(w.records)) }},
 		},
-		Log: c.Log, Logger: c.Logger, Metrics: s.reg,
+		Log: s.replica.Log, Logger: s.replica.Config.Logger, Metrics: s.reg,
 	})
 	w.all[name] = s
 	return s
 }
 
 // makeLeader gives a server the lease.
-func (w *world) makeLeader(name string) *server {
+func (w *replicaSet) makeLeader(name string) *server {
 	w.t.Helper()
 	s := w.all[name]
 	for other := range w.all {
@@ -222,7 +204,7 @@ func (w *world) makeLeader(name string) *server {
 }
 
 // acknowledge writes the servers' status records for the newest document, in place of packages revocation and evidence.
-func (w *world) acknowledge(names ...string) {
+func (w *replicaSet) acknowledge(names ...string) {
 	w.t.Helper()
 	for _, name := range names {
 		s := w.all[name]
@@ -238,20 +220,16 @@ func (w *world) acknowledge(names ...string) {
 	}
 }
 
-func (w *world) names() []string { return slices.Sorted(maps.Keys(w.all)) }
+func (w *replicaSet) names() []string { return slices.Sorted(maps.Keys(w.all)) }
 
 // state returns the trust domain's state in the stored document.
-func (w *world) state() *document.DomainState {
+func (w *replicaSet) state() *document.DomainState {
 	w.t.Helper()
-	data, version, err := w.store.Load(w.t.Context())
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return must(document.Decode(data, version, w.config.Sealer)).Domains[td.String()]
+	return w.ca.Stored().Domains[td.String()]
 }
 
 // phase returns the current phase, or "" without a rotation.
-func (w *world) phase() document.Phase {
+func (w *replicaSet) phase() document.Phase {
 	if r := w.state().Rotation; r != nil {
 		return r.Phase
 	}
@@ -260,7 +238,7 @@ func (w *world) phase() document.Phase {
 
 // runUntil runs the leader, and has all servers acknowledge, until a phase begins. An empty phase means the end of the
 // rotation.
-func (w *world) runUntil(leader string, want document.Phase) {
+func (w *replicaSet) runUntil(leader string, want document.Phase) {
 	w.t.Helper()
 	for range 200 {
 		if w.phase() == want {
@@ -277,14 +255,14 @@ func (w *world) runUntil(leader string, want document.Phase) {
 }
 
 // issues issues a leaf, checks that it verifies against the server's bundle, and returns its issuer's ID.
-func (w *world) issues(s *server) string {
+func (w *replicaSet) issues(s *server) string {
 	w.t.Helper()
 	issuer, err := s.k.Signing.Issuer()
 	if err != nil {
 		w.t.Fatalf("%s: %v", s.name, err)
 	}
 	key := must(ca.GenerateKey(ca.P256))
-	token, err := issuer.Prepare(w.config.Profiles[0], ca.Request{ID: must(trust.ParseID("spiffe://cluster.local/ns/a/sa/b")), PublicKey: key.Public()})
+	token, err := issuer.Prepare(w.ca.Profiles[0], ca.Request{ID: must(trust.ParseID("spiffe://cluster.local/ns/a/sa/b")), PublicKey: key.Public()})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -303,7 +281,7 @@ func (w *world) issues(s *server) string {
 // audited fails the test unless a server's audit log has a line with all words.
 func (s *server) audited(t *testing.T, words ...string) {
 	t.Helper()
-	data, err := os.ReadFile(s.audit)
+	data, err := os.ReadFile(s.replica.AuditFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -316,7 +294,7 @@ func (s *server) audited(t *testing.T, words ...string) {
 }
 
 // checkKeyStore fails the test unless the key store has exactly the keys that the document names.
-func (w *world) checkKeyStore() {
+func (w *replicaSet) checkKeyStore() {
 	w.t.Helper()
 	want := map[string]bool{}
 	for _, a := range w.state().Authorities {
@@ -382,3 +360,8 @@ func (c components) MigrationBreaks(trust.Domain) []string { return c.breaks }
 func (components) FormerUses(trust.Domain) []planner.Use   { return nil }
 func (components) SidecarsLoading() bool                   { return false }
 func (components) ReissueTime() time.Duration              { return 0 }
+
+// replacerOf returns a replacer for a manager whose config has no replacement.
+func replacerOf(m *Manager) *replacer {
+	return newReplacer(m.config, m.Planner, m.Starter, m.Commands, m.Rollbacks)
+}

@@ -111,7 +111,7 @@ func (s *Server) openRotation(
 		},
 		Replacement: c.replacement, Log: s.log, Logger: s.logger, Metrics: s.registry,
 	})
-	d.Siblings().Exchange(siblings.Caller{Own: s.own}, m.ReportForSiblings)
+	d.Siblings().Exchange(siblings.Caller{Own: s.own}, m.Planner.Gatherer.ReportForSiblings)
 	return m
 }
 

@@ -105,7 +105,7 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 					m.Within(12*time.Minute, m.serves(last...), m.reportsOnly(), m.podsWork)
 					served := must(m.servers[0].authority.Signing.Issuer()).Chain()
 					endsOutside := !pki.Issued(stays.Cert, served[len(served)-1])
-					if harm, _ := m.servers[0].rotation.CrossHarm(); strings.Contains(harm, "you supply") != endsOutside {
+					if harm, _ := m.servers[0].rotation.Planner.CrossAdvice.CrossHarm(); strings.Contains(harm, "you supply") != endsOutside {
 						t.Errorf("the chain ends outside the bundle: %t, but the warning is %q", endsOutside, harm)
 					}
 					m.Within(12*time.Minute, func() error { // the SVIDs above may be from before the rotation

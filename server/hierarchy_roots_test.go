@@ -276,7 +276,7 @@ func TestASourceWithoutRoomIsRefusedFirst(t *testing.T) {
 				parent.add("east", false)
 				q := parent.useSource(c.make(w))
 				time.Sleep(10 * time.Second)
-				_, err := parent.servers[0].rotation.Plan(q)
+				_, err := parent.servers[0].rotation.Planner.Plan(q)
 				checkRefusal(t, err, c.want)
 				checkRefusal(t, parent.rotateAt(0, q), c.want)
 				must(parent.servers[0].downstream.Forget(t.Context(), "test", "east"))

@@ -73,7 +73,7 @@ func TestClassicalKeyTypesChangeUnderTheSameRoot(t *testing.T) {
 				m.KeyTypes = "issuerType: p384, svidType: p384"
 				m.restart()
 				m.Within(2*sourceTTL, m.hasKeyTypes("p384 p384 p256 p256"))
-				notes := must(m.servers[0].rotation.Plan(rotationOf(document.KindIssuer))).Notes
+				notes := must(m.servers[0].rotation.Planner.Plan(rotationOf(document.KindIssuer))).Notes
 				if want := "the algorithms change from P-256 issuers to P-384 issuers"; kind == "sealed" &&
 					!slices.Contains(notes, want) {
 					t.Errorf("the plan lacks %q: %q", want, notes)

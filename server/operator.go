@@ -97,8 +97,8 @@ func (s *Server) examination() (e Examination, err error) {
 	if err != nil {
 		return e, err
 	}
-	e.CRLGap = s.rotation.CRLGap()
-	harm, isFinding := s.rotation.CrossHarm()
+	e.CRLGap = s.rotation.Planner.CRLGaps.CRLGap()
+	harm, isFinding := s.rotation.Planner.CrossAdvice.CrossHarm()
 	e.CrossHarm = harm
 	e.HeldAdvice = s.distributor.HeldAdvice()
 	if isFinding {

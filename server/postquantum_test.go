@@ -61,7 +61,7 @@ func svidKeysFollowTheRoot(w *world.World, to *world.Source) {
 	if got := p.servers[0].checker.SVIDTypeProblems(); len(got) != 1 {
 		t.Errorf("findings before the rotation: %v", got)
 	}
-	plan := must(p.servers[0].rotation.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}))
+	plan := must(p.servers[0].rotation.Planner.Plan(planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested}))
 	notes := []string{"SVID keys change from p256 to mldsa65", "stay classical", "OpenSSL presents no certificate"}
 	for _, want := range notes {
 		if !slices.ContainsFunc(plan.Notes, func(note string) bool { return strings.Contains(note, want) }) {

@@ -22,13 +22,13 @@ func TestRootThatRulesOutTheDomainIsRefused(t *testing.T) {
 		root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.PermittedURIDomains = []string{"corp.example"} })
 		r := m.servers[0].rotation
 		q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: planner.NewRoot{Certificate: root.Cert}}
-		_, err := r.Plan(q)
+		_, err := r.Planner.Plan(q)
 		checkRefusal(t, err, "not of cluster.local")
 		checkRefusal(t, m.rotateAt(0, q), "not of cluster.local")
 		q.Migrate = &phases.Target{Domain: must(trust.ParseDomain("other.example")), Share: phases.All}
 		checkRefusal(t, m.rotateAt(0, q), "not of other.example")
 		q.Migrate.Domain = must(trust.ParseDomain("corp.example"))
-		_, err = r.Plan(q)
+		_, err = r.Planner.Plan(q)
 		m.Check(err)
 	})
 }

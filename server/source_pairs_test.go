@@ -148,7 +148,7 @@ func (p *sourcePair) start() {
 			p.Within(time.Minute, p.reportsOnly("root.offered", "`chancery rotate start --root --new-root "+with+"`"))
 			p.Check(p.trustsOnly(p.oldRoot)())
 		}
-		p.Replicas[1].Do(func() { must(p.servers[1].rotation.Plan(q)) })
+		p.Replicas[1].Do(func() { must(p.servers[1].rotation.Planner.Plan(q)) })
 		p.Check(p.rotateAt(1, q))
 	}
 	p.Within(time.Minute, func() error {

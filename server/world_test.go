@@ -220,12 +220,12 @@ func rotationOf(kind document.AuthorityKind) planner.Request {
 
 // rotateAt asks a replica to start a rotation.
 func (m *testCA) rotateAt(i int, q planner.Request) error {
-	return m.on(i, func() error { return m.servers[i].rotation.Start(m.T.Context(), "test", q) })
+	return m.on(i, func() error { return m.servers[i].rotation.Starter.Start(m.T.Context(), "test", q) })
 }
 
 // changeAt asks a replica to change the rotation.
 func (m *testCA) changeAt(i int, c controller.Change) error {
-	return m.on(i, func() error { return m.servers[i].rotation.Change(m.T.Context(), "test", c) })
+	return m.on(i, func() error { return m.servers[i].rotation.Commands.Change(m.T.Context(), "test", c) })
 }
 
 // domain returns the trust domain in the config.

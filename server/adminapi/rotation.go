@@ -64,7 +64,7 @@ func (d *Rotations) PlanRotation(
 	}
 	d.config.RecordRead(actor, note)
 	hasOwnRecord := d.awaitOwnRecord(ctx)
-	plan, err := d.config.Manager.Plan(request)
+	plan, err := d.config.Manager.Planner.Plan(request)
 	if err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
@@ -79,7 +79,7 @@ func (d *Rotations) PlanRotation(
 		resp.Notes = append(resp.Notes, "this server has not written its status record yet, so the rotation may wait "+
 			"longer than shown; check `chancery status`, and plan again")
 	} else {
-		resp.Prospect = describeProspect(m.Prospect(request))
+		resp.Prospect = describeProspect(m.Planner.Prospects.Prospect(request))
 	}
 	for _, p := range plan.Phases {
 		resp.Phases = append(resp.Phases, &chanceryv1.PlannedPhase{
@@ -124,9 +124,9 @@ func (d *Rotations) StartRotation(
 	// These describe the state before the rotation, so they are computed before it starts.
 	stolenRoot := request.Kind == document.KindRoot && request.Reason == document.ReasonCompromised
 	barsExternalRoot := stolenRoot && d.config.ExternalRoot != nil && d.config.ExternalRoot()
-	harm := d.config.Manager.StartNotes(request)
-	prospect := d.config.Manager.Prospect(request)
-	if err := d.config.Manager.Start(ctx, actor, request); err != nil {
+	harm := d.config.Manager.Planner.Notes.StartNotes(request)
+	prospect := d.config.Manager.Planner.Prospects.Prospect(request)
+	if err := d.config.Manager.Starter.Start(ctx, actor, request); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := d.Describe()
@@ -143,7 +143,7 @@ func (d *Rotations) StartRotation(
 
 // problemNotes returns the problems as notes. It warns of a cross-certificate even if no known consumer rejects it.
 func (d *Rotations) problemNotes() (notes []string) {
-	if harm, seen := d.config.Manager.CrossHarm(); harm != "" && !seen {
+	if harm, seen := d.config.Manager.Planner.CrossAdvice.CrossHarm(); harm != "" && !seen {
 		notes = append(notes, "the cross-certificate "+harm)
 	}
 	for _, p := range d.Problems() {
@@ -169,7 +169,7 @@ func (d *Rotations) GetRotation(
 		return nil, err
 	}
 	resp := d.Describe()
-	resp.Notes = d.config.Manager.RestartNotes()
+	resp.Notes = d.config.Manager.Planner.Linkerd.RestartNotes()
 	return resp, nil
 }
 
@@ -200,14 +200,14 @@ func (d *Rotations) ChangeRotation(
 	}
 	var notes []string
 	if c.What == "rollback" || c.What == "undo" {
-		notes = d.config.Manager.RollbackNotes(ctx, c.Rotation)
+		notes = d.config.Manager.Rollbacks.RollbackNotes(ctx, c.Rotation)
 	}
 	if c.What == "skip" {
 		c.Gate = q.GetSkip()
 		notes = []string{fmt.Sprintf("the rotation no longer waits for %s. Whatever still uses such an SVID %s. All other "+
 			"consumers stay protected", wait.Skip(c.Gate), wait.SkipRisk)}
 	}
-	if err := d.config.Manager.Change(ctx, actor, c); err != nil {
+	if err := d.config.Manager.Commands.Change(ctx, actor, c); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := d.Describe()

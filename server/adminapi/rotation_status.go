@@ -54,17 +54,17 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 // old roots, and the problems of a cross-certificate.
 func (d *Rotations) Problems() (all []health.Finding) {
 	m := d.config.Manager
-	rejected := m.Rejected()
+	rejected := m.Planner.Issuers.Rejected()
 	for _, id := range slices.Sorted(maps.Keys(rejected)) {
 		all = append(all, health.Found("chain.unsupported", health.Warning, "issuer "+id,
 			"has a chain that consumers cannot verify: %v", rejected[id]))
 	}
-	stale, ending, compromised := m.CrossProblems()
-	all = append(all, health.Lasted(m.RootsOverdue(), slices.Concat(
+	stale, ending, compromised := m.Planner.CrossAdvice.CrossProblems()
+	all = append(all, health.Lasted(m.Planner.Readers.RootsOverdue(), slices.Concat(
 		health.Warn("program.stale-roots", "some programs", "keep their old roots", stale),
 		health.Warn("program.stale-roots", syncwire.UnreadSubject, "may keep their old roots, judging by access times",
-			m.UnreadRoots()))...)...)
-	if harm, seen := m.CrossHarm(); seen {
+			m.Planner.Dependents.UnreadRoots()))...)...)
+	if harm, seen := m.Planner.CrossAdvice.CrossHarm(); seen {
 		all = append(all, health.Found("cross.rejected", health.Warning, "the cross-certificate", "%s", harm))
 	}
 	if ending != "" {
@@ -90,7 +90,7 @@ func (d *Rotations) current(s *planner.Status, now time.Time) *chanceryv1.Rotati
 	}
 	out := describe(s.Rotation)
 	out.Trouble = s.Failure
-	out.Prospect = describeProspect(d.config.Manager.Remaining(s))
+	out.Prospect = describeProspect(d.config.Manager.Planner.Prospects.Remaining(s))
 	for _, g := range s.Gates {
 		out.Gates = append(out.Gates, &chanceryv1.Gate{
 			Name: g.Name, Passed: g.Passed, Overridden: g.Overridden, Have: g.Have, Want: g.Want, Waiting: g.Waiting,

@@ -119,7 +119,7 @@ func (c *Checker) offeredRoot() *x509.Certificate {
 		return nil
 	}
 	root := collect.Find(c.Parent.Roots(), c.Authority.Sources.IsNewRoot)
-	if root == nil || c.Rotation.RootToFollow() != nil {
+	if root == nil || c.Rotation.Planner.Policy.RootToFollow() != nil {
 		return nil
 	}
 	return root
@@ -155,7 +155,7 @@ func (c *Checker) parentProblems() []health.Finding {
 			p.Problem += ". The issuer under the old root expires at " + text.Time(i.NotAfter())
 		}
 		return []health.Finding{p}
-	} else if c.Rotation.RootToFollow() != nil {
+	} else if c.Rotation.Planner.Policy.RootToFollow() != nil {
 		return nil
 	}
 	// trusted: the parent signs under a root that is in the bundle.

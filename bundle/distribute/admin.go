@@ -143,7 +143,7 @@ func (d *Distributor) await(ctx context.Context, wait time.Duration, delayed err
 // that are refused as unsupported, because they keep serving and never get a revocation.
 func (d *Distributor) countAgents() (all, acknowledged int) {
 	all, acknowledged = d.hub.Counts()
-	return all + len(d.hub.Unsupported()), acknowledged
+	return all + len(d.hub.Refusals.Names()), acknowledged
 }
 
 // notEnforcing lists the proxies that do not enforce CRLs, and why.

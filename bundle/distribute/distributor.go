@@ -311,7 +311,7 @@ func (d *Distributor) send(signed *chanceryv1.SignedBundle) {
 	d.sent.portion = d.hurriedPortion()
 	m.Reissue = d.reissue(l.Leave)
 	if m.Reissue != nil {
-		d.hub.SetReissueRate(d.reissueLimit())
+		d.hub.Reissuer.SetRate(d.reissueLimit())
 	}
 	if err := d.hub.Publish(m); err != nil { // a bug
 		d.config.Logger.Error("cannot send roots and CRLs to agents", "reason", err.Error())

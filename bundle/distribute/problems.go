@@ -23,7 +23,7 @@ func (d *Distributor) Problems() (out []health.Finding) {
 				text.Time(l.since.Time)))
 		}
 	}
-	large := d.hub.LargeHolders(now, revocation.MaxEntries)
+	large := d.hub.Issuances.LargeHolders(now, revocation.MaxEntries)
 	for _, id := range slices.Sorted(maps.Keys(large)) {
 		if !d.manager.Set().Identity(id) {
 			out = append(out, health.Found("identity.many-certificates", health.Warning, id,

@@ -118,11 +118,11 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			change := func() {
 				v := version.Add(1)
 				publish(t, h, text())
-				h.NamingChanged()
+				h.Naming.Changed()
 				mesh.Apply(map[string][]byte{"bank/db": []byte(text())}, nil)
 				source.Put("files", deny("foo", "p", "", text()))
 				source.Put("files", deny("bank", "p", "", text()))
-				if err := h.PublishJWT(hub.JWTUpdate{Bundles: new(chanceryv1.SignedJWTBundles), Version: v, Since: v}); err != nil {
+				if err := h.JWT.PublishJWT(hub.JWTUpdate{Bundles: new(chanceryv1.SignedJWTBundles), Version: v, Since: v}); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -4,7 +4,10 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 const (
@@ -24,39 +27,53 @@ type Access interface {
 	Check() error
 }
 
-// revoked reports whether the identity of the stream's caller is revoked. It must be called without the hub's lock.
-func (s *stream) revoked() bool { return s.access != nil && s.access.Revoked() }
+// accessChecker closes the streams that have lost access, and resumes those of restored identities. One timer serves
+// all streams, for as long as there are any.
+type accessChecker struct {
+	wake func(*stream) // schedules the stream's pending resources
 
-// watchAccess registers a stream for checkAccess, until it leaves the hub.
-func (h *Hub) watchAccess(s *stream, cancel context.CancelCauseFunc) {
+	mu       sync.Mutex // guards the rest
+	streams  streamSet
+	checking bool // checkAll is scheduled
+}
+
+// add checks a stream until it is removed. cancel closes it.
+func (c *accessChecker) add(s *stream, cancel context.CancelCauseFunc) {
 	if s.access == nil {
 		return
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	s.cancel = cancel
-	if !h.checking {
-		h.checking = true
-		time.AfterFunc(accessInterval, h.checkAccess)
+	c.streams = collect.Put(c.streams, s, struct{}{})
+	if !c.checking {
+		c.checking = true
+		time.AfterFunc(accessInterval, c.checkAll)
 	}
 }
 
-// checkAccess closes the streams that have lost access, and resumes those of restored identities. One timer serves all
-// streams, for as long as there are any.
-func (h *Hub) checkAccess() {
-	h.mu.Lock()
-	streams := slices.DeleteFunc(slices.Collect(maps.Keys(h.streams)), func(s *stream) bool { return s.cancel == nil })
-	h.checking = len(streams) > 0
-	h.mu.Unlock()
+// remove reverses add.
+func (c *accessChecker) remove(s *stream) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.streams, s)
+}
+
+// checkAll checks each stream once, and schedules the next call.
+func (c *accessChecker) checkAll() {
+	c.mu.Lock()
+	streams := slices.Collect(maps.Keys(c.streams))
+	c.checking = len(streams) > 0
+	c.mu.Unlock()
 	for _, s := range streams {
 		if err := s.access.Check(); err != nil {
 			time.AfterFunc(accessGrace, func() { s.cancel(err) })
 		} else if s.withheld.Load() && !s.revoked() {
 			s.withheld.Store(false)
-			h.wake(s)
+			c.wake(s)
 		}
 	}
 	if len(streams) > 0 {
-		time.AfterFunc(accessInterval, h.checkAccess)
+		time.AfterFunc(accessInterval, c.checkAll)
 	}
 }

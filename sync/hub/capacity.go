@@ -5,8 +5,6 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/limits"
 )
@@ -29,13 +27,11 @@ func validLimits(reported []*chanceryv1.Capacity) (all []*chanceryv1.Capacity) {
 	return all
 }
 
-// NearLimits returns one entry for each limit that connected agents report being near. An entry counts those agents and
-// names the fullest one. The limits that most agents report come first, and ties are sorted by name.
-func (h *Hub) NearLimits() (all []*chanceryv1.Capacity) {
+// nearLimits is Hub.NearLimits. The caller holds the hub's lock.
+func nearLimits(streams streamSet) (all []*chanceryv1.Capacity) {
 	share := func(c *chanceryv1.Capacity) float64 { return float64(c.GetUsed()) / float64(max(c.GetLimit(), 1)) }
 	fullest := map[string]*chanceryv1.Capacity{}
-	h.mu.Lock()
-	for s := range h.streams {
+	for s := range streams {
 		for _, c := range s.nearLimits {
 			f := fullest[c.GetName()]
 			if f == nil {
@@ -50,30 +46,10 @@ func (h *Hub) NearLimits() (all []*chanceryv1.Capacity) {
 			}
 		}
 	}
-	h.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(fullest)) {
 		all = append(all, fullest[name])
 	}
 	// The names are self-reported, so one agent must not crowd out those that many report.
 	slices.SortStableFunc(all, func(a, b *chanceryv1.Capacity) int { return int(b.GetAgents()) - int(a.GetAgents()) })
 	return all[:min(len(all), maxNearLimits)]
-}
-
-// declareLimits exports the use and the size of the hub's own limits as metrics.
-func (h *Hub) declareLimits(r prometheus.Registerer) {
-	declare := func(name string, limit int, used func() int) {
-		limits.DeclareCapacity(r, name, func() (int64, int64) {
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			return int64(used()), int64(limit)
-		})
-	}
-	declare("agents", maxAgents, func() int { return len(h.streams) })
-	declare("reported_svids", maxReported, func() int { return h.kept })
-	limits.DeclareCapacity(r, "naming_subscriptions", func() (used, limit int64) {
-		h.naming.mu.Lock()
-		defer h.naming.mu.Unlock()
-		return int64(h.naming.subscriptions.Used), maxSubscriptions
-	})
-	h.config.Ledger.DeclareLimits(r)
 }

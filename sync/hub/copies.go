@@ -13,16 +13,14 @@ const (
 	handoverTime = 10 * time.Second
 )
 
-// Copies describes the machines whose enrollment two running agents use at this replica, as after a disk was cloned.
+// copiedMachines describes the enrollments that two running agents use. The caller holds the hub's lock.
 //
 // Two streams with one enrollment do not prove that, because an agent that reconnects leaves its old stream open for a
 // while. They count as two agents only if the older stream still brought requests more than handoverTime after the
 // newer one opened, or if both have been open for more than lingerTime.
-func (h *Hub) Copies() (lines []string) {
+func copiedMachines(streams streamSet) (lines []string) {
 	byEnrollment := map[string][]*stream{}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for s := range h.streams {
+	for s := range streams {
 		if uid := s.origin.MachineUID; uid != "" && s.reported {
 			byEnrollment[uid] = append(byEnrollment[uid], s)
 		}

@@ -15,5 +15,5 @@
 // data is public, and an agent that serves other workloads still needs the CRLs.
 //
 // The stream of an agent that is too old is refused, and nothing in its first request counts; see package syncwire
-// and Hub.Unsupported. The first update does not wait for a request, so such an agent may still receive that one.
+// and Refusals. The first update does not wait for a request, so such an agent may still receive that one.
 package hub

@@ -1,7 +1,6 @@
 package hub
 
 import (
-	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -18,11 +17,10 @@ import (
 
 // Limits on an agent's reports about trust domains.
 const (
-	maxUnknown     = 20      // trust domains with an unknown authority, per request
-	maxFormer      = 20      // former names, per request
-	maxFormerBytes = 300     // of one name
-	maxAllFormer   = 4 << 20 // bytes of all streams
-	maxShown       = 100     // agents that Former returns
+	maxUnknown     = 20  // trust domains with an unknown authority, per request
+	maxFormer      = 20  // former names, per request
+	maxFormerBytes = 300 // of one name
+	maxShown       = 100 // agents that Former returns
 )
 
 // Former is an agent whose consumers request resources of a former trust domain.
@@ -31,11 +29,9 @@ type Former struct {
 	Names []string
 }
 
-// Former returns the first agents, sorted, whose consumers request resources of a trust domain, and the total number of
-// such agents.
-func (h *Hub) Former(d trust.Domain) (some []Former, all int) {
-	h.mu.Lock()
-	for s := range h.streams {
+// formerUsers returns the agents whose consumers request resources of a trust domain. The caller holds the hub's lock.
+func formerUsers(streams streamSet, d trust.Domain) (some []Former) {
+	for s := range streams {
 		names := collect.Filter(s.former, func(name string) bool {
 			return name == d.URI() || strings.HasPrefix(name, d.URI()+"/")
 		})
@@ -43,26 +39,7 @@ func (h *Hub) Former(d trust.Domain) (some []Former, all int) {
 			some = append(some, Former{s.name(), names})
 		}
 	}
-	h.mu.Unlock()
-	slices.SortFunc(some, func(a, b Former) int { return strings.Compare(a.Agent, b.Agent) })
-	return some[:min(len(some), maxShown)], len(some)
-}
-
-// keepFormer replaces the former names that a stream has reported. It drops those that would take all streams together
-// beyond maxAllFormer. The caller holds mu.
-func (h *Hub) keepFormer(s *stream, names []string) {
-	if slices.Equal(s.former, names) {
-		return
-	}
-	h.former -= collect.Sum(s.former, func(name string) int { return len(name) })
-	for i, name := range names {
-		if h.former+len(name) > maxAllFormer {
-			names = names[:i]
-			break
-		}
-		h.former += len(name)
-	}
-	s.former = slices.Clone(names)
+	return some
 }
 
 // checkDomains validates an agent's reports about trust domains.
@@ -87,26 +64,4 @@ func checkDomains(m *chanceryv1.SyncRequest) error {
 		}
 	}
 	return nil
-}
-
-// OnUnknown sets the function to call when an agent reports an unknown authority in a federated trust domain. It must
-// not block.
-func (h *Hub) OnUnknown(tell func(trust.Domain)) { h.onUnknown.Store(&tell) }
-
-// forwardUnknown passes the reported trust domains to the function that OnUnknown has set, except those in before,
-// which were passed for the agent's previous request. It returns the value of before for the next call.
-func (h *Hub) forwardUnknown(reported, before []string) []string {
-	tell := h.onUnknown.Load()
-	if tell == nil {
-		return nil
-	}
-	for _, name := range reported {
-		if slices.Contains(before, name) {
-			continue
-		}
-		if d, err := trust.ParseDomain(name); err == nil {
-			(*tell)(d)
-		}
-	}
-	return reported
 }

@@ -31,9 +31,9 @@ func TestFallbacksThatAgentsReport(t *testing.T) {
 func TestUnacknowledgedJWTKeysAreAFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{})
-		agent := h.jwt.open(new(stream), func() {})
+		agent := h.JWT.open(new(stream), func() {})
 		agent.Subscribe(&chanceryv1.SyncRequest{JwtVersion: 1})
-		if err := h.PublishJWT(JWTUpdate{Bundles: new(chanceryv1.SignedJWTBundles), Version: 2, Since: 2}); err != nil {
+		if err := h.JWT.PublishJWT(JWTUpdate{Bundles: new(chanceryv1.SignedJWTBundles), Version: 2, Since: 2}); err != nil {
 			t.Fatal(err)
 		}
 		agent.Parts()

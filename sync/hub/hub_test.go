@@ -217,7 +217,7 @@ func testSlowAgentsShareWhatTheyAreSent(t *testing.T) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		for s := range h.streams {
-			if s.sent != h.current.version {
+			if s.sent != h.updates.current.version {
 				return false
 			}
 		}
@@ -227,7 +227,7 @@ func testSlowAgentsShareWhatTheyAreSent(t *testing.T) {
 	if held := inUse() - before; held > agents*size/2 {
 		t.Errorf("%d agents hold %d MB", agents, held>>20)
 	}
-	if u := recv(t, all[0]); len(u.GetCrls()) != 1 || len(u.GetCrls()[0]) != size || u.GetVersion() != h.current.version {
+	if u := recv(t, all[0]); len(u.GetCrls()) != 1 || len(u.GetCrls()[0]) != size || u.GetVersion() != h.updates.current.version {
 		t.Errorf("version %d with %d CRLs", u.GetVersion(), len(u.GetCrls()))
 	}
 }
@@ -294,11 +294,11 @@ func TestD21CheckpointsAreCoalescedAndNeverOld(t *testing.T) {
 	h, dial := start(t)
 	var mark atomic.Uint64
 	h.config.History = history{mark: func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: mark.Add(1)} }}
-	version := func() uint64 { return h.current.version }
+	version := func() uint64 { return h.updates.current.version }
 	now := time.Now()
 	setCheckpoint(t, "0")
 	h.PushCheckpoints(now)
-	if h.current != nil {
+	if h.updates.current != nil {
 		t.Fatal("checkpoints alone were sent before there was anything else")
 	}
 	publish(t, h, crl("1"))
@@ -424,8 +424,8 @@ func TestBounds(t *testing.T) {
 	for _, s := range streams {
 		report(s, 2048)
 	}
-	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.Used > maxKeyReportBytes+200 || h.reportBytes.Used < maxKeyReportBytes-5000 || h.reportBytes.ByKey["one"] > maxKeyReportBytes {
-		t.Errorf("long names of one place: %d bytes kept, %d omitted", h.reportBytes.Used, omitted)
+	if _, omitted := h.Served(); omitted == 0 || h.reports.bytes.Used > maxKeyReportBytes+200 || h.reports.bytes.Used < maxKeyReportBytes-5000 || h.reports.bytes.ByKey["one"] > maxKeyReportBytes {
+		t.Errorf("long names of one place: %d bytes kept, %d omitted", h.reports.bytes.Used, omitted)
 	}
 	for _, s := range streams {
 		h.leave(s)
@@ -439,20 +439,20 @@ func TestBounds(t *testing.T) {
 		streams = append(streams, s)
 		report(s, 50)
 	}
-	if _, omitted := h.Served(); omitted != 300*syncwire.MaxServed+1-maxReported || h.kept != maxReported {
-		t.Errorf("%d kept, %d omitted", h.kept, omitted)
+	if _, omitted := h.Served(); omitted != 300*syncwire.MaxServed+1-maxReported || h.reports.svids != maxReported {
+		t.Errorf("%d kept, %d omitted", h.reports.svids, omitted)
 	}
 	for _, s := range streams {
 		report(s, 2048)
 	}
-	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.Used > maxReportBytes || h.reportBytes.Used < maxReportBytes-5000 {
-		t.Errorf("long names everywhere: %d bytes kept, %d omitted", h.reportBytes.Used, omitted)
+	if _, omitted := h.Served(); omitted == 0 || h.reports.bytes.Used > maxReportBytes || h.reports.bytes.Used < maxReportBytes-5000 {
+		t.Errorf("long names everywhere: %d bytes kept, %d omitted", h.reports.bytes.Used, omitted)
 	}
 	for _, s := range streams {
 		h.leave(s)
 	}
-	if _, omitted := h.Served(); omitted != 0 || h.kept != 1 || h.slots.ByKey["one"] != 0 || len(h.reportBytes.ByKey) != 1 {
-		t.Errorf("after all left: %d kept, %d omitted, places %v, bytes %v", h.kept, omitted, h.slots.ByKey, h.reportBytes.ByKey)
+	if _, omitted := h.Served(); omitted != 0 || h.reports.svids != 1 || h.slots.ByKey["one"] != 0 || len(h.reports.bytes.ByKey) != 1 {
+		t.Errorf("after all left: %d kept, %d omitted, places %v, bytes %v", h.reports.svids, omitted, h.slots.ByKey, h.reports.bytes.ByKey)
 	}
 }
 
@@ -477,8 +477,8 @@ func TestAgain(t *testing.T) {
 	if again := recv(t, s); again.GetVersion() != u.GetVersion()+1 || string(again.GetCrls()[0]) != large {
 		t.Errorf("got %v", again)
 	}
-	if n, have := h.Counts(); n != 1 || have != 1 || h.current.version != u.GetVersion()+1 {
-		t.Errorf("%d of %d have the content, and the version is %d", have, n, h.current.version)
+	if n, have := h.Counts(); n != 1 || have != 1 || h.updates.current.version != u.GetVersion()+1 {
+		t.Errorf("%d of %d have the content, and the version is %d", have, n, h.updates.current.version)
 	}
 }
 

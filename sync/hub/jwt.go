@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// jwtGrace is how long an agent may take to acknowledge other JWT keys before it counts as keeping the previous ones.
+const jwtGrace = 10 * time.Second
+
 // JWTUpdate holds the JWT bundles of one version of the authority document.
 type JWTUpdate struct {
 	Bundles *chanceryv1.SignedJWTBundles
@@ -20,17 +23,17 @@ type JWTUpdate struct {
 	Empty   bool   // there are no keys; only agents that may still have some are sent this update
 }
 
-// jwtType is the resource type for JWT bundles. The zero value sends nothing.
-type jwtType struct {
+// JWTBundles is the resource type for JWT bundles. The zero value sends nothing. It is safe for concurrent use.
+type JWTBundles struct {
 	mu      sync.Mutex // guards the rest, and the fields of each jwtStream
 	current JWTUpdate
 	encoded []byte // nil before the first update
 	streams map[*jwtStream]struct{}
 }
 
-// jwtStream is one agent's subscription to the JWT bundles. The lock of its jwtType guards it.
+// jwtStream is one agent's subscription to the JWT bundles. The lock of its JWTBundles guards it.
 type jwtStream struct {
-	of         *jwtType
+	of         *JWTBundles
 	agent      *stream
 	wake       func()
 	sent, have uint64    // the document versions that the agent was last sent, and that it reports having
@@ -39,12 +42,11 @@ type jwtStream struct {
 }
 
 // PublishJWT sends JWT bundles to the agents that may have other keys.
-func (h *Hub) PublishJWT(u JWTUpdate) error {
+func (t *JWTBundles) PublishJWT(u JWTUpdate) error {
 	encoded, err := proto.Marshal(&chanceryv1.SyncUpdate{Jwt: u.Bundles})
 	if err != nil {
 		return fmt.Errorf("encoding JWT bundles for agents: %w", err)
 	}
-	t := &h.jwt
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.current = u
@@ -58,10 +60,10 @@ func (h *Hub) PublishJWT(u JWTUpdate) error {
 }
 
 // JWTBehind counts the connected agents that serve JWT bundles of a version below the given one.
-func (h *Hub) JWTBehind(version uint64) (n int) {
-	h.jwt.mu.Lock()
-	defer h.jwt.mu.Unlock()
-	for s := range h.jwt.streams {
+func (t *JWTBundles) JWTBehind(version uint64) (n int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for s := range t.streams {
 		if s.have < version && !s.needsNone() {
 			n++
 		}
@@ -69,10 +71,22 @@ func (h *Hub) JWTBehind(version uint64) (n int) {
 	return n
 }
 
-// check accepts every request, because any JWT version is valid.
-func (*jwtType) check(*chanceryv1.SyncRequest) error { return nil }
+// outdated describes the agents that keep previous JWT keys, which may include a tainted one.
+func (t *JWTBundles) outdated() (all []Fallback) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for s := range t.streams {
+		if !s.awaited.IsZero() && time.Since(s.awaited) >= jwtGrace {
+			all = append(all, Fallback{s.agent.name(), "it has not accepted the current JWT keys"})
+		}
+	}
+	return all
+}
 
-func (t *jwtType) open(s *stream, wake func()) Subscriber {
+// check accepts every request, because any JWT version is valid.
+func (*JWTBundles) check(*chanceryv1.SyncRequest) error { return nil }
+
+func (t *JWTBundles) open(s *stream, wake func()) Subscriber {
 	return &jwtStream{of: t, agent: s, wake: wake}
 }
 

@@ -17,12 +17,12 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 	}
 	connect := func(have uint64) *agent {
 		a := new(agent)
-		a.Subscriber = h.jwt.open(&stream{timer: time.NewTimer(time.Hour)}, func() { a.woken = true })
+		a.Subscriber = h.JWT.open(&stream{timer: time.NewTimer(time.Hour)}, func() { a.woken = true })
 		a.Subscribe(&chanceryv1.SyncRequest{JwtVersion: have})
 		return a
 	}
 	publish := func(version, since uint64, empty bool) {
-		if err := h.PublishJWT(JWTUpdate{
+		if err := h.JWT.PublishJWT(JWTUpdate{
 			&chanceryv1.SignedJWTBundles{Bundles: []byte{byte(version)}}, version, since, empty,
 		}); err != nil {
 			t.Fatal(err)
@@ -41,7 +41,7 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 	}
 	behind := func(when string, version uint64, want int) {
 		t.Helper()
-		if n := h.JWTBehind(version); n != want {
+		if n := h.JWT.JWTBehind(version); n != want {
 			t.Errorf("%s: %d agents are behind; want %d", when, n, want)
 		}
 	}

@@ -30,17 +30,17 @@ const (
 	maxKeySubscriptions = 8 * maxServices // for all streams with one quota key
 )
 
-// serviceRegistry is the resource type for secure naming: the identities that may serve each service. It encodes each
-// service once for all subscribers.
-type serviceRegistry struct {
+// Naming is the resource type for secure naming: the identities that may serve each service. It encodes each service
+// once for all subscribers. It is safe for concurrent use.
+type Naming struct {
 	source   func(cluster, service string) ([]string, trust.NamingStanding) // Config.Naming; called with mu held
 	logger   *slog.Logger
 	warnings rate.Sometimes
 
 	mu            sync.Mutex // guards the fields below, and those of each service and serviceSubscriber
-	synced        bool       // NamingChanged was called
+	synced        bool       // Changed was called
 	all           map[serviceKey]*service
-	clusters      map[string]bool // every cluster that has had a subscriber; NamingChanged looks services up in each
+	clusters      map[string]bool // every cluster that has had a subscriber; Changed looks services up in each
 	subscriptions quota.Keyed
 }
 
@@ -57,7 +57,7 @@ type service struct {
 
 // serviceSubscriber holds the services that one stream subscribes to.
 type serviceSubscriber struct {
-	registry        *serviceRegistry
+	registry        *Naming
 	agent, quotaKey string
 	cluster         string
 	wake            func()
@@ -67,16 +67,23 @@ type serviceSubscriber struct {
 	closed   bool
 }
 
-func newServiceRegistry(c Config) *serviceRegistry {
-	return &serviceRegistry{
+func newNaming(c Config) *Naming {
+	return &Naming{
 		source: c.Naming, logger: c.Logger, warnings: rate.Sometimes{Interval: time.Minute},
 		all: map[serviceKey]*service{}, clusters: map[string]bool{},
 		subscriptions: quota.NewKeyed(maxSubscriptions, maxKeySubscriptions),
 	}
 }
 
+// usage returns the number of subscriptions, and their limit.
+func (r *Naming) usage() (used, limit int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return int64(r.subscriptions.Used), maxSubscriptions
+}
+
 // check requires a sorted list of valid service names without duplicates.
-func (r *serviceRegistry) check(m *chanceryv1.SyncRequest) error {
+func (r *Naming) check(m *chanceryv1.SyncRequest) error {
 	names := m.GetServices()
 	if n := len(names); n > maxServices {
 		return status.Errorf(codes.InvalidArgument, "%d services requested; the limit is %d", n, maxServices)
@@ -94,15 +101,14 @@ func (r *serviceRegistry) check(m *chanceryv1.SyncRequest) error {
 	return nil
 }
 
-func (r *serviceRegistry) open(s *stream, wake func()) Subscriber {
+func (r *Naming) open(s *stream, wake func()) Subscriber {
 	return &serviceSubscriber{registry: r, agent: s.id, quotaKey: s.quotaKey, cluster: s.origin.Cluster, wake: wake}
 }
 
-// NamingChanged reports that Config.Naming may return new results for the given services, or for all if none is given.
+// Changed reports that Config.Naming may return new results for the given services, or for all if none is given.
 // Agents are sent no naming data before the first call, so make it once the source is synced. The caller must not hold
 // a lock that Config.Naming takes.
-func (h *Hub) NamingChanged(names ...string) {
-	r := h.naming
+func (r *Naming) Changed(names ...string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	notify := map[*serviceSubscriber]struct{}{}
@@ -132,7 +138,7 @@ func (h *Hub) NamingChanged(names ...string) {
 }
 
 // refresh encodes a resource again and reports whether there is something new to send. The caller holds mu.
-func (r *serviceRegistry) refresh(x *service) bool {
+func (r *Naming) refresh(x *service) bool {
 	if !r.synced {
 		return false
 	}
@@ -147,7 +153,7 @@ func (r *serviceRegistry) refresh(x *service) bool {
 
 // encode returns a SyncUpdate with a service's identities, or nil if they cannot be sent in full. Agents then keep the
 // list that they have, because a partial one would reject legitimate servers.
-func (r *serviceRegistry) encode(cluster, name string) []byte {
+func (r *Naming) encode(cluster, name string) []byte {
 	m := &chanceryv1.ServiceIdentities{Service: name, Unknown: true}
 	if r.source != nil {
 		ids, standing := r.source(cluster, name)

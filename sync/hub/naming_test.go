@@ -34,7 +34,7 @@ func (b *book) set(service string, ids ...string) {
 
 func newBook(h *Hub) *book {
 	b := &book{all: map[string][]string{}}
-	h.naming.source = func(_, service string) ([]string, trust.NamingStanding) {
+	h.Naming.source = func(_, service string) ([]string, trust.NamingStanding) {
 		ids, known := b.of(service)
 		if !known {
 			return ids, trust.NamingUnknown
@@ -79,9 +79,9 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	}
 	send(t, web, &chanceryv1.SyncRequest{Services: []string{"foo/api", "foo/web"}})
 	send(t, other, &chanceryv1.SyncRequest{Services: []string{"foo/api"}})
-	until(t, "both ask", func() bool { h.naming.mu.Lock(); defer h.naming.mu.Unlock(); return h.naming.subscriptions.Used == 3 })
+	until(t, "both ask", func() bool { h.Naming.mu.Lock(); defer h.Naming.mu.Unlock(); return h.Naming.subscriptions.Used == 3 })
 	b.set("foo/web", "spiffe://td/b", "spiffe://td/a", "spiffe://td/a")
-	h.NamingChanged()
+	h.Naming.Changed()
 	// Skip earlier updates, which carry no naming entries.
 	want := func(s chanceryv1.Issuance_SyncClient, want string) {
 		t.Helper()
@@ -99,11 +99,11 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	want(web, "foo/api=? foo/web=spiffe://td/a,spiffe://td/b")
 	want(other, "foo/api=?")
 	b.set("foo/web")
-	h.NamingChanged("foo/web", "foo/nobody-asks")
-	want(web, "foo/web=")                 // only the changed service
-	h.NamingChanged("foo/web", "foo/api") // nothing is new
+	h.Naming.Changed("foo/web", "foo/nobody-asks")
+	want(web, "foo/web=")                  // only the changed service
+	h.Naming.Changed("foo/web", "foo/api") // nothing is new
 	b.set("foo/api", "spiffe://td/api")
-	h.NamingChanged("foo/api")
+	h.Naming.Changed("foo/api")
 	want(other, "foo/api=spiffe://td/api")
 	want(web, "foo/api=spiffe://td/api")
 
@@ -123,9 +123,9 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 		}
 	}
 	until(t, "nothing is kept of streams that are gone", func() bool {
-		h.naming.mu.Lock()
-		defer h.naming.mu.Unlock()
-		return h.naming.subscriptions.Used == 0 && len(h.naming.all) == 0 && len(h.naming.subscriptions.ByKey) == 0
+		h.Naming.mu.Lock()
+		defer h.Naming.mu.Unlock()
+		return h.Naming.subscriptions.Used == 0 && len(h.Naming.all) == 0 && len(h.Naming.subscriptions.ByKey) == 0
 	})
 }
 
@@ -141,7 +141,7 @@ func TestNamingIsEncodedOnce(t *testing.T) {
 		t.Errorf("who has no source says %d parts, %v", len(m.parts), err)
 	}
 	newBook(c.Hub)
-	c.NamingChanged()
+	c.Naming.Changed()
 	var first []byte
 	for i, s := range c.streams {
 		n, changed, _ := c.next(s, time.Now().Add(time.Second))
@@ -169,14 +169,14 @@ func TestNamingIsCoalesced(t *testing.T) {
 	b := newBook(c.Hub)
 	s := c.streams[0]
 	now := time.Now()
-	c.NamingChanged()
+	c.Naming.Changed()
 	ask(s, []string{"foo/web"})
 	if n, _, _ := c.next(s, now); !n.resources {
 		t.Fatal("the first word is not told at once")
 	}
 	for i := range 10 {
 		b.set("foo/web", fmt.Sprintf("spiffe://td/%d", i))
-		c.NamingChanged("foo/web")
+		c.Naming.Changed("foo/web")
 		if n, _, again := c.next(s, now); n.resources || !again.Equal(now.Add(resourceInterval)) {
 			t.Fatalf("told %v, next look at %s", n, again)
 		}
@@ -223,7 +223,7 @@ func TestNamingHasBounds(t *testing.T) {
 	c := newCrowd(t, 0)
 	b := newBook(c.Hub)
 	b.set("foo/many", many(maxIdentities+1, "spiffe://td/%d")...)
-	c.NamingChanged()
+	c.Naming.Changed()
 	s := c.come()
 	ask(s, []string{"foo/less", "foo/many"})
 	if got := namingOf(s).Parts(); len(got) != 1 {
@@ -235,7 +235,7 @@ func TestNamingHasBounds(t *testing.T) {
 			t.Fatal(err)
 		}
 		ask(s, many(maxServices, fmt.Sprintf("foo%02d/%%05d", i)))
-		if n := c.naming.subscriptions.ByKey[s.quotaKey]; n > maxKeySubscriptions {
+		if n := c.Naming.subscriptions.ByKey[s.quotaKey]; n > maxKeySubscriptions {
 			t.Fatalf("one place asks for %d services", n)
 		}
 	}
@@ -298,8 +298,8 @@ func TestWhatIsSaidOfTrustDomains(t *testing.T) {
 	})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.former != 0 {
-		t.Errorf("%d bytes are counted of no names", h.former)
+	if h.reports.former != 0 {
+		t.Errorf("%d bytes are counted of no names", h.reports.former)
 	}
 }
 
@@ -308,7 +308,7 @@ func TestWhatIsSaidOfTrustDomains(t *testing.T) {
 func BenchmarkNamingToTenThousand(b *testing.B) {
 	h := New(Config{})
 	book := newBook(h)
-	h.NamingChanged()
+	h.Naming.Changed()
 	if err := h.Publish(crl("1")); err != nil {
 		b.Fatal(err)
 	}
@@ -333,7 +333,7 @@ func BenchmarkNamingToTenThousand(b *testing.B) {
 	for i := 0; b.Loop(); i++ {
 		now = now.Add(time.Second)
 		book.set("foo/07", fmt.Sprintf("spiffe://td/%d", i))
-		h.NamingChanged("foo/07")
+		h.Naming.Changed("foo/07")
 		for _, s := range streams {
 			n, _, _ := h.next(s, now)
 			m, err := h.encode(s, n)

@@ -29,14 +29,14 @@ type receiver struct {
 
 	reports, amendments *rate.Limiter // for full requests, and for amendments
 	pace                *rate.Limiter // reports or amendments, by the kind of the last message; the next read waits for it
-	admitted            bool          // the first request has passed Hub.admit
+	admitted            bool          // the first request has passed Refusals.admit
 	seenMark            uint64        // the highest version of this stream's marks that was checked
 	journaled           uint64        // the last ConsumersState.unrecorded that was answered
 	unknown             []string      // the trust domains with unknown authorities in the last request
 }
 
 // startReceiving handles the agent's requests until the stream closes, at the latest after Serve returns.
-func (h *Hub) startReceiving(s *stream, g grpc.ServerStream, cancel context.CancelCauseFunc) {
+func startReceiving(h *Hub, s *stream, g grpc.ServerStream, cancel context.CancelCauseFunc) {
 	r := &receiver{
 		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Open(s.id, s.remote), cancel: cancel,
 		reports:    rate.NewLimiter(messageRate, messageBurst),
@@ -72,7 +72,7 @@ func (r *receiver) receive() error {
 		return err
 	}
 	if !r.admitted {
-		if err := h.admit(s, m); err != nil {
+		if err := h.Refusals.admit(s, m); err != nil {
 			return err
 		}
 		r.admitted = true

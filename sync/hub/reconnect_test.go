@@ -95,10 +95,10 @@ func TestD9Marks(t *testing.T) {
 	if a, b := <-seen, <-seen; a != 9 || b != 10 {
 		t.Errorf("passed on are %d and %d, want 9 and 10", a, b)
 	}
-	before := h.current.version
+	before := h.updates.current.version
 	mark.Store(&chanceryv1.DocumentMark{Version: 11})
 	h.PushCheckpoints(time.Now().Add(time.Minute))
-	if got := recv(t, s).GetDocumentMark().GetVersion(); got != 11 || h.current.version == before {
+	if got := recv(t, s).GetDocumentMark().GetVersion(); got != 11 || h.updates.current.version == before {
 		t.Errorf("a new mark is not pushed: %d", got)
 	}
 	send(t, s, &chanceryv1.SyncRequest{DocumentMark: &chanceryv1.DocumentMark{

@@ -2,6 +2,7 @@ package hub
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -34,18 +35,21 @@ type Advancing interface {
 }
 
 // registrationsType is the resource type for a machine's registrations. Each update has the whole list.
-type registrationsType struct{ hub *Hub }
+type registrationsType struct {
+	logger  *slog.Logger
+	wakeNow func(*stream) // schedules a stream's pending resources at once
+}
 
 func (registrationsType) check(*chanceryv1.SyncRequest) error { return nil }
 
 func (t registrationsType) open(s *stream, _ func()) Subscriber {
-	return &registrationsStream{hub: t.hub, stream: s}
+	return &registrationsStream{of: t, stream: s}
 }
 
 // registrationsStream sends a machine's agent its registrations.
 type registrationsStream struct {
 	listStream
-	hub    *Hub
+	of     registrationsType
 	stream *stream
 }
 
@@ -98,17 +102,12 @@ func sameRegistrations(a, b *chanceryv1.MachineRegistrations) bool {
 // send queues the list and wakes the stream. It does not wait for resourceInterval, because a workload may be waiting
 // for its identity.
 func (r *registrationsStream) send(list *chanceryv1.MachineRegistrations) {
-	h := r.hub
 	s := r.stream
 	data, err := proto.Marshal(&chanceryv1.SyncUpdate{Registrations: list})
 	if err != nil {
-		h.config.Logger.Error("cannot encode a machine's registrations", "spiffe_id", s.id, "reason", err.Error())
+		r.of.logger.Error("cannot encode a machine's registrations", "spiffe_id", s.id, "reason", err.Error())
 		return
 	}
 	r.set(data)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	s.pending = true
-	s.paused = time.Time{}
-	s.timer.Reset(0)
+	r.of.wakeNow(s)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -30,8 +31,12 @@ const (
 	rateSlack = 20 * time.Millisecond
 )
 
-// reissuer schedules the current reissue request. The hub's lock guards it.
-type reissuer struct {
+// Reissuer grants the streams their turns at the current reissue request. Its exported methods are safe for concurrent
+// use.
+type Reissuer struct {
+	// lock guards the rest, and the streams. It is the hub's, because a request starts atomically with its update.
+	lock sync.Locker
+
 	rate, admitted float64 // per second: the configured SVIDs, and the requests that the server admits; 0 if unset
 
 	request *chanceryv1.Reissue // nil if there is none
@@ -40,7 +45,16 @@ type reissuer struct {
 	granted map[string]*grant   // by the quota key of the stream
 	window  map[*grant]struct{} // the grants that are outstanding
 	next    time.Time           // the rate limit allows no grant before this
-	timer   *time.Timer         // calls grantReissue when the next grant may be possible
+	timer   *time.Timer         // calls grantTurns when the next grant may be possible
+}
+
+// turn is a stream's progress with the current reissue request.
+type turn struct {
+	queued      bool                // the stream was added to Reissuer.waiting
+	closed      bool                // the stream has closed, and gets no grant
+	grant       *grant              // nil until its turn
+	reissue     *chanceryv1.Reissue // nil until its turn; every later update includes it
+	reissueSent bool                // an update with reissue was sent
 }
 
 // grant records that an agent was told to replace its SVIDs.
@@ -59,24 +73,24 @@ func (g *grant) lease() time.Duration {
 	return time.Duration(g.svids) * reissueWindow * time.Second / time.Duration(g.svids+grantOverhead) / leastReissueRate
 }
 
-// SetReissueRate limits re-issue to a number of SVIDs per second, which may be infinite. If it is 0, each request is
+// SetRate limits re-issue to a number of SVIDs per second, which may be infinite. If it is 0, each request is
 // spread over at least the duration in its Within field.
-func (h *Hub) SetReissueRate(perSecond float64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.reissuer.rate = perSecond
+func (p *Reissuer) SetRate(perSecond float64) {
+	p.lock.Lock()
+	defer p.lock.Unlock()
+	p.rate = perSecond
 }
 
-// SetAdmissionRate tells the hub how many requests per second the server admits at most, or 0 for no limit. Re-issue is
+// SetAdmissionRate sets how many requests per second the server admits at most, or 0 for no limit. Re-issue is
 // granted no faster.
-func (h *Hub) SetAdmissionRate(perSecond float64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.reissuer.admitted = perSecond
+func (p *Reissuer) SetAdmissionRate(perSecond float64) {
+	p.lock.Lock()
+	defer p.lock.Unlock()
+	p.admitted = perSecond
 }
 
 // limit returns the SVIDs per second that may be granted.
-func (p *reissuer) limit() float64 {
+func (p *Reissuer) limit() float64 {
 	rate := p.rate
 	if rate <= 0 {
 		rate = p.derived
@@ -87,9 +101,9 @@ func (p *reissuer) limit() float64 {
 	return rate
 }
 
-// startReissue replaces the current request with r, which may be nil. The caller holds mu.
-func (h *Hub) startReissue(r *chanceryv1.Reissue) {
-	p := &h.reissuer
+// start replaces the current request with r, which may be nil, and queues all open streams. reported is the number of
+// SVIDs that they report. The caller holds the lock.
+func (p *Reissuer) start(r *chanceryv1.Reissue, streams streamSet, reported int) {
 	if p.request == r {
 		return
 	}
@@ -100,40 +114,40 @@ func (h *Hub) startReissue(r *chanceryv1.Reissue) {
 	p.granted = map[string]*grant{}
 	p.window = map[*grant]struct{}{}
 	if within := r.GetWithin().AsDuration(); within > 0 {
-		p.derived = float64(max(1, len(h.streams), h.kept)) / within.Seconds()
+		p.derived = float64(max(1, len(streams), reported)) / within.Seconds()
 	}
-	for s := range h.streams {
+	for s := range streams {
 		s.schedule.turn = turn{}
-		h.enqueue(s)
+		p.enqueue(s)
 	}
-	h.grantReissue()
+	p.grantTurns()
 }
 
 // enqueue queues a stream for the current request, and returns false if there is none or the stream was queued
-// before. The caller holds mu.
-func (h *Hub) enqueue(s *stream) bool {
-	if h.reissuer.request == nil || s.schedule.queued {
+// before. The caller holds the lock.
+func (p *Reissuer) enqueue(s *stream) bool {
+	if p.request == nil || s.schedule.queued {
 		return false
 	}
 	s.schedule.queued = true
-	h.reissuer.waiting = append(h.reissuer.waiting, s)
+	p.waiting = append(p.waiting, s)
 	return true
 }
 
-// dequeue ends the turn of a stream that has closed. The caller holds mu.
-func (h *Hub) dequeue(s *stream) {
+// dequeue ends the turn of a stream that has closed. The caller holds the lock.
+func (p *Reissuer) dequeue(s *stream) {
+	s.schedule.closed = true
 	if g := s.schedule.grant; g != nil {
-		if h.reissuer.granted[g.quotaKey] == g {
-			delete(h.reissuer.granted, g.quotaKey)
+		if p.granted[g.quotaKey] == g {
+			delete(p.granted, g.quotaKey)
 		}
-		delete(h.reissuer.window, g)
-		h.grantReissue()
+		delete(p.window, g)
+		p.grantTurns()
 	}
 }
 
-// grantReissue grants as many turns as the window and the rate allow. The caller holds mu.
-func (h *Hub) grantReissue() {
-	p := &h.reissuer
+// grantTurns grants as many turns as the window and the rate allow. The caller holds the lock.
+func (p *Reissuer) grantTurns() {
 	now := time.Now()
 	load := 0
 	for g := range p.window {
@@ -147,7 +161,7 @@ func (h *Hub) grantReissue() {
 		s := p.waiting[0]
 		p.waiting[0] = nil
 		p.waiting = p.waiting[1:]
-		if _, open := h.streams[s]; open {
+		if !s.schedule.closed {
 			load += p.grantTo(s, now)
 		}
 	}
@@ -170,14 +184,14 @@ func (h *Hub) grantReissue() {
 		return
 	}
 	p.timer = time.AfterFunc(again.Sub(now), func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.grantReissue()
+		p.lock.Lock()
+		defer p.lock.Unlock()
+		p.grantTurns()
 	})
 }
 
 // grantTo wakes a stream with the request, and returns how much its grant counts towards the window.
-func (p *reissuer) grantTo(s *stream, now time.Time) int {
+func (p *Reissuer) grantTo(s *stream, now time.Time) int {
 	n := s.toReplace(p.request.GetIssuers())
 	// The time that n SVIDs take at the permitted rate, at most an hour. If it is over a second, the agent is asked to
 	// spread its renewals over that time.
@@ -227,47 +241,46 @@ func (s *stream) toReplace(issuers [][]byte) int {
 
 // ReissueCall is a call with which an agent follows a reissue request.
 type ReissueCall struct {
-	hub   *Hub
-	grant *grant
-	held  bool // the grant had unanswered SVIDs, so this call keeps it in the window
+	reissuer *Reissuer
+	grant    *grant
+	held     bool // the grant had unanswered SVIDs, so this call keeps it in the window
 }
 
-// BeginReissue records the start of a call from an agent that was told to replace its SVIDs. id and location are the ID
-// and Location of the Caller of its stream. It returns nil for any other caller. The result must be ended with Done.
-func (h *Hub) BeginReissue(id, location string) *ReissueCall {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.reissuer.request == nil {
+// Begin records the start of a call from an agent that was told to replace its SVIDs. id and location are the ID
+// and Location of the Caller of its stream. It returns nil for any other caller. A call must be ended with Done.
+func (p *Reissuer) Begin(id, location string) *ReissueCall {
+	p.lock.Lock()
+	defer p.lock.Unlock()
+	if p.request == nil {
 		return nil
 	}
-	g := h.reissuer.granted[id+" "+location]
+	g := p.granted[id+" "+location]
 	if g == nil {
 		return nil
 	}
-	c := &ReissueCall{h, g, g.left > 0}
+	c := &ReissueCall{p, g, g.left > 0}
 	if c.held {
 		g.calls++
-		h.reissuer.window[g] = struct{}{} // also if the grant had lapsed
+		p.window[g] = struct{}{} // also if the grant had lapsed
 	}
 	return c
 }
 
 // Done records how many requests were answered, whatever the result, and whether the server was too busy for others.
-// It does nothing on nil.
 func (c *ReissueCall) Done(answered int, busy bool) {
-	if c == nil || !c.held {
+	if !c.held {
 		return
 	}
-	h := c.hub
+	p := c.reissuer
 	g := c.grant
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	p.lock.Lock()
+	defer p.lock.Unlock()
 	g.calls--
 	g.left -= answered
 	if g.left <= 0 {
-		delete(h.reissuer.window, g)
+		delete(p.window, g)
 	} else if busy {
 		g.until = time.Now().Add(busyHold)
 	}
-	h.grantReissue()
+	p.grantTurns()
 }

@@ -21,7 +21,7 @@ type reissueFleet struct {
 
 func newReissueFleet(t *testing.T, agents, svids int, rate float64) *reissueFleet {
 	f := &reissueFleet{Hub: New(Config{}), t: t}
-	f.SetReissueRate(rate)
+	f.Reissuer.SetRate(rate)
 	publish(t, f.Hub, crl("1"))
 	for range agents {
 		f.next(f.connect(svids, "old", svids > 1), time.Now())
@@ -64,7 +64,7 @@ func (f *reissueFleet) told() (all []*stream) {
 	return all
 }
 
-func (f *reissueFleet) call(s *stream) *ReissueCall { return f.BeginReissue("a", s.quotaKey[2:]) }
+func (f *reissueFleet) call(s *stream) *ReissueCall { return f.Reissuer.Begin("a", s.quotaKey[2:]) }
 
 // serve answers the agents one after the other, at a capacity in SVIDs per second. It returns how long that takes, and
 // the longest backlog in SVIDs.
@@ -105,7 +105,7 @@ func TestD19ReissueFollowsTheLowerOfCapacityAndRate(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newReissueFleet(t, tc.agents, tc.svids, tc.rate)
-			f.SetAdmissionRate(tc.admitted)
+			f.Reissuer.SetAdmissionRate(tc.admitted)
 			f.request("1", 3*time.Second)
 			took, backlog := f.serve(tc.svids, tc.capacity)
 			if took < tc.want*95/100 || took > tc.want*105/100 || backlog > reissueWindow {
@@ -173,9 +173,9 @@ func TestReissueIsWeighedByWhatAnAgentMayServe(t *testing.T) {
 func TestD19AgentsAreToldToReissueOneAfterTheOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newReissueFleet(t, 100, 1, 0)
-		before := f.current.version
+		before := f.updates.current.version
 		f.request("1", 20*time.Second)
-		if f.current.version != before {
+		if f.updates.current.version != before {
 			t.Error("there is something to acknowledge")
 		}
 		want := func(what string, n int) {

@@ -46,35 +46,6 @@ type Subscriber interface {
 	Close()
 }
 
-// resourceTypes lists the types in the order in which they appear in an update.
-func (h *Hub) resourceTypes() []resourceType {
-	types := []resourceType{podsType{}, h.naming}
-	for _, x := range h.config.Extensions {
-		types = append(types, extensionType{x})
-	}
-	return append(types, registrationsType{h}, &h.jwt, podNamesType{}, queriesType{})
-}
-
-// wake schedules an update with the stream's pending resources.
-func (h *Hub) wake(s *stream) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if !s.pending {
-		s.pending = true
-		s.timer.Reset(max(0, time.Until(s.paused)))
-	}
-}
-
-// resume lets a stream send its resources without waiting for resourceInterval.
-func (h *Hub) resume(s *stream) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	s.paused = time.Time{}
-	if s.pending {
-		s.timer.Reset(0)
-	}
-}
-
 // listStream is the common part of subscribers whose updates have a whole list, which a goroutine watches.
 type listStream struct {
 	mu     sync.Mutex // guards the rest

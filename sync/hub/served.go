@@ -5,14 +5,19 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
 // Numbers of the fields of a ServedSvid that are read without decoding it.
 const (
-	fieldServedID     = 1
-	fieldServedIssuer = 5
+	fieldServedID       = 1
+	fieldServedSerial   = 2
+	fieldServedHash     = 3
+	fieldServedNotAfter = 4
+	fieldServedIssuer   = 5
+	fieldServedPodHash  = 6
 )
 
 // servedList holds the SVIDs that an agent reports. They stay encoded, which takes less than half the memory, because
@@ -66,5 +71,39 @@ func bytesFields(message []byte) iter.Seq2[protowire.Number, []byte] {
 			}
 			rest = rest[size:]
 		}
+	}
+}
+
+// decodeInto decodes the list into the first l.n messages of all, reusing their memory. Their bytes fields then alias
+// l. agentID is the agent's SPIFFE ID: an SVID with that ID shares the string instead of allocating one.
+func (l servedList) decodeInto(all []*chanceryv1.ServedSvid, agentID string) {
+	for _, data := range bytesFields(l.data) {
+		x := all[0]
+		notAfter := x.NotAfter
+		x.Reset()
+		for number, value := range bytesFields(data) {
+			switch number {
+			case fieldServedID:
+				x.SpiffeId = agentID
+				if agentID != string(value) {
+					x.SpiffeId = string(value)
+				}
+			case fieldServedSerial:
+				x.Serial = value
+			case fieldServedHash:
+				x.CertificateHash = value
+			case fieldServedNotAfter:
+				x.NotAfter = notAfter
+				if notAfter == nil {
+					x.NotAfter = new(timestamppb.Timestamp)
+				}
+				_ = proto.Unmarshal(value, x.NotAfter) // newServedList encoded it
+			case fieldServedIssuer:
+				x.Issuer = value
+			case fieldServedPodHash:
+				x.PodHash = value
+			}
+		}
+		all = all[1:]
 	}
 }

@@ -41,8 +41,8 @@ func TestAMigratedHolderIsNamedOnceByItsNewID(t *testing.T) {
 	const old, migrated = "spiffe://cluster.local/ns/shop/sa/web", "spiffe://shop.example/ns/shop/sa/web"
 	h := New(Config{})
 	now := time.Now()
-	h.Issued(Native, old, now.Add(time.Hour))
-	h.Issued(Native, migrated, now.Add(time.Hour))
+	h.Issuances.Add(Native, old, now.Add(time.Hour))
+	h.Issuances.Add(Native, migrated, now.Add(time.Hour))
 	want := []string{migrated + " has a certificate that no agent connected to this server reports serving"}
 	if got := h.NotEnforcing(now); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -16,9 +16,6 @@ type Standing struct {
 	handOver context.CancelFunc // cancels next
 }
 
-// Standing returns the standing of the hub's replica.
-func (h *Hub) Standing() *Standing { return &h.standing }
-
 // Behind reports whether agents should prefer another replica.
 func (s *Standing) Behind() bool { return s.behind.Load() }
 

@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -30,9 +31,11 @@ const (
 	maxUnsupported = 1000
 )
 
-// unsupportedAgents holds the agents that were refused recently. They keep serving with their last roots, CRLs and
-// policies, so an admin must learn of them. The zero value is empty.
-type unsupportedAgents struct {
+// Refusals refuses the streams of agents that are too old, and remembers those agents. They keep serving with their
+// last roots, CRLs and policies, so an admin must learn of them. It is safe for concurrent use.
+type Refusals struct {
+	logger *slog.Logger
+
 	mu      sync.Mutex // guards the rest
 	named   map[agentKey]refusedAgent
 	unnamed time.Time // when an agent was last refused that did not fit
@@ -51,20 +54,20 @@ type refusedAgent struct {
 
 // admit refuses the stream of an agent that is too old, and records the refusal. It runs before anything in the first
 // request takes effect.
-func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
+func (u *Refusals) admit(s *stream, first *chanceryv1.SyncRequest) error {
 	key := agentKey{s.id, s.quotaKey}
 	if table := first.GetConsumers().GetAgent(); len(table) == evidence.AgentID {
 		key.instance = string(table)
 	}
 	tooOld := syncwire.Peer{Protocol: first.GetProtocol(), Release: first.GetRelease()}.Check("agent")
 	if tooOld == nil {
-		h.unsupported.remove(key)
+		u.remove(key)
 		return nil
 	}
 	name := text.Shorten(s.origin.AgentName(s.id)+" at "+s.remote, 2*maxText)
 	agent := Agent{ID: s.id, Remote: s.remote, Origin: s.origin, Pod: s.pod, NodeMode: s.origin.NodeAgent}
-	if h.unsupported.add(key, refusedAgent{agent, name, time.Now()}) {
-		h.config.Logger.Error("refusing Sync to an unsupported agent; "+upgradeAgent, "agent", name)
+	if u.add(key, refusedAgent{agent, name, time.Now()}) {
+		u.logger.Error("refusing Sync to an unsupported agent; "+upgradeAgent, "agent", name)
 	}
 	// With a reason, the agent backs off as for any denial, instead of retrying as in an outage.
 	st := status.New(codes.FailedPrecondition, "Sync is refused, with its roots, CRLs and policies: "+tooOld.Error())
@@ -75,7 +78,7 @@ func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
 var upgradeAgent = syncwire.TooOld{Role: "agent"}.Remedy()
 
 // add records a refusal. It reports whether the agent was added to the named ones, so that the caller logs it once.
-func (u *unsupportedAgents) add(key agentKey, refused refusedAgent) (isNew bool) {
+func (u *Refusals) add(key agentKey, refused refusedAgent) (isNew bool) {
 	now := refused.last
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -91,7 +94,7 @@ func (u *unsupportedAgents) add(key agentKey, refused refusedAgent) (isNew bool)
 	return isNew
 }
 
-func (u *unsupportedAgents) remove(key agentKey) {
+func (u *Refusals) remove(key agentKey) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	delete(u.named, key)
@@ -101,13 +104,12 @@ func (u *unsupportedAgents) remove(key agentKey) {
 func (a refusedAgent) stopped(now time.Time) bool { return now.Sub(a.last) >= unsupportedTime }
 
 // expire removes the agents that have stopped trying. The caller holds mu.
-func (u *unsupportedAgents) expire(now time.Time) {
+func (u *Refusals) expire(now time.Time) {
 	maps.DeleteFunc(u.named, func(_ agentKey, a refusedAgent) bool { return a.stopped(now) })
 }
 
-// Unsupported names the agents whose streams are refused, until they are admitted here or have stopped trying.
-func (h *Hub) Unsupported() (names []string) {
-	u := &h.unsupported
+// Names lists the agents whose streams are refused, until they are admitted here or have stopped trying.
+func (u *Refusals) Names() (names []string) {
 	now := time.Now()
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -122,9 +124,8 @@ func (h *Hub) Unsupported() (names []string) {
 	return names
 }
 
-// RefusalsOf describes the refused streams of the matching agents, for as long as Unsupported names them.
-func (h *Hub) RefusalsOf(matches func(Agent) bool) (all []*adminv1.RecentRefusal) {
-	u := &h.unsupported
+// Matching describes the refused streams of the matching agents, for as long as Names lists them.
+func (u *Refusals) Matching(matches func(Agent) bool) (all []*adminv1.RecentRefusal) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.expire(time.Now())

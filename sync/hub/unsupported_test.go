@@ -23,7 +23,7 @@ func withTable(release string, n int) *chanceryv1.SyncRequest {
 	}}
 }
 
-func unsupportedText(h *Hub) string { return strings.Join(h.Unsupported(), "; ") }
+func unsupportedText(h *Hub) string { return strings.Join(h.Refusals.Names(), "; ") }
 
 func TestAnAgentThatIsTooOldIsRefused(t *testing.T) {
 	numbered := withTable("devel", 1)
@@ -81,7 +81,7 @@ func TestARefusedAgentIsNamedWhileItRuns(t *testing.T) {
 		s := &stream{id: "a", quotaKey: "a here", origin: evidence.Origin{Cluster: "east", Node: "n1", NodeAgent: true}}
 		try := func(s *stream, m *chanceryv1.SyncRequest) {
 			t.Helper()
-			if err := h.admit(s, m); (err == nil) != (m.GetRelease() != "") {
+			if err := h.Refusals.admit(s, m); (err == nil) != (m.GetRelease() != "") {
 				t.Fatalf("release %q: %v", m.GetRelease(), err)
 			}
 		}
@@ -117,15 +117,15 @@ func TestRefusedAgentsAreBounded(t *testing.T) {
 		h := New(Config{})
 		s := &stream{id: strings.Repeat("a", 2000)}
 		for n := range maxUnsupported + 1 {
-			if h.admit(s, withTable("", n)) == nil {
+			if h.Refusals.admit(s, withTable("", n)) == nil {
 				t.Fatal("admitted")
 			}
 		}
-		if n := len(h.unsupported.named); n != maxUnsupported || len(h.Unsupported()[0]) > 1000 {
-			t.Errorf("%d agents are named, each in %d bytes", n, len(h.Unsupported()[0]))
+		if n := len(h.Refusals.named); n != maxUnsupported || len(h.Refusals.Names()[0]) > 1000 {
+			t.Errorf("%d agents are named, each in %d bytes", n, len(h.Refusals.Names()[0]))
 		}
 		for n := range maxUnsupported {
-			if err := h.admit(s, withTable("devel", n)); err != nil {
+			if err := h.Refusals.admit(s, withTable("devel", n)); err != nil {
 				t.Fatal(err)
 			}
 		}

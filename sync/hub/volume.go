@@ -38,21 +38,3 @@ func (v volume) add(id string, notAfter time.Time) {
 		collect.AddCount(counts, other, -1)
 	}
 }
-
-// LargeHolders returns the identities with at least a number of unexpired certificates from this process, and a lower
-// bound on how many each has.
-func (h *Hub) LargeHolders(now time.Time, atLeast int) map[string]int {
-	h.issuedMu.Lock()
-	defer h.issuedMu.Unlock()
-	out := map[string]int{}
-	for step, counts := range h.volume {
-		// The current step is left out, because some of its certificates may have expired.
-		if step > stepOf(now) {
-			for id, n := range counts {
-				out[id] += n
-			}
-		}
-	}
-	maps.DeleteFunc(out, func(_ string, n int) bool { return n < atLeast })
-	return out
-}

@@ -24,13 +24,13 @@ func TestExpectedRenewalsAreOneCallAndDelayNoNewPod(t *testing.T) {
 			noToken := errors.New("no token")
 			c := New(Config{Token: func(context.Context) (string, error) { calls.Add(1); return "", noToken }})
 			issue := func(replaces time.Time) {
-				_, _, err := c.issueBatched(t.Context(), &chanceryv1.CertificateRequest{ReplacesUntil: rpc.Timestamp(replaces)})
+				_, _, err := c.Batches.issue(t.Context(), &chanceryv1.CertificateRequest{ReplacesUntil: rpc.Timestamp(replaces)})
 				if !errors.Is(err, noToken) {
 					t.Errorf("got %v", err)
 				}
 			}
 			start := time.Now()
-			c.ExpectRenewals(tc.expected)
+			c.Batches.ExpectRenewals(tc.expected)
 			if issue(time.Time{}); time.Since(start) > 0 || calls.Swap(0) != 1 {
 				t.Errorf("a new pod waited for %s", time.Since(start))
 			}

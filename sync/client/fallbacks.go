@@ -1,11 +1,7 @@
 package client
 
 import (
-	"maps"
-	"slices"
-
 	"github.com/chancery-project/chancery/api/syncwire"
-	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -24,37 +20,12 @@ func (w *syncStream) notices() (all []string) {
 	if !w.federationOlder {
 		add("it keeps the previous federated bundles", w.federationError)
 	}
-	add("it keeps a service's previous identities", w.config.Naming.firstRefusal())
+	if naming := w.config.Naming; naming != nil {
+		add("it keeps a service's previous identities", naming.firstRefusal())
+	}
 	add("a restart would load previous roots", w.config.PinnedTrust.unsaved())
 	for _, notice := range w.handler.Notices() {
 		all = append(all, text.Clip(notice, maxNotice))
 	}
 	return all[:min(len(all), maxNotices)]
-}
-
-// firstRefusal describes one service whose identities were rejected, or returns "". t may be nil.
-func (t *NamingTable) firstRefusal() string {
-	if t == nil {
-		return ""
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.refused) == 0 {
-		return ""
-	}
-	name := slices.Min(slices.Collect(maps.Keys(t.refused)))
-	return name + ": " + t.refused[name]
-}
-
-// unsaved says which file lacks the newest bundle, or returns "". It first retries the write if the disk works again.
-func (a *PinnedTrust) unsaved() string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.dirty && (durable.Prefixes{a.config.File}).Retry() == nil { // the disk works again
-		a.save()
-	}
-	if !a.dirty {
-		return ""
-	}
-	return "cannot write " + a.config.File
 }

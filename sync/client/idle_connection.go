@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -17,40 +18,46 @@ const idleTime = 90 * time.Second
 // server a TLS handshake, which is more than the certificate. With several servers, the retry goes to another one.
 type idleConnection struct {
 	to   Address
-	own  *trust.Identity // the client certificate; nil for none
+	svid *trust.Identity // the client certificate; nil for none
 	conn *grpc.ClientConn
 	era  context.Context // the era in which the server was verified; see PinnedTrust.currentEra
 }
 
-// keepIdle keeps a connection, replacing any other.
-func (c *Client) keepIdle(k idleConnection) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.idle != nil {
-		c.idle.conn.Close()
+// idleSlot holds at most one idleConnection. The zero value has none. It is safe for concurrent use.
+type idleSlot struct {
+	mu   sync.Mutex      // guards idle
+	idle *idleConnection // nil for none
+}
+
+// keep keeps a connection, replacing any other.
+func (s *idleSlot) keep(k idleConnection) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.idle != nil {
+		s.idle.conn.Close()
 	}
 	mine := &k
-	c.idle = mine
+	s.idle = mine
 	time.AfterFunc(idleTime, func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if c.idle == mine {
-			c.idle.conn.Close()
-			c.idle = nil
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.idle == mine {
+			s.idle.conn.Close()
+			s.idle = nil
 		}
 	})
 }
 
-// takeIdle returns the idle connection if it is ready and has this server and client certificate, or else nil.
-func (c *Client) takeIdle(to Address, own *trust.Identity) *grpc.ClientConn {
-	c.mu.Lock()
-	k := c.idle
-	c.idle = nil
-	c.mu.Unlock()
+// take returns the idle connection if it is ready and has this server and client certificate, or else nil.
+func (s *idleSlot) take(to Address, svid *trust.Identity) *grpc.ClientConn {
+	s.mu.Lock()
+	k := s.idle
+	s.idle = nil
+	s.mu.Unlock()
 	if k == nil {
 		return nil
 	}
-	if k.to != to || k.own != own || k.era.Err() != nil || k.conn.GetState() != connectivity.Ready {
+	if k.to != to || k.svid != svid || k.era.Err() != nil || k.conn.GetState() != connectivity.Ready {
 		k.conn.Close()
 		return nil
 	}

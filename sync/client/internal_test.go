@@ -72,21 +72,21 @@ func TestD21OvertakenCheckpointIsNoAlarm(t *testing.T) {
 	}
 	var log bytes.Buffer
 	c := New(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	early := c.seen()
-	stream := c.seen()
-	c.seeCheckpoints(checkpoint(11, "b"), stream)
-	c.seeCheckpoints(checkpoint(10, "a"), early) // out of order
-	c.seeCheckpoints(checkpoint(12, "c"), c.seen())
-	c.seeCheckpoints(checkpoint(11, "b"), stream) // out of order, and unchanged on its own stream
-	if log.Len() > 0 || c.Checkpoints()[0] != checkpoint(12, "c")[0] {
-		t.Errorf("kept is %q; log: %s", c.Checkpoints(), &log)
+	early := c.Witness.seen()
+	stream := c.Witness.seen()
+	c.Witness.seeCheckpoints(checkpoint(11, "b"), stream)
+	c.Witness.seeCheckpoints(checkpoint(10, "a"), early) // out of order
+	c.Witness.seeCheckpoints(checkpoint(12, "c"), c.Witness.seen())
+	c.Witness.seeCheckpoints(checkpoint(11, "b"), stream) // out of order, and unchanged on its own stream
+	if log.Len() > 0 || c.Witness.Checkpoints()[0] != checkpoint(12, "c")[0] {
+		t.Errorf("kept is %q; log: %s", c.Witness.Checkpoints(), &log)
 	}
-	c.seeCheckpoints(checkpoint(12, "other"), early)
+	c.Witness.seeCheckpoints(checkpoint(12, "other"), early)
 	if !strings.Contains(log.String(), "root hash at size 12") {
 		t.Errorf("another root at the same size, in an overtaken answer: %s", &log)
 	}
 	log.Reset()
-	c.seeCheckpoints(checkpoint(11, "b"), c.seen())
+	c.Witness.seeCheckpoints(checkpoint(11, "b"), c.Witness.seen())
 	if !strings.Contains(log.String(), "the log has 11 entries; it had 12 before") {
 		t.Errorf("a call that began after 12 was seen: %s", &log)
 	}
@@ -114,13 +114,13 @@ func TestD21CheckpointOfAnotherServersLog(t *testing.T) {
 	}
 	var log bytes.Buffer
 	c := New(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	c.seeCheckpoints([]string{checkpoint("a", 11, "x"), checkpoint("b", 7, "y")}, c.seen()) // from server a
-	atB := c.seen()
-	c.seeCheckpoints([]string{checkpoint("b", 9, "z"), checkpoint("a", 10, "w")}, atB)
-	c.seeCheckpoints([]string{checkpoint("b", 9, "z"), checkpoint("a", 11, "x")}, atB)
-	c.seeCheckpoints([]string{checkpoint("a", 11, "x"), checkpoint("b", 8, "v")}, c.seen()) // from server a again
-	if log.Len() > 0 || len(c.Checkpoints()) != 2 || c.Checkpoints()[0] != checkpoint("a", 11, "x") || c.Checkpoints()[1] != checkpoint("b", 9, "z") {
-		t.Errorf("kept is %q; log: %s", c.Checkpoints(), &log)
+	c.Witness.seeCheckpoints([]string{checkpoint("a", 11, "x"), checkpoint("b", 7, "y")}, c.Witness.seen()) // from server a
+	atB := c.Witness.seen()
+	c.Witness.seeCheckpoints([]string{checkpoint("b", 9, "z"), checkpoint("a", 10, "w")}, atB)
+	c.Witness.seeCheckpoints([]string{checkpoint("b", 9, "z"), checkpoint("a", 11, "x")}, atB)
+	c.Witness.seeCheckpoints([]string{checkpoint("a", 11, "x"), checkpoint("b", 8, "v")}, c.Witness.seen()) // from server a again
+	if log.Len() > 0 || len(c.Witness.Checkpoints()) != 2 || c.Witness.Checkpoints()[0] != checkpoint("a", 11, "x") || c.Witness.Checkpoints()[1] != checkpoint("b", 9, "z") {
+		t.Errorf("kept is %q; log: %s", c.Witness.Checkpoints(), &log)
 	}
 	for _, tc := range []struct {
 		texts []string
@@ -130,7 +130,7 @@ func TestD21CheckpointOfAnotherServersLog(t *testing.T) {
 		{[]string{checkpoint("b", 9, "z"), checkpoint("a", 11, "other")}, "root hash at size 11"},
 	} {
 		log.Reset()
-		if c.seeCheckpoints(tc.texts, c.seen()); !strings.Contains(log.String(), tc.want) {
+		if c.Witness.seeCheckpoints(tc.texts, c.Witness.seen()); !strings.Contains(log.String(), tc.want) {
 			t.Errorf("the log says %q; want %q", log.String(), tc.want)
 		}
 	}

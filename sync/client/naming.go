@@ -372,3 +372,14 @@ func (t *NamingTable) Usage() (used, limit int64) {
 	}
 	return used, maxServices
 }
+
+// firstRefusal describes one service whose identities were rejected, or returns "".
+func (t *NamingTable) firstRefusal() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.refused) == 0 {
+		return ""
+	}
+	name := slices.Min(slices.Collect(maps.Keys(t.refused)))
+	return name + ": " + t.refused[name]
+}

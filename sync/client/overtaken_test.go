@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/test/synchandler"
 )
 
 func TestAnOvertakenUpdateIsAnErrorOnlyIfItLasts(t *testing.T) {
@@ -16,10 +17,10 @@ func TestAnOvertakenUpdateIsAnErrorOnlyIfItLasts(t *testing.T) {
 		key := newKey()
 		root := newRoot("root")
 		must(pinnedState.Take(bundle(2, root), sign(key, bundle(2, root)))) // came with an SVID
-		w := &syncStream{
-			Client: New(Config{PinnedTrust: pinnedState, Logger: slog.New(slog.NewTextHandler(log, nil))}),
-			state:  &chanceryv1.SyncRequest{Acknowledged: 1}, newest: 1,
-		}
+		c := New(Config{PinnedTrust: pinnedState, Logger: slog.New(slog.NewTextHandler(log, nil))})
+		w := c.newStream(t.Context(), synchandler.Idle{})
+		w.state.Acknowledged = 1
+		w.newest = 1
 		w.applyTrust(&chanceryv1.SyncUpdate{Version: 2, Bundle: bundle(1, root), SignedBundle: sign(key, bundle(1, root))})
 		for _, want := range []bool{false, true} {
 			refused := strings.Contains(w.state.GetRefused(), "already seen")

@@ -41,7 +41,7 @@ func (p *Parent) Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, err
 
 // Call runs a stream on one of the parent's servers. It fails over only until a server has answered.
 func (p *Parent) Call(ctx context.Context, do func(context.Context, *grpc.ClientConn) (answered bool, _ error)) error {
-	return p.client.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, _ attempt) error {
+	return p.client.failover.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, _ attempt) error {
 		answered, err := do(ctx, conn)
 		// ctx is still live, so do canceled the stream itself, having waited in vain for a first answer.
 		if code := status.Code(err); code == codes.Canceled && !answered && ctx.Err() == nil {
@@ -68,7 +68,7 @@ func (p *Parent) SignUnder(ctx context.Context, csr []byte, root string) ([]*x50
 		req.Lifetime = durationpb.New(c.config.TTL)
 	}
 	var resp *chanceryv1.SignIssuerResponse
-	err := c.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t attempt) (err error) {
+	err := c.failover.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t attempt) (err error) {
 		ctx, cancel := t.answer(ctx)
 		defer cancel()
 		if resp, err = chanceryv1.NewIssuersClient(conn).SignIssuer(ctx, req); err != nil {

@@ -484,3 +484,16 @@ func (a *PinnedTrust) HasLeft(root *x509.Certificate) bool {
 	defer a.mu.Unlock()
 	return slices.Contains(a.removed, sha256.Sum256(root.Raw))
 }
+
+// unsaved says which file lacks the newest bundle, or returns "". It first retries the write if the disk works again.
+func (a *PinnedTrust) unsaved() string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.dirty && (durable.Prefixes{a.config.File}).Retry() == nil { // the disk works again
+		a.save()
+	}
+	if !a.dirty {
+		return ""
+	}
+	return "cannot write " + a.config.File
+}

@@ -39,7 +39,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	served, next.served = w.handler.Served()
 	w.state.Served = servedOf(served)
 	w.state.NotEnforcing = w.notices()
-	w.state.DocumentMark = w.highest()
+	w.state.DocumentMark = w.witness.highestMark()
 	w.state.NearLimits = w.config.Metrics.nearLimits()
 	next.findings = w.config.Metrics.addSelfReport(w.state)
 	w.state.RecoveryKey = w.config.PinnedTrust.recoveryKey()

@@ -507,7 +507,7 @@ func TestD21CheckpointsAreHeldAgainstTheLast(t *testing.T) {
 		if kept["two"] != "" {
 			want += "|" + kept["two"]
 		}
-		if got := strings.Join(a.Checkpoints(), "|"); got != want {
+		if got := strings.Join(a.Witness.Checkpoints(), "|"); got != want {
 			t.Errorf("%s: kept are %q, want %q", tc.name, got, want)
 		}
 	}
@@ -523,7 +523,7 @@ func TestD21CheckpointsAreHeldAgainstTheLast(t *testing.T) {
 	u := w.update(version+1, 1)
 	u.Checkpoints = many
 	st.push(u)
-	if n := len(a.Checkpoints()); n != 100 {
+	if n := len(a.Witness.Checkpoints()); n != 100 {
 		t.Errorf("%d checkpoints are kept, want 100", n)
 	}
 }
@@ -550,7 +550,7 @@ func TestD21CheckpointsOfIssue(t *testing.T) {
 	if _, _, err := asking.Issue(t.Context(), newKey()); err != nil {
 		t.Fatal(err)
 	}
-	if got := asking.Checkpoints(); len(got) != 1 || got[0] != answer.GetCheckpoints()[0] {
+	if got := asking.Witness.Checkpoints(); len(got) != 1 || got[0] != answer.GetCheckpoints()[0] {
 		t.Errorf("kept are %q", got)
 	}
 }

@@ -31,8 +31,8 @@ func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 		return
 	}
 	w.active.RequestReissue(u.GetReissue())
-	w.seeCheckpoints(u.GetCheckpoints(), w.known)
-	w.seeMark(u.GetDocumentMark())
+	w.witness.seeCheckpoints(u.GetCheckpoints(), w.known)
+	w.witness.seeMark(u.GetDocumentMark())
 	w.applyTrust(u)
 	w.applyFederation(u.GetFederation())
 }
@@ -94,14 +94,16 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	w.requestReissue()
 	metrics := w.config.Metrics
 	logger := w.config.Logger
-	bundle, err := w.readUpdate(u, time.Now())
+	bundle, err := w.bundles.verifyUpdate(u, time.Now())
 	_, behind := errors.AsType[*trust.Older](err)
 	if pool, isPool := w.handler.(PoolHandler); isPool && !behind {
 		pool.SetTrustError(err)
 	}
 	if err == nil {
 		err = w.handler.Apply(bundle)
-		w.config.Closures.Take(u, bundle, err == nil)
+		if tracker := w.config.Closures; tracker != nil {
+			tracker.Take(u, bundle, err == nil)
+		}
 	}
 	older, isOlder := errors.AsType[*trust.Older](err)
 	w.older = isOlder
@@ -127,9 +129,7 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 		w.loggedReason = err.Error()
 		return
 	}
-	w.mu.Lock()
-	w.last = bundle
-	w.mu.Unlock()
+	w.bundles.set(bundle)
 	w.handler.Applied(u)
 	w.unapplied = nil
 	w.loggedReason = ""
@@ -156,12 +156,4 @@ func (w *syncStream) mayCatchUp() bool {
 func (w *syncStream) overtaken() bool {
 	newest := w.config.PinnedTrust.Bundle()
 	return w.newest != 0 && newest != nil && newest.Generation() > w.newest
-}
-
-// readUpdate verifies an update, by itself and against the last one.
-func (c *Client) readUpdate(u *chanceryv1.SyncUpdate, now time.Time) (*trust.Bundle, error) {
-	c.mu.Lock()
-	last := c.last
-	c.mu.Unlock()
-	return c.config.PinnedTrust.Update(u, last, now)
 }

@@ -20,7 +20,7 @@ func (h *Hub) NotEnforcing(now time.Time) []string {
 	}
 	istio, linkerd, native := h.Issuances.unexpired(now, reported)
 	if len(istio) > 0 {
-		out = append(out, istioNotEnforcing(istio, h.Ledger().Holdings(now), h.IstioCRLs)...)
+		out = append(out, istioNotEnforcing(istio, h.Ledger().Inventory.Holdings(now), h.IstioCRLs)...)
 	}
 	if len(linkerd) > 0 {
 		out = append(out, some(linkerd, "runs", "run")+" Linkerd proxies, which do not check CRLs")

@@ -160,7 +160,7 @@ func (k *IdentityManager) Report(podUID string) []byte { return k.config.agent.r
 
 // checkpoints returns the latest checkpoint of each issuance log, concatenated.
 func (k *IdentityManager) checkpoints() string {
-	return strings.Join(k.requester.client.Checkpoints(), "\n")
+	return strings.Join(k.requester.client.Witness.Checkpoints(), "\n")
 }
 
 // Served returns the SVID, if there is one.

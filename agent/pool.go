@@ -132,7 +132,7 @@ func (p *pool) latestBundle() *trust.Bundle {
 func (p *pool) Reissue(issuers [][]byte, within time.Duration, only *document.Portion) {
 	due := collect.Filter(p.owner.members(), func(m *poolMember) bool { return m.toReissue(issuers, only) != nil })
 	if within == 0 && only == nil {
-		p.client.ExpectRenewals(len(due))
+		p.client.Batches.ExpectRenewals(len(due))
 	}
 	for _, m := range due {
 		m.Reissue(issuers, within, only)
@@ -241,4 +241,4 @@ func (p *pool) readyFor(kind string) error {
 	return nil
 }
 
-func (p *pool) checkpoints() string { return strings.Join(p.client.Checkpoints(), "\n") }
+func (p *pool) checkpoints() string { return strings.Join(p.client.Witness.Checkpoints(), "\n") }

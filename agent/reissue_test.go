@@ -210,7 +210,7 @@ func TestReissueFinishesWhenTheRateIsFarAboveTheAdmissionLimits(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const n = 8
 				u := newRenewing(t, n, limits)
-				u.hub.SetReissueRate(1e9)
+				u.hub.Reissuer.SetRate(1e9)
 				u.publish(nil)
 				u.await("each agent has an SVID", func() bool { return u.allBy(0) })
 				u.sign(1)

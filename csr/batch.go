@@ -149,7 +149,7 @@ func (b *batch) sign(ctx context.Context, n int, o *order, token *ca.Token) sign
 func (b *batch) beginReissue(requests []certRequest) {
 	renews := func(r certRequest) bool { return r.api == apiNative && !r.expiry.IsZero() }
 	if slices.ContainsFunc(requests, renews) {
-		b.reissue = b.agents.BeginReissue(b.caller.ID.String(), b.caller.location())
+		b.reissue = b.agents.Reissuer.Begin(b.caller.ID.String(), b.caller.location())
 	}
 }
 

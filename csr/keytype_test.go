@@ -101,7 +101,7 @@ func TestAFullBatchOfTheLongestMLDSAChainsReachesTheAgent(t *testing.T) {
 		t.Fatalf("a P-256 key: %v", err)
 	}
 	expiring := &trust.Identity{Chain: []*x509.Certificate{{NotAfter: time.Now()}}}
-	c.ExpectRenewals(n)
+	c.Batches.ExpectRenewals(n)
 	var wg sync.WaitGroup
 	for range n {
 		wg.Go(func() {

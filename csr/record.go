@@ -13,7 +13,7 @@ import (
 // issued records a certificate before it is delivered.
 func (s *Service) issued(ctx context.Context, c caller, g grant, r certRequest, cert *ca.Certificate) {
 	s.sampler.Offer(cert) // it verifies some certificates, as a peer would
-	s.agents.Issued(r.api, g.id.String(), cert.NotAfter)
+	s.agents.Issuances.Add(r.api, g.id.String(), cert.NotAfter)
 	if r.trial { // keep it out of the ledger, so that no rotation waits for it
 		s.logger.Info("issued a trial certificate", "spiffe_id", g.id.String(), "issuer", g.by.Issuer().SKI())
 		return

@@ -143,7 +143,7 @@ func NewService(c Config) (*Service, error) {
 	if c.Profile != nil {
 		s.machineProfile = c.Profile.ForMachines()
 	}
-	s.agents.SetAdmissionRate(c.Admission.Global.PerSecond)
+	s.agents.Reissuer.SetAdmissionRate(c.Admission.Global.PerSecond)
 	s.ledger.Liveness.WatchPods(s.running)
 	s.ledger.Exclusions.WatchExclusions(s.excluded)
 	s.ledger.Liveness.WatchNodes(nodes{s})

@@ -48,5 +48,5 @@ func (s *Server) programProblems() []health.Finding {
 func (s *Server) unsupportedAgents() []health.Finding {
 	return health.List("agent.unsupported", health.Critical, "some agents",
 		"are refused, because they are older than "+syncwire.OldestRelease+", and get no new roots, CRLs or policies",
-		s.distributor.Agents().Unsupported()...)
+		s.distributor.Agents().Refusals.Names()...)
 }

@@ -82,7 +82,7 @@ func (s *core) openEvents(src feeds, pods podwatch.Shared) (all []*events.Record
 // connectAgents passes changes of the feeds to the agents, and the agents' reports to the feeds.
 func (s *core) connectAgents(src feeds, hub *hub.Hub) {
 	src.naming.OnChange(func(services ...string) {
-		hub.NamingChanged(services...)
+		hub.Naming.Changed(services...)
 		src.mesh.NamingChanged(services...)
 	})
 	hub.SetMachineEntries(src.mesh.MachineEntries())

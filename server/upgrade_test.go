@@ -194,7 +194,7 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 
 		t.Log("`why` learns of it only for its own pod")
 		for pod, want := range map[string]bool{"outdated": true, "api": false} {
-			refusals := m.servers[0].distributor.Agents().RefusalsOf(func(a hub.Agent) bool { return strings.HasSuffix(a.ID, pod) })
+			refusals := m.servers[0].distributor.Agents().Refusals.Matching(func(a hub.Agent) bool { return strings.HasSuffix(a.ID, pod) })
 			if (len(refusals) == 1) != want {
 				t.Errorf("the refusals of %s are %v", pod, refusals)
 			}

@@ -175,7 +175,7 @@ func (s *Signer) issuerFor(o issueRequest) (*ca.Issuer, trust.ID, error) {
 func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate, shared *csr.Chains) {
 	s.config.Sampler.Offer(cert)
 	name := id.String()
-	s.config.Agents.Issued(API, name, cert.NotAfter)
+	s.config.Agents.Issuances.Add(API, name, cert.NotAfter)
 	s.config.Agents.Ledger().Recorder.ToClient(evidence.Client{
 		Cluster: s.config.Cluster, Identity: name, Caller: name, Location: o.node, Remote: o.requester.CredentialID,
 	}, shared.Leaf(cert))

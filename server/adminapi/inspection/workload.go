@@ -92,7 +92,7 @@ func (s *Service) InspectWorkload(
 	resp.Issued = s.issuedTo(ctx, w, clients)
 	s.describeIdentity(w, resp)
 	s.describePrograms(w, resp)
-	resp.Refusals = append(s.config.Agents.RefusalsOf(w.isServedBy), s.config.Refusals.list(w.concerns)...)
+	resp.Refusals = append(s.config.Agents.Refusals.Matching(w.isServedBy), s.config.Refusals.list(w.concerns)...)
 	resp.Refusals = resp.Refusals[:min(len(resp.Refusals), maxWorkloadRefusals)]
 	if s.config.Notices != nil {
 		if notices := s.config.Notices(w.cluster, w.namespace, w.name); len(notices) > 0 {

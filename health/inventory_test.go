@@ -2,49 +2,20 @@ package health
 
 import (
 	"crypto/x509"
-	"log/slog"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/trust"
 )
 
-// setup creates a real authority in a temporary directory.
-func setup(t *testing.T) (authority.Config, *document.Document) {
-	t.Helper()
-	dir := t.TempDir()
-	td, err := trust.ParseDomain("cluster.local")
-	if err != nil {
-		t.Fatal(err)
-	}
-	st, err := store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { st.Close() })
-	sealer, err := keys.CreateSealer(filepath.Join(dir, "state.key"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	log, err := audit.Open(filepath.Join(dir, "audit.jsonl"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { log.Close() })
-	c := authority.Config{Domain: td, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler)}
-	doc, err := authority.Init(t.Context(), c, "test")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c, doc
+// newAuthority returns the config and the first document of a real authority.
+func newAuthority(t *testing.T) (authority.Config, *document.Document) {
+	shared := catest.New(t)
+	return shared.Open("a").Config, shared.Stored()
 }
 
 // parts returns the chain and roots of a document.
@@ -86,7 +57,7 @@ func take(t *testing.T, c authority.Config, doc *document.Document, plugged bool
 }
 
 func TestTake(t *testing.T) {
-	c, doc := setup(t)
+	c, doc := newAuthority(t)
 	inv := take(t, c, doc, false)
 	if got, want := briefly(inv), []string{"root active in use", "issuer active in use"}; !slices.Equal(got, want) {
 		t.Errorf("own root and issuer: %v, want %v", got, want)
@@ -136,7 +107,7 @@ func TestTake(t *testing.T) {
 }
 
 func TestTakeWithoutAnIssuer(t *testing.T) {
-	c, doc := setup(t)
+	c, doc := newAuthority(t)
 	made, err := ca.Create(t.Context(), ca.CreateConfig{Domain: c.Domain, LogID: doc.Logs[0].ID, Log: c.Log})
 	if err != nil {
 		t.Fatal(err)
@@ -158,7 +129,7 @@ func TestTakeWithoutAnIssuer(t *testing.T) {
 }
 
 func TestTakeOfARootThatIssues(t *testing.T) {
-	c, doc := setup(t)
+	c, doc := newAuthority(t)
 	_, roots := parts(t, c, doc)
 	inv, err := Take(doc, c.Domain, roots, roots, true, time.Now())
 	if err != nil {

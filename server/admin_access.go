@@ -2,13 +2,18 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/admin/kubeauth"
 	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/adminapi/remote"
 	"github.com/chancery-project/chancery/server/adminapi/scope"
+	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
@@ -23,8 +28,6 @@ type adminAccess struct {
 	listens  chan struct{}                   // closed once there is one
 	endorse  endorsement.Func
 }
-
-
 
 // openAccess creates the authenticators and the guard of the admin API. It opens no listener.
 func openAccess(s *replicaState, d *distribute.Distributor, all []*clusters.Cluster) (*adminAccess, error) {
@@ -108,6 +111,3 @@ func (a *adminAccess) Close() {
 		l.Close()
 	}
 }
-
-
-

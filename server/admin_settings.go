@@ -1,5 +1,16 @@
 package server
 
+import (
+	"fmt"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/server/adminapi/remote"
+	"github.com/chancery-project/chancery/server/adminapi/scope"
+	"github.com/chancery-project/chancery/trust"
+)
+
 // KubernetesAdminsConfig selects the cluster whose users may be admins.
 type KubernetesAdminsConfig struct {
 	// Cluster is an entry of `clusters` with API server access. Default: the only one.

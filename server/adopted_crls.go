@@ -1,6 +1,7 @@
 package server
 
 import (
+	"crypto/x509"
 	"path/filepath"
 	"slices"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // An existing CA whose files this server uses is called adopted. Its directory may have a ca-crl.pem, whose revocations

@@ -1,5 +1,22 @@
 package server
 
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/kube/events"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/adminapi/inspection"
+	"github.com/chancery-project/chancery/server/adminapi/operator"
+	"github.com/chancery-project/chancery/sync/handover"
+)
+
 // assemble opens the components that issuance depends on.
 func (s *Server) assemble(byName map[string]csr.ClusterConfig) (err error) {
 	state := s.state

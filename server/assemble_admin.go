@@ -1,5 +1,21 @@
 package server
 
+import (
+	"encoding/json"
+	"maps"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/adminapi/operator"
+	"github.com/chancery-project/chancery/server/adminapi/remote"
+)
+
 // assembleAdmin opens the status, the reloads and the admin API, and the relay by which other replicas reach that.
 func (s *Server) assembleAdmin() {
 	state := s.state

@@ -1,5 +1,18 @@
 package server
 
+import (
+	"log/slog"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/csr/signer"
+	"github.com/chancery-project/chancery/fleet"
+)
+
 // assembleIssuance opens the services that sign for clients, and those of the extensions. It returns the gRPC services
 // that the issuance port has besides the issuance API.
 func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) (more []*grpc.ServiceDesc, err error) {
@@ -30,7 +43,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) (more []*
 		}
 	}
 	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
-	state.authority.OnUse(state.certificate.Renew)
+	state.authority.Signing.OnUse(state.certificate.Renew)
 	more, err = fleet.Services(s.issuer, state.domain, state.authority, c.grants, s.downstream)
 	if err != nil {
 		return nil, c.configError(err)

@@ -3,9 +3,9 @@ package server
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -31,7 +31,6 @@ func retryAuditLog(ctx context.Context, log *audit.Log, logger *slog.Logger) err
 	return nil
 }
 
-
 // auditMirror copies the audit log to standard output.
 type auditMirror struct {
 	out     *process.LossyWriter
@@ -55,7 +54,6 @@ func openAuditMirror(log *audit.Log, gapFile string, metrics prometheus.Register
 	}))
 	return m
 }
-
 
 // close flushes the copy, and stores the number of missed records for the next start.
 func (m *auditMirror) close() {

@@ -3,10 +3,12 @@ package server
 import (
 	"encoding/json"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/backup"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/infile"
@@ -25,7 +27,6 @@ const (
 	// minIrregularPause replaces minBackupPause while no schedule is known. It allows for a weekly one.
 	minIrregularPause = 8 * 24 * time.Hour
 )
-
 
 // BackupHistory records when backups are taken from this server, and reports when they stop. It learns their schedule
 // from the intervals between them.
@@ -64,7 +65,6 @@ func (h BackupHistory) LastBackup(recoveryKey string) time.Time {
 	}
 	return info.ModTime()
 }
-
 
 // times returns the times of the latest backups, the oldest first.
 func (h BackupHistory) times() (times []time.Time) {

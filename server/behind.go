@@ -6,9 +6,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/task"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // This file judges the other replicas by the document version that they acknowledge, which a replica does once its
@@ -26,8 +29,8 @@ type awaitedVersion struct {
 // lagWatch finds the replicas that do not acknowledge the document. It keeps a time for each awaited version, so that a
 // later change of the document does not restart the clock.
 type lagWatch struct {
-	domain trust.Domain
-	authority *authority.Manager
+	domain        trust.Domain
+	authority     *authority.Manager
 	statusRecords *statusrecord.Store
 
 	mu      sync.Mutex

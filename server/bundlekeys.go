@@ -1,18 +1,7 @@
 package server
 
 import (
-	"errors"
-	"io/fs"
-	"path/filepath"
-	"slices"
-
 	"github.com/chancery-project/chancery/bundle/distribute"
-	"github.com/chancery-project/chancery/ca/backup"
-	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/rotate/bundlekey"
 )
 
@@ -25,7 +14,3 @@ func openBundleKeys(s *replicaState, d *distribute.Distributor) *bundlekey.Contr
 		Log: s.log, RecordRead: s.reads.Record, Logger: s.logger,
 	})
 }
-
-
-
-

@@ -2,14 +2,10 @@ package server
 
 import (
 	"crypto/x509"
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/bundle/siblings"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -45,7 +41,3 @@ func chainProblems(s *replicaState, others *siblings.Set) (all []health.Finding)
 	}
 	return all
 }
-
-
-
-

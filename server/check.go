@@ -6,14 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/config"
 )
@@ -129,7 +130,3 @@ func checkSiblingFiles(all []siblings.Config, c *config.Check) {
 		}
 	}
 }
-
-
-
-

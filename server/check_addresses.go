@@ -1,5 +1,14 @@
 package server
 
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/config"
+)
+
 // address is a key with a TCP address to listen on.
 type address struct{ key, host, port string }
 

@@ -30,7 +30,7 @@ const checkStoreTimeout = 3 * time.Second
 // stateCheck checks what a starting server would do with its state.
 type stateCheck struct {
 	settings *Settings
-	running *runningServer // nil unless this process serves from the same store
+	running  *runningServer // nil unless this process serves from the same store
 
 	data   []byte // the stored document; nil if running is set
 	sealer *keys.Sealer
@@ -71,7 +71,6 @@ func checkState(ctx context.Context, s *Settings, c *config.Check, running *runn
 		c.Host("issuer", func() error { return k.checkPlugged(issuer) })
 	}
 }
-
 
 // sameStore reports whether two configs use the same store. It recognizes a SQLite file under another name too, because
 // a running server that opened its own database again would lose its locks.

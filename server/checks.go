@@ -1,5 +1,7 @@
 package server
 
+import "github.com/chancery-project/chancery/health"
+
 // checks lists every function that contributes findings to the status. Findings of equal severity keep this order.
 func (s *Server) checks() (all []health.Check) {
 	state := s.state
@@ -30,7 +32,9 @@ func (s *Server) checks() (all []health.Check) {
 		s.replicas.Problems, s.lag.problems,
 		func() []health.Finding { return clockProblems(state) },
 		s.distributor.Problems,
-		func() []health.Finding { return s.distributor.ProgramProblems(s.rotation.RootsOverdue()) },
+		func() []health.Finding {
+			return s.distributor.ProgramProblems(s.rotation.Planner.Readers.RootsOverdue())
+		},
 		func() []health.Finding { return machineProblems(s.machines) },
 		s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems)
 	add(extensions[AfterSources]...)

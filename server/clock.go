@@ -3,8 +3,12 @@ package server
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/task"

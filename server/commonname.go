@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -22,7 +23,6 @@ func checkDefaultCommonName(value string) error {
 	}
 	return nil
 }
-
 
 // sharedNameProblems reports the first common name that several service accounts get from a Service.
 func sharedNameProblems(s *replicaState, names *dnsnames.Guard) []health.Finding {

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"slices"
+
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/bundle/jwtkeys"
 	"github.com/chancery-project/chancery/bundle/namingserver"
@@ -12,11 +14,9 @@ import (
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/signer"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/machine"
-	"github.com/chancery-project/chancery/mesh/control"
-	"github.com/chancery-project/chancery/mesh/linkerd"
-	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/adminapi/scope"
 	"github.com/chancery-project/chancery/server/sources"
@@ -152,7 +152,6 @@ type Config struct {
 	// BundleEndpoint serves this trust domain's roots to federated peers, without authentication.
 	BundleEndpoint *federation.EndpointConfig `json:"bundleEndpoint,omitempty"`
 }
-
 
 // NewConfig returns an empty config that also has the keys of the extensions.
 func NewConfig(extensions []Extension) *Config {

@@ -1,5 +1,16 @@
 package server
 
+import (
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+)
+
 // groupOf returns the top-level key of a path.
 func groupOf(path string) string { return path[:strings.IndexAny(path+".", ".[")] }
 

@@ -1,5 +1,21 @@
 package server
 
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/namingserver"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/kube/events"
+	"github.com/chancery-project/chancery/kube/podwatch"
+)
+
 // openDistribution connects the sources of bundles, naming and the extensions' resources to the agents. naming
 // may be nil.
 func openDistribution(
@@ -30,11 +46,11 @@ func openDistribution(
 		d.Siblings().Set().Adopt(file)
 	}
 	for _, cluster := range all {
-		cluster.OnTerminated(d.Consumers().PodTerminated)
+		cluster.OnTerminated(d.Consumers().Liveness.PodTerminated)
 	}
 	if naming != nil {
 		naming.OnChange(func(services ...string) {
-			d.Agents().NamingChanged(services...)
+			d.Agents().Naming.Changed(services...)
 			for _, changed := range hooks.NamingChanged {
 				changed(services...)
 			}

@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
 
-
 // openDNSNames opens the guard of workloads' DNS names and common names.
 func openDNSNames(s *replicaState, byName map[string]csr.ClusterConfig) (*dnsnames.Guard, error) {
 	c := s.settings

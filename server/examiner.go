@@ -3,7 +3,9 @@ package server
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -12,11 +14,13 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/server/adminapi"
-	"github.com/chancery-project/chancery/server/adminapi/operator"
+	"github.com/chancery-project/chancery/spire/follow"
 )
 
 // Examination is what a running server knows about itself, for a Doctor.
@@ -36,10 +40,6 @@ type Examination struct {
 
 // Doctor runs the checks of `chancery doctor` inside a server.
 type Doctor func(context.Context, Examination) *status.Report
-
-
-
-
 
 // examiner collects what a server knows about its own health.
 type examiner struct {
@@ -75,8 +75,8 @@ func (x *examiner) examination() (e Examination, err error) {
 	if err != nil {
 		return e, err
 	}
-	e.CRLGap = x.rotation.CRLGap()
-	harm, isFinding := x.rotation.CrossHarm()
+	e.CRLGap = x.rotation.Planner.CRLGaps.CRLGap()
+	harm, isFinding := x.rotation.Planner.CrossAdvice.CrossHarm()
 	e.CrossHarm = harm
 	e.HeldAdvice = x.distributor.HeldAdvice()
 	if isFinding {

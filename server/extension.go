@@ -1,5 +1,13 @@
 package server
 
+import (
+	"os"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/internal/config"
+)
+
 // Extension adds a layer, such as the mesh, to the server. Every function that reads a server's config takes a list of
 // them. With an empty list the server is the CA alone.
 //

@@ -1,5 +1,29 @@
 package server
 
+import (
+	"context"
+	"log/slog"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/namingserver"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/health/enforcement"
+	"github.com/chancery-project/chancery/kube/events"
+	"github.com/chancery-project/chancery/rotate/planner"
+	"github.com/chancery-project/chancery/rotate/servercert"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/adminapi/scope"
+	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/endorsement"
+)
+
 // OpenEnv has the parts of a server that exist before agents can be served.
 type OpenEnv struct {
 	Domain      trust.Domain // the name of the trust domain lineage

@@ -1,5 +1,13 @@
 package server
 
+import (
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/spire/follow"
+)
+
 // openFederation creates the controller that fetches federated bundles and serves this CA's own.
 func openFederation(
 	s *replicaState, d *distribute.Distributor, jwt *jwtkeys.Controller, followed *follow.Controller,

@@ -1,18 +1,10 @@
 package server
 
 import (
-	"fmt"
-	"maps"
-	"slices"
-
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/machine"
 )
-
-
-
 
 // fileProblems reports the invalid files of a running server.
 func fileProblems(
@@ -49,4 +41,3 @@ func fileProblems(
 	}
 	return all
 }
-

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -11,7 +12,10 @@ import (
 	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/server/adminapi/agenthealth"
+	"github.com/chancery-project/chancery/server/adminapi/remote"
 )
 
 // peerTimeout is how long another replica may take to report its workloads.
@@ -20,9 +24,9 @@ const peerTimeout = 5 * time.Second
 // findingsCheck collects what `chancery doctor` would report about this replica and its agents, for the metrics. It is
 // no admin's call, so it is not audited.
 type findingsCheck struct {
-	examiner *examiner
-	authority *authority.Manager
-	relay *remote.Relay
+	examiner    *examiner
+	authority   *authority.Manager
+	relay       *remote.Relay
 	agentHealth *agenthealth.Service
 	// A replica cannot tell a missing node agent from one that another replica serves. The alerting rules add these up.
 	nodes, connectedNodes prometheus.Gauge
@@ -32,17 +36,17 @@ type findingsCheck struct {
 // export registers the metrics that the check fills, and returns the gauge that runs it periodically.
 func (c findingsCheck) export(metrics prometheus.Registerer, logger *slog.Logger) *health.Gauge {
 	c.nodes = prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "chancery_server_nodes",
-			Help: "Nodes with pods that need a node agent, except new nodes whose agent may still be starting.",
+		Name: "chancery_server_nodes",
+		Help: "Nodes with pods that need a node agent, except new nodes whose agent may still be starting.",
 	})
 	c.connectedNodes = prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "chancery_server_nodes_connected", Help: "Nodes with pods whose agent is connected to this server.",
+		Name: "chancery_server_nodes_connected", Help: "Nodes with pods whose agent is connected to this server.",
 	})
 	c.workloadCounts = prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "chancery_server_workloads",
-			Help: "Running workloads of all replicas, by the state of their SVIDs: current, overdue, invalid, unknown " +
-				"or unobserved. Every replica has the same counts.",
-		}, []string{"state"})
+		Name: "chancery_server_workloads",
+		Help: "Running workloads of all replicas, by the state of their SVIDs: current, overdue, invalid, unknown " +
+			"or unobserved. Every replica has the same counts.",
+	}, []string{"state"})
 	gauge := health.NewGauge(c.check, logger)
 	metrics.MustRegister(gauge, c.nodes, c.connectedNodes, c.workloadCounts)
 	return gauge

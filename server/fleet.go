@@ -1,12 +1,11 @@
 package server
 
 import (
-	"fmt"
-
 	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/fleet"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/rotate/controller"
 )
@@ -50,4 +49,3 @@ func openFleet(s *replicaState, in fleetInputs) (*fleet.Service, *fleet.Follower
 	env.Distribution.Follows(follower.CutOff)
 	return downstream, follower
 }
-

@@ -1,12 +1,18 @@
 package server
 
 import (
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/trust"
 )
-
 
 // healthSources are the components whose state and findings the status reports, besides the authority's.
 type healthSources struct {
@@ -53,4 +59,3 @@ func (s *healthSources) AddHealth(state *health.State) {
 		state.Add(check()...)
 	}
 }
-

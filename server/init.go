@@ -10,26 +10,15 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
-	"time"
 
 	"github.com/chancery-project/chancery/admin/access"
-	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/endorsement"
-	"github.com/chancery-project/chancery/trust/pki"
-	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
 // Init creates the sealing key, the authority document and roots.pem, in that order; a second call completes an
@@ -132,7 +121,6 @@ func explainDir(s *Settings, err error, key, file string) error {
 		"this command again", key, dir))
 }
 
-
 // existsError reports that the authorities exist. It matches store.ErrConflict, whose own text would blame a concurrent
 // writer.
 type existsError struct{ text string }
@@ -175,9 +163,3 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 	}
 	return exists
 }
-
-
-
-
-
-

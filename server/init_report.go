@@ -1,5 +1,25 @@
 package server
 
+import (
+	"crypto/x509"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/endorsement"
+	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/trust/verifiers"
+)
+
 // initReport says what InitWithRoots has created.
 type initReport struct {
 	out      io.Writer

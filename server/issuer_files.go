@@ -1,5 +1,15 @@
 package server
 
+import (
+	"errors"
+	"os"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/trust"
+)
+
 // IssuerConfig names the directory of a plugged-in issuer. Exactly one field is set.
 type IssuerConfig struct {
 	// CACerts is a directory in Istio's layout: ca-cert.pem, ca-key.pem, cert-chain.pem and root-cert.pem. If it has

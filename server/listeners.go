@@ -1,5 +1,16 @@
 package server
 
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
 // listeners are the addresses of a server.
 type listeners struct {
 	addrFile string

@@ -2,14 +2,18 @@ package server
 
 import (
 	"crypto/x509"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/trust"
 )
 
 var (
@@ -29,15 +33,14 @@ var (
 		"How far the server's clock is ahead of an API server's, to within 1.5 s.", []string{"api_server"}, nil)
 )
 
-
 // healthCollector exports the facts that alerts need and that belong to no single component. It does not block.
 type healthCollector struct {
-	domain trust.Domain
+	domain    trust.Domain
 	authority *authority.Manager
-	own func() *trust.Identity
-	ready func() error
+	own       func() *trust.Identity
+	ready     func() error
 	rotations *adminapi.Rotations
-	logger *slog.Logger
+	logger    *slog.Logger
 }
 
 type sendGauge func(d *prometheus.Desc, value float64, labels ...string)

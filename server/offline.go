@@ -97,4 +97,3 @@ func withAuthority(
 	}
 	return access.Perform(ctx, action, "", "", func(ctx context.Context) error { return f(ctx, c) })
 }
-

@@ -5,8 +5,11 @@ import (
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/server/adminapi/remote"
 	"github.com/chancery-project/chancery/spire/podids"
 )
 

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"cmp"
+
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/bundle/publish"
 	"github.com/chancery-project/chancery/csr/clusters"

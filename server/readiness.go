@@ -4,10 +4,19 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
+	"net"
+	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/task"
+	"github.com/chancery-project/chancery/server/sources"
+	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -34,7 +43,7 @@ func (r *readiness) ready() error {
 	if why := r.retired.Load(); why != nil {
 		return *why
 	}
-	if _, err := r.authority.Issuer(); err != nil {
+	if _, err := r.authority.Signing.Issuer(); err != nil {
 		if r.parent != nil {
 			return r.parent.Explain(err)
 		}
@@ -81,10 +90,6 @@ func (r *readiness) readyToServe() error {
 	}
 	return r.ready()
 }
-
-
-
-
 
 // watch keeps gRPC health in step with readiness, and logs changes, until ctx is canceled. It polls often
 // during startup, and then every second.

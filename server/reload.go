@@ -2,31 +2,29 @@ package server
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"os"
 	"os/signal"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
-	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 // This file reloads the config. It compares the file with the running server as JSON, key by key. A reload applies the
@@ -52,7 +50,6 @@ func (c *Config) takeReloadable(from *Config) {
 		c.Siblings = from.Siblings
 	}
 }
-
 
 // Reloader applies the reloadable keys of the config file to a running server, and reports the changes that wait.
 type Reloader struct {
@@ -113,11 +110,6 @@ func (r *Reloader) readConfigChange() (change configChange, err error) {
 	}
 	return change, err
 }
-
-
-
-
-
 
 // Reload applies the reloadable keys of the config file to a running server: all of them, or none.
 func (r *Reloader) Reload() error {

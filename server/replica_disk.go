@@ -1,5 +1,19 @@
 package server
 
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/durable"
+)
+
 // prepareDisk sets aside the files from before a recovery, and creates the issuance log of a replica that the document
 // does not list as live. A listed replica already had a log, and its loss must be reported. It returns the key stores'
 // sealer.

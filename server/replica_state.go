@@ -20,9 +20,8 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/rotate/servercert"
-	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -71,24 +70,19 @@ func (s *replicaState) open(ctx context.Context) error {
 			MinLifetime: c.profile.DefaultTTL(),
 		}, s.sealer, s.keys.Store())
 	}
-	if s.parentErr != nil && s.authority.InUse() == nil { // a server that can sign tries again with each request
+	if s.parentErr != nil && s.authority.Signing.InUse() == nil { // a server that can sign tries again with each request
 		return s.parentErr
 	}
 	if s.issuance != nil {
 		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
 	}
 	s.reads = access.NewReadLog(s.log)
-	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
+	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Signing.Keys, Logger: s.logger, Metrics: s.registry})
 	s.certificate = servercert.New(servercert.Config{
 		Authority: s.authority, DNS: c.dns, IPs: c.ips, KeyType: c.profile.ServerKeyType(), Logger: s.logger,
 	})
 	return nil
 }
-
-
-
-
-
 
 // openAuthority opens the store, the sealing key, the logs, the key stores, the authority and the status records.
 func (s *replicaState) openAuthority(ctx context.Context) (err error) {
@@ -158,7 +152,6 @@ func (s *replicaState) openAuthority(ctx context.Context) (err error) {
 	s.clock.begin(ctx, s.statusRecords)
 	return nil
 }
-
 
 // openRows opens the table of machines, join tokens and registrations, and exports the limits of the stored data.
 func (s *replicaState) openRows(ctx context.Context) (err error) {

@@ -3,13 +3,16 @@ package server
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/server/sources"
@@ -18,7 +21,7 @@ import (
 // resealer moves the state to a new sealing key.
 type resealer struct {
 	keyFile       string
-	sealer        *keys.Sealer // as loaded at the start
+	sealer        *keys.Sealer           // as loaded at the start
 	keyStores     []*sources.KeySettings // those in Kubernetes Secrets
 	authority     *authority.Manager
 	statusRecords *statusrecord.Store

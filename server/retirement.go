@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/store/backends"
 	"github.com/chancery-project/chancery/internal/clock"
 )
 

@@ -1,5 +1,17 @@
 package server
 
+import (
+	"time"
+
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/publish"
+	"github.com/chancery-project/chancery/bundle/siblings"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/planner"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/trust"
+)
+
 // migrationFloor is how long the policies and secure naming of a new trust domain may take to reach the proxies. A
 // proxy that met the new identities earlier would apply the wrong rules to them.
 const migrationFloor = 2 * time.Second
@@ -45,7 +57,7 @@ func openRotation(s *replicaState, in rotationInputs) *controller.Manager {
 	m := controller.New(controller.Config{
 		Config: config, Replacement: c.Sources.replacement, Log: s.log, Logger: s.logger, Metrics: s.registry,
 	})
-	d.Siblings().Exchange(siblings.Caller{Own: s.own}, m.ReportForSiblings)
+	d.Siblings().Exchange(siblings.Caller{Own: s.own}, m.Planner.Gatherer.ReportForSiblings)
 	return m
 }
 

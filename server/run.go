@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -12,8 +11,10 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/sources"
+	"github.com/chancery-project/chancery/trust"
 )
-
 
 // components lists everything that runs beside the issuance listeners.
 func (s *Server) components() []Component {
@@ -129,7 +130,6 @@ func (s *Server) serveMetrics(ctx context.Context) error {
 func (s *Server) serveLocalAdmins(ctx context.Context) error {
 	return access.Serve(ctx, s.listeners.admin, s.adminAPI, s.access.guard.Options()...)
 }
-
 
 func (s *Server) serveRemoteAdmins(ctx context.Context) error {
 	return s.access.serve(ctx, s.adminAPI, s.onDemand.ForAdmin)

@@ -2,12 +2,9 @@ package server
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net"
-	"sync"
-	"sync/atomic"
-	"time"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -16,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/bundle/publish"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr"
@@ -26,9 +24,9 @@ import (
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/task"
+	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/machine"
 	"github.com/chancery-project/chancery/machine/registrations"
-	"github.com/chancery-project/chancery/mesh/peers"
 	"github.com/chancery-project/chancery/rotate/bundlekey"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/servercert"
@@ -36,6 +34,7 @@ import (
 	"github.com/chancery-project/chancery/server/adminapi/agenthealth"
 	"github.com/chancery-project/chancery/server/adminapi/inspection"
 	"github.com/chancery-project/chancery/server/adminapi/remote"
+	"github.com/chancery-project/chancery/server/adminapi/scope"
 	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/spire/follow"
 	"github.com/chancery-project/chancery/spire/podids"
@@ -152,7 +151,6 @@ func (s *Server) Bundle() (*trust.Bundle, error) {
 	}
 	return issuer.Bundle(), nil
 }
-
 
 // Listen opens all addresses and the admin socket, so that one in use is an error before anything runs.
 func (s *Server) Listen() (listen, metrics net.Addr, err error) {

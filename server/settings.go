@@ -2,40 +2,29 @@ package server
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/bundle/jwtkeys"
 	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/bundle/publish"
-	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/plugged"
-	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/ca/store/backends"
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/signer"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/sys"
-	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/server/adminapi"
-	"github.com/chancery-project/chancery/server/adminapi/remote"
-	"github.com/chancery-project/chancery/server/adminapi/scope"
-	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Settings is a validated config file, with defaults set, paths absolute and values parsed.
@@ -46,7 +35,7 @@ type Settings struct {
 	Backups BackupHistory
 	// Extended has the settings of each extension, and Needs what they ask for.
 	Extended []ExtensionSettings
-	Needs Needs
+	Needs    Needs
 	// Doctor enables remote diagnosis. Its checks are in a package that this one cannot import. Optional.
 	Doctor Doctor
 
@@ -97,33 +86,13 @@ func Load(file string, extensions []Extension) (*Settings, error) {
 	return s, nil
 }
 
-
-
 // configError prefixes err with the name of the config file.
 func (s *Settings) configError(err error) error { return fmt.Errorf("config %s: %w", s.file, err) }
-
 
 // CheckDomain compares the config's trust domain and issuers with those of the CA.
 func (s *Settings) CheckDomain(doc *document.Document) error {
 	return cmp.Or(doc.CheckDomain(s.Storage.domain), s.CheckIssuers(doc.Names(s.Storage.domain)...))
 }
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
 
 // Profiles returns the kinds of certificate that an issuer must be able to sign for this server.
 func (s *Settings) Profiles() []*ca.Profile {
@@ -132,7 +101,6 @@ func (s *Settings) Profiles() []*ca.Profile {
 
 // MaxTTL is the longest lifetime of workload certificates.
 func (s *Settings) MaxTTL() time.Duration { return s.profile.MaxTTL() }
-
 
 // checkDocument compares the config's trust domains with those of the CA.
 func (s *Settings) checkDocument(doc *document.Document) error {

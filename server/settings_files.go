@@ -1,5 +1,17 @@
 package server
 
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/machine"
+	"github.com/chancery-project/chancery/server/sources"
+)
+
 // checkFiles rejects a path that is used for two purposes.
 func (s *Settings) checkFiles() error {
 	written := []config.File{

@@ -1,5 +1,27 @@
 package server
 
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/bundle/namingserver"
+	"github.com/chancery-project/chancery/bundle/publish"
+	"github.com/chancery-project/chancery/bundle/siblings"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/store/backends"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/csr/dnsnames"
+	"github.com/chancery-project/chancery/csr/signer"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/sources"
+	"github.com/chancery-project/chancery/trust"
+)
+
 // parseConfig parses data as the contents of file. It applies the edits before it validates anything.
 func parseConfig(data []byte, file string, extensions []Extension, edits ...func(*Config)) (*Settings, error) {
 	s := &Settings{Config: *NewConfig(extensions), file: file, extensions: extensions}

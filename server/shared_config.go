@@ -56,8 +56,8 @@ func factsOf(n *statusrecord.Record) (f replicaFacts) {
 
 // sharedConfig compares this replica's config with those of the others.
 type sharedConfig struct {
-	current func() *Settings // as of the last reload
-	backups BackupHistory
+	current       func() *Settings // as of the last reload
+	backups       BackupHistory
 	statusRecords *statusrecord.Store
 
 	mu       sync.Mutex // guards the rest

@@ -3,13 +3,12 @@ package server
 import (
 	"crypto/sha256"
 	"encoding/base64"
-	"encoding/json"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/text"
 )
 

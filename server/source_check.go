@@ -1,23 +1,16 @@
 package server
 
 import (
-	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/advice"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/plugged"
-	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/trust"
 )
-
-
 
 // CheckKeys returns an error if a server that starts with these sources would lack a key that signs.
 // The remedies name the chart's values. Directories that this process cannot see are assumed to have the key.
@@ -67,5 +60,3 @@ func serves(c sources.KeysConfig, ref string) bool {
 	scheme, _, _ := strings.Cut(ref, ":")
 	return (scheme == "secret" && c.Secrets != nil) || strings.HasPrefix(c.PKCS11+c.KMS, scheme+":")
 }
-
-

@@ -1,5 +1,21 @@
 package server
 
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/chancery-project/chancery/ca/advice"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/backup"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/server/sources"
+	"github.com/chancery-project/chancery/trust"
+)
+
 // PreviousConfig holds the sources that the server is moving away from.
 type PreviousConfig struct {
 	// Issuer holds the former plugged-in files, if `issuer` now names another directory. Their key signs until the new

@@ -1,5 +1,17 @@
 package server
 
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/advice"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/trust/idpath"
+)
+
 // ambiguousIDProblems reports the stored IDs in which policies see a namespace or a service account, although the path
 // does not begin with it. An ID is not reported if one scope has both its path and that owner, because then it is
 // intended.

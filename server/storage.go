@@ -1,5 +1,25 @@
 package server
 
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/retention"
+	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/ca/store/backends"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/endorsement"
+)
+
 // Storage is where a server keeps its state: the store, the sealing key, the audit log and the state directory. It
 // opens them for a starting server, and for the commands that work while the server is stopped.
 type Storage struct {

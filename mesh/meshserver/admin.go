@@ -1,6 +1,15 @@
 package meshserver
 
-import "google.golang.org/grpc/status"
+import (
+	"context"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+)
 
 // policyAdmin answers the admin RPCs about policies.
 type policyAdmin struct {

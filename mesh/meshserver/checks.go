@@ -1,5 +1,18 @@
 package meshserver
 
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/health/enforcement"
+	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+	"github.com/chancery-project/chancery/server"
+)
+
 // checks finds the problems of the policies and of the service registry. Some findings combine both.
 type checks struct {
 	policies       *policyserver.Controller // nil if not configured

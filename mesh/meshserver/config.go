@@ -1,5 +1,14 @@
 package meshserver
 
+import (
+	"os"
+
+	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/mesh/linkerd"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+	"github.com/chancery-project/chancery/server"
+)
+
 // Extension adds the mesh to a server.
 type Extension struct{}
 

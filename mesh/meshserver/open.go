@@ -1,6 +1,20 @@
 package meshserver
 
-import "github.com/chancery-project/chancery/policy/linkerd"
+import (
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/csr/podauth"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/kube/events"
+	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/mesh/meshsync"
+	"github.com/chancery-project/chancery/mesh/namedpods"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/trust"
+)
 
 // layer is the mesh inside one open server.
 type layer struct {

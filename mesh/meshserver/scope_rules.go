@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -14,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/server/adminapi/scope"
 )
-
 
 // scopeRules has the mesh's RPCs that scoped admins may call.
 var scopeRules = map[string]scope.Rule{

@@ -1,5 +1,20 @@
 package meshserver
 
+import (
+	"context"
+	"maps"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health/enforcement"
+	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/mesh/meshsync"
+	"github.com/chancery-project/chancery/mesh/peers"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+	"github.com/chancery-project/chancery/server"
+)
+
 // serve adds the mesh's services, listeners and components. The listeners are in the order of the address file.
 func (l *layer) serve(env server.ServeEnv, out *server.Services) error {
 	maps.Copy(out.ScopeRules, scopeRules)

@@ -1,8 +1,18 @@
 package meshserver
 
 import (
+	"cmp"
+	"errors"
+	"maps"
+	"path/filepath"
+
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/mesh/control"
 	"github.com/chancery-project/chancery/mesh/linkerd"
+	"github.com/chancery-project/chancery/mesh/policyserver"
 	policylinkerd "github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/server"
 )
 
 // Settings is a validated Config.

@@ -7,15 +7,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/mesh/control"
-	"github.com/chancery-project/chancery/mesh/policyserver"
 )
 
 // Service implements chancery.v1.Admin and chancery.v1.Sealing. It handles the RPCs about the authority document
@@ -23,11 +20,11 @@ import (
 type Service struct {
 	chanceryv1.UnimplementedSealingServer
 	*distribute.Admin // for Revoke, Restore, ListRevocations and ListServed
-	*Rotations              // for PlanRotation, StartRotation, GetRotation and ChangeRotation
-	*Replicas               // for ListReplicas and ForgetReplica
+	*Rotations        // for PlanRotation, StartRotation, GetRotation and ChangeRotation
+	*Replicas         // for ListReplicas and ForgetReplica
 
 	Naming     *namingserver.Controller // nil if not configured
-	Policies Policies // nil unless an extension serves them
+	Policies   Policies                 // nil unless an extension serves them
 	Federation *federation.Controller
 	Authority  *authority.Manager
 	Log        *audit.Log
@@ -69,7 +66,6 @@ func (s Service) ShowNaming(
 	}
 	return s.Naming.ShowNaming(ctx, q)
 }
-
 
 // ListPolicies returns the status of each policy.
 func (s Service) ListPolicies(

@@ -16,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -86,7 +85,6 @@ func AwaitIssuer(ctx context.Context, a *authority.Manager) {
 		}
 	}
 }
-
 
 // Roots returns the roots of the parent's last offer.
 func (r *Renewer) Roots() []*x509.Certificate { return r.renewer.Offer().Roots }

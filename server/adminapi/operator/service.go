@@ -20,7 +20,6 @@ import (
 	"github.com/chancery-project/chancery/server/adminapi/inspection"
 )
 
-
 // Formats raises the stored format, and audits the change.
 type Formats interface {
 	Change(context.Context, *adminv1.ChangeFormatRequest) (*adminv1.FormatChange, error)

@@ -6,7 +6,10 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/machine"
 	"github.com/chancery-project/chancery/server/adminapi/agenthealth"
+	"github.com/chancery-project/chancery/server/adminapi/inspection"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // observers passes the outcomes of requests and of handshakes to the components that report them.
@@ -38,10 +41,9 @@ func openAgentHealth(
 	})
 }
 
-
 // unsupportedAgents reports the agents that keep serving without updates, because Sync refuses them.
 func unsupportedAgents(agents *hub.Hub) []health.Finding {
 	return health.List("agent.unsupported", health.Critical, "some agents",
 		"are refused, because they are older than "+syncwire.OldestRelease+", and get no new roots, CRLs or policies",
-		agents.Unsupported()...)
+		agents.Refusals.Names()...)
 }

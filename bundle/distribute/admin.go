@@ -14,24 +14,40 @@ import (
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // MaxWait limits how long a response waits for other replicas and agents.
 const MaxWait = 30 * time.Second
 
+// Admin handles the admin RPCs about revocation and about what agents serve. It is safe for concurrent use.
+type Admin struct {
+	chanceryv1.UnimplementedAdminServer
+
+	config    *Config
+	manager   *revocation.Manager
+	sender    *sender
+	hub       *hub.Hub
+	held      heldCRLs
+	replicas  replicaProgress
+	clusters  clusterProgress
+	agentless agentlessClients
+}
+
 // Revoke stores a revocation, and waits until replicas, clusters and agents have applied it. The response lists what it
 // has not reached. A dry run only reports the certificates that match.
-func (d *Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
-	actor, err := d.config.ActorOf(ctx)
+func (a *Admin) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
+	actor, err := a.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
 	}
 	r := document.Revocation{Time: time.Now(), Actor: actor}
-	r.Predicate, err = d.predicate(q.GetPredicate())
+	r.Predicate, err = predicateOf(q.GetPredicate(), a.config.Clusters)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
@@ -44,30 +60,31 @@ func (d *Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (
 		return nil, status.Errorf(codes.InvalidArgument, "unknown reason %.60q; use one of %s",
 			q.GetReason(), strings.Join(Reasons(), ", "))
 	}
-	if r.Serial != "" && r.Serial == d.config.Own.Serial() {
+	if r.Serial != "" && r.Serial == a.config.Own.Serial() {
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"serial %s is the server's own certificate, which agents need to connect: restart the server to "+
 				"replace it, then revoke it", r.Serial)
 	}
 	running := ctx
-	restarts := d.restartWarnings(r.Predicate)
+	restarts := a.agentless.restartWarnings(r.Predicate)
 	if !q.GetDryRun() { // finish the revocation even if the caller disconnects
 		running = context.WithoutCancel(ctx)
 	}
-	result, err := d.manager.Revoke(running, r, q.GetDryRun())
+	result, err := a.manager.Revoke(running, r, q.GetDryRun())
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	if q.GetDryRun() { // recorded only now that the predicate is known to be valid
-		err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "revoke --dry-run "+r.Predicate.String())
+		err := access.Audited(ctx, a.config.ActorOf, a.config.Log, "revoke --dry-run "+r.Predicate.String())
 		if err != nil {
 			return nil, err
 		}
 	}
-	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation, Warnings: d.warnings()}
-	resp.Warnings = append(resp.Warnings, d.sizeWarnings(result.Count, q.GetDryRun())...)
+	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation}
+	resp.Warnings = siblingWarnings(a.sender.selection(), a.manager.State())
+	resp.Warnings = append(resp.Warnings, sizeWarnings(a.config, a.manager.State(), result.Count, q.GetDryRun())...)
 	resp.Warnings = append(resp.Warnings, restarts...)
-	if r.Cluster != csr.MachineCluster && slices.Contains(d.config.Nodes, r.Node) {
+	if r.Cluster != csr.MachineCluster && slices.Contains(a.config.Nodes, r.Node) {
 		resp.ServerNode = r.Node
 		resp.Warnings = append(resp.Warnings, ServerNodeWarning(r.Node))
 	}
@@ -78,201 +95,107 @@ func (d *Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (
 		})
 	}
 	if !q.GetDryRun() {
-		d.await(ctx, min(q.GetWait().AsDuration(), MaxWait), result.Delayed, resp)
-		resp.Published = d.published()
+		a.await(ctx, min(q.GetWait().AsDuration(), MaxWait), result.Delayed, resp)
+		resp.Published = a.published()
 	}
-	d.reportHeld(&r, q.GetDryRun(), resp)
-	all, have := d.countAgents()
+	a.held.report(&r, q.GetDryRun(), resp)
+	all, have := a.countAgents()
 	resp.Agents = uint32(all)
 	resp.Acknowledged = uint32(have)
-	resp.MissingLogs = slices.Concat(d.manager.State().MissingLogs, result.Unseen)
-	resp.NotEnforcing = d.notEnforcing()
+	resp.MissingLogs = slices.Concat(a.manager.State().MissingLogs, result.Unseen)
+	resp.NotEnforcing = a.notEnforcing()
 	if matches := result.Count > 0 || r.Serial != ""; matches && q.GetDryRun() {
-		resp.MissingLogs = append(resp.MissingLogs, d.manager.State().Off...)
+		resp.MissingLogs = append(resp.MissingLogs, a.manager.State().Off...)
 	} else if matches {
 		resp.MissingLogs = append(resp.MissingLogs, resp.Published.Gaps...)
 	}
-	if _, clusters := d.downstream(time.Now()); r.Node == "" {
+	if _, clusters := a.clusters.downstream(time.Now()); r.Node == "" {
 		resp.Downstream = uint32(len(clusters))
 		if !q.GetDryRun() {
-			resp.MissingLogs = append(resp.MissingLogs, d.downstreamGaps()...)
+			resp.MissingLogs = append(resp.MissingLogs, a.clusters.downstreamGaps()...)
 		}
 		if r.Serial == "" || len(result.Certificates) == 0 { // otherwise it is this CA's own certificate
-			resp.MissingLogs = append(resp.MissingLogs, d.abandonedGaps()...)
+			resp.MissingLogs = append(resp.MissingLogs, a.clusters.abandonedGaps()...)
 		}
 	}
 	return resp, nil
 }
 
-// qualifiedNode returns CLUSTER/NODE, or "" if there is no node.
-func qualifiedNode(cluster, node string) string {
-	if node == "" {
-		return ""
-	}
-	return cluster + "/" + node
-}
-
 // await waits for other replicas and for agents to apply a stored revocation, and reports what is outstanding.
-func (d *Distributor) await(ctx context.Context, wait time.Duration, delayed error, resp *chanceryv1.RevokeResponse) {
+func (a *Admin) await(ctx context.Context, wait time.Duration, delayed error, resp *chanceryv1.RevokeResponse) {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	// The replicas come first, because the certificates that they find in their logs change the CRLs that clusters and
 	// agents must acknowledge. The CRLs are refreshed even if the replicas had already confirmed, since that may have
 	// been only a moment ago.
-	if len(d.config.Authority.Document().Live()) > 1 {
-		d.awaitReplicas(ctx)
-		if len(d.lagging()) == 0 && delayed == nil {
-			delayed = d.manager.Refresh(context.WithoutCancel(ctx))
+	if len(a.config.Authority.Document().Live()) > 1 {
+		a.replicas.await(ctx)
+		if len(a.replicas.lagging()) == 0 && delayed == nil {
+			delayed = a.manager.Refresh(context.WithoutCancel(ctx))
 		}
 	}
 	if delayed != nil {
 		resp.Delayed = delayed.Error()
-	} else if missing := d.selection().Missing; len(missing) > 0 {
+	} else if missing := a.sender.selection().Missing; len(missing) > 0 {
 		resp.Delayed = strings.Join(missing, "; ")
 	} else if wait > 0 {
-		d.awaitDownstream(ctx)
-		d.awaitParent(ctx)
-		d.hub.Wait(ctx)
+		a.clusters.awaitDownstream(ctx)
+		a.clusters.awaitParent(ctx)
+		a.hub.Wait(ctx)
 	}
-	resp.Delayed = cmp.Or(resp.Delayed, d.parentGap())
-	resp.Unconfirmed = d.unconfirmed()
+	resp.Delayed = cmp.Or(resp.Delayed, a.clusters.parentGap())
+	resp.Unconfirmed = a.replicas.unconfirmed()
 	resp.Confirmed = len(resp.Unconfirmed) == 0
 }
 
 // countAgents returns the number of agents, and of those that have acknowledged the CRLs. The first includes the agents
 // that are refused as unsupported, because they keep serving and never get a revocation.
-func (d *Distributor) countAgents() (all, acknowledged int) {
-	all, acknowledged = d.hub.Counts()
-	return all + len(d.hub.Refusals.Names()), acknowledged
+func (a *Admin) countAgents() (all, acknowledged int) {
+	all, acknowledged = a.hub.Counts()
+	return all + len(a.hub.Refusals.Names()), acknowledged
 }
 
 // notEnforcing lists the proxies that do not enforce CRLs, and why.
-func (d *Distributor) notEnforcing() []string {
-	s := d.manager.State()
-	crls := d.selection()
-	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale, d.shortReaders(),
-		d.hub.NotEnforcing(time.Now()))
-}
-
-// Status reports on revocations and agents without blocking. It is nil until CRLs have first been computed.
-func (d *Distributor) Status() *health.CRLs {
-	if d.Ready() != nil {
-		return nil
-	}
-	s := d.manager.State()
-	all, have := d.hub.Counts()
-	out := &health.CRLs{
-		Off: s.Off, Stale: s.Stale, Revocations: uint64(len(s.Revocations)), Agents: uint32(all),
-		Acknowledged: uint32(have), Error: health.ErrorText(s.Err), Failing: health.TimeOrNil(s.Failing),
-		NextUpdate: health.TimeOrNil(s.NextUpdate), Due: health.TimeOrNil(s.Due),
-		Published: health.TimeOrNil(d.hub.Published()),
-	}
-	for _, n := range s.Counts {
-		out.Certificates += n
-	}
-	if len(s.Revocations) > 0 {
-		out.Stale = slices.Concat(s.Stale, s.MissingLogs)
-	}
-	crls := d.selection()
-	out.Off = slices.Concat(out.Off, withheld(crls.Missing))
-	out.Stale = slices.Concat(out.Stale, crls.Stale)
-	if crls.Revoking { // noCRL is harmless while nothing is revoked
-		out.Off = append(out.Off, withheld(crls.Disabled)...)
-	}
-	return out
-}
-
-// predicate converts and validates a revocation predicate. A node is CLUSTER/NODE. Without CLUSTER, it is in the only
-// configured cluster, or is a machine if there is no cluster.
-func (d *Distributor) predicate(p *chanceryv1.Predicate) (out document.Predicate, err error) {
-	out = document.Predicate{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId()}
-	if t := p.GetIssuedBefore(); t != nil {
-		if err := t.CheckValid(); err != nil {
-			return out, fmt.Errorf("issued_before: %w", err)
-		}
-		out.IssuedBefore = new(t.AsTime())
-	}
-	node := p.GetNode()
-	if node == "" {
-		return out, nil
-	}
-	cluster, name, ok := strings.Cut(node, "/")
-	switch {
-	case !ok && len(d.config.Clusters) == 1:
-		cluster = d.config.Clusters[0]
-		name = node
-	case !ok && len(d.config.Clusters) == 0:
-		cluster = csr.MachineCluster
-		name = node
-	case !ok:
-		return out, fmt.Errorf("node %.80q: several clusters are configured; use CLUSTER/NODE", node)
-	}
-	if !slices.Contains(d.config.Clusters, cluster) && cluster != csr.MachineCluster {
-		return out, fmt.Errorf("node %.80q: cluster %.80q is not configured; configured clusters: %v",
-			node, cluster, d.config.Clusters)
-	}
-	out.Cluster = cluster
-	out.Node = name
-	return out, nil
-}
-
-// reasons has the codes of RFC 5280 section 5.3.1 that a leaf can have. certificateHold is not offered, since nothing
-// would lift it.
-var reasons = map[string]int{
-	"": 0, "keyCompromise": 1, "affiliationChanged": 3, "superseded": 4, "cessationOfOperation": 5,
-	"privilegeWithdrawn": 9,
-}
-
-// Reasons returns the names of the reasons, by number.
-func Reasons() []string {
-	return []string{"keyCompromise", "affiliationChanged", "superseded", "cessationOfOperation", "privilegeWithdrawn"}
-}
-
-// ReasonCode returns the number of a reason, or 0.
-func ReasonCode(name string) int { return reasons[name] }
-
-func reasonName(n int) string {
-	for name, x := range reasons {
-		if x == n {
-			return name
-		}
-	}
-	return fmt.Sprint(n)
+func (a *Admin) notEnforcing() []string {
+	s := a.manager.State()
+	crls := a.sender.selection()
+	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale, shortReaders(s, crls),
+		a.hub.NotEnforcing(time.Now()))
 }
 
 // ListRevocations returns the revocations and how far they are delivered. It first waits until this replica has
 // published the requested CRL number, and its agents have answered.
-func (d *Distributor) ListRevocations(
+func (a *Admin) ListRevocations(
 	ctx context.Context, q *chanceryv1.ListRevocationsRequest,
 ) (*chanceryv1.ListRevocationsResponse, error) {
-	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "revoke list"); err != nil {
+	if err := access.Audited(ctx, a.config.ActorOf, a.config.Log, "revoke list"); err != nil {
 		return nil, err
 	}
 	select {
-	case <-d.manager.Refreshed():
+	case <-a.manager.Refreshed():
 	case <-ctx.Done():
 		return nil, status.FromContextError(ctx.Err()).Err()
 	case <-time.After(MaxWait): // a long log or an unresponsive key: report what is known
 	}
-	if len(d.manager.State().Revocations) > 0 || q.GetCrlNumber() > 0 {
-		d.awaitPublished(ctx, q.GetCrlNumber(), q.GetWait().AsDuration())
+	if len(a.manager.State().Revocations) > 0 || q.GetCrlNumber() > 0 {
+		a.awaitPublished(ctx, q.GetCrlNumber(), q.GetWait().AsDuration())
 	}
-	s := d.manager.State()
-	published := d.published()
-	all, have := d.countAgents()
+	s := a.manager.State()
+	published := a.published()
+	all, have := a.countAgents()
 	resp := &chanceryv1.ListRevocationsResponse{
-		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: d.notEnforcing(), Published: published,
-		MissingLogs: slices.Concat(s.MissingLogs, published.Gaps, d.downstreamGaps()), Unconfirmed: d.unconfirmed(),
+		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: a.notEnforcing(), Published: published,
+		MissingLogs: slices.Concat(s.MissingLogs, published.Gaps, a.clusters.downstreamGaps()), Unconfirmed: a.replicas.unconfirmed(),
 	}
 	if len(s.Revocations) > 0 {
-		resp.MissingLogs = append(resp.MissingLogs, d.abandonedGaps()...)
+		resp.MissingLogs = append(resp.MissingLogs, a.clusters.abandonedGaps()...)
 	}
 	if s.Err != nil {
 		resp.Delayed = s.Err.Error()
-	} else if crls := d.selection(); crls.Revoking {
+	} else if crls := a.sender.selection(); crls.Revoking {
 		resp.Delayed = strings.Join(crls.Missing, "; ")
 	}
-	resp.Delayed = cmp.Or(resp.Delayed, d.parentGap(), d.heldBack())
+	resp.Delayed = cmp.Or(resp.Delayed, a.clusters.parentGap(), a.held.heldBack())
 	for i, r := range s.Revocations {
 		p := &chanceryv1.Predicate{
 			Serial: r.Serial, SpiffeId: r.SPIFFEID, Node: qualifiedNode(r.Cluster, r.Node),
@@ -287,13 +210,13 @@ func (d *Distributor) ListRevocations(
 }
 
 // ListServed returns the SVIDs that the connected agents report, for an audit of the issuance log.
-func (d *Distributor) ListServed(
+func (a *Admin) ListServed(
 	ctx context.Context, _ *chanceryv1.ListServedRequest,
 ) (*chanceryv1.ListServedResponse, error) {
-	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "log audit --against agents"); err != nil {
+	if err := access.Audited(ctx, a.config.ActorOf, a.config.Log, "log audit --against agents"); err != nil {
 		return nil, err
 	}
-	all, omitted := d.hub.Served()
+	all, omitted := a.hub.Served()
 	return &chanceryv1.ListServedResponse{Agents: all, Omitted: omitted}, nil
 }
 
@@ -301,4 +224,21 @@ func (d *Distributor) ListServed(
 func ServerNodeWarning(node string) string {
 	return "node " + node + " has run a server of this CA, so whoever controls it has the sealing key and the state. " +
 		"A revocation is not enough; see docs/security/stolen-server.md"
+}
+
+// siblingWarnings says what a revocation may do to other CAs' workloads.
+func siblingWarnings(s *siblings.Selection, state *revocation.State) (out []string) {
+	if len(s.Disabled) > 0 || len(state.Off) > 0 {
+		return nil
+	}
+	if s.Undeclared && len(s.CRLs) > 0 {
+		out = append(out, undeclared)
+	}
+	for _, l := range s.Lost {
+		if !l.Expired && len(s.Missing) == 0 {
+			out = append(out, fmt.Sprintf("while a certificate is revoked, Envoy rejects all workloads of sibling %s, "+
+				"which has no usable CRLs: %s", l.Name, l.Why))
+		}
+	}
+	return out
 }

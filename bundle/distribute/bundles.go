@@ -29,7 +29,6 @@ type BundlesConfig struct {
 type BundleSource struct {
 	config   BundlesConfig
 	snapshot atomic.Pointer[snapshot]
-	endorsed atomic.Pointer[endorsed]
 	logged   string // last logged reason for having no key; used by Reconcile
 }
 
@@ -149,6 +148,12 @@ func (s *BundleSource) KeyHistory() []byte { return s.current().history }
 // Tainted reports whether a certificate's key is that of an authority that is tainted.
 func (s *BundleSource) Tainted(cert *x509.Certificate) bool {
 	return s.current().tainted[string(cert.RawSubjectPublicKeyInfo)]
+}
+
+// OwnIssuer reports whether a certificate has the key of one of this CA's issuers, active or not. It compares keys,
+// because another CA can copy an issuer's name and key identifier.
+func (s *BundleSource) OwnIssuer(cert *x509.Certificate) bool {
+	return s.current().issuers[string(cert.RawSubjectPublicKeyInfo)]
 }
 
 // Reconcile opens the key again after its store has failed, and logs why bundles are unsigned. Call it periodically.

@@ -16,9 +16,9 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// closures returns the revoked identities, nodes and serials, and the stolen roots, whose open connections proxies must
-// close. It returns nil if there are none. Package ca/closures evaluates them.
-func (d *Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
+// closuresOf returns the revoked identities, nodes and serials, and the stolen roots, whose open connections proxies
+// must close. It returns nil if there are none. Package ca/closures evaluates them. profile may be nil.
+func closuresOf(l *revocation.Lists, state *document.DomainState, profile *ca.Profile) *chanceryv1.Closures {
 	m := new(chanceryv1.Closures)
 	for _, r := range l.Revocations {
 		path := document.IdentityPath(r.SPIFFEID)
@@ -37,7 +37,7 @@ func (d *Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
 		serial, _ := hex.DecodeString(text) // it was validated or encoded here
 		m.Serials = append(m.Serials, serial)
 	}
-	stolen := d.state().Taints().StolenRoots()
+	stolen := state.Taints().StolenRoots()
 	for _, id := range slices.Sorted(maps.Keys(stolen)) {
 		root := new(chanceryv1.Closures_StolenRoot)
 		root.KeyId, _ = hex.DecodeString(id) // the document has validated it
@@ -52,8 +52,8 @@ func (d *Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
 		return nil
 	}
 	m.Backdate = durationpb.New(ca.DefaultBackdate)
-	if p := d.config.Profile; p != nil {
-		m.Backdate = durationpb.New(p.Backdate())
+	if profile != nil {
+		m.Backdate = durationpb.New(profile.Backdate())
 	}
 	return m
 }

@@ -110,26 +110,26 @@ func testD4DistributorAnnouncesToAllReplicas(t *testing.T) {
 	if err := a.announce(t.Context()); err != nil {
 		t.Errorf("both are up: %v", err)
 	}
-	dry := must(a.Revoke(t.Context(), &chanceryv1.RevokeRequest{DryRun: true, Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/foo/sa/web"}}))
+	dry := must(a.Admin.Revoke(t.Context(), &chanceryv1.RevokeRequest{DryRun: true, Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/foo/sa/web"}}))
 	if len(dry.GetMissingLogs()) != 1 || !strings.Contains(dry.GetMissingLogs()[0], "of replica b: a dry run searches only") {
 		t.Errorf("a dry run says %v", dry.GetMissingLogs())
 	}
-	r := must(a.Revoke(t.Context(), &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/foo/sa/web"}}))
-	if len(r.GetMissingLogs()) > 0 || r.GetDelayed() != "" || len(a.Status().Stale) > 0 {
-		t.Errorf("both are up: missing %v, delayed %q, stale %v", r.GetMissingLogs(), r.GetDelayed(), a.Status().Stale)
+	r := must(a.Admin.Revoke(t.Context(), &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/foo/sa/web"}}))
+	if len(r.GetMissingLogs()) > 0 || r.GetDelayed() != "" || len(a.Monitor.Status().Stale) > 0 {
+		t.Errorf("both are up: missing %v, delayed %q, stale %v", r.GetMissingLogs(), r.GetDelayed(), a.Monitor.Status().Stale)
 	}
 	if !r.GetConfirmed() || len(r.GetUnconfirmed()) > 0 || dry.GetConfirmed() {
 		t.Errorf("both are up: %v", r)
 	}
 	b.stop()
-	r = must(a.Revoke(t.Context(), &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{Node: "n1"}}))
+	r = must(a.Admin.Revoke(t.Context(), &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{Node: "n1"}}))
 	if r.GetConfirmed() || strings.Join(r.GetUnconfirmed(), ",") != "b" {
 		t.Errorf("b is down: %v", r)
 	}
 	if missing := strings.Join(r.GetMissingLogs(), "; "); !strings.Contains(missing, "of replica b, last seen at ") || !strings.Contains(missing, "was not searched") || r.GetDelayed() != "" {
 		t.Errorf("b is down: missing %q, delayed %q", missing, r.GetDelayed())
 	}
-	if stale := strings.Join(a.Status().Stale, "; "); !strings.Contains(stale, "replica b") {
+	if stale := strings.Join(a.Monitor.Status().Stale, "; "); !strings.Contains(stale, "replica b") {
 		t.Errorf("the status says %q", stale)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -143,13 +143,13 @@ func testD4DistributorAnnouncesToAllReplicas(t *testing.T) {
 	if err := a.announce(t.Context()); err != nil {
 		t.Errorf("b is declared dead: %v", err)
 	}
-	list := must(a.ListRevocations(t.Context(), &chanceryv1.ListRevocationsRequest{}))
+	list := must(a.Admin.ListRevocations(t.Context(), &chanceryv1.ListRevocationsRequest{}))
 	if missing := strings.Join(list.GetMissingLogs(), "; "); len(list.GetRevocations()) != 2 || !strings.Contains(missing, "replica b") {
 		t.Errorf("what it issued lives: %v", list)
 	}
 	b = start(t, dir, st, sealer, "b", 30_000_000)
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		if list = must(b.ListRevocations(t.Context(), &chanceryv1.ListRevocationsRequest{})); len(list.GetMissingLogs()) == 0 && len(a.manager.State().MissingLogs) == 0 {
+		if list = must(b.Admin.ListRevocations(t.Context(), &chanceryv1.ListRevocationsRequest{})); len(list.GetMissingLogs()) == 0 && len(a.manager.State().MissingLogs) == 0 {
 			break
 		} else if time.Now().After(deadline) {
 			t.Fatalf("b is back: %v, %v", list.GetMissingLogs(), a.manager.State().MissingLogs)
@@ -180,7 +180,7 @@ func TestMarksThatAreNone(t *testing.T) {
 	var lines atomic.Int64
 	a.config.Logger = slog.New(counted{slog.DiscardHandler, &lines})
 	for i := range uint64(1000) {
-		a.CheckHighWaterMark(t.Context(), &chanceryv1.DocumentMark{Version: 1<<60 + i, Mac: make([]byte, 32)})
+		a.history.CheckHighWaterMark(t.Context(), &chanceryv1.DocumentMark{Version: 1<<60 + i, Mac: make([]byte, 32)})
 	}
 	if n := lines.Load(); n != 1 || a.authority.Err() != nil {
 		t.Errorf("%d lines, and %v", n, a.authority.Err())
@@ -198,7 +198,7 @@ func startAlone(t *testing.T, edit func(*Config)) *server {
 func TestRevokingAServersNodeWarns(t *testing.T) {
 	a := startAlone(t, func(c *Config) { c.Nodes = []string{"n1"} })
 	for node, want := range map[string]bool{"n1": true, "east/n1": true, "n2": false} {
-		r := must(a.Revoke(t.Context(), &chanceryv1.RevokeRequest{DryRun: true, Predicate: &chanceryv1.Predicate{Node: node}}))
+		r := must(a.Admin.Revoke(t.Context(), &chanceryv1.RevokeRequest{DryRun: true, Predicate: &chanceryv1.Predicate{Node: node}}))
 		warns := strings.Contains(strings.Join(r.GetWarnings(), "\n"), "node n1 has run a server")
 		if warns != want || (r.GetServerNode() == "n1") != want {
 			t.Errorf("%s: %v", node, r)
@@ -212,7 +212,7 @@ func TestReissueUsesTheKeyStoresRate(t *testing.T) {
 		c.KeyStores = signRate(0.25)
 	})
 	must(agent(t, a).Recv()) // counts as one SVID
-	limit := a.reissueLimit()
+	limit := a.reissue.limit()
 	takes := a.ReissueTime()
 	if limit != 0.25 || takes != 4*time.Second {
 		t.Errorf("agents may replace %v SVIDs per second, and get %s", limit, takes)

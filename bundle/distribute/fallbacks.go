@@ -6,11 +6,12 @@ import (
 
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
-// fallbackProblems returns the findings about agents that check less than they should.
-func (d *Distributor) fallbackProblems() []health.Finding {
-	withheld, all := d.hub.Fallbacks()
+// fallbackProblems returns the findings about agents that check less than they should. Its first two arguments are
+// the results of Hub.Fallbacks.
+func fallbackProblems(withheld []string, all []hub.Fallback, federationError string) []health.Finding {
 	var outdated, certificates, unsupported, shortened, unpinned, others []string
 	for _, f := range all {
 		switch {
@@ -28,8 +29,9 @@ func (d *Distributor) fallbackProblems() []health.Finding {
 			others = append(others, f.String())
 		}
 	}
-	if why := d.federationError(); why != "" {
-		others = append([]string{"the server cannot send its agents the current federated bundles: " + why}, others...)
+	if federationError != "" {
+		const failure = "the server cannot send its agents the current federated bundles: "
+		others = append([]string{failure + federationError}, others...)
 	}
 	return slices.Concat(
 		health.List("proxy.outdated", health.Critical, "some proxies", "are too old", outdated...),
@@ -39,10 +41,4 @@ func (d *Distributor) fallbackProblems() []health.Finding {
 		health.Warn("crl.shortened", "some volumes", "have no room for the whole CRLs", shortened...),
 		health.Warn("writer.needs-id", "some writers", "would write no files after a reboot", unpinned...),
 		health.Warn("agent.fallback", "some workloads", "may check their peers against outdated data", others...))
-}
-
-func (d *Distributor) federationError() string {
-	d.sent.mu.Lock()
-	defer d.sent.mu.Unlock()
-	return d.sent.federation.lastError
 }

@@ -12,8 +12,11 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// federation caches the federated bundles sent to agents. sent.mu guards it.
-type federation struct {
+// federationSigner signs the federated bundles for agents, and caches the result. The sender's lock guards it.
+type federationSigner struct {
+	config *Config
+	source *BundleSource
+
 	signed    csr.FederatedBundles
 	doc       *document.Document // last document read
 	from      map[string]*document.FederatedDomain
@@ -22,11 +25,10 @@ type federation struct {
 	lastError string // last logged
 }
 
-// federation returns the signed federated bundles, or nil until they can be signed. On failure it returns the previous
-// ones. The caller holds sent.mu.
-func (d *Distributor) federation() *chanceryv1.SignedFederation {
-	f := &d.sent.federation
-	m, err := d.signFederation(f)
+// current returns the signed federated bundles, or nil until they can be signed. On failure it returns the previous
+// ones.
+func (f *federationSigner) current() *chanceryv1.SignedFederation {
+	m, err := f.sign()
 	if err == nil {
 		f.last = m
 		f.lastError = ""
@@ -34,24 +36,24 @@ func (d *Distributor) federation() *chanceryv1.SignedFederation {
 	}
 	if f.lastError != err.Error() {
 		f.lastError = err.Error()
-		d.config.Logger.Error("cannot send updated federated bundles to agents; they keep the previous ones",
+		f.config.Logger.Error("cannot send updated federated bundles to agents; they keep the previous ones",
 			"reason", f.lastError)
 	}
 	return f.last
 }
 
-// signFederation signs the document's federated bundles. It parses them again only if they have changed. While the CA
+// sign signs the document's federated bundles. It parses them again only if they have changed. While the CA
 // has no signer or no roots, it returns the previous result without an error.
-func (d *Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation, error) {
-	by, err := d.source.Signer()
+func (f *federationSigner) sign() (*chanceryv1.SignedFederation, error) {
+	by, err := f.source.Signer()
 	if err != nil {
 		return f.last, nil // the source logs the error
 	}
-	own, err := d.source.Bundle()
+	own, err := f.source.Bundle()
 	if err != nil {
 		return f.last, nil
 	}
-	doc := d.config.Authority.Document()
+	doc := f.config.Authority.Document()
 	if f.doc != doc {
 		if f.doc == nil || !maps.EqualFunc(doc.Federated, f.from,
 			func(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }) {

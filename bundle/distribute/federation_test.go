@@ -27,7 +27,7 @@ func TestD24AgentsAreSentFederatedDomains(t *testing.T) {
 	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
 	stream := a.connect(t)
 	key := a.authority.Document().State(td).BundleKey.Public
-	root := must(a.source.Bundle()).Roots()[0] // any CA certificate will do
+	root := must(a.Source.Bundle()).Roots()[0] // any CA certificate will do
 	set := func(all map[string]uint64) {
 		t.Helper()
 		next := map[string]*document.FederatedDomain{}
@@ -83,10 +83,10 @@ func TestD24AgentsAreSentFederatedDomains(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	a.sent.mu.Lock()
-	m := a.federation()
-	failure := a.sent.federation.lastError
-	a.sent.mu.Unlock()
+	a.sender.mu.Lock()
+	m := a.sender.federation.current()
+	failure := a.sender.federation.lastError
+	a.sender.mu.Unlock()
 	if m == nil || failure == "" {
 		t.Errorf("of a bundle that cannot be read it says %q", failure)
 	}

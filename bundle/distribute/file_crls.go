@@ -5,18 +5,20 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// FileCRLs is a Distributor as the source of crl.pem. It implements planner.FileCRLs.
-type FileCRLs struct{ d *Distributor }
-
-// FileCRLs returns the Distributor's methods that describe crl.pem.
-func (d *Distributor) FileCRLs() FileCRLs { return FileCRLs{d} }
+// FileCRLs describes the CRLs that agents write to crl.pem. It implements planner.FileCRLs.
+type FileCRLs struct {
+	domain   trust.Domain
+	shared   func() Shared
+	siblings *siblings.Set
+}
 
 // Served returns the CRLs that agents write to crl.pem. ok is false before any have been published.
 func (f FileCRLs) Served() (crls [][]byte, ok bool) {
-	s := f.d.Hierarchy().Shared()
+	s := f.shared()
 	if !s.Ready() {
 		return nil, false
 	}
@@ -27,11 +29,11 @@ func (f FileCRLs) Served() (crls [][]byte, ok bool) {
 // for that root to be trusted.
 func (f FileCRLs) Under(root *x509.Certificate, pending bool) [][]byte {
 	served, _ := f.Served()
-	only, err := trust.NewBundle(f.d.config.Domain, 0, []*x509.Certificate{root})
+	only, err := trust.NewBundle(f.domain, 0, []*x509.Certificate{root})
 	if err != nil {
 		return served // no rotation accepts such a root
 	}
-	usable, dropped := f.d.siblings.Under(only, time.Now())
+	usable, dropped := f.siblings.Under(only, time.Now())
 	leaves := func(der []byte) bool { return containsDER(dropped, der) && !containsDER(usable, der) }
 	served = slices.DeleteFunc(served, leaves)
 	if pending {

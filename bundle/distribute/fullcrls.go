@@ -17,14 +17,6 @@ import (
 // The CRLs exist in several sizes, because readers have different limits. The usual ones list at most
 // revocation.MaxEntries certificates. Envoy gets the full ones, and ConfigMaps and CSI volumes may need shorter ones.
 
-// fullCRLs returns the full CRLs for agents, which are none while proxies get no CRLs. The caller holds sent.mu.
-func (d *Distributor) fullCRLs() [][]byte {
-	if len(d.selection().CRLs) == 0 {
-		return nil
-	}
-	return inOrder(d.sent.lists.FullCRLs)
-}
-
 // shorterCRLs returns the CRLs for volumes that have no room for the usual ones.
 func shorterCRLs(l *revocation.Lists) []*chanceryv1.ShorterCRLs {
 	small := l.ShorterCRLs[0]
@@ -59,14 +51,16 @@ func forConfigMap(all siblings.Lists, own *revocation.Lists) siblings.Lists {
 }
 
 // sizeWarnings says what the CRLs cost with a revocation of count certificates, and if it would not fit on them.
-func (d *Distributor) sizeWarnings(count uint64, dryRun bool) []string {
-	s := d.manager.State()
+func sizeWarnings(c *Config, s *revocation.State, count uint64, dryRun bool) []string {
 	entries := uint64(s.Entries)
 	limit := uint64(s.Limit)
 	if dryRun { // assuming that the other replicas have issued as many
-		entries += count * uint64(max(1, len(d.config.Authority.Document().Live())))
+		entries += count * uint64(max(1, len(c.Authority.Document().Live())))
 	}
-	out := append(massWarnings(min(entries, limit)), d.volumeWarnings(entries)...)
+	out := massWarnings(min(entries, limit))
+	if len(c.Clusters) > 0 {
+		out = append(out, volumeWarnings(entries)...)
+	}
 	if dryRun && entries > limit {
 		out = append(out, fmt.Sprintf("about %d certificates would be revoked in all, and the CRLs hold %d. The "+
 			"largest revocations would be stored and block renewal, but be listed only in part", entries, limit))
@@ -88,10 +82,10 @@ func massWarnings(entries uint64) []string {
 
 // volumeWarnings warns if the CSI driver lacks the memory to give CRLs of this size to a full node of 250 pods. It says
 // how many volumes fit.
-func (d *Distributor) volumeWarnings(entries uint64) []string {
+func volumeWarnings(entries uint64) []string {
 	const bytesPerEntry, maxPods = 53, 250 // with a reason
 	size := int64(min(entries, revocation.MaxEntries) * bytesPerEntry)
-	if len(d.config.Clusters) == 0 || size <= volumes.CRLLimit(volumes.DefaultMemory, maxPods, maxPods) {
+	if size <= volumes.CRLLimit(volumes.DefaultMemory, maxPods, maxPods) {
 		return nil
 	}
 	fit := sort.Search(maxPods, func(n int) bool { return size > volumes.CRLLimit(volumes.DefaultMemory, n+1, n+1) })
@@ -101,13 +95,13 @@ func (d *Distributor) volumeWarnings(entries uint64) []string {
 }
 
 // shortReaders describes who gets only a part of the entries.
-func (d *Distributor) shortReaders() (out []string) {
+func shortReaders(s *revocation.State, crls *siblings.Selection) (out []string) {
 	const effect = ", so the largest revocations are incomplete for them"
-	if d.manager.State().Entries > revocation.MaxEntries {
+	if s.Entries > revocation.MaxEntries {
 		out = append(out, fmt.Sprintf("Workload API clients and sibling CAs get only %d "+
 			"certificates%s", revocation.MaxEntries, effect))
 	}
-	if exceedsConfigMap(d.selection().CRLs) {
+	if exceedsConfigMap(crls.CRLs) {
 		out = append(out, "Istio's proxies get only the certificates that fit into a ConfigMap"+effect)
 	}
 	return out

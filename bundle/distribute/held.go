@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 )
@@ -33,17 +34,6 @@ const (
 	declareSiblings  = "List the other CAs under `siblings` in the %s config. If there are none, set `siblings: []` " +
 		"and reload the servers" + seeSeveralCAs
 )
-
-// marksHeld reports whether a revocation that is stored now must be marked as held.
-func (d *Distributor) marksHeld() bool {
-	s := d.sent.selection.Load()
-	if s == nil {
-		// There is no selection yet. A needless mark is harmless, because it has an effect only while the selection is
-		// Undeclared.
-		return d.topology(time.Now()).ExternalRoot && (d.state().Parent == nil || parentHolds(d.state()))
-	}
-	return s.Undeclared && len(s.CRLs) == 0
-}
 
 // newestHeld returns the time of the newest held revocation, or zero.
 func newestHeld(s *document.DomainState) (newest time.Time) {
@@ -99,12 +89,30 @@ func parentHolds(s *document.DomainState) bool {
 	return s.Parent != nil && slices.Equal(s.Parent.Withheld, []string{undeclaredAtParent})
 }
 
-// heldRemedy says how to release the CRLs, or returns "" unless those of a new revocation would be held back.
-func (d *Distributor) heldRemedy() string {
-	switch s := d.selection(); {
+// heldCRLs tells whether the proxies' CRL is held back, and how to release it.
+type heldCRLs struct {
+	config  *Config
+	sender  *sender
+	manager *revocation.Manager
+}
+
+// marksHeld reports whether a revocation that is stored now must be marked as held.
+func (h heldCRLs) marksHeld() bool {
+	s := h.sender.chosen.Load()
+	if s == nil {
+		// There is no selection yet. A needless mark is harmless, because it has an effect only while the selection is
+		// Undeclared.
+		return topologyOf(h.config, time.Now()).ExternalRoot && (h.config.state().Parent == nil || parentHolds(h.config.state()))
+	}
+	return s.Undeclared && len(s.CRLs) == 0
+}
+
+// remedy says how to release the CRLs, or returns "" unless those of a new revocation would be held back.
+func (h heldCRLs) remedy() string {
+	switch s := h.sender.selection(); {
 	case !s.Holds():
 		return ""
-	case d.state().Parent != nil:
+	case h.config.state().Parent != nil:
 		return fmt.Sprintf(declareSiblings, "parent's")
 	case s.FileGap() != "":
 		return "Correct ca-crl.pem: " + s.FileGap() + seeSeveralCAs
@@ -113,8 +121,8 @@ func (d *Distributor) heldRemedy() string {
 }
 
 // whyHeld says why proxies would not get the CRLs of a new revocation, and how to release them, or "".
-func (d *Distributor) whyHeld() string {
-	remedy := d.heldRemedy()
+func (h heldCRLs) whyHeld() string {
+	remedy := h.remedy()
 	if remedy == "" {
 		return ""
 	}
@@ -122,25 +130,11 @@ func (d *Distributor) whyHeld() string {
 		"the external root. " + remedy
 }
 
-// HeldAdvice warns that the first revocation will be held back. It returns "" if it will not, or if the finding
-// crl.held already says so.
-func (d *Distributor) HeldAdvice() string {
-	if remedy := d.heldRemedy(); remedy != "" && d.heldBack() == "" {
-		return undeclaredAdvice + remedy + "."
-	}
-	return ""
-}
-
-// HeldAdviceAtInit is HeldAdvice for a new CA that has an external root, no parent to follow and no siblings.
-func HeldAdviceAtInit() string {
-	return undeclaredAdvice + fmt.Sprintf(declareSiblings, "server's") + "."
-}
-
-// reportHeld makes a response incomplete if its revocation is held back. For a dry run, or a revocation that matches no
+// report makes a response incomplete if its revocation is held back. For a dry run, or a revocation that matches no
 // certificate yet, it only adds a warning.
-func (d *Distributor) reportHeld(r *document.Revocation, dryRun bool, resp *chanceryv1.RevokeResponse) {
-	mayMatch := resp.GetCount() > 0 || r.Serial != "" || (r.Node == "" && len(d.state().Downstream) > 0)
-	if why := d.whyHeld(); why != "" && mayMatch && !dryRun {
+func (h heldCRLs) report(r *document.Revocation, dryRun bool, resp *chanceryv1.RevokeResponse) {
+	mayMatch := resp.GetCount() > 0 || r.Serial != "" || (r.Node == "" && len(h.config.state().Downstream) > 0)
+	if why := h.whyHeld(); why != "" && mayMatch && !dryRun {
 		resp.Delayed = cmp.Or(resp.Delayed, why)
 	} else if why != "" {
 		resp.Warnings = append(resp.Warnings, why)
@@ -149,13 +143,13 @@ func (d *Distributor) reportHeld(r *document.Revocation, dryRun bool, resp *chan
 
 // heldBack returns whyHeld, but only while a revoked certificate may still be valid. An entry on a CRL does not show
 // that, because a CRL lists expired certificates for a while.
-func (d *Distributor) heldBack() string {
-	if !d.selection().Revoking {
+func (h heldCRLs) heldBack() string {
+	if !h.sender.selection().Revoking {
 		return ""
 	}
 	now := time.Now()
-	s := d.state()
-	found := anyFound(d.manager.State().Counts)
+	s := h.config.state()
+	found := anyFound(h.manager.State().Counts)
 	bySerial := slices.ContainsFunc(s.Revocations, func(r document.Revocation) bool {
 		return r.Serial != "" && now.Before(*cmp.Or(r.Until, &now))
 	})
@@ -165,5 +159,10 @@ func (d *Distributor) heldBack() string {
 	if !found && !bySerial && !inCluster {
 		return ""
 	}
-	return d.whyHeld()
+	return h.whyHeld()
+}
+
+// HeldAdviceAtInit is Monitor.HeldAdvice for a new CA that has an external root, no parent to follow and no siblings.
+func HeldAdviceAtInit() string {
+	return undeclaredAdvice + fmt.Sprintf(declareSiblings, "server's") + "."
 }

@@ -20,18 +20,12 @@ func anyFound(counts []uint64) bool {
 }
 
 // crlGaps says why revoked certificates are on no CRL that this replica's proxies get, although they were found.
-func (d *Distributor) crlGaps() []string {
-	s := d.manager.State()
+func (a *Admin) crlGaps() []string {
+	s := a.manager.State()
 	if !anyFound(s.Counts) {
 		return nil
 	}
 	return slices.Concat(s.Off, s.Stale)
-}
-
-func (d *Distributor) lists() *revocation.Lists {
-	d.sent.mu.Lock()
-	defer d.sent.mu.Unlock()
-	return d.sent.lists
 }
 
 // numberOf returns the number of the newest CRL, or 0. The CRL of an issuer that cannot sign keeps an older one.
@@ -50,27 +44,27 @@ func numberOf(l *revocation.Lists) (number uint64) {
 }
 
 // published describes the CRLs that were sent to agents. Call it before counting the agents that have them.
-func (d *Distributor) published() *chanceryv1.PublishedCRLs {
-	return &chanceryv1.PublishedCRLs{Number: numberOf(d.lists()), Gaps: d.crlGaps()}
+func (a *Admin) published() *chanceryv1.PublishedCRLs {
+	return &chanceryv1.PublishedCRLs{Number: numberOf(a.sender.currentLists()), Gaps: a.crlGaps()}
 }
 
 // awaitPublished waits until this replica has published a CRL number or a later one, and its agents have answered.
-func (d *Distributor) awaitPublished(ctx context.Context, number uint64, wait time.Duration) {
+func (a *Admin) awaitPublished(ctx context.Context, number uint64, wait time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, min(wait, MaxWait))
 	defer cancel()
 	var parsed *revocation.Lists
 	for have := uint64(0); number > 0; {
-		if l := d.lists(); l != parsed {
+		if l := a.sender.currentLists(); l != parsed {
 			parsed = l
 			have = numberOf(l)
 		}
 		// A gap may be the CRL of a key that only another replica holds, which that replica is about to store.
-		if have >= number && len(d.crlGaps()) == 0 && d.manager.State().Err == nil {
+		if have >= number && len(a.crlGaps()) == 0 && a.manager.State().Err == nil {
 			break
 		}
 		if !clock.Sleep(ctx, publishedPoll) {
 			return
 		}
 	}
-	d.hub.Wait(ctx)
+	a.hub.Wait(ctx)
 }

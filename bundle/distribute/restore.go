@@ -2,6 +2,7 @@ package distribute
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -18,8 +19,8 @@ import (
 const recentRevocation = 10 * time.Second
 
 // Restore lets a revoked identity get certificates again, unless the parent has revoked it.
-func (d *Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
-	actor, err := d.config.ActorOf(ctx)
+func (a *Admin) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
+	actor, err := a.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -27,11 +28,11 @@ func (d *Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	if err := d.checkRestorable(id); err != nil {
+	if err := checkRestorable(a.config.state(), id); err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	awaitNewSecond(d.state().Revocations, id)
-	if err := d.manager.Restore(context.WithoutCancel(ctx), markScoped(ctx, actor), id); err != nil {
+	awaitNewSecond(a.config.state().Revocations, id)
+	if err := a.manager.Restore(context.WithoutCancel(ctx), markScoped(ctx, actor), id); err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	return &chanceryv1.RestoreResponse{}, nil
@@ -53,4 +54,14 @@ func awaitNewSecond(all []document.Revocation, id trust.ID) {
 	}) {
 		time.Sleep(time.Second - time.Duration(time.Now().Nanosecond()))
 	}
+}
+
+// checkRestorable refuses to restore an identity that the parent has revoked.
+func checkRestorable(s *document.DomainState, id trust.ID) error {
+	if s.Parent != nil && slices.ContainsFunc(s.Revocations, func(r document.Revocation) bool {
+		return r.Names(id) && r.Restored == nil && slices.Contains(s.Parent.Revoked, r.ID)
+	}) {
+		return fmt.Errorf("the parent has revoked %s; run `chancery restore %[1]s` there", id)
+	}
+	return nil
 }

@@ -1,114 +1,85 @@
 package distribute
 
 import (
-	"bytes"
 	"context"
-	"fmt"
-	"slices"
 	"time"
-
-	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// reselectEvery bounds how late a sibling's CRL is found to be close to expiry.
-const reselectEvery = 30 * time.Second
-
-// selected records what the current selection was made from.
-type selected struct {
-	revision, version uint64 // of the siblings and of the authority document
-	at                time.Time
+// Siblings connects this CA's siblings to the rotations. It implements authority.Siblings.
+type Siblings struct {
+	config   *Config
+	set      *siblings.Set
+	service  *siblings.Service
+	source   *BundleSource
+	sender   *sender
+	delivery *delivery
+	sidecars *sidecarCRLs
+	held     heldCRLs
 }
 
-// SiblingService returns the gRPC service from which sibling CAs fetch this CA's CRLs.
-func (d *Distributor) SiblingService() *grpc.ServiceDesc { return d.service.Desc() }
+// Set returns the siblings' CRLs and reports.
+func (s Siblings) Set() *siblings.Set { return s.set }
 
-// topology reads from the document which other CAs there are or may be.
-func (d *Distributor) topology(now time.Time) (t siblings.Topology) {
-	state := d.config.Authority.Document().Domains[d.config.Domain.String()]
-	t.SPIRE = state.Followed != nil
-	for i := range state.Authorities {
-		a := &state.Authorities[i]
-		t.ExternalRoot = t.ExternalRoot || (a.Kind == document.KindRoot && !a.HasKey())
+// Exchange makes this CA call its siblings with its own certificate, serve its report to them, and wait for them in
+// rotations. rotation returns the report on this CA's rotation. Call it before Run.
+func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) {
+	as.Pin = s.config.serverPin
+	s.set.CallAs(as)
+	s.config.Authority.Activator.WaitFor(s)
+	s.config.Authority.Revoker.HoldWhile(s.held.marksHeld)
+	s.service.Bundle = s.source.Bundle
+	s.service.Report = func() siblings.Report {
+		doc := s.config.Authority.Document()
+		r := s.sender.selection().Complete(rotation(), doc.Live(), s.config.StatusRecords.All())
+		r.Pin = s.config.serverPin()
+		r.Idle = siblings.IdleRoots(doc.Of(s.config.Domain), s.config.Profile.MaxTTL(), time.Now())
+		return r
 	}
-	for _, b := range state.DownstreamIssuers {
-		if now.Before(b.Until) && state.Authorities.Get(document.KindRoot, b.Root) != nil && !slices.Contains(t.Downstream, b.To) {
-			t.Downstream = append(t.Downstream, b.To)
-		}
-	}
-	return t
 }
 
-// reselect updates the selection if it may be outdated, and reports whether the CRLs for agents changed. The caller
-// holds sent.mu.
-func (d *Distributor) reselect() bool {
-	now := time.Now()
-	last := d.sent.selected
-	next := selected{d.siblings.Revision(), d.config.Authority.Document().Version, now}
-	if next.revision == last.revision && next.version == last.version && now.Sub(last.at) < reselectEvery {
-		return false
+// CheckIssuer returns an error while a prepared issuer must not sign, because its CRL may not have reached this CA's
+// sidecars, an absent agent, or a sibling's consumers.
+func (s Siblings) CheckIssuer(next *document.Authority) error {
+	if s.sidecars.loading() {
+		return errSidecarsLoading
 	}
-	s := d.selectCRLs(d.sent.lists, now)
-	d.siblings.AddSidecars(s, d.state(), d.sent.lists.Bundle, d.sent.lists.RootCRLs, now)
-	s.Gaps = append(s.Gaps, hierarchyGaps(d.state(), now)...)
-	d.sent.selected = next
-	before := d.sent.selection.Swap(s)
-	d.delivery.recordIssuers(before, s, now)
-	hadCRLs := before != nil && len(before.CRLs) > 0
-	if s.Undeclared && len(s.CRLs) > 0 && !hadCRLs {
-		d.config.Logger.Warn(undeclared)
+	if s.delivery.agentLacksCRL() {
+		return errAgentAbsent
 	}
-	return before == nil || !s.Equal(&before.Lists) || !s.Files.Equal(&before.Files) ||
-		!slices.EqualFunc(s.RootCRLs, before.RootCRLs, bytes.Equal)
+	return s.set.CheckIssuer(s.config.state(), next, time.Now())
 }
 
-// undeclared is the warning for proxies that have CRLs although unknown CAs may share the root.
-const undeclared = "the root's key is external and no siblings are declared. Envoy already has the CRLs of this CA " +
-	"and of its downstream clusters, and rejects all workloads of any other CA under the same roots. If there is " +
-	"one, such as istiod, declare it under siblings in the server's config"
-
-// selection returns the CRLs that proxies get, and why. It is empty, not nil, before the first CRLs are signed.
-func (d *Distributor) selection() *siblings.Selection {
-	if s := d.sent.selection.Load(); s != nil {
-		return s
-	}
-	return new(siblings.Selection)
+// CheckRemoval returns an error if a sibling is known to need a root.
+func (s Siblings) CheckRemoval(root string) error {
+	return s.set.CheckRemoval(s.config.state(), root, time.Now())
 }
 
-// withheld explains for each reason that proxies get no CRLs.
-func withheld(reasons ...[]string) []string {
-	const effect = "proxies get no CRLs, so their handshakes admit revoked certificates: "
-	return collect.Map(slices.Concat(reasons...), func(why string) string { return effect + why })
+// RotationNotes says what a rotation of the root needs from the siblings.
+func (s Siblings) RotationNotes() []string { return s.set.RotationNotes(s.config.state(), time.Now()) }
+
+// awaitReports gives siblings a moment to report the CRL of a prepared issuer, so that it need not wait for the
+// authority's next attempt.
+func (s Siblings) awaitReports(ctx context.Context) {
+	ctx, cancel := context.WithDeadline(ctx, s.sender.newIssuerTime().Add(announceTime))
+	defer cancel()
+	next := s.config.Authority.Document().Prepared(s.config.Domain)
+	using := s.config.Authority.Signing.InUse()
+	if next == nil || using == nil || time.Until(using.NotAfter()) < 2*announceTime {
+		return
+	}
+	for ctx.Err() == nil && s.set.CheckIssuer(s.config.state(), next, time.Now()) != nil {
+		clock.Sleep(ctx, 100*time.Millisecond)
+	}
 }
 
-// warnings says what a revocation may do to other CAs' workloads.
-func (d *Distributor) warnings() (out []string) {
-	s := d.selection()
-	if len(s.Disabled) > 0 || len(d.manager.State().Off) > 0 {
-		return nil
-	}
-	if s.Undeclared && len(s.CRLs) > 0 {
-		out = append(out, undeclared)
-	}
-	for _, l := range s.Lost {
-		if !l.Expired && len(s.Missing) == 0 {
-			out = append(out, fmt.Sprintf("while a certificate is revoked, Envoy rejects all workloads of sibling %s, "+
-				"which has no usable CRLs: %s", l.Name, l.Why))
-		}
-	}
-	return out
-}
-
-// awaitSiblings returns once siblings that send no report have had time to fetch the CRL of this CA's newest issuer.
-func (d *Distributor) awaitSiblings(ctx context.Context) {
-	d.sent.mu.Lock()
-	wait := time.Until(d.sent.newIssuer.Add(siblings.Lead))
-	d.sent.mu.Unlock()
-	if wait > 0 && len(d.siblings.Unreported(d.state(), time.Now())) > 0 {
+// awaitFetch returns once siblings that send no report have had time to fetch the CRL of this CA's newest issuer.
+func (s Siblings) awaitFetch(ctx context.Context) {
+	wait := time.Until(s.sender.newIssuerTime().Add(siblings.Lead))
+	if wait > 0 && len(s.set.Unreported(s.config.state(), time.Now())) > 0 {
 		clock.Sleep(ctx, wait)
 	}
 }

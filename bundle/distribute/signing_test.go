@@ -105,7 +105,7 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 	update("another generation", func(u *chanceryv1.SyncUpdate, b *chanceryv1.Bundle) bool {
 		return b.GetGeneration() == 2 && bytes.Equal(u.GetSignedBundle().GetKey(), pinned) && u.GetDocumentMark().GetTainted() == tainted
 	})
-	if root := must(a.source.Bundle()).Roots()[0]; !a.Tainted(root) {
+	if root := must(a.Source.Bundle()).Roots()[0]; !a.Tainted(root) {
 		t.Error("the root is not tainted")
 	}
 	change(func(next *document.Document) {
@@ -120,7 +120,7 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 	sent := a.Agents().Published()
 	time.Sleep(time.Second) // so that another update would have a later time
 	for range 10 {
-		a.resend()
+		a.sender.resend()
 	}
 	if !a.Agents().Published().Equal(sent) {
 		t.Error("the same is sent again")

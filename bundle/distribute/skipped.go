@@ -22,9 +22,17 @@ const (
 	skippedPerRecord = 50
 )
 
+// skipAuditor writes to the audit log which consumers a rotation has proceeded without. It is safe for concurrent use.
+type skipAuditor struct {
+	config *Config
+	ledger *evidence.Ledger
+
+	mu    sync.Mutex // guards phase
+	phase acknowledgedPhase
+}
+
 // acknowledgedPhase is the rotation phase that the ledger's goal belongs to.
 type acknowledgedPhase struct {
-	mu       sync.Mutex
 	rotation string // its ID; empty for none
 	phase    document.Phase
 	since    time.Time
@@ -32,31 +40,31 @@ type acknowledgedPhase struct {
 	absent   bool               // the rotation has skipped wait.AbsentConsumers
 }
 
-// auditSkipped names the consumers that a rotation has just proceeded without, by an override or its deadline. Each
+// audit names the consumers that a rotation has just proceeded without, by an override or its deadline. Each
 // replica does so, because no other knows all of its consumers. It must be called before the ledger gets the goal of
 // state.
-func (d *Distributor) auditSkipped(state *document.DomainState) {
-	previous := &d.phase
+func (a *skipAuditor) audit(state *document.DomainState) {
+	previous := &a.phase
 	current := state.Rotation
-	previous.mu.Lock()
-	defer previous.mu.Unlock()
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	added := previous.added
 	previous.added = phases.Added(state)
-	d.auditAbsent(previous, current)
+	a.auditAbsent(previous, current)
 	if current != nil && current.ID == previous.rotation && current.Since.Equal(previous.since) {
 		return
 	}
 	var all []evidence.Laggard
 	var omitted int
 	if previous.skipped(state, phases.GateConsumers) {
-		all, omitted = d.ledger.Lagging.Laggards(time.Now(), maxSkipped)
+		all, omitted = a.ledger.Lagging.Laggards(time.Now(), maxSkipped)
 	}
 	if added != 0 && previous.skipped(state, phases.GateVerifiers) {
-		unfit, more := d.ledger.Programs.Unfit(added, time.Now(), maxSkipped)
+		unfit, more := a.ledger.Programs.Unfit(added, time.Now(), maxSkipped)
 		all = append(all, unfit...)
 		omitted += more
 	}
-	d.auditConsumers(previous, "left phase "+string(previous.phase), all, omitted)
+	a.auditConsumers(previous, "left phase "+string(previous.phase), all, omitted)
 	previous.rotation = ""
 	if current != nil {
 		previous.rotation = current.ID
@@ -66,19 +74,19 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 }
 
 // auditAbsent names the absent consumers when a rotation begins to skip them.
-func (d *Distributor) auditAbsent(previous *acknowledgedPhase, current *document.Rotation) {
+func (a *skipAuditor) auditAbsent(previous *acknowledgedPhase, current *document.Rotation) {
 	before := previous.absent
 	previous.absent = slices.Contains(current.Skips(), wait.AbsentConsumers)
 	if before || !previous.absent || current.ID != previous.rotation {
 		return
 	}
-	all, _ := d.ledger.Lagging.Laggards(time.Now(), maxSkipped)
+	all, _ := a.ledger.Lagging.Laggards(time.Now(), maxSkipped)
 	absent := collect.Filter(all, func(l evidence.Laggard) bool { return l.Course().Absent })
-	d.auditConsumers(previous, "goes on in phase "+string(previous.phase), absent, 0)
+	a.auditConsumers(previous, "goes on in phase "+string(previous.phase), absent, 0)
 }
 
 // auditConsumers records that a rotation has done something without some consumers.
-func (d *Distributor) auditConsumers(p *acknowledgedPhase, done string, all []evidence.Laggard, omitted int) {
+func (a *skipAuditor) auditConsumers(p *acknowledgedPhase, done string, all []evidence.Laggard, omitted int) {
 	lines := collect.Map(all, evidence.Laggard.String)
 	slices.Sort(lines)
 	if omitted > 0 {
@@ -86,10 +94,10 @@ func (d *Distributor) auditConsumers(p *acknowledgedPhase, done string, all []ev
 	}
 	for chunk := range slices.Chunk(lines, skippedPerRecord) {
 		detail := fmt.Sprintf("rotation %s %s without: %s", p.rotation, done, strings.Join(chunk, "; "))
-		d.config.Logger.Warn("the rotation proceeded without these consumers",
+		a.config.Logger.Warn("the rotation proceeded without these consumers",
 			"rotation", p.rotation, "phase", string(p.phase), "consumers", chunk)
-		d.config.Log.AppendAsync(audit.Record{
-			Event: audit.Admin, Actor: audit.ServerActor(d.config.Authority.ReplicaName()), Detail: detail,
+		a.config.Log.AppendAsync(audit.Record{
+			Event: audit.Admin, Actor: audit.ServerActor(a.config.Authority.ReplicaName()), Detail: detail,
 		})
 	}
 }

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math/big"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
@@ -18,7 +16,11 @@ import (
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
-// This file reports on clients without an agent. Nothing tells them of a revocation.
+// agentlessClients reports on the clients without an agent. Nothing tells them of a revocation.
+type agentlessClients struct {
+	ledger          *evidence.Ledger
+	severalClusters bool // a pod's name needs its cluster
+}
 
 // maxRestarts is how many pods of one kind are named.
 const maxRestarts = 20
@@ -28,9 +30,9 @@ func enforcerOf(c *evidence.Client) dataplane.Enforcer {
 }
 
 // restarts names the pods whose certificates pass a test, in one line for each kind of client.
-func (d *Distributor) restarts(revoked func(evidence.Holding) bool) (lines []string) {
+func (a agentlessClients) restarts(revoked func(evidence.Holding) bool) (lines []string) {
 	pods := map[dataplane.Enforcer]map[string]bool{}
-	for _, h := range d.ledger.Inventory.LiveHoldings(time.Now()) {
+	for _, h := range a.ledger.Inventory.LiveHoldings(time.Now()) {
 		if !revoked(h) {
 			continue
 		}
@@ -39,7 +41,7 @@ func (d *Distributor) restarts(revoked func(evidence.Holding) bool) (lines []str
 		name := c.CallerPod
 		if e == dataplane.Ztunnel {
 			name += " on node " + c.Location
-		} else if len(d.config.Clusters) > 1 {
+		} else if a.severalClusters {
 			name += " in cluster " + c.Cluster
 		}
 		pods[e] = collect.Put(pods[e], name, true)
@@ -59,8 +61,8 @@ func (d *Distributor) restarts(revoked func(evidence.Holding) bool) (lines []str
 }
 
 // restartWarnings says what must be restarted because of a revocation. Call it before that is stored.
-func (d *Distributor) restartWarnings(p document.Predicate) []string {
-	lines := d.restarts(func(h evidence.Holding) bool {
+func (a agentlessClients) restartWarnings(p document.Predicate) []string {
+	lines := a.restarts(func(h evidence.Holding) bool {
 		switch {
 		case p.Serial != "":
 			return strings.TrimLeft(p.Serial, "0") == strings.TrimLeft(h.Leaf.Serial, "0")
@@ -79,51 +81,4 @@ func (d *Distributor) restartWarnings(p document.Predicate) []string {
 		lines[i] = intro + lines[i]
 	}
 	return lines
-}
-
-// revocationProblems returns the findings about clients that hold a revoked certificate, and that accept one.
-func (d *Distributor) revocationProblems() (out []health.Finding) {
-	if !d.selection().Revoking && !anyFound(d.manager.State().Counts) {
-		return nil
-	}
-	set := d.manager.Set()
-	restarts := d.restarts(func(h evidence.Holding) bool {
-		serial, ok := new(big.Int).SetString(h.Leaf.Serial, 16)
-		if !ok {
-			return false
-		}
-		revoked, _ := set.Serial(serial)
-		return revoked
-	})
-	if len(restarts) > 0 {
-		out = append(out, health.Found("revocation.restart", health.Warning, "clients without an agent",
-			"still hold revoked certificates: %s", strings.Join(restarts, "; ")))
-	}
-	// Count each pod once whose proxy does not enforce CRLs.
-	var unenforced enforcement.Shares
-	sidecars := false
-	setups := map[string]enforcement.Setup{}
-	seen := map[[2]string]bool{}
-	for _, h := range d.ledger.Inventory.LiveHoldings(time.Now()) {
-		c := h.Client
-		e := enforcerOf(h.Client)
-		if _, known := setups[c.Cluster]; !known {
-			setups[c.Cluster] = enforcement.CRLs(d.hub.IstioCRLs(c.Cluster))
-		}
-		v := enforcement.Revocation.Judge(e, setups[c.Cluster], true)
-		pod := [2]string{c.Cluster, c.CallerPod}
-		if v.Gap() && e != dataplane.None && !seen[pod] { // an application may well check CRLs
-			seen[pod] = true
-			sidecars = sidecars || e == dataplane.Istio
-			unenforced.Add(v, dataplane.One(c.CallerPod))
-		}
-	}
-	if len(unenforced) > 0 {
-		text := "is " + unenforced.String()
-		if why := d.sidecarsUnenforced(); sidecars && why != "" {
-			text += ". Istio's sidecars get no CRLs: " + why
-		}
-		out = append(out, health.Found("revocation.unenforced", health.Warning, "revocation", "%s", text))
-	}
-	return out
 }

@@ -1,46 +1,19 @@
 package distribute
 
 import (
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/api/syncwire"
-	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/text"
 )
-
-// Problems returns a finding for each replica that has not confirmed a revocation in time, and for each identity that
-// is not revoked and has more certificates than the CRLs of some clients hold. It adds those about clients
-// without an agent, and about siblings.
-func (d *Distributor) Problems() (out []health.Finding) {
-	now := time.Now()
-	for _, l := range d.lagging() {
-		if now.Sub(l.since.Time).Abs() >= health.Grace("revocation.unconfirmed") {
-			out = append(out, health.Found("revocation.unconfirmed", health.Warning, "replica "+l.replica,
-				"has not confirmed the revocation of %s at %s, or any later one", l.since.Predicate.String(),
-				text.Time(l.since.Time)))
-		}
-	}
-	large := d.hub.Issuances.LargeHolders(now, revocation.MaxEntries)
-	for _, id := range slices.Sorted(maps.Keys(large)) {
-		if !d.manager.Set().Identity(id) {
-			out = append(out, health.Found("identity.many-certificates", health.Warning, id,
-				"has at least %d unexpired certificates from this server", large[id]))
-		}
-	}
-	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems(),
-		health.Warn("machine.copied", "some enrollments", "are used by two agents", d.hub.Copies()...),
-		forgottenProblems(d.state(), now))
-}
 
 // ProgramProblems checks that agents deliver, and that programs use their SVIDs and roots. A renewal that fails is
 // already a finding of its agent. rootsOverdue is for how long programs should have had the newest roots.
-func (d *Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Finding {
+func (m *Monitor) ProgramProblems(rootsOverdue time.Duration) []health.Finding {
 	var failing, loading, gaps, disks, sockets, undelivered, unserved []string
 	expired := false
-	for _, f := range d.ledger.Programs.Failures() {
+	for _, f := range m.ledger.Programs.Failures() {
 		switch f.Kind {
 		case syncwire.FailedRenewal: // its agent has a finding
 		case syncwire.FailedCRL:
@@ -78,5 +51,5 @@ func (d *Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Findi
 			"do not get their SVIDs", slices.Concat(unserved, undelivered)...),
 		health.List("agent.undelivered", health.Critical, "some agents", "have lost their sockets", sockets...),
 		health.Warn("agent.disk", "some agents", "cannot use their disks", disks...),
-		health.List("", health.Unknown, "", "whether some programs have the newest roots", d.ledger.Programs.Untested()...))
+		health.List("", health.Unknown, "", "whether some programs have the newest roots", m.ledger.Programs.Untested()...))
 }

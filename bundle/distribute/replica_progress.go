@@ -9,6 +9,9 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
+// replicaProgress tells which of this CA's other replicas have applied the revocations.
+type replicaProgress struct{ config *Config }
+
 // lag is a replica and the first revocation that it has not confirmed.
 type lag struct {
 	replica string
@@ -16,10 +19,10 @@ type lag struct {
 }
 
 // lagging returns the other live replicas whose status records do not show that they have applied every revocation.
-func (d *Distributor) lagging() (out []lag) {
-	doc := d.config.Authority.Document()
-	records := d.config.StatusRecords.Others()
-	all := doc.Revocations(d.config.Domain)
+func (p replicaProgress) lagging() (out []lag) {
+	doc := p.config.Authority.Document()
+	records := p.config.StatusRecords.Others()
+	all := doc.Revocations(p.config.Domain)
 	for _, l := range doc.Live() {
 		var applied uint64
 		for i := range records {
@@ -28,7 +31,7 @@ func (d *Distributor) lagging() (out []lag) {
 			}
 		}
 		i := slices.IndexFunc(all, func(r document.Revocation) bool { return r.Version > applied })
-		if i >= 0 && l.ID != d.config.Authority.LogID() {
+		if i >= 0 && l.ID != p.config.Authority.LogID() {
 			out = append(out, lag{l.Replica, &all[i]})
 		}
 	}
@@ -36,15 +39,15 @@ func (d *Distributor) lagging() (out []lag) {
 }
 
 // unconfirmed names the replicas that may still issue what is revoked.
-func (d *Distributor) unconfirmed() []string {
-	return collect.Map(d.lagging(), func(l lag) string { return l.replica })
+func (p replicaProgress) unconfirmed() []string {
+	return collect.Map(p.lagging(), func(l lag) string { return l.replica })
 }
 
-// awaitReplicas waits until every live replica has confirmed the revocations, or ctx is canceled.
-func (d *Distributor) awaitReplicas(ctx context.Context) {
+// await waits until every live replica has confirmed the revocations, or ctx is canceled.
+func (p replicaProgress) await(ctx context.Context) {
 	for {
-		changed := d.config.StatusRecords.Changed()
-		if len(d.lagging()) == 0 || !clock.Await(ctx, changed) {
+		changed := p.config.StatusRecords.Changed()
+		if len(p.lagging()) == 0 || !clock.Await(ctx, changed) {
 			return
 		}
 	}

@@ -11,7 +11,9 @@ import (
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // While proxies have CRLs, the workloads of an absent agent reject the leaves of any issuer that is newer than their
@@ -27,9 +29,17 @@ const (
 
 var errAgentAbsent = errors.New("an agent that is absent or does not answer lacks its CRL")
 
-// delivery tracks whether every agent has the CRLs of all issuers.
+// delivery tracks whether every agent has the CRLs of all issuers, and keeps that in the replica's status record.
+// It is safe for concurrent use.
 type delivery struct {
-	mu        sync.Mutex // guards all fields; taken after sent.mu
+	config   *Config
+	hub      *hub.Hub
+	ledger   *evidence.Ledger
+	sidecars *sidecarCRLs
+	chosen   func() *siblings.Selection // returns the CRLs that proxies get
+	sending  sync.Locker                // held while a selection is being sent
+
+	mu        sync.Mutex // guards the rest; taken after sending
 	since     time.Time  // when an issuer's CRL first appeared; zero once every agent has that CRL
 	withdrawn time.Time  // when proxies stopped getting CRLs; zero once every agent knows
 	absentAt  time.Time  // when hasAbsent last found an agent
@@ -39,85 +49,84 @@ type delivery struct {
 
 // recordIssuers starts to wait for the agents if a selection has a new issuer, and notes when it withdraws the CRLs.
 // before is nil at the start.
-func (v *delivery) recordIssuers(before, after *siblings.Selection, now time.Time) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+func (d *delivery) recordIssuers(before, after *siblings.Selection, now time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if before == nil || hasNewIssuer(before.All.Issuers, after.All.Issuers) {
-		v.since = now
+		d.since = now
 	}
 	if before != nil && len(before.CRLs) > 0 && len(after.CRLs) == 0 {
-		v.withdrawn = now
+		d.withdrawn = now
 	}
 }
 
 // hasAbsent reports whether the ledger has an agent that has been absent since a time. It reuses a positive answer for
 // a second, to spare the search. The caller holds mu.
-func (v *delivery) hasAbsent(l *evidence.Ledger, since, now time.Time) bool {
-	if now.Sub(v.absentAt) < time.Second {
+func (d *delivery) hasAbsent(since, now time.Time) bool {
+	if now.Sub(d.absentAt) < time.Second {
 		return true
 	}
-	if !l.Inventory.HasAgentAbsentSince(since, now) {
+	if !d.ledger.Inventory.HasAgentAbsentSince(since, now) {
 		return false
 	}
-	v.absentAt = now
+	d.absentAt = now
 	return true
 }
 
 // enforcesSharedCRLs reports whether proxies have CRLs, and issuers may come from outside.
-func (d *Distributor) enforcesSharedCRLs() bool {
-	return len(d.selection().CRLs) > 0 && d.state().MayShareRoot(time.Now())
+func (d *delivery) enforcesSharedCRLs() bool {
+	return len(d.chosen().CRLs) > 0 && d.config.state().MayShareRoot(time.Now())
 }
 
-// awaitDelivery gives the connected agents a moment to acknowledge a new issuer's CRL, and records the outcome.
-func (d *Distributor) awaitDelivery(ctx context.Context) {
-	d.delivery.mu.Lock()
-	since := d.delivery.since
-	d.delivery.mu.Unlock()
+// await gives the connected agents a moment to acknowledge a new issuer's CRL, and records the outcome.
+func (d *delivery) await(ctx context.Context) {
+	d.mu.Lock()
+	since := d.since
+	d.mu.Unlock()
 	if !since.IsZero() && d.enforcesSharedCRLs() {
 		ctx, cancel := context.WithDeadline(ctx, since.Add(acknowledgeTime))
 		defer cancel()
 		d.hub.Wait(ctx)
 	}
-	d.recordDelivery()
+	d.record()
 }
 
-// recordDelivery updates the status record, and reports whether an agent of this replica lacks a CRL that it needs.
-func (d *Distributor) recordDelivery() (lacking bool) {
-	d.sent.mu.Lock() // waits for a selection that is being sent
-	defer d.sent.mu.Unlock()
-	v := &d.delivery
-	v.mu.Lock()
-	defer v.mu.Unlock()
+// record updates the status record, and reports whether an agent of this replica lacks a CRL that it needs.
+func (d *delivery) record() (lacking bool) {
+	d.sending.Lock() // waits for a selection that is being sent
+	defer d.sending.Unlock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	now := time.Now()
 	switch {
-	case v.since.IsZero(): // every agent has the CRLs of all issuers
+	case d.since.IsZero(): // every agent has the CRLs of all issuers
 	case d.enforcesSharedCRLs():
 		all, have := d.hub.Counts()
-		if lacking = have < all || v.hasAbsent(d.ledger, v.since, now); !lacking {
-			v.since = time.Time{}
+		if lacking = have < all || d.hasAbsent(d.since, now); !lacking {
+			d.since = time.Time{}
 		}
-	case !v.withdrawn.IsZero() && d.state().MayShareRoot(now): // an agent that left earlier still has its CRLs
-		if lacking = v.hasAbsent(d.ledger, v.withdrawn, now); !lacking {
-			v.withdrawn = time.Time{}
+	case !d.withdrawn.IsZero() && d.config.state().MayShareRoot(now): // an agent that left earlier still has its CRLs
+		if lacking = d.hasAbsent(d.withdrawn, now); !lacking {
+			d.withdrawn = time.Time{}
 		}
 	}
-	words := strings.Fields(v.siblings)
+	words := strings.Fields(d.siblings)
 	if lacking {
 		words = slices.Insert(words, 0, absentMark)
 	}
 	for len(strings.Join(words, " ")) > statusrecord.MaxWhy {
 		words = words[:len(words)-1]
 	}
-	if next := strings.Join(words, " "); next != v.recorded {
+	if next := strings.Join(words, " "); next != d.recorded {
 		d.ledger.SetSiblingCRLs(next)
-		v.recorded = next
+		d.recorded = next
 	}
 	return lacking
 }
 
 // agentLacksCRL reports whether an agent of any live replica lacks the CRL of an issuer, while its proxies have CRLs.
-func (d *Distributor) agentLacksCRL() bool {
-	if !d.state().MayShareRoot(time.Now()) {
+func (d *delivery) agentLacksCRL() bool {
+	if !d.config.state().MayShareRoot(time.Now()) {
 		return false
 	}
 	live := d.config.Authority.Document().Live()
@@ -125,7 +134,34 @@ func (d *Distributor) agentLacksCRL() bool {
 		return strings.HasPrefix(n.Evidence.SiblingCRLs, absentMark) &&
 			slices.ContainsFunc(live, func(l document.LogState) bool { return l.Replica == n.Replica })
 	}
-	return d.recordDelivery() || slices.ContainsFunc(d.config.StatusRecords.Others(), marked)
+	return d.record() || slices.ContainsFunc(d.config.StatusRecords.Others(), marked)
+}
+
+// recordSiblingCRLs keeps in the status record which siblings' CRLs this replica's agents have. As for the CRL of an
+// own issuer, agents get announceTime to acknowledge them, and Istio's sidecars the time that kubelets need.
+func (d *delivery) recordSiblingCRLs(ctx context.Context) error {
+	recorded := ""
+	return task.Loop{Every: time.Second}.Run(ctx, task.Do(func() {
+		d.sending.Lock() // waits for a selection that is being sent
+		next := d.chosen().Evidence()
+		d.sending.Unlock()
+		if next == recorded || d.sidecars.loading() {
+			return
+		}
+		wait, cancel := context.WithTimeout(ctx, announceTime)
+		defer cancel()
+		d.hub.Wait(wait)
+		// While an agent lacks a CRL, nothing is recorded, so the sibling keeps waiting. While a new root is
+		// distributed, the rotation's own gates wait for that agent instead.
+		if ctx.Err() != nil || (d.record() && !distributesRoot(d.config.state())) {
+			return
+		}
+		d.mu.Lock()
+		d.siblings = next
+		recorded = next
+		d.mu.Unlock()
+		d.record()
+	}))
 }
 
 // distributesRoot reports whether the gates of a root rotation wait for the agents. An admin can override those.
@@ -138,34 +174,4 @@ func distributesRoot(s *document.DomainState) bool {
 // the CRLs under it arrived.
 func mayLeaveAgentsBehind(s *document.DomainState) bool {
 	return distributesRoot(s) && (len(s.Rotation.Overrides) > 0 || !s.Succession().Goal().Planned)
-}
-
-// AbsentAgents returns the agents that are not connected here and may still serve SVIDs, but only while their workloads
-// could miss something: a revocation, or a change of keys within maxTTL. After that, their SVIDs have expired.
-func (d *Distributor) AbsentAgents(state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent {
-	now := time.Now()
-	revoking := d.selection().Revoking || anyFound(d.manager.State().Counts)
-	newJWTKey := slices.ContainsFunc(state.JWTKeys, func(k document.JWTKey) bool {
-		replaced := k.State == document.JWTTainted || k.State == document.JWTRetiring
-		return replaced && now.Sub(k.Since) < maxTTL
-	})
-	lead := time.Duration(0) // how long after its arrival another CA's key begins to sign
-	if state.Parent != nil {
-		lead = state.Parent.JWTLead
-	}
-	newJWTKey = newJWTKey || slices.ContainsFunc(state.Hierarchy().FleetJWTKeys(), func(k document.SharedJWTKey) bool {
-		return now.Sub(k.Added) < maxTTL+lead
-	})
-	stolenRoot := slices.ContainsFunc(state.Past, func(r document.PastRotation) bool {
-		return r.Reason == document.ReasonCompromised && now.Sub(r.Ended) < maxTTL
-	})
-	if !revoking && !newJWTKey && !stolenRoot {
-		return nil
-	}
-	return d.ledger.Inventory.AbsentAgents(now)
-}
-
-// RecordedAgents returns the agents that are not connected here and may still serve SVIDs.
-func (d *Distributor) RecordedAgents() []evidence.AbsentAgent {
-	return d.ledger.Inventory.AbsentAgents(time.Now())
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"log/slog"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,22 +14,11 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/trust"
 )
-
-var bundlesTd = must(trust.ParseDomain("cluster.local"))
-
-// world is an authority in a real store that several replicas share.
-type world struct {
-	t      *testing.T
-	sealer *keys.Sealer
-	store  *cut
-	logs   bytes.Buffer
-}
 
 // cut is a store whose Load fails while off is set.
 type cut struct {
@@ -47,42 +35,25 @@ func (c *cut) Load(ctx context.Context) ([]byte, uint64, error) {
 	return c.Store.Load(ctx)
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, sealer: must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))}
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(t.TempDir(), "state.db")))
-	t.Cleanup(func() { st.Close() })
-	w.store = &cut{Store: st}
-	must(authority.Init(t.Context(), w.config("a", st), "test"))
-	return w
-}
-
-func (w *world) config(name string, st store.Store) authority.Config {
-	w.t.Helper()
-	log := must(audit.Open(filepath.Join(w.t.TempDir(), "audit.jsonl")))
-	w.t.Cleanup(func() { log.Close() })
-	return authority.Config{
-		Domain: bundlesTd, Store: st, Sealer: w.sealer, Log: log, Logger: slog.New(slog.DiscardHandler), Replica: name,
-		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{})), ca.ServerProfile()},
-	}
-}
-
 // bundlesServer is a replica with its bundle source.
 type bundlesServer struct {
 	*authority.Manager
 	source *BundleSource
+	logs   bytes.Buffer // of source
 }
 
-func (w *world) server(name string, st store.Store) *bundlesServer {
-	w.t.Helper()
-	k := must(authority.Open(w.t.Context(), w.config(name, st)))
-	return &bundlesServer{k, NewBundleSource(BundlesConfig{
-		Domain: bundlesTd, Authority: k, Sealer: w.sealer, Logger: slog.New(slog.NewTextHandler(&w.logs, nil)),
-	})}
+// openBundles opens a replica and its bundle source.
+func openBundles(c *catest.CA, name string, changes ...func(*authority.Config)) *bundlesServer {
+	s := &bundlesServer{Manager: c.Open(name, changes...).Authority}
+	s.source = NewBundleSource(BundlesConfig{
+		Domain: td, Authority: s.Manager, Sealer: c.Sealer, Logger: slog.New(slog.NewTextHandler(&s.logs, nil)),
+	})
+	return s
 }
 
 // taint taints the root.
 func taint(next *document.Document) error {
-	root, err := next.Active(bundlesTd, document.KindRoot)
+	root, err := next.Active(td, document.KindRoot)
 	if err == nil {
 		now := time.Now().UTC()
 		root.Tainted = &now
@@ -93,20 +64,19 @@ func taint(next *document.Document) error {
 // TestD6BundleKeyOfAnInit checks that Init creates the bundle key, and that the signer and the bundle are reused across
 // unrelated changes to the document.
 func TestD6BundleKeyOfAnInit(t *testing.T) {
-	w := newWorld(t)
-	s := w.server("a", w.store)
+	s := openBundles(catest.New(t), "a")
 	first := must(s.source.Signer())
 	b := must(s.source.Bundle())
 	if err := first.Sign(b.DER()).Verify(first.Public()); err != nil || len(b.Roots()) != 1 || b.Generation() != 1 {
 		t.Errorf("%v, %d roots", err, len(b.Roots()))
 	}
-	if err := s.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).CRLNumber++; return nil }); err != nil {
+	if err := s.Change(t.Context(), func(next *document.Document) error { next.State(td).CRLNumber++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if must(s.source.Signer()) != first || must(s.source.Bundle()) != b {
 		t.Error("what did not change is another one after a change of the document")
 	}
-	if err := s.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).Generation++; return nil }); err != nil {
+	if err := s.Change(t.Context(), func(next *document.Document) error { next.State(td).Generation++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if must(s.source.Bundle()).Generation() != 2 {
@@ -117,9 +87,8 @@ func TestD6BundleKeyOfAnInit(t *testing.T) {
 // TestD6BundleKeyThatDoesNotOpen checks that a bundle key that cannot be unsealed is not replaced, since agents would
 // reject a new one. The consequence is logged once, and the issuer stays available.
 func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
-	w := newWorld(t)
-	a := w.server("a", w.store)
-	if err := a.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).BundleKey.Key[20] ^= 1; return nil }); err != nil {
+	a := openBundles(catest.New(t), "a")
+	if err := a.Change(t.Context(), func(next *document.Document) error { next.State(td).BundleKey.Key[20] ^= 1; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if !a.TakeLease(t.Context()) {
@@ -135,8 +104,8 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	if a.Document().Version != version {
 		t.Error("another one was made")
 	}
-	if n := strings.Count(w.logs.String(), "reject roots and CRLs from this server"); n != 1 {
-		t.Errorf("said %d times: %s", n, &w.logs)
+	if n := strings.Count(a.logs.String(), "reject roots and CRLs from this server"); n != 1 {
+		t.Errorf("said %d times: %s", n, &a.logs)
 	}
 	if _, err := a.Signing.Issuer(); err != nil {
 		t.Errorf("nothing is issued: %v", err)
@@ -147,9 +116,10 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 // bundles and downstream issuers once a high-water mark reveals a taint, until it has read the document. It still
 // serves its existing bundle.
 func TestD4TaintOfTwoKeepers(t *testing.T) {
-	w := newWorld(t)
-	a := w.server("a", w.store.Store)
-	b := w.server("b", w.store)
+	c := catest.New(t)
+	a := openBundles(c, "a")
+	network := &cut{Store: c.Store}
+	b := openBundles(c, "b", func(c *authority.Config) { c.Store = network })
 	signs := func(s *bundlesServer) []error {
 		_, issuer := s.Signing.Issuer()
 		_, crls := s.CRLs.Signers(t.Context())
@@ -160,7 +130,7 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 	if err := errors.Join(signs(b)...); err != nil {
 		t.Fatal(err)
 	}
-	w.store.off.Store(true)
+	network.off.Store(true)
 	if err := a.Change(t.Context(), taint); err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +154,7 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 	if b.Refresh(t.Context()); !errors.Is(b.Err(), replica.ErrTainted) {
 		t.Errorf("not ready for another reason: %v", b.Err())
 	}
-	w.store.off.Store(false)
+	network.off.Store(false)
 	b.Refresh(t.Context())
 	if err := errors.Join(signs(b)...); err != nil || b.Err() != nil {
 		t.Errorf("once it has the document: %v, %v", err, b.Err())
@@ -193,8 +163,7 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 
 // TestD16Tainted checks that a taint takes effect with the document change, and matches certificates by public key.
 func TestD16Tainted(t *testing.T) {
-	w := newWorld(t)
-	a := w.server("a", w.store)
+	a := openBundles(catest.New(t), "a")
 	root := must(a.source.Bundle()).Roots()[0]
 	issuer := must(a.Signing.Issuer()).Certificate()
 	check := func(cert *x509.Certificate, want bool) {

@@ -3,7 +3,6 @@ package distribute
 import (
 	"encoding/hex"
 	"net"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -14,9 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/wait"
@@ -78,10 +75,7 @@ func rotate(t *testing.T, s *server, phase document.Phase, reason document.Reaso
 // TestD4EvidenceIsOfTheVersionThatIsAcknowledged checks that a status record that acknowledges a document version has
 // consumer evidence for that version's goal, and is updated as consumers report.
 func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
+	a := start(newCA(t), "a")
 	record := func(what string, ok func(statusrecord.Record) bool) statusrecord.Record {
 		t.Helper()
 		for deadline := time.Now().Add(wait.Limit); ; time.Sleep(5 * time.Millisecond) {
@@ -135,10 +129,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 // TestD6AgentsHearWhichIssuersToLeave checks that agents are told to replace an issuer's certificates only once it has
 // a successor, and only if a key may be compromised.
 func TestD6AgentsHearWhichIssuersToLeave(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
+	a := start(newCA(t), "a")
 	s := agent(t, a)
 	next := func() *chanceryv1.SyncUpdate {
 		t.Helper()

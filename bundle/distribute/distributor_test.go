@@ -3,31 +3,23 @@ package distribute
 import (
 	"context"
 	"crypto/x509"
-	"fmt"
 	"log/slog"
-	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-var td = must(trust.ParseDomain("cluster.local"))
+var td = catest.Domain
 
 // server is one replica's distributor and its dependencies.
 type server struct {
@@ -37,51 +29,27 @@ type server struct {
 	stop      func()
 }
 
-// start opens a replica's real parts on a store, and runs them.
-func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name string, id uint32, edits ...func(*Config)) *server {
-	t.Helper()
-	logger := slog.New(slog.NewTextHandler(t.Output(), nil)).With("replica", name)
-	log := must(audit.Open(filepath.Join(dir, name+".jsonl")))
-	folder := filepath.Join(dir, name)
-	if _, err := issuelog.PublicKey(folder); err != nil {
-		must(issuelog.Create(folder, fmt.Sprintf("cluster.local/chancery/log/%d", id)))
-	}
-	issuance := must(issuelog.Open(issuelog.Config{Dir: folder, Logger: logger}))
-	log.Mirror(issuance.Write)
-	c := authority.Config{
-		Domain: td, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: name, IssuanceLog: document.LogState{ID: id, Key: issuance.PublicKey()},
-	}
-	if _, _, err := st.Load(t.Context()); err != nil {
-		must(authority.Init(t.Context(), c, "test"))
-	}
-	s := &server{authority: must(authority.Open(t.Context(), c)), log: issuance}
-	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: sealer, Domain: td, Replica: name, Logger: logger})
+// newCA returns a CA whose replicas have issuance logs.
+func newCA(t *testing.T) *catest.CA {
+	c := catest.New(t)
+	c.IssuanceLogs = true
+	c.LogIDs = map[string]uint32{"a": 20_000_000, "b": 30_000_000}
+	return c
+}
+
+// start opens a replica with a distributor, and runs both.
+func start(c *catest.CA, name string, edits ...func(*Config)) *server {
+	r := c.Open(name)
 	config := Config{
-		Domain: td, Authority: s.authority, Sealer: sealer, Issuance: issuance, StatusRecords: b, Log: log, Logger: logger, Own: noCertificate{}, Clusters: []string{"east"},
+		Domain: td, Authority: r.Authority, Sealer: c.Sealer, Issuance: r.Issuance, StatusRecords: r.StatusRecords,
+		Log: r.Log, Logger: r.Config.Logger, Own: noCertificate{}, Clusters: []string{"east"},
 		ActorOf: func(context.Context) (string, error) { return "unix:test", nil },
 	}
 	for _, edit := range edits {
 		edit(&config)
 	}
-	s.Distributor = Open(config)
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	for _, f := range []func(context.Context) error{s.authority.Run, b.Run, s.Distributor.Run, func(ctx context.Context) error {
-		return st.Watch(ctx, func() { s.authority.Wake(); b.Wake() })
-	}} {
-		wg.Go(func() {
-			if err := f(ctx); err != nil {
-				t.Errorf("%s: %v", name, err)
-			}
-		})
-	}
-	s.stop = sync.OnceFunc(func() {
-		cancel()
-		wg.Wait()
-		log.Close()
-		issuance.Close()
-	})
-	t.Cleanup(s.stop)
+	s := &server{Distributor: Open(config), authority: r.Authority, log: r.Issuance, stop: r.Close}
+	r.Run(s.Run)
 	return s
 }
 
@@ -93,12 +61,9 @@ func TestD4DistributorAnnouncesToAllReplicas(t *testing.T) {
 }
 
 func testD4DistributorAnnouncesToAllReplicas(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	sealer := must(keys.CreateSealer(filepath.Join(dir, "k")))
-	a := start(t, dir, st, sealer, "a", 20_000_000)
-	b := start(t, dir, st, sealer, "b", 30_000_000)
+	c := newCA(t)
+	a := start(c, "a")
+	b := start(c, "b")
 	for deadline := time.Now().Add(time.Minute); len(a.Checkpoints()) < 2; time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("known are %q", a.Checkpoints())
@@ -147,7 +112,7 @@ func testD4DistributorAnnouncesToAllReplicas(t *testing.T) {
 	if missing := strings.Join(list.GetMissingLogs(), "; "); len(list.GetRevocations()) != 2 || !strings.Contains(missing, "replica b") {
 		t.Errorf("what it issued lives: %v", list)
 	}
-	b = start(t, dir, st, sealer, "b", 30_000_000)
+	b = start(c, "b")
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
 		if list = must(b.Admin.ListRevocations(t.Context(), &chanceryv1.ListRevocationsRequest{})); len(list.GetMissingLogs()) == 0 && len(a.manager.State().MissingLogs) == 0 {
 			break
@@ -172,10 +137,7 @@ func (c counted) Handle(context.Context, slog.Record) error {
 
 // TestMarksThatAreNone checks that an agent cannot flood the log by sending forged high-water marks.
 func TestMarksThatAreNone(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
+	a := start(newCA(t), "a")
 	a.stop()
 	var lines atomic.Int64
 	a.config.Logger = slog.New(counted{slog.DiscardHandler, &lines})
@@ -187,16 +149,8 @@ func TestMarksThatAreNone(t *testing.T) {
 	}
 }
 
-// startAlone starts the only replica of a new CA.
-func startAlone(t *testing.T, edit func(*Config)) *server {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	return start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000, edit)
-}
-
 func TestRevokingAServersNodeWarns(t *testing.T) {
-	a := startAlone(t, func(c *Config) { c.Nodes = []string{"n1"} })
+	a := start(newCA(t), "a", func(c *Config) { c.Nodes = []string{"n1"} })
 	for node, want := range map[string]bool{"n1": true, "east/n1": true, "n2": false} {
 		r := must(a.Admin.Revoke(t.Context(), &chanceryv1.RevokeRequest{DryRun: true, Predicate: &chanceryv1.Predicate{Node: node}}))
 		warns := strings.Contains(strings.Join(r.GetWarnings(), "\n"), "node n1 has run a server")
@@ -207,7 +161,7 @@ func TestRevokingAServersNodeWarns(t *testing.T) {
 }
 
 func TestReissueUsesTheKeyStoresRate(t *testing.T) {
-	a := startAlone(t, func(c *Config) {
+	a := start(newCA(t), "a", func(c *Config) {
 		c.ReissueRate = 100
 		c.KeyStores = signRate(0.25)
 	})

@@ -2,7 +2,6 @@ package distribute
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -11,8 +10,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -21,10 +18,7 @@ import (
 // the document adds, changes or removes them. If a bundle cannot be parsed, the error is recorded and there is still a
 // message to send.
 func TestD24AgentsAreSentFederatedDomains(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
+	a := start(newCA(t), "a")
 	stream := a.connect(t)
 	key := a.authority.Document().State(td).BundleKey.Public
 	root := must(a.Source.Bundle()).Roots()[0] // any CA certificate will do

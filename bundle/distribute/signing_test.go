@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"net"
-	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,8 +15,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -56,11 +53,8 @@ func TestD6AgentsAreSentSignedBundles(t *testing.T) {
 }
 
 func testD6AgentsAreSentSignedBundles(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	sealer := must(keys.CreateSealer(filepath.Join(dir, "k")))
-	a := start(t, dir, st, sealer, "a", 20_000_000)
+	c := newCA(t)
+	a := start(c, "a")
 	stream := a.connect(t)
 	update := func(want string, ok func(u *chanceryv1.SyncUpdate, signed *chanceryv1.Bundle) bool) *chanceryv1.SyncUpdate {
 		t.Helper()
@@ -110,7 +104,7 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 	}
 	change(func(next *document.Document) {
 		next.State(td).BundleKey = nil
-		must(document.MakeBundleKey(next, td, sealer))
+		must(document.MakeBundleKey(next, td, c.Sealer))
 	})
 	update("a key that was made since", func(u *chanceryv1.SyncUpdate, b *chanceryv1.Bundle) bool {
 		return b.GetGeneration() == 2 && !bytes.Equal(u.GetSignedBundle().GetKey(), pinned)

@@ -40,7 +40,11 @@ func (t *destinations) open(p hub.Peer, policies *PolicyStream) *meshtable.Strea
 
 // checkInterest validates the interest of a request: its changes to the topics that the agent subscribes to.
 func checkInterest(m *chanceryv1.SyncRequest) error {
-	if err := interestOf(m).Check(); err != nil {
+	in := interestOf(m)
+	if in == nil {
+		return nil
+	}
+	if err := in.Check(); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	return nil

@@ -150,13 +150,13 @@ func (x *index) set(key string, next *version) {
 		delete(x.records, key)
 	}
 	// The subscribers of the old topics come first, because only the first mark records what an agent has.
-	for _, t := range old.allTopics() {
+	for _, t := range topicsOf(old) {
 		for _, slot := range x.subscribers[t] {
 			x.selections[slot].markDirty(key, old)
 		}
 	}
-	for _, t := range old.allTopics() {
-		if hasTopic(next.allTopics(), t) {
+	for _, t := range topicsOf(old) {
+		if hasTopic(topicsOf(next), t) {
 			continue
 		}
 		x.removeRecord(t, r)
@@ -166,8 +166,8 @@ func (x *index) set(key string, next *version) {
 			}
 		}
 	}
-	for _, t := range next.allTopics() {
-		if hasTopic(old.allTopics(), t) {
+	for _, t := range topicsOf(next) {
+		if hasTopic(topicsOf(old), t) {
 			continue
 		}
 		for _, slot := range x.subscribers[t] {

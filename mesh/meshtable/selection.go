@@ -94,7 +94,7 @@ func (s *selection) markPodDirty(key string) {
 
 // selects reports whether one of the agent's topics selects a version. It is false for nil.
 func (s *selection) selects(v *version) bool {
-	few := v.allTopics()
+	few := topicsOf(v)
 	many := s.topics
 	if len(few) > len(many) {
 		few, many = many, few

@@ -72,8 +72,8 @@ func newVersion(key string, value []byte) *version {
 	return v
 }
 
-// allTopics returns the topics of a version, which may be nil.
-func (v *version) allTopics() []topicID {
+// topicsOf returns the topics of a version. It is nil for a resource that does not exist, which has none.
+func topicsOf(v *version) []topicID {
 	if v == nil {
 		return nil
 	}

@@ -27,11 +27,8 @@ type Interest struct {
 	All         bool     // the agent wants the whole table from now on
 }
 
-// Check validates an interest, which may be nil.
+// Check validates an interest.
 func (in *Interest) Check() error {
-	if in == nil {
-		return nil
-	}
 	if n := max(len(in.Add), len(in.Remove)); n > mesh.MaxTopics {
 		return fmt.Errorf("%d mesh topics; the limit is %d", n, mesh.MaxTopics)
 	}

@@ -31,6 +31,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/csrtest"
@@ -51,14 +52,12 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 func newKey() crypto.Signer { return pkitest.NewKey() }
 
-// world is a real server on loopback, and the files that an agent has.
-type world struct {
+// issuanceServer is a real csr.Server on loopback, and the files with which an agent calls it.
+type issuanceServer struct {
 	t                     testing.TB
-	made                  *ca.Created
+	made                  *catest.Signer
 	issuer                atomic.Pointer[ca.Issuer]
 	own                   atomic.Pointer[trust.Identity] // the server's
-	log                   *audit.Log
-	logPath               string
 	addr                  string
 	tokenFile, serverRoot string
 	base                  csr.Config // of the server
@@ -66,22 +65,20 @@ type world struct {
 	network               *memoryNetwork // nil for loopback
 }
 
-func newWorld(t testing.TB, changes ...func(*csr.Config)) *world {
+func startServer(t testing.TB, changes ...func(*csr.Config)) *issuanceServer {
 	t.Helper()
-	w := newOfflineWorld(t, changes...)
+	w := newOfflineServer(t, changes...)
 	w.addr, _ = w.serve("127.0.0.1:0")
 	return w
 }
 
-// newOfflineWorld starts no server, so it works in a synctest bubble.
-func newOfflineWorld(t testing.TB, changes ...func(*csr.Config)) *world {
+// newOfflineServer starts no server, so it works in a synctest bubble.
+func newOfflineServer(t testing.TB, changes ...func(*csr.Config)) *issuanceServer {
 	t.Helper()
 	dir := t.TempDir()
-	w := &world{t: t, logPath: filepath.Join(dir, "audit.jsonl"), tokenFile: filepath.Join(dir, "token"), serverRoot: filepath.Join(dir, "roots.pem")}
-	w.log = must(audit.Open(w.logPath))
-	t.Cleanup(func() { w.log.Close() })
-	w.made = w.authority()
-	w.issuer.Store(w.newIssuer(w.made, 1, w.made.Root))
+	w := &issuanceServer{t: t, tokenFile: filepath.Join(dir, "token"), serverRoot: filepath.Join(dir, "roots.pem")}
+	w.made = catest.NewSigner(t, td)
+	w.issuer.Store(w.made.NewIssuer(1, w.made.Root))
 	w.own.Store(w.identity(trust.SystemID(td, "server")))
 	w.write(w.serverRoot, trust.EncodeCertificates(w.made.Root))
 	w.write(w.tokenFile, []byte(token("one", time.Hour)))
@@ -91,9 +88,9 @@ func newOfflineWorld(t testing.TB, changes ...func(*csr.Config)) *world {
 	cluster := must(podauth.New(podauth.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks}))
 	c := csr.Config{
 		Authority:   &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { return w.issuer.Load(), nil }},
-		Distributor: new(csrtest.Distributor), Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		Distributor: new(csrtest.Distributor), Profile: w.made.Profile,
 		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: cluster}},
-		Log:      w.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()),
+		Log:      w.made.Log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()),
 	}
 	for _, f := range changes {
 		f(&c)
@@ -103,7 +100,7 @@ func newOfflineWorld(t testing.TB, changes ...func(*csr.Config)) *world {
 }
 
 // serve starts another server of the same authority, and returns its address and a function that stops it.
-func (w *world) serve(listen string, changes ...func(*csr.Config)) (addr string, stop func()) {
+func (w *issuanceServer) serve(listen string, changes ...func(*csr.Config)) (addr string, stop func()) {
 	w.t.Helper()
 	c := w.base
 	c.Metrics = csr.NewMetrics(prometheus.NewRegistry())
@@ -125,38 +122,22 @@ func (w *world) serve(listen string, changes ...func(*csr.Config)) (addr string,
 	return addr, stop
 }
 
-func (w *world) authority() *ca.Created {
-	return must(ca.Create(w.t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log}))
-}
-
-func (w *world) newIssuer(made *ca.Created, generation uint64, roots ...*x509.Certificate) *ca.Issuer {
-	return must(ca.NewIssuer(ca.IssuerConfig{
-		Domain: td, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID + 1, Log: w.log,
-		Bundle: must(trust.NewBundle(td, generation, roots)),
-	}))
-}
-
 // identity issues an identity directly, bypassing the API, as the server does for itself.
-func (w *world) identity(id trust.ID) *trust.Identity {
-	p := ca.ServerProfile()
-	key := newKey()
-	i := w.issuer.Load()
-	r := ca.Request{ID: id, PublicKey: key.Public()}
-	if !id.Reserved() {
-		p = must(ca.NewProfile("workload", ca.ProfileConfig{}))
-		r.Attestation = &ca.Attestation{Cluster: "Kubernetes", Time: time.Now()}
+func (w *issuanceServer) identity(id trust.ID) *trust.Identity {
+	if id.Reserved() {
+		return catest.Identity(w.t, w.issuer.Load(), ca.ServerProfile(), ca.Request{ID: id})
 	}
-	cert := must(x509.ParseCertificate(must(i.Issue(w.t.Context(), must(i.Prepare(p, r)))).DER))
-	return must(trust.NewIdentity(id, append([]*x509.Certificate{cert}, i.Chain()...), key, i.Bundle(), time.Now()))
+	attested := &ca.Attestation{Cluster: "Kubernetes", Time: time.Now()}
+	return catest.Identity(w.t, w.issuer.Load(), w.made.Profile, ca.Request{ID: id, Attestation: attested})
 }
 
-func (w *world) write(path string, data []byte) {
+func (w *issuanceServer) write(path string, data []byte) {
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) config() client.Config {
+func (w *issuanceServer) config() client.Config {
 	c := client.Config{
 		Servers: []string{w.addr}, Domain: td, ID: web, Roots: client.RootsFile(w.serverRoot),
 		Token: client.TokenFile(w.tokenFile), Resolver: w.resolver,
@@ -206,11 +187,11 @@ func wantIssued(t testing.TB, c *client.Client) *trust.Identity {
 }
 
 // askers returns method and credential of each issuance to a workload, from the audit log.
-func (w *world) askers() []string {
+func (w *issuanceServer) askers() []string {
 	w.t.Helper()
-	w.log.Close()
+	w.made.Log.Close()
 	var out []string
-	for line := range strings.Lines(string(must(os.ReadFile(w.logPath)))) {
+	for line := range strings.Lines(string(must(os.ReadFile(w.made.AuditFile)))) {
 		var r audit.Record
 		if err := json.Unmarshal([]byte(line), &r); err != nil {
 			w.t.Fatal(err)
@@ -223,7 +204,7 @@ func (w *world) askers() []string {
 }
 
 func TestIssue(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	cfg := w.config()
 	cfg.TTL = 2 * time.Hour
 	cfg.Cluster = "Kubernetes"
@@ -248,7 +229,7 @@ func wantRefused(t testing.TB, err error, code codes.Code, reason string, after 
 }
 
 func TestTokenFileIsReadEachTime(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	c := client.New(w.config())
 	for _, jti := range []string{"one", "two", "three"} {
 		w.write(w.tokenFile, []byte("\n"+token(jti, time.Hour)+" \n"))
@@ -262,7 +243,7 @@ func TestTokenFileIsReadEachTime(t *testing.T) {
 }
 
 func TestTokenFiles(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	secret := strings.Repeat("c2VjcmV0", 10)
 	for _, tc := range []struct {
 		name, content, want string
@@ -309,7 +290,7 @@ func TestD16RenewalWithoutAGoodToken(t *testing.T) {
 		{"refused", func(context.Context) (string, error) { return "x.y.z", nil }, "mtls"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := startServer(t)
 			own := w.identity(web)
 			cfg := w.config()
 			cfg.Token = tc.token
@@ -329,7 +310,7 @@ func TestD16RenewalWithoutAGoodToken(t *testing.T) {
 
 // An expired SVID is not presented, so the call fails without a valid token.
 func TestAnExpiredSVIDIsNotShown(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	own := *w.identity(web)
 	leaf := *own.Leaf()
 	leaf.NotAfter = time.Now().Add(-time.Second)
@@ -349,7 +330,7 @@ func TestAnExpiredSVIDIsNotShown(t *testing.T) {
 }
 
 func TestD15ServerMustHaveItsID(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	c := client.New(w.config())
 	wantIssued(t, c)
 	for _, id := range []trust.ID{web, trust.SystemID(td, "server2")} {
@@ -359,7 +340,7 @@ func TestD15ServerMustHaveItsID(t *testing.T) {
 			t.Errorf("%s as the server: %v", id, err)
 		}
 	}
-	other := newWorld(t)
+	other := startServer(t)
 	w.own.Store(other.own.Load())
 	if _, err := issue(t, c); err == nil || !strings.Contains(err.Error(), "verifying server") {
 		t.Errorf("a server of another root: %v", err)
@@ -370,7 +351,7 @@ func TestD15ServerMustHaveItsID(t *testing.T) {
 }
 
 // impostor has a certificate of the right CA for an ID that the CA's profiles need not allow.
-func (w *world) impostor(id trust.ID) *trust.Identity {
+func (w *issuanceServer) impostor(id trust.ID) *trust.Identity {
 	key := newKey()
 	leaf := *w.own.Load().Leaf()
 	leaf.URIs = append(leaf.URIs[:0:0], id.URL())
@@ -379,13 +360,13 @@ func (w *world) impostor(id trust.ID) *trust.Identity {
 }
 
 func TestRootsFileIsReadEachTime(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	c := client.New(w.config())
 	for _, tc := range []struct{ name, content, want string }{
 		{"empty", "", "no PEM block"},
 		{"a key", string(must(trust.EncodeKey(newKey()))), "expected a CERTIFICATE"},
 		{"a leaf", string(trust.EncodeCertificates(w.own.Load().Leaf())), "not a CA certificate"},
-		{"of another authority", string(trust.EncodeCertificates(w.authority().Root)), "unknown authority"},
+		{"of another authority", string(trust.EncodeCertificates(catest.NewSigner(t, td).Root)), "unknown authority"},
 		{"right again", string(trust.EncodeCertificates(w.made.Root)), ""},
 	} {
 		w.write(w.serverRoot, []byte(tc.content))
@@ -397,15 +378,15 @@ func TestRootsFileIsReadEachTime(t *testing.T) {
 
 // The roots from the last response are trusted too, because the roots file may lag behind a rotation or be missing.
 func TestRootsOfTheLastAnswerCount(t *testing.T) {
-	w := newWorld(t)
-	next := w.authority()
-	w.issuer.Store(w.newIssuer(w.made, 2, w.made.Root, next.Root))
+	w := startServer(t)
+	next := catest.NewSigner(t, td)
+	w.issuer.Store(w.made.NewIssuer(2, w.made.Root, next.Root))
 	c := client.New(w.config())
 	late := client.New(w.config())
 	if i := wantIssued(t, c); i.Bundle.Generation() != 2 || len(i.Bundle.Roots()) != 2 {
 		t.Errorf("bundle %d with %d roots", i.Bundle.Generation(), len(i.Bundle.Roots()))
 	}
-	w.issuer.Store(w.newIssuer(next, 3, next.Root))
+	w.issuer.Store(next.NewIssuer(3, next.Root))
 	w.own.Store(w.identity(trust.SystemID(td, "server"))) // under the new root alone
 	wantIssued(t, c)
 	if _, err := issue(t, late); err == nil {
@@ -423,7 +404,7 @@ func TestRootsOfTheLastAnswerCount(t *testing.T) {
 }
 
 func TestRefusals(t *testing.T) {
-	w := newWorld(t, func(c *csr.Config) {
+	w := startServer(t, func(c *csr.Config) {
 		c.Admission = admission.Config{PerIdentity: admission.Rate{PerSecond: 0.01, Burst: 1}}
 	})
 	other := w.config()
@@ -442,7 +423,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestRefusalOfTheWholeCallSaysWhenToTryAgain(t *testing.T) {
-	w := newWorld(t, func(c *csr.Config) {
+	w := startServer(t, func(c *csr.Config) {
 		c.Authority = &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { return nil, errors.New("rotating") }}
 	})
 	_, err := issue(t, client.New(w.config()))
@@ -450,7 +431,7 @@ func TestRefusalOfTheWholeCallSaysWhenToTryAgain(t *testing.T) {
 }
 
 func TestServerThatIsNotThere(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	cfg := w.config()
 	cfg.Servers = []string{process.FreeAddr(t)}
 	_, err := issue(t, client.New(cfg))
@@ -465,12 +446,12 @@ func TestServerThatIsNotThere(t *testing.T) {
 }
 
 func TestClientIsSafeForConcurrentUse(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	roots := append(make([]*x509.Certificate, 0, 8), w.made.Root) // spare capacity that the client must not write to
 	cfg := w.config()
 	cfg.Roots = func() ([]*x509.Certificate, error) { return roots, nil }
-	next := w.authority()
-	w.issuer.Store(w.newIssuer(w.made, 2, w.made.Root, next.Root))
+	next := catest.NewSigner(t, td)
+	w.issuer.Store(w.made.NewIssuer(2, w.made.Root, next.Root))
 	c := client.New(cfg)
 	var wg sync.WaitGroup
 	for range 4 {
@@ -501,7 +482,7 @@ func (l lying) Issue(ctx context.Context, _ *chanceryv1.IssueRequest) (*chancery
 }
 
 func TestAnswersThatAreWrong(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	own := w.own.Load()
 	certificate := func(chain ...[]byte) *chanceryv1.Result {
 		return &chanceryv1.Result{Outcome: &chanceryv1.Result_Certificate{Certificate: &chanceryv1.Certificate{Chain: chain}}}

@@ -30,12 +30,12 @@ import (
 )
 
 // hanging returns an address that accepts connections, as a paused server's kernel does, and nothing more.
-func (w *world) hanging() string {
+func (w *issuanceServer) hanging() string {
 	return w.accept(func(conn net.Conn) { context.AfterFunc(w.t.Context(), func() { conn.Close() }) })
 }
 
 // ended returns an address that closes every connection immediately, and a counter of those connections.
-func (w *world) ended() (addr string, connections *atomic.Int32) {
+func (w *issuanceServer) ended() (addr string, connections *atomic.Int32) {
 	connections = new(atomic.Int32)
 	return w.accept(func(conn net.Conn) {
 		connections.Add(1)
@@ -44,7 +44,7 @@ func (w *world) ended() (addr string, connections *atomic.Int32) {
 }
 
 // accept returns an address whose connections are passed to handle.
-func (w *world) accept(handle func(net.Conn)) string {
+func (w *issuanceServer) accept(handle func(net.Conn)) string {
 	l, addr := w.listen("127.0.0.1:0")
 	w.t.Cleanup(func() { l.Close() })
 	go func() {
@@ -67,7 +67,7 @@ func (s *silent) Issue(ctx context.Context, _ *chanceryv1.IssueRequest) (*chance
 	return nil, ctx.Err()
 }
 
-func (w *world) silent() (*silent, string) {
+func (w *issuanceServer) silent() (*silent, string) {
 	s := new(silent)
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(trust.ServerTLS(w.own.Load))))
 	chanceryv1.RegisterIssuanceServer(g, s)
@@ -81,7 +81,7 @@ func (w *world) silent() (*silent, string) {
 const noSuchName = "nobody..invalid:443"
 
 // issueWithin calls Issue concurrently from several new clients, and returns their errors.
-func (w *world) issueWithin(limit time.Duration, clients int, servers ...string) []error {
+func (w *issuanceServer) issueWithin(limit time.Duration, clients int, servers ...string) []error {
 	cfg := w.config()
 	cfg.Servers = servers
 	out := make([]error, clients)
@@ -97,7 +97,7 @@ func (w *world) issueWithin(limit time.Duration, clients int, servers ...string)
 	return out
 }
 
-func (w *world) wantAll(errs []error) {
+func (w *issuanceServer) wantAll(errs []error) {
 	w.t.Helper()
 	for _, err := range errs {
 		if err != nil {
@@ -110,14 +110,14 @@ func (w *world) wantAll(errs []error) {
 // order and within the rotator's timeout.
 func TestIssueGoesToTheNextServer(t *testing.T) { simulate(t, testIssueGoesToTheNextServer) }
 
-func testIssueGoesToTheNextServer(t *testing.T, w *world) {
+func testIssueGoesToTheNextServer(t *testing.T, w *issuanceServer) {
 	const refused = "127.0.0.1:1"
 	_, quiet := w.silent()
 	dead, _ := w.ended()
 	notReady, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
 		c.Authority = &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }}
 	})
-	foreign := newOfflineWorld(t)
+	foreign := newOfflineServer(t)
 	foreign.network = w.network
 	impostor, _ := foreign.serve("127.0.0.1:0")
 	for name, others := range map[string][]string{
@@ -131,13 +131,13 @@ func testIssueGoesToTheNextServer(t *testing.T, w *world) {
 }
 
 func TestIssuePassesOverAnUnknownName(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	w.wantAll(w.issueWithin(15*time.Second, 1, noSuchName, w.addr))
 }
 
 func TestTheErrorNamesEachServer(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := startServer(t)
 	notReady, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
 		c.Authority = &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }}
 	})
@@ -164,7 +164,7 @@ func TestRefusalsAreNotTakenElsewhere(t *testing.T) {
 		issuer := c.Authority.(*csrtest.Authority).Issuer
 		c.Authority = &csrtest.Authority{Domain: td, Issuer: func() (*ca.Issuer, error) { asked.Store(c, true); return issuer() }}
 	}
-	w := newWorld(t)
+	w := startServer(t)
 	for _, tc := range []struct {
 		name   string
 		change func(*csr.Config)
@@ -204,7 +204,7 @@ func TestRefusalsAreNotTakenElsewhere(t *testing.T) {
 // A server that failed is tried last for a while, so that its failure does not slow down every call.
 func TestAFailedServerIsAvoided(t *testing.T) { simulate(t, testAFailedServerIsAvoided) }
 
-func testAFailedServerIsAvoided(t *testing.T, w *world) {
+func testAFailedServerIsAvoided(t *testing.T, w *issuanceServer) {
 	dead, connections := w.ended()
 	cfg := w.config()
 	cfg.Servers = []string{dead, w.addr}
@@ -226,7 +226,7 @@ func TestCallsSpread(t *testing.T) {
 	simulate(t, testCallsSpread)
 }
 
-func testCallsSpread(t *testing.T, w *world) {
+func testCallsSpread(t *testing.T, w *issuanceServer) {
 	var addrs []string
 	var calls [4]atomic.Int32
 	for i := range calls {
@@ -330,7 +330,7 @@ func TestMoreAddressesThanAreConsidered(t *testing.T) {
 
 // A name is looked up for each call, and each of its addresses is a server.
 func TestNamesWithSeveralAddresses(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	names, resolver := newNameServer(t)
 	w.resolver = resolver
 	a, stopA := w.serve(process.FreeAddr(t))
@@ -365,7 +365,7 @@ func TestNamesWithSeveralAddresses(t *testing.T) {
 }
 
 // withHub publishes one update to hub, and returns an option that makes a server use that hub.
-func withHub(t testing.TB, w *world, hub *hub.Hub) func(*csr.Config) {
+func withHub(t testing.TB, w *issuanceServer, hub *hub.Hub) func(*csr.Config) {
 	t.Helper()
 	if err := hub.Publish(w.update(1, 1)); err != nil {
 		t.Fatal(err)
@@ -391,7 +391,7 @@ func TestSyncMovesOnDrainAndComesBack(t *testing.T) {
 	simulate(t, testSyncMovesOnDrainAndComesBack)
 }
 
-func testSyncMovesOnDrainAndComesBack(t *testing.T, w *world) {
+func testSyncMovesOnDrainAndComesBack(t *testing.T, w *issuanceServer) {
 	hubs := [2]*hub.Hub{hub.New(hub.Config{}), hub.New(hub.Config{})}
 	a, stopA := w.serve("127.0.0.1:0", withHub(t, w, hubs[0]))
 	b, stopB := w.serve("127.0.0.1:0", withHub(t, w, hubs[1]))
@@ -430,7 +430,7 @@ func testSyncMovesOnDrainAndComesBack(t *testing.T, w *world) {
 // The server closes streams before their connections reach the maximum age, and the agent reopens them without logging.
 func TestStreamsGrowOld(t *testing.T) { simulate(t, testStreamsGrowOld) }
 
-func testStreamsGrowOld(t *testing.T, w *world) {
+func testStreamsGrowOld(t *testing.T, w *issuanceServer) {
 	var joined atomic.Int32
 	hub := hub.New(hub.Config{History: history{updates: &joined}})
 	addr, _ := w.serve("127.0.0.1:0", withHub(t, w, hub), func(c *csr.Config) { c.MaxConnectionAge = time.Second })
@@ -446,7 +446,7 @@ func testStreamsGrowOld(t *testing.T, w *world) {
 // The agent also reconnects without logging after a transport-level GOAWAY, such as load balancers send.
 func TestGoAwayIsNoFailure(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := startServer(t)
 	s := &syncing{streams: make(chan *syncStream)}
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(trust.ServerTLS(w.own.Load))),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: 2 * time.Second, MaxConnectionAgeGrace: 100 * time.Millisecond}))
@@ -475,7 +475,7 @@ func TestGoAwayIsNoFailure(t *testing.T) {
 // detect a rolled-back store or a missed taint. The mark is sent once, and not back to the server it came from.
 func TestD9AgentsCarryTheHighestMark(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := startServer(t)
 	hub := func(version uint64, seen chan string) *hub.Hub {
 		mark := &chanceryv1.DocumentMark{Version: version, Tainted: version - 1, Mac: fmt.Append(nil, "mac of ", version)}
 		return hub.New(hub.Config{History: history{mark, seen, new(atomic.Int32)}})

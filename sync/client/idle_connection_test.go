@@ -59,7 +59,7 @@ func wantBusy(t testing.TB, c *client.Client) {
 // While the only server is busy, an agent's retries share one connection, to spare the overloaded server a handshake
 // each. The connection is not reused after a success, when another server is available, or with another SVID.
 func TestD19ABusyServersConnectionIsKept(t *testing.T) {
-	w := newWorld(t, func(c *csr.Config) {
+	w := startServer(t, func(c *csr.Config) {
 		c.Admission = admission.Config{Global: admission.Rate{PerSecond: 1e-9, Burst: 2}}
 	})
 	addr, n := counting(t, w.addr)

@@ -27,7 +27,7 @@ func (unrecorded) Consumers() (*chanceryv1.ConsumersState, <-chan struct{}) {
 }
 
 func TestUnrecordedSVIDsWaitUntilAServerHasJournaledThem(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	s, addr := w.newSyncing()
 	config := w.config()
 	config.Servers = []string{addr}
@@ -66,7 +66,7 @@ func (h connecting) Connected() { h.connected <- struct{}{} }
 
 // longestReconnection restarts an agent's server many times, after outages of various lengths. It returns the longest
 // time that the agent took to reconnect once the server was back.
-func longestReconnection(t *testing.T, w *world, agent client.Handler) (longest time.Duration) {
+func longestReconnection(t *testing.T, w *issuanceServer, agent client.Handler) (longest time.Duration) {
 	start := func(listen string) (addr string, stop func()) {
 		agents := hub.New(hub.Config{})
 		agents.Publish(w.update(1, 1))
@@ -97,7 +97,7 @@ func longestReconnection(t *testing.T, w *world, agent client.Handler) (longest 
 
 // Without a stream, an agent with a failed disk withholds its renewed SVIDs, which is a finding after 5 seconds.
 func TestAgentWithAFailedDiskReconnectsAtOnce(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(t *testing.T, w *issuanceServer) {
 		if took := longestReconnection(t, w, unrecorded{journaled: new(atomic.Uint64)}); took > time.Second {
 			t.Errorf("the agent reconnected up to %s after the server's return", took)
 		}
@@ -105,7 +105,7 @@ func TestAgentWithAFailedDiskReconnectsAtOnce(t *testing.T) {
 }
 
 func TestOtherAgentsSpreadTheirReconnections(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(t *testing.T, w *issuanceServer) {
 		if took := longestReconnection(t, w, synchandler.Idle{}); took <= time.Second || took > 10*time.Second {
 			t.Errorf("the agent reconnected up to %s after the server's return; want between 1s and 10s", took)
 		}

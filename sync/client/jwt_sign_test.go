@@ -24,7 +24,7 @@ func (fixedJWTKey) Active() (*csr.JWTKey, error) {
 }
 
 // serveJWT starts a server that signs JWT-SVIDs.
-func (w *world) serveJWT() (addr string, stop func()) {
+func (w *issuanceServer) serveJWT() (addr string, stop func()) {
 	service := must(csr.NewService(w.base))
 	s := csr.NewServer(service, w.own.Load, service.JWTService(fixedJWTKey{}))
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
@@ -50,7 +50,7 @@ func TestSignJWTReusesItsConnectionAndToken(t *testing.T) {
 	const calls = 30
 	for _, withSync := range []bool{true, false} {
 		hub := hub.New(hub.Config{})
-		w := newWorld(t, func(c *csr.Config) { c.Agents = hub })
+		w := startServer(t, func(c *csr.Config) { c.Agents = hub })
 		server, _ := w.serveJWT()
 		addr, connections := counting(t, server)
 		cfg := w.config()
@@ -77,7 +77,7 @@ func TestSignJWTReusesItsConnectionAndToken(t *testing.T) {
 }
 
 func TestSignJWTFailsOver(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	first, stopFirst := w.serveJWT()
 	second, _ := w.serveJWT()
 	first, used := counting(t, first)

@@ -28,7 +28,7 @@ func migrated(generation uint64, next *x509.Certificate, old ...*x509.Certificat
 }
 
 // lineAgent returns the config of an agent that has pinned key under w's CA and connects to s.
-func lineAgent(t *testing.T, w *world, key ed25519.PrivateKey, s *signing) client.Config {
+func lineAgent(t *testing.T, w *issuanceServer, key ed25519.PrivateKey, s *signing) client.Config {
 	c := w.config()
 	c.Servers = []string{s.addr}
 	c.PinnedTrust = client.OpenPinnedTrust(client.PinnedTrustConfig{File: pinned(t, w, key), Domain: td})
@@ -39,11 +39,11 @@ func lineAgent(t *testing.T, w *world, key ed25519.PrivateKey, s *signing) clien
 // its certificate chains to a root of that domain. An agent that was offline during a migration learns of it from a
 // bundle signed by the pinned key. A rejected server gets no credentials.
 func TestD15AServerOfTheNextDomain(t *testing.T) {
-	before := newWorld(t)
-	after := newWorld(t)
+	before := startServer(t)
+	after := startServer(t)
 	key := bundleKey()
 	own := before.own.Load()
-	server := func(domain trust.Domain, by *world, b *chanceryv1.Bundle) *signing {
+	server := func(domain trust.Domain, by *issuanceServer, b *chanceryv1.Bundle) *signing {
 		by.own.Store(by.impostor(trust.SystemID(domain, "server")))
 		s := after.newSigning(key, 0)
 		s.bundle = b
@@ -52,7 +52,7 @@ func TestD15AServerOfTheNextDomain(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		domain trust.Domain
-		by     *world
+		by     *issuanceServer
 		bundle *chanceryv1.Bundle
 		want   string // expected error; empty if the server is accepted
 	}{
@@ -99,14 +99,14 @@ func TestD15AServerOfTheNextDomain(t *testing.T) {
 // accepts a server in the new one only if it verifies against the configured roots and its bundle lists both domains.
 // Otherwise the agent sends no token and pins no key.
 func TestD15AFirstContactDuringAMigration(t *testing.T) {
-	before := newWorld(t)
-	after := newWorld(t)
-	strange := newWorld(t)
+	before := startServer(t)
+	after := startServer(t)
+	strange := startServer(t)
 	key := bundleKey()
 	alone := migrated(3, after.made.Root)
 	alone.Kin = nil
 	for name, c := range map[string]struct {
-		by     *world
+		by     *issuanceServer
 		bundle *chanceryv1.Bundle
 		want   string // expected error; empty if the server is accepted
 	}{
@@ -151,7 +151,7 @@ func TestD15AFirstContactDuringAMigration(t *testing.T) {
 // Federated bundles are accepted only if the pinned key signed them, and do not block root updates. Services are
 // subscribed to on demand, and an update that has only naming needs no acknowledgment.
 func TestD6FederatedDomainsAndNamingOverSync(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	key := bundleKey()
 	s := w.newSigning(key, 1, w.made.Root)
 	c := lineAgent(t, w, key, s)

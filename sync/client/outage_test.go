@@ -47,7 +47,7 @@ func (r *replica) Authenticate(ctx context.Context, token string) (csr.Caller, e
 	return r.Cluster.Authenticate(ctx, token)
 }
 
-func (w *world) replica() *replica {
+func (w *issuanceServer) replica() *replica {
 	r := &replica{Cluster: w.base.Clusters["Kubernetes"].Cluster}
 	r.connected, r.cut = context.WithCancel(context.Background())
 	r.addr, r.stop = w.serve("127.0.0.1:0", func(c *csr.Config) {
@@ -61,7 +61,7 @@ func TestCutOffReplicasAreTheLastChoice(t *testing.T) {
 	simulate(t, testCutOffReplicasAreTheLastChoice)
 }
 
-func testCutOffReplicasAreTheLastChoice(t *testing.T, w *world) {
+func testCutOffReplicasAreTheLastChoice(t *testing.T, w *issuanceServer) {
 	a := w.replica()
 	b := w.replica()
 	synced := w.replica()
@@ -86,7 +86,7 @@ func testCutOffReplicasAreTheLastChoice(t *testing.T, w *world) {
 
 func TestStreamLeavesACutOffReplica(t *testing.T) { simulate(t, testStreamLeavesACutOffReplica) }
 
-func testStreamLeavesACutOffReplica(t *testing.T, w *world) {
+func testStreamLeavesACutOffReplica(t *testing.T, w *issuanceServer) {
 	replicas := []*replica{w.replica(), w.replica()}
 	cfg := w.config()
 	cfg.Servers = []string{replicas[0].addr, replicas[1].addr}
@@ -125,7 +125,7 @@ func TestRenewalByCertificateWhileTheTokenIsUnusable(t *testing.T) {
 		{Code: codes.Unauthenticated, Reason: csr.ReasonPodGone},
 	} {
 		t.Run(denial.Reason, func(t *testing.T) {
-			w := newWorld(t)
+			w := startServer(t)
 			r := w.replica()
 			cfg := w.config()
 			cfg.Servers = []string{r.addr}

@@ -95,7 +95,7 @@ func TestParentContract(t *testing.T) {
 		g := a.serve(addr)
 		p.Switch(func() { g.Stop() }, func() { g = a.serve(addr) })
 		roots := filepath.Join(t.TempDir(), "roots.pem")
-		(&world{t: t}).write(roots, trust.EncodeCertificates(p.World.Root.Cert))
+		(&issuanceServer{t: t}).write(roots, trust.EncodeCertificates(p.World.Root.Cert))
 		return client.NewParent(client.Config{
 			Servers: []string{addr}, Domain: p.World.Domain, Roots: client.RootsFile(roots), Cluster: "east", TTL: parenttest.Lifetime,
 			Token: func(context.Context) (string, error) { return bearer, nil },
@@ -105,7 +105,7 @@ func TestParentContract(t *testing.T) {
 
 // An expired token is not sent, and a missing token is an error: a certificate is not enough to request an issuer.
 func TestParentNeedsAToken(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	for want, source := range map[string]func(context.Context) (string, error){
 		"no token to authenticate with": nil,
 		"token expired at":              func(context.Context) (string, error) { return token("old", -time.Hour), nil },
@@ -121,7 +121,7 @@ func TestParentNeedsAToken(t *testing.T) {
 
 // A server whose config lists no downstream servers does not serve the API.
 func TestParentThatSignsForNobody(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	if _, err := client.NewParent(w.config()).Sign(t.Context(), nil); status.Code(err) != codes.Unimplemented {
 		t.Errorf("got %v", err)
 	}

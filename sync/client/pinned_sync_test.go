@@ -24,6 +24,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/synchandler"
@@ -34,7 +35,7 @@ import (
 // signing is a fake server that signs its bundles and records the credentials that callers present.
 type signing struct {
 	syncing
-	w      *world
+	w      *issuanceServer
 	key    ed25519.PrivateKey
 	bundle *chanceryv1.Bundle
 	addr   string
@@ -45,7 +46,7 @@ type signing struct {
 	asked  []string   // the credentials presented in each GetBundle call
 }
 
-func (w *world) newSigning(key ed25519.PrivateKey, generation uint64, roots ...*x509.Certificate) *signing {
+func (w *issuanceServer) newSigning(key ed25519.PrivateKey, generation uint64, roots ...*x509.Certificate) *signing {
 	w.t.Helper()
 	s := &signing{syncing: syncing{streams: make(chan *syncStream)}, w: w, key: key, bundle: &chanceryv1.Bundle{TrustDomain: td.String(), Generation: generation}}
 	for _, r := range roots {
@@ -127,8 +128,8 @@ func bundleKey() ed25519.PrivateKey {
 // no longer trusted, although serverRoots still has it. Without a pinned key, or with another one, the error names the
 // remedy and the server gets no token.
 func TestD6RotationSleptThrough(t *testing.T) {
-	before := newWorld(t)
-	after := newWorld(t)
+	before := startServer(t)
+	after := startServer(t)
 	key := bundleKey()
 	file := filepath.Join(t.TempDir(), "bundle")
 	var log safeLog
@@ -193,7 +194,7 @@ func TestD6RotationSleptThrough(t *testing.T) {
 }
 
 // pinned returns the trust state file of an agent that has contacted w's CA once and pinned key.
-func pinned(t *testing.T, w *world, key ed25519.PrivateKey) string {
+func pinned(t *testing.T, w *issuanceServer, key ed25519.PrivateKey) string {
 	file := filepath.Join(t.TempDir(), "bundle")
 	c := w.config()
 	c.Servers = []string{w.newSigning(key, 1, w.made.Root).addr}
@@ -205,9 +206,9 @@ func pinned(t *testing.T, w *world, key ed25519.PrivateKey) string {
 // TestD6SyncGoesByThePinnedKey checks that the agent accepts only bundles signed by the pinned key over Sync. It also
 // rejects an older generation, and different roots under the same generation.
 func TestD6SyncGoesByThePinnedKey(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	key := bundleKey()
-	other := w.authority()
+	other := catest.NewSigner(t, td)
 	s := w.newSigning(key, 2, w.made.Root)
 	c := w.config()
 	c.Servers = []string{s.addr}
@@ -254,7 +255,7 @@ func TestD6SyncGoesByThePinnedKey(t *testing.T) {
 // coalescing bursts. Issue calls carry the same agent ID, and the server's reissue request reaches the Reissue
 // callback.
 func TestD1ConsumersAreReported(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	key := bundleKey()
 	s := w.newSigning(key, 7, w.made.Root)
 	c := w.config()
@@ -331,8 +332,8 @@ func TestD1ConsumersAreReported(t *testing.T) {
 // verifies against the agent's newer roots, and is returned with those roots. Once its root has been removed, the SVID
 // is rejected and the next server is tried.
 func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
-	w := newWorld(t)
-	next := w.authority()
+	w := startServer(t)
+	next := catest.NewSigner(t, td)
 	key := bundleKey()
 	ahead := w.newSigning(key, 2, w.made.Root, next.Root)
 	behind := w.newSigning(key, 1, w.made.Root)
@@ -354,7 +355,7 @@ func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 	}
 
 	signs := w.issuer.Load()
-	w.issuer.Store(w.newIssuer(next, 3, next.Root))
+	w.issuer.Store(next.NewIssuer(3, next.Root))
 	w.own.Store(w.identity(trust.SystemID(td, "server"))) // the server's own certificate still verifies
 	if _, err := kept.Take(nil, w.newSigning(key, 3, next.Root).signed()); err != nil {
 		t.Fatal(err)
@@ -373,9 +374,9 @@ func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 // TestD13AgentLeavesAServerThatStaysBehind checks that an agent switches servers when its server keeps the stream open
 // but stays on older roots or CRLs than the agent has seen, as one that is cut off from its store would.
 func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	key := bundleKey()
-	next := w.authority()
+	next := catest.NewSigner(t, td)
 	a := w.newSigning(key, 1, w.made.Root)
 	b := w.newSigning(key, 1, w.made.Root)
 	c := w.config()
@@ -420,9 +421,9 @@ func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
 
 // The key of a retired root cannot be used to impersonate the server, on new connections or on existing streams.
 func TestD6AStreamUnderARootThatLeft(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	key := bundleKey()
-	next := w.authority()
+	next := catest.NewSigner(t, td)
 	s := w.newSigning(key, 1, w.made.Root)
 	c := w.config()
 	c.Servers = []string{s.addr}
@@ -441,7 +442,7 @@ func TestD6AStreamUnderARootThatLeft(t *testing.T) {
 	if strings.Contains(agent.log.String(), "no longer trusted") {
 		t.Errorf("it says %s", agent.log)
 	}
-	w.issuer.Store(w.newIssuer(next, 3, next.Root))
+	w.issuer.Store(next.NewIssuer(3, next.Root))
 	w.own.Store(w.identity(trust.SystemID(td, "server"))) // the open stream keeps the old certificate
 	s.bundle = w.newSigning(key, 3, next.Root).bundle
 	if r := st.push(&chanceryv1.SyncUpdate{Version: 3, Bundle: s.bundle, SignedBundle: s.signed()}); r.GetAcknowledged() != 3 {

@@ -12,12 +12,12 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// simulate runs a test in simulated time, with a world whose network is in memory. A test that counts which server
+// simulate runs a test in simulated time, with a server whose network is in memory. A test that counts which server
 // answers needs this: in real time, a busy machine makes a client pass over a healthy server.
-func simulate(t *testing.T, test func(*testing.T, *world)) {
+func simulate(t *testing.T, test func(*testing.T, *issuanceServer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := newOfflineWorld(t)
+		w := newOfflineServer(t)
 		w.network = &memoryNetwork{listeners: map[string]*bufconn.Listener{}}
 		w.addr, _ = w.serve("127.0.0.1:0")
 		test(t, w)
@@ -29,8 +29,8 @@ type memoryNetwork struct {
 	listeners map[string]*bufconn.Listener
 }
 
-// listen opens a listener on the world's network, and returns its address. Port 0 selects a new one.
-func (w *world) listen(address string) (net.Listener, string) {
+// listen opens a listener on the real server's network, and returns its address. Port 0 selects a new one.
+func (w *issuanceServer) listen(address string) (net.Listener, string) {
 	n := w.network
 	if n == nil {
 		l := must(net.Listen("tcp", address))

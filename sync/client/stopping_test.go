@@ -23,7 +23,7 @@ func TestStopsWithAnUpdateInHand(t *testing.T) {
 }
 
 func testStopsWithAnUpdateInHand(t *testing.T) {
-	w := newOfflineWorld(t)
+	w := newOfflineServer(t)
 	l := bufconn.Listen(64 << 10)
 	s := w.newSyncingOn(l)
 	own := w.identity(web)

@@ -27,7 +27,7 @@ import (
 )
 
 // reissue is an update that asks for the SVIDs of issuers to be replaced.
-func (w *world) reissue(version uint64, issuers ...[]byte) *chanceryv1.SyncUpdate {
+func (w *issuanceServer) reissue(version uint64, issuers ...[]byte) *chanceryv1.SyncUpdate {
 	u := w.update(version, int64(version))
 	if len(issuers) > 0 {
 		u.Reissue = &chanceryv1.Reissue{Issuers: issuers} // at once
@@ -39,7 +39,7 @@ func (w *world) reissue(version uint64, issuers ...[]byte) *chanceryv1.SyncUpdat
 // without a token, which must authenticate with the newest client certificate.
 func TestD19AReissueGoesOverTheStream(t *testing.T) {
 	hub := hub.New(hub.Config{})
-	w := newWorld(t, func(c *csr.Config) { c.Agents = hub })
+	w := startServer(t, func(c *csr.Config) { c.Agents = hub })
 	addr, n := counting(t, w.addr)
 	var own atomic.Pointer[trust.Identity]
 	own.Store(w.identity(web))
@@ -126,8 +126,8 @@ func (f *fickle) Issue(ctx context.Context, r *chanceryv1.IssueRequest) (*chance
 	return f.to.Issue(metadata.NewOutgoingContext(ctx, metadata.MD{"authorization": md.Get("authorization")}), r)
 }
 
-// newFickle starts a fickle in front of the world's server, and returns it with its address.
-func (w *world) newFickle(first func(context.Context) error) (*fickle, string) {
+// newFickle starts a fickle in front of the real server, and returns it with its address.
+func (w *issuanceServer) newFickle(first func(context.Context) error) (*fickle, string) {
 	bundle := must(trust.NewBundle(td, 0, must(client.RootsFile(w.serverRoot)())))
 	tls := trust.ClientTLS(trust.SystemID(td, "server"), trust.Only(bundle), func() *trust.Identity { return nil })
 	conn := must(grpc.NewClient(w.addr, grpc.WithTransportCredentials(credentials.NewTLS(tls))))
@@ -172,7 +172,7 @@ func TestAReissueFindsAnotherWay(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := startServer(t)
 			f, server := w.newFickle(tc.first)
 			addr, n := counting(t, server)
 			own := w.identity(web)
@@ -202,7 +202,7 @@ func TestAReissueFindsAnotherWay(t *testing.T) {
 
 // The stream may close during a renewal, as it does before a server stops.
 func TestAReissueOutlivesItsStream(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	f, addr := w.newFickle(hangs)
 	own := w.identity(web)
 	cfg := w.config()
@@ -226,7 +226,7 @@ func TestAReissueOutlivesItsStream(t *testing.T) {
 // If another server is available, a hung server delays a renewal no longer than an unreachable one does, and is then
 // tried last for a while.
 func TestAReissueGoesToTheNextServer(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	f, addr := w.newFickle(hangs)
 	own := w.identity(web)
 	cfg := w.config()

@@ -29,6 +29,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/synchandler"
@@ -62,14 +63,14 @@ func (s *syncing) Sync(stream chanceryv1.Issuance_SyncServer) error {
 	}
 }
 
-// newSyncing starts a server with the world's certificate, and returns it with its address.
-func (w *world) newSyncing() (*syncing, string) {
+// newSyncing starts a server with the real server's certificate, and returns it with its address.
+func (w *issuanceServer) newSyncing() (*syncing, string) {
 	w.t.Helper()
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	return w.newSyncingOn(l), l.Addr().String()
 }
 
-func (w *world) newSyncingOn(l net.Listener) *syncing {
+func (w *issuanceServer) newSyncingOn(l net.Listener) *syncing {
 	s := &syncing{streams: make(chan *syncStream)}
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(trust.ServerTLS(w.own.Load))))
 	chanceryv1.RegisterIssuanceServer(g, s)
@@ -143,7 +144,7 @@ func (l *safeLog) String() string {
 	return l.b.String()
 }
 
-func (w *world) startSync(c client.Config, own ...*trust.Identity) *syncAgent {
+func (w *issuanceServer) startSync(c client.Config, own ...*trust.Identity) *syncAgent {
 	w.t.Helper()
 	a := &syncAgent{log: new(safeLog), metrics: prometheus.NewRegistry(), served: own, changed: make(chan struct{})}
 	c.Logger = slog.New(slog.NewTextHandler(a.log, nil))
@@ -205,8 +206,8 @@ func (a *syncAgent) last() (*trust.Bundle, int) {
 	return a.applied[len(a.applied)-1], len(a.applied)
 }
 
-// update returns an update with a CRL of the world's issuer that lists serials.
-func (w *world) update(version uint64, number int64, serials ...*big.Int) *chanceryv1.SyncUpdate {
+// update returns an update with a CRL of the real server's issuer that lists serials.
+func (w *issuanceServer) update(version uint64, number int64, serials ...*big.Int) *chanceryv1.SyncUpdate {
 	w.t.Helper()
 	l := &x509.RevocationList{Number: big.NewInt(number), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour)}
 	for _, s := range serials {
@@ -220,7 +221,7 @@ func (w *world) update(version uint64, number int64, serials ...*big.Int) *chanc
 }
 
 func TestSync(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	s, addr := w.newSyncing()
 	c := w.config()
 	c.Servers = []string{addr}
@@ -288,8 +289,8 @@ func (a *syncAgent) metric(name string) (sum float64) {
 
 // Any error rejects the whole update with a reason, and keeps the previous state. The next valid update is accepted.
 func TestSyncRefusesAsAWhole(t *testing.T) {
-	w := newWorld(t)
-	other := w.authority()
+	w := startServer(t)
+	other := catest.NewSigner(t, td)
 	s, addr := w.newSyncing()
 	c := w.config()
 	c.Servers = []string{addr}
@@ -345,7 +346,7 @@ func TestSyncRefusesAsAWhole(t *testing.T) {
 
 // A closed stream is reopened with the current credentials and with fresh state.
 func TestSyncComesBack(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	s, addr := w.newSyncing()
 	own := w.identity(web)
 	c := w.config()
@@ -381,7 +382,7 @@ func TestSyncComesBack(t *testing.T) {
 // An agent that moves to a server with older CRLs waits for it to catch up, without rolling back its CRLs or logging an
 // error. The same CRLs signed by another server are not a change.
 func TestD13AgentMovesToAServerThatIsBehind(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	s, addr := w.newSyncing()
 	c := w.config()
 	c.Servers = []string{addr}
@@ -417,7 +418,7 @@ func TestD13AgentMovesToAServerThatIsBehind(t *testing.T) {
 
 // The agent rejects a server whose certificate is revoked.
 func TestSyncRefusesARevokedServer(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	s, addr := w.newSyncing()
 	c := w.config()
 	c.Servers = []string{addr}
@@ -456,7 +457,7 @@ func (l issueLog) checkpoint(size int, root string) string {
 
 // The client keeps the last checkpoint of each log. One that contradicts it raises an alarm and does not replace it.
 func TestD21CheckpointsAreHeldAgainstTheLast(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	s, addr := w.newSyncing()
 	c := w.config()
 	c.Servers = []string{addr}
@@ -530,7 +531,7 @@ func TestD21CheckpointsAreHeldAgainstTheLast(t *testing.T) {
 
 // The answer to Issue carries checkpoints, too.
 func TestD21CheckpointsOfIssue(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	own := w.own.Load()
 	log := newIssueLog("log.test/one")
 	var seen metadata.MD
@@ -556,7 +557,7 @@ func TestD21CheckpointsOfIssue(t *testing.T) {
 }
 
 func TestAStreamHasTheHeaderOfItsMark(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	s, addr := w.newSyncing()
 	c := w.config()
 	c.Servers = []string{addr}
@@ -568,7 +569,7 @@ func TestAStreamHasTheHeaderOfItsMark(t *testing.T) {
 }
 
 func TestAServerThatIsTooOldIsLeftForAnother(t *testing.T) {
-	w := newWorld(t)
+	w := startServer(t)
 	s, addr := w.newSyncing()
 	c := w.config()
 	c.Servers = []string{addr}

@@ -41,12 +41,12 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 
 // programProblems returns the findings about the programs that agents serve.
 func (s *Server) programProblems() []health.Finding {
-	return s.distributor.ProgramProblems(s.rotation.RootsOverdue())
+	return s.distributor.ProgramProblems(s.rotation.Planner.Readers.RootsOverdue())
 }
 
 // unsupportedAgents reports the agents that keep serving without updates, because Sync refuses them.
 func (s *Server) unsupportedAgents() []health.Finding {
 	return health.List("agent.unsupported", health.Critical, "some agents",
 		"are refused, because they are older than "+syncwire.OldestRelease+", and get no new roots, CRLs or policies",
-		s.distributor.Agents().Unsupported()...)
+		s.distributor.Agents().Refusals.Names()...)
 }

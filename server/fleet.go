@@ -27,7 +27,7 @@ func openFleet(s *replicaState, in fleetInputs) (*fleet.Service, *fleet.Follower
 	env := fleet.Env{
 		Domain: s.domain, Authority: s.authority, StatusRecords: s.statusRecords, Log: s.log,
 		Distribution: in.distributor.Hierarchy(), RecordRead: s.reads.Record, Logger: s.logger, JWT: in.jwt,
-		Rotation: in.rotation, Machines: fleet.WatchMachines(s.rows), Global: c.Needs.FleetPeers,
+		Rotation: in.rotation.Planner.Hierarchy, Machines: fleet.WatchMachines(s.rows), Global: c.Needs.FleetPeers,
 		Advice: c.Sources.AdviceSetup(),
 	}
 	config := fleet.FollowerConfig{

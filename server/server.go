@@ -145,7 +145,7 @@ func (s *Server) Registry() *prometheus.Registry { return s.state.registry }
 
 // Bundle returns the roots that the server issues under.
 func (s *Server) Bundle() (*trust.Bundle, error) {
-	issuer, err := s.authority.Signing.Issuer()
+	issuer, err := s.state.authority.Signing.Issuer()
 	if err != nil {
 		return nil, err
 	}

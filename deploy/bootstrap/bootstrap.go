@@ -38,7 +38,9 @@ type Config struct {
 	RecoverFrom     string // Secret in Namespace that describes the theft of a server
 
 	Sources *server.Sources  // the key sources of the servers' next config; nil if unknown
+	Extensions Extensions
 	Plan    *dependents.Plan // the release that Helm is about to apply; nil if unknown
+	Extensions Extensions
 }
 
 // Prepare verifies the existing CA, restores one, or prepares for a new one. To prepare, it creates the sealing key and
@@ -132,7 +134,7 @@ func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) e
 	if err := checkDomain(doc, c.Domain, "the existing CA"); err != nil {
 		return err
 	}
-	if err := CheckConfigs(ctx, c.Plan, doc); err != nil {
+	if err := CheckConfigs(ctx, c.Plan, doc, c.Extensions); err != nil {
 		return err
 	}
 	if err := checkSources(ctx, c, doc); err != nil {

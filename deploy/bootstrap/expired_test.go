@@ -44,14 +44,14 @@ func TestExpiredRoot(t *testing.T) {
 
 	t.Log("an upgrade is refused, unless its values may bring a new root")
 	c := r.as("chancery-prepare")
-	c.Sources = must(server.ParseSources([]byte("{}")))
+	c.Sources = must(server.ParseSources([]byte("{}"), nil))
 	r.fails(Prepare(t.Context(), c, io.Discard), named)
 	id := must(r.document().Active(c.Domain, document.KindRoot)).ID
 	for _, sources := range []string{
 		"{rotation: {replace: {root: " + id + ", with: generate}}}",
 		"{issuer: {cacerts: /out/of/sight}}",
 	} {
-		c.Sources = must(server.ParseSources([]byte(sources)))
+		c.Sources = must(server.ParseSources([]byte(sources), nil))
 		r.check(Prepare(t.Context(), c, io.Discard))
 	}
 
@@ -75,7 +75,7 @@ func TestExpiredRoot(t *testing.T) {
 	}, metav1.CreateOptions{}))
 	guard := func(command string) error {
 		plan := &dependents.Plan{Namespace: c.Namespace, AgentNamespace: c.Namespace}
-		return Guard(t.Context(), c.State.Kubeconfig, command, plan, t.Output())
+		return Guard(t.Context(), c.State.Kubeconfig, command, plan, Extensions{}, t.Output())
 	}
 	r.fails(guard("uninstall"), "is refused")
 	published := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: names.RootsMap},

@@ -24,7 +24,9 @@ import (
 
 // Guard returns an error if a Helm command would remove a feature that is in use, and lists such features.
 // It also refuses a release that cannot start. kubeconfig is empty in a pod.
-func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Plan, out io.Writer) (err error) {
+func Guard(
+	ctx context.Context, kubeconfig, command string, plan *dependents.Plan, x Extensions, out io.Writer,
+) (err error) {
 	if !slices.Contains([]string{"upgrade", "rollback", "uninstall"}, command) {
 		return fmt.Errorf("unknown Helm command %.40q; use upgrade, rollback or uninstall", command)
 	}
@@ -33,7 +35,7 @@ func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Pla
 			fmt.Fprintln(out, forgetRollback(plan))
 		}
 	}()
-	if err := CheckConfigs(ctx, plan, nil); err != nil {
+	if err := CheckConfigs(ctx, plan, nil, x); err != nil {
 		return err
 	}
 	k, err := connect(kubestore.Config{Kubeconfig: kubeconfig})

@@ -159,7 +159,7 @@ state: {kubernetes: {namespace: %s, kubeconfig: %q}, sealingKey: ../state.key, d
 auditLog: audit.jsonl
 issuanceLog: log
 `, r.c.State.Namespace, r.api.AdminKubeconfig, name), 0o600))
-	return must(server.Load(file))
+	return must(server.Load(file, nil))
 }
 
 // start runs a server's init container, and then what the server does with its volume and the document as it starts.

@@ -30,7 +30,7 @@ func TestChangedSources(t *testing.T) {
 	t.Log("values without the issuer's key store are refused only while a server runs")
 	c := r.as("chancery-prepare")
 	doc := r.document()
-	c.Sources = must(server.ParseSources([]byte("{}")))
+	c.Sources = must(server.ParseSources([]byte("{}"), nil))
 	must(doc.Active(c.Domain, document.KindIssuer)).KeyRef = "secret:1"
 	st := must(kubestore.Open(t.Context(), r.c.State, nil))
 	defer st.Close()

@@ -17,20 +17,26 @@ import (
 // ErrCannotStart is wrapped by the errors that no retry mends.
 var ErrCannotStart = errors.New("the release is refused, because its pods could not start")
 
+// Extensions are those of the servers and of the agents. They decide which keys the configs may have.
+type Extensions struct {
+	Server []server.Extension
+	Agent  []agent.Extension
+}
+
 // CheckConfigs fails if the servers or agents of a plan cannot start. It needs neither a server nor the installed
 // configs, so a valid config can replace a broken one. The plan and the CA's document may be nil.
-func CheckConfigs(ctx context.Context, plan *dependents.Plan, doc *document.Document) error {
+func CheckConfigs(ctx context.Context, plan *dependents.Plan, doc *document.Document, x Extensions) error {
 	if plan == nil {
 		return nil
 	}
 	var serverErr, agentErr error
 	if config := plan.Target.Server; config != nil {
 		data, _ := json.Marshal(config) // it came from JSON
-		serverErr = server.CheckText(ctx, data, "/etc/chancery/config/server.yaml", doc)
+		serverErr = server.CheckText(ctx, data, "/etc/chancery/config/server.yaml", doc, x.Server)
 	}
 	if a := plan.Target.Agent; a != nil {
 		data, _ := json.Marshal(a.Config)
-		agentErr = agent.Check(data, "/etc/chancery/config/agent.yaml", true).Err
+		agentErr = agent.Check(data, "/etc/chancery/config/agent.yaml", true, x.Agent).Err
 	}
 	if err := errors.Join(serverErr, agentErr); err != nil {
 		return fmt.Errorf("%w: %w", ErrCannotStart, err)

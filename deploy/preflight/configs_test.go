@@ -43,7 +43,9 @@ func TestConfigVerdictMatchesTheChart(t *testing.T) {
 		}
 		own := (&Install{Namespace: "a", Values: load(t, Sources{Set: []string{c.set}})}).plan()
 		for who, plan := range map[string]*dependents.Plan{"the Job": ofChart, "preflight": own} {
-			err := bootstrap.CheckConfigs(t.Context(), plan, nil)
+			err := bootstrap.CheckConfigs(t.Context(), plan, nil, bootstrap.Extensions{
+				Server: []server.Extension{meshserver.Extension{}}, Agent: []agent.Extension{meshagent.Extension},
+			})
 			if (err == nil) != (c.key == "") || !strings.Contains(fmt.Sprint(err), c.key) {
 				t.Errorf("%q: %s says %v, want %q", c.set, who, err, c.key)
 			}

@@ -20,7 +20,7 @@ func TestInsideAgent(t *testing.T) {
   identity: spiffe://cluster.local/ns/foo/sa/web}`, 0o600)
 	p.write("token", tokenWith(`{"sub":"system:serviceaccount:foo:web","exp":99999999999}`), 0o600)
 	p.write("roots.pem", "no roots", 0o644) // the check of the servers finds this before it dials
-	s, err := agent.Load(p.path("agent.yaml"))
+	s, err := agent.Load(p.path("agent.yaml"), nil)
 	p.must(err)
 	synctest.Test(t, func(t *testing.T) {
 		doctor := InsideAgent(s)

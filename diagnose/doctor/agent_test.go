@@ -96,7 +96,7 @@ files: [nowhere]
 	p.must(os.Mkdir(p.path("socket"), 0o700))
 	examine := func(offline bool) []string {
 		t.Helper()
-		s, err := agent.Load(p.path("agent.yaml"))
+		s, err := agent.Load(p.path("agent.yaml"), nil)
 		p.must(err)
 		r := examineAgent(t.Context(), s, offline)
 		for _, f := range r.Findings {

@@ -14,27 +14,29 @@ import (
 	"github.com/chancery-project/chancery/server"
 )
 
-// Examine checks the server or agent that a config file describes.
-func Examine(ctx context.Context, file string, offline bool) (*status.Report, error) {
+// Examine checks the server or agent that a config file describes. It reads the file with the extensions of its kind.
+func Examine(
+	ctx context.Context, file string, offline bool, servers []server.Extension, agents []agent.Extension,
+) (*status.Report, error) {
 	data, err := config.Read(file)
 	if err != nil {
 		return nil, err
 	}
 	if IsAgentConfig(data) {
-		s, err := agent.Load(file)
+		s, err := agent.Load(file, agents)
 		if err != nil {
 			return nil, err
 		}
-		return withConfig(examineAgent(ctx, s, offline), agent.Check(data, file, false)), nil
+		return withConfig(examineAgent(ctx, s, offline), agent.Check(data, file, false, agents)), nil
 	}
-	s, err := server.Load(file)
+	s, err := server.Load(file, servers)
 	if err != nil {
 		return nil, err
 	}
 	if err := config.Absolute(".", &file); err != nil {
 		return nil, err
 	}
-	return withConfig(examineServer(ctx, s, file, offline, time.Now()), server.Check(ctx, data, file)), nil
+	return withConfig(examineServer(ctx, s, file, offline, time.Now()), server.Check(ctx, data, file, servers)), nil
 }
 
 // withConfig adds a finding if the config cannot start. It adds none if the report has another critical finding, which

@@ -67,8 +67,10 @@ func (e *exam) serverFiles() []file {
 			file{what: "passphrase", path: c.Keys.PassphraseFile, maxMode: 0o600, secret: true, required: true,
 				own: true})
 	}
-	for what, path := range c.Parent.Secrets() {
-		all = append(all, file{what: what, path: path, maxMode: 0o600, secret: true, own: true})
+	if c.Parent != nil {
+		for what, path := range c.Parent.Secrets() {
+			all = append(all, file{what: what, path: path, maxMode: 0o600, secret: true, own: true})
+		}
 	}
 	// the config is valid, so an error means that none is set
 	if uri, err := pkcs11.ParseURI(c.Keys.PKCS11); err == nil {
@@ -87,18 +89,8 @@ func (e *exam) serverFiles() []file {
 		all = append(all, file{what: "issuer's key", path: key, maxMode: 0o640, required: savedErr != nil},
 			file{what: "saved issuer key", path: e.settings.SavedKeys(), maxMode: 0o600, own: true})
 	}
-	if p := c.Policy; p != nil {
-		for _, path := range p.Files { // files and directories
-			all = append(all, file{what: "policies", path: path, maxMode: 0o755, required: true})
-		}
-		all = append(all, file{what: "cached JWKS", path: e.settings.PolicyKeys(), maxMode: 0o600, own: true},
-			file{what: "last good policies", path: e.settings.PolicyObjects(), maxMode: 0o600, own: true})
-		if p.MeshConfig != "" {
-			all = append(all, file{what: "mesh config", path: p.MeshConfig, maxMode: 0o644, required: true})
-		}
-		if p.JWKS.Roots != "" { // not required here, because checkOptionalFiles reads it
-			all = append(all, file{what: "JWKS server roots", path: p.JWKS.Roots, maxMode: 0o644})
-		}
+	for _, f := range e.settings.Needs.Protected {
+		all = append(all, file{what: f.What, path: f.Path, maxMode: f.MaxMode, required: f.Required, own: f.Own})
 	}
 	for _, k := range c.Clusters {
 		if k.JWKSFile != "" {

@@ -67,7 +67,7 @@ identity: spiffe://cluster.local/ns/foo/sa/web
 socket: socket/agent.sock
 `, 0o600)
 	examine := func() []string {
-		s, err := agent.Load(p.path("agent.yaml"))
+		s, err := agent.Load(p.path("agent.yaml"), nil)
 		p.must(err)
 		return ids(examineAgent(t.Context(), s, true).Findings)
 	}

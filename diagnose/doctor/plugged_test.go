@@ -58,7 +58,7 @@ func TestFilesConstrainedToTheDomainAfterAMigration(t *testing.T) {
 		p.write("testca/"+name, text, 0o600)
 	}
 	p.write("server.yaml", serverConfig+"issuer: {cacerts: testca}\n", 0o600)
-	settings := pkitest.Must(server.Load(p.path("server.yaml")))
+	settings := pkitest.Must(server.Load(p.path("server.yaml"), nil))
 	td := settings.Domain()
 	doc := document.New()
 	p.must(doc.Add(td, document.KindRoot, document.Key{}, nil, root.Cert))

@@ -88,7 +88,7 @@ func newServerDir(t *testing.T, text string) serverDir {
 
 func (p serverDir) init(name string) {
 	p.Helper()
-	s, err := server.Load(p.path(name))
+	s, err := server.Load(p.path(name), nil)
 	p.must(err)
 	p.must(server.Init(p.Context(), s, io.Discard))
 }
@@ -96,7 +96,7 @@ func (p serverDir) init(name string) {
 // examine returns the findings as "severity id", except those that depend on the test machine.
 func (p serverDir) examine(offline bool, now time.Time) (*status.Report, []string) {
 	p.Helper()
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	r := examineServer(p.Context(), s, p.path("server.yaml"), offline, now)
 	got := []string{}
@@ -149,7 +149,7 @@ func TestServerThatIsDown(t *testing.T) {
 			want: []string{"warning file.exposed", "warning file.writable"}},
 		{name: "no issuance log", change: func(p serverDir) { p.must(os.RemoveAll(p.path("logs/issued"))) }, want: []string{"critical issuance-log.unusable"}},
 		{name: "a server that is forgotten, and new", change: func(p serverDir) {
-			s, err := server.Load(p.path("server.yaml"))
+			s, err := server.Load(p.path("server.yaml"), nil)
 			p.must(err)
 			st, err := s.OpenState(p.Context())
 			p.must(err)
@@ -276,7 +276,7 @@ func TestD9SealingKeyBesideTheState(t *testing.T) {
 // While the server is down, doctor tries no PIN, and reports the keys as unchecked.
 func TestTokenIsNotOpened(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
 	p.must(err)
@@ -314,7 +314,7 @@ func TestTokenIsNotOpened(t *testing.T) {
 // TestTrustOfAServerThatIsDown covers tainted authorities and the bundle key.
 func TestTrustOfAServerThatIsDown(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	change := func(f func(state *document.DomainState)) {
 		st, err := s.OpenState(t.Context())
@@ -472,7 +472,7 @@ func TestStoppedServerIsCritical(t *testing.T) {
 // A canceled run reports the checks that it skipped.
 func TestCanceledChecksAreReported(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -522,7 +522,7 @@ func TestD9MarkOfTheState(t *testing.T) {
 		}, []string{"critical state.rolled-back"}},
 	} {
 		p := newServerDir(t, serverConfig)
-		s, err := server.Load(p.path("server.yaml"))
+		s, err := server.Load(p.path("server.yaml"), nil)
 		p.must(err)
 		c.damage(p, s)
 		if r, got := p.examine(true, time.Now()); !slices.Equal(got, c.want) {
@@ -534,7 +534,7 @@ func TestD9MarkOfTheState(t *testing.T) {
 // Whether a server must have a mark depends on its own entry in the document, wherever that stands.
 func TestMissingMarkIsJudgedByTheOwnEntry(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	p.must(os.Remove(s.Store().MarkFile()))
 	for name, c := range map[string]struct {
@@ -572,7 +572,7 @@ func TestUnreachableStore(t *testing.T) {
 // A config that names a former trust domain works, and is a warning.
 func TestConfigWithAFormerTrustDomain(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	st, err := s.OpenState(t.Context())
 	p.must(err)

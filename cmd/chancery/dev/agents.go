@@ -62,7 +62,10 @@ func (a *agents) openAgent(uid uint32) (*agent.Embedded, error) {
 		Server: a.address, ServerRoots: a.path("roots.pem"), Cluster: clusterName, TokenFile: a.path("token"),
 		Socket: a.path(socketName), Bundle: file("bundle"), Consumers: file("consumers"),
 		Identity: fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", domainName, namespace, account),
-		Labels:   map[string]string{"app": account}, AllowUIDs: []uint32{uid}, DenialsNamePolicies: true,
+		AllowUIDs: []uint32{uid},
+		Extensions: []agent.ExtensionConfig{
+			&meshagent.Config{Labels: map[string]string{"app": account}, DenialsNamePolicies: true},
+		},
 	}
 	credentials := agent.Credentials{
 		Roots: a.roots,

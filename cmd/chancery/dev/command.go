@@ -26,7 +26,7 @@ type flags struct {
 }
 
 // Command returns `chancery dev`.
-func Command() *cobra.Command {
+func Command(extensions []server.Extension) *cobra.Command {
 	var f flags
 	cmd := &cobra.Command{
 		Use: "dev [flags]", Args: cli.NoArgs,
@@ -41,6 +41,7 @@ func Command() *cobra.Command {
 				level = slog.LevelInfo
 			}
 			d := &dev{
+				extensions: extensions,
 				flags: f, out: cmd.OutOrStdout(), pickListen: !cmd.Flags().Changed("listen"),
 				pickMetrics: !cmd.Flags().Changed("metrics"),
 				logger:      slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})),

@@ -43,7 +43,8 @@ const (
 // dev is one run of `chancery dev`.
 type dev struct {
 	flags                   flags
-	begun                   time.Time
+	extensions []server.Extension // they include the mesh
+	begun time.Time
 	out                     io.Writer
 	logger                  *slog.Logger
 	pickListen, pickMetrics bool // the flag was not given, so any port is acceptable
@@ -133,17 +134,20 @@ func (d *dev) open(ctx context.Context) (*server.Server, error) {
 	default:
 		return nil, err
 	}
-	settings.SetDoctor(doctor.Inside)
-	settings.MeshSettings().SetFileNamespace(namespace)
+	settings.Doctor = doctor.Inside
+	meshserver.SetFileNamespace(settings, namespace)
 	return server.Open(ctx, settings, d.logger)
 }
 
 // settings writes the server's config as a file, so that every command that takes -c works on a dev server too.
 func (d *dev) settings() (*server.Settings, error) {
 	manifests := []string{d.flags.policies}
-	data, err := yaml.Marshal(&server.Config{
-		Policy: &policyserver.Config{Files: manifests, DefaultNamespace: namespace},
-		Mesh:   &control.Config{Files: manifests}, JWT: new(jwtkeys.Config),
+	data, err := yaml.Marshal(config.Tree(&server.Config{
+		Extensions: []server.ExtensionConfig{&meshserver.Config{
+			Policy: &policyserver.Config{Files: manifests, DefaultNamespace: namespace},
+			Mesh:   &control.Config{Files: manifests},
+		}},
+		JWT: new(jwtkeys.Config),
 		TrustDomain: domainName, Listen: d.pick(d.flags.listen, d.pickListen),
 		Metrics: d.pick(d.flags.metrics, d.pickMetrics),
 		State:   backends.Config{SQLite: "state.db"}, AuditLog: "audit.jsonl", IssuanceLog: "log",
@@ -152,7 +156,7 @@ func (d *dev) settings() (*server.Settings, error) {
 		Clusters: []clusters.Config{{
 			Name: clusterName, Issuer: tokenIssuer, Audiences: audiences, JWKSFile: "jwks.json",
 		}},
-	})
+	}))
 	if err != nil {
 		return nil, fmt.Errorf("generating the server config: %w", err)
 	}
@@ -160,7 +164,7 @@ func (d *dev) settings() (*server.Settings, error) {
 	if err := d.writeConfig(file, data); err != nil {
 		return nil, err
 	}
-	return server.Load(file)
+	return server.Load(file, d.extensions)
 }
 
 // writeConfig replaces the config file, and keeps the previous one if it may have edits. A file without edits still

@@ -20,7 +20,7 @@ import (
 )
 
 // Command returns `chancery doctor`.
-func Command() *cobra.Command {
+func Command(servers []server.Extension, agents []agent.Extension) *cobra.Command {
 	var selected adminflags.Flags
 	var format string
 	var offline, verbose bool
@@ -38,7 +38,7 @@ func Command() *cobra.Command {
 			var err error
 			switch {
 			case selected.Socket == "":
-				r, err = doctor.Examine(cmd.Context(), selected.Config, offline)
+				r, err = doctor.Examine(cmd.Context(), selected.Config, offline, servers, agents)
 			case selected.Config != "":
 				err = errors.New("doctor: -c and --admin are mutually exclusive: a server checks only its own config")
 			case offline:

@@ -25,8 +25,8 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-func auditCommand() *cobra.Command {
-	var where sources
+func auditCommand(extensions []server.Extension) *cobra.Command {
+	where := sources{extensions: extensions}
 	var against, format string
 	cmd := &cobra.Command{
 		Use: "audit --against agents", Short: "Find certificates in use that are missing from the logs",
@@ -56,7 +56,7 @@ func auditCommand() *cobra.Command {
 // served returns the SVIDs that agents report. An agent reports only to the replica that it is connected to.
 func (s *sources) served(ctx context.Context) (all *chanceryv1.ListServedResponse, err error) {
 	if len(s.dirs) == 0 {
-		preferServer(ctx, &s.server)
+		preferServer(ctx, &s.server, extensions)
 	}
 	if !s.remote() && !client.IsRemote(s.server.Socket) {
 		return cli.Call(ctx, s.server.Path, time.Minute, chanceryv1.NewAdminClient, chanceryv1.AdminClient.ListServed,

@@ -17,13 +17,13 @@ import (
 )
 
 // Command returns `chancery log`.
-func Command() *cobra.Command {
+func Command(extensions []server.Extension) *cobra.Command {
 	return cli.NewGroup(&cobra.Command{
 		Use: "log", Short: "Verify and search issuance logs, and read the audit log",
 		Long: "Reads issuance logs (the issuanceLog directory in a server's config), even while the server is " +
 			"running.\nThe commands ask every replica, and name those that do not answer.\n" +
 			"docs/operate/log.md describes the format.",
-	}, verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand(), eventsCommand())
+	}, verifyCommand(extensions), proveCommand(extensions), checkProofCommand(), searchCommand(extensions), auditCommand(extensions), eventsCommand(extensions))
 }
 
 // readKey reads a public key file. An empty path returns an empty key.
@@ -34,8 +34,8 @@ func readKey(file string) (string, error) {
 	return issuelog.ReadPublicKey(file)
 }
 
-func proveCommand() *cobra.Command {
-	var where sources
+func proveCommand(extensions []server.Extension) *cobra.Command {
+	where := sources{extensions: extensions}
 	var format string
 	cmd := &cobra.Command{
 		Use: "prove SERIAL", Short: "Prove that a certificate is in a log", Args: cli.OneArg,
@@ -107,8 +107,8 @@ func checkProofCommand() *cobra.Command {
 	return cmd
 }
 
-func searchCommand() *cobra.Command {
-	var where sources
+func searchCommand(extensions []server.Extension) *cobra.Command {
+	where := sources{extensions: extensions}
 	var since, format string
 	cmd := &cobra.Command{
 		Use: "search [ID|SERIAL]", Short: "Search the logs by SPIFFE ID, serial or time", Args: cli.MaybeOneArg,

@@ -32,7 +32,7 @@ var eventNames = []string{
 	string(machine.EventPurging), string(machine.EventPurged),
 }
 
-func eventsCommand() *cobra.Command {
+func eventsCommand(extensions []server.Extension) *cobra.Command {
 	var o adminflags.Options
 	var since string
 	q := new(adminv1.ListAuditRecordsRequest)
@@ -48,7 +48,7 @@ func eventsCommand() *cobra.Command {
 				return fmt.Errorf("log events: %w", err)
 			}
 			q.Since = timestamppb.New(t)
-			found, err := readEvents(cmd.Context(), &o.Server, q)
+			found, err := readEvents(cmd.Context(), &o.Server, q, extensions)
 			if err != nil {
 				return fmt.Errorf("log events: %w", err)
 			}
@@ -93,9 +93,9 @@ type events struct {
 
 // readEvents asks every replica for its matching records. Without a running server, it reads the audit log that the
 // config names.
-func readEvents(ctx context.Context, selected *adminflags.Flags, q *adminv1.ListAuditRecordsRequest) (*events, error) {
+func readEvents(ctx context.Context, selected *adminflags.Flags, q *adminv1.ListAuditRecordsRequest, extensions []server.Extension) (*events, error) {
 	found := new(events)
-	preferServer(ctx, selected)
+	preferServer(ctx, selected, extensions)
 	if selected.Socket != "" {
 		all, err := dialReplicas(ctx, selected.Socket)
 		if err != nil {
@@ -109,7 +109,7 @@ func readEvents(ctx context.Context, selected *adminflags.Flags, q *adminv1.List
 		found.missing = append(found.missing, unasked...)
 		return found, nil
 	}
-	settings, err := server.Load(selected.Config)
+	settings, err := server.Load(selected.Config, extensions)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func readEvents(ctx context.Context, selected *adminflags.Flags, q *adminv1.List
 		return nil, err
 	}
 	if settings.Store().Shared() {
-		if listed, err := settings.Listed(ctx); err != nil || len(listed) > 1 {
+		if listed, err := (server.Target{Settings: settings}).ListedLogKeys(ctx); err != nil || len(listed) > 1 {
 			found.missing = append(found.missing, errors.New(
 				"the audit logs of other replicas were not read; ask a running server"))
 		}

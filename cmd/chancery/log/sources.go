@@ -24,6 +24,7 @@ import (
 type sources struct {
 	dirs   []string
 	server adminflags.Flags
+	extensions []server.Extension // for the config
 
 	replicas *replicas // once connected
 	unasked  []error   // the replicas whose agents `log audit` could not list
@@ -42,8 +43,8 @@ func (s *sources) remote() bool {
 }
 
 // preferServer replaces a config with the socket of its running server, if other replicas may have logs too.
-func preferServer(ctx context.Context, f *adminflags.Flags) {
-	settings, err := server.Load(f.Config)
+func preferServer(ctx context.Context, f *adminflags.Flags, extensions []server.Extension) {
+	settings, err := server.Load(f.Config, extensions)
 	if err != nil || f.Socket != "" || !settings.Store().Shared() {
 		return
 	}
@@ -113,7 +114,7 @@ func (s *sources) open(ctx context.Context) (readers []reader, missing []error, 
 	keys := map[string]string{} // by directory; with -c, the keys come from the authority document
 	dirs := s.dirs
 	if len(dirs) == 0 {
-		preferServer(ctx, &s.server)
+		preferServer(ctx, &s.server, s.extensions)
 	}
 	switch {
 	case s.remote():
@@ -150,14 +151,14 @@ func (s *sources) open(ctx context.Context) (readers []reader, missing []error, 
 // listed returns the directory of the configured log. It adds that log's public key, from the authority document, to
 // keys. The other replicas' logs in the document are reported as missing.
 func (s *sources) listed(ctx context.Context, keys map[string]string) (dirs []string, missing []error, err error) {
-	settings, err := server.Load(s.server.Config)
+	settings, err := server.Load(s.server.Config, s.extensions)
 	if err != nil {
 		return nil, nil, err
 	}
 	if settings.IssuanceLog == "" {
 		return nil, nil, fmt.Errorf("config %s: issuanceLog is not set", s.server.Config)
 	}
-	listed, err := settings.Listed(ctx)
+	listed, err := server.Target{Settings: settings}.ListedLogKeys(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -211,7 +212,7 @@ func (s *sources) fullID(ctx context.Context, id string) (string, error) {
 	case s.server.Config == "":
 		return "", fmt.Errorf("a log directory does not tell the trust domain of %s; give the whole SPIFFE ID", id)
 	}
-	settings, err := server.Load(s.server.Config)
+	settings, err := server.Load(s.server.Config, s.extensions)
 	if err != nil {
 		return "", err
 	}

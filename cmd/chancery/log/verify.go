@@ -33,7 +33,7 @@ type verification struct {
 	out          io.Writer
 }
 
-func verifyCommand() *cobra.Command {
+func verifyCommand(extensions []server.Extension) *cobra.Command {
 	var v verification
 	var key string
 	cmd := &cobra.Command{
@@ -88,7 +88,7 @@ func (v *verification) run(ctx context.Context) error {
 	case config == "":
 		return errors.New("no log specified: give its directory, -c FILE or --admin ADDRESS")
 	}
-	settings, err := server.Load(config)
+	settings, err := server.Load(config, v.where.extensions)
 	if err != nil {
 		return err
 	} else if settings.IssuanceLog == "" {

@@ -52,7 +52,7 @@ func configure(t *testing.T, config string) *testServer {
 	file := filepath.Join(dir, "server.yaml")
 	check(t, os.WriteFile(file, []byte("trustDomain: example.org\nlisten: 127.0.0.1:0\nmetrics: 127.0.0.1:0\n"+
 		"auditLog: audit.jsonl\n"+config), 0o600))
-	settings, err := server.Load(file)
+	settings, err := server.Load(file, nil)
 	check(t, err)
 	return &testServer{t: t, settings: settings}
 }

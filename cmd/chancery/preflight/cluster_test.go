@@ -47,7 +47,7 @@ func (c cluster) run(name string, test func(cluster)) {
 // execute runs the command, and returns its output and exit code.
 func (c cluster) execute(args string) (string, int) {
 	var out bytes.Buffer
-	cmd := Command()
+	cmd := Command(bootstrap.Extensions{})
 	cmd.SilenceUsage = true
 	cmd.SetArgs(append(strings.Fields(args), "--kubeconfig", c.kubeconfig))
 	cmd.SetOut(&out)

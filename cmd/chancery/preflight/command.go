@@ -19,9 +19,11 @@ import (
 )
 
 // Command returns `chancery preflight`.
-func Command() *cobra.Command {
-	var kubeconfig, context, format string
-	install := preflight.Install{CheckConfigs: checkConfigs}
+func Command(extensions bootstrap.Extensions) *cobra.Command {
+	var kubeconfig, kubeContext, format string
+	install := preflight.Install{CheckConfigs: func(ctx context.Context, plan *dependents.Plan) error {
+		return bootstrap.CheckConfigs(ctx, plan, nil, extensions)
+	}}
 	var values preflight.Sources
 	cmd := &cobra.Command{
 		Use: "preflight", Short: "Check a Kubernetes cluster before installing the chart", Args: cli.NoArgs,
@@ -40,7 +42,7 @@ func Command() *cobra.Command {
 			if err := install.Check(); err != nil {
 				return err
 			}
-			cluster, err := preflight.Connect(kubeconfig, context)
+			cluster, err := preflight.Connect(kubeconfig, kubeContext)
 			if err != nil {
 				return err
 			}
@@ -53,8 +55,8 @@ func Command() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&kubeconfig, "kubeconfig", "", "kubeconfig file (default: $KUBECONFIG, else ~/.kube/config)")
-	flags.StringVar(&context, "context", "", "context of the kubeconfig (default: the current one)")
-	flags.StringVar(&context, "kube-context", "", "Helm's name for --context")
+	flags.StringVar(&kubeContext, "context", "", "context of the kubeconfig (default: the current one)")
+	flags.StringVar(&kubeContext, "kube-context", "", "Helm's name for --context")
 	flags.StringVarP(&install.Namespace, "namespace", "n", "chancery", "namespace of the release")
 	flags.StringVar(&install.Release, "release", "chancery", "name of the release")
 	flags.StringSliceVarP(&values.Files, "values", "f", nil,
@@ -105,6 +107,3 @@ func oneLine(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), " ")
 }
 
-func checkConfigs(ctx context.Context, plan *dependents.Plan) error {
-	return bootstrap.CheckConfigs(ctx, plan, nil)
-}

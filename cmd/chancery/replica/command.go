@@ -29,12 +29,12 @@ import (
 )
 
 // Command returns `chancery replica`.
-func Command() *cobra.Command {
+func Command(extensions []server.Extension) *cobra.Command {
 	return cli.NewGroup(&cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one"},
-		listCommand(), forgetCommand())
+		listCommand(extensions), forgetCommand(extensions))
 }
 
-func listCommand() *cobra.Command {
+func listCommand(extensions []server.Extension) *cobra.Command {
 	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the servers that share the store", Args: cli.NoArgs,
@@ -42,7 +42,7 @@ func listCommand() *cobra.Command {
 			"it uses,\nits release, and whether it is the leader or was declared dead.\n" +
 			"With -c, it reads the store if no server is running.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket)
+			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket, extensions)
 			if err != nil {
 				return err
 			}
@@ -60,7 +60,7 @@ func listCommand() *cobra.Command {
 	})
 }
 
-func forgetCommand() *cobra.Command {
+func forgetCommand(extensions []server.Extension) *cobra.Command {
 	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use:   "forget -c FILE|--admin ADDRESS NAME",
@@ -70,7 +70,7 @@ func forgetCommand() *cobra.Command {
 			"identify them\nfor revocation. A replica that restarts with its log rejoins; one that lost its log or " +
 			"its state.mark\nregisters again. With -c, it changes the store directly if no server is running.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket)
+			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket, extensions)
 			if err != nil {
 				return err
 			}

@@ -21,7 +21,7 @@ import (
 )
 
 // AuthorityCommand returns `chancery authority`.
-func AuthorityCommand() *cobra.Command {
+func AuthorityCommand(extensions []server.Extension) *cobra.Command {
 	cmd := cli.NewGroup(&cobra.Command{Use: "authority", Short: "Create and show the root and issuer certificates"})
 	var file, format, root string
 	var selected adminflags.Flags
@@ -33,7 +33,7 @@ func AuthorityCommand() *cobra.Command {
 			"With --root, the root key stays external: only its certificate is stored, and the issuer comes from " +
 			"the\nconfigured parent CA, or from `authority csr` and `authority import`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, roots, err := loadWithRoots(file, root)
+			s, roots, err := loadWithRoots(file, root, extensions)
 			if err != nil {
 				return err
 			}
@@ -53,7 +53,7 @@ func AuthorityCommand() *cobra.Command {
 	show := &cobra.Command{
 		Use: "show -c FILE|--admin ADDRESS", Short: "Show the authorities of every trust domain", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.LoadTarget(selected.Config, selected.Socket)
+			s, err := server.LoadTarget(selected.Config, selected.Socket, extensions)
 			if err != nil {
 				return err
 			}
@@ -62,12 +62,12 @@ func AuthorityCommand() *cobra.Command {
 	}
 	cli.AddFormats(show, &format, "text, json or pem (roots only)", "pem")
 	selected.Add(show)
-	cmd.AddCommand(init, show, csrCommand(), importCommand())
+	cmd.AddCommand(init, show, csrCommand(extensions), importCommand(extensions))
 	return cmd
 }
 
 // csrCommand returns `chancery authority csr`.
-func csrCommand() *cobra.Command {
+func csrCommand(extensions []server.Extension) *cobra.Command {
 	var selected adminflags.Flags
 	var fresh bool
 	var root string
@@ -77,7 +77,7 @@ func csrCommand() *cobra.Command {
 		Long: "Generates the next issuer's key in the configured key store and prints a certificate signing request " +
 			"(PEM)\nfor the external CA. The same request is printed until its certificate is imported.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.LoadTarget(selected.Config, selected.Socket)
+			s, err := server.LoadTarget(selected.Config, selected.Socket, extensions)
 			if err != nil {
 				return err
 			}
@@ -96,7 +96,7 @@ func csrCommand() *cobra.Command {
 }
 
 // importCommand returns `chancery authority import`.
-func importCommand() *cobra.Command {
+func importCommand(extensions []server.Extension) *cobra.Command {
 	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use:   "import -c FILE|--admin ADDRESS CHAIN.pem",
@@ -111,7 +111,7 @@ func importCommand() *cobra.Command {
 				return err
 			}
 			chain = pki.LowestFirst(chain)
-			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket)
+			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket, extensions)
 			if err != nil {
 				return err
 			}
@@ -186,8 +186,8 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 }
 
 // loadWithRoots reads a config and, if it is set, the file of --root.
-func loadWithRoots(file, root string) (*server.Settings, []*x509.Certificate, error) {
-	s, err := server.Load(file)
+func loadWithRoots(file, root string, extensions []server.Extension) (*server.Settings, []*x509.Certificate, error) {
+	s, err := server.Load(file, extensions)
 	if err != nil || root == "" {
 		return s, nil, err
 	}

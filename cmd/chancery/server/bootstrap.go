@@ -18,11 +18,11 @@ import (
 )
 
 // BootstrapCommand returns `chancery bootstrap`.
-func BootstrapCommand() *cobra.Command {
+func BootstrapCommand(extensions bootstrap.Extensions) *cobra.Command {
 	cmd := cli.NewGroup(&cobra.Command{
 		Use: "bootstrap", Short: "Set up and back up the CA in a cluster (run by the Helm chart)",
 	})
-	var c bootstrap.Config
+	c := bootstrap.Config{Extensions: extensions}
 	var domain, file, root, key string
 	var keep int
 	parse := func(*cobra.Command, []string) (err error) {
@@ -38,12 +38,12 @@ func BootstrapCommand() *cobra.Command {
 		Long: "Checks the release's configs, and then verifies, restores or prepares the CA.\n" + jobExitCodes,
 		Args: cli.NoArgs, PreRunE: parse,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			c.Plan, err = guard(cmd, "upgrade")
+			c.Plan, err = guard(cmd, "upgrade", extensions)
 			if err != nil {
 				return err
 			}
 			if sources := os.Getenv("CHANCERY_SOURCES"); sources != "" { // set by the chart
-				c.Sources, err = server.ParseSources([]byte(sources))
+				c.Sources, err = server.ParseSources([]byte(sources), extensions.Server)
 				if err != nil {
 					return fmt.Errorf("server.config: %w", err)
 				}
@@ -76,44 +76,44 @@ func BootstrapCommand() *cobra.Command {
 	init := &cobra.Command{
 		Use: "init -c FILE", Short: "Create the CA in a prepared state, or wait until it exists", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.Load(file)
+			s, err := server.Load(file, extensions.Server)
 			if err != nil {
 				return err
 			}
 			return bootstrap.Init(cmd.Context(), s, func() ([]*x509.Certificate, error) {
-				_, roots, err := loadWithRoots(file, root)
+				_, roots, err := loadWithRoots(file, root, extensions.Server)
 				return roots, err
 			}, cmd.OutOrStdout())
 		},
 	}
 	init.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
 	init.Flags().StringVar(&root, "root", "", "PEM certificate of an external root, whose key is not stored here")
-	cmd.AddCommand(prepare, init, backup, guardCommand())
+	cmd.AddCommand(prepare, init, backup, guardCommand(extensions))
 	return cmd
 }
 
 // planEnv has the chart's description of the release.
 const planEnv = "CHANCERY_PLAN"
 
-func guardCommand() *cobra.Command {
+func guardCommand(extensions bootstrap.Extensions) *cobra.Command {
 	return &cobra.Command{
 		Use: "guard upgrade|rollback|uninstall", Short: "Fail if a Helm command would remove a feature that is in use",
 		Long: "Fails if a Helm command would remove a feature that is in use, or stop the pods.\n" + jobExitCodes,
 		Args: cli.OneArg, ValidArgs: []string{"upgrade", "rollback", "uninstall"},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := guard(cmd, args[0])
+			_, err := guard(cmd, args[0], extensions)
 			return err
 		},
 	}
 }
 
 // guard checks the release in planEnv for a Helm command, and returns that release's plan.
-func guard(cmd *cobra.Command, command string) (*dependents.Plan, error) {
+func guard(cmd *cobra.Command, command string, extensions bootstrap.Extensions) (*dependents.Plan, error) {
 	plan, err := dependents.ParsePlan(os.Getenv(planEnv))
 	if err != nil {
 		return nil, fmt.Errorf("%s, which the Helm chart sets: %w", planEnv, err)
 	}
-	return plan, withExitCode(bootstrap.Guard(cmd.Context(), "", command, plan, cmd.OutOrStdout()))
+	return plan, withExitCode(bootstrap.Guard(cmd.Context(), "", command, plan, extensions, cmd.OutOrStdout()))
 }
 
 const jobExitCodes = "Exit code: 2 the release's pods could not start, 1 another error."

@@ -14,7 +14,7 @@ import (
 )
 
 // Command returns `chancery server`.
-func Command() *cobra.Command {
+func Command(extensions []server.Extension) *cobra.Command {
 	var file string
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
@@ -25,11 +25,11 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			settings, err := server.Load(file)
+			settings, err := server.Load(file, extensions)
 			if err != nil {
 				return err
 			}
-			settings.SetDoctor(doctor.Inside)
+			settings.Doctor = doctor.Inside
 			err = server.Serve(cmd.Context(), settings, logger)
 			if errors.Is(err, backoff.ErrLockout) {
 				return &cli.ExitError{Code: 77, Err: err} // the unit's RestartPreventExitStatus

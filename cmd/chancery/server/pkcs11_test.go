@@ -24,12 +24,12 @@ func TestSoftHSMRejectedPINPreventsRestarts(t *testing.T) {
 	config := t.TempDir() + "/server.yaml"
 	check(os.WriteFile(config, fmt.Appendf(nil, `{trustDomain: example.org, listen: "127.0.0.1:0", metrics: "127.0.0.1:0",
   state: {sqlite: state.db}, auditLog: audit.jsonl, keys: {pkcs11: %q}}`, hsm.URI), 0o600))
-	create := AuthorityCommand()
+	create := AuthorityCommand(nil)
 	create.SetArgs([]string{"init", "-c", config})
 	check(create.ExecuteContext(t.Context()))
 
 	check(os.WriteFile(hsm.PINFile, []byte("00000000"), 0o600))
-	serve := Command()
+	serve := Command(nil)
 	serve.SetArgs([]string{"-c", config})
 	failure := serve.ExecuteContext(t.Context())
 	unit, err := os.ReadFile("../../../deploy/systemd/chancery-server.service")

@@ -34,12 +34,12 @@ import (
 )
 
 // Command returns `chancery state`.
-func Command() *cobra.Command {
+func Command(extensions []server.Extension) *cobra.Command {
 	return cli.NewGroup(&cobra.Command{Use: "state", Short: "Export, restore and upgrade the state of a server"},
-		exportCommand(), importCommand(), moveCommand(), recoverCommand(), resealCommand(), upgradeCommand())
+		exportCommand(extensions), importCommand(extensions), moveCommand(extensions), recoverCommand(extensions), resealCommand(), upgradeCommand())
 }
 
-func exportCommand() *cobra.Command {
+func exportCommand(extensions []server.Extension) *cobra.Command {
 	var selected adminflags.Flags
 	var out string
 	cmd := &cobra.Command{
@@ -55,7 +55,7 @@ func exportCommand() *cobra.Command {
 			if out == "" {
 				return errors.New("state export: no output file specified; use -o FILE")
 			}
-			s, err := server.LoadTarget(selected.Config, selected.Socket)
+			s, err := server.LoadTarget(selected.Config, selected.Socket, extensions)
 			if err != nil {
 				return err
 			}
@@ -74,7 +74,7 @@ func exportCommand() *cobra.Command {
 
 // take gets an export from the local server, or creates one from the store if no server is running.
 func take(ctx context.Context, s *server.Settings, actor string) (out []byte, err error) {
-	err = s.EitherWay(ctx, func() error {
+	err = server.Target{Settings: s}.EitherWay(ctx, func() error {
 		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			read := audit.Record{Actor: actor, Action: "ExportState", Outcome: audit.OutcomeRead, Detail: "state export"}
 			if err := log.Announce(ctx, read); err != nil {

@@ -39,7 +39,7 @@ type options struct {
 	stdin       io.Reader
 }
 
-func importCommand() *cobra.Command {
+func importCommand(extensions []server.Extension) *cobra.Command {
 	var file string
 	var ask options
 	cmd := &cobra.Command{
@@ -54,7 +54,7 @@ func importCommand() *cobra.Command {
 			"the audit log.\n--dry-run prints what would happen and changes nothing. docs/operate/recovery.md has " +
 			"the full procedure.\nFor a planned change of the store, use `chancery state move`.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := server.Load(file)
+			s, err := server.Load(file, extensions)
 			if err != nil {
 				return err
 			}

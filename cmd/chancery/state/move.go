@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/server"
 )
 
-func moveCommand() *cobra.Command {
+func moveCommand(extensions []server.Extension) *cobra.Command {
 	var file, from string
 	var ask options
 	cmd := &cobra.Command{
@@ -26,14 +26,14 @@ func moveCommand() *cobra.Command {
 			"nothing: the undo and the join tokens stay, and no rotation has to wait.",
 		Example: "  chancery state move -c server.yaml --from old.yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			to, err := server.Load(file)
+			to, err := server.Load(file, extensions)
 			if err != nil {
 				return err
 			}
 			if from == "" {
 				return errors.New("state move: specify --from with a copy of the config that names the old store")
 			}
-			old, err := server.Load(from)
+			old, err := server.Load(from, extensions)
 			if err == nil {
 				err = move(cmd.Context(), &restoring{settings: old, options: ask}, &restoring{settings: to})
 			}

@@ -29,7 +29,7 @@ import (
 // maxKeyFile limits a sealing key file.
 const maxKeyFile = 64 << 10
 
-func recoverCommand() *cobra.Command {
+func recoverCommand(extensions []server.Extension) *cobra.Command {
 	var file, since, ticket string
 	var ask options
 	var theft backup.Theft
@@ -43,7 +43,7 @@ func recoverCommand() *cobra.Command {
 			"First end the thief's access to the store, the key store and the parent, and stop all servers.\n" +
 			"docs/security/stolen-server.md has the full procedure.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.Load(file)
+			s, err := server.Load(file, extensions)
 			if err != nil {
 				return err
 			}

@@ -52,7 +52,7 @@ func load(t *testing.T, dir, text string) *server.Settings {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s, err := server.Load(file)
+	s, err := server.Load(file, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -355,7 +355,7 @@ func TestD9ImportAboveARestoreOfTheSameMinute(t *testing.T) {
 			if err := os.WriteFile(s.State.SealingKey, key, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			cmd := Command()
+			cmd := Command(nil)
 			cmd.SetOut(t.Output())
 			cmd.SetArgs(append([]string{"import", exported, "--as", "Alice", "--confirm", "cluster.local",
 				"-c", filepath.Join(dir, "server.yaml")}, flags...))

@@ -115,7 +115,7 @@ func (m *Minter) certificate(ctx context.Context, r ca.Request) (_ *adminv1.Mint
 	c := m.Access.config
 	// Count the call under its issuer, so that a rotation does not miss a certificate that is being signed.
 	var calls *evidence.Calls
-	issuer := evidence.Enter(c.Ledger, func() (issuer *ca.Issuer, _ *evidence.Calls) {
+	issuer := evidence.Enter(c.Ledger.InFlight, func() (issuer *ca.Issuer, _ *evidence.Calls) {
 		issuer, r.ID, err = c.Authority.Signing.IssuerFor(r.ID)
 		if err == nil {
 			calls = c.Ledger.InFlight.Calls(issuer.SKI(), issuer.Bundle().Generation())

@@ -63,7 +63,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 			Predicate: document.Predicate{SPIFFEID: "spiffe://cluster.local/ns/foo/sa/db"}, Time: time.Now(), Actor: "test",
 		}))
 		time.Sleep(time.Minute)
-		if p := a.distributor.Problems(); len(p) != 1 || p[0].Subject != "replica ca-1" {
+		if p := a.distributor.Monitor.Problems(); len(p) != 1 || p[0].Subject != "replica ca-1" {
 			t.Errorf("the status reports %v", p)
 		}
 		// A client that has synced with the first replica renews at the second.
@@ -89,7 +89,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		route.Set(world.Working)
 		m.recovers(3 * time.Minute)
 		m.Check(bIssues())
-		if p := a.distributor.Problems(); len(p) > 0 {
+		if p := a.distributor.Monitor.Problems(); len(p) > 0 {
 			t.Errorf("after the outage the status reports %v", p)
 		}
 	})

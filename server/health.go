@@ -26,11 +26,11 @@ func (s *Server) AddHealth(state *health.State) {
 	if own := s.own(); own != nil {
 		state.Certs = append(state.Certs, health.NewCertificate(health.KindServer, "active", true, own.Leaf(), state.Time))
 	}
-	key, err := s.distributor.BundleKey()
+	key, err := s.distributor.Source.Key()
 	state.Document.SetBundleKey(key, health.ErrorText(err))
 	state.Store = s.replicas.Status()
 	state.Storage = s.logs.Status()
-	state.CRLs = s.distributor.Status()
+	state.CRLs = s.distributor.Monitor.Status()
 	state.Rotation = status.RotationOf(s.rotations.Current())
 	state.Policies = s.policies.Status()
 	state.Federation, state.BundleEndpoint = s.federation.Report()
@@ -53,7 +53,7 @@ func (s *Server) checks() []health.Check {
 	return []health.Check{
 		s.signer.Problems, s.publisher.Problems, s.policies.Problems, s.naming.Problems, s.mesh.Problems,
 		s.clusterProblems, s.downstream.Problems, s.follower.Problems, s.podIDProblems,
-		s.replicas.Problems, s.lag.problems, s.clockProblems, s.distributor.Problems, s.programProblems,
+		s.replicas.Problems, s.lag.problems, s.clockProblems, s.distributor.Monitor.Problems, s.programProblems,
 		s.machineProblems,
 		s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
 		s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,

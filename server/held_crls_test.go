@@ -93,7 +93,7 @@ func TestTheFirstCRLIsHeldBackUntilSiblingsIsSet(t *testing.T) {
 
 		stop := m.Always(m.podsLackCRLs)
 		leaf := m.svid().Chain[0]
-		plan := must(m.servers[0].distributor.Revoke(m.asAdmin(),
+		plan := must(m.servers[0].distributor.Admin.Revoke(m.asAdmin(),
 			&chanceryv1.RevokeRequest{Predicate: bySerial(leaf), DryRun: true}))
 		m.Check(someLine(plan.GetWarnings(), "held back", "`siblings: []`"))
 		wantIncomplete(t, m.revoke(bySerial(leaf)), true)
@@ -105,7 +105,7 @@ func TestTheFirstCRLIsHeldBackUntilSiblingsIsSet(t *testing.T) {
 		})
 		m.restart()
 		m.Check(m.hasCritical("crl.held")())
-		list := must(m.servers[1].distributor.ListRevocations(m.asAdmin(), new(chanceryv1.ListRevocationsRequest)))
+		list := must(m.servers[1].distributor.Admin.ListRevocations(m.asAdmin(), new(chanceryv1.ListRevocationsRequest)))
 		m.Check(someLine([]string{list.GetDelayed()}, "held back"))
 		stop()
 
@@ -114,7 +114,7 @@ func TestTheFirstCRLIsHeldBackUntilSiblingsIsSet(t *testing.T) {
 		if found := m.findings(0, "config.", "crl."); len(found) > 0 {
 			t.Errorf("after the reload: %q", found)
 		}
-		if advice := m.servers[0].distributor.HeldAdvice(); advice != "" {
+		if advice := m.servers[0].distributor.Monitor.HeldAdvice(); advice != "" {
 			t.Errorf("after the reload: %s", advice)
 		}
 		wantIncomplete(t, m.revoke(bySerial(must(m.issueTo("thief"))[0])), false)
@@ -179,7 +179,7 @@ func TestAParentHoldsBackForItsFleet(t *testing.T) {
 			sourceTest(t, true, func(t *testing.T, w *world.World) {
 				parent, east := fleetUnderExternalRoot(w)
 				stop := parent.Always(func() error { return errors.Join(parent.podsLackCRLs(), east.podsLackCRLs()) })
-				parent.Check(someLine([]string{east.servers[0].distributor.HeldAdvice()}, "the parent's config"))
+				parent.Check(someLine([]string{east.servers[0].distributor.Monitor.HeldAdvice()}, "the parent's config"))
 				leaf := must(east.issueTo("thief"))[0]
 				revoker := map[string]*testCA{"the parent": parent, "the cluster": east}[by]
 				wantIncomplete(t, revoker.revoke(&chanceryv1.Predicate{SpiffeId: leaf.URIs[0].String()}), true)

@@ -193,7 +193,7 @@ func (s *testCA) asAdmin() context.Context {
 // revoke revokes what a predicate selects, and waits as the command does.
 func (s *testCA) revoke(p *chanceryv1.Predicate) *chanceryv1.RevokeResponse {
 	s.T.Helper()
-	resp, err := s.servers[0].distributor.Revoke(s.asAdmin(),
+	resp, err := s.servers[0].distributor.Admin.Revoke(s.asAdmin(),
 		&chanceryv1.RevokeRequest{Predicate: p, Wait: durationpb.New(10 * time.Second)})
 	s.Check(err)
 	return resp

@@ -296,10 +296,10 @@ func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
 
 		t.Log("only the parent restores the identity")
 		restore := &chanceryv1.RestoreRequest{SpiffeId: id}
-		if _, err := west.servers[0].distributor.Restore(west.asAdmin(), restore); err == nil {
+		if _, err := west.servers[0].distributor.Admin.Restore(west.asAdmin(), restore); err == nil {
 			t.Error("west has restored it")
 		}
-		must(parent.servers[0].distributor.Restore(parent.asAdmin(), restore))
+		must(parent.servers[0].distributor.Admin.Restore(parent.asAdmin(), restore))
 		time.Sleep(3 * time.Second)
 		again := must(west.issueTo("bad"))
 		parent.Check(errors.Join(east.svid().Accepts(again), rejected(inWest)()))
@@ -582,7 +582,7 @@ func TestTheStreamOfADownstreamServerEndsWithItsAccess(t *testing.T) {
 			}
 		}
 		parent.Check(connected("east", "west")())
-		must(parent.servers[0].distributor.Revoke(parent.asAdmin(), &chanceryv1.RevokeRequest{
+		must(parent.servers[0].distributor.Admin.Revoke(parent.asAdmin(), &chanceryv1.RevokeRequest{
 			Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/chancery/sa/server"},
 		}))
 		parent.Within(5*time.Second, connected())

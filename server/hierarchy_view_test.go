@@ -45,7 +45,7 @@ func TestARevocationInAClusterIsIncompleteUntilTheParentHasIt(t *testing.T) {
 		parent := startParent(w, 1, "west")
 		west := parent.join("west", 2)
 		listed := func() error {
-			if why := must(west.servers[0].distributor.ListRevocations(west.asAdmin(), nil)).GetDelayed(); why != "" {
+			if why := must(west.servers[0].distributor.Admin.ListRevocations(west.asAdmin(), nil)).GetDelayed(); why != "" {
 				return errors.New(why)
 			}
 			return nil

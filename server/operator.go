@@ -100,7 +100,7 @@ func (s *Server) examination() (e Examination, err error) {
 	e.CRLGap = s.rotation.Planner.CRLGaps.CRLGap()
 	harm, isFinding := s.rotation.Planner.CrossAdvice.CrossHarm()
 	e.CrossHarm = harm
-	e.HeldAdvice = s.distributor.HeldAdvice()
+	e.HeldAdvice = s.distributor.Monitor.HeldAdvice()
 	if isFinding {
 		e.CrossHarm = "breaks java-spiffe; the finding cross.rejected has the remedy"
 	}

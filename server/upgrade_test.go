@@ -201,7 +201,7 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 		}
 
 		t.Log("a revocation does not count as delivered to it")
-		list := must(m.servers[0].distributor.ListRevocations(m.asAdmin(), nil))
+		list := must(m.servers[0].distributor.Admin.ListRevocations(m.asAdmin(), nil))
 		if list.GetAgents() != list.GetAcknowledged()+1 || !strings.Contains(fmt.Sprint(list.GetNotEnforcing()), "outdated") {
 			t.Errorf("the revocations are listed as %v", list)
 		}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
-	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -43,13 +42,14 @@ func AbsentUntil(s *document.DomainState, now time.Time) time.Time {
 }
 
 // leavesAbsent reports whether the rotation has stopped waiting for absent consumers.
-func (v *view) leavesAbsent() bool { return slices.Contains(v.r.Skips(), wait.AbsentConsumers) }
+func leavesAbsent(r *document.Rotation) bool { return slices.Contains(r.Skips(), wait.AbsentConsumers) }
 
 // skipAbsent stores the skip once it is due, and returns its event. It first lets a new phase settle, so that a
 // rotation which waits for nobody records no skip.
-func (v *view) skipAbsent(s *document.DomainState, gates []Gate) []Action {
-	until := AbsentUntil(v.s, v.now)
-	if until.IsZero() || v.now.Before(clock.Later(until, v.r.Since.Add(settleTime))) || v.leavesAbsent() {
+func skipAbsent(in *phaseInput, s *document.DomainState, gates []Gate) []Action {
+	r := in.rotation
+	until := AbsentUntil(in.state, in.now)
+	if until.IsZero() || in.now.Before(clock.Later(until, r.Since.Add(settleTime))) || leavesAbsent(r) {
 		return nil
 	}
 	if !slices.ContainsFunc(gates, func(g Gate) bool { return !g.Passed && slices.Contains(gatesOfAbsent, g.Name) }) {
@@ -57,24 +57,9 @@ func (v *view) skipAbsent(s *document.DomainState, gates []Gate) []Action {
 	}
 	because := "the stolen key has been trusted for " + text.Duration(AbsentWait)
 	s.Rotation.Overrides = append(s.Rotation.Overrides, document.Override{
-		Gate: wait.AbsentConsumers.Gate(), Phase: v.r.Phase, Because: because, Actor: "policy", Time: v.overrideTime(),
+		Gate: wait.AbsentConsumers.Gate(), Phase: r.Phase, Because: because, Actor: "policy", Time: overrideTime(r, in.now),
 	})
-	return []Action{v.event("%s; no longer waiting for %s", because, wait.AbsentConsumers)}
-}
-
-// servedOnlyAgents reports whether all the workloads of a replica got their certificates through agents.
-func (v *view) servedOnlyAgents(replica string) bool {
-	if n := v.record(replica); n != nil {
-		return n.Evidence.Clients == statusrecord.NoClients
-	}
-	return !v.e.HasClusters
-}
-
-// leavesConsumersOf reports whether the rotation has stopped waiting for the consumers that only a dead replica knew.
-// Its agents have moved or are absent, but any other client may be running.
-func (v *view) leavesConsumersOf(l *document.LogState) bool {
-	moved := l.DeclaredDead != nil && v.now.Sub(*l.DeclaredDead) >= ReturnTime
-	return moved && v.leavesAbsent() && v.servedOnlyAgents(l.Replica)
+	return []Action{newEvent(r, "%s; no longer waiting for %s", because, wait.AbsentConsumers)}
 }
 
 // isAbsentCluster reports whether the skip covers a downstream server at a time. It does not cover one that waits for
@@ -82,11 +67,6 @@ func (v *view) leavesConsumersOf(l *document.LogState) bool {
 func isAbsentCluster(x *document.DownstreamServer, at time.Time) bool {
 	awaitsToken := x.Join != nil && !x.Join.Joined()
 	return !awaitsToken && at.Sub(x.Contact) > document.SilentAfter
-}
-
-// leavesCluster reports whether the rotation has stopped waiting for a downstream server.
-func (v *view) leavesCluster(x *document.DownstreamServer) bool {
-	return v.leavesAbsent() && !v.e.NewLeader && isAbsentCluster(x, v.now)
 }
 
 // ClusterAwaitedUntil returns until when a rotation waits for a silent downstream server. absentUntil may be zero.
@@ -100,24 +80,5 @@ func ClusterAwaitedUntil(x *document.DownstreamServer, absentUntil time.Time) ti
 // OnlyAgents reports whether all workloads get their certificates through this CA's agents. Each consumer then either
 // follows a rotation at once, or is absent.
 func OnlyAgents(d *document.Document, s *document.DomainState, e Evidence, now time.Time) bool {
-	v := &view{d: d, e: e, now: now}
-	mayHaveClients := func(l document.LogState) bool {
-		expired := l.DeclaredDead != nil && now.Sub(*l.DeclaredDead) > v.longestLeaf()+AbsentMargin
-		return !expired && !v.servedOnlyAgents(l.Replica)
-	}
-	return len(s.Downstream) == 0 && s.Parent == nil && !slices.ContainsFunc(d.Logs, mayHaveClients)
-}
-
-// absenceLimit returns a function that lowers the expiry of a disconnected consumer to when it stops counting. That is
-// known only if it cannot be a client without an agent.
-func (v *view) absenceLimit() func(expiry time.Time) time.Time {
-	var until time.Time
-	if v.r != nil && v.s != nil && v.r.Paused == nil {
-		until = AbsentUntil(v.s, v.now)
-	}
-	if until.IsZero() || !OnlyAgents(v.d, v.s, v.e, v.now) {
-		return func(expiry time.Time) time.Time { return expiry }
-	}
-	limit := clock.Later(until, v.now.Truncate(ReturnTime).Add(ReturnTime)).Add(AbsentMargin)
-	return func(expiry time.Time) time.Time { return clock.Earlier(expiry, limit) }
+	return newReplicaStatus(&phaseInput{doc: d, evidence: e, now: now}).onlyAgents(s)
 }

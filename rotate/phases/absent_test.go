@@ -12,7 +12,7 @@ import (
 
 // distributing returns a document whose rotation has begun at epoch, and is in distribute.
 func distributing(t *testing.T, start string) *document.Document {
-	s := new(world).first()
+	s := new(model).first()
 	mustDo(s.begin(start))
 	advanceUntil(t, s.doc, document.PhaseDistribute, addSuccessor)
 	r := domain(s.doc).Rotation

@@ -81,9 +81,9 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		return fmt.Errorf("root %s was generated here, so its key is stored beside the compromised one; use "+
 			"`--new-root generate`, or name an external root", s.Rotation.ToRoot)
 	case takesOver && s.Rotation.HasSigned():
-		err := newView(d, td, Evidence{}, now).escalate(q)
+		err := newTransition(newPhaseInput(d, td, Evidence{}, now)).escalate(q)
 		if err == nil && s.Rotation.Phase == document.PhaseIssue { // a tainted issuer keeps no share
-			newView(d, td, Evidence{}, now).activate(s)
+			newTransition(newPhaseInput(d, td, Evidence{}, now)).activate(s)
 		}
 		return err
 	// None of the following refusals applies: begin preempts whatever is in progress.
@@ -245,7 +245,7 @@ func Resume(d *document.Document, td trust.Domain, actor string, now time.Time) 
 	case r.Paused == nil:
 		return fmt.Errorf("rotation %s is not paused", r.ID)
 	}
-	newView(d, td, Evidence{}, now).unpause(s)
+	newTransition(newPhaseInput(d, td, Evidence{}, now)).unpause(s)
 	return nil
 }
 
@@ -354,13 +354,14 @@ func turnBack(d *document.Document, s *document.DomainState, now time.Time) {
 	r.Paused = nil
 	r.PausedBy = ""
 	r.Held = false
-	(&view{d: d, now: now}).beginPhase(r, document.PhaseActivate)
+	beginPhase(d, r, document.PhaseActivate, now)
 }
 
 // checkUntainted returns an error if the root or the issuer is tainted. Abort and Rollback call it, because they leave
 // the predecessor signing (decision D6).
 func checkUntainted(s *document.DomainState, root, issuer string) error {
-	for _, a := range []*document.Authority{s.Authorities.Get(document.KindRoot, root), s.Authorities.Get(document.KindIssuer, issuer)} {
+	get := s.Authorities.Get
+	for _, a := range []*document.Authority{get(document.KindRoot, root), get(document.KindIssuer, issuer)} {
 		if a != nil && a.Tainted != nil {
 			return fmt.Errorf("%s %s has been tainted since %s and must not sign again; the rotation has to finish",
 				a.Kind, a.ID, text.Time(*a.Tainted))
@@ -379,7 +380,6 @@ func Override(d *document.Document, td trust.Domain, o document.Override, now ti
 	if err != nil {
 		return err
 	}
-	v := &view{d: d, r: r, now: now}
 	skips := r.Skips()
 	skip, isSkip := wait.SkipOf(o.Gate)
 	switch {
@@ -394,13 +394,13 @@ func Override(d *document.Document, td trust.Domain, o document.Override, now ti
 	case isSkip: // a valid skip; the remaining cases are for gates
 	case Risk(r.Phase, o.Gate) == "":
 		return fmt.Errorf("phase %s has no gate %.40q that can be overridden", r.Phase, o.Gate)
-	case v.overridden(o.Gate):
+	case isOverridden(r, o.Gate):
 		return fmt.Errorf("gate %s is already overridden", o.Gate)
 	case len(r.Overrides)-len(skips) >= maxOverrides:
 		return fmt.Errorf("rotation %s has reached the limit of %d overrides", r.ID, maxOverrides)
 	}
 	o.Phase = r.Phase
-	o.Time = v.overrideTime()
+	o.Time = overrideTime(r, now)
 	r.Overrides = append(r.Overrides, o)
 	return nil
 }

@@ -74,14 +74,13 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 	}
 }
 
-// Retire removes a compromised root from the bundle without waiting for any gate. Consumers that do not have the new root
-// and a certificate under it fail until they do.
+// Retire removes a compromised root from the bundle without waiting for any gate. Consumers that do not have the new
+// root and a certificate under it fail until they do.
 func Retire(d *document.Document, td trust.Domain, actor, because string, now time.Time) error {
 	s, r, err := currentRotation(d, td, actor)
 	if err != nil {
 		return err
 	}
-	v := newView(d, td, Evidence{}, now)
 	switch {
 	case because == "" || len(because) > maxBecause:
 		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(because), maxBecause)
@@ -91,17 +90,20 @@ func Retire(d *document.Document, td trust.Domain, actor, because string, now ti
 	case r.Phase == document.PhaseRetire:
 		return fmt.Errorf("root %s is already removed", r.FromRoot)
 	}
-	if problems := v.successor().Waiting; len(problems) > 0 {
+	in := newPhaseInput(d, td, Evidence{}, now)
+	successor := newSuccessorGate(in)
+	if problems := successor.evaluate().Waiting; len(problems) > 0 {
 		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, problems[0])
 	}
 	if s.Authorities.Get(document.KindIssuer, r.ToIssuer) == nil { // prepare does not wait for an external root's issuer
-		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, v.awaitedIssuer())
+		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, successor.awaitedIssuer())
 	}
 	r.Overrides = append(r.Overrides, document.Override{
-		Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: v.overrideTime(),
+		Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: overrideTime(r, now),
 	})
-	v.unpause(s)
-	v.activate(s)
-	v.retire(s)
+	step := newTransition(in)
+	step.unpause(s)
+	step.activate(s)
+	step.retire(s)
 	return nil
 }

@@ -42,7 +42,7 @@ func addThird(d *document.Document, _ Make) {
 func TestCompromisePreemptsAnything(t *testing.T) {
 	for _, first := range []string{"root", "issuer", "root compromised", "migrate 100"} {
 		for _, phase := range []document.Phase{"prepare", "distribute", "issue", "activate", "reissue", "retire"} {
-			s := new(world).first()
+			s := new(model).first()
 			if err := s.begin(first); err != nil {
 				t.Fatal(err)
 			}
@@ -74,7 +74,7 @@ func TestCompromisePreemptsAnything(t *testing.T) {
 func TestRetire(t *testing.T) {
 	for _, start := range []string{"root", "root compromised"} {
 		for phase, possible := range map[document.Phase]bool{"prepare": false, "distribute": true, "activate": true, "reissue": true, "retire": false} {
-			s := new(world).first()
+			s := new(model).first()
 			if err := s.begin(start); err != nil {
 				t.Fatal(err)
 			}
@@ -91,19 +91,19 @@ func TestRetire(t *testing.T) {
 }
 
 func TestWaitHoldsForASilentReplica(t *testing.T) {
-	s := new(world).first()
+	s := new(model).first()
 	if err := s.begin("root compromised"); err != nil {
 		t.Fatal(err)
 	}
 	advanceUntil(t, s.doc, document.PhaseReissue, addSuccessor)
 	e := Evidence{StatusRecords: []statusrecord.Record{{Replica: "a", Acknowledged: s.doc.Version, Evidence: statusrecord.Evidence{Goal: s.dom().Succession().Goal()}}}}
-	if g := newView(s.doc, td, e, at(1)).wait(); g.Passed || g.Until.Sub(epoch) < time.Hour {
+	if g := newWaitGate(newPhaseInput(s.doc, td, e, at(1))).evaluate(); g.Passed || g.Until.Sub(epoch) < time.Hour {
 		t.Errorf("%+v", g)
 	}
 }
 
 func TestPreemptionTaintsAnIssuerStoredAfterTheSuccessor(t *testing.T) {
-	s := new(world).first()
+	s := new(model).first()
 	if err := s.begin("root"); err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +120,7 @@ func TestPreemptionTaintsAnIssuerStoredAfterTheSuccessor(t *testing.T) {
 func TestEveryCompromiseTaintsTheJWTKeys(t *testing.T) {
 	for _, second := range []string{"root compromised", "issuer compromised"} {
 		for _, phase := range []document.Phase{"prepare", "distribute", "activate", "reissue", "retire"} {
-			s := new(world).first()
+			s := new(model).first()
 			mustDo(s.begin("root compromised"))
 			advanceUntil(t, s.doc, phase, addSuccessor)
 			s.dom().AddJWTKey(document.JWTKey{ID: "between", State: document.JWTActive})
@@ -133,20 +133,20 @@ func TestEveryCompromiseTaintsTheJWTKeys(t *testing.T) {
 }
 
 func TestEscalationTaintsTheJWTKeysAgain(t *testing.T) {
-	s := new(world).first()
+	s := new(model).first()
 	mustDo(s.begin("root compromised"))
 	advanceUntil(t, s.doc, document.PhaseReissue, addSuccessor)
 	s.dom().AddJWTKey(document.JWTKey{ID: "between", State: document.JWTActive})
 	s.dom().Requested = new(document.RequestedIssuer)
-	v := &view{d: s.doc, key: td, s: s.dom(), r: s.dom().Rotation, now: epoch}
-	mustDo(v.escalate(Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
+	in := &phaseInput{doc: s.doc, key: td, state: s.dom(), rotation: s.dom().Rotation, now: epoch}
+	mustDo(newTransition(in).escalate(Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
 	if keys := s.dom().JWTKeys.Published(); len(keys) > 0 || s.dom().Requested != nil {
 		t.Errorf("JWT keys %v and request %v remain", keys, s.dom().Requested)
 	}
 }
 
 func TestSecondCompromiseRaisesTheTaintMark(t *testing.T) {
-	s := new(world).first()
+	s := new(model).first()
 	mustDo(s.begin("root compromised"))
 	advanceUntil(t, s.doc, document.PhaseDistribute, addSuccessor)
 	before := s.doc.Clone()

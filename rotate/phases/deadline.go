@@ -4,11 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -23,7 +21,8 @@ import (
 const DeadlineGrace = 30 * time.Second
 
 // leastGrace divides one DeadlineGrace among the phases of a hierarchy, where a CA that waits holds all the others.
-// Each phase keeps its part, so a cluster that delays one phase cannot use up the time that healthy ones need in the next.
+// Each phase keeps its part, so a cluster that delays one phase cannot use up the time that healthy ones need in the
+// next.
 var leastGrace = map[document.Phase]time.Duration{
 	document.PhaseDistribute: 10 * time.Second,
 	document.PhaseActivate:   5 * time.Second,
@@ -32,10 +31,6 @@ var leastGrace = map[document.Phase]time.Duration{
 
 // stepTime allows for the leader, which reconciles once a second, to store a step.
 const stepTime = 2 * time.Second
-
-// reconnectTime is how long a healthy agent may be between two streams. In a large fleet, some agent is always
-// reconnecting.
-const reconnectTime = 3 * time.Second
 
 // maxDeadline rejects deadlines that are probably typos.
 const maxDeadline = 7 * 24 * time.Hour
@@ -87,7 +82,7 @@ func RootRemovedBy(s *document.DomainState, e Evidence, now time.Time) time.Time
 	}
 	earliestSkip := clock.Later(r.Deadline, now)
 	for _, phase := range remaining {
-		graceEnd := start.Add(graceLength(s, phase, start, e))
+		graceEnd := start.Add(graceLength(s, phase, start, e.ReissueTime))
 		start = clock.Later(earliestSkip, graceEnd).Add(stepTime) // of the next phase
 	}
 	return start
@@ -105,7 +100,9 @@ func graceStart(s *document.DomainState, now time.Time) time.Time {
 }
 
 // graceLength returns the length of a phase's grace period, which begins at start.
-func graceLength(s *document.DomainState, phase document.Phase, start time.Time, e Evidence) time.Duration {
+func graceLength(
+	s *document.DomainState, phase document.Phase, start time.Time, reissueTime time.Duration,
+) time.Duration {
 	grace := DeadlineGrace
 	inHierarchy := s.Parent != nil || len(s.Downstream) > 0
 	if least, divided := leastGrace[phase]; divided && inHierarchy {
@@ -116,89 +113,5 @@ func graceLength(s *document.DomainState, phase document.Phase, start time.Time,
 	}
 	// Reissue also gets what the earlier phases have left of a divided grace period.
 	unused := min(s.Rotation.Deadline.Add(DeadlineGrace).Sub(start), DeadlineGrace)
-	return max(grace, unused) + e.ReissueTime
-}
-
-// graceEnd returns when the current phase's grace period is over.
-func (v *view) graceEnd() time.Time {
-	start := graceStart(v.s, v.now)
-	return start.Add(graceLength(v.s, v.r.Phase, start, v.e))
-}
-
-// limitByDeadline lowers a gate's Until to the time at which the deadline skips the gate.
-func (v *view) limitByDeadline(g *Gate) {
-	running := !v.r.Deadline.IsZero() && v.r.Paused == nil
-	if !running || g.Passed || outlastsDeadline(*g) {
-		return
-	}
-	if end := clock.Later(v.r.Deadline, v.graceEnd()); g.Until.IsZero() || end.Before(g.Until) {
-		g.Until = end
-	}
-}
-
-// overdue reports whether the deadline finishes the phase now. Lagging replicas and connected consumers first get the
-// phase's grace period.
-func (v *view) overdue(gates []Gate) bool {
-	reached := !v.r.Deadline.IsZero() && !v.now.Before(v.r.Deadline)
-	if !reached || slices.ContainsFunc(gates, outlastsDeadline) {
-		return false
-	}
-	reconnecting := v.r.Phase != document.PhaseRetire && v.now.Before(v.r.Since.Add(reconnectTime))
-	getsGrace := reconnecting || v.responding(gates)
-	return !getsGrace || !v.now.Before(v.graceEnd())
-}
-
-// outlastsDeadline reports whether a gate waits for something that a deadline cannot skip: a usable successor, the
-// parent, or consumers that are known to reject the successor.
-func outlastsDeadline(g Gate) bool {
-	awaitsParent := g.Name == GateParent && !g.Passed
-	return g.Name == GateSuccessor || awaitsParent || HoldsDeadline([]Gate{g})
-}
-
-// responding reports whether the gates wait for a replica, a connected consumer or a connected downstream server.
-func (v *view) responding(gates []Gate) bool {
-	return !v.replicas().Passed || slices.ContainsFunc(v.lagging(), func(b statusrecord.Behind) bool { return b.Here }) ||
-		slices.ContainsFunc(gates, func(g Gate) bool { return g.responding && !g.Passed })
-}
-
-// skipGates passes the remaining gates, and records what each was waiting for.
-func (v *view) skipGates(s *document.DomainState, gates []Gate) (events []Action) {
-	for i := range gates {
-		g := &gates[i]
-		if g.Passed {
-			continue
-		}
-		g.Passed = true
-		s.Rotation.Overrides = append(s.Rotation.Overrides, document.Override{
-			Gate: g.Name, Phase: v.r.Phase, Because: v.skippedNames(g), Actor: document.ActorDeadline,
-			Time: v.overrideTime(),
-		})
-		events = append(events, v.event("the deadline has passed; gate %s of phase %s no longer waits for: %s",
-			g.Name, v.r.Phase, strings.Join(g.Waiting, "; ")))
-	}
-	return events
-}
-
-// settleTime is how long a replica may take to confirm a consumer that has moved to it, and that another still lists.
-const settleTime = 15 * time.Second
-
-// skippedNames lists what a gate was waiting for, shortened to fit into an override. The audit log has the gate's full
-// text.
-func (v *view) skippedNames(g *Gate) string {
-	const more = "; and others, which the audit log names"
-	names := make([]string, len(g.Waiting))
-	for i, line := range g.Waiting {
-		names[i], _, _ = strings.Cut(line, ": ")
-	}
-	all := "proceeded without: " + strings.Join(names, "; ")
-	caveat := ""
-	// Waiting for the confirmation would keep the stolen root trusted, and change nothing but this text.
-	if g.Name == GateConsumers && len(v.d.Live()) > 1 && v.now.Before(v.r.Since.Add(settleTime)) &&
-		slices.ContainsFunc(v.lagging(), func(b statusrecord.Behind) bool { return !b.Here }) {
-		caveat = " (as last seen; one that has moved to another replica may be up to date there)"
-	}
-	if len(all)+len(caveat) > maxBecause {
-		all = text.Shorten(all, maxBecause-len(caveat)-len(more)-len("...")) + more
-	}
-	return all + caveat
+	return max(grace, unused) + reissueTime
 }

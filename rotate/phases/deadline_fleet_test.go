@@ -13,7 +13,7 @@ func TestAHierarchyHasOneGracePeriod(t *testing.T) {
 	const reissue = time.Second
 	for _, deadline := range []time.Duration{time.Second, 20 * time.Second, 2 * time.Minute} {
 		for _, replicaLags := range []bool{false, true} {
-			d := new(world).first().doc
+			d := new(model).first().doc
 			domain(d).Downstream = []document.DownstreamServer{{Cluster: "east", Until: epoch.Add(time.Hour)}}
 			if err := Start(d, td, Request{
 				Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "admin", ID: "01", Deadline: deadline,

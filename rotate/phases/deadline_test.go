@@ -33,7 +33,7 @@ func TestDeadline(t *testing.T) {
 			deadline + 2*DeadlineGrace + reissue, "replica "},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := new(world).first().doc
+			d := new(model).first().doc
 			err := Start(d, td, Request{
 				Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "admin", ID: "01", Deadline: deadline,
 			}, epoch)
@@ -86,7 +86,7 @@ func TestDeadline(t *testing.T) {
 }
 
 func TestDeadlineNeedsASuccessorAndRespectsAPause(t *testing.T) {
-	s := new(world).first()
+	s := new(model).first()
 	if err := s.begin("root compromised"); err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestDeadlineNeedsASuccessorAndRespectsAPause(t *testing.T) {
 
 func TestInvalidDeadlines(t *testing.T) {
 	for start, d := range map[string]time.Duration{"root": time.Minute, "root compromised": -time.Minute} {
-		s := new(world).first()
+		s := new(model).first()
 		if err := s.begin(start); err != nil {
 			t.Fatal(err)
 		}
@@ -123,13 +123,13 @@ func TestSkippedNamesFitIntoAnOverride(t *testing.T) {
 	for i := range maxWaiting {
 		g.Waiting = append(g.Waiting, fmt.Sprintf("machine %s%d: disconnected", strings.Repeat("é", 50), i))
 	}
-	if got := new(view).skippedNames(g); len(got) > maxBecause || !strings.Contains(got, "the audit log names") {
+	if got := newDeadlineRule(new(phaseInput)).skippedNames(g); len(got) > maxBecause || !strings.Contains(got, "the audit log names") {
 		t.Errorf("%d bytes: %s", len(got), got)
 	}
 }
 
 func TestAShortDeadlineLetsAgentsReconnect(t *testing.T) {
-	d := new(world).first().doc
+	d := new(model).first().doc
 	mustDo(Start(d, td, Request{
 		Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "admin", ID: "01", Deadline: time.Second,
 	}, epoch))
@@ -161,7 +161,7 @@ func TestAShortDeadlineLetsAgentsReconnect(t *testing.T) {
 }
 
 func TestRootRemovedByAllowsForALateExternalIssuer(t *testing.T) {
-	s := new(world).first()
+	s := new(model).first()
 	if err := s.begin("root compromised"); err != nil {
 		t.Fatal(err)
 	}

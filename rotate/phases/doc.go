@@ -26,6 +26,10 @@
 // A phase finishes when all of its gates pass at the same time. In every phase but retire, the successor gate requires
 // a complete, untainted successor. A rollback swaps the two sides and returns to activate, so the same gates apply.
 //
+// [Next] and [Gates] begin with a phaseInput. Each gate is a small type, in a file gate_*.go, that takes from it what
+// it needs. The gates read the status records through replicaStatus and phaseReports. failureRule, expiryRule and
+// deadlineRule may pause the rotation or override its gates, and a transition begins the next phase.
+//
 // # Failures and undo
 //
 // A planned rotation pauses when a record reports a failure that began during it. If the successor has signed by then,

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 )
 
-// This file explores all reachable states of a world, breadth first.
+// This file explores all reachable states of a model, breadth first.
 
 // key encodes the parts of a state that affect its future. Times are relative to now, and versions to the phase's, so
 // that equivalent states have equal keys.
@@ -50,7 +50,7 @@ func (k *key) goal(g document.Goal) {
 	}
 }
 
-func (w *world) key(s *state, buf []byte) []byte {
+func (w *model) key(s *state, buf []byte) []byte {
 	k := key{b: buf[:0], now: s.now, base: version(s.doc)}
 	k.document(s.doc, true, true)
 	if overridden(s.dom()) {
@@ -184,7 +184,7 @@ type node struct {
 
 // explore visits states until none is left, one violates an invariant, or limit is reached. With progress, it also
 // checks that the rotation can finish from each state once faults stop.
-func (w *world) explore(limit int, progress bool) outcome {
+func (w *model) explore(limit int, progress bool) outcome {
 	first := w.first()
 	nodes := []node{{parent: -1, state: &first}}
 	seen := map[string]int32{string(w.key(&first, nil)): 0}
@@ -233,7 +233,7 @@ type edge struct{ from, to int32 }
 
 // fault reports whether a step is a fault or an optional admin command. A rotation must be able to finish without
 // those; it may need only "resume" and "issue 100".
-func (w *world) fault(label string) bool {
+func (w *model) fault(label string) bool {
 	for _, f := range []string{"dies", "sleeps", "loses its table", "stops", "is deleted", "terminates", "loses the key"} {
 		if strings.HasSuffix(label, f) {
 			return true
@@ -272,7 +272,7 @@ func stuck(nodes []node, edges []edge) int {
 }
 
 // history returns the steps that lead to a state, in the notation of history_test.go.
-func (w *world) history(nodes []node, at int) string {
+func (w *model) history(nodes []node, at int) string {
 	var labels []string
 	for ; nodes[at].parent >= 0; at = int(nodes[at].parent) {
 		labels = append([]string{nodes[at].label}, labels...)
@@ -281,7 +281,7 @@ func (w *world) history(nodes []node, at int) string {
 }
 
 // narrate replays steps, and returns them annotated with each change of phase.
-func (w *world) narrate(labels []string) string {
+func (w *model) narrate(labels []string) string {
 	s := w.first()
 	var b strings.Builder
 	last := ""
@@ -304,7 +304,7 @@ func (w *world) narrate(labels []string) string {
 }
 
 // play takes the step with the given label.
-func (w *world) play(s state, label string) (state, error) {
+func (w *model) play(s state, label string) (state, error) {
 	for _, st := range w.steps(&s, label) {
 		return st.to, nil
 	}
@@ -336,7 +336,7 @@ const maxMinutes = 30
 
 // checkProgress runs healthy minutes without overrides, and describes the problem if the rotation does not finish. good
 // caches the states from which it is known to finish.
-func (w *world) checkProgress(s state, good map[string]bool) string {
+func (w *model) checkProgress(s state, good map[string]bool) string {
 	s.faults = 0
 	s.commandsLeft = 0
 	var visited []string
@@ -370,7 +370,7 @@ func (w *world) checkProgress(s state, good map[string]bool) string {
 
 // healthyMinute runs one minute without faults: paused servers wake, crashed ones are declared dead, and all servers
 // and consumers catch up.
-func (w *world) healthyMinute(s state) state {
+func (w *model) healthyMinute(s state) state {
 	var bad string
 	act := func(label string) {
 		for _, st := range w.steps(&s, label) {

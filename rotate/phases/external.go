@@ -15,9 +15,6 @@ import (
 // that root's certificate. The issuer under it arrives later, from plugged-in files, a parent CA or an import, and the
 // gate successor holds distribute until then. The other gates are the same.
 
-// lostKeyWait is how long the other replicas get to store the predecessor's key before it counts as lost.
-const lostKeyWait = 2 * time.Minute
-
 // checkNewRoot returns an error if the request's root cannot follow the active one.
 func (q Request) checkNewRoot(s *document.DomainState, active *document.Authority, now time.Time) error {
 	root := q.Root
@@ -71,29 +68,6 @@ func (q Request) takesOver(r *document.Rotation) bool {
 	return q.Reason == document.ReasonCompromised || (startedByFiles && q.Reason != document.ReasonFiles)
 }
 
-// escalate turns a rotation whose successor already signs into one for a compromised predecessor.
-func (v *view) escalate(q Request) error {
-	s := v.s
-	r := v.r
-	now := v.now
-	switch {
-	case r.Phase == document.PhaseRetire:
-		return fmt.Errorf("%s has already removed root %s from the bundle", describe(r), r.FromRoot)
-	case r.Migration != nil || r.Back:
-		return fmt.Errorf("%s cannot continue as a rotation for a compromised key; name another new root", describe(r))
-	}
-	v.d.RecordTheft(v.key, r, q.Kind)
-	giveUpKeys(s, r, q.Kind, now)
-	r.ID = q.ID
-	r.Reason = q.Reason
-	r.Actor = q.Actor
-	v.unpause(s)
-	if q.Deadline > 0 {
-		r.Deadline = now.Add(q.Deadline).UTC()
-	}
-	return nil
-}
-
 // addExternalRoot makes a root without a key the successor. A spare root that is already trusted is added again, so
 // that it gets the rotation's state and trust domain.
 func addExternalRoot(d *document.Document, td trust.Domain, root *x509.Certificate, now time.Time) error {
@@ -106,42 +80,4 @@ func addExternalRoot(d *document.Document, td trust.Domain, root *x509.Certifica
 		return a.Kind == document.KindRoot && a.ID == pki.ID(root)
 	})
 	return d.AddSuccessors(td, nil, &document.Made{Certificate: root}, nil)
-}
-
-// awaitedIssuer tells an admin how the issuer under an external root arrives.
-func (v *view) awaitedIssuer() string {
-	if v.r.Reason == document.ReasonFiles {
-		return "once all consumers trust the new root, replace the certificate and key in the plugged-in files with " +
-			"an issuer under it"
-	}
-	why := fmt.Sprintf("no issuer under root %s has arrived; it can come from the files in `issuer`, from `parent`, "+
-		"or from `chancery authority csr` and `import`", v.r.ToRoot)
-	if v.r.Kind == document.KindIssuer {
-		why = "the parent CA has not signed the new issuer yet"
-	}
-	if v.e.ParentError != "" {
-		why += ". The last request failed: " + v.e.ParentError
-	}
-	return why
-}
-
-// predecessorExpires returns why the predecessor cannot sign until the gates of distribute pass, or "".
-func (v *view) predecessorExpires() string {
-	from := v.s.Succession().Predecessor()
-	to := v.s.Succession().Successor()
-	if v.r.Phase != document.PhaseDistribute || from == nil || to == nil || v.lacksSuccessor() {
-		return ""
-	}
-	if root := v.s.Authorities.Get(document.KindRoot, v.r.FromRoot); root != nil && root.HasKey() {
-		return "" // the server renews the predecessor for as long as the gates wait
-	}
-	if why := v.expiresSoon(from); why != "" && !v.sparesPollers() {
-		return why
-	}
-	// A replica with the key stores it before it acknowledges the successor. A lagging replica may still have it.
-	waited := len(v.d.Live()) == 1 || v.now.Sub(to.Created) >= lostKeyWait
-	if v.e.CannotSign && !from.HasKey() && waited && v.replicas().Passed {
-		return "no server has the key of the active issuer"
-	}
-	return ""
 }

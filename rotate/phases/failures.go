@@ -9,12 +9,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
-
-// A planned rotation pauses by itself when a program that worked begins to fail. The gates show only that roots and
-// certificates were delivered, so without the pause it would go on to remove the way back.
 
 // The gates of the overrides that record a decision to go on despite failures. Both last for the whole rotation.
 const (
@@ -22,10 +18,30 @@ const (
 	gateAllFailures = "all failures" // accepts later failures too
 )
 
+// failureRule pauses a planned rotation when a program that worked begins to fail. The gates show only that roots and
+// certificates were delivered, so without the pause it would go on to remove the way back.
+type failureRule struct {
+	doc      *document.Document
+	state    *document.DomainState
+	rotation *document.Rotation
+	now      time.Time
+
+	status     *replicaStatus
+	expiry     *expiryRule
+	transition *transition
+}
+
+func newFailureRule(in *phaseInput) *failureRule {
+	return &failureRule{
+		doc: in.doc, state: in.state, rotation: in.rotation, now: in.now, status: newReplicaStatus(in),
+		expiry: newExpiryRule(in), transition: newTransition(in),
+	}
+}
+
 // failure returns the description of a failure that began during the rotation and that nobody has accepted, or "".
-func (v *view) failure() string {
-	after := v.r.Started
-	for _, o := range v.r.Overrides {
+func (fr *failureRule) failure() string {
+	after := fr.rotation.Started
+	for _, o := range fr.rotation.Overrides {
 		switch o.Gate {
 		case gateAllFailures:
 			return ""
@@ -33,8 +49,8 @@ func (v *view) failure() string {
 			after = clock.Later(after, o.Time)
 		}
 	}
-	for _, l := range v.d.Live() {
-		n := v.record(l.Replica)
+	for _, l := range fr.doc.Live() {
+		n := fr.status.record(l.Replica)
 		if n == nil {
 			continue
 		}
@@ -48,74 +64,55 @@ func (v *view) failure() string {
 }
 
 // mustGoOn returns why failures cannot keep the rotation paused, or "".
-func (v *view) mustGoOn() string {
-	from := v.s.Succession().Predecessor()
+func (fr *failureRule) mustGoOn() string {
+	r := fr.rotation
+	from := fr.state.Succession().Predecessor()
 	switch {
-	case v.r.Reason == document.ReasonCompromised || !v.r.Deadline.IsZero():
+	case r.Reason == document.ReasonCompromised || !r.Deadline.IsZero():
 		return "the old root has to be removed"
-	case v.r.Back:
+	case r.Back:
 		return "it was rolled back"
-	case v.r.Phase == document.PhaseRetire || from == nil:
+	case r.Phase == document.PhaseRetire || from == nil:
 		return "the old issuer is gone"
-	case v.s.Parent != nil && v.r.Kind == document.KindRoot && v.s.Parent.Root(v.r.FromRoot) == nil:
+	case fr.state.Parent != nil && r.Kind == document.KindRoot && fr.state.Parent.Root(r.FromRoot) == nil:
 		return "the parent has removed the old root"
 	}
-	return cmp.Or(v.predecessorExpires(), v.expiresSoon(from))
+	return cmp.Or(fr.expiry.predecessorExpires(), fr.expiry.expiresSoon(from))
 }
 
-// expiresSoon describes the expiry of an issuer that is too close for it to sign full lifetimes, or returns "".
-func (v *view) expiresSoon(issuer *document.Authority) string {
-	begin, lifetime, err := issuer.Lifetime()
-	if expiry := begin.Add(lifetime); err == nil && expiry.Sub(v.now) < min(v.e.LeafTTL, lifetime/6) {
-		return "the active issuer expires at " + text.Time(expiry)
-	}
-	return ""
-}
-
-// followFailures pauses the rotation for a new failure, or ends such a pause. It returns an event if it did either.
+// apply pauses the rotation for a new failure, or ends such a pause. It returns an event if it did either.
 //
 // An issuer rotation runs unattended, so it continues once nothing fails. A root rotation waits for an admin, because
 // failures also stop when the traffic does.
-func (v *view) followFailures(s *document.DomainState) []Action {
+func (fr *failureRule) apply(s *document.DomainState) []Action {
 	r := s.Rotation
-	failure := v.failure()
-	whyGoOn := v.mustGoOn()
+	failure := fr.failure()
+	whyGoOn := fr.mustGoOn()
 	switch pausedForFailure := r.PausedFor() != ""; {
 	case r.Paused == nil && failure != "" && whyGoOn == "" && r.Phase != document.PhasePrepare:
-		r.Paused = new(v.now.UTC())
+		r.Paused = new(fr.now.UTC())
 		r.PausedBy = document.ActorFailures + ": " + failure
 		r.Held = r.HasSigned() && !s.Succession().KeepsIssuerKey()
-		v.extendNotBefore(s)
-		return []Action{v.event("paused in phase %s, because %s", r.Phase, failure)}
+		fr.transition.extendNotBefore(s)
+		return []Action{newEvent(fr.rotation, "paused in phase %s, because %s", r.Phase, failure)}
 	case pausedForFailure && whyGoOn != "":
-		v.acceptFailures(r, gateAllFailures, "policy", whyGoOn)
-		v.unpause(s)
-		return []Action{v.event("resumed despite failures, because %s", whyGoOn)}
+		fr.accept(r, gateAllFailures, "policy", whyGoOn)
+		fr.transition.unpause(s)
+		return []Action{newEvent(fr.rotation, "resumed despite failures, because %s", whyGoOn)}
 	case pausedForFailure && failure == "" && r.Kind == document.KindIssuer:
-		v.unpause(s)
-		return []Action{v.event("resumed, because nothing fails any more")}
+		fr.transition.unpause(s)
+		return []Action{newEvent(fr.rotation, "resumed, because nothing fails any more")}
 	}
 	return nil
 }
 
-// acceptFailures records an override of gateFailures or gateAllFailures, in place of any earlier one of gateFailures.
+// accept records an override of gateFailures or gateAllFailures, in place of any earlier one of gateFailures.
 // It is dated a second ahead, because the start of a failure is known only in whole seconds.
-func (v *view) acceptFailures(r *document.Rotation, gate, actor, because string) {
+func (fr *failureRule) accept(r *document.Rotation, gate, actor, because string) {
 	r.Overrides = slices.DeleteFunc(r.Overrides, func(o document.Override) bool { return o.Gate == gateFailures })
 	r.Overrides = append(r.Overrides, document.Override{
-		Gate: gate, Phase: r.Phase, Because: because, Actor: actor, Time: v.overrideTime().Add(time.Second),
+		Gate: gate, Phase: r.Phase, Because: because, Actor: actor, Time: overrideTime(fr.rotation, fr.now).Add(time.Second),
 	})
-}
-
-// unpause ends any pause. If the predecessor has signed during it, the replicas must show again that they have stopped.
-func (v *view) unpause(s *document.DomainState) {
-	r := s.Rotation
-	if r.Held && (r.Phase == document.PhaseActivate || r.Phase == document.PhaseReissue) {
-		v.beginPhase(r, document.PhaseActivate)
-	}
-	s.Succession().EndHold(v.now)
-	r.Paused = nil
-	r.PausedBy = ""
 }
 
 // ResumeDespite is Resume for an admin who accepts the failures in the evidence, so that they do not pause the rotation
@@ -124,13 +121,14 @@ func ResumeDespite(d *document.Document, td trust.Domain, actor string, e Eviden
 	if _, _, err := currentRotation(d, td, actor); err != nil {
 		return err
 	}
-	v := newView(d, td, e, now)
-	switch failure := v.failure(); {
-	case v.r.Paused == nil: // Resume returns the error
+	r := d.Of(td).Rotation
+	rule := newFailureRule(newPhaseInput(d, td, e, now))
+	switch failure := rule.failure(); {
+	case r.Paused == nil: // Resume returns the error
 	case later:
-		v.acceptFailures(v.r, gateAllFailures, actor, "resumed with --ignore-failures")
+		rule.accept(r, gateAllFailures, actor, "resumed with --ignore-failures")
 	case failure != "":
-		v.acceptFailures(v.r, gateFailures, actor, "resumed although "+failure)
+		rule.accept(r, gateFailures, actor, "resumed although "+failure)
 	}
 	return Resume(d, td, actor, now)
 }

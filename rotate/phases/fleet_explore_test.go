@@ -157,7 +157,7 @@ func (k *fleetKey) authorities(d *document.Document) {
 		k.byte(byte(r.Generation), byte(portion.Share), byte(len(portion.Namespaces)))
 		k.bool(r.Held, r.PausedFor() != "")
 		k.bool(has, r.Back, r.Paused != nil, r.Deadline.IsZero(), r.Deadline.After(k.time),
-			!r.Deadline.IsZero() && k.time.Sub(r.Since) < time.Second, (&view{r: r}).overridden(GateIssuers),
+			!r.Deadline.IsZero() && k.time.Sub(r.Since) < time.Second, isOverridden(r, GateIssuers),
 			slices.ContainsFunc(r.Overrides, func(o document.Override) bool { return o.Gate == document.OverrideAll }))
 	}
 	if s.Undo != nil {

@@ -21,49 +21,6 @@ import (
 // compares states and replays no events, so a server that has missed any number of steps takes the same path as one
 // that has seen them all.
 
-// GateParent holds a downstream server's rotation until the parent has left the same phase.
-const GateParent = "parent"
-
-// parent returns GateParent. A deadline does not skip it, because the parent applies the same deadline.
-func (v *view) parent() Gate {
-	p := v.s.Parent
-	if p == nil {
-		return Gate{}
-	} else if v.r.Kind != document.KindRoot {
-		return v.parentHasCRL()
-	}
-	listed := func(root string) bool { return p.Root(root) != nil }
-	parentSigns := p.Active == v.r.ToRoot || (listed(v.r.ToRoot) && !listed(v.r.FromRoot))
-	parentIsPartial := p.Rotation != nil && p.Rotation.ToRoot == v.r.ToRoot && p.Rotation.Phase == document.PhaseIssue
-	distributing := v.r.Phase == document.PhaseDistribute
-	const see = "; `chancery rotate status` at the parent shows what it waits for"
-	g := Gate{Name: GateParent}
-	switch to := v.s.Succession().Successor(); {
-	case v.r.Phase == document.PhaseReissue:
-		if slices.ContainsFunc(v.s.Succession().LeavingRoots(), listed) {
-			g.Waiting = []string{"the parent still trusts the old root" + see}
-		}
-	case !parentSigns && !(parentIsPartial && distributing):
-		g.Waiting = []string{"the parent has not activated the new root" + see}
-	// The parent has not waited for this issuer's CRL. The wait is short, because another cluster may be silent.
-	case distributing && to != nil && !p.Distributed(to.ID) && v.now.Sub(to.Created).Abs() < reportTime:
-		g.Waiting = []string{undistributed}
-	}
-	g.Passed = len(g.Waiting) == 0
-	return g
-}
-
-const undistributed = "other clusters do not have the new issuer's CRL yet"
-
-// parentHasCRL is the gate of a rotation of the issuer, which the parent does not take part in.
-func (v *view) parentHasCRL() Gate {
-	to := v.s.Succession().Successor()
-	if v.r.Phase != document.PhaseDistribute || to == nil || v.s.Parent.Distributed(to.ID) {
-		return Gate{}
-	}
-	return Gate{Name: GateParent, Waiting: []string{undistributed}}
-}
-
 // Follow stores the parent's state in d, and changes the roots, the taints and the rotation to match it. It returns one
 // event for each such change. If p is invalid, the error is a pki.InvalidParentError and d is unchanged. Any other
 // error means that a part cannot be followed; d is then still valid, and has the other parts. leafTTL is the longest
@@ -401,7 +358,7 @@ func (f *follower) followCompromise(r *document.Rotation) {
 	if r.Reason != document.ReasonCompromised || !r.Deadline.Equal(deadline) {
 		r.Reason = document.ReasonCompromised
 		r.Deadline = deadline
-		newView(f.d, f.key, Evidence{}, f.now).unpause(f.s)
+		newTransition(newPhaseInput(f.d, f.key, Evidence{}, f.now)).unpause(f.s)
 		f.event("rotation %s replaces a compromised root, with the parent's deadline", r.ID)
 	}
 	if theirs.Forced && Retire(f.d, f.key, document.ActorParent, "an admin removed it there", f.now) == nil {
@@ -473,8 +430,8 @@ func (f *follower) addFormer(name string) bool {
 // which other clusters may have leaves. A root that has not signed yet arrives through a rotation.
 func (f *follower) spare(root *document.ParentRoot) bool {
 	cert, _ := certificateOf(root)
-	return f.s.Authorities.Get(document.KindRoot, root.ID) == nil && root.ID != f.p.Active && f.sameRotation(root.ID) == nil &&
-		!f.taintedThere(root.ID) && f.s.Taints().CheckUntainted(cert) == nil
+	return f.s.Authorities.Get(document.KindRoot, root.ID) == nil && root.ID != f.p.Active &&
+		f.sameRotation(root.ID) == nil && !f.taintedThere(root.ID) && f.s.Taints().CheckUntainted(cert) == nil
 }
 
 // addFormerDomains copies the trust domains of the migrations that this CA has missed.

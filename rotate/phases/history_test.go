@@ -135,7 +135,7 @@ func TestHistories(t *testing.T) {
 
 func runHistory(t *testing.T, text string, reader bool) {
 	text = strings.ReplaceAll(text, "${", "`")
-	w := &world{start: []string{"root", "issuer", "root compromised", "issuer compromised", "migrate 0", "migrate 100", "migrate e"}, consumer: [numConsumers]bool{true, true, true}, reader: reader,
+	w := &model{start: []string{"root", "issuer", "root compromised", "issuer compromised", "migrate 0", "migrate 100", "migrate e"}, consumer: [numConsumers]bool{true, true, true}, reader: reader,
 		faults: 9, kinds: "die sleep", maxCommands: 9, commands: slices.Concat(adminCommands, overrides, []string{"issue e", "issue 50", "issue 100"}), life: 2}
 	s := w.first()
 	for _, part := range strings.Split(text, ";") {
@@ -162,7 +162,7 @@ func runHistory(t *testing.T, text string, reader bool) {
 }
 
 // runStep runs one step of a history.
-func (w *world) runStep(s state, label string) (state, error) {
+func (w *model) runStep(s state, label string) (state, error) {
 	if order, why, is := strings.Cut(strings.TrimPrefix(label, "refused "), ": "); is && strings.HasPrefix(label, "refused ") {
 		next := s
 		err := error(nil)
@@ -209,7 +209,7 @@ func (w *world) runStep(s state, label string) (state, error) {
 }
 
 // expect checks "PHASE waits GATE, GATE says TEXT".
-func (w *world) expect(s *state, want string) error {
+func (w *model) expect(s *state, want string) error {
 	want, says, _ := strings.Cut(want, " says ")
 	want, waits, hasGates := strings.Cut(want, " waits ")
 	if got := s.phase(); got != want {

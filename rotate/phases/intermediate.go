@@ -7,12 +7,11 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // This file supports a fleet whose root is external. The parent then signs the clusters' issuers with an intermediate.
-// The functions of view are the parent's side, and those of follower the cluster's.
+// listedSigner and readmitted are the parent's side, and the methods of follower the cluster's.
 
 // listedSigner returns the ID of the intermediate that signs the clusters' issuers under a root, and the earliest
 // expiry on its path. The ID is empty if the root signs them itself, and document.NoSigner if there is no intermediate.
@@ -44,21 +43,6 @@ func readmitted(s *document.DomainState) []string {
 		}
 	}
 	return slices.Sorted(maps.Keys(ids))
-}
-
-// unfitIntermediate says why the clusters would get no issuers under the new root, for the gate issuers.
-func (v *view) unfitIntermediate() []string {
-	root := v.s.Authorities.Get(document.KindRoot, v.r.ToRoot)
-	x := v.s.Succession().Successor()
-	distributes := v.r.Kind == document.KindRoot && v.r.Phase == document.PhaseDistribute
-	if !distributes || root == nil || root.HasKey() || x == nil || !v.s.Hierarchy().NeedsIntermediate(v.now) {
-		return nil
-	}
-	if err := v.d.CheckIntermediate(v.key, x); err != nil {
-		const why = "it cannot sign the clusters' issuers; "
-		return []string{"the new intermediate: " + statusrecord.NeedsAction + why + err.Error()}
-	}
-	return nil
 }
 
 // readmit lifts the taints that the parent's admin has lifted. A parent that merely lacks a taint, as after a restore,

@@ -57,12 +57,13 @@ func Describe(r *document.Rotation) string {
 // Presents describes some of the consumers that hold a certificate of a migration's old trust domain, and counts all of
 // them. They are known only in the phases issue and reissue.
 func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) (names []string, total uint64) {
-	v := newView(d, td, e, now)
-	if v == nil || v.r.Migration == nil || len(v.goal.Leave) == 0 {
+	in := newPhaseInput(d, td, e, now)
+	if in == nil || in.rotation.Migration == nil || len(in.goal.Leave) == 0 {
 		return nil, 0
 	}
-	behind := v.lagging()
-	_, names = v.describeLagging(behind, v.laggingReasons())
+	reports := newPhaseReports(in)
+	behind := reports.lagging()
+	_, names = newConsumersGate(in).describeLagging(behind, reports.laggingReasons())
 	return names, uint64(len(behind))
 }
 

@@ -12,7 +12,7 @@ import (
 // A migration is refused for a target that is current, federated or another CA's, for a compromised key, and for an
 // invalid share.
 func TestD24InvalidMigrationsAreRefused(t *testing.T) {
-	s := (&world{}).first()
+	s := (&model{}).first()
 	for _, c := range []struct {
 		name   string
 		change func(d *document.Document, q *Request)
@@ -49,7 +49,7 @@ func TestD24InvalidMigrationsAreRefused(t *testing.T) {
 
 // A CA can migrate back to a former trust domain, with a new root. The domain that it leaves becomes a former one.
 func TestMigrationBackToAFormerDomain(t *testing.T) {
-	w := &world{start: []string{"migrate 100"}, consumer: onlyE}
+	w := &model{start: []string{"migrate 100"}, consumer: onlyE}
 	s := w.first()
 	for range 20 {
 		s = w.healthyMinute(s)
@@ -80,7 +80,7 @@ func TestMigrationBackToAFormerDomain(t *testing.T) {
 
 // Holders of certificates of the old trust domain are listed in the phases issue and reissue.
 func TestPresents(t *testing.T) {
-	w := &world{start: []string{"migrate e"}, consumer: eAndC, commands: []string{"issue 100"}, life: 2}
+	w := &model{start: []string{"migrate e"}, consumer: eAndC, commands: []string{"issue 100"}, life: 2}
 	s := w.first()
 	var seen []string
 	for _, label := range strings.Split("start migrate e;drive;b follows;4 minutes;b writes;drive;b follows;c renews b;b writes;issue 100;b follows;drive;b follows;drive;b follows", ";") {

@@ -31,7 +31,7 @@ func (s *state) canSign(i int) bool {
 }
 
 // mustKeep reports whether server i knows of a predecessor whose key it has and the document lacks.
-func (w *world) mustKeep(s *state, i int) bool {
+func (w *model) mustKeep(s *state, i int) bool {
 	if w.source != "files" || w.rules.neverKeeps {
 		return false
 	}
@@ -41,7 +41,7 @@ func (w *world) mustKeep(s *state, i int) bool {
 }
 
 // startFromFiles handles "files at SERVER", optionally followed by "while it is stopped".
-func (w *world) startFromFiles(s *state, where string) error {
+func (w *model) startFromFiles(s *state, where string) error {
 	name, stopped := strings.CutSuffix(where, " while it is stopped")
 	i := int(name[0] - 'a')
 	s.keys[i] = keyring{replaced: true, forgot: stopped}
@@ -58,7 +58,7 @@ func (w *world) startFromFiles(s *state, where string) error {
 	return err
 }
 
-func (w *world) fileSteps(s *state, i int, do func(string, func(*state) bool)) {
+func (w *model) fileSteps(s *state, i int, do func(string, func(*state) bool)) {
 	if w.source != "files" || s.dom().Rotation == nil {
 		return
 	}
@@ -90,7 +90,7 @@ func (w *world) fileSteps(s *state, i int, do func(string, func(*state) bool)) {
 }
 
 // fileEvidence adds what the leader, which is a, knows of its files and keys.
-func (w *world) fileEvidence(s *state, e *Evidence) {
+func (w *model) fileEvidence(s *state, e *Evidence) {
 	if w.source != "files" {
 		return
 	}
@@ -101,8 +101,8 @@ func (w *world) fileEvidence(s *state, e *Evidence) {
 	}
 }
 
-// busy reports whether a server has something to do. In a prompt world, no time passes until none has.
-func (w *world) busy(s *state) bool {
+// busy reports whether a server has something to do. In a prompt model, no time passes until none has.
+func (w *model) busy(s *state) bool {
 	for _, label := range []string{"a keeps the key", "b keeps the key", "b reads", "b writes", "drive"} {
 		if len(w.steps(s, label)) > 0 {
 			return true
@@ -112,7 +112,7 @@ func (w *world) busy(s *state) bool {
 }
 
 // countOutage is called when a minute passes.
-func (w *world) countOutage(s *state) {
+func (w *model) countOutage(s *state) {
 	if r := s.dom().Rotation; w.prompt && r != nil && !r.HasSigned() && !s.canSign(0) && !s.canSign(1) {
 		s.outage++
 	} else {
@@ -121,7 +121,7 @@ func (w *world) countOutage(s *state) {
 }
 
 // checkKeys describes a key that is missing when it should not be.
-func (w *world) checkKeys(s *state) string {
+func (w *model) checkKeys(s *state) string {
 	if time.Duration(s.outage)*time.Minute > lostKeyWait {
 		return fmt.Sprintf("no server has signed for %d minutes, although the successor could", s.outage)
 	}

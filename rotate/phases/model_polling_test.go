@@ -13,7 +13,7 @@ import (
 // This file adds a program that polls its files to the model. It is of agent e, and as slow as the floor allows.
 
 // keepLoaded lets the program present its leaf for the floor, because that leaf is about to be replaced.
-func (w *world) keepLoaded(s *state, x int) {
+func (w *model) keepLoaded(s *state, x int) {
 	if c := &s.con[x]; w.polls && x == 0 {
 		c.loaded[c.leaf] = min(c.until, s.now+floor)
 	}
@@ -29,7 +29,7 @@ func (s *state) checkLoaded() string {
 	return ""
 }
 
-func (w *world) countFiles(s *state, i int, n *statusrecord.Record) {
+func (w *model) countFiles(s *state, i int, n *statusrecord.Record) {
 	n.Evidence.Files = wait.FilesNone
 	if !w.polls || !s.srv[i].entries[0][0].known {
 		return
@@ -41,24 +41,24 @@ func (w *world) countFiles(s *state, i int, n *statusrecord.Record) {
 	}
 }
 
-// pollingWorld has leaves that outlast the gate, so that their expiry cannot hide a wait that is too short.
-func pollingWorld(name, start string) *world {
-	return &world{
+// pollingModel has leaves that outlast the gate, so that their expiry cannot hide a wait that is too short.
+func pollingModel(name, start string) *model {
+	return &model{
 		name: name, start: []string{start}, consumer: onlyE, home: [numConsumers]uint8{1}, polls: true, life: floor + 2,
 		prompt: true,
 	}
 }
 
-func pollingWorlds() (small, large []*world) {
-	back := pollingWorld("a polling program, a rollback", "root")
+func pollingModels() (small, large []*model) {
+	back := pollingModel("a polling program, a rollback", "root")
 	back.commands = []string{"rollback"}
 	back.maxCommands = 1
-	return []*world{pollingWorld("a polling program", "root")},
-		[]*world{back, pollingWorld("a polling program, a migration", "migrate 100")}
+	return []*model{pollingModel("a polling program", "root")},
+		[]*model{back, pollingModel("a polling program, a migration", "migrate 100")}
 }
 
 func pollingMutants() []mutant {
-	w := *pollingWorld("", "root")
+	w := *pollingModel("", "root")
 	hidePending := func(_ *document.Document, e *Evidence, _ time.Time) {
 		for i := range e.StatusRecords {
 			e.StatusRecords[i].Evidence.Files = wait.FilesPresent

@@ -91,8 +91,8 @@ func onSide(s *document.DomainState, kind document.AuthorityKind, i int8) *docum
 	return nil
 }
 
-// adopt gives the first document the predecessor of the world's source.
-func (w *world) adopt(d *document.Document) {
+// adopt gives the first document the predecessor of the model's source.
+func (w *model) adopt(d *document.Document) {
 	if w.source == "" {
 		return
 	}
@@ -112,7 +112,7 @@ func (w *world) adopt(d *document.Document) {
 }
 
 // generate adds a successor whose keys the server has.
-func (w *world) generate(d *document.Document, m Make) {
+func (w *model) generate(d *document.Document, m Make) {
 	if w.source == "" {
 		addSuccessor(d, m)
 		w.constrainRoot(d)
@@ -128,7 +128,7 @@ func (w *world) generate(d *document.Document, m Make) {
 }
 
 // startRotation applies a request. The keys that an accepted request declares to be compromised are really stolen.
-func (w *world) startRotation(s *state, q Request) error {
+func (w *model) startRotation(s *state, q Request) error {
 	start := Start
 	if w.rules.start != nil {
 		start = w.rules.start
@@ -155,7 +155,7 @@ func (s *state) stolen(id string) bool {
 }
 
 // offerSteps let an issuer arrive under the external root. Replacing one that has arrived uses up a command.
-func (w *world) offerSteps(s *state, do func(string, func(*state) bool)) {
+func (w *model) offerSteps(s *state, do func(string, func(*state) bool)) {
 	r := s.dom().Rotation
 	if r == nil || r.HasSigned() || (r.ToIssuer != "" && (!w.replaces || s.commandsLeft == 0)) {
 		return
@@ -183,12 +183,12 @@ func supply(d *document.Document, issuer *document.Made) error {
 }
 
 // sharesKey reports whether the old issuer's key can come under the new root.
-func (w *world) sharesKey() bool {
+func (w *model) sharesKey() bool {
 	return slices.ContainsFunc(w.offers, func(name string) bool { return strings.HasPrefix(name, "the old key") })
 }
 
 // checkChange describes how a change of the document violates the rules for external roots and stolen keys.
-func (w *world) checkChange(before, s *state) string {
+func (w *model) checkChange(before, s *state) string {
 	d := s.dom()
 	for i := range d.Authorities {
 		a := &d.Authorities[i]
@@ -231,7 +231,7 @@ func (w *world) checkChange(before, s *state) string {
 }
 
 // checkServed describes a cross-certificate in an issuer's served chain that has a stolen key or its signature.
-func (w *world) checkServed(s *state, issuer *document.Authority) string {
+func (w *model) checkServed(s *state, issuer *document.Authority) string {
 	if issuer.Chain == "" || !s.issuerStolen {
 		return ""
 	}
@@ -265,7 +265,7 @@ var modelZone = time.FixedZone("model", 0)
 // A generated successor's key was stored beside the stolen one, whether or not it has signed.
 func TestACompromiseDoesNotKeepAGeneratedRoot(t *testing.T) {
 	for _, phase := range []document.Phase{document.PhaseDistribute, document.PhaseActivate} {
-		w := &world{source: "parent"}
+		w := &model{source: "parent"}
 		s := w.first()
 		if err := w.begin(&s, "root"); err != nil {
 			t.Fatal(err)

@@ -20,10 +20,10 @@ var (
 
 func root() []string { return []string{"root"} }
 
-// worlds returns the models that are explored exhaustively. Only `make test-full` explores the large ones.
-func worlds() (small, large []*world) {
+// models returns the models that are explored exhaustively. Only `make test-full` explores the large ones.
+func models() (small, large []*model) {
 	only2 := [numConsumers]uint8{2, 2, 2} // all consumers use only b
-	small = []*world{
+	small = []*model{
 		{name: "an issuer, a client", start: []string{"issuer"}, consumer: onlyC},
 		{name: "an agent of two servers", start: root(), consumer: onlyE},
 		{name: "a compromised issuer, commands", start: []string{"issuer compromised"}, consumer: onlyC, home: only2, commands: adminCommands, maxCommands: 2},
@@ -36,7 +36,7 @@ func worlds() (small, large []*world) {
 		{name: "a proxy that rejects the new root", start: root(), consumer: onlyE, home: only2, unfit: onlyE},
 		{name: "a partial rotation", start: []string{"root from x"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100", "rollback", "abort"}, maxCommands: 2},
 	}
-	return small, []*world{
+	return small, []*model{
 		{name: "a proxy that rejects the new root, two servers", start: root(), consumer: onlyE, unfit: onlyE},
 		{name: "a proxy that rejects the new root, a crash", start: root(), consumer: onlyE, home: only2, unfit: onlyE, faults: 1, kinds: "die"},
 		{name: "a client, a reader", start: root(), consumer: onlyC, reader: true},
@@ -65,10 +65,10 @@ func worlds() (small, large []*world) {
 // active (D6). From every state, the rotation finishes once faults stop.
 func TestD2D4Exploration(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
-	all, large := worlds()
-	more, moreLarge := sourceWorlds()
-	undos, largeUndos := undoWorlds()
-	polling, largePolling := pollingWorlds()
+	all, large := models()
+	more, moreLarge := sourceModels()
+	undos, largeUndos := undoModels()
+	polling, largePolling := pollingModels()
 	if all = slices.Concat(all, more, undos, polling); process.Full() {
 		all = slices.Concat(all, large, moreLarge, largeUndos, largePolling)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // This file adds the pause for failures and the undo to the model. A failure is one step of the leader that sees it.
-// An undo needs a world with a source, because the production code reads the lifetime of the kept issuer.
+// An undo needs a model with a source, because the production code reads the lifetime of the kept issuer.
 
 const (
 	programsFail = "programs fail"
@@ -42,35 +42,35 @@ func (s *state) signing(d *document.Document, x int) *document.Authority {
 	return signing(d, x)
 }
 
-func (w *world) mayUndo(s *state) bool {
+func (w *model) mayUndo(s *state) bool {
 	return s.commandsLeft > 0 && s.dom().Undo != nil && slices.Contains(w.commands, "undo")
 }
 
 func undo(d *document.Document, now time.Time) error { return Undo(d, td, "admin", "undo", now) }
 
-// undoWorlds returns the models with a pause for failures or an undo.
-func undoWorlds() (small, large []*world) {
+// undoModels returns the models with a pause for failures or an undo.
+func undoModels() (small, large []*model) {
 	only2 := [numConsumers]uint8{2, 2, 2}
 	both := [numConsumers]uint8{}
-	held := func(name, start string, who [numConsumers]bool, home [numConsumers]uint8, more ...string) *world {
-		return &world{
+	held := func(name, start string, who [numConsumers]bool, home [numConsumers]uint8, more ...string) *model {
+		return &model{
 			name: name, start: []string{start}, consumer: who, home: home, maxCommands: int8(1 + len(more)),
 			commands: append(more, programsFail, "resume"),
 		}
 	}
-	undone := func(name, start string, who [numConsumers]bool, home [numConsumers]uint8, more ...string) *world {
-		return &world{
+	undone := func(name, start string, who [numConsumers]bool, home [numConsumers]uint8, more ...string) *model {
+		return &model{
 			name: name, start: []string{start}, consumer: who, home: home, maxCommands: int8(1 + min(1, len(more))),
 			commands: append(more, "undo"), source: "parent",
 		}
 	}
-	with := func(fault string, w *world) *world {
+	with := func(fault string, w *model) *model {
 		w.faults = 1
 		w.kinds = fault
 		return w
 	}
-	small = []*world{held("failures hold a rotation", "root", onlyC, only2), undone("an undo", "root", onlyE, only2)}
-	return small, []*world{
+	small = []*model{held("failures hold a rotation", "root", onlyC, only2), undone("an undo", "root", onlyE, only2)}
+	return small, []*model{
 		held("failures, an agent, a rollback", "root", onlyE, only2, "rollback"),
 		held("failures, two servers", "root", onlyC, both),
 		held("failures, an issuer", "issuer", onlyC, only2, "rollback"),
@@ -85,7 +85,7 @@ func undoWorlds() (small, large []*world) {
 
 // undoMutants have defects in the pause for failures, or in the undo.
 func undoMutants() []mutant {
-	small, _ := undoWorlds()
+	small, _ := undoModels()
 	held := *small[0]
 	undone := *small[1]
 	stolen := *small[1]
@@ -104,7 +104,7 @@ func undoMutants() []mutant {
 		{"undo: the old root signs at once", rules{undo: func(d *document.Document, now time.Time) error {
 			err := undo(d, now)
 			if err == nil {
-				newView(d, td, Evidence{}, now).activate(domain(d))
+				newTransition(newPhaseInput(d, td, Evidence{}, now)).activate(domain(d))
 			}
 			return err
 		}}, undone},

@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file adds the gate verifiers to the model. In a world with an unfit consumer, the new root has URI name
+// This file adds the gate verifiers to the model. In a model with an unfit consumer, the new root has URI name
 // constraints, which that consumer's proxy rejects although it acknowledges the root.
 
 const unfitProgram, fitProgram = "ztunnel", "envoy/1.40"
@@ -25,16 +25,16 @@ var constrainedRoot = sync.OnceValue(func() string {
 	return string(trust.EncodeCertificates(must(x509.ParseCertificate(der))))
 })
 
-func (w *world) hasUnfit() bool { return slices.Contains(w.unfit[:], true) }
+func (w *model) hasUnfit() bool { return slices.Contains(w.unfit[:], true) }
 
-func (w *world) constrainRoot(d *document.Document) {
+func (w *model) constrainRoot(d *document.Document) {
 	if w.hasUnfit() {
 		domain(d).Authorities.Get(document.KindRoot, "R2").Certificate = constrainedRoot()
 	}
 }
 
 // programOf returns what a consumer's agent reports.
-func (w *world) programOf(s *state, x int) string {
+func (w *model) programOf(s *state, x int) string {
 	switch {
 	case !w.hasUnfit():
 		return ""
@@ -46,7 +46,7 @@ func (w *world) programOf(s *state, x int) string {
 
 // countPrograms completes server i's record, as evidence.Ledger does. It leaves out a lagging consumer that the other
 // server has settled.
-func (w *world) countPrograms(s *state, i int, n *statusrecord.Record) {
+func (w *model) countPrograms(s *state, i int, n *statusrecord.Record) {
 	if !w.hasUnfit() {
 		return
 	}
@@ -66,26 +66,26 @@ func (w *world) countPrograms(s *state, i int, n *statusrecord.Record) {
 // verifierMutants have defects in the gate verifiers, or in the steps of a partial rotation.
 func verifierMutants() []mutant {
 	only2 := [numConsumers]uint8{2, 2, 2}
-	unfit := world{start: root(), consumer: onlyE, home: only2, unfit: onlyE}
-	dies := world{start: root(), consumer: onlyE, home: [numConsumers]uint8{3}, unfit: onlyE, faults: 1, kinds: "die"}
-	partial := world{start: []string{"root from e"}, consumer: onlyE, home: only2, unfit: onlyE, commands: []string{"issue 100"}}
-	client := world{start: []string{"root from x"}, consumer: onlyC, home: only2, commands: []string{"issue 100"}}
+	unfit := model{start: root(), consumer: onlyE, home: only2, unfit: onlyE}
+	dies := model{start: root(), consumer: onlyE, home: [numConsumers]uint8{3}, unfit: onlyE, faults: 1, kinds: "die"}
+	partial := model{start: []string{"root from e"}, consumer: onlyE, home: only2, unfit: onlyE, commands: []string{"issue 100"}}
+	client := model{start: []string{"root from x"}, consumer: onlyC, home: only2, commands: []string{"issue 100"}}
 	return []mutant{
 		{"distribute does not wait for verifiers", without(document.PhaseDistribute, GateVerifiers), unfit},
 		{"a dead replica's programs are ignored", mutateDeadReplicas(func(d *document.Document, e *Evidence) {
-			v := newView(d, td, *e, epoch)
-			if d.Logs[1].DeclaredDead != nil && v.r.Phase == document.PhaseDistribute && v.coversPhase(v.record("b")) {
+			in := newPhaseInput(d, td, *e, epoch)
+			if d.Logs[1].DeclaredDead != nil && in.rotation.Phase == document.PhaseDistribute && newPhaseReports(in).coversPhase(recordOf(in.evidence.StatusRecords, "b")) {
 				backdateDeaths(d) // the other gates do not wait for such a replica anyway
-				v.record("b").Evidence.MaxNotAfter = time.Time{}
+				recordOf(in.evidence.StatusRecords, "b").Evidence.MaxNotAfter = time.Time{}
 			}
 		}), dies},
 		{"an old count of programs stays evidence", mutateRecords(func(_ *document.Document, n *statusrecord.Record, _, _ bool, now time.Time) {
 			n.Seen = now
-		}), world{start: root(), consumer: onlyE, unfit: onlyE}},
+		}), model{start: root(), consumer: onlyE, unfit: onlyE}},
 		{"partial: the first identities move before all can verify them", without(document.PhaseDistribute, GateVerifiers), partial},
 		{"partial: phase issue is skipped", rules{output: func(_, d *document.Document, now time.Time) {
 			if r := domain(d).Rotation; r != nil && r.Phase == document.PhaseIssue {
-				newView(d, td, Evidence{}, now).activate(domain(d))
+				newTransition(newPhaseInput(d, td, Evidence{}, now)).activate(domain(d))
 			}
 		}}, client},
 	}

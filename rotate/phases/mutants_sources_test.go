@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// sourceWorlds have external roots, plugged-in files, cross-signing and compromises that are declared late.
-func sourceWorlds() (small, large []*world) {
+// sourceModels have external roots, plugged-in files, cross-signing and compromises that are declared late.
+func sourceModels() (small, large []*model) {
 	only2 := [numConsumers]uint8{2, 2, 2}
 	external := []string{"root external"}
 	fresh := []string{"an issuer"}
@@ -27,7 +27,7 @@ func sourceWorlds() (small, large []*world) {
 	moved := []string{"an issuer of the new domain", "the old key in a new domain"}
 	replaced := []string{"files at a", "files at b"}
 	stopped := []string{"files at a while it is stopped", "files at b while it is stopped"}
-	small = []*world{
+	small = []*model{
 		{name: "an external root, a rollback", source: "parent", start: external, offers: fresh, consumer: onlyC, home: only2, prompt: true, commands: back, maxCommands: 1},
 		{name: "a shared key, a rollback", source: "parent", start: external, offers: shared, consumer: onlyC, home: only2, prompt: true, commands: back, maxCommands: 1},
 		{name: "a late compromise", source: "parent", start: external, offers: all[1:], prompt: true, commands: escalate[:1], maxCommands: 1},
@@ -38,7 +38,7 @@ func sourceWorlds() (small, large []*world) {
 		{name: "replaced files, a lost key", source: "files", start: slices.Concat(replaced, stopped), prompt: true, commands: back, maxCommands: 1, faults: 1, kinds: "lose"},
 		{name: "a migration to an external root", source: "parent", start: []string{"migrate 100 external"}, offers: moved, consumer: onlyC, home: only2, prompt: true, commands: back, maxCommands: 1},
 	}
-	return small, []*world{
+	return small, []*model{
 		{name: "an external root, commands", source: "parent", start: external, offers: fresh, consumer: onlyC, commands: adminCommands, maxCommands: 2},
 		{name: "an external root, an agent, a client", source: "parent", start: external, offers: fresh, consumer: eAndC, home: only2},
 		{name: "an external root, a reader", source: "parent", start: external, offers: fresh, consumer: onlyC, home: only2, reader: true},
@@ -97,16 +97,16 @@ func afterStart(f func(before, s *document.DomainState, q Request)) rules {
 
 func sourceMutants() []mutant { return slices.Concat(externalMutants(), taintMutants(), fileMutants()) }
 
-// A mutant shows nothing if its world also fails without the defect.
+// A mutant shows nothing if its model also fails without the defect.
 func TestTheWorldsOfMutantsAreSound(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes 5 seconds; set CHANCERY_FULL=1")
 	}
 	seen := map[string]bool{}
 	for _, m := range sourceMutants() {
-		if id := fmt.Sprint(m.world); !seen[id] {
+		if id := fmt.Sprint(m.model); !seen[id] {
 			seen[id] = true
-			if o := m.world.explore(maxStates, true); o.violation != "" || !o.exhaustive {
+			if o := m.model.explore(maxStates, true); o.violation != "" || !o.exhaustive {
 				t.Errorf("%s: after %d states: %s\n%s", m.name, o.states, o.violation, o.path)
 			}
 		}
@@ -116,7 +116,7 @@ func TestTheWorldsOfMutantsAreSound(t *testing.T) {
 // externalMutants have defects in rotations and migrations to an external root.
 func externalMutants() []mutant {
 	only2 := [numConsumers]uint8{2, 2, 2}
-	bare := world{source: "parent", start: []string{"root external"}, offers: []string{"an issuer"}, prompt: true, commands: []string{"abort", "rollback"}, maxCommands: 1}
+	bare := model{source: "parent", start: []string{"root external"}, offers: []string{"an issuer"}, prompt: true, commands: []string{"abort", "rollback"}, maxCommands: 1}
 	client := bare
 	both := bare
 	client.consumer = onlyC
@@ -129,7 +129,7 @@ func externalMutants() []mutant {
 	lags := shared
 	lags.prompt = false
 	lags.commands = nil
-	migration := world{source: "parent", start: []string{"migrate 100 external"}, offers: []string{"an issuer of the new domain", "the old key in a new domain"}, prompt: true}
+	migration := model{source: "parent", start: []string{"migrate 100 external"}, offers: []string{"an issuer of the new domain", "the old key in a new domain"}, prompt: true}
 	return []mutant{
 		{"external: distribute does not wait for the issuer", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
 			if s := domain(d); s.Rotation.Phase == document.PhaseDistribute && s.Succession().Successor() == nil {
@@ -163,7 +163,7 @@ func externalMutants() []mutant {
 			if err := Rollback(d, td, "admin", now); err != nil || domain(d).Rotation == nil {
 				return err
 			}
-			newView(d, td, Evidence{}, now).retire(domain(d))
+			newTransition(newPhaseInput(d, td, Evidence{}, now)).retire(domain(d))
 			return nil
 		}}, client},
 		{"shared key: the old root does not wait for the earlier leaves", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
@@ -201,12 +201,12 @@ func externalMutants() []mutant {
 
 // taintMutants let a stolen key stay or come back.
 func taintMutants() []mutant {
-	late := func(start, offer string, commands ...string) world {
+	late := func(start, offer string, commands ...string) model {
 		commands = append(commands, "start root compromised external")
-		return world{source: "parent", start: []string{start}, offers: []string{offer}, prompt: true, commands: commands, maxCommands: int8(len(commands))}
+		return model{source: "parent", start: []string{start}, offers: []string{offer}, prompt: true, commands: commands, maxCommands: int8(len(commands))}
 	}
-	stolen := func(offers ...string) world {
-		return world{source: "parent", start: []string{"root compromised external"}, offers: offers, prompt: true}
+	stolen := func(offers ...string) model {
+		return model{source: "parent", start: []string{"root compromised external"}, offers: offers, prompt: true}
 	}
 	back := late("root external", "an issuer", "rollback")
 	generated := late("root", "")
@@ -271,14 +271,14 @@ func taintMutants() []mutant {
 // fileMutants have defects in keeping the key of replaced files, or in giving it up as lost.
 func fileMutants() []mutant {
 	only2 := [numConsumers]uint8{2, 2, 2}
-	replaced := world{source: "files", start: []string{"files at a"}, prompt: true}
-	lost := world{source: "files", start: []string{"files at a while it is stopped"}, prompt: true, faults: 1, kinds: "lose", commands: []string{"rollback"}, maxCommands: 1}
+	replaced := model{source: "files", start: []string{"files at a"}, prompt: true}
+	lost := model{source: "files", start: []string{"files at a while it is stopped"}, prompt: true, faults: 1, kinds: "lose", commands: []string{"rollback"}, maxCommands: 1}
 	long := lost
 	long.consumer = onlyC
 	long.home = only2
 	long.life = 3
 	long.commands = nil
-	lags := world{source: "files", start: lost.start, consumer: onlyC, home: only2}
+	lags := model{source: "files", start: lost.start, consumer: onlyC, home: only2}
 	return []mutant{
 		{"files: the old key is not kept", rules{neverKeeps: true}, replaced},
 		{"files: the kept key outlives its root", rules{output: func(before, d *document.Document, _ time.Time) {

@@ -15,7 +15,7 @@ import (
 type mutant struct {
 	name  string
 	rules rules
-	world world
+	model model
 }
 
 // without removes a gate from a phase, by adding an override to the input and deleting it from the output.
@@ -51,11 +51,11 @@ func rotations(s *document.DomainState) (all []*document.Rotation) {
 // mutateRecords changes each status record before the state machine sees it.
 func mutateRecords(f func(d *document.Document, n *statusrecord.Record, dead, vouches bool, now time.Time)) rules {
 	return rules{input: func(d *document.Document, e *Evidence, now time.Time) {
-		v := newView(d, td, *e, now)
+		in := newPhaseInput(d, td, *e, now)
 		changed := make([]statusrecord.Record, 0, servers)
 		for _, n := range e.StatusRecords {
 			dead := slices.ContainsFunc(d.Logs, func(l document.LogState) bool { return l.Replica == n.Replica && l.DeclaredDead != nil })
-			vouches := v != nil && v.coversPhase(&n)
+			vouches := in != nil && newPhaseReports(in).coversPhase(&n)
 			n.Evidence.Behind = slices.Clone(n.Evidence.Behind)
 			n.Evidence.Settled = slices.Clone(n.Evidence.Settled)
 			f(d, &n, dead, vouches, now)
@@ -85,14 +85,14 @@ func backdateDeaths(d *document.Document) {
 }
 
 func mutants() []mutant {
-	two := world{start: root(), consumer: eAndC, home: [numConsumers]uint8{0: 2}}
-	client := world{start: root(), consumer: onlyC}
-	reader := world{start: root(), consumer: onlyC, reader: true}
-	dies := world{start: root(), consumer: eAndC, home: [numConsumers]uint8{2, 0, 2}, faults: 1, kinds: "die"}
-	sleeps := world{start: root(), consumer: onlyC, faults: 1, kinds: "sleep"}
-	taint := world{start: []string{"root compromised"}, consumer: onlyC, commands: []string{"abort", "rollback"}, maxCommands: 1}
-	back := world{start: root(), consumer: onlyC, commands: []string{"rollback"}, maxCommands: 1}
-	agent := world{start: root(), consumer: onlyE}
+	two := model{start: root(), consumer: eAndC, home: [numConsumers]uint8{0: 2}}
+	client := model{start: root(), consumer: onlyC}
+	reader := model{start: root(), consumer: onlyC, reader: true}
+	dies := model{start: root(), consumer: eAndC, home: [numConsumers]uint8{2, 0, 2}, faults: 1, kinds: "die"}
+	sleeps := model{start: root(), consumer: onlyC, faults: 1, kinds: "sleep"}
+	taint := model{start: []string{"root compromised"}, consumer: onlyC, commands: []string{"abort", "rollback"}, maxCommands: 1}
+	back := model{start: root(), consumer: onlyC, commands: []string{"rollback"}, maxCommands: 1}
+	agent := model{start: root(), consumer: onlyE}
 	quit := func(d *document.Document, now time.Time) { domain(d).EndRotation(document.OutcomeAborted, now) }
 	return append([]mutant{
 		{"distribute does not wait for consumers", without(document.PhaseDistribute, GateConsumers), two},
@@ -141,8 +141,8 @@ func mutants() []mutant {
 		{"an unknown consumer counts as acknowledged (D1)", mutateRecords(func(_ *document.Document, n *statusrecord.Record, _, _ bool, _ time.Time) {
 			n.Evidence.Lost = time.Time{}
 		}), dies},
-		{"a force-deleted pod counts as terminated (D1)", rules{trustsDeletion: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "delete"}},
-		{"a clean restart forgets its consumers (D1)", rules{emptySnapshot: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "stop"}},
+		{"a force-deleted pod counts as terminated (D1)", rules{trustsDeletion: true}, model{start: root(), consumer: onlyC, faults: 1, kinds: "delete"}},
+		{"a clean restart forgets its consumers (D1)", rules{emptySnapshot: true}, model{start: root(), consumer: onlyC, faults: 1, kinds: "stop"}},
 		{"a server settles on evidence from an earlier phase (D2)", rules{settles: true}, client},
 		{"a consumer stops counting before its certificate expires (D1)", mutateRecords(func(_ *document.Document, n *statusrecord.Record, _, _ bool, now time.Time) {
 			n.Evidence.Behind = slices.DeleteFunc(n.Evidence.Behind, func(b statusrecord.Behind) bool { return b.Until.Before(now.Add(90 * time.Second)) })
@@ -205,7 +205,7 @@ func mutants() []mutant {
 				return nil
 			}
 			return Abort(d, td, "admin", now)
-		}}, world{start: root(), consumer: onlyC, commands: []string{"abort"}, maxCommands: 1}},
+		}}, model{start: root(), consumer: onlyC, commands: []string{"abort"}, maxCommands: 1}},
 		{"a phase's version moves with the document: no acknowledgement is ever enough", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
 			if r := domain(d).Rotation; r != nil {
 				r.Version = d.Version
@@ -217,12 +217,12 @@ func mutants() []mutant {
 // migrationMutants have defects in the steps that are specific to migrations.
 func migrationMutants() []mutant {
 	only2 := [numConsumers]uint8{2, 2, 2}
-	client := world{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100"}, maxCommands: 1}
-	agent := world{start: []string{"migrate 100"}, consumer: onlyE, home: only2}
-	both := world{start: []string{"migrate 100"}, consumer: eAndC, home: only2}
-	back := world{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "rollback", "abort"}, maxCommands: 2}
-	sleeps := world{start: []string{"migrate 0"}, consumer: onlyC, commands: []string{"issue 100"}, faults: 1, kinds: "sleep"}
-	dies := world{start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: []string{"rollback"}, maxCommands: 1, faults: 1, kinds: "die"}
+	client := model{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100"}, maxCommands: 1}
+	agent := model{start: []string{"migrate 100"}, consumer: onlyE, home: only2}
+	both := model{start: []string{"migrate 100"}, consumer: eAndC, home: only2}
+	back := model{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "rollback", "abort"}, maxCommands: 2}
+	sleeps := model{start: []string{"migrate 0"}, consumer: onlyC, commands: []string{"issue 100"}, faults: 1, kinds: "sleep"}
+	dies := model{start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: []string{"rollback"}, maxCommands: 1, faults: 1, kinds: "die"}
 	in := func(d *document.Document, p document.Phase) *document.Rotation {
 		if r := domain(d).Rotation; r != nil && r.Phase == p {
 			return r
@@ -301,7 +301,7 @@ func migrationMutants() []mutant {
 			return nil
 		}}, back},
 		{"migration: a rollback does not wait for servers that issue the new domain", without(document.PhaseActivate, GateReplicas),
-			world{start: []string{"migrate 100"}, consumer: onlyE, commands: []string{"rollback"}, maxCommands: 1}},
+			model{start: []string{"migrate 100"}, consumer: onlyE, commands: []string{"rollback"}, maxCommands: 1}},
 		{"migration: a rollback ignores certificates of dead replicas", without(document.PhaseReissue, GateStragglers), dies},
 		{"migration: a server that was cut off while both signed is ignored (D4)", mutateDeadReplicas(func(d *document.Document, _ *Evidence) {
 			backdateDeaths(d)
@@ -317,12 +317,12 @@ func migrationMutants() []mutant {
 func TestMutants(t *testing.T) {
 	all := slices.Concat(mutants(), verifierMutants(), sourceMutants(), undoMutants(), pollingMutants())
 	caught := 0
-	if testing.Short() { // worlds without faults are small
-		all = slices.DeleteFunc(all, func(m mutant) bool { return m.world.faults > 0 })
+	if testing.Short() { // models without faults are small
+		all = slices.DeleteFunc(all, func(m mutant) bool { return m.model.faults > 0 })
 	}
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {
-			w := m.world
+			w := m.model
 			w.name = m.name
 			w.rules = m.rules
 			o := w.explore(150_000, false)

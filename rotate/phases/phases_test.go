@@ -20,10 +20,10 @@ import (
 
 // FuzzNext applies checkPurity to arbitrary documents and status records.
 func FuzzNext(f *testing.F) {
-	w := &world{start: root(), consumer: onlyC}
+	w := &model{start: root(), consumer: onlyC}
 	s := w.first()
 	_ = s.begin("root")
-	m := (&world{start: []string{"migrate 50"}, consumer: onlyC}).first()
+	m := (&model{start: []string{"migrate 50"}, consumer: onlyC}).first()
 	_ = m.begin("migrate 50")
 	f.Add(must(json.Marshal(m.doc)), must(json.Marshal(*m.records[1])), int64(90))
 	for range 4 {
@@ -116,7 +116,7 @@ func TestNextInRandomWorlds(t *testing.T) {
 		runs = 15
 	}
 	for run := range runs {
-		w := &world{start: []string{[]string{"root", "issuer", "root compromised", "migrate 0"}[run%4]}, consumer: [numConsumers]bool{true, true, true}, reader: run%2 == 0, faults: 9, maxCommands: 9,
+		w := &model{start: []string{[]string{"root", "issuer", "root compromised", "migrate 0"}[run%4]}, consumer: [numConsumers]bool{true, true, true}, reader: run%2 == 0, faults: 9, maxCommands: 9,
 			kinds: "die sleep forget", commands: slices.Concat(adminCommands, overrides, []string{"issue e", "issue 100"}), staleRecords: run%5 == 0, lag: run%7 == 0}
 		s := w.first()
 		for range 120 {
@@ -132,7 +132,7 @@ func TestNextInRandomWorlds(t *testing.T) {
 
 // filesDoc returns a document whose root and issuer have no stored keys, as with plugged-in files.
 func filesDoc() *document.Document {
-	w := &world{start: root()}
+	w := &model{start: root()}
 	d := w.first().doc.Clone()
 	for i := range domain(d).Authorities {
 		domain(d).Authorities[i].KeyRef = ""
@@ -247,7 +247,7 @@ func TestD2ConnectedConsumerCannotBeSettledElsewhere(t *testing.T) {
 		{Replica: "a", Acknowledged: 1, Evidence: statusrecord.Evidence{Goal: goal, Behind: []statusrecord.Behind{behind}}},
 		{Replica: "b", Acknowledged: 1, Evidence: statusrecord.Evidence{Goal: goal, Settled: []uint64{7}}},
 	}}
-	waits := func() int { return len(newView(d, td, e, now).lagging()) }
+	waits := func() int { return len(newPhaseReports(newPhaseInput(d, td, e, now)).lagging()) }
 	if n := waits(); n != 1 {
 		t.Errorf("%d are behind, want the one that says so", n)
 	}

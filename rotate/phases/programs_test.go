@@ -14,7 +14,7 @@ import (
 
 // rotatingIn returns a document with a rotation in a phase.
 func rotatingIn(t *testing.T, what string, phase document.Phase) *document.Document {
-	s := new(world).first()
+	s := new(model).first()
 	mustDo(s.begin(what))
 	advanceUntil(t, s.doc, phase, addSuccessor)
 	return s.doc
@@ -146,7 +146,7 @@ func TestGateChain(t *testing.T) {
 		reason       document.Reason
 		force, waits bool
 	}{{document.ReasonRequested, false, true}, {document.ReasonRequested, true, false}, {document.ReasonCompromised, false, false}} {
-		d := new(world).first().doc
+		d := new(model).first().doc
 		mustDo(Start(d, td, Request{Kind: document.KindRoot, Reason: c.reason, Actor: "admin", ID: "1", Force: c.force},
 			epoch.Add(-time.Minute)))
 		advanceUntil(t, d, document.PhaseDistribute, addSuccessor)
@@ -177,7 +177,7 @@ func TestOnlyExitedProgramsBoundTheWaitForAConnectedAgent(t *testing.T) {
 		e := complete(d)
 		e.StatusRecords[0].Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: epoch.Add(time.Hour), Here: true}}
 		e.StatusRecords[0].Evidence.Sample = []statusrecord.Laggard{{Consumer: 1, Name: "agent", Why: "in any words", Reason: reason}}
-		if g := newView(d, td, e, epoch).consumers(); g.Passed || g.Until.IsZero() == bounded {
+		if g := newConsumersGate(newPhaseInput(d, td, e, epoch)).evaluate(); g.Passed || g.Until.IsZero() == bounded {
 			t.Errorf("%v: %+v", reason, g)
 		}
 	}

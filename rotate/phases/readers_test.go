@@ -31,21 +31,21 @@ type inPhase struct {
 
 // newDistribute has the default wait of 10 minutes.
 func newDistribute(t *testing.T, kind string) *inPhase {
-	s := new(world).first()
+	s := new(model).first()
 	if err := s.begin(kind); err != nil {
 		t.Fatal(err)
 	}
 	addSuccessor(s.doc, Make{Root: s.dom().Rotation.Kind == document.KindRoot, Under: "R1"})
-	newView(s.doc, td, Evidence{}, at(0)).nextPhase(s.doc, s.dom())
+	newTransition(newPhaseInput(s.doc, td, Evidence{}, at(0))).nextPhase(s.dom())
 	return &inPhase{t, s.doc, document.PhaseDistribute, Evidence{Polling: 10 * time.Minute}}
 }
 
 // newReissue has a floor of 10 minutes.
 func newReissue(t *testing.T, kind string) *inPhase {
 	doc := newDistribute(t, kind).doc
-	v := newView(doc, td, Evidence{}, at(0))
-	v.activate(domain(doc))
-	v.beginPhase(domain(doc).Rotation, document.PhaseReissue)
+	in := newPhaseInput(doc, td, Evidence{}, at(0))
+	newTransition(in).activate(domain(doc))
+	beginPhase(doc, domain(doc).Rotation, document.PhaseReissue, at(0))
 	return &inPhase{t, doc, document.PhaseReissue, Evidence{Floor: 10 * time.Minute}}
 }
 

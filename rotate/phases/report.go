@@ -12,7 +12,8 @@ import (
 
 // CAs under one root each run their own rotation, and tell each other how far their own gates have come.
 
-// peerGates wait for the CAs that a report is sent to. The report leaves them out, or each side would wait for the other.
+// peerGates wait for the CAs that a report is sent to. The report leaves them out, or each side would wait for the
+// other.
 var peerGates = []string{GateParent, GateSiblings}
 
 // phaseOrder lists the phases in their order.
@@ -43,38 +44,38 @@ func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 			out.Applied = p.Revision
 		}
 	}
-	if v := newView(d, td, e, now); v != nil && v.r.Kind == document.KindRoot {
-		out.Progress = v.progress()
+	if in := newPhaseInput(d, td, e, now); in != nil && in.rotation.Kind == document.KindRoot {
+		out.Progress = progressOf(in)
 	}
 	return out
 }
 
 // LaggingReplicas names the live replicas that have not acknowledged a document version.
 func LaggingReplicas(d *document.Document, records []statusrecord.Record, version uint64) (names []string) {
-	v := &view{d: d, e: Evidence{StatusRecords: records}}
 	for _, l := range d.Live() {
-		if n := v.record(l.Replica); n == nil || n.Acknowledged < version {
+		if n := recordOf(records, l.Replica); n == nil || n.Acknowledged < version {
 			names = append(names, l.Replica)
 		}
 	}
 	return names
 }
 
-// progress describes the rotation for another CA: its phase, and what its own gates wait for.
-func (v *view) progress() *document.Progress {
-	p := &document.Progress{ToRoot: v.r.ToRoot, Phase: v.r.Phase}
-	if failure := v.r.PausedFor(); failure != "" {
+// progressOf describes the rotation for another CA: its phase, and what its own gates wait for.
+func progressOf(in *phaseInput) *document.Progress {
+	r := in.rotation
+	p := &document.Progress{ToRoot: r.ToRoot, Phase: r.Phase}
+	if failure := r.PausedFor(); failure != "" {
 		p.Waiting = []string{fmt.Sprintf("its rotation: %sit has paused there, because %s", statusrecord.NeedsAction,
 			failure)}
-	} else if v.r.Paused != nil {
-		p.Waiting = []string{fmt.Sprintf("its rotation: %sit was paused there by %s", statusrecord.NeedsAction, v.r.PausedBy)}
+	} else if r.Paused != nil {
+		p.Waiting = []string{fmt.Sprintf("its rotation: %sit was paused there by %s", statusrecord.NeedsAction, r.PausedBy)}
 	}
-	gates := slices.DeleteFunc(v.gates(), func(g Gate) bool { return g.Passed || slices.Contains(peerGates, g.Name) })
+	gates := slices.DeleteFunc(gatesOf(in), func(g Gate) bool { return g.Passed || slices.Contains(peerGates, g.Name) })
 	for _, g := range gates {
 		p.Waiting = append(p.Waiting, g.reported()...)
 		p.Responding = p.Responding || g.Name == GateSuccessor
 	}
-	p.Responding = p.Responding || (len(gates) > 0 && v.responding(gates))
+	p.Responding = p.Responding || (len(gates) > 0 && newDeadlineRule(in).responding(gates))
 	return p
 }
 
@@ -119,12 +120,12 @@ func Outstanding(r *document.Report, to string, leaving []string, phase document
 // the successor's root and CRL. In reissue, they must have no certificates under the old root.
 const GateSiblings = "siblings"
 
-// siblings returns GateSiblings, which Evidence.Siblings computes.
-func (v *view) siblings() Gate {
-	if v.e.Siblings == nil {
+// siblingsGate returns GateSiblings, which Evidence.Siblings computes.
+func siblingsGate(in *phaseInput) Gate {
+	if in.evidence.Siblings == nil {
 		return Gate{}
 	}
-	g, responding := v.e.Siblings(v.s, v.now)
+	g, responding := in.evidence.Siblings(in.state, in.now)
 	g.responding = responding
 	return g
 }
@@ -135,10 +136,10 @@ func ReportForSiblings(d *document.Document, td trust.Domain, e Evidence, now ti
 	e.Siblings = nil
 	out := ReportOf(d, td, e, now)
 	if out.Progress != nil {
-		v := newView(d, td, e, now)
+		in := newPhaseInput(d, td, e, now)
 		out.Progress.Waiting = nil
-		for _, g := range v.gates() {
-			awaitsIssuer := g.Name == GateSuccessor && v.r.Phase == document.PhaseDistribute
+		for _, g := range gatesOf(in) {
+			awaitsIssuer := g.Name == GateSuccessor && in.rotation.Phase == document.PhaseDistribute
 			if g.Passed || g.Name == GateParent || g.Name == GateFiles || awaitsIssuer {
 				continue
 			}

@@ -37,13 +37,13 @@ func TestRestartsGate(t *testing.T) {
 		if c.phase != retire {
 			s.Authorities = append(s.Authorities, document.Authority{ID: "old"})
 		}
-		v := &view{r: r, s: s}
-		v.e.LinkerdTrust = func() ([]LinkerdTrust, error) { return []LinkerdTrust{c.holder}, c.err }
-		if g := v.restarts(); g.Passed != (c.want == "") || !strings.Contains(strings.Join(g.Waiting, "\n"), c.want) {
+		in := &phaseInput{rotation: r, state: s}
+		in.evidence.LinkerdTrust = func() ([]LinkerdTrust, error) { return []LinkerdTrust{c.holder}, c.err }
+		if g := newRestartsGate(in).evaluate(); g.Passed != (c.want == "") || !strings.Contains(strings.Join(g.Waiting, "\n"), c.want) {
 			t.Errorf("%s, %+v: got %+v, want %q", c.phase, c.holder, g, c.want)
 		}
 		r.Kind = document.KindIssuer
-		if v.restarts().Name != "" {
+		if newRestartsGate(in).evaluate().Name != "" {
 			t.Error("an issuer rotation waits for restarts")
 		}
 	}

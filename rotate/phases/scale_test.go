@@ -14,7 +14,7 @@ import (
 // largeRotation returns a rotation that waits for 10,000 consumers, three of which have a name and a reason.
 func largeRotation(t testing.TB) (*document.Document, Evidence, time.Time) {
 	t.Helper()
-	w := &world{start: root(), consumer: onlyC}
+	w := &model{start: root(), consumer: onlyC}
 	s := w.first()
 	_ = s.begin("root")
 	for range 20 {
@@ -87,14 +87,14 @@ func TestD2CutOffReplicaSignsBeyondItsAnnouncedExpiry(t *testing.T) {
 	n.Seen = now.Add(-30 * time.Hour)
 	for _, lifetime := range []time.Duration{time.Hour, 12 * time.Hour} {
 		n.Evidence.MaxNotAfter = n.Seen.Add(lifetime)
-		v := newView(d, td, e, now)
-		v.now = dead.Add(lifetime)
-		if v.stragglers().Name == "" {
+		in := newPhaseInput(d, td, e, now)
+		in.now = dead.Add(lifetime)
+		if newStragglersGate(in).evaluate().Name == "" {
 			t.Errorf("with certificates of %s it is not waited for that long", lifetime)
 		}
-		v.now = dead.Add(lifetime + deadGrace + 2*clockSkew)
-		if v.stragglers().Name != "" {
-			t.Errorf("with certificates of %s: %+v", lifetime, v.stragglers())
+		in.now = dead.Add(lifetime + deadGrace + 2*clockSkew)
+		if newStragglersGate(in).evaluate().Name != "" {
+			t.Errorf("with certificates of %s: %+v", lifetime, newStragglersGate(in).evaluate())
 		}
 	}
 }

@@ -102,9 +102,9 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 	return nil
 }
 
-// share keeps both sides signing until an admin has moved all identities.
-func (v *view) share() Gate {
-	p, has := v.r.Portion()
+// shareGate keeps both sides signing until an admin has moved all identities.
+func shareGate(r *document.Rotation) Gate {
+	p, has := r.Portion()
 	if !has {
 		return Gate{Name: GateShare, Waiting: []string{
 			"this rotation is in phase issue but has no new trust domain or share; run `chancery rotate rollback`",
@@ -113,7 +113,7 @@ func (v *view) share() Gate {
 	g := Gate{Name: GateShare, Have: uint64(p.Share), Want: All, Passed: p.Share >= All}
 	if !g.Passed {
 		g.Waiting = []string{fmt.Sprintf("%s get %s; run `%s issue --share N` to move more, with N = %d to move all",
-			describeShare(v.r), destination(v.r), commandName(v.r), All)}
+			describeShare(r), destination(r), commandName(r), All)}
 	}
 	return g
 }

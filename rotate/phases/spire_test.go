@@ -52,7 +52,7 @@ func TestSPIREsRotationDoesNotRestartTheReadersWait(t *testing.T) {
 	s.Generation = 3
 	s.Rotation = &document.Rotation{Phase: document.PhaseDistribute, Generation: 3, Spread: spread}
 	d.Follow(td, &document.Followed{Roots: [][]byte{{1}}})
-	if newView(d, td, Evidence{}, spread).restartPhase(s) || s.Succession().Goal().Generation != 4 ||
+	if newTransition(newPhaseInput(d, td, Evidence{}, spread)).restartPhase(s) || s.Succession().Goal().Generation != 4 ||
 		!s.Rotation.Spread.Equal(spread) {
 		t.Errorf("rotation: %+v", s.Rotation)
 	}

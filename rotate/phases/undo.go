@@ -3,7 +3,6 @@ package phases
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -25,23 +24,6 @@ func WhyNoUndo(r *document.Rotation, keep time.Duration) string {
 		return "rotation.undoFor is 0s"
 	}
 	return ""
-}
-
-// keepForUndo copies the old root and its issuers to the state's Undo, just before they are removed. A rollback leaves
-// an earlier rotation's undo as it was.
-func (v *view) keepForUndo(s *document.DomainState) {
-	r := s.Rotation
-	switch u := s.Undo; {
-	case !r.Back || r.Migration != nil:
-		s.Undo = nil
-	case u != nil && u.Root == r.FromRoot: // an undo is rolled back; a later one needs the CRLs of what it has signed
-		s.KeepForUndo(u.Until)
-		s.Undo.Rotation = u.Rotation
-	}
-	tainted := slices.ContainsFunc(s.Authorities, func(a document.Authority) bool { return a.Tainted != nil })
-	if WhyNoUndo(r, v.e.UndoFor) == "" && !tainted {
-		s.KeepForUndo(v.now.Add(v.e.UndoFor))
-	}
 }
 
 // Undoable returns the kept root that a rotation could return to now, or an error that says why there is none.

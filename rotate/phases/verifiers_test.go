@@ -26,7 +26,7 @@ type algorithmChange struct {
 }
 
 func startChange(t *testing.T, what string, from, to ca.KeyType) *algorithmChange {
-	s := new(world).first()
+	s := new(model).first()
 	if err := s.begin(what); err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +132,7 @@ func TestVerifiersGateIgnoresWhatAlreadyWorks(t *testing.T) {
 }
 
 func TestVerifiersGateCoversTheIssuer(t *testing.T) {
-	s := new(world).first()
+	s := new(model).first()
 	if err := s.begin("issuer"); err != nil {
 		t.Fatal(err)
 	}

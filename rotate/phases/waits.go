@@ -2,7 +2,6 @@ package phases
 
 import (
 	"cmp"
-	"fmt"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -72,38 +71,23 @@ func (g *Gate) add(w wait.Wait) {
 
 // completeWaits completes the waits of a gate. If the gate has only the lines of Waiting, it first makes a wait from
 // each, which ends with the gate.
-func (v *view) completeWaits(g *Gate) {
+func completeWaits(r *document.Rotation, g *Gate) {
 	if g.waits == nil {
 		for _, line := range g.Waiting {
 			g.waits = append(g.waits, wait.Wait{Why: line, Expected: cmp.Or(g.Until, g.expected), Until: g.Until})
 		}
 	}
 	for i, w := range g.waits {
-		w.Phase = string(v.r.Phase)
+		w.Phase = string(r.Phase)
 		w.Gate = g.Name
 		g.waits[i] = Complete(w)
 	}
 }
 
 // promptly returns when healthy servers have followed the phase, or zero if they should have done so long ago.
-func (v *view) promptly() time.Time {
-	if v.now.Sub(v.r.Since) > deadGrace {
+func promptly(r *document.Rotation, now time.Time) time.Time {
+	if now.Sub(r.Since) > deadGrace {
 		return time.Time{}
 	}
-	return v.r.Since.Add(stepTime)
-}
-
-// forReplica returns the wait for a replica that has not followed the phase.
-func (v *view) forReplica(name, format string, args ...any) wait.Wait {
-	w := wait.ForSilentReplica(name, fmt.Sprintf(format, args...))
-	if n := v.record(name); n != nil && n.Stopped() {
-		w.Why += "; it is stopped"
-		return w
-	}
-	w.Expected = v.promptly()
-	if !w.Expected.IsZero() { // it may well be healthy
-		w.Remedy = "give it a moment"
-		w.LastResort = ""
-	}
-	return w
+	return r.Since.Add(stepTime)
 }

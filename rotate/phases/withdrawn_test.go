@@ -21,7 +21,7 @@ func TestCancelledMigrationKeepsItsTrustDomain(t *testing.T) {
 		"compromise after issue": {document.PhaseIssue, compromise, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := new(world).first()
+			s := new(model).first()
 			mustDo(s.begin("migrate 100"))
 			advanceUntil(t, s.doc, c.phase, addSuccessor)
 			sequence := s.dom().Sequence()

@@ -57,8 +57,8 @@ type rules struct {
 	trustsDeletion, emptySnapshot bool
 }
 
-// world defines the actors of a model and the events that may happen.
-type world struct {
+// model defines the actors of a model and the events that may happen.
+type model struct {
 	name         string
 	start        []string // the rotations that an admin may start; see begin
 	consumer     [numConsumers]bool
@@ -80,7 +80,7 @@ type world struct {
 	offers         []string // the issuers that may arrive under an external root
 	replaces       bool     // one of them may replace another
 	certifiedByNew bool     // the old issuer's chain has a cross-certificate from the new root
-	prompt         bool     // no time passes while a server has something to do; for worlds without crashes
+	prompt         bool     // no time passes while a server has something to do; for models without crashes
 }
 
 // entry is what a server knows of a consumer.
@@ -113,7 +113,7 @@ type consumer struct {
 	incarnation         uint8    // of the agent's table
 	unknown             int16    // after losing its table, until when its earlier consumers are unknown
 	known               int16    // the generation that its agent remembers, or 0
-	unfit               bool     // see world
+	unfit               bool     // see model
 	deleted, terminated bool     // of its pod; a pod that is only deleted keeps using its leaf
 }
 
@@ -143,7 +143,7 @@ type step struct {
 	to    state
 }
 
-func (w *world) leafLifetime() int16 { return max(w.life, 1) }
+func (w *model) leafLifetime() int16 { return max(w.life, 1) }
 
 func authority(kind document.AuthorityKind, id, root string, as document.AuthorityState) document.Authority {
 	return document.Authority{ID: id, Kind: kind, Root: root, State: as, KeyRef: td.String() + ":" + id}
@@ -165,7 +165,7 @@ func certified(a *document.Authority) string {
 var identities = [numConsumers]trust.ID{must(trust.WorkloadID(td, "e", "x")), must(trust.WorkloadID(td, "f", "x")), must(trust.WorkloadID(td, "c", "x"))}
 
 // first returns the initial state, in which every consumer holds a leaf of I1.
-func (w *world) first() state {
+func (w *model) first() state {
 	leafLife := w.leafLifetime()
 	doc := &document.Document{Format: document.NewestFormat, Version: 10, Domains: map[string]*document.DomainState{td.String(): {
 		Generation: 1, Authorities: []document.Authority{authority(document.KindRoot, "R1", "", document.StateActive), authority(document.KindIssuer, "I1", "R1", document.StateActive)},
@@ -198,7 +198,7 @@ func (w *world) first() state {
 }
 
 // servedBy returns a consumer's initial server: a for e and b for the others, unless home says otherwise.
-func (w *world) servedBy(x int) int {
+func (w *model) servedBy(x int) int {
 	if w.home[x] != 0 {
 		return int(w.home[x] >> 1)
 	}
@@ -258,7 +258,7 @@ func (s *state) live(x int) bool { return s.con[x].until > s.now }
 func (s *state) dead(i int) bool { return s.doc.Logs[i].DeclaredDead != nil }
 
 // writeRecord writes a server's status record. Its maximum NotAfter is one minute beyond a new leaf's expiry.
-func (w *world) writeRecord(s *state, i int) {
+func (w *model) writeRecord(s *state, i int) {
 	v := &s.srv[i]
 	goal := domain(v.doc).Succession().Goal()
 	n := &statusrecord.Record{Replica: serverNames[i], Acknowledged: v.doc.Version}
@@ -367,7 +367,7 @@ func version(d *document.Document) uint64 {
 
 // signs returns the expiry of a leaf that a server would sign now, or 0 if it does not sign. A server that was declared
 // dead without knowing it is limited by its announced maximum, or by the rotation's NotBefore (decision D4).
-func (w *world) signs(s *state, i int) int16 {
+func (w *model) signs(s *state, i int) int16 {
 	v := &s.srv[i]
 	if !v.up || v.paused || s.records[i] == nil {
 		return 0
@@ -409,7 +409,7 @@ func (s *state) change(f func(d *document.Document) error) error {
 	return nil
 }
 
-func (w *world) evidence(s *state) Evidence {
+func (w *model) evidence(s *state) Evidence {
 	e := Evidence{LeafTTL: time.Duration(w.leafLifetime()) * time.Minute}
 	if w.reader || w.polls {
 		e.Floor = floor * time.Minute
@@ -429,7 +429,7 @@ func (w *world) evidence(s *state) Evidence {
 var errNothing = fmt.Errorf("nothing to do")
 
 // leaderStep makes at most one write. A leader's crash is modeled by not taking the step.
-func (w *world) leaderStep(s *state) error {
+func (w *model) leaderStep(s *state) error {
 	return s.change(func(d *document.Document) error {
 		e := w.evidence(s)
 		now := at(s.now)
@@ -500,7 +500,7 @@ func addSuccessor(d *document.Document, m Make) {
 }
 
 // steps returns all possible transitions, or only the one with the given label.
-func (w *world) steps(s *state, only string) []step {
+func (w *model) steps(s *state, only string) []step {
 	var all []step
 	do := func(label string, f func(n *state) bool) {
 		if only != "" && label != only {
@@ -558,7 +558,7 @@ func (w *world) steps(s *state, only string) []step {
 
 // syncServerA makes a apply each new document and write its record immediately, which reduces the number of states.
 // Only b lags.
-func (w *world) syncServerA(before, n *state) {
+func (w *model) syncServerA(before, n *state) {
 	v := &n.srv[0]
 	if w.lag || (v.doc == n.doc && v.entries == before.srv[0].entries && n.records[1] == before.records[1] && n.now == before.now) {
 		return
@@ -572,16 +572,16 @@ func (w *world) syncServerA(before, n *state) {
 }
 
 // mayBeDeclaredDead reports whether b is or can still be declared dead. Only then do its announced times matter.
-func (w *world) mayBeDeclaredDead(s *state) bool {
+func (w *model) mayBeDeclaredDead(s *state) bool {
 	b := &s.srv[1]
 	return (s.faults > 0 && (strings.Contains(w.kinds, "die") || strings.Contains(w.kinds, "sleep") || strings.Contains(w.kinds, "stop"))) || !b.up || b.paused || s.dead(1)
 }
 
-func (s *state) begin(what string) error { return new(world).begin(s, what) }
+func (s *state) begin(what string) error { return new(model).begin(s, what) }
 
 // begin starts a rotation: "root" or "issuer", optionally followed by "compromised", or "migrate" with a share or a
 // namespace. A last word "external" names the new root.
-func (w *world) begin(s *state, what string) error {
+func (w *model) begin(s *state, what string) error {
 	if where, is := strings.CutPrefix(what, "files at "); is {
 		return w.startFromFiles(s, where)
 	}
@@ -614,7 +614,7 @@ func (w *world) begin(s *state, what string) error {
 	return w.startRotation(s, q)
 }
 
-func (w *world) minute(n *state) bool {
+func (w *model) minute(n *state) bool {
 	if w.prompt && w.busy(n) {
 		return false
 	}
@@ -646,7 +646,7 @@ func (w *world) minute(n *state) bool {
 }
 
 // runCommand applies an admin command.
-func (w *world) runCommand(s *state, c string) error {
+func (w *model) runCommand(s *state, c string) error {
 	if what, is := strings.CutPrefix(c, "start "); is {
 		if r := s.dom().Rotation; r.ToRoot != newRoot {
 			return fmt.Errorf("the model has no third root") // TestCompromisePreemptsAnything has one
@@ -690,12 +690,12 @@ func (w *world) runCommand(s *state, c string) error {
 	})
 }
 
-func (w *world) can(s *state, fault string) bool {
+func (w *model) can(s *state, fault string) bool {
 	return s.faults > 0 && strings.Contains(w.kinds, fault)
 }
 
 // serverSteps adds a server's transitions. Only b has faults: the servers are symmetric apart from their consumers.
-func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool)) {
+func (w *model) serverSteps(s *state, i int, do func(string, func(*state) bool)) {
 	v := &s.srv[i]
 	name := serverNames[i]
 	runs := v.up && !v.paused
@@ -761,8 +761,8 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 	}
 }
 
-// publishRecords shows the leader the newest status records, unless the world lets it see stale ones.
-func (w *world) publishRecords(s *state) {
+// publishRecords shows the leader the newest status records, unless the model lets it see stale ones.
+func (w *model) publishRecords(s *state) {
 	if !w.staleRecords {
 		s.published = s.records
 	}
@@ -786,7 +786,7 @@ func (s *state) register(i int) bool {
 }
 
 // restart starts a new process, which knows its snapshot, or else only the maximum NotAfter in its last record.
-func (w *world) restart(s *state, i int) bool {
+func (w *model) restart(s *state, i int) bool {
 	before := s.srv[i]
 	s.srv[i] = server{up: true, doc: s.doc}
 	if before.saved {
@@ -805,7 +805,7 @@ func (w *world) restart(s *state, i int) bool {
 	return true
 }
 
-func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool)) {
+func (w *model) consumerSteps(s *state, x int, do func(string, func(*state) bool)) {
 	name := consumerNames[x]
 	if w.podSteps(s, x, do); s.con[x].deleted {
 		return
@@ -858,7 +858,7 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 }
 
 // podSteps delete a consumer's pod, terminate it, and let each server see that.
-func (w *world) podSteps(s *state, x int, do func(string, func(*state) bool)) {
+func (w *model) podSteps(s *state, x int, do func(string, func(*state) bool)) {
 	name := consumerNames[x]
 	c := &s.con[x]
 	if !c.deleted && w.can(s, "delete") {
@@ -896,7 +896,7 @@ func (s *state) report(x, i int, program string) bool {
 }
 
 // check sets s.violation if an invariant is violated. After an override, peers may reject leaves.
-func (w *world) check(s *state) {
+func (w *model) check(s *state) {
 	if s.violation != "" {
 		return
 	}
@@ -967,7 +967,7 @@ func wrongDomain(d *document.DomainState, signs *document.Authority) string {
 	return ""
 }
 
-func (w *world) rejection(s *state, x int, who string) string {
+func (w *model) rejection(s *state, x int, who string) string {
 	leaf := issuerIDs[s.con[x].leaf]
 	inv := "invariant 4"
 	if onSide(s.dom(), document.KindIssuer, s.con[x].leaf) == nil {

@@ -239,7 +239,7 @@ func signerOf(d *document.Document) *document.Authority {
 	if second := s.Succession().Second(); second != nil && s.Rotation.Gives(identities[0]) {
 		return second
 	}
-	return (&view{s: s}).active(document.KindIssuer)
+	return activeAuthority(s, document.KindIssuer)
 }
 
 // rootsOf returns the bit set of the roots that a document has, each in the trust domain for which it was created.
@@ -342,11 +342,11 @@ func (f *fleet) generate(s *fleetState, r *document.Rotation) bool {
 
 // getIssuer lets the parent sign a downstream CA's first issuer, or the one that its rotation waits for.
 func (f *fleet) getIssuer(s *fleetState, i int) bool {
-	own := &view{s: domain(s.cas[i].doc)}
+	own := domain(s.cas[i].doc)
 	root := ""
-	isFirst := own.active(document.KindIssuer) == nil
-	if r := own.s.Rotation; isFirst {
-		root = own.active(document.KindRoot).ID
+	isFirst := activeAuthority(own, document.KindIssuer) == nil
+	if r := own.Rotation; isFirst {
+		root = activeAuthority(own, document.KindRoot).ID
 	} else if r != nil && r.ToIssuer == "" {
 		root = r.ToRoot
 	}

@@ -31,9 +31,9 @@ func (s *Server) checks() (all []health.Check) {
 		func() []health.Finding { return podIDProblems(s.podIDs) },
 		s.replicas.Problems, s.lag.problems,
 		func() []health.Finding { return clockProblems(state) },
-		s.distributor.Problems,
+		s.distributor.Monitor.Problems,
 		func() []health.Finding {
-			return s.distributor.ProgramProblems(s.rotation.Planner.Readers.RootsOverdue())
+			return s.distributor.Monitor.ProgramProblems(s.rotation.Planner.Readers.RootsOverdue())
 		},
 		func() []health.Finding { return machineProblems(s.machines) },
 		s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems)

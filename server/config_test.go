@@ -217,7 +217,7 @@ func TestClusterErrors(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		s, err := Load(file)
+		s, err := Load(file, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -78,7 +78,7 @@ func (x *examiner) examination() (e Examination, err error) {
 	e.CRLGap = x.rotation.Planner.CRLGaps.CRLGap()
 	harm, isFinding := x.rotation.Planner.CrossAdvice.CrossHarm()
 	e.CrossHarm = harm
-	e.HeldAdvice = x.distributor.HeldAdvice()
+	e.HeldAdvice = x.distributor.Monitor.HeldAdvice()
 	if isFinding {
 		e.CrossHarm = "breaks java-spiffe; the finding cross.rejected has the remedy"
 	}

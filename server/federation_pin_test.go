@@ -35,7 +35,7 @@ func startFederated(t *testing.T, dir, domain, config string) *federatedCA {
 		"listen: 127.0.0.1:0\nmetrics: 127.0.0.1:0\n%s\n", domain, config)
 	file := filepath.Join(dir, "server.yaml")
 	must(0, os.WriteFile(file, []byte(text), 0o600))
-	settings := must(Load(file))
+	settings := must(Load(file, nil))
 	if _, err := os.Stat(filepath.Join(dir, "state.db")); errors.Is(err, os.ErrNotExist) {
 		must(0, Init(t.Context(), settings, io.Discard))
 	}

@@ -36,11 +36,11 @@ func (s *healthSources) AddHealth(state *health.State) {
 	if own := s.own(); own != nil {
 		state.Certs = append(state.Certs, health.NewCertificate(health.KindServer, "active", true, own.Leaf(), state.Time))
 	}
-	key, err := s.distributor.BundleKey()
+	key, err := s.distributor.Source.Key()
 	state.Document.SetBundleKey(key, health.ErrorText(err))
 	state.Store = s.replicas.Status()
 	state.Storage = s.logs.Status()
-	state.CRLs = s.distributor.Status()
+	state.CRLs = s.distributor.Monitor.Status()
 	state.Rotation = status.RotationOf(s.rotations.Current())
 	for _, add := range s.extensions {
 		add(state)

@@ -95,7 +95,7 @@ func TestSourcesThatWouldStopTheServers(t *testing.T) {
 			doc := m.servers[0].authority.Document().Clone()
 			td := m.servers[0].settings.domain
 			must(doc.Active(td, document.KindIssuer)).KeyRef = c.keyRef
-			sources, err := ParseSources([]byte(fill(c.config)))
+			sources, err := ParseSources([]byte(fill(c.config)), nil)
 			if err == nil {
 				err = sources.CheckKeys(doc, td, time.Now())
 			}

@@ -71,7 +71,7 @@ func newCA(w *world.World, name string, replicas int, config ...string) *testCA 
 }
 
 func (m *testCA) serve(ctx context.Context, r *world.Replica, listening func()) error {
-	settings, err := Load(r.ConfigFile())
+	settings, err := Load(r.ConfigFile(), nil)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (m *testCA) configure(lines ...string) {
 
 func (m *testCA) settings(i int) *Settings {
 	m.T.Helper()
-	s, err := Load(m.Replicas[i].WriteConfig())
+	s, err := Load(m.Replicas[i].WriteConfig(), nil)
 	m.Check(err)
 	return s
 }

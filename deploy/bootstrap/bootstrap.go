@@ -38,9 +38,9 @@ type Config struct {
 	RecoverFrom     string // Secret in Namespace that describes the theft of a server
 
 	Sources *server.Sources  // the key sources of the servers' next config; nil if unknown
-	Extensions Extensions
 	Plan    *dependents.Plan // the release that Helm is about to apply; nil if unknown
-	Extensions Extensions
+
+	Extensions Extensions // for the configs in Plan
 }
 
 // Prepare verifies the existing CA, restores one, or prepares for a new one. To prepare, it creates the sealing key and

@@ -119,10 +119,13 @@ func theftOf(c Config, source *corev1.Secret) (t backup.Theft, err error) {
 	now := time.Now().UTC().Truncate(time.Second)
 	t = backup.Theft{
 		Domain: c.Domain, Force: value("force") == "true", By: document.Import{Time: now, Actor: recoverActor, Exported: now},
-		Setup: server.AdviceSetupOf(c.Sources),
-		Secrets: append(c.Sources.ExternalSecrets(),
-			"any Secret that remoteClusters, server.env, server.envFrom or server.extraVolumes names"),
 	}
+	if c.Sources != nil {
+		t.Setup = c.Sources.AdviceSetup()
+		t.Secrets = c.Sources.ExternalSecrets()
+	}
+	t.Secrets = append(t.Secrets,
+		"any Secret that remoteClusters, server.env, server.envFrom or server.extraVolumes names")
 	t.Since, err = text.TimeOrAgo("since", value("since"), now)
 	if data, has := source.Data["ticket"]; has && err == nil {
 		t.Ticket, err = endorsement.ParseTicket(data)

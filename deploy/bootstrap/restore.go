@@ -176,7 +176,7 @@ func (k *cluster) openLatest(ctx context.Context, c Config, sealer *keys.Sealer)
 
 // auditRestore records a restore in the audit log of a server that has not run since. Prepare has no audit log.
 func auditRestore(ctx context.Context, s *server.Settings) error {
-	st, err := s.OpenState(ctx)
+	st, err := s.Storage.OpenState(ctx)
 	if err != nil {
 		return err
 	}
@@ -187,11 +187,11 @@ func auditRestore(ctx context.Context, s *server.Settings) error {
 	}
 	// The upper 32 bits of a version are its epoch, which a restore raises. A server whose high-water mark is in this
 	// epoch has run since the restore.
-	if m, err := replica.ReadHighWaterMark(s.Store().MarkFile(), s.Domain(), st.Sealer); err == nil &&
+	if m, err := replica.ReadHighWaterMark(s.Storage.Store().MarkFile(), s.Storage.Domain(), st.Sealer); err == nil &&
 		m.Version>>32 >= st.Document.Version>>32 {
 		return nil
 	}
-	log, err := s.OpenAuditLog()
+	log, err := s.Storage.OpenAuditLog()
 	if err != nil {
 		return err
 	}

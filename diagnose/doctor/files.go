@@ -35,11 +35,11 @@ func (e *exam) serverFiles() []file {
 	c := e.settings.Config
 	all := []file{
 		{what: "config", path: e.config, maxMode: 0o644, required: true},
-		{what: "high-water mark", path: e.settings.Store().MarkFile(), maxMode: 0o600, own: true},
+		{what: "high-water mark", path: e.settings.Storage.Store().MarkFile(), maxMode: 0o600, own: true},
 		{what: "sealing key", path: c.State.SealingKey, maxMode: 0o600, secret: true, own: true},
 		{what: "audit log", path: c.AuditLog, maxMode: 0o640, own: true}, // a log shipper may read it through the group
-		{what: "roots", path: e.settings.RootsFile(), maxMode: 0o644},
-		{what: "admin socket", path: e.settings.AdminSocket(), maxMode: 0o600},
+		{what: "roots", path: e.settings.Storage.RootsFile(), maxMode: 0o644},
+		{what: "admin socket", path: e.settings.Storage.AdminSocket(), maxMode: 0o600},
 	}
 	if c.State.SQLite != "" {
 		for _, suffix := range []string{"", "-wal", "-shm", ".lock"} {
@@ -85,9 +85,9 @@ func (e *exam) serverFiles() []file {
 		}
 		// The issuer's key file is required only while the server has not saved a copy. The check of the issuer files
 		// says whether a saved key is enough.
-		_, savedErr := os.Stat(e.settings.SavedKeys())
+		_, savedErr := os.Stat(e.settings.Storage.SavedKeys())
 		all = append(all, file{what: "issuer's key", path: key, maxMode: 0o640, required: savedErr != nil},
-			file{what: "saved issuer key", path: e.settings.SavedKeys(), maxMode: 0o600, own: true})
+			file{what: "saved issuer key", path: e.settings.Storage.SavedKeys(), maxMode: 0o600, own: true})
 	}
 	for _, f := range e.settings.Needs.Protected {
 		all = append(all, file{what: f.What, path: f.Path, maxMode: f.MaxMode, required: f.Required, own: f.Own})

@@ -26,7 +26,7 @@ const (
 func productionOf(in server.Examination) *status.Production {
 	return &status.Production{
 		Kubernetes: in.Settings.State.Kubernetes != nil, AuditStdout: in.Settings.AuditStdout,
-		LastBackup: in.Settings.LastBackup(in.State.Document.RecoveryKey),
+		LastBackup: in.Settings.Backups.LastBackup(in.State.Document.RecoveryKey),
 		Scraped:    time.Since(in.Scraped) < maxScrapeAge,
 		Advice:     slices.Concat(crossAdvice(in), heldAdvice(in), crlGapAdvice(in)),
 	}

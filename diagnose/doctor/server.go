@@ -127,7 +127,7 @@ func (e *exam) askServer(ctx context.Context) *status.Report {
 	if e.offline || e.state != nil {
 		return new(status.Report)
 	}
-	socket := e.settings.AdminSocket()
+	socket := e.settings.Storage.AdminSocket()
 	e.servers.address = socket
 	examine := func(ctx context.Context, conn *client.Conn, s *health.State) ([]health.Finding, error) {
 		findings, err := e.servers.ask(ctx, conn, s)
@@ -162,7 +162,7 @@ func (e *exam) judge(context.Context) {
 
 // checkRoots compares roots.pem with the trusted roots.
 func (e *exam) checkRoots(context.Context) {
-	path := e.settings.RootsFile()
+	path := e.settings.Storage.RootsFile()
 	data, err := readSmall(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -273,7 +273,7 @@ func (e *exam) listedLog(public string) (entry health.Log, registered bool) {
 	// The entry is found by its key, or else by the replica's name, or else as the entry without a name.
 	for _, mine := range []func(health.Log) bool{
 		func(l health.Log) bool { return public != "" && l.Key == public },
-		func(l health.Log) bool { return l.Replica == e.settings.Store().Replica() && !l.Dead },
+		func(l health.Log) bool { return l.Replica == e.settings.Storage.Store().Replica() && !l.Dead },
 		func(l health.Log) bool { return l.Replica == "" && !l.Dead },
 	} {
 		if i := slices.IndexFunc(e.state.Document.Logs, mine); i >= 0 {
@@ -285,7 +285,7 @@ func (e *exam) listedLog(public string) (entry health.Log, registered bool) {
 
 // checkMark compares the stored document with this server's high-water mark, to detect a rollback.
 func (e *exam) checkMark(context.Context) {
-	path := e.settings.Store().MarkFile()
+	path := e.settings.Storage.Store().MarkFile()
 	if e.running() {
 		return
 	}
@@ -299,7 +299,7 @@ func (e *exam) checkMark(context.Context) {
 		e.unchecked(subject, err)
 		return
 	}
-	m, err := replica.ReadHighWaterMark(path, e.settings.Domain(), sealer)
+	m, err := replica.ReadHighWaterMark(path, e.settings.Storage.Domain(), sealer)
 	entry, _ := e.listedLog("")
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -307,9 +307,9 @@ func (e *exam) checkMark(context.Context) {
 	case errors.Is(err, fs.ErrNotExist):
 		if entry.Replica != "" { // a server without an entry, or with an unnamed one, has no mark
 			e.found("mark.unusable", health.Critical, subject,
-				"is missing, and the authority document lists this server, %s", e.settings.Store().Replica())
+				"is missing, and the authority document lists this server, %s", e.settings.Storage.Store().Replica())
 		}
-	case err != nil && e.settings.MarkPredatesRecovery(e.recovered, sealer):
+	case err != nil && e.settings.Storage.MarkPredatesRecovery(e.recovered, sealer):
 		// A mark from before a recovery is expected to be unusable.
 	case err != nil:
 		e.found("mark.unusable", health.Critical, subject, "cannot be used: %v", err)
@@ -335,7 +335,7 @@ func (e *exam) checkLocations(context.Context) {
 	}
 	for _, p := range []struct{ what, path string }{
 		{"state", c.State.SQLite}, {"audit log", c.AuditLog}, {"issuance log", c.IssuanceLog},
-		{"key directory", c.Keys.Dir}, {"high-water mark", e.settings.Store().MarkFile()},
+		{"key directory", c.Keys.Dir}, {"high-water mark", e.settings.Storage.Store().MarkFile()},
 	} {
 		if p.path == "" {
 			continue
@@ -371,7 +371,7 @@ const maxClockSkew = 5 * time.Minute
 // checkClock reports timestamps in the future. Package health reports certificates that are not yet valid.
 func (e *exam) checkClock(context.Context) {
 	c := e.settings.Config
-	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Store().MarkFile(), c.AuditLog,
+	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Storage.Store().MarkFile(), c.AuditLog,
 		filepath.Join(c.IssuanceLog, issuelog.CheckpointFile)} {
 		if t := modTime(path); t != nil && t.Sub(e.now) > maxClockSkew {
 			e.found("clock.behind", health.Warning, "clock", "is at %s, and %s was written at %s", text.Time(e.now), path,

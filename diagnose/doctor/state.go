@@ -43,8 +43,8 @@ func (e *exam) readState(ctx context.Context) {
 	}
 	doc := stored.Document
 	sealer := stored.Sealer
-	e.settings.InLine(doc)
-	td := e.settings.Domain()
+	e.settings.Storage.InLine(doc)
+	td := e.settings.Storage.Domain()
 	e.recovered = doc.State(td).Recovered
 	chain, roots := e.chain(doc, td)
 	inv, err := health.Take(doc, td, chain, roots, e.needsFiles(doc, td), e.now)
@@ -71,11 +71,11 @@ func (e *exam) readState(ctx context.Context) {
 	}
 }
 
-func (e *exam) stateName() string { return "state " + e.settings.Store().String() }
+func (e *exam) stateName() string { return "state " + e.settings.Storage.Store().String() }
 
 // loadState reads and authenticates the state. A failure adds a finding. The result is nil without a document.
 func (e *exam) loadState(ctx context.Context) *server.State {
-	state, err := e.settings.ReadState(ctx)
+	state, err := e.settings.Storage.ReadState(ctx)
 	part := server.FailedPart(err)
 	subject := e.stateName()
 	if part == server.PartSealingKey {
@@ -93,7 +93,7 @@ func (e *exam) loadState(ctx context.Context) *server.State {
 		e.found("state.refused", health.Critical, subject, "has rows that cannot be used: %v", err)
 	case errors.Is(err, store.ErrMissing):
 		e.found("state.missing", health.Critical, subject, "has no authority document")
-	case e.settings.Store().Shared():
+	case e.settings.Storage.Store().Shared():
 		e.found("state.unreachable", health.Critical, subject, "cannot be read: %v", err)
 	default:
 		e.found("state.refused", health.Critical, subject, "cannot be read: %v", err)
@@ -207,7 +207,7 @@ func (e *exam) checkPlugged(context.Context) {
 	if e.state.RenewedBy != health.RenewedByFiles || e.state.Rotation != nil {
 		return
 	}
-	dir, set := e.readPlugged(health.Warning, e.settings.Domain())
+	dir, set := e.readPlugged(health.Warning, e.settings.Storage.Domain())
 	if set == nil {
 		return
 	}
@@ -297,7 +297,7 @@ func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (sources.KeyS
 	if e.settings.Keys.PKCS11 != "" || e.settings.Previous.Keys.PKCS11 != "" {
 		return nil, errToken
 	}
-	return e.settings.OpenKeys(ctx, sealer, slog.New(slog.DiscardHandler))
+	return e.settings.Sources.OpenKeys(ctx, sealer, slog.New(slog.DiscardHandler))
 }
 
 // tryKey makes a signature with an authority's key, and returns how long that took. storeErr is the error of opening

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server"
 )
 
 // flags are the flags of `chancery dev`.
@@ -42,7 +43,7 @@ func Command(extensions []server.Extension) *cobra.Command {
 			}
 			d := &dev{
 				extensions: extensions,
-				flags: f, out: cmd.OutOrStdout(), pickListen: !cmd.Flags().Changed("listen"),
+				flags:      f, out: cmd.OutOrStdout(), pickListen: !cmd.Flags().Changed("listen"),
 				pickMetrics: !cmd.Flags().Changed("metrics"),
 				logger:      slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})),
 			}

@@ -24,10 +24,12 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/mesh/meshserver"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/server"
 )
@@ -43,8 +45,8 @@ const (
 // dev is one run of `chancery dev`.
 type dev struct {
 	flags                   flags
-	extensions []server.Extension // they include the mesh
-	begun time.Time
+	extensions              []server.Extension // they include the mesh
+	begun                   time.Time
 	out                     io.Writer
 	logger                  *slog.Logger
 	pickListen, pickMetrics bool // the flag was not given, so any port is acceptable
@@ -147,7 +149,7 @@ func (d *dev) settings() (*server.Settings, error) {
 			Policy: &policyserver.Config{Files: manifests, DefaultNamespace: namespace},
 			Mesh:   &control.Config{Files: manifests},
 		}},
-		JWT: new(jwtkeys.Config),
+		JWT:         new(jwtkeys.Config),
 		TrustDomain: domainName, Listen: d.pick(d.flags.listen, d.pickListen),
 		Metrics: d.pick(d.flags.metrics, d.pickMetrics),
 		State:   backends.Config{SQLite: "state.db"}, AuditLog: "audit.jsonl", IssuanceLog: "log",

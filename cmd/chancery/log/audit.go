@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/server"
 )
 
 func auditCommand(extensions []server.Extension) *cobra.Command {
@@ -56,7 +57,7 @@ func auditCommand(extensions []server.Extension) *cobra.Command {
 // served returns the SVIDs that agents report. An agent reports only to the replica that it is connected to.
 func (s *sources) served(ctx context.Context) (all *chanceryv1.ListServedResponse, err error) {
 	if len(s.dirs) == 0 {
-		preferServer(ctx, &s.server, extensions)
+		preferServer(ctx, &s.server, s.extensions)
 	}
 	if !s.remote() && !client.IsRemote(s.server.Socket) {
 		return cli.Call(ctx, s.server.Path, time.Minute, chanceryv1.NewAdminClient, chanceryv1.AdminClient.ListServed,

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server"
 )
 
 // Command returns `chancery log`.

@@ -117,13 +117,13 @@ func readEvents(ctx context.Context, selected *adminflags.Flags, q *adminv1.List
 	if err != nil {
 		return nil, err
 	}
-	if settings.Store().Shared() {
+	if settings.Storage.Store().Shared() {
 		if listed, err := (server.Target{Settings: settings}).ListedLogKeys(ctx); err != nil || len(listed) > 1 {
 			found.missing = append(found.missing, errors.New(
 				"the audit logs of other replicas were not read; ask a running server"))
 		}
 	}
-	return found, found.add(settings.Store().Replica(), resp)
+	return found, found.add(settings.Storage.Store().Replica(), resp)
 }
 
 func (e *events) add(replica string, resp *adminv1.AuditRecords) error {

@@ -22,8 +22,8 @@ import (
 
 // sources are the logs that a command reads: directories, else the log in a config, else those of running servers.
 type sources struct {
-	dirs   []string
-	server adminflags.Flags
+	dirs       []string
+	server     adminflags.Flags
 	extensions []server.Extension // for the config
 
 	replicas *replicas // once connected
@@ -45,10 +45,10 @@ func (s *sources) remote() bool {
 // preferServer replaces a config with the socket of its running server, if other replicas may have logs too.
 func preferServer(ctx context.Context, f *adminflags.Flags, extensions []server.Extension) {
 	settings, err := server.Load(f.Config, extensions)
-	if err != nil || f.Socket != "" || !settings.Store().Shared() {
+	if err != nil || f.Socket != "" || !settings.Storage.Store().Shared() {
 		return
 	}
-	if socket := settings.AdminSocket(); client.Probe(ctx, socket) == nil {
+	if socket := settings.Storage.AdminSocket(); client.Probe(ctx, socket) == nil {
 		f.Socket = socket
 		f.Config = ""
 	}
@@ -216,7 +216,7 @@ func (s *sources) fullID(ctx context.Context, id string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return "spiffe://" + settings.Domain().String() + id, nil
+	return "spiffe://" + settings.Storage.Domain().String() + id, nil
 }
 
 // search calls each for the matching entries of every log, in log order.

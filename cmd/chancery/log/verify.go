@@ -34,7 +34,7 @@ type verification struct {
 }
 
 func verifyCommand(extensions []server.Extension) *cobra.Command {
-	var v verification
+	v := verification{where: sources{extensions: extensions}}
 	var key string
 	cmd := &cobra.Command{
 		Use: "verify DIR|-c FILE|--admin ADDRESS", Short: "Verify the integrity of a log", Args: cli.MaybeOneArg,

@@ -52,7 +52,7 @@ func listCommand(extensions []server.Extension) *cobra.Command {
 			}
 			address := s.Address
 			if address == "" {
-				address = s.Settings.AdminSocket()
+				address = s.Settings.Storage.AdminSocket()
 			}
 			releases := adminstatus.ReplicaReleases(cmd.Context(), address)
 			return print(cmd.OutOrStdout(), o.Format, resp, releases, time.Now())
@@ -85,14 +85,14 @@ const quietFor = 90 * time.Second
 // list queries the local server, or reads the store if none is running.
 func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasResponse, err error) {
 	err = s.EitherWay(ctx, func() error {
-		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
+		return s.Settings.Storage.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			read := audit.Record{
 				Actor: process.OwnUser(), Action: "ListReplicas", Outcome: audit.OutcomeRead, Detail: "replica list",
 			}
 			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}
-			b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Settings.Domain(),
+			b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Settings.Storage.Domain(),
 				Replica: "nobody", Logger: slog.New(slog.DiscardHandler)})
 			if err := b.Read(ctx); err != nil {
 				return err
@@ -111,7 +111,7 @@ func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasRe
 // forget declares a replica dead, through the server or directly in the store, and warns if it was seen recently.
 func forget(ctx context.Context, s server.Target, name, format string, out io.Writer) error {
 	err := s.EitherWay(ctx, func() error {
-		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
+		return s.Settings.Storage.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			return access.Perform(ctx, "ForgetReplica", name, "", func(ctx context.Context) error {
 				return replica.Forget(ctx, st.Store, st.Sealer, log, process.OwnUser(), name)
 			})

@@ -75,14 +75,14 @@ func exportCommand(extensions []server.Extension) *cobra.Command {
 // take gets an export from the local server, or creates one from the store if no server is running.
 func take(ctx context.Context, s *server.Settings, actor string) (out []byte, err error) {
 	err = server.Target{Settings: s}.EitherWay(ctx, func() error {
-		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
+		return s.Storage.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			read := audit.Record{Actor: actor, Action: "ExportState", Outcome: audit.OutcomeRead, Detail: "state export"}
 			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}
 			stored, err := rows.LoadFor(ctx, st.Store, st.Sealer, st.Data, st.Document)
 			if err == nil {
-				out, err = stored.Export(st.Sealer, s.Store().Replica(), time.Now())
+				out, err = stored.Export(st.Sealer, s.Storage.Store().Replica(), time.Now())
 			}
 			return err
 		})
@@ -139,7 +139,7 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 		return err
 	}
 	if t.Address == "" { // otherwise the server has recorded it
-		t.Settings.RecordBackup(data)
+		t.Settings.Backups.RecordBackup(data)
 	}
 	fmt.Fprintf(messages, "Exported version %d of the authority document of %s.\n", e.Version,
 		strings.Join(e.TrustDomains, ", "))

@@ -19,7 +19,7 @@ import (
 
 // planFiles returns the directories that the import creates, and an error if it could not write one of its files.
 func (r *restoring) planFiles() (missing []string, err error) {
-	settings := r.settings.Store()
+	settings := r.settings.Storage.Store()
 	if _, err := os.Stat(r.settings.State.Dir); err != nil && settings.Shared() {
 		// Without that directory, not even a dry run can open a shared store.
 		return nil, fmt.Errorf("state.dir: %w; create that directory", err)

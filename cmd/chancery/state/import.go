@@ -185,7 +185,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 		}
 		fmt.Fprintf(text, "Restored as version %d, by %s. Start the servers, unless one was stolen: then recover "+
 			"first.\n", next.Version, process.Printable(actor))
-		if err := s.WriteRoots(next); err != nil {
+		if err := s.Storage.WriteRoots(next); err != nil {
 			return fmt.Errorf("the state was restored, but writing the roots file for agents failed: %w", err)
 		}
 	}
@@ -221,12 +221,12 @@ func (r *restoring) read(ctx context.Context, path string) (err error) {
 	}
 	r.export, r.from, err = backup.OpenExport(data, r.sealer)
 	if err == nil {
-		err = r.export.CheckDomain(r.from, r.settings.Domain())
+		err = r.export.CheckDomain(r.from, r.settings.Storage.Domain())
 	}
 	if err != nil {
 		return fmt.Errorf("export %s: %w", path, err)
 	}
-	r.settings.InLine(r.from)
+	r.settings.Storage.InLine(r.from)
 	return nil
 }
 
@@ -243,7 +243,7 @@ func (r *restoring) openStore(ctx context.Context) error {
 
 // load reads the stored document and its entries.
 func (r *restoring) load(ctx context.Context, st store.Document) error {
-	settings := r.settings.Store()
+	settings := r.settings.Storage.Store()
 	r.limits = st
 	data, version, err := st.Load(ctx)
 	if err != nil {
@@ -254,7 +254,7 @@ func (r *restoring) load(ctx context.Context, st store.Document) error {
 	case err != nil:
 		return fmt.Errorf("%s contains data that does not belong to this CA (%w): move it away first, or %s",
 			settings, err, settings.Another())
-	case current.Of(r.settings.Domain()) == nil:
+	case current.Of(r.settings.Storage.Domain()) == nil:
 		return fmt.Errorf("%s contains the authorities of another trust domain: %s", settings, settings.Another())
 	}
 	var stored *rows.Stored
@@ -271,7 +271,7 @@ func (r *restoring) load(ctx context.Context, st store.Document) error {
 
 // withStore opens the store and calls f. A dry run takes no lock, so it works beside a running server.
 func (r *restoring) withStore(ctx context.Context, f func(store.Document) error) error {
-	settings := r.settings.Store()
+	settings := r.settings.Storage.Store()
 	quiet := slog.New(slog.DiscardHandler)
 	if r.options.dryRun && !settings.Shared() {
 		return settings.WithStore(ctx, f)
@@ -323,12 +323,12 @@ func (r *restoring) seen() (uint64, error) {
 
 // audited runs a change between the audit records of its intent and its outcome.
 func (r *restoring) audited(ctx context.Context, actor, action, detail string, change func() error) error {
-	log, err := r.settings.OpenAuditLog()
+	log, err := r.settings.Storage.OpenAuditLog()
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	return access.Perform(ctx, action, r.settings.Domain().String(), "", func(ctx context.Context) error {
+	return access.Perform(ctx, action, r.settings.Storage.Domain().String(), "", func(ctx context.Context) error {
 		if err := log.Announce(ctx, audit.Record{Actor: actor, Detail: detail}); err != nil {
 			return err
 		}
@@ -345,7 +345,7 @@ func (r *restoring) write(ctx context.Context, next *document.Document) error {
 	// The server does not start without a high-water mark for this document.
 	sum := sha256.Sum256(data)
 	mark := replica.Mark{Version: next.Version, Hash: hex.EncodeToString(sum[:])}
-	if err := replica.WriteHighWaterMark(r.settings.Store().MarkFile(), r.settings.Domain(), r.sealer, mark); err != nil {
+	if err := replica.WriteHighWaterMark(r.settings.Storage.Store().MarkFile(), r.settings.Storage.Domain(), r.sealer, mark); err != nil {
 		return fmt.Errorf("the state was restored as version %d, but writing the high-water mark failed: %w",
 			next.Version, err)
 	}

@@ -42,10 +42,10 @@ func moveCommand(extensions []server.Extension) *cobra.Command {
 			}
 			if ask.format == "json" {
 				return process.WriteJSON(cmd.OutOrStdout(),
-					map[string]string{"from": old.Store().String(), "to": to.Store().String()})
+					map[string]string{"from": old.Storage.Store().String(), "to": to.Storage.Store().String()})
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "Moved the state to %s. Give every server the new config, and start them.\n"+
-				"Then delete %s, which still has the sealed keys.\n", to.Store(), old.Store())
+				"Then delete %s, which still has the sealed keys.\n", to.Storage.Store(), old.Storage.Store())
 			return nil
 		},
 	}
@@ -85,9 +85,9 @@ func move(ctx context.Context, old, to *restoring) error {
 		}
 	}
 	to.sealer = old.sealer
-	to.settings.InLine(next)
-	detail := fmt.Sprintf("state move from %s to %s, as version %d in state format %d", old.settings.Store(),
-		to.settings.Store(), next.Version, next.Format)
+	to.settings.Storage.InLine(next)
+	detail := fmt.Sprintf("state move from %s to %s, as version %d in state format %d", old.settings.Storage.Store(),
+		to.settings.Storage.Store(), next.Version, next.Format)
 	write := func() error { return to.write(ctx, next) }
 	return to.audited(ctx, process.OwnUser(), "MoveState", detail, write)
 }
@@ -98,7 +98,7 @@ func (r *restoring) successor(ctx context.Context) (*document.Document, error) {
 	if err := r.askServer(ctx); err != nil {
 		return nil, err
 	}
-	stored, err := r.settings.OpenState(ctx)
+	stored, err := r.settings.Storage.OpenState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -110,14 +110,14 @@ func (r *restoring) successor(ctx context.Context) (*document.Document, error) {
 	if err := r.load(ctx, r.store); err != nil || r.damaged != nil {
 		return nil, cmp.Or(err, r.damaged)
 	}
-	mark, err := replica.ReadHighWaterMark(r.settings.Store().MarkFile(), r.settings.Domain(), r.sealer)
+	mark, err := replica.ReadHighWaterMark(r.settings.Storage.Store().MarkFile(), r.settings.Storage.Domain(), r.sealer)
 	if err != nil {
 		return nil, fmt.Errorf("%w; a move needs the disk of a server", err)
 	}
 	next, err := r.inline.Next(r.data)
 	if err == nil && (mark.Version > r.version || !next.Follows(mark.Version, mark.Hash)) {
 		err = fmt.Errorf("%s is older than the state that this server has seen: it was moved already, or rolled back",
-			r.settings.Store())
+			r.settings.Storage.Store())
 	}
 	return next, err
 }
@@ -133,6 +133,6 @@ func (r *restoring) openEmpty(ctx context.Context) (err error) {
 		if errors.Is(err, store.ErrMissing) {
 			return nil
 		}
-		return cmp.Or(err, fmt.Errorf("%s already has a state", r.settings.Store()))
+		return cmp.Or(err, fmt.Errorf("%s already has a state", r.settings.Storage.Store()))
 	})
 }

@@ -125,7 +125,7 @@ func (r recovering) run(ctx context.Context, t backup.Theft, out io.Writer) erro
 	done := fmt.Sprintf("Recovered. Copy the new %s to every server, back it up, and start the servers.", s.State.SealingKey)
 	if resumed { // as text in any format, because the old pins are unknown now
 		fmt.Fprintf(out, "%s\n%s\n", done, strings.Join(t.Resumed(r.inline), "\n"))
-		return s.WriteRoots(r.inline)
+		return s.Storage.WriteRoots(r.inline)
 	}
 	next, report, err := backup.Recover(r.inline, r.version, t)
 	if err != nil {
@@ -164,18 +164,18 @@ func (r recovering) openStolen(ctx context.Context, t *backup.Theft) (err error)
 	case err != nil:
 		return err
 	case r.current == nil:
-		return fmt.Errorf("%s has no state; %s", s.Store(), remedy)
+		return fmt.Errorf("%s has no state; %s", s.Storage.Store(), remedy)
 	case r.damaged != nil:
 		return fmt.Errorf("%w; %s", r.damaged, remedy)
 	}
-	s.InLine(r.current)
+	s.Storage.InLine(r.current)
 	now := time.Now().UTC().Truncate(time.Second)
-	t.Domain = s.Domain()
+	t.Domain = s.Storage.Domain()
 	t.By = document.Import{Time: now, Actor: r.options.actor(), Exported: now}
-	t.Secrets = s.ExternalSecrets()
+	t.Secrets = s.Sources.ExternalSecrets()
 	t.StolenKeys = string(stolen)
 	t.SealingKey = keys.NewSealingKey()
-	t.Setup = s.AdviceSetup()
+	t.Setup = s.Sources.AdviceSetup()
 	t.ServerFlags = r.again
 	return nil
 }
@@ -199,7 +199,7 @@ func (r *restoring) writeRecovered(ctx context.Context, next *document.Document,
 	if err := durable.RenameFile(pendingKey(keyFile), keyFile); err != nil {
 		return fmt.Errorf("the state was recovered, and its sealing key is still in %s: %w", pendingKey(keyFile), err)
 	}
-	return r.settings.WriteRoots(next)
+	return r.settings.Storage.WriteRoots(next)
 }
 
 // finishInterrupted reports whether an earlier run has stored the state. It then moves that state's sealing key into
@@ -211,7 +211,7 @@ func (r *restoring) finishInterrupted(ctx context.Context, keyFile string) (stor
 	} else if err != nil {
 		return false, err
 	}
-	err = r.settings.Store().WithStore(ctx, func(st store.Document) error {
+	err = r.settings.Storage.Store().WithStore(ctx, func(st store.Document) error {
 		data, version, err := st.Load(ctx)
 		if err != nil {
 			return err

@@ -80,12 +80,12 @@ func (r *restoring) report(
 	if n := len(r.from.JoinTokens) - len(next.JoinTokens); n > 0 {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("Unused join tokens (%d) are dropped.", n))
 	}
-	if n := len(r.from.Live()); n > 1 && !r.settings.Store().Shared() {
+	if n := len(r.from.Live()); n > 1 && !r.settings.Storage.Store().Shared() {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("The export lists %d servers, but this config has "+
 			"state.sqlite, which serves only one. If they share a store such as PostgreSQL, import with their "+
 			"current config instead.", n))
 	}
-	if name := r.settings.Store().Replica(); r.lacksLog(next.Own(name, "")) {
+	if name := r.settings.Storage.Store().Replica(); r.lacksLog(next.Own(name, "")) {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("The issuance log %s is missing. Before starting this "+
 			"server, restore it or run `chancery replica forget %s`.", r.settings.LogDir(), name))
 	}
@@ -152,9 +152,9 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 		}
 	}
 	if r.current == nil {
-		say("%s has no document; it gets version %d.", r.settings.Store(), report.Version)
+		say("%s has no document; it gets version %d.", r.settings.Storage.Store(), report.Version)
 	} else {
-		say("%s has version %d, which is replaced by version %d.", r.settings.Store(), r.version, report.Version)
+		say("%s has version %d, which is replaced by version %d.", r.settings.Storage.Store(), r.version, report.Version)
 	}
 	for _, dir := range report.Creates {
 		say("  new directory: %s", dir)
@@ -185,7 +185,7 @@ func (r *restoring) checkKeys(ctx context.Context, next *document.Document) []ke
 	}
 	ctx, cancel := context.WithTimeout(ctx, keyTime)
 	defer cancel()
-	kept, err := r.settings.OpenKeys(ctx, r.sealer, slog.New(slog.DiscardHandler))
+	kept, err := r.settings.Sources.OpenKeys(ctx, r.sealer, slog.New(slog.DiscardHandler))
 	if err == nil && kept == nil {
 		err = errors.New("no key store is configured; set `keys`")
 	}

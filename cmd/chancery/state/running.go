@@ -22,7 +22,7 @@ import (
 
 // askServer fails if a local server is running.
 func (r *restoring) askServer(ctx context.Context) error {
-	socket := r.settings.AdminSocket()
+	socket := r.settings.Storage.AdminSocket()
 	if err := client.Probe(ctx, socket); err == nil {
 		return fmt.Errorf("a server is running on %s: stop it and all others that use this store", socket)
 	} else if !errors.Is(err, client.ErrDown) {
@@ -34,7 +34,7 @@ func (r *restoring) askServer(ctx context.Context) error {
 // readServer gets the state of a local server whose store is empty. That server adopts the restored state, and has the
 // only copy of the changes since the export.
 func (r *restoring) readServer(ctx context.Context) error {
-	socket := r.settings.AdminSocket()
+	socket := r.settings.Storage.AdminSocket()
 	if client.Probe(ctx, socket) != nil {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (r *restoring) readServer(ctx context.Context) error {
 // wrong clock hides that, the lease still shows whether a replica leads.
 func (r *restoring) readStatusRecords(ctx context.Context) error {
 	b := statusrecord.Open(statusrecord.Config{
-		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import",
+		Store: r.store, Sealer: r.sealer, Domain: r.settings.Storage.Domain(), Replica: "state-import",
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err := b.Read(ctx); err != nil {
@@ -77,7 +77,7 @@ func (r *restoring) readStatusRecords(ctx context.Context) error {
 
 // marked returns the version in this server's high-water mark, or 0 if it has none.
 func (r *restoring) marked() (uint64, error) {
-	m, err := replica.ReadHighWaterMark(r.settings.Store().MarkFile(), r.settings.Domain(), r.sealer)
+	m, err := replica.ReadHighWaterMark(r.settings.Storage.Store().MarkFile(), r.settings.Storage.Domain(), r.sealer)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	} else if errors.Is(err, fs.ErrPermission) {
@@ -97,7 +97,7 @@ const leaseTime = 30 * time.Second
 // checkStopped fails if servers are using the store. Overlooking a server is safe, because writes use compare-and-swap,
 // but that server would keep using the replaced document for a few seconds.
 func (r *restoring) checkStopped(ctx context.Context) error {
-	settings := r.settings.Store()
+	settings := r.settings.Storage.Store()
 	if !settings.Shared() && !r.options.dryRun { // the import holds SQLite's lock
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server/adminflags"
@@ -29,8 +30,8 @@ const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1
 // hostPort matches an address that lacks its scheme, such as ca.example.org:8444.
 var hostPort = regexp.MustCompile(`^[^/]*:\d+$`)
 
-// Command returns `chancery status`.
-func Command() *cobra.Command {
+// Command returns `chancery status`. checks are those that a scoped admin's pods get besides the CA's.
+func Command(checks []why.Extension) *cobra.Command {
 	var o adminflags.Options
 	var verbose bool
 	cmd := o.AddTo(&cobra.Command{
@@ -47,7 +48,7 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return run(cmd.Context(), socket, o.Server.Again(), o.Format, verbose, cmd.OutOrStdout())
+			return run(cmd.Context(), socket, o.Server.Again(), o.Format, verbose, cmd.OutOrStdout(), checks)
 		},
 	})
 	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "print the full state of the server")
@@ -55,7 +56,9 @@ func Command() *cobra.Command {
 }
 
 // run prints the status of the server at socket. again has the flags that select that server.
-func run(ctx context.Context, socket, again, format string, verbose bool, out io.Writer) error {
+func run(
+	ctx context.Context, socket, again, format string, verbose bool, out io.Writer, checks []why.Extension,
+) error {
 	// Explain a missing scheme, unless a socket of that name exists. The exit code is that of the finding server.down,
 	// which the JSON output still reports.
 	if _, missing := os.Stat(socket); missing != nil && hostPort.MatchString(socket) && format != "json" {
@@ -64,7 +67,7 @@ func run(ctx context.Context, socket, again, format string, verbose bool, out io
 	}
 	survey, err := status.Survey(ctx, socket, nil)
 	if errors.Is(err, status.ErrScoped) {
-		return runScoped(ctx, socket, format, out)
+		return runScoped(ctx, socket, format, out, checks)
 	}
 	r := (*Report)(survey)
 	if f, ok := status.FindingOf(err, socket); ok {

@@ -70,7 +70,7 @@ func statusOf(t *testing.T, replicas ...*fakeReplica) (code int, output string) 
 	}
 	client.Register("replicas", func(context.Context, string) ([]client.Target, error) { return targets, nil })
 	var out strings.Builder
-	err := run(t.Context(), "replicas://all", "", "json", false, &out)
+	err := run(t.Context(), "replicas://all", "", "json", false, &out, nil)
 	if exit, ok := errors.AsType[*cli.ExitError](err); ok {
 		return exit.Code, out.String()
 	} else if err != nil {

@@ -16,13 +16,13 @@ import (
 
 // runScoped prints the status for a scoped admin, who may see only the machines and pods of its own scopes. It runs the
 // checks of `chancery why` on each, and turns their problems into findings.
-func runScoped(ctx context.Context, address, format string, out io.Writer) error {
+func runScoped(ctx context.Context, address, format string, out io.Writer, checks []why.Extension) error {
 	replicas, err := client.DialReplicas(ctx, address)
 	if err != nil {
 		return fmt.Errorf("status: %w", err)
 	}
 	defer replicas.Close()
-	workloads, unknown, err := why.RunScope(ctx, replicas)
+	workloads, unknown, err := why.RunScope(ctx, replicas, checks)
 	if err != nil {
 		return fmt.Errorf("status: %w", err)
 	}

@@ -65,7 +65,7 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 		t.Errorf("a socket that a crash left: %v", err)
 	}
 	var out bytes.Buffer
-	err = run(t.Context(), socket, "", "json", false, &out)
+	err = run(t.Context(), socket, "", "json", false, &out, nil)
 	if e, ok := errors.AsType[*cli.ExitError](err); !ok || e.Code != 3 || !strings.Contains(out.String(), `"id": "server.down"`) || strings.Contains(out.String(), `"ca"`) {
 		t.Errorf("%v: %s", err, out.String())
 	}

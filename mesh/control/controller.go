@@ -37,7 +37,7 @@ type Env struct {
 	Aliases     []trust.Domain // trustDomainAliases
 	Naming      *namingserver.Controller
 	// Policies is nil if policies are not configured.
-	Policies *percluster.Views
+	Policies *percluster.Attachers
 	// Isolated is policy.isolateClusters.
 	Isolated bool
 	// PolicyFiles are the paths of policy.files.

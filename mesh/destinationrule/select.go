@@ -47,8 +47,8 @@ func (s *share) add(g *group, wildcard bool) {
 type Cost struct {
 	// Bytes is the size of all of them, and Largest that of the TLS settings of one.
 	Bytes, Largest int
-	// Views is the number of different settings that clients may get from them.
-	Views int
+	// Variants is the number of different settings that clients may get from them.
+	Variants int
 }
 
 // Cost returns the cost of a service's own rules. It does not depend on any other namespace.
@@ -64,7 +64,7 @@ func (x *Index) Cost(service registry.Name) (c Cost) {
 	}
 	for _, g := range s.groups {
 		c.Largest = max(c.Largest, g.largest)
-		c.Views += g.views
+		c.Variants += g.views
 	}
 	c.Bytes = s.size
 	return c

@@ -76,7 +76,7 @@ type Controller struct {
 	listing     sync.Mutex     // held while addClusters lists
 	env         Env
 	settings    *Settings
-	views       *percluster.Views // computes each workload's policy set; called the attacher elsewhere
+	views       *percluster.Attachers // computes each workload's policy set; called the attacher elsewhere
 	fetcher     *fetch.Fetcher
 	rootsErr    error // see RootsError
 	intake      *Intake
@@ -183,7 +183,7 @@ func (d *Controller) Subscribe() hub.PolicySource {
 }
 
 // Views returns the policies of each cluster, or nil if policies are not configured.
-func (d *Controller) Views() *percluster.Views {
+func (d *Controller) Views() *percluster.Attachers {
 	if d == nil {
 		return nil
 	}

@@ -20,7 +20,7 @@ import (
 // policy set. It adds JWT keys as they are fetched, and keeps each object's JSON for export. Its methods are safe for
 // concurrent use.
 type Intake struct {
-	attacher *percluster.Views
+	attacher *percluster.Attachers
 	fetcher  *fetch.Fetcher
 
 	mu sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
@@ -48,7 +48,7 @@ type objectVersion struct {
 	cost  int
 }
 
-func newIntake(v *percluster.Views, f *fetch.Fetcher) *Intake {
+func newIntake(v *percluster.Attachers, f *fetch.Fetcher) *Intake {
 	return &Intake{
 		attacher: v, fetcher: f, objects: map[string]map[policy.Ref]*tracked{},
 		complete: map[string]bool{}, completed: make(chan struct{}, 1),

@@ -38,7 +38,7 @@ var whyOverQuota = fmt.Sprintf("the namespace's policy objects exceed its quota 
 type quotas struct {
 	root     string
 	logger   *slog.Logger
-	attacher *percluster.Views
+	attacher *percluster.Attachers
 	seed     maphash.Seed
 	used     quota.Quota[space]  // the cost of the objects that are kept
 	wanted   quota.Quota[space]  // the cost of the kept and the refused objects

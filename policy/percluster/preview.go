@@ -8,12 +8,12 @@ import (
 
 // Preview returns the objects of the workload's own cluster that select it, without subscribing and regardless of
 // limits. It returns nil until the cluster's sources are ready.
-func (v *Views) Preview(w policy.Workload) *policy.Set {
+func (v *Attachers) Preview(w policy.Workload) *policy.Set {
 	return cmp.Or(v.own[w.Cluster], v.all).Preview(w)
 }
 
 // Objects returns the objects in effect in each view. One that is in several views is repeated.
-func (v *Views) Objects() (all []policy.Object) {
+func (v *Attachers) Objects() (all []policy.Object) {
 	for _, a := range v.feeds[""] {
 		all = append(all, a.Objects()...)
 	}
@@ -22,7 +22,7 @@ func (v *Views) Objects() (all []policy.Object) {
 
 // Outgrown returns the namespaces whose policies fit into a workload's set now, but would not with the given settings.
 // A namespace is repeated if that is so in several views.
-func (v *Views) Outgrown(mesh policy.Mesh) (namespaces []string) {
+func (v *Attachers) Outgrown(mesh policy.Mesh) (namespaces []string) {
 	for _, a := range v.feeds[""] {
 		namespaces = append(namespaces, a.Outgrown(mesh)...)
 	}

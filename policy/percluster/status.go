@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
-func (v *Views) subscribed() []*subscription {
+func (v *Attachers) subscribed() []*subscription {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return slices.Collect(maps.Keys(v.subscriptions))
@@ -22,7 +22,7 @@ func (v *Views) subscribed() []*subscription {
 
 // AllWorkloads iterates over the subscribed workloads in no particular order. With several clusters, equal workloads of
 // different clusters are listed separately.
-func (v *Views) AllWorkloads() iter.Seq[policy.Workload] {
+func (v *Attachers) AllWorkloads() iter.Seq[policy.Workload] {
 	if len(v.own) == 0 {
 		return v.all.AllWorkloads()
 	}
@@ -40,7 +40,7 @@ func (v *Views) AllWorkloads() iter.Seq[policy.Workload] {
 }
 
 // Workloads returns the subscribed workloads, sorted by namespace, service account and name.
-func (v *Views) Workloads() []policy.Workload {
+func (v *Attachers) Workloads() []policy.Workload {
 	if len(v.own) == 0 {
 		return v.all.Workloads()
 	}
@@ -51,7 +51,7 @@ func (v *Views) Workloads() []policy.Workload {
 }
 
 // Subscribed returns the number of subscribed workloads.
-func (v *Views) Subscribed() int {
+func (v *Attachers) Subscribed() int {
 	if !v.isolated {
 		return v.all.Subscribed()
 	}
@@ -60,7 +60,7 @@ func (v *Views) Subscribed() int {
 
 // Unassigned returns the subscribed workloads that belong to none of several watched clusters, and so get the objects
 // of all.
-func (v *Views) Unassigned() (all []policy.Workload) {
+func (v *Attachers) Unassigned() (all []policy.Workload) {
 	for _, s := range v.subscribed() {
 		if s.own == nil {
 			all = append(all, s.workload)
@@ -70,13 +70,15 @@ func (v *Views) Unassigned() (all []policy.Workload) {
 }
 
 // Generation grows with each change of any object.
-func (v *Views) Generation() uint64 { return collect.Sum(v.feeds[""], (*attach.Attacher).Generation) }
+func (v *Attachers) Generation() uint64 {
+	return collect.Sum(v.feeds[""], (*attach.Attacher).Generation)
+}
 
 // Touched returns how many sets have been recomputed.
-func (v *Views) Touched() uint64 { return collect.Sum(v.feeds[""], (*attach.Attacher).Touched) }
+func (v *Attachers) Touched() uint64 { return collect.Sum(v.feeds[""], (*attach.Attacher).Touched) }
 
 // HeldUsage returns the memory that the sets of the fullest namespace in any view take, and its limit.
-func (v *Views) HeldUsage() (used, limit int64) {
+func (v *Attachers) HeldUsage() (used, limit int64) {
 	for _, a := range v.feeds[""] {
 		held, most := a.HeldUsage()
 		used = max(used, held)
@@ -86,7 +88,7 @@ func (v *Views) HeldUsage() (used, limit int64) {
 }
 
 // Closed describes each namespace that has traffic denied because of a limit.
-func (v *Views) Closed() (all []string) {
+func (v *Attachers) Closed() (all []string) {
 	var own []string
 	for _, cluster := range v.Clusters() {
 		for _, why := range v.own[cluster].Closed() {
@@ -105,7 +107,7 @@ type Effect struct {
 }
 
 // Effects counts the subscribed workloads that each object of another cluster selects.
-func (v *Views) Effects() map[Effect]int {
+func (v *Attachers) Effects() map[Effect]int {
 	if !v.Inherits() {
 		return nil
 	}
@@ -127,7 +129,7 @@ func (v *Views) Effects() map[Effect]int {
 
 // Statuses returns each object's status, sorted by name, counting the subscribed workloads and the given ones. Objects
 // of one name in several clusters have a status each.
-func (v *Views) Statuses(known []policy.Workload) (all []policy.Status) {
+func (v *Attachers) Statuses(known []policy.Workload) (all []policy.Status) {
 	if len(v.own) == 0 {
 		return v.all.Statuses(known)
 	}
@@ -152,7 +154,7 @@ func (v *Views) Statuses(known []policy.Workload) (all []policy.Status) {
 
 // StatusesOf returns the statuses of one cluster's objects. For a cluster without a view of its own, it returns those
 // of all objects.
-func (v *Views) StatusesOf(cluster string, known []policy.Workload) (all []policy.Status) {
+func (v *Attachers) StatusesOf(cluster string, known []policy.Workload) (all []policy.Status) {
 	own := v.own[cluster]
 	if own == nil {
 		return v.all.Statuses(known)

@@ -18,7 +18,7 @@ type Subscription interface {
 }
 
 // Share keeps a workload's set up to date until Close, like attach.Attacher.Share. Workload.Cluster selects the view.
-func (v *Views) Share(w policy.Workload) Subscription {
+func (v *Attachers) Share(w policy.Workload) Subscription {
 	if len(v.own) == 0 {
 		return v.all.Share(w)
 	}
@@ -39,7 +39,7 @@ func (v *Views) Share(w policy.Workload) Subscription {
 
 // subscription combines a workload's sets on a server with several clusters.
 type subscription struct {
-	views    *Views
+	views    *Attachers
 	workload policy.Workload
 	// own follows the view of the workload's cluster, and is nil if it has none. all follows the view of all clusters,
 	// and is nil if own is set and the clusters are isolated.

@@ -35,7 +35,7 @@ type Config struct {
 
 // Views holds the policies of each cluster. A view is an attach.Attacher with the objects of some sources. Views is
 // safe for concurrent use, but one source's changes must not overlap.
-type Views struct {
+type Attachers struct {
 	mesh    atomic.Value                // policy.Mesh
 	all     *attach.Attacher            // the view with the objects of all sources
 	own     map[string]*attach.Attacher // by cluster; empty unless there are several
@@ -54,8 +54,8 @@ type Views struct {
 }
 
 // Of returns Views in which every cluster has the policies of one Attacher.
-func Of(a *attach.Attacher) *Views {
-	return &Views{
+func Of(a *attach.Attacher) *Attachers {
+	return &Attachers{
 		all: a, feeds: map[string][]*attach.Attacher{"": {a}}, closed: map[string]map[string]string{},
 		own: map[string]*attach.Attacher{}, sources: map[string]Source{}, waiting: map[string]bool{},
 		annotated: map[[2]string]bool{}, subscriptions: map[*subscription]bool{},
@@ -63,7 +63,7 @@ func Of(a *attach.Attacher) *Views {
 }
 
 // New returns empty Views. A cluster's sets are nil until the sources that they depend on are ready.
-func New(c Config) *Views {
+func New(c Config) *Attachers {
 	var names []string
 	hasPolicies := map[string]bool{}
 	for _, s := range c.Sources {
@@ -99,24 +99,24 @@ func New(c Config) *Views {
 }
 
 // All returns the Attacher that has the objects of all clusters.
-func (v *Views) All() *attach.Attacher { return v.all }
+func (v *Attachers) All() *attach.Attacher { return v.all }
 
 // Clusters returns the clusters that have policies of their own, sorted. There are none unless there are several.
-func (v *Views) Clusters() []string { return slices.Sorted(maps.Keys(v.own)) }
+func (v *Attachers) Clusters() []string { return slices.Sorted(maps.Keys(v.own)) }
 
 // Isolated reports whether there are several clusters, and none inherits from another.
-func (v *Views) Isolated() bool { return v.isolated }
+func (v *Attachers) Isolated() bool { return v.isolated }
 
 // Inherits reports whether there are several clusters, whose workloads inherit each other's restrictions.
-func (v *Views) Inherits() bool { return len(v.own) > 0 && !v.isolated }
+func (v *Attachers) Inherits() bool { return len(v.own) > 0 && !v.isolated }
 
 // Owns reports whether a source's objects are among a cluster's own.
-func (v *Views) Owns(cluster, source string) bool {
+func (v *Attachers) Owns(cluster, source string) bool {
 	return slices.Contains(v.fedBy(source), cmp.Or(v.own[cluster], v.all))
 }
 
 // fedBy returns the views that get a source's objects.
-func (v *Views) fedBy(source string) []*attach.Attacher {
+func (v *Attachers) fedBy(source string) []*attach.Attacher {
 	if some := v.feeds[source]; some != nil {
 		return some
 	}
@@ -124,13 +124,13 @@ func (v *Views) fedBy(source string) []*attach.Attacher {
 }
 
 // Put adds or updates one of a source's objects.
-func (v *Views) Put(source string, o policy.Object) { v.Change(source, []policy.Object{o}, nil) }
+func (v *Attachers) Put(source string, o policy.Object) { v.Change(source, []policy.Object{o}, nil) }
 
 // Drop removes one of a source's objects.
-func (v *Views) Drop(source string, ref policy.Ref) { v.Change(source, nil, []policy.Ref{ref}) }
+func (v *Attachers) Drop(source string, ref policy.Ref) { v.Change(source, nil, []policy.Ref{ref}) }
 
 // Change adds and removes several of a source's objects atomically.
-func (v *Views) Change(source string, put []policy.Object, gone []policy.Ref) {
+func (v *Attachers) Change(source string, put []policy.Object, gone []policy.Ref) {
 	defer v.relayPeers()()
 	for _, a := range v.fedBy(source) {
 		a.Change(source, put, gone)
@@ -145,7 +145,7 @@ func (v *Views) Change(source string, put []policy.Object, gone []policy.Ref) {
 
 // annotate records whether a Namespace sets defaults. A workload's set cannot show that, because the Namespace's
 // defaults may equal the server's.
-func (v *Views) annotate(source string, ref policy.Ref, annotated bool) {
+func (v *Attachers) annotate(source string, ref policy.Ref, annotated bool) {
 	if ref.Kind != linkerd.KindNamespace || !v.Inherits() {
 		return
 	}
@@ -167,7 +167,7 @@ func (v *Views) annotate(source string, ref policy.Ref, annotated bool) {
 }
 
 // relayPeers returns a function that signals PeersChanged if any Attacher has done so meanwhile.
-func (v *Views) relayPeers() func() {
+func (v *Attachers) relayPeers() func() {
 	signals := collect.Map(v.feeds[""], (*attach.Attacher).PeersChanged)
 	return func() {
 		for _, changed := range signals {
@@ -181,7 +181,7 @@ func (v *Views) relayPeers() func() {
 }
 
 // Ready marks a source as synced.
-func (v *Views) Ready(source string) {
+func (v *Attachers) Ready(source string) {
 	defer v.relayPeers()()
 	for _, a := range v.fedBy(source) {
 		a.Ready(source)
@@ -201,7 +201,7 @@ func (v *Views) Ready(source string) {
 }
 
 // Lost lets other clusters inherit from a source's stored objects until it syncs. Its own workloads still wait.
-func (v *Views) Lost(source string) {
+func (v *Attachers) Lost(source string) {
 	if v.Inherits() && v.sources[source].Cluster != "" {
 		defer v.relayPeers()()
 		v.all.Ready(source)
@@ -209,7 +209,7 @@ func (v *Views) Lost(source string) {
 }
 
 // Known reports whether a cluster's workloads get policies. For "" or an unwatched cluster, all sources must be ready.
-func (v *Views) Known(cluster string) bool {
+func (v *Attachers) Known(cluster string) bool {
 	if own := v.own[cluster]; own != nil {
 		return own.Known() && (v.isolated || v.all.Known())
 	}
@@ -220,7 +220,7 @@ func (v *Views) Known(cluster string) bool {
 }
 
 // SetMesh sets the mesh-wide settings.
-func (v *Views) SetMesh(mesh policy.Mesh) {
+func (v *Attachers) SetMesh(mesh policy.Mesh) {
 	v.mesh.Store(mesh)
 	defer v.relayPeers()()
 	for _, a := range v.feeds[""] {
@@ -229,13 +229,13 @@ func (v *Views) SetMesh(mesh policy.Mesh) {
 }
 
 // Mesh returns the mesh-wide settings. PeersChanged reports their changes.
-func (v *Views) Mesh() policy.Mesh {
+func (v *Attachers) Mesh() policy.Mesh {
 	mesh, _ := v.mesh.Load().(policy.Mesh)
 	return mesh
 }
 
 // Limit turns on the limits of attach.Attacher.Limit in every view.
-func (v *Views) Limit() {
+func (v *Attachers) Limit() {
 	for _, a := range v.feeds[""] {
 		a.Limit()
 	}
@@ -243,7 +243,7 @@ func (v *Views) Limit() {
 
 // CloseNamespace denies all traffic to a namespace wherever a source's objects apply. An empty reason ends that. Calls
 // must not overlap.
-func (v *Views) CloseNamespace(source, namespace, why string) {
+func (v *Attachers) CloseNamespace(source, namespace, why string) {
 	v.mu.Lock()
 	if why == "" {
 		collect.DeleteFrom(v.closed, namespace, source)
@@ -265,7 +265,7 @@ func (v *Views) CloseNamespace(source, namespace, why string) {
 }
 
 // Peer returns a workload's mTLS modes, without subscribing to it.
-func (v *Views) Peer(w policy.Workload) policy.PeerModes {
+func (v *Attachers) Peer(w policy.Workload) policy.PeerModes {
 	own := v.own[w.Cluster]
 	switch {
 	case own == nil:
@@ -277,7 +277,7 @@ func (v *Views) Peer(w policy.Workload) policy.PeerModes {
 }
 
 // PeersChanged returns a channel that is closed when the results of Peer or Known may have changed.
-func (v *Views) PeersChanged() <-chan struct{} {
+func (v *Attachers) PeersChanged() <-chan struct{} {
 	if len(v.own) == 0 {
 		return v.all.PeersChanged()
 	}

@@ -28,7 +28,7 @@ func parser() parse.Parser {
 	return parse.Parser{Linkerd: &settings}
 }
 
-func open(isolated bool) *Views {
+func open(isolated bool) *Attachers {
 	return New(Config{
 		Mesh: testMesh, Isolated: isolated, Resolver: func() attach.Resolver { return parser().Resolver() },
 		Sources: []Source{{Name: "east", Cluster: "east"}, {Name: "west", Cluster: "west"}},

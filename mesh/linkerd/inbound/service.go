@@ -36,7 +36,7 @@ const recheckInterval = 2 * time.Second
 type Service struct {
 	pb.UnimplementedInboundServerPoliciesServer
 
-	Policies *percluster.Views
+	Policies *percluster.Attachers
 	Pods     *pods.Index
 	Cluster  string // of the proxies
 	Settings linkerd.Settings

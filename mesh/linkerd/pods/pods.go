@@ -191,7 +191,7 @@ func (x *Index) find(q Query) (_ *policy.Workload, listed bool) {
 
 // Sets calls each with the pod's policy set whenever it may have changed, until ctx is canceled or each fails. It
 // returns missing if there is no such pod.
-func (w *Watch) Sets(ctx context.Context, v *percluster.Views, missing error, each func(*policy.Set) error) error {
+func (w *Watch) Sets(ctx context.Context, v *percluster.Attachers, missing error, each func(*policy.Set) error) error {
 	for {
 		pod, podChanged := w.Pod()
 		if pod == nil {

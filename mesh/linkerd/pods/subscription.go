@@ -21,7 +21,7 @@ const newPodWait = 2 * time.Second
 // no goroutine, and the replicas of a workload share their set.
 type Subscription struct {
 	index    *Index
-	views    *percluster.Views
+	views    *percluster.Attachers
 	changed  notify.Signal
 	onChange atomic.Pointer[func()]
 
@@ -33,7 +33,7 @@ type Subscription struct {
 }
 
 // Subscribe keeps a workload's set up to date until Close.
-func (x *Index) Subscribe(v *percluster.Views, workload policy.Workload) *Subscription {
+func (x *Index) Subscribe(v *percluster.Attachers, workload policy.Workload) *Subscription {
 	s := &Subscription{index: x, views: v, workload: workload}
 	key := keyOf(&workload)
 	x.mu.Lock()
